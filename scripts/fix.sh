@@ -2,6 +2,6 @@
 # Rewrites everything that can be generated: formatting and generated code.
 set -eu
 cd "$(dirname "$0")/.."
-cargo fmt
+cargo fmt --all
 ./scripts/gen-proto.sh
 ./scripts/gen-header.sh

@@ -10,7 +10,7 @@
 set -euo pipefail
 cd "$(dirname "$0")/.."
 usage() { sed -n '5,9s/^# \{0,1\}//p' "$0" >&2; exit 2; }
-targets() { sed -n '/^targets!\[/,/^\];/s/^    \([a-z_]*\),$/\1/p' src/tests/fuzz.rs; }
+targets() { sed -n '/^targets!\[/,/^\];/s/^    \([a-z_]*\),$/\1/p' tests/fuzz/main.rs; }
 export FUZZ_SECONDS=30 FUZZ_SEED=$RANDOM$RANDOM FUZZ_TARGET=
 while [ $# -gt 0 ]; do
     case $1 in
@@ -26,4 +26,4 @@ if [ -n "$FUZZ_TARGET" ] && ! grep --quiet --line-regexp "$FUZZ_TARGET" <<<"$(ta
     echo "unknown target $FUZZ_TARGET: list the targets with ./scripts/fuzz.sh --list" >&2
     exit 2
 fi
-exec cargo test --locked --quiet --lib -- tests::fuzz:: --nocapture --test-threads=1
+exec cargo test --locked --quiet --test fuzz -- --nocapture --test-threads=1

@@ -85,6 +85,8 @@ install_cargo_tool() { # deny|nextest
     cargo "$1" --version >/dev/null 2>&1 || { [ "$1" != nextest ] && env -u RUSTC_WORKSPACE_WRAPPER cargo install "cargo-$1" --locked; }
 }
 
+UNIT_TESTS=(--lib --test it --test fuzz --test scenarios --test tidy)
+
 # Unit and property tests, scenarios, the API, storage and architecture; in parallel where nextest is installed.
 # Property tests have a fixed seed, so that only a change can make them fail; PROPTEST_RNG_SEED=… selects another.
 unit_tests() { # optional nextest arguments that name prebuilt binaries
@@ -92,19 +94,19 @@ unit_tests() { # optional nextest arguments that name prebuilt binaries
     export NEXTEST_STATUS_LEVEL=slow
     # The tests of a real engine are left to the stage that has one.
     if cargo nextest --version >/dev/null 2>&1; then
-        [ $# != 0 ] || set -- --lib --bins --test it --test scenarios --test tidy
+        [ $# != 0 ] || set -- "${UNIT_TESTS[@]}"
         run_tests "$@" -E 'not (binary(=it) & test(/^(engine|agent)::/))'
     else
-        run_tests --lib --bins --test scenarios --test tidy && run_tests --test it -- --skip engine:: --skip agent::
+        run_tests --lib --test fuzz --test scenarios --test tidy && run_tests --test it -- --skip engine:: --skip agent::
     fi
 }
 
 run_tests() { # arguments that choose tests
     if cargo nextest --version >/dev/null 2>&1; then
-        case " $* " in *" --binaries-metadata "*) ;; *) set -- --locked "$@" ;; esac
+        case " $* " in *" --binaries-metadata "*) ;; *) set -- --locked --workspace "$@" ;; esac
         cargo nextest run --config-file tests/nextest.toml --final-status-level slow "$@"
     else
-        cargo test --locked "$@"
+        cargo test --locked --workspace "$@"
     fi
 }
 

@@ -16,20 +16,19 @@ cd "$(dirname "$0")/.."
 gate() { install_cargo_tool deny; ./scripts/check.sh; }
 # What the end-to-end tests need is built first, so that they start while cargo builds the rest.
 programs() {
-    cargo test --locked --no-run --bins --test e2e
+    cargo test --locked --workspace --no-run --test e2e
     install_cargo_tool nextest || return 0
     cargo metadata --locked --format-version 1 >"$built/cargo.json"
     list e2e --test e2e
 }
 build() {
-    local unit=(--lib --bins --test it --test scenarios --test tidy)
-    cargo test --locked --no-run "${unit[@]}" --test sim
-    [ ! -s "$built/e2e.json" ] || list unit "${unit[@]}"
+    cargo test --locked --workspace --no-run "${UNIT_TESTS[@]}" --test sim
+    [ ! -s "$built/e2e.json" ] || list unit "${UNIT_TESTS[@]}"
 }
 # With a list of its binaries, a stage needs no lock of cargo's, so that it runs while cargo builds something else.
 list() { # stage, arguments that choose tests
     local stage=$1; shift
-    cargo nextest list --locked "$@" --list-type binaries-only --message-format json >"$built/list"
+    cargo nextest list --locked --workspace "$@" --list-type binaries-only --message-format json >"$built/list"
     mv "$built/list" "$built/$stage.json"
 }
 listed() { # stage
@@ -173,7 +172,7 @@ case ${1:-} in
     # The build applies clippy's lints, which need the compiler's whole front end; a second build just for them
     # takes minutes. CLIPPY_ARGS has the format in which `cargo clippy` passes arguments to its driver.
     export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=--deny__CLIPPY_HACKERY__warnings
-    cargo fmt --check || exit 1
+    cargo fmt --all --check || exit 1
     run programs 40 || exit 1
     # Compilers, lints and the simulation are CPU-bound; end-to-end tests mostly wait.
     aside() {

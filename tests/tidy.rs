@@ -1,115 +1,27 @@
-//! Checks the architecture: imports between folders, homes of dependencies, purity, sizes, banned
-//! words.
-//!
-//! The compiler does not separate the folders of one crate; this test does. Change
-//! docs/architecture.md first, then the tables here.
+//! Checks what the compiler cannot: the homes of dependencies within a member, purity, sizes, banned words and links.
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-/// The folders that each folder may import. `main` is `src/main.rs`.
-const IMPORTS: &[(&str, &[&str])] = &[
-    ("domain", &[]),
-    ("state", &["domain"]),
-    ("planner", &["domain", "state"]),
-    ("health", &["domain", "state"]),
-    ("api_types", &["domain"]),
-    ("template", &[]),
-    ("yaml", &[]),
-    ("ui", &[]),
-    ("chunk_channel", &[]),
-    ("env", &["domain"]),
-    ("wire", &["domain", "state"]),
-    ("identity", &["domain", "env", "wire"]),
-    ("transport", &["domain", "env", "wire", "identity"]),
-    ("raft", &["domain", "state", "env", "wire", "transport"]),
-    ("leader", &["domain", "state", "planner", "env", "wire", "transport", "raft"]),
-    ("dispatcher", &["domain", "state", "env", "wire", "identity", "transport", "raft", "leader"]),
-    ("ca", &["domain", "state", "env", "wire", "identity", "transport", "raft"]),
-    ("acme", &["domain", "state", "env", "identity", "transport", "raft", "leader", "dns"]),
-    ("alerts", &["domain", "state", "health", "env", "transport", "raft", "dispatcher"]),
-    ("runtime", &["domain", "template", "yaml", "env"]),
-    ("overlay", &["domain", "env"]),
-    ("dns", &["domain", "env"]),
-    ("reverse_proxy", &["domain", "env"]),
-    (
-        "agent",
-        &["domain", "chunk_channel", "env", "wire", "identity", "transport", "runtime", "overlay"],
-    ),
-    ("app", &["domain", "state", "planner", "health", "env", "raft", "dispatcher"]),
-    ("api", &["domain", "api_types", "state", "health", "env", "raft", "dispatcher", "app", "ui"]),
-    ("duties", &["domain", "env", "raft", "leader", "dispatcher", "acme", "alerts", "app"]),
-    ("stack_job", &["domain", "api_types", "env", "app", "api"]),
-    ("values", &["domain"]),
-    ("manifest", &["domain", "yaml", "values"]),
-    ("client", &["domain", "api_types", "values", "manifest"]),
-    ("c", &["domain", "api_types", "values", "client"]),
-    ("cli", &["domain", "chunk_channel", "api_types", "template", "values", "manifest", "client"]),
-    (
-        "node",
-        &[
-            "domain",
-            "state",
-            "planner",
-            "health",
-            "env",
-            "wire",
-            "identity",
-            "transport",
-            "raft",
-            "leader",
-            "dispatcher",
-            "ca",
-            "runtime",
-            "overlay",
-            "dns",
-            "reverse_proxy",
-            "agent",
-            "api",
-            "duties",
-        ],
-    ),
-    ("daemon", &["domain", "env", "api", "duties", "stack_job", "node"]),
-    ("main", &["cli", "daemon", "stack_job", "node", "reverse_proxy", "overlay"]),
-    // Tests of input from outside, such as the fuzz targets; they are compiled with the other tests
-    // only.
-    ("tests", &[]),
-];
-
-/// The folders or files that may name each dependency.
+/// Within these members, the only folders or files that may name a dependency.
 const HOMES: &[(&str, &[&str])] = &[
     ("sled", &["env/disk"]),
     ("ring", &["env/crypto", "domain/access/audit.rs", "domain/cluster_image/digest.rs"]),
     ("getrandom", &["env/entropy", "cli/os.rs"]),
-    ("openraft", &["raft"]),
-    ("openraft_rt_tokio", &["raft"]),
-    ("bincode", &["raft"]),
-    ("rcgen", &["identity", "reverse_proxy/server", "transport/tests"]),
-    // The API shows the issuer of the root certificate (`TLSInfo`), and may not import `identity`.
-    (
-        "x509_parser",
-        &["identity", "domain/certificate", "api/convert/cluster.rs", "reverse_proxy/server"],
-    ),
-    ("instant_acme", &["transport/acme.rs", "acme"]),
+    ("rcgen", &["reverse_proxy/server"]),
+    ("x509_parser", &["domain/certificate", "api/convert/cluster.rs", "reverse_proxy/server"]),
+    ("instant_acme", &["transport/acme.rs"]),
     (
         "rustls",
         &[
-            "api/tests",
             "env/crypto/site_key.rs",
             "env/crypto/task_tls.rs",
-            "identity",
-            "transport",
             "reverse_proxy/server",
             "client/tls.rs",
         ],
     ),
-    (
-        "tokio_rustls",
-        &["api/tests", "identity", "transport", "reverse_proxy/server", "client/tls.rs"],
-    ),
-    ("bollard", &["runtime"]),
-    ("hickory_server", &["dns"]),
+    ("tokio_rustls", &["reverse_proxy/server", "client/tls.rs"]),
     ("bcrypt", &["reverse_proxy/server"]),
     (
         "flate2",
@@ -123,13 +35,11 @@ const HOMES: &[(&str, &[&str])] = &[
     ),
     ("md5", &["reverse_proxy/server", "agent/volume/bucket"]),
     ("regex_automata", &["domain/route", "domain/text/pattern.rs", "reverse_proxy/server"]),
-    ("rtnetlink", &["overlay"]),
     ("boringtun", &["overlay/underlay"]),
     ("netlink_packet_generic", &["overlay/underlay"]),
     ("netlink_packet_wireguard", &["overlay/underlay"]),
     ("percent_encoding", &["domain/text/url.rs"]),
-    ("axum", &["api"]),
-    ("tokio_tungstenite", &["api/websocket.rs", "api/tests"]),
+    ("tokio_tungstenite", &["api/websocket.rs"]),
     ("chrono", &["domain/service/cron.rs", "domain/service/time_zone.rs"]),
     ("xattr", &["agent/volume"]),
     ("ruzstd", &["agent/volume"]),
@@ -151,21 +61,17 @@ const HOMES: &[(&str, &[&str])] = &[
         ],
     ),
     ("immutable_chunkmap", &["domain/table.rs"]),
-    ("clap", &["cli", "daemon/settings.rs", "main.rs"]),
-    ("clap_complete", &["cli"]),
-    ("clap_mangen", &["cli"]),
+    ("clap", &["daemon/settings.rs"]),
     ("tracing_subscriber", &["daemon/telemetry.rs"]),
     ("saphyr_parser", &["yaml/parse.rs"]),
-    ("sd_notify", &["daemon"]),
 ];
 
-/// Files and functions of the library that only other programs use, or tests of other folders.
+/// Files and functions of the library that only other programs use, or tests of other members.
 const FOR_OTHERS: &[&str] = &[
     "client/calls/",
     "env/faults.rs",
     "raft/memory.rs",
     "runtime/model.rs",
-    "state/fixtures.rs",
     "wire/gen/",
     "wire/object.rs",
     "configs_named",
@@ -179,14 +85,11 @@ const LABEL_TABLE: &str = "domain/labels/table.rs";
 const NOT_LABELS: &[&str] =
     &["swarm.service\"", "swarm.invalid\"", "swarm.sock\"", "swarm.disk-usage=\""];
 
-/// Folders that may not use async, the clock, randomness or I/O.
+/// Members that may not use async, the clock, randomness or I/O.
 const PURE: &[&str] =
     &["domain", "state", "planner", "health", "api_types", "template", "yaml", "ui"];
 const IMPURE_WORDS: &[&str] =
-    &["async ", "tokio::", "SystemTime", "Instant", "std::fs", "std::net::Tcp", "std::process"];
-
-/// What only those know who talk to clients.
-const PROTOCOLS: &[&str] = &["http::", "axum::", "hyper::", "serde::", "serde_json::"];
+    &["async ", "SystemTime", "Instant", "std::fs", "std::net::Tcp", "std::process"];
 
 /// Parts of tokio that need `--cfg tokio_unstable`. This checkout's `.cargo/config.toml` sets the
 /// flag for the simulation, but `cargo install --git` builds without it.
@@ -251,7 +154,12 @@ fn code(line: &str) -> &str {
     line.split_once("//").map_or(line, |(code, _)| code)
 }
 
-/// The numbered lines of a file, without comments and without the items that have `#[cfg(test)]`.
+/// Whether a line limits the next item to tests: to the member's own, or also to those of others.
+fn is_test_attribute(line: &str) -> bool {
+    ["#[cfg(test)]", r#"#[cfg(any(test, feature = "test-util"))]"#].contains(&line.trim())
+}
+
+/// The numbered lines of a file, without comments and without the items that only tests have.
 /// It relies on rustfmt: an item ends on its first line, or at a closing bracket with the same
 /// indentation.
 fn production(text: &str) -> impl Iterator<Item = (usize, &str)> {
@@ -260,7 +168,7 @@ fn production(text: &str) -> impl Iterator<Item = (usize, &str)> {
     let mut lines = text.lines().enumerate().map(|(number, line)| (number + 1, code(line)));
     let mut kept = Vec::new();
     while let Some((number, line)) = lines.next() {
-        if line.trim() != "#[cfg(test)]" {
+        if !is_test_attribute(line) {
             kept.push((number, line));
             continue;
         }
@@ -291,51 +199,18 @@ fn production_code_after_a_test_item_is_checked() {
 fn is_tests(name: &str) -> bool {
     name.ends_with("tests.rs")
         || name.ends_with("fuzz.rs")
+        || name.ends_with("fixtures.rs")
         || name.contains("/tests/")
-        || name.starts_with("tests/")
 }
 
 fn report(problems: &[String]) {
     assert!(problems.is_empty(), "\n{}\n", problems.join("\n"));
 }
 
-#[test]
-fn folders_import_only_from_those_below_them() {
-    let law: BTreeMap<_, _> = IMPORTS.iter().copied().collect();
-    let mut problems = Vec::new();
-    for (name, text) in library().iter().filter(|(name, _)| name != "lib.rs") {
-        let here = folder(name);
-        let allowed = law.get(here).unwrap_or_else(|| panic!("{here}: not in the import table"));
-        if is_tests(name) {
-            continue;
-        }
-        for (number, line) in production(text) {
-            for prefix in ["crate::", "swarm::"] {
-                for (at, _) in line.match_indices(prefix) {
-                    let preceded = line[..at].chars().next_back();
-                    if preceded.is_some_and(|c| c.is_alphanumeric() || c == '_' || c == ':') {
-                        continue;
-                    }
-                    let rest = &line[at + prefix.len()..];
-                    let target: String =
-                        rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                    if law.contains_key(target.as_str())
-                        && target != here
-                        && !allowed.contains(&target.as_str())
-                    {
-                        problems.push(format!("{name}:{number}: {here} may not import {target}"));
-                    }
-                }
-            }
-        }
-    }
-    report(&problems);
-}
-
 /// The module directly below `api` that a file belongs to, and how deep the file lies in it, counted from 1.
 fn api_module(name: &str) -> Option<(&str, usize)> {
     let path = name.strip_prefix("api/")?.trim_end_matches(".rs").trim_end_matches("/mod");
-    (path != "mod").then(|| (folder(path), path.split('/').count()))
+    (path != "lib").then(|| (folder(path), path.split('/').count()))
 }
 
 /// The first segments of the paths that follow `prefix` in a text: `a` and `d` for `super::{a::{b, c}, d}`.
@@ -387,7 +262,7 @@ fn api_imports(files: &[(String, String)]) -> BTreeMap<&str, BTreeSet<String>> {
     for (name, text) in files.iter().filter(|(name, _)| !is_tests(name)) {
         let Some((module, depth)) = api_module(name) else { continue };
         let text = production(text).map(|(_, line)| line).collect::<Vec<_>>().join("\n");
-        for prefix in ["crate::api::", &"super::".repeat(depth)] {
+        for prefix in ["crate::", &"super::".repeat(depth)] {
             let names = names_after(&text, prefix).into_iter().map(str::to_owned);
             imports.entry(module).or_default().extend(names);
         }
@@ -409,7 +284,7 @@ fn import_cycle_is_found_through_children_and_groups() {
         ("api/b/mod.rs", "use super::leaf;"),
         ("api/b/child.rs", "use super::a;\nuse super::super::c::C;"),
         ("api/leaf.rs", "#[cfg(test)]\nuse super::a;"),
-        ("api/c.rs", "fn c() { crate::api::a::run() }"),
+        ("api/c.rs", "fn c() { crate::a::run() }"),
     ]
     .map(|(name, text)| (name.to_owned(), text.to_owned()));
     assert_eq!(import_cycle(api_imports(&files)), Some(vec!["a", "b", "c", "a"]));
@@ -419,9 +294,10 @@ fn import_cycle_is_found_through_children_and_groups() {
 #[test]
 fn a_dependency_is_named_in_its_home_only() {
     let mut problems = Vec::new();
-    for (name, text) in library() {
+    for (name, text) in library().into_iter().filter(|(name, _)| !is_tests(name)) {
+        let applies = |homes: &[&str]| homes.iter().any(|home| folder(home) == folder(&name));
         for (number, line) in production(&text) {
-            for (dependency, homes) in HOMES {
+            for (dependency, homes) in HOMES.iter().filter(|(_, homes)| applies(homes)) {
                 let named = line.match_indices(&format!("{dependency}::")).any(|(at, _)| {
                     !line[..at]
                         .chars()
@@ -457,7 +333,8 @@ fn what_is_public_is_used() {
     // Only the text before the file's test module counts; single test functions may stand before
     // it.
     let shipped = |text: &str| {
-        let ends = ["mod tests {", "impl "].map(|it| text.find(&format!("\n#[cfg(test)]\n{it}")));
+        let ends = ["mod tests {", "pub(super) mod tests {", "impl "]
+            .map(|it| text.find(&format!("\n#[cfg(test)]\n{it}")));
         ends.into_iter().flatten().min().unwrap_or(text.len())
     };
     let mut uses = BTreeMap::<&str, usize>::new();
@@ -472,8 +349,8 @@ fn what_is_public_is_used() {
         for line in text[..shipped(text)].lines() {
             let item = public_item(code(line)).filter(|item| uses.get(item) == Some(&1));
             let is_for_others = |item| {
-                before.contains("#[cfg(test)]")
-                    || before.starts_with("#[deprecated")
+                is_test_attribute(before)
+                    || before.trim_start().starts_with("#[deprecated")
                     || FOR_OTHERS.iter().any(|it| *it == item || name.starts_with(it))
             };
             if item.is_some_and(|item| !is_for_others(item)) {
@@ -516,7 +393,7 @@ fn public_item(line: &str) -> Option<&str> {
 }
 
 #[test]
-fn pure_folders_stay_pure() {
+fn pure_members_stay_pure() {
     let mut problems = Vec::new();
     for (name, text) in library() {
         if !PURE.contains(&folder(&name)) || is_tests(&name) {
@@ -525,21 +402,8 @@ fn pure_folders_stay_pure() {
         for (number, line) in production(&text) {
             for word in IMPURE_WORDS {
                 if line.contains(word) {
-                    problems.push(format!("{name}:{number}: {word:?} in a pure folder"));
+                    problems.push(format!("{name}:{number}: {word:?} in a pure member"));
                 }
-            }
-        }
-    }
-    report(&problems);
-}
-
-#[test]
-fn use_cases_know_no_protocol() {
-    let mut problems = Vec::new();
-    for (name, text) in library().iter().filter(|(name, _)| name.starts_with("app/")) {
-        for (number, line) in production(text) {
-            for word in PROTOCOLS.iter().filter(|word| line.contains(**word)) {
-                problems.push(format!("{name}:{number}: {word:?} belongs in src/api"));
             }
         }
     }

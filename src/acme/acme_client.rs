@@ -18,18 +18,18 @@ use instant_acme::{
 
 use self::error::order_failure;
 pub(super) use self::error::{AcmeError, is_transient};
-use crate::domain::certificate::{
+use swarm_domain::certificate::{
     ACME, ACME_CHALLENGE_SETTINGS, ACME_EMAIL, ACME_ERROR, ACME_FAILURES, ACME_KID, ACME_NAMES,
     ACME_RECORDS, ACME_SERVER, ACME_URL, AcmeOrderRecord, AcmeSpec, BY_ACME, CERTIFICATE,
     ProxyCertificateInfo, StoredAcmeRecordKind, parse_eab_key,
 };
-use crate::domain::secret::{PayloadSpec, Sensitive};
-use crate::domain::{Labels, Meta, Revision, Secret, SecretId, Timestamp};
-use crate::env::Env;
-use crate::identity::{NodeKey, site_request};
-use crate::raft::{ProposeError, Store};
-use crate::state::{Change, Object, ObjectKey, Precondition};
-use crate::transport::{acme_account, acme_identifier, acme_open_order};
+use swarm_domain::secret::{PayloadSpec, Sensitive};
+use swarm_domain::{Labels, Meta, Revision, Secret, SecretId, Timestamp};
+use swarm_env::Env;
+use swarm_identity::{NodeKey, site_request};
+use swarm_raft::{ProposeError, Store};
+use swarm_state::{Change, Object, ObjectKey, Precondition};
+use swarm_transport::{acme_account, acme_identifier, acme_open_order};
 
 /// How long the Raft commit of a change to the ACME secrets may take.
 const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
@@ -115,7 +115,7 @@ impl AcmeClient {
     /// Generates the key for a new order and stores it in a secret that tracks the order.
     async fn create_order_secret(&self, names: &[String]) -> Result<Arc<Secret>, ProposeError> {
         let unusable =
-            |error: crate::identity::IdentityError| ProposeError::Unavailable(error.to_string());
+            |error: swarm_identity::IdentityError| ProposeError::Unavailable(error.to_string());
         let key = NodeKey::generate().map_err(unusable)?.pem();
         let labels = [
             (ACME, StoredAcmeRecordKind::Order.as_str().to_owned()),

@@ -1,18 +1,20 @@
 //! Solves ACME challenges: DNS-01 with TXT records, or HTTP-01 through the reverse proxies on port 80.
+//!
+//! For HTTP-01, the leader waits until the nodes confirm that they have the responses before it asks the CA to validate.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
 use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, KeyAuthorization, Order};
+use swarm_dns::{DnsRecordChange, PublicZoneClient, TxtRecord};
+use swarm_domain::SecretId;
+use swarm_domain::certificate::{ACME, ACME_RECORDS, StoredAcmeRecordKind};
+use swarm_domain::secret::Sensitive;
 
 use super::acme_client::{AcmeClient, AcmeError, put};
 use super::cleanup;
 use super::records::DnsRecordWriter;
-use crate::dns::{DnsRecordChange, PublicZoneClient, TxtRecord};
-use crate::domain::SecretId;
-use crate::domain::certificate::{ACME, ACME_RECORDS, StoredAcmeRecordKind};
-use crate::domain::secret::Sensitive;
 
 /// How long the nodes may take to receive the HTTP-01 challenge responses.
 const DISTRIBUTION_TIMEOUT: Duration = Duration::from_secs(5);

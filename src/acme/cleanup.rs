@@ -4,12 +4,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_dns::{DnsRecordChange, TxtRecord};
+use swarm_domain::certificate::{ACME, ACME_RECORDS, StoredAcmeRecordKind};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{Secret, SecretId, Timestamp};
+use swarm_raft::ProposeError;
+
 use super::acme_client::{AcmeClient, put, remove};
-use crate::dns::{DnsRecordChange, TxtRecord};
-use crate::domain::certificate::{ACME, ACME_RECORDS, StoredAcmeRecordKind};
-use crate::domain::secret::Sensitive;
-use crate::domain::{Secret, SecretId, Timestamp};
-use crate::raft::ProposeError;
 
 /// The interval between attempts to remove leftover DNS-01 challenge records.
 const CLEANUP_RETRY_INTERVAL: Duration = Duration::from_secs(3600);

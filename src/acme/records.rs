@@ -4,10 +4,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
-use crate::dns::{DnsPropagationStatus, DnsRecordChange, PublicZoneClient, TxtRecord};
-use crate::domain::certificate::{AcmeSpec, TsigKey, parse_env_vars};
-use crate::env::{Env, ExponentialBackoff, SubprocessLimits, run_program};
-use crate::state::View;
+use swarm_dns::{DnsPropagationStatus, DnsRecordChange, PublicZoneClient, TxtRecord};
+use swarm_domain::certificate::{AcmeSpec, TsigKey, parse_env_vars};
+use swarm_env::{Env, ExponentialBackoff, SubprocessLimits, run_program};
+use swarm_state::View;
 
 /// How long a DNS provider program may take for one record.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(120);

@@ -6,20 +6,20 @@ use std::path::Path;
 use std::process::{Child, Command, Stdio};
 
 use serde_json::json;
+use swarm_domain::certificate::{
+    ACME, ACME_SERVER, ACME_URL, CertificateProgress, ProxyCertificateInfo, StoredAcmeRecordKind,
+};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{Labels, Revision, ServiceSpec};
+use swarm_env::AsyncTaskScope;
+use swarm_state::fixtures::{self, cluster, create, network, service, version};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::domain::certificate::{
-    ACME, ACME_SERVER, ACME_URL, CertificateProgress, ProxyCertificateInfo, StoredAcmeRecordKind,
-};
-use crate::domain::secret::Sensitive;
-use crate::domain::{Labels, Revision, ServiceSpec};
-use crate::env::AsyncTaskScope;
-use crate::state::fixtures::{self, cluster, create, network, service, version};
 
 /// A certificate for 127.0.0.1, that of its issuer, and its key.
-const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/transport/tests/webhook.pem");
+const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../transport/tests/webhook.pem");
 const TEST_TIMEOUT: Duration = Duration::from_secs(60);
 const SHOP: &str = "shop.a.test";
 /// The host whose challenges fail.

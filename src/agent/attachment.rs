@@ -6,13 +6,13 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::{Position, TaskId, TaskState, TaskStatus};
+use swarm_runtime::{Error, NameServerChange};
 use tokio::sync::{Notify, watch};
 
 use super::runner::TaskRunnerContext;
 use super::step::DesiredTaskState;
 use super::worker::TaskAssignment;
-use crate::domain::{Position, TaskId, TaskState, TaskStatus};
-use crate::runtime::{Error, NameServerChange};
 
 /// How long an IP address in an attachable network stays reserved for a standalone container that does not exist yet.
 const RESERVATION_TTL: Duration = Duration::from_secs(60);

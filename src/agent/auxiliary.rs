@@ -4,9 +4,9 @@
 //! The pause container holds the network namespace and lives as long as the task. A sidecar is restarted when it exits;
 //! an init container that fails makes the task fail.
 
-use crate::domain::container::auxiliary::{AuxiliaryRole, Companion};
-use crate::runtime::group::PAUSE_CONTAINER;
-use crate::runtime::{AuxiliaryContainer, ContainerHealth, ContainerPhase};
+use swarm_domain::container::auxiliary::{AuxiliaryRole, Companion};
+use swarm_runtime::group::PAUSE_CONTAINER;
+use swarm_runtime::{AuxiliaryContainer, ContainerHealth, ContainerPhase};
 
 /// The next action for a task's auxiliary containers. Index 0 is the pause container; the init containers and sidecars
 /// follow.

@@ -22,15 +22,16 @@ use std::time::Duration;
 use tokio::sync::Notify;
 
 pub(super) use self::fetcher::ClusterImageFetcher;
+use swarm_domain::cluster_image::ContentDigest;
+use swarm_domain::cluster_image::blob_store::BlobStoreError;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_runtime::Runtime;
+use swarm_transport::ManagerLink;
+
 use self::locks::KeyedLocks;
 use self::store::BlobStore;
 use super::AgentDependencies;
 use super::shared_state::SharedState;
-use crate::domain::cluster_image::ContentDigest;
-use crate::domain::cluster_image::blob_store::BlobStoreError;
-use crate::env::{AsyncTaskScope, Env};
-use crate::runtime::Runtime;
-use crate::transport::ManagerLink;
 
 /// The name of the blob store's directory in the agent's data directory.
 const STORE_DIRECTORY: &str = "blobs";
@@ -40,11 +41,11 @@ const STORE_DIRECTORY: &str = "blobs";
 ///
 /// # Errors
 /// Fails if a file cannot be listed or removed.
-pub(crate) fn remove_data_except_held_blobs(data_dir: &Path) -> std::io::Result<()> {
+pub fn remove_data_except_held_blobs(data_dir: &Path) -> std::io::Result<()> {
     let store = data_dir.join(STORE_DIRECTORY);
     let held = store.join(store::BlobRetention::Held.directory());
     if !std::fs::read_dir(&held).is_ok_and(|mut blobs| blobs.next().is_some()) {
-        return crate::env::files::remove_dir(data_dir);
+        return swarm_env::files::remove_dir(data_dir);
     }
     for entry in std::fs::read_dir(data_dir)?.chain(std::fs::read_dir(&store)?) {
         let entry = entry?;

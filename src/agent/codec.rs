@@ -3,11 +3,10 @@
 use std::net::SocketAddr;
 
 use prost::Message as _;
-
-use crate::domain::node::assignment::AssignmentDiff;
-use crate::domain::{NodeId, Position, TaskId, TaskStatus};
-use crate::wire::node::{ManagerAddr, Managers, TaskReport};
-use crate::wire::types;
+use swarm_domain::node::assignment::AssignmentDiff;
+use swarm_domain::{NodeId, Position, TaskId, TaskStatus};
+use swarm_wire::node::{ManagerAddr, Managers, TaskReport};
+use swarm_wire::types;
 
 /// Encodes a change to this node's task assignments as Protobuf bytes.
 pub(super) fn encode_diff(diff: &AssignmentDiff) -> Vec<u8> {

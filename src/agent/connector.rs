@@ -11,6 +11,11 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use swarm_domain::NodeId;
+use swarm_domain::cluster::timing::Timing;
+use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff, LogThrottle};
+use swarm_runtime::Runtime;
+use swarm_transport::{LinkError, ManagerLink};
 use tokio::sync::mpsc;
 
 use super::session::{ManagerSession, SessionEndReason};
@@ -18,11 +23,6 @@ use super::session_migration::SessionMigrationBackoff;
 use super::shared_state::SharedState;
 use super::tunnels::TunnelServer;
 use super::usage::PendingUsageQuery;
-use crate::domain::NodeId;
-use crate::domain::cluster::timing::Timing;
-use crate::env::{AsyncTaskScope, Env, ExponentialBackoff, LogThrottle};
-use crate::runtime::Runtime;
-use crate::transport::{LinkError, ManagerLink};
 
 /// If a manager has not responded after this time, the next one is tried in parallel (the Connection Attempt Delay of RFC
 /// 8305, section 5).

@@ -8,13 +8,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::Format;
+use swarm_domain::container::resources::Resources;
+use swarm_domain::node::{Description, Platform};
+use swarm_env::Env;
+use swarm_runtime::Runtime;
+
 use super::csi::CsiReport;
 use super::shared_state::{NetworkStatus, SharedState};
-use crate::domain::Format;
-use crate::domain::container::resources::Resources;
-use crate::domain::node::{Description, Platform};
-use crate::env::Env;
-use crate::runtime::Runtime;
 
 /// Interval at which the engine's description is refreshed, to find changes that cause no event (labels, plugins).
 const REFRESH_INTERVAL: Duration = Duration::from_secs(20);
@@ -151,7 +152,7 @@ pub(super) fn machine(env: &Env) -> Description {
 mod tests {
     #[test]
     fn machine_without_engine_has_name_and_size() {
-        let machine = super::machine(&crate::env::Env::system());
+        let machine = super::machine(&swarm_env::Env::system());
         assert!(!machine.hostname.is_empty());
         assert!(machine.resources.nano_cpus >= 1_000_000_000);
         assert!(machine.resources.memory_bytes > 1 << 20);

@@ -2,8 +2,9 @@
 
 use std::path::PathBuf;
 
+use swarm_domain::node::usage::DirectoryDiskSpace;
+
 use super::AgentHandle;
-use crate::domain::node::usage::DirectoryDiskSpace;
 
 impl AgentHandle {
     /// The directory in which the engine keeps containers and volumes; `None` if the engine does not respond.

@@ -9,10 +9,11 @@
 
 use std::time::Duration;
 
+use swarm_domain::ServiceId;
+use swarm_domain::cluster::timing::Timing;
+use swarm_env::Env;
+
 use super::shared_state::SharedState;
-use crate::domain::ServiceId;
-use crate::domain::cluster::timing::Timing;
-use crate::env::Env;
 
 /// How long a task waits for in-flight requests from reverse proxies to finish.
 const PROXY_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);

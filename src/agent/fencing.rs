@@ -11,10 +11,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::AssignmentSet;
+use swarm_env::{Env, Instant};
+
 use super::AgentSettings;
 use super::shared_state::SharedState;
-use crate::domain::AssignmentSet;
-use crate::env::{Env, Instant};
 
 /// Name of the file in the run directory that stores the time of the last acknowledged heartbeat.
 const HEARTBEAT_FILE: &str = "heard";

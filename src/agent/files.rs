@@ -12,18 +12,19 @@ use std::os::unix::fs::{
 };
 use std::path::{Path, PathBuf};
 
-use super::subpaths;
-use super::worker::TaskRunnerInputs;
-use crate::domain::TaskId;
-use crate::domain::container::{DnsConfig, FileTarget};
-use crate::env::ResolverConfig;
-use crate::env::files::private_dir;
-use crate::runtime::group::PAUSE_CONTAINER;
-use crate::runtime::spec::{
+use swarm_domain::TaskId;
+use swarm_domain::container::{DnsConfig, FileTarget};
+use swarm_env::ResolverConfig;
+use swarm_env::files::private_dir;
+use swarm_runtime::group::PAUSE_CONTAINER;
+use swarm_runtime::spec::{
     file_names, image_mounts, secret_files, subpath_directory, subpath_mounts,
 };
-use crate::runtime::template::{self, SecretsAndConfigs};
-use crate::runtime::{ContainerCreationInput, DesiredBridgeNetwork, RootUserMapping};
+use swarm_runtime::template::{self, SecretsAndConfigs};
+use swarm_runtime::{ContainerCreationInput, DesiredBridgeNetwork, RootUserMapping};
+
+use super::subpaths;
+use super::worker::TaskRunnerInputs;
 
 /// Docker's file mode for a secret or config without a mode.
 const DEFAULT_MODE: u32 = 0o444;
@@ -246,8 +247,9 @@ fn resolv_conf(
 mod tests {
     use std::net::Ipv4Addr;
 
+    use swarm_domain::network::Subnet;
+
     use super::*;
-    use crate::domain::network::Subnet;
 
     fn network() -> DesiredBridgeNetwork {
         DesiredBridgeNetwork {

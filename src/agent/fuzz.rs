@@ -1,10 +1,11 @@
 //! Access of the fuzz tests to the agent's encoders and decoders.
 
+use swarm_domain::AssignmentSet;
+
 use super::codec;
-use crate::domain::AssignmentSet;
 
 /// Decodes bytes as each type in the journal, and encodes the results again.
-pub(crate) fn journal(bytes: &[u8]) {
+pub fn journal(bytes: &[u8]) {
     if let Some(diff) = codec::decode_diff(bytes) {
         let encoded = codec::encode_diff(&diff);
         assert_eq!(codec::decode_diff(&encoded), Some(diff.clone()));

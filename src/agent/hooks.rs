@@ -3,10 +3,11 @@
 use std::net::IpAddr;
 use std::time::Duration;
 
+use swarm_domain::container::hook::HookAction;
+use swarm_env::Env;
+use swarm_runtime::{Error, Runtime};
+
 use super::probe::probe_once;
-use crate::domain::container::hook::HookAction;
-use crate::env::Env;
-use crate::runtime::{Error, Runtime};
 
 /// The part of a container's stop grace period that is reserved for stopping the container, however long its pre-stop
 /// hooks take.

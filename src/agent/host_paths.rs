@@ -5,10 +5,11 @@ use std::io;
 use std::os::unix::fs::{FileTypeExt as _, PermissionsExt as _};
 use std::path::Path;
 
+use swarm_domain::volume::host_path::HostPathType;
+use swarm_domain::volume::subpath::MissingSubpathPolicy;
+use swarm_runtime::spec::HostPathMount;
+
 use super::subpaths::open_beneath;
-use crate::domain::volume::host_path::HostPathType;
-use crate::domain::volume::subpath::MissingSubpathPolicy;
-use crate::runtime::spec::HostPathMount;
 
 /// Creates the missing host directories or file of a bind mount's source, if the mount's options request that, and then
 /// validates the source.
@@ -87,8 +88,9 @@ fn create_file(path: &Path) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::admission::MountAccess;
+
     use super::*;
-    use crate::domain::admission::MountAccess;
 
     fn mount(root: &Path, kind: HostPathType) -> HostPathMount {
         let root = root.to_str().unwrap().to_owned();

@@ -10,15 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::node::{LocalImage, LocalImages};
+use swarm_domain::volume::image_volume::ImageVolumes;
+use swarm_domain::{AssignmentSet, TaskState};
+use swarm_env::Env;
+use swarm_runtime::{EngineImageIds, Error, Runtime};
+use swarm_transport::{Tunnel, TunnelError};
 use tokio::sync::watch;
 
 use super::shared_state::SharedState;
-use crate::domain::node::{LocalImage, LocalImages};
-use crate::domain::volume::image_volume::ImageVolumes;
-use crate::domain::{AssignmentSet, TaskState};
-use crate::env::Env;
-use crate::runtime::{EngineImageIds, Error, Runtime};
-use crate::transport::{Tunnel, TunnelError};
 
 /// An image pull that makes no progress for this long counts as failed; the manager then tries again, perhaps on another
 /// node. The timeout is long because the engine reports no progress for layers that are queued behind the layers of other
@@ -99,7 +99,7 @@ async fn volumes_of_images(
 /// The active tasks whose images have no digest, with the names of their images and services.
 fn tasks_without_digest(
     set: &AssignmentSet,
-) -> impl Iterator<Item = (crate::domain::TaskId, &str, &str)> {
+) -> impl Iterator<Item = (swarm_domain::TaskId, &str, &str)> {
     set.tasks().filter(|task| task.desired <= TaskState::Running).filter_map(|task| {
         let spec = &set.spec(task.service, task.spec)?.spec;
         let image = spec.task_template.container_spec.image.as_str();
@@ -126,13 +126,14 @@ fn compare(set: &AssignmentSet, found: &EngineImageIds) -> LocalImages {
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
-    use crate::domain::node::assignment::AssignmentItem;
-    use crate::domain::task::{CrashLoopState, Slot};
-    use crate::domain::{
+    use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
+    use swarm_domain::node::assignment::AssignmentItem;
+    use swarm_domain::task::{CrashLoopState, Slot};
+    use swarm_domain::{
         Meta, Position, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskStatus, Timestamp,
     };
+
+    use super::*;
 
     fn assigned(number: u8, image: &str) -> [AssignmentItem; 2] {
         let service = ServiceId::from_bytes([number; 16]);
@@ -145,7 +146,7 @@ mod tests {
             spec: Arc::new(spec),
             mount_scope,
             volume_limits: VolumeLimits::new(),
-            route_claims: crate::domain::route::RouteHostOwnership::default(),
+            route_claims: swarm_domain::route::RouteHostOwnership::default(),
         };
         let task = Task {
             id: TaskId::from_bytes([number; 16]),

@@ -17,14 +17,15 @@ use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use swarm_domain::certificate::CERTIFICATE;
+use swarm_domain::container::{PullOptions, RegistryAuth};
+use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::text::hex;
+use swarm_domain::{AssignmentSet, NodeId, Secret, ServiceSpec, SpecVersion, TaskId, TaskStatus};
+use swarm_env::{AppendOnlyFile, Entropy, Env, InjectedBug, crypto::EncryptionKey, files};
+
 use super::codec;
-use crate::domain::certificate::CERTIFICATE;
-use crate::domain::container::{PullOptions, RegistryAuth};
-use crate::domain::node::assignment::{AssignmentDiff, AssignmentItem};
-use crate::domain::secret::Sensitive;
-use crate::domain::text::hex;
-use crate::domain::{AssignmentSet, NodeId, Secret, ServiceSpec, SpecVersion, TaskId, TaskStatus};
-use crate::env::{AppendOnlyFile, Entropy, Env, InjectedBug, crypto::EncryptionKey, files};
 
 const MAGIC: &[u8; 8] = b"swarmlg1";
 const RECORD_HEADER_LEN: usize = 8;

@@ -9,6 +9,9 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::join_all;
+use swarm_domain::TaskId;
+use swarm_env::Env;
+use swarm_runtime::{Container, ContainerPhase, Runtime};
 use tokio::sync::watch;
 
 use super::files::TaskFiles;
@@ -17,9 +20,6 @@ use super::image_mounts::ImageMountStore;
 use super::shared_state::ClusterLeaveProgress;
 use super::stop_order::TaskStopOrdering;
 use super::{AgentHandle, JOURNAL_FILE, JOURNAL_KEY_FILE, MAX_CONCURRENT_OPERATIONS, network};
-use crate::domain::TaskId;
-use crate::env::Env;
-use crate::runtime::{Container, ContainerPhase, Runtime};
 
 /// How long the agent's async tasks may take to end when the node leaves the cluster. The managers wait equally long
 /// before they reschedule the node's service tasks, or longer if one of these has a longer stop grace period.

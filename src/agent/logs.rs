@@ -16,16 +16,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use swarm_domain::task::log_filter::LogFilter;
+use swarm_domain::{NodeId, TaskId, Timestamp};
+use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff};
+use swarm_runtime::{ContainerLogOptions, Error, LogLine, Runtime};
+use swarm_transport::ManagerLink;
+use swarm_wire::node::{LogMessage, LogRequest};
 use tokio::sync::mpsc;
 
 use self::filtered::FilteredContainerLog;
 use super::shared_state::SharedState;
-use crate::domain::task::log_filter::LogFilter;
-use crate::domain::{NodeId, TaskId, Timestamp};
-use crate::env::{AsyncTaskScope, Env, ExponentialBackoff};
-use crate::runtime::{ContainerLogOptions, Error, LogLine, Runtime};
-use crate::transport::ManagerLink;
-use crate::wire::node::{LogMessage, LogRequest};
 
 /// Maximum number of concurrent log subscriptions in the agent's session with a manager; further ones are refused.
 pub(super) const MAX_SUBSCRIPTIONS: usize = 256;
@@ -139,7 +139,7 @@ async fn connect(env: &Env, link: &dyn ManagerLink, addr: SocketAddr) -> mpsc::S
     }
 }
 
-fn options(wire: &crate::wire::node::LogOptions) -> ContainerLogOptions {
+fn options(wire: &swarm_wire::node::LogOptions) -> ContainerLogOptions {
     ContainerLogOptions {
         follow: wire.follow,
         tail: wire.tail_set.then_some(wire.tail),

@@ -9,15 +9,15 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::network::BRIDGE_PREFIX;
+use swarm_domain::{AssignmentSet, Network, NetworkId, NodeId, Position};
+use swarm_env::{Env, ExponentialBackoff};
+use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope};
+use swarm_runtime::{DesiredBridgeNetwork, Runtime};
 use tokio::sync::watch;
 
 use super::overlay_driver::OverlayDriver;
 use super::shared_state::{NetworkStatus, SharedState};
-use crate::domain::network::BRIDGE_PREFIX;
-use crate::domain::{AssignmentSet, Network, NetworkId, NodeId, Position};
-use crate::env::{Env, ExponentialBackoff};
-use crate::overlay::{self, NetworkApplyReport, NetworkReconcileScope};
-use crate::runtime::{DesiredBridgeNetwork, Runtime};
 
 /// Interval of full resyncs, which find changes that other programs made to the kernel's network configuration.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
@@ -73,11 +73,14 @@ pub(super) fn desired_networks(
             let mtu = match network.mtu {
                 0 => mtu,
                 // As in Docker, the user's number includes the tunnel's headers.
-                own => overlay::inner_mtu(own.into(), local),
+                own => swarm_overlay::inner_mtu(own.into(), local),
             };
             let is_sealed = network.is_encrypted() || inside.is_some();
-            let sealing =
-                if is_sealed { overlay::encryption_overhead(inside.unwrap_or(local)) } else { 0 };
+            let sealing = if is_sealed {
+                swarm_overlay::encryption_overhead(inside.unwrap_or(local))
+            } else {
+                0
+            };
             let plan = DesiredBridgeNetwork {
                 name: format!("{BRIDGE_PREFIX}{}", network.name),
                 bridge: format!("ov{}", network.vni),
@@ -255,7 +258,7 @@ impl NetworkReconciler {
         &self,
         set: &AssignmentSet,
         view: NetworkReconcileScope,
-    ) -> Result<NetworkApplyReport, overlay::Error> {
+    ) -> Result<NetworkApplyReport, swarm_overlay::Error> {
         let local = Arc::clone(&self.shared.local.borrow());
         self.overlay_driver.apply(set, &local, view).await
     }

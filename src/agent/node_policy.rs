@@ -9,14 +9,15 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use super::host_paths;
-use crate::domain::SpecPolicy;
-use crate::domain::admission::{
+use swarm_domain::SpecPolicy;
+use swarm_domain::admission::{
     AllowedMountPaths, HostPathSensitivity, MountAccess, VolumeHostPathLimit, VolumeLimits,
     normalise, volume_path,
 };
-use crate::runtime::spec::{self, BindSource, HostPathMount};
-use crate::runtime::{ContainerCreationInput, Error, Runtime};
+use swarm_runtime::spec::{self, BindSource, HostPathMount};
+use swarm_runtime::{ContainerCreationInput, Error, Runtime};
+
+use super::host_paths;
 
 /// Enforces this node's admission policy for containers, such as the permitted host mounts.
 #[derive(Clone, Debug)]

@@ -5,11 +5,10 @@ use std::fmt::Debug;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use async_trait::async_trait;
+use swarm_domain::network::tunnel::TunnelEndpoint;
+use swarm_domain::{AssignmentSet, ServiceId, TaskId};
+use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope, RejectedFlow};
 use tokio::net::TcpSocket;
-
-use crate::domain::network::tunnel::TunnelEndpoint;
-use crate::domain::{AssignmentSet, ServiceId, TaskId};
-use crate::overlay::{self, NetworkApplyReport, NetworkReconcileScope, RejectedFlow};
 
 /// The agent's interface to the overlay network between nodes.
 #[async_trait]
@@ -24,7 +23,7 @@ pub trait OverlayDriver: Send + Sync + Debug {
         set: &AssignmentSet,
         local: &BTreeMap<TaskId, bool>,
         view: NetworkReconcileScope,
-    ) -> Result<NetworkApplyReport, overlay::Error>;
+    ) -> Result<NetworkApplyReport, swarm_overlay::Error>;
 
     /// Prepares the host for the first network with IPv6 addresses, before the engine creates it.
     fn expect_ipv6(&self) {}
@@ -86,17 +85,17 @@ pub trait OverlayDriver: Send + Sync + Debug {
     ///
     /// # Errors
     /// The same errors as [`Self::apply`].
-    async fn teardown(&self) -> Result<(), overlay::Error>;
+    async fn teardown(&self) -> Result<(), swarm_overlay::Error>;
 }
 
 #[async_trait]
-impl OverlayDriver for overlay::OverlayHandle {
+impl OverlayDriver for swarm_overlay::OverlayHandle {
     async fn apply(
         &self,
         set: &AssignmentSet,
         local: &BTreeMap<TaskId, bool>,
         depth: NetworkReconcileScope,
-    ) -> Result<NetworkApplyReport, overlay::Error> {
+    ) -> Result<NetworkApplyReport, swarm_overlay::Error> {
         Self::apply(self, set, local, depth).await
     }
 
@@ -150,7 +149,7 @@ impl OverlayDriver for overlay::OverlayHandle {
         Self::connections_to(self, to)
     }
 
-    async fn teardown(&self) -> Result<(), overlay::Error> {
+    async fn teardown(&self) -> Result<(), swarm_overlay::Error> {
         Self::teardown(self).await
     }
 }

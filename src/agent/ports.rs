@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use nix::libc::linger;
 use nix::sys::socket::{setsockopt, sockopt};
+use swarm_domain::TaskId;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_runtime::{Runtime, spec};
+use swarm_transport::{Tunnel, TunnelError};
+use swarm_wire::node::TaskPort;
 use tokio::net::TcpStream;
 
 use super::shared_state::SharedState;
-use crate::domain::TaskId;
-use crate::env::{AsyncTaskScope, Env};
-use crate::runtime::{Runtime, spec};
-use crate::transport::{Tunnel, TunnelError};
-use crate::wire::node::TaskPort;
 
 /// How long a task may take to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);

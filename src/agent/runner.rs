@@ -24,6 +24,13 @@ use std::cmp::Ordering;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::task::condition::TaskCondition;
+use swarm_domain::{TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff, InjectedBug, Instant};
+use swarm_runtime::{
+    Container, ContainerHealth, ContainerPhase, DesiredBridgeNetwork, Error, Runtime,
+};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::drain;
@@ -37,13 +44,6 @@ use super::step::{
     TaskRunnerOperation, TaskTrafficState, step,
 };
 use super::worker::{TaskAssignment, TaskRunnerInputs};
-use crate::domain::cluster::timing::Timing;
-use crate::domain::task::condition::TaskCondition;
-use crate::domain::{TaskId, TaskState, TaskStatus, Timestamp};
-use crate::env::{AsyncTaskScope, Env, ExponentialBackoff, InjectedBug, Instant};
-use crate::runtime::{
-    Container, ContainerHealth, ContainerPhase, DesiredBridgeNetwork, Error, Runtime,
-};
 
 /// Number of consecutive transient engine errors after which the task fails.
 const MAX_ATTEMPTS: u32 = 6;
@@ -71,7 +71,7 @@ pub(super) struct TaskRunnerContext {
     pub(super) images: super::blobs::ClusterImageFetcher,
     pub(super) files: TaskFiles,
     pub(super) image_mounts: ImageMountStore,
-    pub(super) node: crate::domain::NodeId,
+    pub(super) node: swarm_domain::NodeId,
     pub(super) node_policy: NodeAdmissionPolicyEnforcer,
     pub(super) timing: Timing,
     /// Semaphore that limits how many containers are created or started concurrently; more at a time would only be

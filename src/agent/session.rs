@@ -9,6 +9,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::node::assignment::AssignmentDiff;
+use swarm_domain::node::{Description, Role};
+use swarm_domain::{AssignmentSet, Format, Position, TaskId, TaskStatus};
+use swarm_env::{Env, Failpoint, InjectedBug, Instant};
+use swarm_transport::{AgentSessionStreams, LinkError};
+use swarm_wire::node::agent_message::Kind as ToManager;
+use swarm_wire::node::manager_message::Kind as FromManager;
+use swarm_wire::node::{AgentMessage, Heartbeat, Hello, Leaving, ManagerMessage, Report};
+use swarm_wire::types;
 
 use super::codec;
 use super::connector::ManagerConnector;
@@ -18,15 +27,6 @@ use super::logs::LogSubscriptions;
 use super::session_migration::SessionMigrationBackoff;
 use super::shared_state::{ClusterLeaveProgress, SharedState};
 use super::usage::PendingUsageQuery;
-use crate::domain::node::assignment::AssignmentDiff;
-use crate::domain::node::{Description, Role};
-use crate::domain::{AssignmentSet, Format, Position, TaskId, TaskStatus};
-use crate::env::{Env, Failpoint, InjectedBug, Instant};
-use crate::transport::{AgentSessionStreams, LinkError};
-use crate::wire::node::agent_message::Kind as ToManager;
-use crate::wire::node::manager_message::Kind as FromManager;
-use crate::wire::node::{AgentMessage, Heartbeat, Hello, Leaving, ManagerMessage, Report};
-use crate::wire::types;
 
 /// Maximum number of statuses in one report, which keeps the report well below the message size limit.
 const MAX_STATUSES_PER_REPORT: usize = 1000;
@@ -55,7 +55,7 @@ pub(super) enum SessionEndReason {
     #[error("the manager sent an invalid message: {0}")]
     InvalidMessage(String),
     #[error(transparent)]
-    OutOfSequence(#[from] crate::domain::node::assignment::DiffOutOfSequence),
+    OutOfSequence(#[from] swarm_domain::node::assignment::DiffOutOfSequence),
     #[error("this node is leaving the swarm")]
     Leaving,
     #[error("the address of this node has changed")]

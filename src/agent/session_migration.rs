@@ -8,9 +8,10 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use swarm_env::ExponentialBackoff;
+
 use super::connector::ManagerConnector;
 use super::session::ManagerSession;
-use crate::env::ExponentialBackoff;
 
 /// Maximum delay between two attempts to move the session to another manager. With it, a manager that never responds
 /// costs one connection attempt every five minutes.

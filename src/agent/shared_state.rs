@@ -9,22 +9,22 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarm_domain::cluster_image::prefetch::ImagePrefetches;
+use swarm_domain::network::tunnel::TunnelEndpoint;
+use swarm_domain::node::connectivity::{ConnectivityFailures, ProxyStatus};
+use swarm_domain::node::usage::{DirectoryDiskSpace, ProxyTraffic, Usage};
+use swarm_domain::node::{Description, LocalImages, ReportedAlarm, Role, TakenPorts};
+use swarm_domain::task::ContainerStatus;
+use swarm_domain::volume::image_volume::ImageVolumes;
+use swarm_domain::volume::{BackupState, ReportedVolume};
+use swarm_domain::{AssignmentSet, NetworkId, NodeId, Position, TaskId, TaskState, TaskStatus};
+use swarm_env::{AsyncTaskScope, Instant};
+use swarm_runtime::DesiredBridgeNetwork;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::fencing::LeaderContact;
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
 use super::volume::digest_cache::DigestCaches;
-use crate::domain::cluster_image::prefetch::ImagePrefetches;
-use crate::domain::network::tunnel::TunnelEndpoint;
-use crate::domain::node::connectivity::{ConnectivityFailures, ProxyStatus};
-use crate::domain::node::usage::{DirectoryDiskSpace, ProxyTraffic, Usage};
-use crate::domain::node::{Description, LocalImages, ReportedAlarm, Role, TakenPorts};
-use crate::domain::task::ContainerStatus;
-use crate::domain::volume::image_volume::ImageVolumes;
-use crate::domain::volume::{BackupState, ReportedVolume};
-use crate::domain::{AssignmentSet, NetworkId, NodeId, Position, TaskId, TaskState, TaskStatus};
-use crate::env::{AsyncTaskScope, Instant};
-use crate::runtime::DesiredBridgeNetwork;
 
 /// Capacity of the queue of journal entries; writers wait while the queue is full.
 const JOURNAL_QUEUE_CAPACITY: usize = 1024;

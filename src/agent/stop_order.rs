@@ -4,12 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use swarm_domain::container::hook::{HookAction, Hooks};
+use swarm_domain::service::DEPENDS_ON;
+use swarm_domain::{AssignmentSet, Nanos, Task, TaskId};
+use swarm_runtime::spec;
 use tokio::sync::watch;
-
-use crate::domain::container::hook::{HookAction, Hooks};
-use crate::domain::service::DEPENDS_ON;
-use crate::domain::{AssignmentSet, Nanos, Task, TaskId};
-use crate::runtime::spec;
 
 /// The time that stopping a container may take in addition to its grace period.
 const STOP_OVERHEAD: Duration = Duration::from_secs(5);

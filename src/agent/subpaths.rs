@@ -14,10 +14,9 @@ use nix::errno::Errno;
 use nix::fcntl::{OFlag, open, openat, readlinkat};
 use nix::mount::{MntFlags, MsFlags, umount2};
 use nix::sys::stat::{Mode, mkdirat};
-
-use crate::domain::volume::subpath::MissingSubpathPolicy;
-use crate::runtime::EngineVolume;
-use crate::runtime::spec::SubpathMount;
+use swarm_domain::volume::subpath::MissingSubpathPolicy;
+use swarm_runtime::EngineVolume;
+use swarm_runtime::spec::SubpathMount;
 
 /// The maximum number of symbolic links in one path, as in Linux.
 const MAX_SYMBOLIC_LINKS: usize = 40;

@@ -12,25 +12,25 @@ mod session;
 pub(super) mod world;
 
 use serde_json::{Value, json};
+use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::node::assignment::AssignmentItem;
+use swarm_domain::secret::{PayloadSpec, Sensitive};
+use swarm_domain::task::{CrashLoopState, Slot};
+use swarm_domain::{
+    Meta, Position, Secret, SecretId, ServiceId, ServiceSpec, SpecVersion, Task, TaskState,
+    TaskStatus, Timestamp,
+};
+use swarm_runtime::model::{EngineAvailability, RecordedEngineCall};
+use swarm_runtime::{
+    ContainerCreationInput, ContainerHealth, ContainerPhase, NodeInfo, PauseState,
+};
+use swarm_wire::node::Trust;
+use swarm_wire::node::manager_message::Kind as ToAgent;
 
 use std::time::Duration;
 
 use super::*;
-use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
-use crate::domain::container::RegistryAuth;
-use crate::domain::node::assignment::AssignmentItem;
-use crate::domain::secret::{PayloadSpec, Sensitive};
-use crate::domain::task::{CrashLoopState, Slot};
-use crate::domain::{
-    Meta, Position, Secret, SecretId, ServiceId, ServiceSpec, SpecVersion, Task, TaskState,
-    TaskStatus, Timestamp,
-};
-use crate::runtime::model::{EngineAvailability, RecordedEngineCall};
-use crate::runtime::{
-    ContainerCreationInput, ContainerHealth, ContainerPhase, NodeInfo, PauseState,
-};
-use crate::wire::node::Trust;
-use crate::wire::node::manager_message::Kind as ToAgent;
 use world::{AgentRun, FakeManager, LONG, NODE, TestNode};
 
 fn task(number: u8, desired: TaskState) -> Task {
@@ -76,7 +76,7 @@ fn set(index: u64, tasks: &[(Task, Value)]) -> AssignmentSet {
             spec: Arc::new(spec),
             mount_scope: AllowedMountPaths::default(),
             volume_limits: VolumeLimits::new(),
-            route_claims: crate::domain::route::RouteHostOwnership::default(),
+            route_claims: swarm_domain::route::RouteHostOwnership::default(),
         })));
     }
     set

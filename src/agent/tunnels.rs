@@ -5,6 +5,12 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use swarm_domain::NodeId;
+use swarm_domain::admission::MountAccess;
+use swarm_env::AsyncTaskScope;
+use swarm_transport::{ManagerLink, Tunnel, TunnelError};
+use swarm_wire::node::line_request::Kind;
+use swarm_wire::node::{LineCall, LineFrame, LineHead, LineRequest};
 use tokio::sync::Semaphore;
 
 use super::connectivity::tunnel_port;
@@ -12,12 +18,6 @@ use super::csi::CsiPlugins;
 use super::images;
 use super::ports;
 use super::volume::VolumeManager;
-use crate::domain::NodeId;
-use crate::domain::admission::MountAccess;
-use crate::env::AsyncTaskScope;
-use crate::transport::{ManagerLink, Tunnel, TunnelError};
-use crate::wire::node::line_request::Kind;
-use crate::wire::node::{LineCall, LineFrame, LineHead, LineRequest};
 
 /// Maximum number of concurrent tunnels: many users may exec into the containers of one node.
 const MAX_TUNNELS: usize = 256;

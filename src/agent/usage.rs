@@ -17,17 +17,15 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::node::usage::{Disk, NodeUsage, Usage, UsageQuery, UsageReportKind, UsageTotals};
+use swarm_domain::{NodeId, ServiceId, TaskId};
+use swarm_env::{AsyncTaskScope, Env, Instant};
+use swarm_wire::node::agent_message::Kind;
+use swarm_wire::node::{AgentMessage, UsageReport, UsageRequest};
 use tokio::sync::mpsc;
 
 use super::overlay_driver::OverlayDriver;
 use super::shared_state::SharedState;
-use crate::domain::node::usage::{
-    Disk, NodeUsage, Usage, UsageQuery, UsageReportKind, UsageTotals,
-};
-use crate::domain::{NodeId, ServiceId, TaskId};
-use crate::env::{AsyncTaskScope, Env, Instant};
-use crate::wire::node::agent_message::Kind;
-use crate::wire::node::{AgentMessage, UsageReport, UsageRequest};
 use billing::CumulativeUsageStore;
 use connection_rates::ServiceConnectionRates;
 use history::UsageHistory;

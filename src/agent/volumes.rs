@@ -11,13 +11,14 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::shared_state::SharedState;
-use crate::domain::Timestamp;
-use crate::domain::volume::{
+use swarm_domain::Timestamp;
+use swarm_domain::volume::{
     BackupState, ReportedVolume, VOLUMES_MAX, is_anonymous_name, options_digest,
 };
-use crate::env::{AsyncTaskScope, Env};
-use crate::runtime::{EngineVolume, Runtime};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_runtime::{EngineVolume, Runtime};
+
+use super::shared_state::SharedState;
 
 /// Interval between two listings of the engine's volumes, which find volumes that were created or removed directly in the
 /// engine.

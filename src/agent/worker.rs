@@ -7,16 +7,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
+use swarm_domain::{AssignmentSet, Config, Secret, ServiceSpec, Task, TaskId, TaskState};
+use swarm_env::InjectedBug;
+use swarm_runtime::{ContainerChangeHint, spec};
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::attachment::NetworkAttachmentTaskRunner;
 use super::fencing::LeaderContact;
 use super::runner::{TaskRunner, TaskRunnerContext};
 use super::step::{DesiredTaskState, ObservedContainer};
-use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
-use crate::domain::{AssignmentSet, Config, Secret, ServiceSpec, Task, TaskId, TaskState};
-use crate::env::InjectedBug;
-use crate::runtime::{ContainerChangeHint, spec};
 
 /// Capacity of each of the worker's two notification queues. One reports task runners that have finished; the other
 /// reports containers whose tasks are not assigned to this node.
@@ -38,7 +38,7 @@ pub(super) struct TaskRunnerInputs {
 impl TaskRunnerInputs {
     /// The cluster networks that the task joins; none for a task that uses a network of the engine
     /// itself.
-    pub(super) fn networks(&self) -> impl Iterator<Item = crate::domain::NetworkId> + '_ {
+    pub(super) fn networks(&self) -> impl Iterator<Item = swarm_domain::NetworkId> + '_ {
         let joins = spec::engine_network(&self.spec).is_none();
         self.task.addresses.iter().filter(move |_| joins).map(|address| address.network)
     }
@@ -219,7 +219,7 @@ impl TaskRunnerSupervisor {
         &mut self,
         task: TaskId,
         wanted: TaskAssignment,
-        known: (crate::domain::TaskStatus, ObservedContainer),
+        known: (swarm_domain::TaskStatus, ObservedContainer),
     ) {
         let (wanted, receiver) = watch::channel(wanted);
         let hint = Arc::new(Notify::new());
@@ -279,11 +279,7 @@ impl TaskRunnerSupervisor {
             inputs: None,
             contact: LeaderContact::default(),
         };
-        self.spawn(
-            task,
-            wanted,
-            (crate::domain::TaskStatus::default(), ObservedContainer::Unknown),
-        );
+        self.spawn(task, wanted, (swarm_domain::TaskStatus::default(), ObservedContainer::Unknown));
     }
 }
 

@@ -1,13 +1,13 @@
 //! Tests of webhooks against a real HTTP server.
 
 use serde_json::Value;
+use swarm_domain::cluster::alert::{Alert, AlertMetric, AlertSubject};
+use swarm_env::AsyncTaskScope;
+use swarm_state::fixtures::{cluster, put};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 
 use super::*;
-use crate::domain::cluster::alert::{Alert, AlertMetric, AlertSubject};
-use crate::env::AsyncTaskScope;
-use crate::state::fixtures::{cluster, put};
 
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);
 
@@ -54,7 +54,7 @@ async fn webhook_receives_firing_and_resolution_once() {
     let busy = Alert { name: "busy".to_owned(), cpu: Some(90), webhook, ..Alert::default() };
     (founded.format, founded.spec.alerts) = (Format::ALERTS, Some(vec![busy]));
     founded.firing = vec![firing()];
-    let network = crate::state::fixtures::network(1);
+    let network = swarm_state::fixtures::network(1);
     let changes = vec![put(founded, Precondition::Absent), put(network, Precondition::Absent)];
     store.propose(None, changes, TEST_TIMEOUT).await.unwrap();
     scope.spawn("webhooks", send_notifications(env.clone(), store.clone()));

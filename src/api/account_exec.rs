@@ -7,16 +7,17 @@ use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Request, StatusCode, Uri};
 use serde_json::json;
+use swarm_app::remote_access;
+use swarm_domain::text::url;
+use swarm_domain::{Task, TaskState};
+use swarm_state::View;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::exec_sessions::ExecAccountAndTask;
+use super::extract::caller_of;
 use super::task_containers::{self, ExecConfig};
 use super::version::ApiVersion;
-use crate::app::{Caller, remote_access};
-use crate::domain::text::url;
-use crate::domain::{Task, TaskState};
-use crate::state::View;
 
 /// A request that is part of an exec session.
 #[derive(Debug, PartialEq, Eq)]
@@ -52,7 +53,7 @@ pub(super) async fn serve(
     mut request: Request<Body>,
     version: Option<ApiVersion>,
 ) -> Result<Response, Error> {
-    let (view, caller) = (ctx.store()?.view(), Caller::of(request.extensions()));
+    let (view, caller) = (ctx.store()?.view(), caller_of(request.extensions()));
     let task = match &step {
         ExecSessionRequest::InspectContainer(name) | ExecSessionRequest::Create(name) => {
             let task = name.split_once('/').map_or(name.as_str(), |(task, _)| task);

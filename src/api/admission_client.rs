@@ -7,17 +7,17 @@ use futures::future::BoxFuture;
 use http::{Request, Response, StatusCode, header};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use swarm_app::admission_webhooks::{
+    AdmissionReview, AdmissionVerdict, AdmissionWebhookClient, WebhookCallError,
+};
+use swarm_domain::ServiceSpec;
+use swarm_domain::access::stack_of;
+use swarm_domain::cluster::admission_webhook::{AdmissionWebhook, AdmissionWebhookKind};
+use swarm_domain::text::hex;
+use swarm_env::{Env, crypto};
 
 use super::oidc_client::NodeControlWithHttp;
 use super::service_spec;
-use crate::app::admission_webhooks::{
-    AdmissionReview, AdmissionVerdict, AdmissionWebhookClient, WebhookCallError,
-};
-use crate::domain::ServiceSpec;
-use crate::domain::access::stack_of;
-use crate::domain::cluster::admission_webhook::{AdmissionWebhook, AdmissionWebhookKind};
-use crate::domain::text::hex;
-use crate::env::{Env, crypto};
 
 /// The request header with the HMAC-SHA256 of the body, in the form that GitHub's webhooks use.
 const SIGNATURE_HEADER: &str = "x-swarm-signature-256";

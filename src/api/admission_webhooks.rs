@@ -6,20 +6,21 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use swarm_api_types::admission_webhooks::{
+    AdmissionWebhookResponse, MutationPreviewRequest, MutationPreviewResponse,
+    SetAdmissionWebhookRequest,
+};
+use swarm_api_types::stacks::DeployStepRejection;
+use swarm_app::admission_webhooks;
+use swarm_domain::Extra;
+use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
+use swarm_domain::secret::Sensitive;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
+use super::json_response::SnapshotResponse as _;
 use super::service_spec;
-use crate::api_types::admission_webhooks::{
-    AdmissionWebhookResponse, MutationPreviewRequest, MutationPreviewResponse,
-    SetAdmissionWebhookRequest,
-};
-use crate::api_types::stacks::DeployStepRejection;
-use crate::app::admission_webhooks;
-use crate::domain::Extra;
-use crate::domain::cluster::admission_webhook::AdmissionWebhook;
-use crate::domain::secret::Sensitive;
 
 /// `GET /x/v1/admission/webhooks`: lists the admission webhooks.
 pub(super) async fn list(

@@ -7,15 +7,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use swarm_app::Caller;
+use swarm_domain::{ServiceId, Timestamp};
+use swarm_health::{AlarmTracker, AlarmTransition, HealthInputs, HealthReport, RaisedAlarm};
+use swarm_raft::Store;
+use swarm_state::View;
+
 use super::ApiDependencies;
 use super::convert::event::ApiEventMessage;
 use super::event_hub::EventHub;
 use super::node_control::NodeDiagnostics;
-use crate::app::Caller;
-use crate::domain::{ServiceId, Timestamp};
-use crate::health::{self, AlarmTracker, AlarmTransition, HealthInputs, HealthReport, RaisedAlarm};
-use crate::raft::Store;
-use crate::state::View;
 
 /// The interval between two checks of this node's alarms. It is short enough for users to see alarms promptly, and long
 /// enough to use little CPU.
@@ -50,7 +51,7 @@ impl AlarmCheckResult {
     /// Builds the health report from the result of this alarm check. The report counts all tasks, so it is built only on
     /// request.
     pub(super) fn report(&self) -> HealthReport {
-        health::report(&self.inputs(), &self.raised)
+        swarm_health::report(&self.inputs(), &self.raised)
     }
 
     /// Removes the alarms that a caller may not see, and builds a health report that covers only the objects that the
@@ -62,14 +63,14 @@ impl AlarmCheckResult {
         let view = self.view.clone().unwrap_or_default();
         let sees = |service| caller.sees_service(&view, service);
         self.keep_visible_alarms(caller);
-        health::report_on_services(&self.inputs(), &self.raised, &sees)
+        swarm_health::report_on_services(&self.inputs(), &self.raised, &sees)
     }
 
     /// Removes the alarms that are not about a service, and builds a health report that covers only that service.
     pub(super) fn restrict_to_service(&mut self, service: ServiceId) -> HealthReport {
         let view = self.view.clone().unwrap_or_default();
         self.raised.retain(|raised| raised.alarm.service(&view) == Some(service));
-        health::report_on_services(&self.inputs(), &self.raised, &|other| other == service)
+        swarm_health::report_on_services(&self.inputs(), &self.raised, &|other| other == service)
     }
 
     /// Removes the alarms that a caller may not see.
@@ -107,7 +108,7 @@ pub(super) fn check(context: &impl AsRef<NodeAlarms>) -> AlarmCheckResult {
     let view = store.as_ref().map(Store::view);
     let facts = HealthInputs { now, local: &diagnostics.local, state: view.as_deref() };
     let mut tracker = alarms.tracker.lock().unwrap_or_else(PoisonError::into_inner);
-    let changes = tracker.update(now, health::alarms(&facts));
+    let changes = tracker.update(now, swarm_health::alarms(&facts));
     let raised = tracker.raised();
     // Events are published under the lock, so that two simultaneous checks cannot swap theirs.
     changes

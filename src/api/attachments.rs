@@ -9,18 +9,18 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{Request, StatusCode, header, request};
 use serde_json::{Map, Value, json};
+use swarm_app::attachments::{
+    self, ExistingContainer, bridge, exists_on_engine, is_predefined, release, reserve,
+};
+use swarm_domain::TaskId;
+use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest, LABEL};
+use swarm_domain::task::{LABEL_NODE, LABEL_SERVICE_NAME};
+use swarm_domain::text::url::escape;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::{ApiRequest, BODY_BYTES_MAX};
 use super::version::{ApiVersion, RequestedVersion, VersionPrefix};
-use crate::app::attachments::{
-    self, ExistingContainer, bridge, exists_on_engine, is_predefined, release, reserve,
-};
-use crate::domain::TaskId;
-use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest, LABEL};
-use crate::domain::task::{LABEL_NODE, LABEL_SERVICE_NAME};
-use crate::domain::text::url::escape;
 
 /// `POST /containers/create`: creates a standalone container, with an address in each cluster network that it joins.
 pub(super) async fn create(

@@ -8,11 +8,11 @@ pub(super) mod key_usage;
 pub(super) mod search;
 
 use http::StatusCode;
+use swarm_app::audit::AuditActor;
+use swarm_state::View;
 
 use super::context::HandlerContext;
 use super::error::Error;
-use crate::app::audit::AuditActor;
-use crate::state::View;
 
 pub(super) use calls::AuditedRequest;
 
@@ -27,7 +27,7 @@ pub(super) enum AuditRecordState {
 
 impl HandlerContext {
     fn local_view(&self) -> Option<View> {
-        self.deps.store.borrow().as_ref().map(crate::raft::Store::view)
+        self.deps.store.borrow().as_ref().map(swarm_raft::Store::view)
     }
 
     /// Writes the audit record of an API request before the request is handled, if this kind of request requires that.

@@ -4,12 +4,12 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use swarm_app::scaling;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::schemas;
-use crate::app::scaling;
 
 /// `POST /x/v1/services/{id}/autoscale`: enables autoscaling of a service, replacing any existing autoscaling policy.
 pub(super) async fn set(

@@ -4,16 +4,16 @@
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
+use swarm_api_types::cluster_backups::{
+    BackupFileResponse, BackupFileSummary, BackupSchedule, BackupsResponse,
+};
+use swarm_app::backups::{self, ClusterBackupFile};
+use swarm_domain::Timestamp;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::node_control::BackupStatus;
-use crate::api_types::cluster_backups::{
-    BackupFileResponse, BackupFileSummary, BackupSchedule, BackupsResponse,
-};
-use crate::app::backups::{self, ClusterBackupFile};
-use crate::domain::Timestamp;
 
 /// `GET /x/v1/backups`: returns the status of the scheduled cluster backups, and the backup files with a summary of each.
 pub(super) async fn list(

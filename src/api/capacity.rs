@@ -2,13 +2,14 @@
 
 use axum::extract::{Path, State};
 use axum::response::Response;
+use swarm_api_types::services::ServiceCapacityResponse;
+use swarm_state::fit::ServiceCapacity;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
+use super::json_response::SnapshotResponse as _;
 use super::lookup;
-use crate::api_types::services::ServiceCapacityResponse;
-use crate::state::fit::ServiceCapacity;
 
 /// Returns the number of running tasks of a service, and how many tasks of that service the cluster has capacity for.
 pub(super) async fn of_service(

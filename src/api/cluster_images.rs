@@ -11,23 +11,24 @@ use futures::StreamExt as _;
 use http::StatusCode;
 use serde::de::DeserializeOwned;
 use serde_json::json;
+use swarm_api_types::cluster_images::{
+    BlobLookupRequest, BlobLookupResponse, BlobUploadStatus, CommitImageRequest,
+    CommitImageResponse, ListedClusterImage,
+};
+use swarm_app::Caller;
+use swarm_app::cluster_images::uploads::{ImagePush, PresentBlobs};
+use swarm_app::cluster_images::{self, ClusterImageStatus};
+use swarm_domain::NodeId;
+use swarm_domain::cluster_image::blob_store::{BlobReceipt, BlobUploadProgress};
+use swarm_domain::cluster_image::content::INDEX_MEDIA_TYPE;
+use swarm_domain::cluster_image::reference::CLUSTER_REGISTRY;
+use swarm_domain::cluster_image::{BlobDescriptor, ClusterImageReference, ContentDigest};
+use swarm_state::View;
 
 use super::context::{HandlerContext, json as answer};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
-use crate::api_types::cluster_images::{
-    BlobLookupRequest, BlobLookupResponse, BlobUploadStatus, CommitImageRequest,
-    CommitImageResponse, ListedClusterImage,
-};
-use crate::app::Caller;
-use crate::app::cluster_images::uploads::{ImagePush, PresentBlobs};
-use crate::app::cluster_images::{self, ClusterImageStatus};
-use crate::domain::NodeId;
-use crate::domain::cluster_image::blob_store::{BlobReceipt, BlobUploadProgress};
-use crate::domain::cluster_image::content::INDEX_MEDIA_TYPE;
-use crate::domain::cluster_image::reference::CLUSTER_REGISTRY;
-use crate::domain::cluster_image::{BlobDescriptor, ClusterImageReference, ContentDigest};
-use crate::state::View;
+use super::json_response::SnapshotResponse as _;
 
 /// `POST /x/v1/repositories/lookup`: returns the layers and configs of an image that need no upload.
 pub(super) async fn lookup(

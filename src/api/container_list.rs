@@ -8,18 +8,18 @@ use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
+use swarm_domain::task::{LABEL_NODE, LABEL_SERVICE_NAME};
+use swarm_domain::text::pattern::SearchPattern;
+use swarm_domain::text::url;
+use swarm_domain::{Labels, NodeId};
+use swarm_health::name_of;
+use swarm_state::View;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::QueryParams;
+use super::extract::caller_of;
 use super::filter::FilterMap;
-use crate::app::Caller;
-use crate::domain::task::{LABEL_NODE, LABEL_SERVICE_NAME};
-use crate::domain::text::pattern::SearchPattern;
-use crate::domain::text::url;
-use crate::domain::{Labels, NodeId};
-use crate::health::name_of;
-use crate::state::View;
 
 /// The maximum number of engines that are queried concurrently.
 const MAX_CONCURRENT_QUERIES: usize = 32;
@@ -49,7 +49,7 @@ impl TaskContainerQuery {
         let is_yes = |value: &String| ["true", "1"].contains(&value.as_str());
         let is_it = filters.values("is-task").iter().any(is_yes);
         let view = ctx.deps.store.borrow().as_ref().filter(|_| is_it)?.view();
-        let allowed = Caller::of(request.extensions()).authorize_engine_access();
+        let allowed = caller_of(request.extensions()).authorize_engine_access();
         Some(allowed.map(|()| Self { view, params, filters }).map_err(Error::from))
     }
 

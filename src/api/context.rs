@@ -2,6 +2,17 @@
 
 use std::sync::Arc;
 
+use swarm_api_types::accounts::RemoteApiPortStatus;
+use swarm_app::App;
+use swarm_app::accounts::wait_for_remote_api;
+use swarm_app::audit::AuditDeduplicationCache;
+use swarm_app::local_images::FailedImageLookups;
+use swarm_app::logins::issuers::IssuerCache;
+use swarm_app::one_off::OneOffSessionRegistry;
+use swarm_app::volumes::maintenance::VolumeLocks;
+use swarm_env::AsyncTaskScope;
+use swarm_raft::Store;
+
 use super::admission_client::HttpAdmissionClient;
 use super::alarms::{self, NodeAlarms};
 use super::engine::LocalEngineClient;
@@ -15,19 +26,9 @@ use super::rate_limit::RateLimiters;
 use super::stack_job_runner::StackJobs;
 use super::view_history::RecentStateSnapshots;
 use super::{ApiDependencies, NodeControlWithHttp};
-use crate::api_types::accounts::RemoteApiPortStatus;
-use crate::app::App;
-use crate::app::accounts::wait_for_remote_api;
-use crate::app::audit::AuditDeduplicationCache;
-use crate::app::local_images::FailedImageLookups;
-use crate::app::logins::issuers::IssuerCache;
-use crate::app::one_off::OneOffSessionRegistry;
-use crate::app::volumes::maintenance::VolumeLocks;
-use crate::env::AsyncTaskScope;
-use crate::raft::Store;
 
 pub(super) use super::json_response::json;
-pub(super) use crate::app::RequestStateSnapshot;
+pub(super) use swarm_app::RequestStateSnapshot;
 
 /// The context that every handler gets. Cheap to clone.
 #[derive(Clone, Debug)]

@@ -3,11 +3,10 @@
 use axum::extract::Path;
 use axum::response::{IntoResponse, Redirect, Response};
 use http::{HeaderMap, StatusCode, header};
+use swarm_domain::text::base64;
+use swarm_env::crypto;
 
 use super::error::Error;
-use crate::domain::text::base64;
-use crate::env::crypto;
-use crate::ui;
 
 /// The dashboard's main page.
 const INDEX_PAGE: &str = "index.html";
@@ -31,7 +30,7 @@ pub(super) async fn file(Path(path): Path<String>, headers: HeaderMap) -> Result
 
 /// Returns a file of the dashboard, or 304 if the browser's cached copy is current.
 fn embedded_file(path: &str, request: &HeaderMap) -> Result<Response, Error> {
-    let content = ui::file(path).ok_or_else(Error::no_route)?;
+    let content = swarm_ui::file(path).ok_or_else(Error::no_route)?;
     let tag = format!("\"{}\"", base64::encode_url(&crypto::digest(content)));
     let cached = request.get(header::IF_NONE_MATCH).and_then(|it| it.to_str().ok());
     // A proxy that compresses the response marks the tag as weak.

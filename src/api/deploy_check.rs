@@ -1,28 +1,30 @@
 //! `POST /x/v1/stacks/check`: tries all changes of a deployment in a dry run, so that a client learns of a rejection
 //! before it has changed anything.
+//!
+//! The ordinary use cases run on a copy of the state (`app/dry_run`), so no rule is repeated here.
 
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::Value;
+use swarm_api_types::stacks::{
+    DeployChange, DeployCheckRequest, DeployCheckResponse, DeployStep, DeployStepRejection,
+    DeployStepWarning,
+};
+use swarm_app::payloads::{
+    create_config, create_secret, update_config_labels, update_secret_labels,
+};
+use swarm_app::services::{self, PullCredentials, ServiceUpdate};
+use swarm_app::{App, ChangeOrigin, cluster_volumes, networks, scaling};
+use swarm_domain::ServiceSpec;
+use swarm_state::View;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::json_response::json;
 use super::{lookup, network_spec, payloads, schemas, service_spec};
-use crate::api_types::stacks::{
-    DeployChange, DeployCheckRequest, DeployCheckResponse, DeployStep, DeployStepRejection,
-    DeployStepWarning,
-};
-use crate::app::payloads::{
-    create_config, create_secret, update_config_labels, update_secret_labels,
-};
-use crate::app::services::{self, PullCredentials, ServiceUpdate};
-use crate::app::{App, ChangeOrigin, cluster_volumes, networks, scaling};
-use crate::domain::ServiceSpec;
-use crate::state::View;
 
 /// `POST /x/v1/stacks/check`: runs the steps of a stack deployment as a dry run, and returns the steps that would be
 /// rejected.

@@ -21,18 +21,19 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, StatusCode, Uri,
 use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use swarm_app::LocalEngine;
+use swarm_domain::text::url;
+use swarm_domain::volume::image_volume::declared_volumes;
+use swarm_env::{AsyncTaskScope, Env, Instant};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::UnixStream;
 
 use self::version_translation::VersionTranslation;
 use super::error::Error;
 use super::exec_sessions::ExecStart;
+use super::extract::caller_of;
 use super::raw_stream;
 use super::version::{ApiVersion, VERSION_MAX};
-use crate::app::{Caller, LocalEngine};
-use crate::domain::text::url;
-use crate::domain::volume::image_volume::declared_volumes;
-use crate::env::{AsyncTaskScope, Env, Instant};
 
 /// The longest wait for the engine to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
@@ -90,7 +91,7 @@ impl LocalEngineClient {
         request: Request<Body>,
         version: Option<ApiVersion>,
     ) -> Result<Response, Error> {
-        Caller::of(request.extensions()).authorize_engine_access()?;
+        caller_of(request.extensions()).authorize_engine_access()?;
         self.forward_unprivileged(request, version).await
     }
 

@@ -8,15 +8,15 @@ use http::{Method, Request, header};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use serde_json::Value;
+use swarm_app::ErrorKind;
+use swarm_app::images::NodeImageStores;
+use swarm_domain::NodeId;
+use swarm_domain::node::stored_image::StoredImage;
+use swarm_domain::text::url;
 
 use super::ApiDependencies;
 use super::engine::{LocalEngineClient, engine_error};
 use super::error::Error;
-use crate::app::images::NodeImageStores;
-use crate::app::{self, ErrorKind};
-use crate::domain::NodeId;
-use crate::domain::node::stored_image::StoredImage;
-use crate::domain::text::url;
 
 /// The maximum size of a response from a node's engine that is read into memory, in bytes.
 const RESPONSE_BYTES_MAX: usize = 64 << 20;
@@ -64,7 +64,7 @@ impl AllNodesEngineClient {
             return self.own.upgrade(self.own.connect().await?, path, body).await;
         }
         let dispatcher = self.deps.dispatcher.borrow().clone();
-        let tunnels = dispatcher.ok_or_else(app::Error::no_dispatcher)?.tunnels();
+        let tunnels = dispatcher.ok_or_else(swarm_app::Error::no_dispatcher)?.tunnels();
         self.own.upgrade(tunnels.engine(node).await?, path, body).await
     }
 
@@ -93,7 +93,7 @@ impl AllNodesEngineClient {
             true => self.own.forward_verbatim(request, None).await?,
             false => {
                 let dispatcher = self.deps.dispatcher.borrow().clone();
-                let tunnels = dispatcher.ok_or_else(app::Error::no_dispatcher)?.tunnels();
+                let tunnels = dispatcher.ok_or_else(swarm_app::Error::no_dispatcher)?.tunnels();
                 let connection = tunnels.engine(node).await?;
                 self.own.forward_over(connection, request, None).await?
             }
@@ -106,7 +106,7 @@ impl AllNodesEngineClient {
 }
 
 impl NodeImageStores for AllNodesEngineClient {
-    fn images(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, app::Error>> {
+    fn images(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, swarm_app::Error>> {
         Box::pin(async move {
             let images =
                 self.request_json(node, Method::GET, "/images/json").await.map_err(pass_through)?;
@@ -114,7 +114,7 @@ impl NodeImageStores for AllNodesEngineClient {
         })
     }
 
-    fn in_use(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<String>, app::Error>> {
+    fn in_use(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<String>, swarm_app::Error>> {
         Box::pin(async move {
             let containers = self.request_json(node, Method::GET, "/containers/json?all=1").await;
             let containers = containers.map_err(pass_through)?;
@@ -125,7 +125,11 @@ impl NodeImageStores for AllNodesEngineClient {
         })
     }
 
-    fn remove<'a>(&'a self, node: NodeId, name: &'a str) -> BoxFuture<'a, Result<(), app::Error>> {
+    fn remove<'a>(
+        &'a self,
+        node: NodeId,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(), swarm_app::Error>> {
         Box::pin(async move {
             let path = format!("/images/{}", url::escape(name));
             self.request_json(node, Method::DELETE, &path).await.map(drop).map_err(pass_through)
@@ -134,8 +138,8 @@ impl NodeImageStores for AllNodesEngineClient {
 }
 
 /// Wraps an API error as an error of the application layer, so that it reaches the client unchanged.
-pub(super) fn pass_through(error: Error) -> app::Error {
-    app::Error::new(ErrorKind::Engine(error.status.as_u16()), error.message)
+pub(super) fn pass_through(error: Error) -> swarm_app::Error {
+    swarm_app::Error::new(ErrorKind::Engine(error.status.as_u16()), error.message)
 }
 
 #[cfg(test)]

@@ -6,26 +6,24 @@
 
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use swarm_app::ErrorKind;
+use swarm_app::node_control::NodeControlError;
+use swarm_dispatcher::TunnelError;
 
 use super::log_source::LogError;
-use crate::app::node_control::NodeControlError;
-use crate::app::{self, ErrorKind};
-use crate::dispatcher::TunnelError;
 
-pub(super) use crate::app::GrpcStatusCode;
+pub(super) use swarm_app::GrpcStatusCode;
 
-impl GrpcStatusCode {
-    /// Returns the gRPC name of a status code, and the HTTP status to which Docker maps it.
-    const fn name_and_status(self) -> (&'static str, StatusCode) {
-        match self {
-            Self::InvalidArgument => ("InvalidArgument", StatusCode::BAD_REQUEST),
-            Self::FailedPrecondition => ("FailedPrecondition", StatusCode::BAD_REQUEST),
-            Self::PermissionDenied => ("PermissionDenied", StatusCode::FORBIDDEN),
-            Self::AlreadyExists => ("AlreadyExists", StatusCode::CONFLICT),
-            Self::Unimplemented => ("Unimplemented", StatusCode::NOT_IMPLEMENTED),
-            Self::Unavailable => ("Unavailable", StatusCode::SERVICE_UNAVAILABLE),
-            Self::OutOfSequence => ("Unknown", StatusCode::INTERNAL_SERVER_ERROR),
-        }
+/// Returns the gRPC name of a status code, and the HTTP status to which Docker maps it.
+const fn name_and_status(code: GrpcStatusCode) -> (&'static str, StatusCode) {
+    match code {
+        GrpcStatusCode::InvalidArgument => ("InvalidArgument", StatusCode::BAD_REQUEST),
+        GrpcStatusCode::FailedPrecondition => ("FailedPrecondition", StatusCode::BAD_REQUEST),
+        GrpcStatusCode::PermissionDenied => ("PermissionDenied", StatusCode::FORBIDDEN),
+        GrpcStatusCode::AlreadyExists => ("AlreadyExists", StatusCode::CONFLICT),
+        GrpcStatusCode::Unimplemented => ("Unimplemented", StatusCode::NOT_IMPLEMENTED),
+        GrpcStatusCode::Unavailable => ("Unavailable", StatusCode::SERVICE_UNAVAILABLE),
+        GrpcStatusCode::OutOfSequence => ("Unknown", StatusCode::INTERNAL_SERVER_ERROR),
     }
 }
 
@@ -46,7 +44,7 @@ impl Error {
 
     /// Creates an error in the format in which Docker reports SwarmKit's gRPC errors.
     pub(super) fn rpc(code: GrpcStatusCode, text: impl std::fmt::Display) -> Self {
-        let (name, status) = code.name_and_status();
+        let (name, status) = name_and_status(code);
         Self::new(status, format!("rpc error: code = {name} desc = {text}"))
     }
 
@@ -76,7 +74,7 @@ impl Error {
     }
 
     pub(super) fn no_leader() -> Self {
-        app::Error::no_leader().into()
+        swarm_app::Error::no_leader().into()
     }
 
     pub(super) fn internal(message: impl Into<String>) -> Self {
@@ -92,8 +90,8 @@ impl IntoResponse for Error {
     }
 }
 
-impl From<app::Error> for Error {
-    fn from(error: app::Error) -> Self {
+impl From<swarm_app::Error> for Error {
+    fn from(error: swarm_app::Error) -> Self {
         let status = match error.kind {
             ErrorKind::Control(code) => return Self::rpc(code, error.message),
             ErrorKind::Invalid => StatusCode::BAD_REQUEST,
@@ -117,13 +115,13 @@ impl From<app::Error> for Error {
 
 impl From<NodeControlError> for Error {
     fn from(error: NodeControlError) -> Self {
-        app::Error::from(error).into()
+        swarm_app::Error::from(error).into()
     }
 }
 
 impl From<TunnelError> for Error {
     fn from(error: TunnelError) -> Self {
-        app::Error::from(error).into()
+        swarm_app::Error::from(error).into()
     }
 }
 

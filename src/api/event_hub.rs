@@ -3,13 +3,13 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
+use swarm_domain::Timestamp;
+use swarm_env::{AsyncTaskScope, InjectedBug, InjectedFaults};
+use swarm_raft::Store;
 use tokio::sync::{broadcast, watch};
 
 use super::ApiDependencies;
 use super::convert::event::{self, ApiEventMessage};
-use crate::domain::Timestamp;
-use crate::env::{AsyncTaskScope, InjectedBug, InjectedFaults};
-use crate::raft::Store;
 
 /// The number of cluster events that are kept for `GET /events?since=`, and that can be queued for a slow client. The
 /// loss of a node causes one event for each service on it, so the number is higher than dockerd's 256.

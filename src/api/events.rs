@@ -13,6 +13,9 @@ use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use http::header;
 use serde_json::Value;
+use swarm_app::Caller;
+use swarm_domain::Timestamp;
+use swarm_domain::text::url;
 use tokio::sync::{broadcast, mpsc};
 
 use super::context::HandlerContext;
@@ -22,9 +25,6 @@ use super::extract::{ApiRequest, QueryParams};
 use super::filter::FilterMap;
 use super::stream_body::{self, IncompleteStreamError};
 use super::version::{ApiVersion, RequestedVersion};
-use crate::app::Caller;
-use crate::domain::Timestamp;
-use crate::domain::text::url;
 
 /// The number of the local engine's events that are queued for a slow client. Reading from the engine pauses while the
 /// queue is full.

@@ -11,10 +11,10 @@ use axum::body::{Body, Bytes};
 use axum::response::Response;
 use http::{Method, Request, StatusCode, response};
 use serde::Deserialize;
+use swarm_domain::{NodeId, TaskId};
 
 use super::error::Error;
 use super::version::split_prefix;
-use crate::domain::{NodeId, TaskId};
 
 /// The maximum number of exec sessions that this daemon tracks; beyond it, the oldest one without an open stream is
 /// evicted.

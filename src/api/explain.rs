@@ -3,16 +3,17 @@
 
 use axum::extract::{Path, State};
 use axum::response::Response;
+use swarm_api_types::services::{
+    ApiDisruptionBudget, EvictedTaskRow, NodePlacementAssessment, PendingTaskRow,
+    PlacementExplanationResponse,
+};
+use swarm_state::explain::PlacementExplanation;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
+use super::json_response::SnapshotResponse as _;
 use super::lookup;
-use crate::api_types::services::{
-    ApiDisruptionBudget, EvictedTaskRow, NodePlacementAssessment, PendingTaskRow,
-    PlacementExplanationResponse,
-};
-use crate::state::explain::PlacementExplanation;
 
 /// Explains the placement of a service's tasks, node by node.
 pub(super) async fn of_service(

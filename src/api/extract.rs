@@ -7,14 +7,14 @@ use axum::extract::FromRequestParts;
 use http::request::Parts;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use swarm_app::audit::AuditActor;
+use swarm_app::{Caller, ChangeOrigin, ReadConsistency};
+use swarm_domain::Revision;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::text::url;
 
 use super::error::Error;
 use super::member_names::{self, Schema};
-use crate::app::audit::AuditActor;
-use crate::app::{Caller, ChangeOrigin, ReadConsistency};
-use crate::domain::Revision;
-use crate::domain::container::RegistryAuth;
-use crate::domain::text::url;
 
 /// The largest request body that the API itself reads: a base64-encoded config of 1000 KiB, with a margin.
 pub(super) const BODY_BYTES_MAX: usize = 4 << 20;
@@ -83,11 +83,9 @@ impl QueryParams {
     }
 }
 
-impl Caller {
-    /// Returns the caller of a request; anonymous if the middleware has not authenticated it.
-    pub(super) fn of(extensions: &http::Extensions) -> Self {
-        extensions.get::<Self>().cloned().unwrap_or_default()
-    }
+/// Returns the caller of a request; anonymous if the middleware has not authenticated it.
+pub(super) fn caller_of(extensions: &http::Extensions) -> Caller {
+    extensions.get::<Caller>().cloned().unwrap_or_default()
 }
 
 /// An extractor for what most handlers need from a request: the query, common headers and the requester.
@@ -120,7 +118,7 @@ impl<S: Sync> FromRequestParts<S> for ApiRequest {
         let freshness = if stale { ReadConsistency::Stale } else { reached };
         let key = header("idempotency-key");
         let registry_auth = header("x-registry-auth").map(RegistryAuth::new);
-        let caller = Caller::of(&parts.extensions);
+        let caller = caller_of(&parts.extensions);
         let actor = parts.extensions.get::<AuditActor>().cloned();
         let is_own_client = header("user-agent").is_some_and(|it| it.starts_with("swarm/"));
         let by = ChangeOrigin { caller, actor, key };
@@ -187,7 +185,7 @@ pub(super) fn go_json_error(text: &[u8], error: &serde_json::Error) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::api::schemas;
+    use crate::schemas;
 
     #[test]
     fn query_is_decoded_and_booleans_match_go() {
@@ -226,7 +224,7 @@ mod tests {
     fn type_error_names_the_field_path() {
         let complaint = |body: &Value| {
             let value = json(body.to_string().as_bytes(), schemas::SERVICE).unwrap();
-            typed::<crate::domain::ServiceSpec>(value).unwrap_err().message
+            typed::<swarm_domain::ServiceSpec>(value).unwrap_err().message
         };
         let container =
             |member: Value| serde_json::json!({"TaskTemplate": {"ContainerSpec": member}});

@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 
 use serde_json::Value;
+use swarm_domain::Labels;
 
 use super::error::Error;
 use super::extract::{QueryParams, go_json_error};
-use crate::domain::Labels;
 
 /// The filters of a Docker list request, as values by filter key. An object must match at least one value of each key;
 /// for label filters, it must match all values.

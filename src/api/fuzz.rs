@@ -1,15 +1,17 @@
 //! The entry points of the fuzz tests for bodies and parameters of requests.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use swarm_domain::ServiceSpec;
+use swarm_domain::cluster::ClusterSpec;
+use swarm_domain::node::NodeSpec;
+use swarm_domain::secret::PayloadSpec;
 
 use super::extract::{self, QueryParams};
 use super::filter::FilterMap;
 use super::{schemas, service_logs, service_spec};
-use crate::domain::ServiceSpec;
-use crate::domain::cluster::ClusterSpec;
-use crate::domain::node::NodeSpec;
-use crate::domain::secret::PayloadSpec;
 
 /// Decodes a service; returns the spec if it is accepted.
-pub(crate) fn service(bytes: &[u8]) -> Option<ServiceSpec> {
+pub fn service(bytes: &[u8]) -> Option<ServiceSpec> {
     let spec = service_spec::decode(bytes).ok()?;
     // An accepted spec is stored as JSON, and must be equal and still acceptable when it is read
     // again.
@@ -20,7 +22,7 @@ pub(crate) fn service(bytes: &[u8]) -> Option<ServiceSpec> {
 }
 
 /// Decodes a cluster spec, and the spec of a secret or config.
-pub(crate) fn cluster(bytes: &[u8]) {
+pub fn cluster(bytes: &[u8]) {
     if let Ok(value) = extract::json(bytes, schemas::CLUSTER)
         && let Ok(spec) = extract::typed::<ClusterSpec>(value)
         && spec.validate().is_ok()
@@ -37,7 +39,7 @@ pub(crate) fn cluster(bytes: &[u8]) {
 }
 
 /// Decodes a node.
-pub(crate) fn node(bytes: &[u8]) {
+pub fn node(bytes: &[u8]) {
     if let Ok(value) = extract::json(bytes, schemas::NODE)
         && let Ok(spec) = extract::typed::<NodeSpec>(value)
     {
@@ -46,13 +48,13 @@ pub(crate) fn node(bytes: &[u8]) {
 }
 
 /// Decodes the query of a request, with filters.
-pub(crate) fn filters(text: &str) {
+pub fn filters(text: &str) {
     let params = QueryParams::parse(text);
     drop(FilterMap::parse(&params));
     drop(FilterMap::parse(&QueryParams::parse(&format!("filters={text}"))));
 }
 
 /// Encodes a task's output as the API sends it, with times and details.
-pub(crate) fn output(data: &[u8]) -> Vec<u8> {
+pub fn output(data: &[u8]) -> Vec<u8> {
     service_logs::fuzz(data).to_vec()
 }

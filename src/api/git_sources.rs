@@ -5,22 +5,23 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
 use serde::de::DeserializeOwned;
+use swarm_api_types::git_sources::{
+    ApiGitSource, GitCheckResponse, GitPauseRequest, GitSourcesResponse, GitWebhookSecretResponse,
+};
+use swarm_app::dashboard_route;
+use swarm_app::git_sources::webhook::{self, GitWebhookProof};
+use swarm_app::git_sources::{self, GitCheckKind};
+use swarm_app::{Caller, ReadConsistency};
+use swarm_domain::Labels;
+use swarm_domain::access::STACK;
+use swarm_domain::git_source::{GitPauseReason, GitSource, GitSourceStatus};
+use swarm_domain::secret::masking::HIDDEN;
+use swarm_state::View;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::ApiRequest;
-use crate::api_types::git_sources::{
-    ApiGitSource, GitCheckResponse, GitPauseRequest, GitSourcesResponse, GitWebhookSecretResponse,
-};
-use crate::app::dashboard_route;
-use crate::app::git_sources::webhook::{self, GitWebhookProof};
-use crate::app::git_sources::{self, GitCheckKind};
-use crate::app::{Caller, ReadConsistency};
-use crate::domain::Labels;
-use crate::domain::access::STACK;
-use crate::domain::git_source::{GitPauseReason, GitSource, GitSourceStatus};
-use crate::domain::secret::masking::HIDDEN;
-use crate::state::View;
+use super::json_response::SnapshotResponse as _;
 
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(body).map_err(|error| Error::bad_request(error.to_string()))

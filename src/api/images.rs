@@ -5,15 +5,16 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::json;
+use swarm_api_types::images::{ImageList, ListedImage, RemoveImageRequest, UnreachableNode};
+use swarm_app::images::{self, ImageListing, NodeImage};
+use swarm_domain::NodeId;
+use swarm_health::name_of;
 
 use super::context::{HandlerContext, json as answer};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
+use super::json_response::SnapshotResponse as _;
 use super::schemas;
-use crate::api_types::images::{ImageList, ListedImage, RemoveImageRequest, UnreachableNode};
-use crate::app::images::{self, ImageListing, NodeImage};
-use crate::domain::NodeId;
-use crate::health::name_of;
 
 /// `GET /x/v1/images`: lists the images on all nodes, or on the node that the query parameter `node` names. Nodes that do
 /// not respond are listed separately.

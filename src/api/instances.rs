@@ -8,13 +8,13 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde_json::{Map, Value, json};
+use swarm_app::instances;
+use swarm_domain::service::instance::InstanceHealth;
+use swarm_domain::{Service, TaskId, TaskState};
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::ApiRequest;
-use crate::app::instances;
-use crate::domain::service::instance::InstanceHealth;
-use crate::domain::{Service, TaskId, TaskState};
 
 /// `POST /api/services/register`: registers an instance of an external service, or renews its registration.
 pub(super) async fn register(

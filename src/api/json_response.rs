@@ -3,12 +3,16 @@
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde::Serialize;
+use swarm_app::{ReadConsistency, RequestStateSnapshot};
 
-use crate::app::{ReadConsistency, RequestStateSnapshot};
-
-impl RequestStateSnapshot {
+/// Responses to reads, whose headers say which state was read.
+pub(super) trait SnapshotResponse {
     /// Returns a 200 response with a JSON body; a header marks a response that may be stale.
-    pub(super) fn json(&self, value: &impl Serialize) -> Response {
+    fn json(&self, value: &impl Serialize) -> Response;
+}
+
+impl SnapshotResponse for RequestStateSnapshot {
+    fn json(&self, value: &impl Serialize) -> Response {
         let mut response = json(StatusCode::OK, value);
         let revision = HeaderValue::from(self.view.position.index);
         response.headers_mut().insert("x-swarm-revision", revision);

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::Timestamp;
 use tokio::sync::mpsc;
 
 use super::log_source::LogItem;
-use crate::domain::Timestamp;
 
 /// Merges finite logs, each sorted by time, into one sorted stream.
 #[derive(Debug, Default)]

@@ -3,6 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::StatusCode;
+use swarm_domain::task::log_filter::{
+    self, ContainerLogLine, DAEMON_RETAINED_BYTES, LogFilter, LogLineSelector,
+};
+use swarm_domain::task::{Slot, log_history};
+use swarm_domain::text::pattern::SearchPattern;
+use swarm_domain::{NodeId, ServiceId, Task, TaskId};
+use swarm_state::State;
 use tokio::sync::mpsc;
 
 use super::context::HandlerContext;
@@ -10,13 +17,6 @@ use super::error::Error;
 use super::events::timestamp;
 use super::extract::QueryParams;
 use super::log_source::{LogItem, LogStream, ServiceLogOptions};
-use crate::domain::task::log_filter::{
-    self, ContainerLogLine, DAEMON_RETAINED_BYTES, LogFilter, LogLineSelector,
-};
-use crate::domain::task::{Slot, log_history};
-use crate::domain::text::pattern::SearchPattern;
-use crate::domain::{NodeId, ServiceId, Task, TaskId};
-use crate::state::State;
 
 /// The number of filtered log lines that are queued for a client; a slow client applies backpressure.
 const QUEUE_CAPACITY: usize = 64;

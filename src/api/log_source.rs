@@ -4,10 +4,9 @@ use std::fmt::Debug;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use swarm_domain::task::log_filter::LogFilter;
+use swarm_domain::{NodeId, TaskId, Timestamp};
 use tokio::sync::mpsc;
-
-use crate::domain::task::log_filter::LogFilter;
-use crate::domain::{NodeId, TaskId, Timestamp};
 
 /// The options of a request for service or task logs.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]

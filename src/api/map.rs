@@ -14,6 +14,23 @@ use axum::response::{IntoResponse, Response};
 use futures::StreamExt as _;
 use http::header;
 use serde_json::json;
+use swarm_api_types::map::{
+    ClusterOverviewAlert, ClusterOverviewExternalInstance, ClusterOverviewNode,
+    ClusterOverviewRows, ClusterOverviewService, ClusterOverviewTask, ClusterOverviewUpdate,
+    ServicePermission,
+};
+use swarm_app::Caller;
+use swarm_app::authorization::{self, PermissionScope, ResourceKind};
+use swarm_domain::access::Permission;
+use swarm_domain::node::Role;
+use swarm_domain::service::instance::ExternalInstance;
+use swarm_domain::service::job::LABEL_SCHEDULE;
+use swarm_domain::task::Slot;
+use swarm_domain::{Node, Service, ServiceId, Task};
+use swarm_env::Env;
+use swarm_health::facts::name_of;
+use swarm_health::services::service_health;
+use swarm_state::{State as Replicated, View};
 use tokio::sync::watch;
 
 use super::context::HandlerContext;
@@ -21,23 +38,6 @@ use super::error::Error;
 use super::extract::ApiRequest;
 use super::instances;
 use super::view_history::RecentStateSnapshots;
-use crate::api_types::map::{
-    ClusterOverviewAlert, ClusterOverviewExternalInstance, ClusterOverviewNode,
-    ClusterOverviewRows, ClusterOverviewService, ClusterOverviewTask, ClusterOverviewUpdate,
-    ServicePermission,
-};
-use crate::app::Caller;
-use crate::app::authorization::{self, PermissionScope, ResourceKind};
-use crate::domain::access::Permission;
-use crate::domain::node::Role;
-use crate::domain::service::instance::ExternalInstance;
-use crate::domain::service::job::LABEL_SCHEDULE;
-use crate::domain::task::Slot;
-use crate::domain::{Node, Service, ServiceId, Task};
-use crate::env::Env;
-use crate::health::facts::name_of;
-use crate::health::services::service_health;
-use crate::state::{State as Replicated, View};
 
 /// The minimum interval between two updates in the stream of `GET /x/v1/map`.
 const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(250);

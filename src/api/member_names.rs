@@ -7,8 +7,7 @@
 use std::net::IpAddr;
 
 use serde_json::{Map, Value};
-
-use crate::domain::text::base64;
+use swarm_domain::text::base64;
 
 /// The expected JSON type of a field in a request body. Types other than `Leaf`, `Struct` and `List` are for fields that
 /// the daemon only stores, but that clients must be able to decode again.
@@ -168,7 +167,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::api::schemas::{NODE, SERVICE};
+    use crate::schemas::{NODE, SERVICE};
 
     #[test]
     fn names_are_corrected_where_structs_are_and_nowhere_else() {

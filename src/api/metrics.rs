@@ -10,16 +10,16 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header;
+use swarm_domain::node::usage::{ProxyTraffic, Usage};
+use swarm_domain::{TaskState, Timestamp};
+use swarm_env::{MetricsPage, process};
+use swarm_health::report::node_state;
+use swarm_health::services::service_health;
+use swarm_health::{AlarmName, ClusterSummary};
+use swarm_raft::{Leadership, RaftMemberHealth as RaftVitals};
 
 use super::alarms::{self, AlarmCheckResult};
 use super::context::HandlerContext;
-use crate::domain::node::usage::{ProxyTraffic, Usage};
-use crate::domain::{TaskState, Timestamp};
-use crate::env::{MetricsPage, process};
-use crate::health::report::node_state;
-use crate::health::services::service_health;
-use crate::health::{AlarmName, ClusterSummary};
-use crate::raft::{Leadership, RaftMemberHealth as RaftVitals};
 
 /// The maximum number of services that get their own Prometheus time series. The first services in name order are chosen.
 const SERVICES_MAX: usize = 200;

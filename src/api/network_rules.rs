@@ -6,20 +6,21 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use swarm_api_types::network_rules::{
+    AddRuleRequest, ApiNetworkPolicyRule, DeniedConnection, DeniedConnectionsResponse,
+    NetworkPolicyRulesResponse, PolicyTestResponse,
+};
+use swarm_app::network_rules;
+use swarm_domain::Service;
+use swarm_domain::network::rule::{NetworkRule, RulePeer, parse_destination};
+use swarm_domain::node::usage::{UsageQuery, UsageReportKind};
+use swarm_health::name_of;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::{self, ApiRequest};
+use super::json_response::SnapshotResponse as _;
 use super::schemas;
-use crate::api_types::network_rules::{
-    AddRuleRequest, ApiNetworkPolicyRule, DeniedConnection, DeniedConnectionsResponse,
-    NetworkPolicyRulesResponse, PolicyTestResponse,
-};
-use crate::app::network_rules;
-use crate::domain::Service;
-use crate::domain::network::rule::{NetworkRule, RulePeer, parse_destination};
-use crate::domain::node::usage::{UsageQuery, UsageReportKind};
-use crate::health::name_of;
 
 /// `GET /x/v1/network/rules`: lists all network policy rules with the services that own them.
 pub(super) async fn list(

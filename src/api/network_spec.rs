@@ -2,11 +2,11 @@
 
 use serde::Deserialize;
 use serde_json::Value;
+use swarm_app::network_request::{CreateNetworkRequest, IpamRequest};
+use swarm_domain::{Extra, Labels};
 
 use super::error::{Error, GrpcStatusCode};
 use super::extract;
-use crate::app::network_request::{CreateNetworkRequest, IpamRequest};
-use crate::domain::{Extra, Labels};
 
 /// Whether a request creates a network of the cluster, rather than one of the local engine.
 pub(super) fn is_cluster_network(body: &Value) -> bool {

@@ -7,6 +7,12 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::{Request, StatusCode, Uri};
 use serde_json::{Value, json};
+use swarm_app::networks;
+use swarm_domain::Network;
+use swarm_domain::network::BRIDGE_LABEL;
+use swarm_domain::text::url;
+use swarm_domain::validate::ENGINE_NETWORKS;
+use swarm_state::View;
 
 use super::context::{HandlerContext, json};
 use super::error::{Error, GrpcStatusCode};
@@ -14,12 +20,6 @@ use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
 use super::version::{RequestedVersion, VersionPrefix};
 use super::{convert, lookup, network_spec, schemas};
-use crate::app::networks;
-use crate::domain::Network;
-use crate::domain::network::BRIDGE_LABEL;
-use crate::domain::text::url;
-use crate::domain::validate::ENGINE_NETWORKS;
-use crate::state::View;
 
 /// The number of characters of a network ID that `docker network ls` shows.
 const SHORT_ID_LENGTH: usize = 12;
@@ -27,7 +27,7 @@ const SHORT_ID_LENGTH: usize = 12;
 /// Returns this manager's local snapshot of the cluster state, which has the cluster's networks. Returns `None` on a
 /// worker and outside of a cluster.
 pub(super) fn view(ctx: &HandlerContext) -> Option<View> {
-    ctx.deps.store.borrow().as_ref().map(crate::raft::Store::view)
+    ctx.deps.store.borrow().as_ref().map(swarm_raft::Store::view)
 }
 
 /// `GET /networks`: the networks of the engine and of the cluster.

@@ -8,14 +8,15 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde_json::Value;
+use swarm_app::nodes::{self, NodeRemovalMode};
+use swarm_domain::Node;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
+use super::json_response::SnapshotResponse as _;
 use super::{convert, lookup, schemas};
-use crate::app::nodes::{self, NodeRemovalMode};
-use crate::domain::Node;
 
 /// `GET /nodes`: lists the nodes of the cluster.
 pub(super) async fn list(

@@ -6,12 +6,11 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response, header};
 use serde::Deserialize;
-
-use crate::app::logins::issuers::{OidcClient, TokenResponse};
-use crate::app::node_control::NodeControl;
-use crate::domain::access::{DiscoveryDocument, IdentityProvider, JwtClaims, PendingLogin};
-use crate::domain::cluster::admission_webhook::AdmissionWebhook;
-use crate::domain::text::{base64, url};
+use swarm_app::logins::issuers::{OidcClient, TokenResponse};
+use swarm_app::node_control::NodeControl;
+use swarm_domain::access::{DiscoveryDocument, IdentityProvider, JwtClaims, PendingLogin};
+use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
+use swarm_domain::text::{base64, url};
 
 /// The node services that the API needs: [`NodeControl`] plus HTTP requests to identity providers and admission webhooks.
 pub trait NodeControlWithHttp: NodeControl {

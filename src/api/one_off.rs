@@ -12,6 +12,13 @@ use axum::response::Response;
 use http::{Request, StatusCode, header};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
+use swarm_api_types::one_off::{
+    CONTROL_STREAM, OneOffEvent, RunOneOffRequest, STDIN_STREAM, TerminalSize,
+};
+use swarm_app::one_off::{self, OneOffRequest, OneOffSession};
+use swarm_domain::service::one_off::OneOffCommand;
+use swarm_domain::text::media_type::MULTIPLEXED_STREAM;
+use swarm_domain::{NodeId, Task, TaskState};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 
@@ -21,13 +28,6 @@ use super::error::Error;
 use super::extract::{ApiRequest, BODY_BYTES_MAX};
 use super::service_logs::frame;
 use super::task_containers;
-use crate::api_types::one_off::{
-    CONTROL_STREAM, OneOffEvent, RunOneOffRequest, STDIN_STREAM, TerminalSize,
-};
-use crate::app::one_off::{self, OneOffRequest, OneOffSession};
-use crate::domain::service::one_off::OneOffCommand;
-use crate::domain::text::media_type::MULTIPLEXED_STREAM;
-use crate::domain::{NodeId, Task, TaskState};
 
 /// How often an idle connection gets a heartbeat. A write that fails reveals a client that has vanished.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);

@@ -4,22 +4,23 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, State};
 use axum::response::Response;
+use swarm_api_types::payloads::{
+    ConfigContent, SecretOrConfigConsumerKind, SecretOrConfigConsumerResponse,
+    SecretOrConfigDetails, SecretOrConfigRemoval, SecretOrConfigSummary,
+};
+use swarm_app::Caller;
+use swarm_app::payloads::{self, SecretOrConfigRemovalMode};
+use swarm_domain::access::{SHARED, stack_of};
+use swarm_domain::certificate::{ACME, BY_ACME, CERTIFICATE};
+use swarm_domain::secret::PayloadSpec;
+use swarm_domain::{Config, Secret, Timestamp};
+use swarm_state::{ObjectKey, SecretOrConfigConsumer, View};
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
+use super::json_response::SnapshotResponse as _;
 use super::lookup;
-use crate::api_types::payloads::{
-    ConfigContent, SecretOrConfigConsumerKind, SecretOrConfigConsumerResponse,
-    SecretOrConfigDetails, SecretOrConfigRemoval, SecretOrConfigSummary,
-};
-use crate::app::Caller;
-use crate::app::payloads::{self, SecretOrConfigRemovalMode};
-use crate::domain::access::{SHARED, stack_of};
-use crate::domain::certificate::{ACME, BY_ACME, CERTIFICATE};
-use crate::domain::secret::PayloadSpec;
-use crate::domain::{Config, Secret, Timestamp};
-use crate::state::{ObjectKey, SecretOrConfigConsumer, View};
 
 /// The parts that secrets and configs have in common.
 struct SecretOrConfig<'a> {

@@ -5,18 +5,19 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde_json::{Value, json};
+use swarm_app::payloads::{
+    self, HIDDEN_CONSUMER, SecretOrConfigRemovalMode, SecretOrConfigRequest,
+};
+use swarm_domain::secret::PayloadSpec;
+use swarm_domain::text::base64;
+use swarm_state::{ObjectKey, SecretOrConfigConsumer, View};
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
+use super::json_response::SnapshotResponse as _;
 use super::{convert, lookup, schemas};
-use crate::app::payloads::{
-    self, HIDDEN_CONSUMER, SecretOrConfigRemovalMode, SecretOrConfigRequest,
-};
-use crate::domain::secret::PayloadSpec;
-use crate::domain::text::base64;
-use crate::state::{ObjectKey, SecretOrConfigConsumer, View};
 
 /// The filter keys that `GET /secrets` and `GET /configs` accept.
 const FILTERS: [&str; 4] = ["id", "label", "name", "names"];

@@ -9,15 +9,15 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{Request, StatusCode, header};
 use hyper_util::rt::TokioIo;
+use swarm_api_types::services::ForwardTarget;
+use swarm_app::remote_access;
+use swarm_domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::service_logs::frame;
-use crate::api_types::services::ForwardTarget;
-use crate::app::remote_access;
-use crate::domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
 
 /// The maximum payload size of one frame of a port-forward stream, in bytes.
 const FRAME_BYTES_MAX: usize = 32 << 10;

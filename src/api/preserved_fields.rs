@@ -2,11 +2,10 @@
 //! back without these settings, which must not remove them.
 
 use serde_json::{Map, Value, json};
-
-use crate::domain::ServiceSpec;
-use crate::domain::container::Mount;
-use crate::domain::volume::host_path::HostPathOptions;
-use crate::domain::volume::image_mount::IMAGE_OPTIONS;
+use swarm_domain::ServiceSpec;
+use swarm_domain::container::Mount;
+use swarm_domain::volume::host_path::HostPathOptions;
+use swarm_domain::volume::image_mount::IMAGE_OPTIONS;
 
 /// Copies settings that a service update omits from the service's current spec into the update's body, and returns the
 /// merged body. The settings are sidecar and init containers, secret environment variables, CDI devices, the options

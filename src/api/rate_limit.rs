@@ -9,9 +9,9 @@ use axum::body::Body;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use http_body_util::BodyExt as _;
+use swarm_env::{Clock, Instant, TokenBucket, TokenBucketRate};
 
 use super::error::Error;
-use crate::env::{Clock, Instant, TokenBucket, TokenBucketRate};
 
 /// The parameters of a rate limit: the sustained rate, the burst size and the queue length.
 #[derive(Clone, Copy, Debug)]

@@ -2,14 +2,15 @@
 
 use axum::extract::State;
 use axum::response::Response;
+use swarm_api_types::services::{PlannedTaskMoveRow, RebalanceResponse, UnmovedTasksRow};
+use swarm_app::rebalance;
+use swarm_domain::NodeId;
+use swarm_state::rebalance::{TaskMove, UnmovedTasks};
 
 use super::context::{HandlerContext, RequestStateSnapshot};
 use super::error::Error;
 use super::extract::ApiRequest;
-use crate::api_types::services::{PlannedTaskMoveRow, RebalanceResponse, UnmovedTasksRow};
-use crate::app::rebalance;
-use crate::domain::NodeId;
-use crate::state::rebalance::{TaskMove, UnmovedTasks};
+use super::json_response::SnapshotResponse as _;
 
 /// `GET /x/v1/rebalance`: returns the task moves that rebalancing would make.
 pub(super) async fn plan(

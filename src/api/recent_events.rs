@@ -10,6 +10,11 @@ use axum::response::{IntoResponse, Response};
 use futures::StreamExt as _;
 use http::header;
 use serde_json::json;
+use swarm_api_types::events::{ClusterEvent, ClusterEventBatch};
+use swarm_app::Caller;
+use swarm_domain::Timestamp;
+use swarm_domain::access::stack_of;
+use swarm_env::Env;
 use tokio::sync::broadcast;
 
 use super::context::HandlerContext;
@@ -17,11 +22,6 @@ use super::convert::event::ApiEventMessage;
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::stream_body::{self, IncompleteStreamError};
-use crate::api_types::events::{ClusterEvent, ClusterEventBatch};
-use crate::app::Caller;
-use crate::domain::Timestamp;
-use crate::domain::access::stack_of;
-use crate::env::Env;
 
 /// The maximum number of past events in the first line of the stream.
 const MAX_PAST_EVENTS: usize = 500;

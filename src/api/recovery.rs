@@ -5,6 +5,13 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode, header};
+use swarm_api_types::cluster_backups::{
+    ClusterRecoveryResponse, PASSPHRASE_HEADER, RemovedManager,
+};
+use swarm_app::backups;
+use swarm_domain::access::AccountSuspensionAfterRestore;
+use swarm_domain::secret::Sensitive;
+use swarm_domain::text::base64;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
@@ -13,13 +20,6 @@ use super::node_control::{
     ExecuteOrDryRun, NodeAddresses, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
 };
 use super::swarm::availability;
-use crate::api_types::cluster_backups::{
-    ClusterRecoveryResponse, PASSPHRASE_HEADER, RemovedManager,
-};
-use crate::app::backups;
-use crate::domain::access::AccountSuspensionAfterRestore;
-use crate::domain::secret::Sensitive;
-use crate::domain::text::base64;
 
 /// The maximum size of a cluster backup that a restore accepts, in bytes. The cluster state itself is kept below 50 MB.
 pub(super) const ARCHIVE_BYTES_MAX: usize = 256 << 20;

@@ -3,12 +3,12 @@
 use axum::extract::State;
 use axum::response::Response;
 use http::StatusCode;
+use swarm_api_types::services::RegistryAuthResponse;
+use swarm_app::credentials;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::ApiRequest;
-use crate::api_types::services::RegistryAuthResponse;
-use crate::app::credentials;
 
 /// `POST /x/v1/registry-auth`: replaces the stored credentials for an image registry with those in the header
 /// `X-Registry-Auth`, in the services that use that registry.

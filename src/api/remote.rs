@@ -4,11 +4,11 @@ use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{Request, Uri};
+use swarm_app::remote_access;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
-use crate::app::remote_access;
 
 /// Forwards any request below `/x/v1/nodes/{id}/engine/` to that node's engine.
 pub(super) async fn engine(

@@ -3,12 +3,12 @@
 use axum::extract::DefaultBodyLimit;
 use axum::routing::MethodRouter;
 use serde_json::Value;
+use swarm_app::authorization::{self, PermissionScope};
+use swarm_domain::access::{Account, Permission};
+use swarm_state::State;
 
 use super::context::HandlerContext;
 use super::error::Error;
-use crate::app::authorization::{self, PermissionScope};
-use crate::domain::access::{Account, Permission};
-use crate::state::State;
 
 /// The API's routes. The router passes them to the middleware, and to handlers as a request extension.
 #[derive(Clone, Copy, Debug)]

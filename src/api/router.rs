@@ -11,6 +11,7 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, any};
 use http::{HeaderValue, Method, Request, StatusCode, Uri};
+use swarm_env::{ApiRequestClass, Env, StatusClass};
 use tower::ServiceExt;
 
 use super::account_exec::{self, ExecSessionRequest};
@@ -18,11 +19,10 @@ use super::container_list::TaskContainerQuery;
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::BODY_BYTES_MAX;
+use super::extract::caller_of;
 use super::route_entry::ApiRoute;
 use super::version::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN, split_prefix};
 use super::{access, cluster_volumes, secret_masking, table, task_containers, websocket};
-use crate::app::Caller;
-use crate::env::{ApiRequestClass, Env, StatusClass};
 
 /// The API as an HTTP service that turns requests into responses. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -174,7 +174,7 @@ async fn pass_through(
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,
     mut request: Request<Body>,
 ) -> Result<Response, Error> {
-    let caller = Caller::of(request.extensions());
+    let caller = caller_of(request.extensions());
     if let Some(step) =
         ExecSessionRequest::of(request.method(), request.uri()).filter(|_| !caller.is_admin())
     {

@@ -6,19 +6,20 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use swarm_api_types::routes::{
+    ListedRoute, PublishDashboardRequest, RequestMetrics, RouteBackendService, RouteCertificate,
+    RouteLabelProblem, RoutesResponse,
+};
+use swarm_app::dashboard_route;
+use swarm_domain::certificate::{CertificateProgress, CertificateState};
+use swarm_domain::node::usage::series::RequestCounts;
+use swarm_domain::node::usage::{RouteTraffic, UsageQuery, UsageReportKind};
+use swarm_health::routes::{RouteStatus, routes};
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::{self, ApiRequest};
-use crate::api_types::routes::{
-    ListedRoute, PublishDashboardRequest, RequestMetrics, RouteBackendService, RouteCertificate,
-    RouteLabelProblem, RoutesResponse,
-};
-use crate::app::dashboard_route;
-use crate::domain::certificate::{CertificateProgress, CertificateState};
-use crate::domain::node::usage::series::RequestCounts;
-use crate::domain::node::usage::{RouteTraffic, UsageQuery, UsageReportKind};
-use crate::health::routes::{RouteStatus, routes};
+use super::json_response::SnapshotResponse as _;
 
 /// `GET /x/v1/routes`: lists the routes of the reverse proxy, with their status and recent traffic.
 pub(super) async fn list(

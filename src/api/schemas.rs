@@ -422,13 +422,13 @@ pub(super) const NETWORK: Schema = &[
 mod tests {
     use serde::de::DeserializeOwned;
     use serde_json::{Value, json};
+    use swarm_domain::ServiceSpec;
+    use swarm_domain::cluster::ClusterSpec;
+    use swarm_domain::node::NodeSpec;
+    use swarm_domain::secret::PayloadSpec;
 
     use super::*;
-    use crate::api::extract;
-    use crate::domain::ServiceSpec;
-    use crate::domain::cluster::ClusterSpec;
-    use crate::domain::node::NodeSpec;
-    use crate::domain::secret::PayloadSpec;
+    use crate::extract;
 
     /// Bodies with one member each, whose value is wrong for every type.
     fn wrong(schema: Schema, wrap: &dyn Fn(Value) -> Value) -> Vec<(&'static str, Value)> {

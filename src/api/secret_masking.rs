@@ -4,10 +4,10 @@ use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Request, header};
 use serde_json::Value;
+use swarm_domain::task::{LABEL_SECRET_VARIABLES, parse_secret_variables};
 
 use super::engine::RESPONSE_BYTES_MAX;
 use super::error::Error;
-use crate::domain::task::{LABEL_SECRET_VARIABLES, parse_secret_variables};
 
 /// The placeholder for a secret's value.
 const MASK: &str = "(secret)";

@@ -12,6 +12,10 @@ use axum::response::IntoResponse;
 use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use swarm_app::UseCases;
+use swarm_app::git_sources::job::GitDeployJob;
+use swarm_domain::access::AccessRole;
+use swarm_env::{AsyncTaskScope, Clock, LogThrottle};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::{Semaphore, oneshot};
@@ -23,10 +27,6 @@ use super::error::Error;
 use super::router::ApiHttpService;
 use super::stack_job_runner::{StackJobCaller, StackJobRunner};
 use super::{ApiDependencies, ApiSettings};
-use crate::app::UseCases;
-use crate::app::git_sources::job::GitDeployJob;
-use crate::domain::access::AccessRole;
-use crate::env::{AsyncTaskScope, Clock, LogThrottle};
 
 /// The maximum number of concurrent API connections. A client that is attached to a container occupies one. Beyond the
 /// limit, clients wait in the socket's backlog.
@@ -128,13 +128,13 @@ impl RemoteApi {
     }
 
     /// Serves an API connection from the process that deploys a commit. It has a deployer's rights for the job's stack.
-    pub(crate) fn serve_git_job(&self, stream: UnixStream, job: Arc<GitDeployJob>) {
+    pub fn serve_git_job(&self, stream: UnixStream, job: Arc<GitDeployJob>) {
         let (api, scope) = (self.api.clone(), self.scope.clone());
         self.scope.spawn("git job", connection(stream, api, scope, RequestSource::GitJob(job)));
     }
 
     /// Serves an API connection from a stack job, with the rights and the name of the caller who has started the job.
-    pub(crate) fn serve_stack_job(&self, stream: UnixStream, caller: &StackJobCaller) {
+    pub fn serve_stack_job(&self, stream: UnixStream, caller: &StackJobCaller) {
         let source = match caller.clone() {
             StackJobCaller::Socket(user) => RequestSource::Socket(user),
             StackJobCaller::Container(role) => RequestSource::Container(role),
@@ -206,7 +206,7 @@ impl ApiServerHandle {
     }
 
     /// Sets the runner of the stack jobs that requests start.
-    pub(crate) fn set_stack_job_runner(&self, runner: Weak<dyn StackJobRunner>) {
+    pub fn set_stack_job_runner(&self, runner: Weak<dyn StackJobRunner>) {
         self.remote.ctx.stack_jobs.set_runner(runner);
     }
 

@@ -4,22 +4,22 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
+use swarm_api_types::service_actions::{
+    ServiceActionBody, ServiceActionPlanResponse, ServiceActionResponse,
+};
+use swarm_app::local_images;
+use swarm_app::service_actions::{self, ServiceActionPlan, ServiceActionRequest};
+use swarm_domain::Revision;
+use swarm_domain::cluster_image::ClusterImageReference;
+use swarm_domain::service::action::{ContainerEdit, ServiceAction};
+use swarm_domain::service::image::{DistributionInspect, tagged};
+use swarm_domain::validate::is_image;
 
 use super::context::{HandlerContext, json};
 use super::engine::RESPONSE_BYTES_MAX;
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::system::REGISTRY_TIMEOUT;
-use crate::api_types::service_actions::{
-    ServiceActionBody, ServiceActionPlanResponse, ServiceActionResponse,
-};
-use crate::app::local_images;
-use crate::app::service_actions::{self, ServiceActionPlan, ServiceActionRequest};
-use crate::domain::Revision;
-use crate::domain::cluster_image::ClusterImageReference;
-use crate::domain::service::action::{ContainerEdit, ServiceAction};
-use crate::domain::service::image::{DistributionInspect, tagged};
-use crate::domain::validate::is_image;
 
 /// `POST /x/v1/services/{id}/plan`: describes what an action would do, and changes nothing.
 pub(super) async fn plan(

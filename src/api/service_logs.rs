@@ -15,6 +15,14 @@ use axum::response::{IntoResponse, Response};
 use futures::StreamExt;
 use futures::stream::SelectAll;
 use http::{HeaderName, StatusCode, header};
+#[cfg(any(test, feature = "test-util"))]
+use swarm_domain::NodeId;
+use swarm_domain::container::auxiliary::LABEL_CONTAINER;
+use swarm_domain::node::Reachability;
+use swarm_domain::task::log_filter::{FILTER_APPLIED_HEADER, LogFilter};
+use swarm_domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
+use swarm_domain::{Service, ServiceId, TaskId, TaskState, Timestamp};
+use swarm_state::View;
 use tokio::sync::watch;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -28,14 +36,6 @@ use super::log_source::{LogItem, LogStream, ServiceLogOptions};
 use super::lookup;
 use super::stream_body::{self, IncompleteStreamError};
 use super::version::{ApiVersion, RequestedVersion};
-#[cfg(test)]
-use crate::domain::NodeId;
-use crate::domain::container::auxiliary::LABEL_CONTAINER;
-use crate::domain::node::Reachability;
-use crate::domain::task::log_filter::{FILTER_APPLIED_HEADER, LogFilter};
-use crate::domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
-use crate::domain::{Service, ServiceId, TaskId, TaskState, Timestamp};
-use crate::state::View;
 
 /// The Docker API version from which the content type of a log response says whether stdout and stderr are multiplexed in
 /// frames.
@@ -352,7 +352,7 @@ pub(super) fn frame(stream: u8, payload: &[u8]) -> Bytes {
 }
 
 /// Encodes a task's output with times and details, for the fuzz tests.
-#[cfg(test)]
+#[cfg(any(test, feature = "test-util"))]
 pub(super) fn fuzz(data: &[u8]) -> Bytes {
     let (task, node) = (TaskId::from_bytes([1; 16]), NodeId::from_bytes([2; 16]));
     let (stream, data) = (LogStream::Stdout, Bytes::copy_from_slice(data));

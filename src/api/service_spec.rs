@@ -1,10 +1,10 @@
 //! Turns a request's body into a service spec, and refuses unsupported members by name.
 
 use serde_json::Value;
+use swarm_domain::ServiceSpec;
 
 use super::error::{Error, GrpcStatusCode};
 use super::{extract, schemas};
-use crate::domain::ServiceSpec;
 
 /// The query parameters that some clients (dockerode) repeat in the body; they are not part of a
 /// spec.

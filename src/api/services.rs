@@ -5,21 +5,22 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde_json::{Value, json};
+use swarm_app::admit::set_registry_auth;
+use swarm_app::network_rules::keep_stack_file_rules;
+use swarm_app::services::{self, PullCredentials, ServiceUpdate};
+use swarm_domain::access::STACK;
+use swarm_domain::labels::ONE_OFF;
+use swarm_domain::service::{Service, ServiceSpec};
+use swarm_health::RouteConflictWarnings;
+use swarm_health::progress::progress;
+use swarm_state::State as Replicated;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
+use super::json_response::SnapshotResponse as _;
 use super::{convert, lookup, preserved_fields, schemas, service_spec};
-use crate::app::admit::set_registry_auth;
-use crate::app::network_rules::keep_stack_file_rules;
-use crate::app::services::{self, PullCredentials, ServiceUpdate};
-use crate::domain::access::STACK;
-use crate::domain::labels::ONE_OFF;
-use crate::domain::service::{Service, ServiceSpec};
-use crate::health::RouteConflictWarnings;
-use crate::health::progress::progress;
-use crate::state::State as Replicated;
 
 /// `GET /services`: lists the services.
 pub(super) async fn list(

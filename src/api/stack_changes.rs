@@ -1,4 +1,6 @@
 //! The routes that plan, apply and compare changes of a stack on the manager. Each runs a stack job with the caller's rights.
+//!
+//! The job (`client/stack/job`) has no files and no network, only an API socket with the caller's credential.
 
 use std::convert::Infallible;
 use std::sync::Arc;
@@ -10,6 +12,13 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt as _;
 use http::{StatusCode, header};
+use swarm_api_types::stack_history::last_in_effect;
+use swarm_api_types::stack_jobs::{
+    ApplyStackChangeRequest, DeployChangesResponse, StackChange, StackJob, StackJobEvent,
+    StackJobOperation, StackPlanResponse,
+};
+use swarm_app::stack_history;
+use swarm_domain::stack::{DeployFile, MAX_DEPLOY_FILES_BYTES, StackSnapshot};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -17,15 +26,9 @@ use super::access::redacted;
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::ApiRequest;
+use super::json_response::SnapshotResponse as _;
 use super::stack_history::{decode, deploy_number, summary};
 use super::stack_job_runner::{StackJobCaller, StackJobPermit};
-use crate::api_types::stack_history::last_in_effect;
-use crate::api_types::stack_jobs::{
-    ApplyStackChangeRequest, DeployChangesResponse, StackChange, StackJob, StackJobEvent,
-    StackJobOperation, StackPlanResponse,
-};
-use crate::app::stack_history;
-use crate::domain::stack::{DeployFile, MAX_DEPLOY_FILES_BYTES, StackSnapshot};
 
 /// The time after which a job that only computes a plan or a difference is killed.
 const PLAN_TIMEOUT: Duration = Duration::from_secs(60);

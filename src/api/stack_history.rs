@@ -7,21 +7,22 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde::de::DeserializeOwned;
+use swarm_api_types::stack_history::{
+    BeginDeployRequest, BeginDeployResponse, DeployFilesResponse, DeploySummary, RecentDeploy,
+    RecentDeploysResponse, StackHistoryResponse, StackSnapshotResponse,
+};
+use swarm_app::Caller;
+use swarm_app::stack_history::{self, NewDeploy};
+use swarm_domain::Labels;
+use swarm_domain::access::STACK;
+use swarm_domain::secret::masking::HIDDEN;
+use swarm_domain::stack::{DeployNumber, DeployRecord, RecordedFiles};
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
+use super::json_response::SnapshotResponse as _;
 use super::json_response::json;
-use crate::api_types::stack_history::{
-    BeginDeployRequest, BeginDeployResponse, DeployFilesResponse, DeploySummary, RecentDeploy,
-    RecentDeploysResponse, StackHistoryResponse, StackSnapshotResponse,
-};
-use crate::app::Caller;
-use crate::app::stack_history::{self, NewDeploy};
-use crate::domain::Labels;
-use crate::domain::access::STACK;
-use crate::domain::secret::masking::HIDDEN;
-use crate::domain::stack::{DeployNumber, DeployRecord, RecordedFiles};
 
 /// The number of deployments that `GET /x/v1/deploys` returns by default.
 const DEFAULT_RECENT_DEPLOYS: usize = 10;

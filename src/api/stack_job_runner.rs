@@ -5,12 +5,12 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 
 use futures::future::BoxFuture;
 use http::StatusCode;
+use swarm_api_types::stack_jobs::{StackJob, StackJobEvent, StackJobOperation};
+use swarm_app::audit::AuditActor;
+use swarm_domain::access::{AccessRole, Credential};
 use tokio_util::sync::CancellationToken;
 
 use super::error::Error;
-use crate::api_types::stack_jobs::{StackJob, StackJobEvent, StackJobOperation};
-use crate::app::audit::AuditActor;
-use crate::domain::access::{AccessRole, Credential};
 
 /// The maximum number of stack jobs that a manager runs at a time for all callers.
 const MAX_JOBS: usize = 16;
@@ -18,7 +18,7 @@ const MAX_JOBS: usize = 16;
 const MAX_JOBS_PER_CALLER: usize = 6;
 
 /// Runs the command line's code for a caller of the API. Dropping a future ends its job.
-pub(crate) trait StackJobRunner: Send + Sync {
+pub trait StackJobRunner: Send + Sync {
     /// Runs a job whose API requests count as those of `caller`. Passes its progress to `report`, and returns its last event.
     fn run<'a>(
         &'a self,
@@ -31,13 +31,18 @@ pub(crate) trait StackJobRunner: Send + Sync {
 /// The caller for whom a stack job makes its API requests. The authentication middleware adds it to each request whose
 /// caller may start a job.
 #[derive(Clone, Debug)]
-pub(crate) enum StackJobCaller {
+pub enum StackJobCaller {
     /// A local user on the Unix socket, by user ID.
     Socket(u32),
     /// A container whose service has this API role.
     Container(AccessRole),
     /// A remote caller. The credential is checked again for each request, so a revocation also stops the job.
-    Remote { credential: Arc<Credential>, actor: AuditActor },
+    Remote {
+        /// The credential with which the caller has authenticated.
+        credential: Arc<Credential>,
+        /// The caller as the audit log names it.
+        actor: AuditActor,
+    },
 }
 
 /// The runner of stack jobs, and the jobs that run on this manager. Cheap to clone.

@@ -4,19 +4,19 @@
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
-
-use super::alarms::{self, AlarmCheckResult};
-use super::context::{HandlerContext, json};
-use super::extract::ApiRequest;
-use crate::api_types::status::{
+use swarm_api_types::status::{
     AppliedLogPosition, ClusterStatus, ClusterStatusHint, FormatUpgradeStatus,
     ManagerBlockingUpgrade, ManagerCounts, NodeCounts, RaftStatus, ServiceCounts, StatusAlarm,
     StatusResponse, TaskCounts, UnconvergedService,
 };
-use crate::health::report::{DataFormatUpgrade, DataFormatUpgradeBlocker, member_name};
-use crate::health::{ClusterSummary, NodeLifecyclePhase, REMOVED, RaisedAlarm};
-use crate::raft::Store;
-use crate::state::View;
+use swarm_health::report::{DataFormatUpgrade, DataFormatUpgradeBlocker, member_name};
+use swarm_health::{ClusterSummary, NodeLifecyclePhase, REMOVED, RaisedAlarm};
+use swarm_raft::Store;
+use swarm_state::View;
+
+use super::alarms::{self, AlarmCheckResult};
+use super::context::{HandlerContext, json};
+use super::extract::ApiRequest;
 
 fn plain(status: StatusCode, text: impl Into<String>) -> Response {
     let mut text = text.into();
@@ -190,9 +190,9 @@ pub(super) fn alarm(raised: &RaisedAlarm, view: Option<&View>) -> StatusAlarm {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use swarm_domain::{Format, NodeId};
 
     use super::*;
-    use crate::domain::{Format, NodeId};
 
     #[test]
     fn pending_format_upgrade_lists_the_blocking_managers() {

@@ -6,15 +6,16 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use swarm_app::cluster::{self, RotatableCredential};
+use swarm_domain::cluster::{ClusterSpec, Orchestration};
+use swarm_domain::node::Availability;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
+use super::json_response::SnapshotResponse as _;
 use super::node_control::{InitRequest, JoinRequest, LeaveMode};
 use super::{convert, schemas};
-use crate::app::cluster::{self, RotatableCredential};
-use crate::domain::cluster::{ClusterSpec, Orchestration};
-use crate::domain::node::Availability;
 
 /// `GET /swarm`: returns the cluster's settings and join tokens.
 pub(super) async fn inspect(

@@ -9,15 +9,16 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, Request, StatusCode};
 use serde_json::{Map, Value, json};
+use swarm_app::local_images;
+use swarm_domain::node::Role;
+use swarm_domain::text::url;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
+use super::extract::caller_of;
 use super::node_control::{LocalNodeInfo, LocalNodeState};
 use super::version::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN};
 use super::{cluster_images, convert};
-use crate::app::{Caller, local_images};
-use crate::domain::node::Role;
-use crate::domain::text::url;
 
 /// How long to wait for a registry to resolve an image's digest. After a timeout, the Docker client warns and continues
 /// with the image name without a digest. If the service's image had a digest before, that change replaces all of its
@@ -115,7 +116,7 @@ pub(super) async fn info(
 
 /// The cluster settings that have no effect; `docker info` shows them as warnings.
 fn ineffective_settings(ctx: &HandlerContext) -> Vec<String> {
-    let view = ctx.deps.store.borrow().as_ref().map(crate::raft::Store::view);
+    let view = ctx.deps.store.borrow().as_ref().map(swarm_raft::Store::view);
     let cluster = view.and_then(|view| view.cluster.clone());
     cluster.map(|cluster| cluster.spec.without_effect()).unwrap_or_default()
 }
@@ -152,7 +153,7 @@ fn without_engine(ctx: &HandlerContext, state: &LocalNodeInfo) -> Map<String, Va
 
 /// Builds `Info.Swarm` from this node's local state, because `/info` must work without a quorum.
 fn swarm(ctx: &HandlerContext, state: &LocalNodeInfo) -> Value {
-    let view = ctx.deps.store.borrow().as_ref().map(crate::raft::Store::view);
+    let view = ctx.deps.store.borrow().as_ref().map(swarm_raft::Store::view);
     let managers: Vec<Value> = state
         .managers
         .iter()
@@ -186,7 +187,7 @@ pub(super) async fn distribution(
 ) -> Result<Response, Error> {
     let path = request.uri().path().to_owned();
     let image = path.strip_prefix("/distribution/").and_then(|it| it.strip_suffix("/json"));
-    let (image, caller) = (image.map(url::unescape), Caller::of(request.extensions()));
+    let (image, caller) = (image.map(url::unescape), caller_of(request.extensions()));
     if let Some(image) = &image
         && let Some(response) = cluster_images::distribution(&ctx, &caller, image).await?
     {

@@ -5,6 +5,15 @@
 
 use axum::routing::{MethodFilter, any, on};
 use serde_json::json;
+use swarm_api_types::git_sources::MAX_WEBHOOK_BYTES;
+use swarm_api_types::stack_jobs::MAX_STACK_CHANGE_BYTES;
+use swarm_api_types::stacks::MAX_CHECK_BYTES;
+use swarm_app::authorization::PermissionScope::{
+    Each, Exec, Filtered, One, OneOffTask, Stack, Swarm, Volume,
+};
+use swarm_app::authorization::ResourceKind::{Config, Container, Network, Secret, Service, Task};
+use swarm_domain::access::Permission::{Admin, Ask, Deploy, Know, Root, Run, See};
+use swarm_state::VolumeOperation::{BackUp, Create, ListBackups, Remove, Restore, Snapshot};
 
 use super::access::{code_flow, login, providers, users};
 use super::audit::{key_usage, search};
@@ -20,15 +29,6 @@ use super::{
     service_detail, service_logs, services, stack_changes, stack_history, status, swarm, system,
     task_details, tasks, terminal, usage,
 };
-use crate::api_types::git_sources::MAX_WEBHOOK_BYTES;
-use crate::api_types::stack_jobs::MAX_STACK_CHANGE_BYTES;
-use crate::api_types::stacks::MAX_CHECK_BYTES;
-use crate::app::authorization::PermissionScope::{
-    Each, Exec, Filtered, One, OneOffTask, Stack, Swarm, Volume,
-};
-use crate::app::authorization::ResourceKind::{Config, Container, Network, Secret, Service, Task};
-use crate::domain::access::Permission::{Admin, Ask, Deploy, Know, Root, Run, See};
-use crate::state::VolumeOperation::{BackUp, Create, ListBackups, Remove, Restore, Snapshot};
 
 /// Returns the table of all API routes.
 pub(super) const fn all() -> RouteTable {

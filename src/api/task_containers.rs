@@ -7,16 +7,16 @@ use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Request, StatusCode, Uri};
 use serde::{Deserialize, Serialize};
+use swarm_app::remote_access::{self, task};
+use swarm_domain::container::auxiliary::engine_name;
+use swarm_domain::{NodeId, Task};
+use swarm_state::View;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::exec_sessions::RemoteTaskNode;
+use super::extract::caller_of;
 use super::version::ApiVersion;
-use crate::app::Caller;
-use crate::app::remote_access::{self, task};
-use crate::domain::container::auxiliary::engine_name;
-use crate::domain::{NodeId, Task};
-use crate::state::View;
 
 /// The container actions that are forwarded to other nodes, by the last segment of the path.
 const FORWARDED_ACTIONS: [&str; 16] = [
@@ -103,7 +103,7 @@ fn find(ctx: &HandlerContext, uri: &Uri) -> Option<ForwardTarget> {
             if !FORWARDED_ACTIONS.contains(&action) {
                 return None;
             }
-            let name = crate::domain::text::url::unescape(&name);
+            let name = swarm_domain::text::url::unescape(&name);
             let (name, auxiliary) = name.split_once('/').unwrap_or((&name, ""));
             let view = ctx.deps.store.borrow().as_ref()?.view();
             let task = task(&view, name)?;
@@ -141,7 +141,7 @@ pub(super) fn declared_container(
 
 /// Returns the name and the stack of the task that a container name refers to.
 pub(super) fn task_name_and_stack(view: &View, name: &str) -> Option<(String, String)> {
-    let name = crate::domain::text::url::unescape(name);
+    let name = swarm_domain::text::url::unescape(name);
     let task = task(view, name.split_once('/').map_or(name.as_str(), |(task, _)| task))?;
     let service = view.service(task.service)?;
     let stack = view.stack_of_service(service.id).to_owned();
@@ -154,7 +154,7 @@ async fn forward(
     mut request: Request<Body>,
     version: Option<ApiVersion>,
 ) -> Result<Response, Error> {
-    Caller::of(request.extensions()).authorize_engine_access()?;
+    caller_of(request.extensions()).authorize_engine_access()?;
     *request.uri_mut() = target.path.parse().map_err(|_| Error::no_route())?;
     let is_here = ctx.deps.control.state().node == Some(target.node);
     if !is_here && target.is_exec_create && request.method() == Method::POST {

@@ -6,26 +6,27 @@ use std::cmp::Reverse;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
+use swarm_api_types::tasks::{
+    TaskAction, TaskCheckState, TaskContainerRole, TaskContainerSpec, TaskDetailsResponse,
+    TaskMount, TaskNetworkAddress, TaskProbe, TaskSummary,
+};
+use swarm_app::{Caller, remote_access};
+use swarm_domain::container::auxiliary::AuxiliaryRole;
+use swarm_domain::container::probe::{Probe, ProbeKind, Probes};
+use swarm_domain::container::{ContainerSpec, Mount};
+use swarm_domain::secret::masking::masked_label;
+use swarm_domain::task::exit_status::ProcessExit;
+use swarm_domain::task::probe_verdict::ProbeVerdict;
+use swarm_domain::task::{Slot, TaskAddress};
+use swarm_domain::volume::volume_name;
+use swarm_domain::{Service, ServiceSpec, Task, TaskState, Timestamp};
+use swarm_state::State as ClusterState;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
+use super::json_response::SnapshotResponse as _;
 use super::{convert, lookup};
-use crate::api_types::tasks::{
-    TaskAction, TaskCheckState, TaskContainerRole, TaskContainerSpec, TaskDetailsResponse,
-    TaskMount, TaskNetworkAddress, TaskProbe, TaskSummary,
-};
-use crate::app::{Caller, remote_access};
-use crate::domain::container::auxiliary::AuxiliaryRole;
-use crate::domain::container::probe::{Probe, ProbeKind, Probes};
-use crate::domain::container::{ContainerSpec, Mount};
-use crate::domain::secret::masking::masked_label;
-use crate::domain::task::exit_status::ProcessExit;
-use crate::domain::task::probe_verdict::ProbeVerdict;
-use crate::domain::task::{Slot, TaskAddress};
-use crate::domain::volume::volume_name;
-use crate::domain::{Service, ServiceSpec, Task, TaskState, Timestamp};
-use crate::state::State as ClusterState;
 
 /// Returns the details of a task.
 pub(super) async fn inspect(

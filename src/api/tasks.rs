@@ -7,15 +7,16 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::Value;
+use swarm_domain::task::attachment::CONTAINER;
+use swarm_domain::{Labels, NodeId, ServiceId, Task, TaskState, Timestamp};
+use swarm_state::State as Replicated;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::filter::FilterMap;
+use super::json_response::SnapshotResponse as _;
 use super::{convert, instances, lookup};
-use crate::domain::task::attachment::CONTAINER;
-use crate::domain::{Labels, NodeId, ServiceId, Task, TaskState, Timestamp};
-use crate::state::State as Replicated;
 
 /// The parsed filters of a request to list tasks.
 struct TaskFilter {

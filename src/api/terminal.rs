@@ -2,6 +2,8 @@
 //!
 //! The rules are those of `exec`, and the middleware writes the audit record before this handler runs.
 //! `api_types/terminal` describes the messages.
+//!
+//! The handler relays between the WebSocket and an exec session, which `shell` starts and ends.
 
 mod session;
 mod shell;
@@ -10,6 +12,7 @@ use std::sync::Arc;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
+use swarm_app::remote_access;
 
 use self::session::TerminalSession;
 use self::shell::RemoteContainer;
@@ -19,7 +22,6 @@ use super::exec_sessions::ExecAccountAndTask;
 use super::extract::ApiRequest;
 use super::task_containers;
 use super::websocket::WebSocketUpgrade;
-use crate::app::remote_access;
 
 /// Opens a terminal session in a task's main container, or in the sidecar or init container that the query names.
 pub(super) async fn open(

@@ -5,23 +5,24 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
+use swarm_api_types::usage::{
+    CumulativeUsageResponse, CumulativeUsageRow, NodeUsageReadings, ResourceUsageValues,
+    ServiceCallMetrics, ServiceConnectionRate, ServiceConnectionsResponse, ServiceRequestRate,
+    TaskUsageReadings, UsageReading, UsageResponse,
+};
+use swarm_domain::container::resources::Limits;
+use swarm_domain::node::usage::series::RequestCounts;
+use swarm_domain::node::usage::{NodeUsage, Usage, UsageQuery, UsageReportKind, UsageTotals};
+use swarm_domain::{Node, NodeId, ServiceId, Task, TaskId, Timestamp};
+use swarm_health::name_of;
+use swarm_state::State as Replicated;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::events::timestamp;
 use super::extract::{ApiRequest, QueryParams};
+use super::json_response::SnapshotResponse as _;
 use super::lookup;
-use crate::api_types::usage::{
-    CumulativeUsageResponse, CumulativeUsageRow, NodeUsageReadings, ResourceUsageValues,
-    ServiceCallMetrics, ServiceConnectionRate, ServiceConnectionsResponse, ServiceRequestRate,
-    TaskUsageReadings, UsageReading, UsageResponse,
-};
-use crate::domain::container::resources::Limits;
-use crate::domain::node::usage::series::RequestCounts;
-use crate::domain::node::usage::{NodeUsage, Usage, UsageQuery, UsageReportKind, UsageTotals};
-use crate::domain::{Node, NodeId, ServiceId, Task, TaskId, Timestamp};
-use crate::health::name_of;
-use crate::state::State as Replicated;
 
 /// The default number of historical resource usage samples that are returned per node and task. It applies unless the
 /// client sets the interval between samples.

@@ -5,22 +5,23 @@ use std::time::Duration;
 
 use axum::extract::State;
 use axum::response::Response;
+use swarm_api_types::usage::{RequestSeries, SeriesChange, SeriesValues, UsageSeriesResponse};
+use swarm_domain::container::resources::Limits;
+use swarm_domain::node::usage::series::{
+    MAX_SERIES_RANGE, REQUEST_RATE_SECONDS, ResourceRates, SeriesSteps, UsagePoint,
+};
+use swarm_domain::node::usage::{NodeUsage, UsageQuery, UsageReportKind};
+use swarm_domain::route::has_routing_labels;
+use swarm_domain::text::duration::DurationSyntax;
+use swarm_domain::{Node, NodeId, Service, Task, TaskState, Timestamp};
+use swarm_health::name_of;
+use swarm_state::State as Replicated;
 
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::{ApiRequest, QueryParams};
+use super::json_response::SnapshotResponse as _;
 use super::lookup;
-use crate::api_types::usage::{RequestSeries, SeriesChange, SeriesValues, UsageSeriesResponse};
-use crate::domain::container::resources::Limits;
-use crate::domain::node::usage::series::{
-    MAX_SERIES_RANGE, REQUEST_RATE_SECONDS, ResourceRates, SeriesSteps, UsagePoint,
-};
-use crate::domain::node::usage::{NodeUsage, UsageQuery, UsageReportKind};
-use crate::domain::route::has_routing_labels;
-use crate::domain::text::duration::DurationSyntax;
-use crate::domain::{Node, NodeId, Service, Task, TaskState, Timestamp};
-use crate::health::name_of;
-use crate::state::State as Replicated;
 
 /// The period that a series covers unless the request names one.
 const DEFAULT_RANGE: Duration = Duration::from_secs(3_600);

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use crate::state::View;
+use swarm_state::View;
 
 /// The number of cluster state snapshots that are kept so that reconnecting clients can resume their update stream. The
 /// snapshots share unchanged data in memory.

@@ -24,10 +24,10 @@ pub(super) use tokio_tungstenite::tungstenite::{Error as WebSocketError, Message
 use super::access::RequestSource;
 use super::context::HandlerContext;
 use super::error::Error;
-pub(super) use crate::api_types::browser::is_websocket_request as is_requested;
-use crate::api_types::browser::{WEBSOCKET_SUBPROTOCOL, subprotocols};
-use crate::domain::text::base64;
-use crate::env::{AsyncTaskScope, Clock, Instant, crypto};
+pub(super) use swarm_api_types::browser::is_websocket_request as is_requested;
+use swarm_api_types::browser::{WEBSOCKET_SUBPROTOCOL, subprotocols};
+use swarm_domain::text::base64;
+use swarm_env::{AsyncTaskScope, Clock, Instant, crypto};
 
 /// The maximum size of a message from a client, in bytes.
 const MAX_INCOMING_MESSAGE_BYTES: usize = 64 << 10;

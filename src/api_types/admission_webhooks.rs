@@ -2,62 +2,63 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use swarm_domain::cluster::admission_webhook::{AdmissionWebhookKind, WebhookFailurePolicy};
+use swarm_domain::{Nanos, ServiceSpec};
 
 use super::stacks::DeployStepRejection;
-use crate::domain::cluster::admission_webhook::{AdmissionWebhookKind, WebhookFailurePolicy};
-use crate::domain::{Nanos, ServiceSpec};
 
 /// The request that adds an admission webhook, or replaces all settings of the one with the same name.
 #[derive(Clone, Default, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "PascalCase")]
-pub(crate) struct SetAdmissionWebhookRequest {
-    pub(crate) name: String,
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct SetAdmissionWebhookRequest {
+    pub name: String,
     #[serde(rename = "URL")]
-    pub(crate) url: String,
-    pub(crate) kind: AdmissionWebhookKind,
+    pub url: String,
+    pub kind: AdmissionWebhookKind,
     /// How long one call of the webhook may take; ten seconds if absent.
-    pub(crate) timeout: Option<Nanos>,
-    pub(crate) failure_policy: WebhookFailurePolicy,
+    pub timeout: Option<Nanos>,
+    pub failure_policy: WebhookFailurePolicy,
     /// The root certificates for the webhook's endpoint, in PEM; empty for those of the managers' hosts.
     #[serde(rename = "CA")]
-    pub(crate) ca: String,
+    pub ca: String,
     /// The key with which requests to the webhook are signed; empty for unsigned requests.
-    pub(crate) secret: String,
+    pub secret: String,
     /// The stack that admins may change without a review by the webhook.
-    pub(crate) exempt_stack: String,
+    pub exempt_stack: String,
 }
 
 /// An admission webhook in the response of `GET /x/v1/admission/webhooks`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct AdmissionWebhookResponse {
-    pub(crate) name: String,
+pub struct AdmissionWebhookResponse {
+    pub name: String,
     /// The URL of the webhook; empty for callers other than admins, because it may contain a token.
     #[serde(rename = "URL")]
-    pub(crate) url: String,
-    pub(crate) kind: AdmissionWebhookKind,
-    pub(crate) timeout: Nanos,
-    pub(crate) failure_policy: WebhookFailurePolicy,
+    pub url: String,
+    pub kind: AdmissionWebhookKind,
+    pub timeout: Nanos,
+    pub failure_policy: WebhookFailurePolicy,
     /// Whether the cluster signs its requests to the webhook.
-    pub(crate) signed: bool,
+    pub signed: bool,
     /// The stack that admins may change without a review; empty for none, and for callers other than admins.
-    pub(crate) exempt_stack: String,
+    pub exempt_stack: String,
 }
 
 /// The request for a preview of what the mutating admission webhooks make of some service specs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct MutationPreviewRequest {
+pub struct MutationPreviewRequest {
     /// The service specs, as the bodies of the requests that would create or update the services.
-    pub(crate) specs: Vec<Value>,
+    pub specs: Vec<Value>,
 }
 
 /// What the mutating admission webhooks make of some service specs.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct MutationPreviewResponse {
+pub struct MutationPreviewResponse {
     /// The specs that a webhook has changed, with their changes.
-    pub(crate) specs: Vec<ServiceSpec>,
+    pub specs: Vec<ServiceSpec>,
     /// The services whose specs were refused.
-    pub(crate) rejections: Vec<DeployStepRejection>,
+    pub rejections: Vec<DeployStepRejection>,
 }

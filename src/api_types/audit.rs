@@ -4,51 +4,50 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
-
-use crate::domain::access::audit::AuditEvent;
+use swarm_domain::access::audit::AuditEvent;
 
 /// An audit record in the response to `GET /x/v1/audit`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct AuditRecordResponse {
+pub struct AuditRecordResponse {
     /// The sequence number of the record in the audit log, starting at 1.
-    pub(crate) number: u64,
+    pub number: u64,
     /// The time of the record, in RFC 3339 format.
-    pub(crate) at: String,
+    pub at: String,
     #[serde(flatten)]
-    pub(crate) event: AuditEvent,
+    pub event: AuditEvent,
     /// The fields of the audit record that only a newer daemon defines. They are kept so that an export of the audit log
     /// is complete.
     #[serde(flatten)]
-    pub(crate) unknown_fields: Map<String, Value>,
+    pub unknown_fields: Map<String, Value>,
 }
 
 /// The response to `GET /x/v1/audit/keys`: the last use of each token and client certificate, according to the audit log.
 /// Reads are recorded as a login at most every 12 hours, so a key may have been used that much later.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct KeyUsageResponse {
+pub struct KeyUsageResponse {
     /// The last recorded use of each key that has one, by the key's ID.
-    pub(crate) keys: BTreeMap<String, RecordedKeyUse>,
+    pub keys: BTreeMap<String, RecordedKeyUse>,
     /// The time of the oldest audit record that was searched, if the search ended at its limit. A key without a recorded
     /// use may have been used before this time.
-    pub(crate) searched_since: Option<String>,
+    pub searched_since: Option<String>,
 }
 
 /// The newest audit record of a request that was authenticated with a given token or client certificate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RecordedKeyUse {
+pub struct RecordedKeyUse {
     /// The time of the request, in RFC 3339 format.
-    pub(crate) at: String,
+    pub at: String,
     /// The address from which the request came.
-    pub(crate) from: String,
+    pub from: String,
 }
 
 /// The result for one manager in the response to `GET /x/v1/audit/verify`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(untagged, rename_all_fields = "PascalCase")]
-pub(crate) enum AuditLogVerificationResponse {
+pub enum AuditLogVerificationResponse {
     /// The manager has checked the integrity of its audit records with the sequence numbers `first` to `last`.
     Checked { manager: String, first: u64, last: u64, flaws: Vec<String> },
     /// The manager's audit log could not be verified, because the manager is unreachable or cannot read it.

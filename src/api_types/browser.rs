@@ -5,25 +5,24 @@
 //! pages of the dashboard's origin can read.
 
 use http::{HeaderMap, Method, header};
-
-use crate::domain::text::url;
+use swarm_domain::text::url;
 
 /// The subprotocol of the API's WebSockets.
-pub(crate) const WEBSOCKET_SUBPROTOCOL: &str = "swarm";
+pub const WEBSOCKET_SUBPROTOCOL: &str = "swarm";
 /// The request header that carries the page secret.
 const PAGE_SECRET_HEADER: &str = "x-swarm-page";
 /// The prefix of the subprotocol that carries the page secret, because a page cannot set the headers of a WebSocket.
 const PAGE_SECRET_SUBPROTOCOL_PREFIX: &str = "swarm-page.";
 
 /// Whether a request is for one of the dashboard's static files.
-pub(crate) fn is_file_request(method: &Method, path: &str) -> bool {
+pub fn is_file_request(method: &Method, path: &str) -> bool {
     let is_file = || segments(path).is_some_and(|it| it.len() > 1 && it[0] == "ui");
     is_read(method) && (path == "/ui/" || is_file())
 }
 
 /// Whether a browser's session may make an API request. `path` is a request's path or a route's pattern. Changes and
 /// WebSockets must name their origin, which [`is_cross_origin`] checks; other upgrades are never allowed.
-pub(crate) fn is_session_request(method: &Method, path: &str, headers: &HeaderMap) -> bool {
+pub fn is_session_request(method: &Method, path: &str, headers: &HeaderMap) -> bool {
     let has_origin = headers.contains_key(header::ORIGIN);
     let is_allowed = if headers.contains_key(header::UPGRADE) {
         *method == Method::GET && is_websocket_request(headers) && has_origin
@@ -35,7 +34,7 @@ pub(crate) fn is_session_request(method: &Method, path: &str, headers: &HeaderMa
 }
 
 /// Whether a route's pattern is served at the dashboard's host name: the dashboard's files, and the API that it may call.
-pub(crate) fn is_dashboard_route(route: &str) -> bool {
+pub fn is_dashboard_route(route: &str) -> bool {
     route == "/" || route.starts_with("/ui/") || is_session_path(route)
 }
 
@@ -65,7 +64,7 @@ fn is_read(method: &Method) -> bool {
 
 /// Whether the `Origin` or `Sec-Fetch-Site` header shows that a web page of another origin made the request. `scheme` is
 /// the server's own. Clients other than browsers send neither header.
-pub(crate) fn is_cross_origin(headers: &HeaderMap, scheme: &str) -> bool {
+pub fn is_cross_origin(headers: &HeaderMap, scheme: &str) -> bool {
     let text = |name| headers.get(name).and_then(|it| it.to_str().ok());
     let own = format!("{scheme}://{}", text(header::HOST.as_str()).unwrap_or_default());
     headers.get(header::ORIGIN).is_some_and(|origin| origin.as_bytes() != own.as_bytes())
@@ -73,18 +72,18 @@ pub(crate) fn is_cross_origin(headers: &HeaderMap, scheme: &str) -> bool {
 }
 
 /// Whether a request asks for an upgrade to a WebSocket.
-pub(crate) fn is_websocket_request(headers: &HeaderMap) -> bool {
+pub fn is_websocket_request(headers: &HeaderMap) -> bool {
     headers.get(header::UPGRADE).is_some_and(|it| it.as_bytes().eq_ignore_ascii_case(b"websocket"))
 }
 
 /// Returns the subprotocols that a WebSocket handshake offers.
-pub(crate) fn subprotocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
+pub fn subprotocols(headers: &HeaderMap) -> impl Iterator<Item = &str> {
     let lists = headers.get_all(header::SEC_WEBSOCKET_PROTOCOL).into_iter();
     lists.filter_map(|it| it.to_str().ok()).flat_map(|it| it.split(',')).map(str::trim)
 }
 
 /// Returns the page secret that a request presents.
-pub(crate) fn page_secret(headers: &HeaderMap) -> Option<&str> {
+pub fn page_secret(headers: &HeaderMap) -> Option<&str> {
     if is_websocket_request(headers) {
         return subprotocols(headers)
             .find_map(|it| it.strip_prefix(PAGE_SECRET_SUBPROTOCOL_PREFIX));
@@ -93,7 +92,7 @@ pub(crate) fn page_secret(headers: &HeaderMap) -> Option<&str> {
 }
 
 /// Returns the value of the request's cookie with this name.
-pub(crate) fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
+pub fn cookie<'a>(headers: &'a HeaderMap, name: &str) -> Option<&'a str> {
     let all = headers.get_all(header::COOKIE).iter().filter_map(|it| it.to_str().ok());
     let mut pairs = all.flat_map(|it| it.split(';')).filter_map(|it| it.trim().split_once('='));
     pairs.find(|(key, _)| *key == name).map(|(_, value)| value)

@@ -12,74 +12,73 @@
 //! `GET …/images` returns a list of [`ListedClusterImage`], and `DELETE …/images?name=` removes an image or a tag.
 
 use serde::{Deserialize, Serialize};
-
-use crate::domain::cluster_image::{
+use swarm_domain::cluster_image::{
     BlobDescriptor, ContentDigest, ImageContent, ImageLayer, ImagePlatform, ImageRepository,
 };
 
 /// Asks which layers and configs of an image need no upload.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct BlobLookupRequest {
-    pub(crate) repository: ImageRepository,
+pub struct BlobLookupRequest {
+    pub repository: ImageRepository,
     /// The digests of the uncompressed layers.
     #[serde(rename = "DiffIDs")]
-    pub(crate) diff_ids: Vec<ContentDigest>,
+    pub diff_ids: Vec<ContentDigest>,
     /// The digests of the image configs.
-    pub(crate) configs: Vec<ContentDigest>,
+    pub configs: Vec<ContentDigest>,
 }
 
 /// The layers and configs that the cluster has, and that an image in the repository may use.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct BlobLookupResponse {
-    pub(crate) layers: Vec<ImageLayer>,
-    pub(crate) configs: Vec<BlobDescriptor>,
+pub struct BlobLookupResponse {
+    pub layers: Vec<ImageLayer>,
+    pub configs: Vec<BlobDescriptor>,
 }
 
 /// How far the upload of a blob has come.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct BlobUploadStatus {
+pub struct BlobUploadStatus {
     /// The number of bytes that have arrived; an interrupted upload continues there.
-    pub(crate) offset: u64,
+    pub offset: u64,
     /// Whether the whole blob has arrived and matches its digest.
-    pub(crate) complete: bool,
+    pub complete: bool,
 }
 
 /// Asks the cluster to store an image whose blobs it has.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct CommitImageRequest {
-    pub(crate) repository: ImageRepository,
+pub struct CommitImageRequest {
+    pub repository: ImageRepository,
     /// The tag that is to point to the image. Deployments name their images by digest only.
-    pub(crate) tag: Option<String>,
-    pub(crate) content: ImageContent,
+    pub tag: Option<String>,
+    pub content: ImageContent,
 }
 
 /// The image that the cluster has stored.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct CommitImageResponse {
-    pub(crate) digest: ContentDigest,
+pub struct CommitImageResponse {
+    pub digest: ContentDigest,
     /// The host names of the nodes that have synced the image to their disks.
-    pub(crate) holders: Vec<String>,
+    pub holders: Vec<String>,
 }
 
 /// An image that the cluster stores.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ListedClusterImage {
-    pub(crate) repository: ImageRepository,
-    pub(crate) digest: ContentDigest,
-    pub(crate) tags: Vec<String>,
+pub struct ListedClusterImage {
+    pub repository: ImageRepository,
+    pub digest: ContentDigest,
+    pub tags: Vec<String>,
     /// The compressed size in bytes, with all platforms.
-    pub(crate) size: u64,
-    pub(crate) platforms: Vec<ImagePlatform>,
+    pub size: u64,
+    pub platforms: Vec<ImagePlatform>,
     /// The host names of the reachable nodes that hold the image.
-    pub(crate) holders: Vec<String>,
+    pub holders: Vec<String>,
     /// The descriptions of the services and rollbacks that need the image.
-    pub(crate) used_by: Vec<String>,
+    pub used_by: Vec<String>,
     /// The time of the latest push, in the format of RFC 3339.
-    pub(crate) pushed_at: String,
+    pub pushed_at: String,
 }

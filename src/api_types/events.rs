@@ -7,26 +7,26 @@ use serde::{Deserialize, Serialize};
 /// A line of the stream `GET /x/v1/events`. The first line has the recent events, and a keepalive line has none.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ClusterEventBatch {
+pub struct ClusterEventBatch {
     /// The events, oldest first.
-    pub(crate) events: Vec<ClusterEvent>,
+    pub events: Vec<ClusterEvent>,
 }
 
 /// A change of a service, node, secret, config, network or alarm.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ClusterEvent {
+pub struct ClusterEvent {
     /// The time of the event, in RFC 3339 format.
-    pub(crate) at: String,
+    pub at: String,
     /// The kind of object, as the `Type` of Docker's events.
-    pub(crate) kind: String,
+    pub kind: String,
     /// What happened to the object, such as `create`, `update`, `evict` or `raise`.
-    pub(crate) action: String,
+    pub action: String,
     /// The ID of the object.
     #[serde(rename = "ID")]
-    pub(crate) id: String,
+    pub id: String,
     /// The stack of the object; empty if it has none.
-    pub(crate) stack: String,
+    pub stack: String,
     /// The name of the object and the details of the change, as in Docker's events.
-    pub(crate) attributes: BTreeMap<String, String>,
+    pub attributes: BTreeMap<String, String>,
 }

@@ -4,89 +4,86 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-
-use crate::domain::git_source::{GitCommit, GitPauseReason, GitSourceSpec, GitSourceStatus};
+use swarm_domain::git_source::{GitCommit, GitPauseReason, GitSourceSpec, GitSourceStatus};
 
 /// The maximum size of a webhook request's body, in bytes.
-pub(crate) const MAX_WEBHOOK_BYTES: usize = 1 << 20;
+pub const MAX_WEBHOOK_BYTES: usize = 1 << 20;
 
 /// A stack's git source as the API shows it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ApiGitSource {
-    pub(crate) stack: String,
+pub struct ApiGitSource {
+    pub stack: String,
     /// The settings, with the values of the variables hidden.
-    pub(crate) spec: GitSourceSpec,
+    pub spec: GitSourceSpec,
     /// The account on whose rights the git source depends, if any.
-    pub(crate) owner: Option<String>,
+    pub owner: Option<String>,
     /// The reason why the owner may no longer follow the repository, if that is so.
-    pub(crate) denial: Option<String>,
+    pub denial: Option<String>,
     /// Whether the webhook is enabled.
-    pub(crate) webhook: bool,
+    pub webhook: bool,
     /// The progress. The output of deployments is empty for callers who may not deploy the stack.
-    pub(crate) status: GitSourceStatus,
+    pub status: GitSourceStatus,
     /// The state in a few words, such as `paused` or `deployed 1f0e3dad`.
-    pub(crate) state: String,
+    pub state: String,
 }
 
 /// The response of `GET /x/v1/git-sources`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct GitSourcesResponse {
-    pub(crate) sources: Vec<ApiGitSource>,
+pub struct GitSourcesResponse {
+    pub sources: Vec<ApiGitSource>,
 }
 
 /// The response of a request that makes the leader check a repository.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct GitCheckResponse {
+pub struct GitCheckResponse {
     /// The number that the git source's `CompletedCheck` reaches when the check and its deployment have finished.
-    pub(crate) check: u64,
+    pub check: u64,
 }
 
 /// The body of `POST /x/v1/git-sources/{name}/pause`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct GitPauseRequest {
-    pub(crate) reason: GitPauseReason,
+pub struct GitPauseRequest {
+    pub reason: GitPauseReason,
 }
 
 /// The response of `POST /x/v1/git-sources/{name}/webhook-secret`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct GitWebhookSecretResponse {
+pub struct GitWebhookSecretResponse {
     /// The new secret, which is never shown again.
-    pub(crate) secret: String,
+    pub secret: String,
     /// The addresses of the managers, each of which accepts the webhook on its remote API port.
-    pub(crate) managers: Vec<std::net::IpAddr>,
+    pub managers: Vec<std::net::IpAddr>,
     /// The host name of the published dashboard, which also accepts the webhook, and has a trusted certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) dashboard_host: Option<String>,
+    pub dashboard_host: Option<String>,
     #[serde(flatten)]
-    pub(crate) status: super::accounts::RemoteApiPortStatus,
+    pub status: super::accounts::RemoteApiPortStatus,
 }
 
 /// The request to deploy a checked-out commit, which the sandbox of a git job passes to the command line's code.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "cli"), expect(unreachable_pub, reason = "the command line exports it"))]
 pub struct CheckoutDeployRequest {
-    pub(crate) stack: String,
-    pub(crate) spec: GitSourceSpec,
-    pub(crate) commit: GitCommit,
+    pub stack: String,
+    pub spec: GitSourceSpec,
+    pub commit: GitCommit,
     /// The services that an interrupted deployment of the same commit has already changed.
-    pub(crate) changed_services: BTreeSet<String>,
+    pub changed_services: BTreeSet<String>,
     /// The API socket that has a deployer's rights for the stack.
-    pub(crate) socket: PathBuf,
+    pub socket: PathBuf,
     /// The maximum size of all images that the deployment builds, in bytes.
-    pub(crate) image_bytes_max: u64,
+    pub image_bytes_max: u64,
 }
 
 /// The result of deploying a checked-out commit.
 #[derive(Clone, Debug)]
-#[cfg_attr(not(feature = "cli"), expect(unreachable_pub, reason = "the command line exports it"))]
 pub struct CheckoutDeployResult {
     /// The reason why the deployment failed; absent if it succeeded.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
     /// The last lines that the deployment printed.
-    pub(crate) output: String,
+    pub output: String,
 }

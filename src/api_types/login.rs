@@ -4,63 +4,65 @@
 use std::collections::BTreeSet;
 
 use serde::{Deserialize, Serialize};
-
-use crate::domain::access::RoleGrant;
+use swarm_domain::access::RoleGrant;
 
 /// An identity provider in the response to `GET /x/v1/login`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct LoginProvider {
-    pub(crate) name: String,
+pub struct LoginProvider {
+    pub name: String,
 }
 
 /// The body of `POST /x/v1/login`.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub(crate) struct LoginRequest {
-    pub(crate) token: String,
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct LoginRequest {
+    pub token: String,
 }
 
 /// The response to `POST /x/v1/login`.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct LoginResponse {
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct LoginResponse {
     /// The name of the account.
-    pub(crate) name: String,
+    pub name: String,
     /// The secret that the dashboard's web page must send in addition to its session cookie.
-    pub(crate) page: String,
+    pub page: String,
 }
 
 /// The response to `POST /x/v1/token`: an API token and its expiry time.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ExchangedToken {
-    pub(crate) token: String,
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct ExchangedToken {
+    pub token: String,
     /// When the token expires, in RFC 3339 format.
-    pub(crate) until: String,
+    pub until: String,
 }
 
 /// The response to `GET /x/v1/me`: the name, role grants and permissions of the authenticated caller.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct CallerResponse {
-    pub(crate) name: String,
-    pub(crate) grants: Vec<RoleGrant>,
+pub struct CallerResponse {
+    pub name: String,
+    pub grants: Vec<RoleGrant>,
     /// The permissions that the caller has for the whole cluster. Only the dashboard reads this field.
     #[serde(skip_deserializing)]
-    pub(crate) allowed: Vec<ClusterPermission>,
+    pub allowed: Vec<ClusterPermission>,
     /// The stacks that the caller's grants name and that the caller may deploy.
     #[serde(default)]
-    pub(crate) deployable_stacks: BTreeSet<String>,
+    pub deployable_stacks: BTreeSet<String>,
     /// Whether the caller is a browser that has logged in at a manager, and can therefore log out.
     #[serde(default)]
-    pub(crate) has_session: bool,
+    pub has_session: bool,
 }
 
 /// A permission for the whole cluster, in the response to `GET /x/v1/me`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum ClusterPermission {
+pub enum ClusterPermission {
     /// The caller may see the objects of all stacks.
     SeeAll,
     /// The caller may deploy every stack.

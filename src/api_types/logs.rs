@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 /// A message in the stream of `GET /x/v1/logs`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "Event", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
-pub(crate) enum LogEvent {
+pub enum LogEvent {
     /// A line that a container has written.
     Line(LogLineMessage),
     /// All lines that existed before the request have been sent. Without `follow`, this is the last message.
@@ -33,32 +33,32 @@ pub(crate) enum LogEvent {
 /// A line of a container's log, with its origin.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct LogLineMessage {
+pub struct LogLineMessage {
     /// When the line was written, in RFC 3339 with nine fractional digits in UTC, so that times sort as text.
-    pub(crate) time: String,
+    pub time: String,
     /// The name of the task's service.
-    pub(crate) service: String,
+    pub service: String,
     /// The ID of the task.
-    pub(crate) task: String,
+    pub task: String,
     /// The replica number of the task; `None` in a global service.
-    pub(crate) slot: Option<u32>,
+    pub slot: Option<u32>,
     /// The name of the task's node.
-    pub(crate) node: String,
+    pub node: String,
     /// The sidecar or init container that wrote the line; empty for the main container.
-    pub(crate) container: String,
+    pub container: String,
     /// The output stream to which the line was written.
-    pub(crate) stream: OutputStreamName,
+    pub stream: OutputStreamName,
     /// The text without its line ending. Bytes that are not UTF-8 are replaced with U+FFFD.
-    pub(crate) text: String,
+    pub text: String,
     /// Whether the text is only the beginning of a long line.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    pub(crate) truncated: bool,
+    pub truncated: bool,
 }
 
 /// One of the two output streams of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum OutputStreamName {
+pub enum OutputStreamName {
     Stdout,
     Stderr,
 }

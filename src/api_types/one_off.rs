@@ -7,45 +7,45 @@
 use serde::{Deserialize, Serialize};
 
 /// The stream ID of the frames that carry standard input on the client connection of a one-off task.
-pub(crate) const STDIN_STREAM: u8 = 0;
+pub const STDIN_STREAM: u8 = 0;
 /// The stream ID of the frames that carry JSON control messages on the client connection of a one-off task.
-pub(crate) const CONTROL_STREAM: u8 = 4;
+pub const CONTROL_STREAM: u8 = 4;
 
 /// The body of the request that runs a one-off task.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
-pub(crate) struct RunOneOffRequest {
+pub struct RunOneOffRequest {
     /// The service replica on which the one-off task is based: the replica's number, or for a global service the
     /// replica's node.
-    pub(crate) slot: Option<String>,
+    pub slot: Option<String>,
     /// The command and its arguments.
-    pub(crate) cmd: Vec<String>,
+    pub cmd: Vec<String>,
     /// The program that replaces the image's entrypoint; empty for none.
-    pub(crate) entrypoint: Option<String>,
+    pub entrypoint: Option<String>,
     /// Additional environment variables, as `NAME=VALUE`.
-    pub(crate) env: Vec<String>,
+    pub env: Vec<String>,
     /// The user that the one-off task runs as; `None` to use the service's user.
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
     /// The working directory of the one-off task; `None` to use the service's working directory.
-    pub(crate) working_dir: Option<String>,
+    pub working_dir: Option<String>,
     /// Whether the command gets a terminal.
-    pub(crate) tty: bool,
+    pub tty: bool,
     /// Whether the one-off task runs without the service's init containers and sidecars.
-    pub(crate) no_deps: bool,
+    pub no_deps: bool,
 }
 
 /// The size of a terminal, in characters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TerminalSize {
-    pub(crate) height: u16,
-    pub(crate) width: u16,
+pub struct TerminalSize {
+    pub height: u16,
+    pub width: u16,
 }
 
 /// A message from the daemon about a one-off task.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "Event", rename_all = "lowercase", rename_all_fields = "PascalCase")]
-pub(crate) enum OneOffEvent {
+pub enum OneOffEvent {
     /// The task cannot start yet, for the given reason.
     Waiting { reason: String },
     /// The client is attached to the named task, which starts on the named node. The client may now send input.

@@ -2,59 +2,58 @@
 //! library uses Docker's. Times are in RFC 3339 format.
 
 use serde::{Deserialize, Serialize};
-
-use crate::domain::Labels;
+use swarm_domain::Labels;
 
 /// A secret or config with its consumers, without its content.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct SecretOrConfigSummary {
+pub struct SecretOrConfigSummary {
     #[serde(rename = "ID")]
-    pub(crate) id: String,
-    pub(crate) name: String,
+    pub id: String,
+    pub name: String,
     /// The stack of the secret or config; empty if it has none.
-    pub(crate) stack: String,
-    pub(crate) created_at: String,
+    pub stack: String,
+    pub created_at: String,
     /// Whether an admin has shared the secret or config with all stacks.
-    pub(crate) shared: bool,
+    pub shared: bool,
     /// Whether the cluster creates and removes the secret by itself, for ACME certificates.
-    pub(crate) managed: bool,
+    pub managed: bool,
     /// The consumers of the secret or config that the caller may see.
-    pub(crate) consumers: Vec<SecretOrConfigConsumerResponse>,
+    pub consumers: Vec<SecretOrConfigConsumerResponse>,
     /// Whether there may be further consumers. It is always true for a caller that sees the secret or config only because
     /// it is shared.
-    pub(crate) consumers_hidden: bool,
+    pub consumers_hidden: bool,
 }
 
 /// The response to `GET /x/v1/secrets/{id}` and `GET /x/v1/configs/{id}`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct SecretOrConfigDetails {
+pub struct SecretOrConfigDetails {
     #[serde(flatten)]
-    pub(crate) summary: SecretOrConfigSummary,
-    pub(crate) labels: Labels,
+    pub summary: SecretOrConfigSummary,
+    pub labels: Labels,
     /// Whether the content is a template that is filled in for each task.
-    pub(crate) template: bool,
-    pub(crate) removal: SecretOrConfigRemoval,
+    pub template: bool,
+    pub removal: SecretOrConfigRemoval,
     /// The content of a config, for a caller that may change the config. A secret never has this field.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) content: Option<ConfigContent>,
+    pub content: Option<ConfigContent>,
 }
 
 /// The content of a config.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ConfigContent {
+pub struct ConfigContent {
     /// The size of the content, in bytes.
-    pub(crate) bytes: usize,
+    pub bytes: usize,
     /// The content as text; `None` if it is binary data.
-    pub(crate) text: Option<String>,
+    pub text: Option<String>,
 }
 
 /// Whether the caller can remove a secret or config now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum SecretOrConfigRemoval {
+pub enum SecretOrConfigRemoval {
     /// Nothing depends on the secret or config now, though a rollback may.
     Possible,
     /// Labels or settings refer to the secret or config, so its removal needs `?force=true`.
@@ -68,18 +67,18 @@ pub(crate) enum SecretOrConfigRemoval {
 /// A consumer of a secret or config.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct SecretOrConfigConsumerResponse {
-    pub(crate) kind: SecretOrConfigConsumerKind,
+pub struct SecretOrConfigConsumerResponse {
+    pub kind: SecretOrConfigConsumerKind,
     /// The name of the service, stack, volume or host that `kind` refers to; empty for the cluster's settings.
-    pub(crate) name: String,
+    pub name: String,
     /// Whether the consumer would stop working at once without the secret or config.
-    pub(crate) current: bool,
+    pub current: bool,
 }
 
 /// The way in which a secret or config is used.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum SecretOrConfigConsumerKind {
+pub enum SecretOrConfigConsumerKind {
     /// The containers of a service get the secret or config.
     Service,
     /// Only the previous version of a service refers to the secret or config.

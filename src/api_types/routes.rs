@@ -6,83 +6,83 @@ use serde::{Deserialize, Serialize};
 /// routes.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RoutesResponse {
-    pub(crate) routes: Vec<ListedRoute>,
-    pub(crate) notes: Vec<RouteLabelProblem>,
+pub struct RoutesResponse {
+    pub routes: Vec<ListedRoute>,
+    pub notes: Vec<RouteLabelProblem>,
 }
 
 /// A route with its backends, certificate and traffic.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ListedRoute {
-    pub(crate) name: String,
+pub struct ListedRoute {
+    pub name: String,
     /// The service that defines the route.
-    pub(crate) service: String,
-    pub(crate) addresses: Vec<String>,
+    pub service: String,
+    pub addresses: Vec<String>,
     #[serde(rename = "HTTP")]
-    pub(crate) http: bool,
+    pub http: bool,
     #[serde(rename = "HTTPS")]
-    pub(crate) https: bool,
-    pub(crate) services: Vec<RouteBackendService>,
-    pub(crate) certificate: Option<RouteCertificate>,
+    pub https: bool,
+    pub services: Vec<RouteBackendService>,
+    pub certificate: Option<RouteCertificate>,
     /// The metrics of the route's requests to which no backend task responded.
-    pub(crate) unanswered: RequestMetrics,
+    pub unanswered: RequestMetrics,
 }
 
 /// A backend service of a route.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RouteBackendService {
-    pub(crate) name: String,
-    pub(crate) tasks: usize,
+pub struct RouteBackendService {
+    pub name: String,
+    pub tasks: usize,
     /// The percentage of the route's requests that the service receives.
-    pub(crate) share: Option<u32>,
-    pub(crate) last_minute: RequestMetrics,
+    pub share: Option<u32>,
+    pub last_minute: RequestMetrics,
 }
 
 /// The state of a route's TLS certificate.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RouteCertificate {
-    pub(crate) names: Vec<String>,
+pub struct RouteCertificate {
+    pub names: Vec<String>,
     /// The time at which the route's TLS certificate expires.
-    pub(crate) until: Option<String>,
-    pub(crate) state: String,
-    pub(crate) error: String,
-    pub(crate) next_try: Option<String>,
+    pub until: Option<String>,
+    pub state: String,
+    pub error: String,
+    pub next_try: Option<String>,
 }
 
 /// Metrics of the HTTP requests that the reverse proxy has handled for a route or backend in the last minute.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RequestMetrics {
-    pub(crate) requests: u64,
+pub struct RequestMetrics {
+    pub requests: u64,
     /// The number of responses in each status class, from 1xx to 5xx.
-    pub(crate) statuses: [u64; 5],
+    pub statuses: [u64; 5],
     /// A histogram of the response times.
-    pub(crate) times: [u64; 8],
-    pub(crate) mean_microseconds: u64,
+    pub times: [u64; 8],
+    pub mean_microseconds: u64,
     /// The 95th percentile of the response times, estimated from the histogram.
     #[serde(default)]
-    pub(crate) p95_microseconds: u64,
-    pub(crate) received_bytes: u64,
-    pub(crate) sent_bytes: u64,
+    pub p95_microseconds: u64,
+    pub received_bytes: u64,
+    pub sent_bytes: u64,
 }
 
 /// A problem with a routing label of a service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RouteLabelProblem {
-    pub(crate) service: String,
-    pub(crate) label: String,
-    pub(crate) text: String,
+pub struct RouteLabelProblem {
+    pub service: String,
+    pub label: String,
+    pub text: String,
     /// Whether this problem with a routing label keeps the reverse proxy from serving the route.
-    pub(crate) drops_route: bool,
+    pub drops_route: bool,
 }
 
 /// The body of `POST /x/v1/dashboard`, which publishes the dashboard at a host name of the reverse proxy.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
-pub(crate) struct PublishDashboardRequest {
-    pub(crate) host: String,
+pub struct PublishDashboardRequest {
+    pub host: String,
 }

@@ -3,106 +3,106 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::container::MountKind;
+use swarm_domain::service::PortConfig;
+use swarm_domain::service::autoscale::Autoscale;
+use swarm_domain::service::changes::FieldChange;
 
 use super::map::ClusterOverviewExternalInstance;
 use super::status::StatusAlarm;
-use crate::domain::container::MountKind;
-use crate::domain::service::PortConfig;
-use crate::domain::service::autoscale::Autoscale;
-use crate::domain::service::changes::FieldChange;
 
 /// The response to `GET /x/v1/services/{id}`: a service's condition, its tasks, and the objects that it uses.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceDetailResponse {
+pub struct ServiceDetailResponse {
     #[serde(rename = "ID")]
-    pub(crate) id: String,
-    pub(crate) name: String,
+    pub id: String,
+    pub name: String,
     /// The version of the service, with which an action detects a concurrent change.
-    pub(crate) version: u64,
-    pub(crate) created_at: String,
+    pub version: u64,
+    pub created_at: String,
     /// The kinds of action that apply to the service now, such as `scale`, whether or not the caller may take them.
-    pub(crate) actions: Vec<String>,
+    pub actions: Vec<String>,
     /// The number of replicas or, for a replicated job, of completions.
-    pub(crate) replicas: Option<u64>,
-    pub(crate) condition: ServiceCondition,
+    pub replicas: Option<u64>,
+    pub condition: ServiceCondition,
     /// The last rolling update or rollback, unless the service was changed afterwards.
-    pub(crate) rollout: Option<ServiceRollout>,
+    pub rollout: Option<ServiceRollout>,
     /// The tasks that should run, by slot, followed by the ended ones, newest first.
-    pub(crate) tasks: Vec<ServiceTaskRow>,
+    pub tasks: Vec<ServiceTaskRow>,
     /// The images of the spec versions that the tasks run, by version number.
-    pub(crate) images: BTreeMap<u64, String>,
+    pub images: BTreeMap<u64, String>,
     /// The number of the current spec version.
-    pub(crate) current_spec: u64,
-    pub(crate) ports: Vec<PortConfig>,
-    pub(crate) mounts: Vec<ServiceMountRow>,
-    pub(crate) secrets: Vec<String>,
-    pub(crate) configs: Vec<String>,
+    pub current_spec: u64,
+    pub ports: Vec<PortConfig>,
+    pub mounts: Vec<ServiceMountRow>,
+    pub secrets: Vec<String>,
+    pub configs: Vec<String>,
     /// The names of the services that depend on this one, as far as the caller may see them.
-    pub(crate) dependents: Vec<String>,
+    pub dependents: Vec<String>,
     /// The network policy rules that name the service, as far as the caller may see them.
-    pub(crate) network_rules: Vec<String>,
-    pub(crate) autoscaling: Option<ServiceAutoscaling>,
-    pub(crate) canaries: Vec<ServiceCanaryRow>,
-    pub(crate) cron: Option<CronJobDetail>,
+    pub network_rules: Vec<String>,
+    pub autoscaling: Option<ServiceAutoscaling>,
+    pub canaries: Vec<ServiceCanaryRow>,
+    pub cron: Option<CronJobDetail>,
     /// The instances of an external service.
-    pub(crate) instances: Vec<ClusterOverviewExternalInstance>,
+    pub instances: Vec<ClusterOverviewExternalInstance>,
 }
 
 /// What is wrong with a service, in the words of `swarm status`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceCondition {
+pub struct ServiceCondition {
     /// Why the service is not in its desired state, and what to do; absent if it is, or if its tasks are only starting.
-    pub(crate) problem: Option<String>,
-    pub(crate) alarms: Vec<StatusAlarm>,
+    pub problem: Option<String>,
+    pub alarms: Vec<StatusAlarm>,
     /// Advice that does not make the service unhealthy.
-    pub(crate) hints: Vec<String>,
+    pub hints: Vec<String>,
     /// The IDs of the ended tasks that explain why slots do not work now, newest first.
-    pub(crate) failed_tasks: Vec<String>,
+    pub failed_tasks: Vec<String>,
 }
 
 /// The state of a service's last rolling update or rollback.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceRollout {
+pub struct ServiceRollout {
     /// Docker's word for the state, such as `updating` or `rollback_completed`.
-    pub(crate) state: String,
-    pub(crate) message: String,
-    pub(crate) started_at: Option<String>,
-    pub(crate) completed_at: Option<String>,
+    pub state: String,
+    pub message: String,
+    pub started_at: Option<String>,
+    pub completed_at: Option<String>,
 }
 
 /// A task of a service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceTaskRow {
+pub struct ServiceTaskRow {
     #[serde(rename = "ID")]
-    pub(crate) id: String,
+    pub id: String,
     /// The name of the task's slot, such as `web.2`, or `web.host-1` in a global service.
-    pub(crate) name: String,
+    pub name: String,
     /// The name of the task's node.
-    pub(crate) node: Option<String>,
-    pub(crate) state: String,
-    pub(crate) role: TaskRowRole,
+    pub node: Option<String>,
+    pub state: String,
+    pub role: TaskRowRole,
     /// The number of the spec version that the task runs.
-    pub(crate) spec: u64,
+    pub spec: u64,
     /// Whether the task's spec version differs from the current one in a way that requires replacing the task.
-    pub(crate) outdated: bool,
+    pub outdated: bool,
     /// The number of the cron job run that the task belongs to.
-    pub(crate) run: Option<u64>,
-    pub(crate) error: String,
-    pub(crate) exit_code: Option<i64>,
+    pub run: Option<u64>,
+    pub error: String,
+    pub exit_code: Option<i64>,
     /// What the exit code means, such as `could not find a command`.
-    pub(crate) exit_description: Option<String>,
+    pub exit_description: Option<String>,
     /// When the task reached its state.
-    pub(crate) since: String,
+    pub since: String,
 }
 
 /// What a task contributes to its service now.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum TaskRowRole {
+pub enum TaskRowRole {
     /// The task runs and may receive connections.
     Serving,
     /// The task waits for a node.
@@ -120,78 +120,78 @@ pub(crate) enum TaskRowRole {
 /// A mount of one of a service's containers.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceMountRow {
-    pub(crate) kind: MountKind,
+pub struct ServiceMountRow {
+    pub kind: MountKind,
     /// The volume, host path or image, as the spec names it.
-    pub(crate) source: String,
-    pub(crate) target: String,
-    pub(crate) read_only: bool,
+    pub source: String,
+    pub target: String,
+    pub read_only: bool,
     /// The names of the volumes that the source stands for, each with the nodes on which the cluster has recorded its data.
-    pub(crate) volumes: BTreeMap<String, Vec<String>>,
+    pub volumes: BTreeMap<String, Vec<String>>,
 }
 
 /// The autoscaling policy of a service, and the autoscaler's last decision.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceAutoscaling {
-    pub(crate) policy: Autoscale,
+pub struct ServiceAutoscaling {
+    pub policy: Autoscale,
     /// The reason for the last change of the number of replicas.
-    pub(crate) message: Option<String>,
-    pub(crate) changed_at: Option<String>,
+    pub message: Option<String>,
+    pub changed_at: Option<String>,
 }
 
 /// A canary of a service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceCanaryRow {
-    pub(crate) name: String,
+pub struct ServiceCanaryRow {
+    pub name: String,
     /// The percentage of the primary service's clients that the canary gets.
-    pub(crate) percent: u32,
+    pub percent: u32,
     /// Whether `swarm service update --canary` created the canary, so that it can be promoted and aborted.
-    pub(crate) managed: bool,
+    pub managed: bool,
     /// Whether the primary service's spec already has the canary's version.
-    pub(crate) promoted: bool,
+    pub promoted: bool,
 }
 
 /// The schedule and the recent runs of a cron job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct CronJobDetail {
+pub struct CronJobDetail {
     /// The cron expression and its time zone; absent if the schedule was removed.
-    pub(crate) schedule: Option<String>,
-    pub(crate) suspended: bool,
-    pub(crate) next: Option<String>,
+    pub schedule: Option<String>,
+    pub suspended: bool,
+    pub next: Option<String>,
     /// The recent runs, newest first.
-    pub(crate) runs: Vec<CronJobRunRow>,
+    pub runs: Vec<CronJobRunRow>,
 }
 
 /// A run of a cron job.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct CronJobRunRow {
-    pub(crate) number: u64,
+pub struct CronJobRunRow {
+    pub number: u64,
     /// The scheduled time; absent if a user started the run.
-    pub(crate) due: Option<String>,
-    pub(crate) began: Option<String>,
+    pub due: Option<String>,
+    pub began: Option<String>,
     /// When the run ended; absent while it is in progress.
-    pub(crate) ended: Option<String>,
+    pub ended: Option<String>,
     /// Why the run failed; empty if it did not.
-    pub(crate) error: String,
+    pub error: String,
     /// The number of runs that were skipped while this one was in progress.
-    pub(crate) skipped: u32,
+    pub skipped: u32,
 }
 
 /// The response to `GET /x/v1/services/{id}/configuration`. An account that may not change the service gets the values
 /// that `swarm service inspect` shows to it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceConfigurationResponse {
+pub struct ServiceConfigurationResponse {
     /// The version of the service, with which an action detects a concurrent change.
-    pub(crate) version: u64,
+    pub version: u64,
     /// The values of the current spec by field path, such as `Image` or `Env.LOG_LEVEL`.
-    pub(crate) fields: BTreeMap<String, String>,
+    pub fields: BTreeMap<String, String>,
     /// The differences from the spec that a rollback would restore; absent if there is no such spec.
-    pub(crate) changes: Option<Vec<FieldChange>>,
+    pub changes: Option<Vec<FieldChange>>,
     /// Whether sensitive values were replaced by a placeholder.
-    pub(crate) redacted: bool,
+    pub redacted: bool,
 }

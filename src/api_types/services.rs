@@ -2,54 +2,53 @@
 //! and registry credentials. The body of the autoscaling route is the policy of `domain`.
 
 use serde::{Deserialize, Serialize};
-
-use crate::domain::service::disruption::describe_availability;
+use swarm_domain::service::disruption::describe_availability;
 
 /// The response to `GET /x/v1/services/{id}/room`: how many tasks of the service the cluster has capacity for.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ServiceCapacityResponse {
-    pub(crate) running: u64,
+pub struct ServiceCapacityResponse {
+    pub running: u64,
     /// The total number of the service's tasks that the cluster has capacity for.
-    pub(crate) room: u64,
+    pub room: u64,
 }
 
 /// The response to `GET /x/v1/services/{id}/explain`, which explains the placement of the service's tasks on the nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct PlacementExplanationResponse {
-    pub(crate) service: String,
-    pub(crate) waiting: Vec<PendingTaskRow>,
+pub struct PlacementExplanationResponse {
+    pub service: String,
+    pub waiting: Vec<PendingTaskRow>,
     /// The most recent evicted task of each replica of the service; absent in the responses of managers of older
     /// releases.
     #[serde(default)]
-    pub(crate) evictions: Vec<EvictedTaskRow>,
-    pub(crate) nodes: Vec<NodePlacementAssessment>,
+    pub evictions: Vec<EvictedTaskRow>,
+    pub nodes: Vec<NodePlacementAssessment>,
     /// Suggestions to the user for freeing capacity so that more tasks of the service can be scheduled.
-    pub(crate) ways: Vec<String>,
+    pub ways: Vec<String>,
     /// The state of the service's disruption budget, if it has one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) disruption_budget: Option<ApiDisruptionBudget>,
+    pub disruption_budget: Option<ApiDisruptionBudget>,
 }
 
 /// A service's available replicas, compared with the number that its disruption budget requires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ApiDisruptionBudget {
+pub struct ApiDisruptionBudget {
     /// The desired number of replicas.
-    pub(crate) replicas: u64,
+    pub replicas: u64,
     /// The number of replicas that have a ready task on a reachable node.
-    pub(crate) available: u64,
+    pub available: u64,
     /// The number of replicas that must stay available.
-    pub(crate) required: u64,
+    pub required: u64,
     /// The IDs of the tasks that a node drain may not stop now, because that would violate the service's disruption
     /// budget.
-    pub(crate) protected_tasks: Vec<String>,
+    pub protected_tasks: Vec<String>,
 }
 
 impl ApiDisruptionBudget {
     /// Describes the available and the required replicas for messages.
-    pub(crate) fn describe(&self) -> String {
+    pub fn describe(&self) -> String {
         describe_availability(self.available, self.replicas, self.required)
     }
 }
@@ -57,77 +56,77 @@ impl ApiDisruptionBudget {
 /// A pending task and the reason why it has no node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct PendingTaskRow {
-    pub(crate) task: String,
-    pub(crate) reason: String,
+pub struct PendingTaskRow {
+    pub task: String,
+    pub reason: String,
 }
 
 /// A task that the cluster has taken off a node, and the reason.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct EvictedTaskRow {
-    pub(crate) task: String,
-    pub(crate) node: String,
+pub struct EvictedTaskRow {
+    pub task: String,
+    pub node: String,
     /// When the evicted task stopped, in RFC 3339 format.
-    pub(crate) time: String,
-    pub(crate) reason: String,
+    pub time: String,
+    pub reason: String,
 }
 
 /// The tasks of a service on one node, and whether the node can take more.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct NodePlacementAssessment {
-    pub(crate) node: String,
-    pub(crate) tasks: Vec<String>,
+pub struct NodePlacementAssessment {
+    pub node: String,
+    pub tasks: Vec<String>,
     /// The number of additional tasks that fit on the node.
-    pub(crate) room: u64,
+    pub room: u64,
     /// The reasons why the service's tasks cannot be scheduled on the node.
-    pub(crate) reasons: Vec<String>,
+    pub reasons: Vec<String>,
     /// The service's tasks whose volume data is stored on the node.
-    pub(crate) data: Vec<String>,
+    pub data: Vec<String>,
 }
 
 /// The response of `/x/v1/rebalance`: the task moves that rebalance the nodes.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RebalanceResponse {
-    pub(crate) moves: Vec<PlannedTaskMoveRow>,
+pub struct RebalanceResponse {
+    pub moves: Vec<PlannedTaskMoveRow>,
     /// The tasks that rebalancing does not move although another node is less loaded; absent in the responses of managers
     /// of older releases.
     #[serde(default)]
-    pub(crate) staying: Option<Vec<UnmovedTasksRow>>,
+    pub staying: Option<Vec<UnmovedTasksRow>>,
 }
 
 /// The tasks of a service that rebalancing leaves on a node, and the reason.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct UnmovedTasksRow {
-    pub(crate) tasks: Vec<String>,
-    pub(crate) node: String,
-    pub(crate) reason: String,
+pub struct UnmovedTasksRow {
+    pub tasks: Vec<String>,
+    pub node: String,
+    pub reason: String,
 }
 
 /// A move of a task from one node to another.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct PlannedTaskMoveRow {
-    pub(crate) task: String,
-    pub(crate) from: String,
-    pub(crate) to: String,
+pub struct PlannedTaskMoveRow {
+    pub task: String,
+    pub from: String,
+    pub to: String,
 }
 
 /// The response to `GET /x/v1/ports/{id}/{port}`: the task that port forwarding would connect to.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ForwardTarget {
+pub struct ForwardTarget {
     /// The name of the task that connections are forwarded to.
-    pub(crate) name: String,
+    pub name: String,
 }
 
 /// The response to `POST /x/v1/registry-auth`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RegistryAuthResponse {
+pub struct RegistryAuthResponse {
     /// The names of the services whose registry credentials were updated.
-    pub(crate) services: Vec<String>,
+    pub services: Vec<String>,
 }

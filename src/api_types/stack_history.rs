@@ -3,84 +3,80 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-
-use crate::domain::stack::{
+use swarm_domain::stack::{
     DeployFile, DeployNumber, DeployOutcome, DeploySource, ServiceChanges, StackSnapshot,
 };
 
 /// The request of `POST /x/v1/stacks/{name}/deploy`, which adds a running deployment to the history of a stack.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct BeginDeployRequest {
-    pub(crate) source: DeploySource,
+pub struct BeginDeployRequest {
+    pub source: DeploySource,
     /// The stack files of the deployment; `None` if they are too large to be stored.
-    pub(crate) files: Option<Vec<DeployFile>>,
+    pub files: Option<Vec<DeployFile>>,
     /// The number of the stack's newest deployment when this one was planned; 0 if there was none.
-    pub(crate) planned_after: DeployNumber,
+    pub planned_after: DeployNumber,
 }
 
 /// The response to `POST /x/v1/stacks/{name}/deploy`.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct BeginDeployResponse {
+pub struct BeginDeployResponse {
     /// The number of the new deployment.
-    pub(crate) number: DeployNumber,
+    pub number: DeployNumber,
 }
 
 /// The response to `GET /x/v1/stacks/{name}/history`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct StackHistoryResponse {
+pub struct StackHistoryResponse {
     /// The stack's recorded deployments, oldest first; empty if the stack does not exist.
-    pub(crate) deploys: Vec<DeploySummary>,
+    pub deploys: Vec<DeploySummary>,
     /// The deployment whose stored files describe the stack as it is now, apart from changes that were made by other means.
-    pub(crate) files_of: Option<DeployNumber>,
+    pub files_of: Option<DeployNumber>,
 }
 
 /// The response to `GET /x/v1/deploys`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RecentDeploysResponse {
+pub struct RecentDeploysResponse {
     /// The deployments, newest first.
-    pub(crate) deploys: Vec<RecentDeploy>,
+    pub deploys: Vec<RecentDeploy>,
 }
 
 /// A deployment with the name of its stack.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct RecentDeploy {
-    pub(crate) stack: String,
+pub struct RecentDeploy {
+    pub stack: String,
     #[serde(flatten)]
-    pub(crate) deploy: DeploySummary,
+    pub deploy: DeploySummary,
 }
 
 /// One deployment in the history of a stack, without its files and service specs.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DeploySummary {
-    pub(crate) number: DeployNumber,
+pub struct DeploySummary {
+    pub number: DeployNumber,
     /// The account or local user who deployed; empty for changes that were made without a deployment.
-    pub(crate) author: String,
+    pub author: String,
     /// When the deployment began, in RFC 3339.
-    pub(crate) started_at: String,
+    pub started_at: String,
     /// When the deployment's outcome became known, in RFC 3339.
-    pub(crate) finished_at: Option<String>,
-    pub(crate) source: DeploySource,
-    pub(crate) changes: ServiceChanges,
-    pub(crate) outcome: DeployOutcome,
+    pub finished_at: Option<String>,
+    pub source: DeploySource,
+    pub changes: ServiceChanges,
+    pub outcome: DeployOutcome,
     /// Why the deployment did not succeed. It is masked for callers who may not deploy the stack.
-    pub(crate) reason: String,
+    pub reason: String,
     /// Whether the deployment's client has not made all its changes yet.
-    pub(crate) is_applying: bool,
+    pub is_applying: bool,
     /// Whether the history has the deployment's stack files.
-    pub(crate) has_files: bool,
+    pub has_files: bool,
 }
 
 /// Returns the number of the last deployment before the given one that was not rolled back.
-pub(crate) fn last_in_effect(
-    deploys: &[DeploySummary],
-    before: DeployNumber,
-) -> Option<DeployNumber> {
+pub fn last_in_effect(deploys: &[DeploySummary], before: DeployNumber) -> Option<DeployNumber> {
     let is_in_effect = |it: &&DeploySummary| {
         it.number < before && it.outcome != DeployOutcome::RolledBack && !it.is_applying
     };
@@ -91,15 +87,15 @@ pub(crate) fn last_in_effect(
 /// it is now.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct StackSnapshotResponse {
-    pub(crate) snapshot: StackSnapshot,
+pub struct StackSnapshotResponse {
+    pub snapshot: StackSnapshot,
     /// The reasons why services cannot be rolled back to this snapshot, by service name.
-    pub(crate) obstacles: BTreeMap<String, Vec<String>>,
+    pub obstacles: BTreeMap<String, Vec<String>>,
 }
 
 /// The response to `GET /x/v1/stacks/{name}/history/{number}/files`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DeployFilesResponse {
-    pub(crate) files: Vec<DeployFile>,
+pub struct DeployFilesResponse {
+    pub files: Vec<DeployFile>,
 }

@@ -4,17 +4,17 @@
 use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
-
-use crate::domain::service::changes::FieldChange;
-use crate::domain::stack::{DeployFile, DeployNumber, StackSnapshot};
+use swarm_domain::service::changes::FieldChange;
+use swarm_domain::stack::{DeployFile, DeployNumber, StackSnapshot};
 
 /// The maximum size of the body of a request that plans or applies a change of a stack, in bytes.
-pub(crate) const MAX_STACK_CHANGE_BYTES: usize = 1 << 20;
+pub const MAX_STACK_CHANGE_BYTES: usize = 1 << 20;
 
 /// A change of a stack, and the body of `POST /x/v1/stacks/{name}/plan`. It has no `Debug`, because variables may be secret.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(tag = "Kind", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
-pub(crate) enum StackChange {
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub enum StackChange {
     /// Deploys stack files without the folder that they came from.
     Deploy {
         files: Vec<DeployFile>,
@@ -37,67 +37,68 @@ pub(crate) enum StackChange {
 /// The body of `POST /x/v1/stacks/{name}/apply`.
 #[derive(Clone, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ApplyStackChangeRequest {
-    pub(crate) change: StackChange,
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct ApplyStackChangeRequest {
+    pub change: StackChange,
     /// The fingerprint of the plan that the user has seen. The change is refused if its plan has another one by now.
-    pub(crate) fingerprint: String,
+    pub fingerprint: String,
     /// Whether to roll back the whole deployment if a service fails to converge.
     #[serde(default)]
-    pub(crate) atomic: bool,
+    pub atomic: bool,
     /// Whether to finish without waiting for the services to converge.
     #[serde(default)]
-    pub(crate) detach: bool,
+    pub detach: bool,
 }
 
 /// The response to `POST /x/v1/stacks/{name}/plan`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct StackPlanResponse {
+pub struct StackPlanResponse {
     /// The digest of the plan and of the stack's state. It is absent if the change has errors.
-    pub(crate) fingerprint: Option<String>,
+    pub fingerprint: Option<String>,
     /// The objects that the change affects, or has a note about.
-    pub(crate) objects: Vec<StackObjectChange>,
+    pub objects: Vec<StackObjectChange>,
     /// Whether the deployment stores files that differ from the stack's stored files.
-    pub(crate) stores_files: bool,
+    pub stores_files: bool,
     /// The services of the stack that are not in the files.
-    pub(crate) orphans: Vec<String>,
+    pub orphans: Vec<String>,
     /// The volumes that the stack mounts now and no longer mounts afterwards. Their data is not removed.
-    pub(crate) unmounted_volumes: Vec<String>,
+    pub unmounted_volumes: Vec<String>,
     /// The things that came from the stack's folder, and that stay as they are deployed.
-    pub(crate) kept: Vec<KeptStackInput>,
+    pub kept: Vec<KeptStackInput>,
     /// The variables that the files use.
-    pub(crate) variables: Vec<StackVariable>,
-    pub(crate) warnings: Vec<StackFileMessage>,
+    pub variables: Vec<StackVariable>,
+    pub warnings: Vec<StackFileMessage>,
     /// The reasons why the change cannot be applied.
-    pub(crate) errors: Vec<StackFileMessage>,
+    pub errors: Vec<StackFileMessage>,
 }
 
 /// The change of one network, secret, config or service of a stack.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct StackObjectChange {
+pub struct StackObjectChange {
     /// The kind of the object: `network`, `secret`, `config` or `service`.
-    pub(crate) kind: String,
-    pub(crate) name: String,
+    pub kind: String,
+    pub name: String,
     /// What happens to the object: `create`, `update`, `restart`, `remove` or `keep`.
-    pub(crate) action: String,
-    pub(crate) changes: Vec<FieldChange>,
-    pub(crate) notes: Vec<String>,
+    pub action: String,
+    pub changes: Vec<FieldChange>,
+    pub notes: Vec<String>,
 }
 
 /// Something that came from the folder of a stack, and that a deployment without the folder keeps.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct KeptStackInput {
-    pub(crate) kind: KeptStackInputKind,
+pub struct KeptStackInput {
+    pub kind: KeptStackInputKind,
     /// The name of the service, secret or config, or the relative path.
-    pub(crate) name: String,
+    pub name: String,
 }
 
 /// The kinds of things that a deployment without the stack's folder keeps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum KeptStackInputKind {
+pub enum KeptStackInputKind {
     /// The built image of a service.
     Build,
     /// The upload, volume or host path that stands for a relative path.
@@ -111,17 +112,17 @@ pub(crate) enum KeptStackInputKind {
 /// A variable that stack files use.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct StackVariable {
-    pub(crate) name: String,
-    pub(crate) source: StackVariableSource,
+pub struct StackVariable {
+    pub name: String,
+    pub source: StackVariableSource,
     /// The deployed value, unless the variable's name suggests a credential.
-    pub(crate) value: Option<String>,
+    pub value: Option<String>,
 }
 
 /// Where the value of a variable in stack files comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum StackVariableSource {
+pub enum StackVariableSource {
     /// The request sets the variable, or leaves it unset on purpose.
     Request,
     /// The value was read from the running services.
@@ -135,17 +136,17 @@ pub(crate) enum StackVariableSource {
 /// An error or a warning about a change of a stack.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct StackFileMessage {
-    pub(crate) text: String,
+pub struct StackFileMessage {
+    pub text: String,
     /// The name of the file that the message is about, if it is about one.
-    pub(crate) file: Option<String>,
+    pub file: Option<String>,
     /// The line in that file, counted from 1.
-    pub(crate) line: Option<usize>,
+    pub line: Option<usize>,
 }
 
 impl StackFileMessage {
     /// Creates a message that is about no particular line.
-    pub(crate) const fn without_position(text: String) -> Self {
+    pub const fn without_position(text: String) -> Self {
         Self { text, file: None, line: None }
     }
 }
@@ -153,17 +154,17 @@ impl StackFileMessage {
 /// The response to `GET /x/v1/stacks/{name}/history/{number}/changes`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DeployChangesResponse {
+pub struct DeployChangesResponse {
     /// The deployment with which this one is compared; `None` if there is no earlier one.
-    pub(crate) from: Option<DeployNumber>,
-    pub(crate) objects: Vec<StackObjectChange>,
+    pub from: Option<DeployNumber>,
+    pub objects: Vec<StackObjectChange>,
 }
 
 /// A line that a stack job writes. The response to `POST /x/v1/stacks/{name}/apply` is a stream of these, which ends with
 /// `succeeded`, `failed` or `outdated`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "Event", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
-pub(crate) enum StackJobEvent {
+pub enum StackJobEvent {
     /// A change was made, such as the creation of a service.
     Output { text: String },
     /// The job has a warning or other information.
@@ -182,7 +183,7 @@ pub(crate) enum StackJobEvent {
 
 impl StackJobEvent {
     /// Whether this event is the last one of its job.
-    pub(crate) const fn is_final(&self) -> bool {
+    pub const fn is_final(&self) -> bool {
         match self {
             Self::Output { .. } | Self::Note { .. } | Self::Progress { .. } => false,
             Self::Planned { .. } | Self::Succeeded | Self::Outdated | Self::Failed { .. } => true,
@@ -192,10 +193,9 @@ impl StackJobEvent {
 
 /// The work on a stack that a manager hands to a sandboxed process, which runs the command line's code.
 #[derive(Clone, Serialize, Deserialize)]
-#[cfg_attr(not(feature = "cli"), expect(unreachable_pub, reason = "the command line exports it"))]
 pub struct StackJob {
-    pub(crate) stack: String,
-    pub(crate) operation: StackJobOperation,
+    pub stack: String,
+    pub operation: StackJobOperation,
 }
 
 impl std::fmt::Debug for StackJob {
@@ -206,7 +206,8 @@ impl std::fmt::Debug for StackJob {
 
 /// What a stack job does.
 #[derive(Clone, Serialize, Deserialize)]
-pub(crate) enum StackJobOperation {
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub enum StackJobOperation {
     Plan(StackChange),
     Apply(ApplyStackChangeRequest),
     /// Computes the differences between two snapshots of the stack.

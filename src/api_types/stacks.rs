@@ -2,34 +2,33 @@
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
-
-use crate::domain::service::autoscale::Autoscale;
+use swarm_domain::service::autoscale::Autoscale;
 
 /// The maximum size, in bytes, of a request for the dry run of a stack deployment. The client skips the dry run for a
 /// larger deployment.
-pub(crate) const MAX_CHECK_BYTES: usize = 16 << 20;
+pub const MAX_CHECK_BYTES: usize = 16 << 20;
 
 /// The request body for the dry run of a stack deployment: the deployment's changes, in the order in which the client
 /// would make them.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DeployCheckRequest {
-    pub(crate) steps: Vec<DeployStep>,
+pub struct DeployCheckRequest {
+    pub steps: Vec<DeployStep>,
 }
 
 /// One step of a stack deployment: a change to one network, secret, config or service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DeployStep {
+pub struct DeployStep {
     /// The name of the network, secret, config or service.
-    pub(crate) name: String,
-    pub(crate) change: DeployChange,
+    pub name: String,
+    pub change: DeployChange,
 }
 
 /// The change that one step of a stack deployment makes to a network, secret, config or service. A JSON value in a
 /// variant is the body of the Docker API request that makes the change.
 #[derive(Clone, Debug, Serialize, Deserialize)]
-pub(crate) enum DeployChange {
+pub enum DeployChange {
     CreateNetwork(Value),
     CreateClusterVolume(Value),
     CreateSecret(Value),
@@ -48,26 +47,26 @@ pub(crate) enum DeployChange {
 /// The steps of a deployment that the daemon would reject, and the warnings of admission webhooks.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DeployCheckResponse {
-    pub(crate) rejections: Vec<DeployStepRejection>,
+pub struct DeployCheckResponse {
+    pub rejections: Vec<DeployStepRejection>,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) warnings: Vec<DeployStepWarning>,
+    pub warnings: Vec<DeployStepWarning>,
 }
 
 /// A warning of an admission webhook about a step of a deployment.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DeployStepWarning {
+pub struct DeployStepWarning {
     /// The name of the service that the step would create or update.
-    pub(crate) name: String,
-    pub(crate) message: String,
+    pub name: String,
+    pub message: String,
 }
 
 /// The error that a step of a deployment would get.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DeployStepRejection {
+pub struct DeployStepRejection {
     /// The name of the network, secret, config or service that the rejected step would change.
-    pub(crate) name: String,
-    pub(crate) message: String,
+    pub name: String,
+    pub message: String,
 }

@@ -1,81 +1,80 @@
 //! The responses of `GET /x/v1/tasks/{id}` and `GET /x/v1/tasks/{id}/containers`. Times are in RFC 3339 format.
 
 use serde::Serialize;
-
-use crate::domain::TaskState;
-use crate::domain::container::MountKind;
-use crate::domain::node::device::AssignedDevice;
-use crate::domain::service::PortConfig;
-use crate::domain::task::exit_status::ProcessExit;
+use swarm_domain::TaskState;
+use swarm_domain::container::MountKind;
+use swarm_domain::node::device::AssignedDevice;
+use swarm_domain::service::PortConfig;
+use swarm_domain::task::exit_status::ProcessExit;
 
 /// The response to `GET /x/v1/tasks/{id}`: what the cluster state says about a task.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TaskDetailsResponse {
+pub struct TaskDetailsResponse {
     #[serde(flatten)]
-    pub(crate) summary: TaskSummary,
+    pub summary: TaskSummary,
     /// The name of the task's replica, such as `web.2`, or `agent.host-1` in a global service.
-    pub(crate) name: String,
+    pub name: String,
     #[serde(rename = "ServiceID")]
-    pub(crate) service_id: String,
-    pub(crate) service: String,
+    pub service_id: String,
+    pub service: String,
     /// The stack of the task's service; empty if the service belongs to none.
-    pub(crate) stack: String,
-    pub(crate) desired_state: TaskState,
+    pub stack: String,
+    pub desired_state: TaskState,
     /// Whether an update of the service has yet to replace this task, or has replaced it.
-    pub(crate) outdated: bool,
+    pub outdated: bool,
     /// The description of the crash loop that the task is part of, such as `12 restarts in 8 min`.
-    pub(crate) crash_loop: Option<String>,
+    pub crash_loop: Option<String>,
     /// The number of preceding tasks of the replica in a row that exited soon after starting.
-    pub(crate) restarts: u32,
+    pub restarts: u32,
     /// The end of the task's restart delay, if that is in the future.
-    pub(crate) starts_at: Option<String>,
-    pub(crate) addresses: Vec<TaskNetworkAddress>,
+    pub starts_at: Option<String>,
+    pub addresses: Vec<TaskNetworkAddress>,
     /// The ports that the task publishes on its own node only.
-    pub(crate) ports: Vec<PortConfig>,
+    pub ports: Vec<PortConfig>,
     /// The devices that are assigned to the task's containers.
-    pub(crate) devices: Vec<AssignedDevice>,
+    pub devices: Vec<AssignedDevice>,
     /// The task's containers, beginning with the main container.
-    pub(crate) containers: Vec<TaskContainerSpec>,
-    pub(crate) probes: Vec<TaskProbe>,
+    pub containers: Vec<TaskContainerSpec>,
+    pub probes: Vec<TaskProbe>,
     /// The stored tasks of the same replica, including this one, newest first.
-    pub(crate) history: Vec<TaskSummary>,
+    pub history: Vec<TaskSummary>,
     /// The actions that have an effect on the task in its present state, whoever the caller is.
-    pub(crate) actions: Vec<TaskAction>,
+    pub actions: Vec<TaskAction>,
     /// The reason why the caller may not open a terminal in the task; `None` if the caller may.
-    pub(crate) terminal_denial: Option<String>,
+    pub terminal_denial: Option<String>,
 }
 
 /// The state of a task, and the reason for it.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TaskSummary {
+pub struct TaskSummary {
     #[serde(rename = "ID")]
-    pub(crate) id: String,
-    pub(crate) state: TaskState,
+    pub id: String,
+    pub state: TaskState,
     /// Whether the task occupies its replica: it runs, or is going to.
-    pub(crate) live: bool,
-    pub(crate) paused: bool,
-    pub(crate) created_at: String,
+    pub live: bool,
+    pub paused: bool,
+    pub created_at: String,
     /// The time of the task's last status change.
-    pub(crate) changed_at: String,
+    pub changed_at: String,
     #[serde(rename = "NodeID")]
-    pub(crate) node_id: Option<String>,
-    pub(crate) node: Option<String>,
+    pub node_id: Option<String>,
+    pub node: Option<String>,
     /// The number of the version of the service's spec that the task runs.
-    pub(crate) version: u64,
+    pub version: u64,
     /// The task's error, or the reason why the task waits; empty if there is neither.
-    pub(crate) error: String,
+    pub error: String,
     /// The reason why the cluster has taken the task off its node.
-    pub(crate) eviction: Option<String>,
+    pub eviction: Option<String>,
     /// How the task's main container has ended.
-    pub(crate) exit: Option<ContainerExitStatus>,
+    pub exit: Option<ContainerExitStatus>,
 }
 
 /// The exit code of a container, with its meaning.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ContainerExitStatus {
+pub struct ContainerExitStatus {
     pub(crate) code: i64,
     /// Whether the container has ended because the kernel killed it for lack of memory.
     pub(crate) out_of_memory: bool,
@@ -93,28 +92,28 @@ impl From<ProcessExit> for ContainerExitStatus {
 /// An IP address of a task, with the name of its network.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TaskNetworkAddress {
-    pub(crate) network: String,
-    pub(crate) address: String,
+pub struct TaskNetworkAddress {
+    pub network: String,
+    pub address: String,
 }
 
 /// A container of a task, as the task's spec defines it.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TaskContainerSpec {
+pub struct TaskContainerSpec {
     /// The name of a sidecar or init container; empty for the main container.
-    pub(crate) name: String,
-    pub(crate) role: TaskContainerRole,
-    pub(crate) image: String,
+    pub name: String,
+    pub role: TaskContainerRole,
+    pub image: String,
     /// The container's memory limit in bytes; 0 if it has none.
-    pub(crate) memory_limit: i64,
-    pub(crate) mounts: Vec<TaskMount>,
+    pub memory_limit: i64,
+    pub mounts: Vec<TaskMount>,
 }
 
 /// The role of a container in its task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum TaskContainerRole {
+pub enum TaskContainerRole {
     Main,
     Init,
     Sidecar,
@@ -123,33 +122,33 @@ pub(crate) enum TaskContainerRole {
 /// A file system that is mounted in a container of a task.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TaskMount {
+pub struct TaskMount {
     #[serde(rename = "Type")]
-    pub(crate) kind: MountKind,
+    pub kind: MountKind,
     /// The mount's source as the spec has it: a host path, an image, or a volume's name with its templates.
-    pub(crate) source: String,
+    pub source: String,
     /// The name of the mounted volume, if the volume outlives the task.
-    pub(crate) volume: Option<String>,
-    pub(crate) target: String,
-    pub(crate) read_only: bool,
+    pub volume: Option<String>,
+    pub target: String,
+    pub read_only: bool,
 }
 
 /// A startup, readiness or liveness probe of a task, with its verdict.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TaskProbe {
-    pub(crate) kind: &'static str,
+pub struct TaskProbe {
+    pub kind: &'static str,
     /// The probe's handler and settings, in words.
-    pub(crate) definition: String,
-    pub(crate) state: TaskCheckState,
+    pub definition: String,
+    pub state: TaskCheckState,
     /// The reason why the probe fails; empty if it does not.
-    pub(crate) reason: String,
+    pub reason: String,
 }
 
 /// The verdict of a probe or a health check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum TaskCheckState {
+pub enum TaskCheckState {
     /// The check has no verdict yet.
     Waiting,
     Passing,
@@ -161,7 +160,7 @@ pub(crate) enum TaskCheckState {
 /// An action on a task's replica, named as the last segment of `POST /api/containers/{id}/…`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum TaskAction {
+pub enum TaskAction {
     Start,
     Restart,
     Pause,
@@ -172,27 +171,27 @@ pub(crate) enum TaskAction {
 /// An item of the response to `GET /x/v1/tasks/{id}/containers`: a task's container, as its node's engine reports it.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TaskContainerState {
+pub struct TaskContainerState {
     /// The name of a sidecar or init container; empty for the main container.
-    pub(crate) name: String,
+    pub name: String,
     /// The engine's word for the container's state, such as `running` or `exited`.
-    pub(crate) state: String,
-    pub(crate) started_at: Option<String>,
-    pub(crate) exit: Option<ContainerExitStatus>,
+    pub state: String,
+    pub started_at: Option<String>,
+    pub exit: Option<ContainerExitStatus>,
     /// The container's health check, which the spec or the image defines.
-    pub(crate) health_check: Option<ContainerHealthCheck>,
+    pub health_check: Option<ContainerHealthCheck>,
 }
 
 /// The health check of a container, with its last result.
 #[derive(Clone, Debug, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ContainerHealthCheck {
-    pub(crate) command: String,
-    pub(crate) state: TaskCheckState,
+pub struct ContainerHealthCheck {
+    pub command: String,
+    pub state: TaskCheckState,
     /// The time at which the last attempt ended; `None` before the first attempt.
-    pub(crate) checked_at: Option<String>,
+    pub checked_at: Option<String>,
     /// The exit code of the last attempt.
-    pub(crate) exit_code: Option<i64>,
+    pub exit_code: Option<i64>,
     /// The output of the last attempt.
-    pub(crate) output: String,
+    pub output: String,
 }

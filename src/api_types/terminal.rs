@@ -9,12 +9,12 @@ use serde::{Deserialize, Serialize};
 use super::one_off::TerminalSize;
 
 /// The maximum number of unacknowledged bytes in each direction of a terminal session.
-pub(crate) const FLOW_CONTROL_WINDOW_BYTES: usize = 256 << 10;
+pub const FLOW_CONTROL_WINDOW_BYTES: usize = 256 << 10;
 
 /// A control message from the client of a terminal session.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(tag = "Request", rename_all = "lowercase", rename_all_fields = "PascalCase")]
-pub(crate) enum TerminalRequest {
+pub enum TerminalRequest {
     /// Sets the size of the terminal.
     Resize(TerminalSize),
     /// Confirms that the client has displayed more bytes of the output.
@@ -24,7 +24,7 @@ pub(crate) enum TerminalRequest {
 /// A control message from the daemon about a terminal session.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 #[serde(tag = "Event", rename_all = "lowercase", rename_all_fields = "PascalCase")]
-pub(crate) enum TerminalEvent {
+pub enum TerminalEvent {
     /// The named shell runs and accepts input. `window` is the flow control window, in bytes.
     Started { shell: &'static str, window: usize },
     /// The daemon has passed more bytes of the input to the shell.
@@ -38,7 +38,7 @@ pub(crate) enum TerminalEvent {
 /// The reason why a terminal session has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum TerminalEndReason {
+pub enum TerminalEndReason {
     /// The shell has exited.
     Exited,
     /// The container's image has neither `bash` nor `sh`.

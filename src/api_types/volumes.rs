@@ -1,253 +1,253 @@
 //! The bodies of the routes below `/x/v1/volumes`. Times are in RFC 3339 format.
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::Labels;
+use swarm_domain::backup::name::BackupKind;
+use swarm_domain::volume::data_set::VolumeDataSetId;
 
 use super::status::StatusAlarm;
-use crate::domain::Labels;
-use crate::domain::backup::name::BackupKind;
-use crate::domain::volume::data_set::VolumeDataSetId;
 
 /// A volume in the response to `GET /x/v1/volumes`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ApiVolume {
+pub struct ApiVolume {
     /// The ID of the volume's node.
-    pub(crate) node: String,
-    pub(crate) hostname: String,
-    pub(crate) name: String,
+    pub node: String,
+    pub hostname: String,
+    pub name: String,
     /// The service replicas (slots) whose data the volume holds.
-    pub(crate) services: Vec<String>,
-    pub(crate) last_use: Option<String>,
-    pub(crate) state: String,
+    pub services: Vec<String>,
+    pub last_use: Option<String>,
+    pub state: String,
     /// The role of this node's copy of the volume: `current` (the live data), `standby` (synced periodically for
     /// failover), `superseded` (replaced by a copy on another node) or `incomplete`. `None` if the cluster does not track
     /// the volume's data.
     #[serde(default)]
-    pub(crate) standing: Option<String>,
+    pub standing: Option<String>,
     /// The service replicas (slots) that are pinned to the volume's node.
     #[serde(default)]
-    pub(crate) tied: Vec<String>,
+    pub tied: Vec<String>,
     /// For a standby or outdated copy of a volume, the point in time that its data reflects.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) as_of: Option<String>,
+    pub as_of: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) data_set: Option<String>,
+    pub data_set: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) backup: Option<VolumeBackupStatus>,
+    pub backup: Option<VolumeBackupStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) copy: Option<StandbyCopyStatus>,
+    pub copy: Option<StandbyCopyStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) failover: Option<FailoverStatus>,
+    pub failover: Option<FailoverStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) last_failover: Option<LastFailover>,
+    pub last_failover: Option<LastFailover>,
     /// The size on disk in bytes. It is omitted unless it was requested, and `null` if it is unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) size: Option<Option<u64>>,
+    pub size: Option<Option<u64>>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) backup_schedule: Option<VolumeBackupSchedule>,
+    pub backup_schedule: Option<VolumeBackupSchedule>,
     /// The raised alarms about this copy of the volume.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) alarms: Vec<StatusAlarm>,
+    pub alarms: Vec<StatusAlarm>,
 }
 
 /// When and where a volume is backed up, according to its labels.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct VolumeBackupSchedule {
+pub struct VolumeBackupSchedule {
     /// The cron expression of the volume's backups.
-    pub(crate) schedule: String,
+    pub schedule: String,
     /// The time zone of the cron expression; empty for UTC.
-    pub(crate) time_zone: String,
+    pub time_zone: String,
     /// The time of the next scheduled backup.
-    pub(crate) next: Option<String>,
+    pub next: Option<String>,
     /// The directory on the volume's node, or the `s3://` URL, that receives the backups.
-    pub(crate) destination: String,
+    pub destination: String,
     /// The retention policy, such as `daily=7`; empty if all backups are kept.
-    pub(crate) keep: String,
-    pub(crate) kind: BackupKind,
-    pub(crate) encrypted: bool,
+    pub keep: String,
+    pub kind: BackupKind,
+    pub encrypted: bool,
 }
 
 /// The response to `GET /x/v1/volumes/{name}/details`: all copies of a volume, and the services that mount it.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct VolumeDetailsResponse {
-    pub(crate) copies: Vec<ApiVolume>,
-    pub(crate) mounted_by: Vec<VolumeMountingService>,
+pub struct VolumeDetailsResponse {
+    pub copies: Vec<ApiVolume>,
+    pub mounted_by: Vec<VolumeMountingService>,
     /// The backup location in the volume's labels, which is used if a request names none.
-    pub(crate) labelled_backup_location: Option<String>,
+    pub labelled_backup_location: Option<String>,
     /// The backup locations that an admin has set for the volume's stack.
-    pub(crate) stack_backup_locations: Vec<String>,
+    pub stack_backup_locations: Vec<String>,
     /// The reason why the caller cannot back up the volume to the first of its backup locations.
-    pub(crate) backup_refusal: Option<String>,
+    pub backup_refusal: Option<String>,
 }
 
 /// A service that mounts a volume.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct VolumeMountingService {
-    pub(crate) service: String,
-    pub(crate) read_only: bool,
+pub struct VolumeMountingService {
+    pub service: String,
+    pub read_only: bool,
 }
 
 /// The state of a volume's scheduled backups.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct VolumeBackupStatus {
+pub struct VolumeBackupStatus {
     /// The time of the last backup; `None` before the first.
-    pub(crate) last: Option<String>,
+    pub last: Option<String>,
     /// Why the volume's last scheduled backup failed; empty if it succeeded.
-    pub(crate) error: String,
+    pub error: String,
 }
 
 /// The state of a volume's standby copy, which is kept on another node and synced periodically.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct StandbyCopyStatus {
+pub struct StandbyCopyStatus {
     /// The name of the node that holds the volume's standby copy; `None` if that node was removed.
-    pub(crate) node: Option<String>,
+    pub node: Option<String>,
     /// The interval between two syncs of the volume's standby copy, in seconds.
-    pub(crate) every: u64,
+    pub every: u64,
     /// The point in time that the data in the volume's standby copy reflects; `None` before the first sync.
-    pub(crate) of: Option<String>,
+    pub of: Option<String>,
     /// Why the last sync of the volume's standby copy failed; empty if it succeeded.
-    pub(crate) error: String,
+    pub error: String,
 }
 
 /// The state of a volume's automatic failover.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct FailoverStatus {
+pub struct FailoverStatus {
     /// The longest period of writes that a failover may lose, in seconds.
-    pub(crate) max_age: u64,
+    pub max_age: u64,
     /// Whether the volume would fail over if its node were lost now.
-    pub(crate) ready: bool,
+    pub ready: bool,
     /// Why the volume is not ready to fail over.
     #[serde(default, skip_serializing_if = "Option::is_none")]
-    pub(crate) reason: Option<String>,
+    pub reason: Option<String>,
 }
 
 /// The automatic failover by which a copy of a volume has become the current one.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct LastFailover {
-    pub(crate) at: String,
+pub struct LastFailover {
+    pub at: String,
     /// The name of the node that was lost.
-    pub(crate) from: String,
+    pub from: String,
     /// The point in time whose data the standby copy had.
-    pub(crate) as_of: String,
+    pub as_of: String,
     /// The length of the period whose writes are missing.
-    pub(crate) missing_seconds: u64,
+    pub missing_seconds: u64,
 }
 
 /// A volume in the response to `GET /x/v1/volumes/unused`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct UnusedVolume {
+pub struct UnusedVolume {
     /// The ID of the volume's node.
-    pub(crate) node: String,
+    pub node: String,
     /// The name of the volume's node; `None` if that node was removed.
-    pub(crate) hostname: Option<String>,
-    pub(crate) name: String,
-    pub(crate) anonymous: bool,
+    pub hostname: Option<String>,
+    pub name: String,
+    pub anonymous: bool,
     /// The service replicas (slots) whose data the volume held.
-    pub(crate) services: Vec<String>,
+    pub services: Vec<String>,
     /// The size on disk in bytes, if it is known.
-    pub(crate) size: Option<u64>,
+    pub size: Option<u64>,
 }
 
 /// The body of `POST /x/v1/volumes/detach` and `POST /x/v1/volumes/use`, which names the volume to act on.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct VolumeDetachOrUseRequest {
+pub struct VolumeDetachOrUseRequest {
     /// The volume to act on, as `NAME` or `NODE/NAME`.
-    pub(crate) volume: String,
+    pub volume: String,
     /// For `POST /x/v1/volumes/use`, which switches a service to a copy of its volume on another node: the other volumes
     /// whose copies on that node are switched to at the same time.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub(crate) with: Vec<String>,
+    pub with: Vec<String>,
 }
 
 /// The response to `POST /x/v1/volumes/detach`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct VolumeDetachResponse {
+pub struct VolumeDetachResponse {
     #[serde(default)]
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The body of `POST /x/v1/volumes/{name}/create`.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct VolumeCreateRequest {
+pub struct VolumeCreateRequest {
     /// The name or ID of the node that gets the volume; `None` lets the manager choose.
-    pub(crate) node: Option<String>,
+    pub node: Option<String>,
     /// The volume driver; empty for `local`.
-    pub(crate) driver: String,
-    pub(crate) driver_opts: Labels,
-    pub(crate) labels: Labels,
+    pub driver: String,
+    pub driver_opts: Labels,
+    pub labels: Labels,
 }
 
 /// The response to `POST /x/v1/volumes/{name}/create`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct VolumeCreationResponse {
+pub struct VolumeCreationResponse {
     /// The names of the nodes that have the volume.
-    pub(crate) nodes: Vec<String>,
-    pub(crate) warnings: Vec<String>,
+    pub nodes: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The body of `POST /x/v1/volumes/remove`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct VolumeRemoval {
+pub struct VolumeRemoval {
     /// The volume to remove, as `NAME` or `NODE/NAME`.
-    pub(crate) volume: String,
+    pub volume: String,
     /// Whether to succeed if the volume does not exist.
     #[serde(default)]
-    pub(crate) force: bool,
+    pub force: bool,
 }
 
 /// The response to `GET /x/v1/volumes/{name}/backups`: a volume's backups in a directory or under an S3 prefix.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct VolumeBackupList {
+pub struct VolumeBackupList {
     /// The directory or `s3://` URL that holds the listed volume backups.
-    pub(crate) location: String,
+    pub location: String,
     /// The name of the node that read the list of backups from the backup directory or S3 bucket.
-    pub(crate) listed_by: String,
+    pub listed_by: String,
     /// The verified backups, newest first.
-    pub(crate) backups: Vec<ListedBackup>,
+    pub backups: Vec<ListedBackup>,
 }
 
 /// A verified volume backup in the response to `GET /x/v1/volumes/{name}/backups`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ListedBackup {
+pub struct ListedBackup {
     /// The name of the backup file.
-    pub(crate) name: String,
+    pub name: String,
     /// The backup's path or URL, in the form that a restore request accepts.
-    pub(crate) path: String,
+    pub path: String,
     /// When the backup began, in RFC 3339 format.
-    pub(crate) time: String,
+    pub time: String,
     /// The size of the backup in bytes.
-    pub(crate) size: u64,
+    pub size: u64,
     /// The format of the backup's content.
-    pub(crate) kind: BackupKind,
+    pub kind: BackupKind,
     /// The host name of the node that made the backup; `None` for backups of earlier releases.
-    pub(crate) node: Option<String>,
+    pub node: Option<String>,
     /// The ID of the data set in the backup; `None` if it was not tracked. A data set is one continuous history of writes
     /// to a volume, and its ID tells copies of the same data from unrelated data.
-    pub(crate) data_set: Option<VolumeDataSetId>,
+    pub data_set: Option<VolumeDataSetId>,
     /// Whether the backup is an earlier state of the data that the volume holds now, rather than of unrelated data under
     /// the same volume name.
-    pub(crate) current: bool,
+    pub current: bool,
 }
 
 /// One line of the streamed response to a long-running volume operation. The last line is `Done` or `Failed`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(tag = "Step", rename_all = "lowercase", rename_all_fields = "PascalCase")]
-pub(crate) enum VolumeProgressEvent {
+pub enum VolumeProgressEvent {
     /// The planned move of a volume has passed its checks and can begin.
     Planned(MovePlan),
     /// A warning for the user about a volume operation, which continues nevertheless.
@@ -291,22 +291,22 @@ pub(crate) enum VolumeProgressEvent {
 /// The plan for moving a volume: the volumes and services that must move together, and their destination node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct MovePlan {
+pub struct MovePlan {
     /// The name of the destination node.
-    pub(crate) node: String,
-    pub(crate) volumes: Vec<String>,
-    pub(crate) services: Vec<String>,
+    pub node: String,
+    pub volumes: Vec<String>,
+    pub services: Vec<String>,
 }
 
 /// The progress, in bytes, of one round of copying a volume to another node.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct TransferProgress {
+pub struct TransferProgress {
     /// The bytes of the volume that have been compared with the destination's copy so far.
-    pub(crate) done: u64,
-    pub(crate) total: u64,
+    pub done: u64,
+    pub total: u64,
     /// The number of bytes that differed from the destination's copy of the volume and were therefore sent.
-    pub(crate) sent: u64,
+    pub sent: u64,
 }
 
 #[cfg(test)]

@@ -4,21 +4,22 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::error::Error;
-use super::node_control::ClientCertificate;
-use super::{App, ChangeOrigin, RequestStateSnapshot, admit};
-use crate::domain::access::audit::AuditLimits;
-use crate::domain::access::{
+use swarm_domain::access::audit::AuditLimits;
+use swarm_domain::access::{
     AccessKey, AccessSpec, Account, ClaimGrant, Entitlement, IdentityProvider, KeyKind,
     MAX_KEY_LIFETIME, Permission, RoleGrant,
 };
-use crate::domain::cluster::{CertificateAuthority, ClusterSpec};
-use crate::domain::secret::Sensitive;
-use crate::domain::text::base64;
-use crate::domain::text::hex;
-use crate::domain::{Cluster, Format};
-use crate::env::crypto;
-use crate::state::{Change, Object, Precondition, State};
+use swarm_domain::cluster::{CertificateAuthority, ClusterSpec};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::text::base64;
+use swarm_domain::text::hex;
+use swarm_domain::{Cluster, Format};
+use swarm_env::crypto;
+use swarm_state::{Change, Object, Precondition, State};
+
+use super::error::Error;
+use super::node_control::ClientCertificate;
+use super::{App, ChangeOrigin, RequestStateSnapshot, admit};
 
 /// The prefix of every API token, by which people and secret scanners recognise one.
 const TOKEN_PREFIX: &str = "swt_";
@@ -28,12 +29,12 @@ const DEFAULT_KEY_TTL: Duration = Duration::from_secs(90 * 24 * 3600);
 const PORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the cluster's access configuration: all accounts and identity providers.
-pub(crate) fn access(state: &State) -> AccessSpec {
+pub fn access(state: &State) -> AccessSpec {
     state.cluster.as_ref().and_then(|it| it.spec.access.clone()).unwrap_or_default()
 }
 
 /// Returns the hex digest of a token or certificate, as stored in accounts.
-pub(crate) fn digest(bytes: &[u8]) -> String {
+pub fn digest(bytes: &[u8]) -> String {
     hex::encode(&crypto::digest(bytes))
 }
 
@@ -72,25 +73,25 @@ fn has_exec_grant(access: &AccessSpec) -> bool {
 }
 
 /// Creates an account without any permissions.
-pub(crate) async fn create(app: &App, by: &ChangeOrigin, new: &Account) -> Result<(), Error> {
+pub async fn create(app: &App, by: &ChangeOrigin, new: &Account) -> Result<(), Error> {
     change(app, by, |access| access.add(new.clone())).await
 }
 
 /// Removes an account; its keys become invalid immediately.
-pub(crate) async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
+pub async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
     change(app, by, |access| access.remove(name)).await
 }
 
 /// The requested changes to an account.
 #[derive(Debug, Default)]
-pub(crate) struct AccountUpdate {
-    pub(crate) disabled: Option<bool>,
-    pub(crate) grant: Option<RoleGrant>,
-    pub(crate) revoke: Option<RoleGrant>,
+pub struct AccountUpdate {
+    pub disabled: Option<bool>,
+    pub grant: Option<RoleGrant>,
+    pub revoke: Option<RoleGrant>,
 }
 
 /// Updates an account.
-pub(crate) async fn update(
+pub async fn update(
     app: &App,
     by: &ChangeOrigin,
     name: &str,
@@ -109,22 +110,22 @@ pub(crate) async fn update(
 
 /// A request to create an access key for an account.
 #[derive(Debug)]
-pub(crate) struct CreateKeyRequest {
-    pub(crate) kind: KeyKind,
-    pub(crate) ttl: Option<Duration>,
+pub struct CreateKeyRequest {
+    pub kind: KeyKind,
+    pub ttl: Option<Duration>,
     /// A host name or address that clients will use to connect to the managers.
-    pub(crate) address: Option<String>,
+    pub address: Option<String>,
 }
 
 /// The secret part of a new access key. It is returned to the owner only once.
 #[derive(Debug)]
-pub(crate) enum AccessKeySecret {
+pub enum AccessKeySecret {
     Token(String),
     Certificate(ClientCertificate),
 }
 
 /// Creates an access key (a token or a client certificate) for an account.
-pub(crate) async fn create_key(
+pub async fn create_key(
     app: &App,
     by: &ChangeOrigin,
     name: &str,
@@ -162,7 +163,7 @@ pub(crate) async fn create_key(
 }
 
 /// Revokes an access key of an account.
-pub(crate) async fn remove_key(
+pub async fn remove_key(
     app: &App,
     by: &ChangeOrigin,
     (name, id): (&str, &str),
@@ -180,11 +181,11 @@ pub(crate) async fn remove_key(
 /// The addresses and the CA that clients need to connect to the managers' TLS API port. The CA is created when the
 /// cluster gets its first access key or identity provider.
 #[derive(Debug)]
-pub(crate) struct RemoteApiConnectionInfo {
+pub struct RemoteApiConnectionInfo {
     root: CertificateAuthority,
     address: Option<String>,
     /// The managers' addresses, starting with the manager that handles the request.
-    pub(crate) managers: Vec<IpAddr>,
+    pub managers: Vec<IpAddr>,
 }
 
 impl RemoteApiConnectionInfo {
@@ -217,7 +218,7 @@ impl RemoteApiConnectionInfo {
     }
 
     /// The CA certificate that clients must trust for the API port.
-    pub(crate) fn root_pem(&self) -> &str {
+    pub fn root_pem(&self) -> &str {
         &self.root.root_pem
     }
 
@@ -244,7 +245,7 @@ pub(super) async fn prepare_remote_api(app: &App) -> Result<Vec<IpAddr>, Error> 
 
 /// Waits until this manager listens on the remote API port, if the changes so far let any client sign in. Returns a
 /// message for the user if the port cannot be opened.
-pub(crate) async fn wait_for_remote_api(app: &App) -> Option<String> {
+pub async fn wait_for_remote_api(app: &App) -> Option<String> {
     let reconciled = app.env.clock.timeout(PORT_TIMEOUT, app.control.reconcile_access_port()).await;
     let reason = reconciled.unwrap_or_else(|_| Err("the attempt timed out".to_owned())).err()?;
     Some(format!(
@@ -265,7 +266,7 @@ fn is_host(text: &str) -> bool {
 
 /// Adds an OIDC identity provider without any role grants. The provider's issuer URL must be reachable during this call,
 /// because a typo in it would otherwise only show up as a failed login.
-pub(crate) async fn add_provider(
+pub async fn add_provider(
     app: &App,
     by: &ChangeOrigin,
     new: &IdentityProvider,
@@ -286,7 +287,7 @@ pub(crate) async fn add_provider(
 }
 
 /// Removes an identity provider and invalidates its login sessions.
-pub(crate) async fn remove_provider(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
+pub async fn remove_provider(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
     let remove = |access: &mut AccessSpec| {
         access.provider(name)?;
         access.providers.retain(|it| it.name != name);
@@ -297,19 +298,19 @@ pub(crate) async fn remove_provider(app: &App, by: &ChangeOrigin, name: &str) ->
 
 /// The requested changes to an identity provider.
 #[derive(Debug, Default)]
-pub(crate) struct ProviderUpdate {
-    pub(crate) audience: Option<String>,
-    pub(crate) client: Option<String>,
-    pub(crate) scopes: Option<Vec<String>>,
-    pub(crate) secret: Option<Sensitive>,
-    pub(crate) grant: Option<ClaimGrant>,
-    pub(crate) revoke: Option<ClaimGrant>,
+pub struct ProviderUpdate {
+    pub audience: Option<String>,
+    pub client: Option<String>,
+    pub scopes: Option<Vec<String>>,
+    pub secret: Option<Sensitive>,
+    pub grant: Option<ClaimGrant>,
+    pub revoke: Option<ClaimGrant>,
     /// Whether to enable the identity provider again if it is suspended.
-    pub(crate) enable: bool,
+    pub enable: bool,
 }
 
 /// Updates an identity provider and the grants that map its claims to roles or accounts.
-pub(crate) async fn update_provider(
+pub async fn update_provider(
     app: &App,
     by: &ChangeOrigin,
     name: &str,
@@ -338,7 +339,7 @@ pub(crate) async fn update_provider(
 }
 
 /// Sets the retention limits of the audit log. The audit log cannot be disabled.
-pub(crate) async fn set_audit_limits(
+pub async fn set_audit_limits(
     app: &App,
     by: &ChangeOrigin,
     limits: AuditLimits,

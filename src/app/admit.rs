@@ -1,15 +1,16 @@
 //! Admission control for service specs: referenced objects must exist, every manager must support the features used, and
 //! the cluster's policy must permit the spec.
 
+use swarm_domain::admission::{AllowedMountPaths, SpecPolicy};
+use swarm_domain::container::{PullOptions, RegistryAuth};
+use swarm_domain::route::check_route_labels;
+use swarm_domain::secret::env_value;
+use swarm_domain::validate::ENGINE_NETWORKS;
+use swarm_domain::{Format, ServiceSpec, SpecVersion};
+use swarm_state::State;
+
 use super::error::{Error, GrpcStatusCode};
 use super::{App, canaries, cluster_volumes, lookup, volumes};
-use crate::domain::admission::{AllowedMountPaths, SpecPolicy};
-use crate::domain::container::{PullOptions, RegistryAuth};
-use crate::domain::route::check_route_labels;
-use crate::domain::secret::env_value;
-use crate::domain::validate::ENGINE_NETWORKS;
-use crate::domain::{Format, ServiceSpec, SpecVersion};
-use crate::state::State;
 
 /// Replaces the IDs of the Docker Engine's predefined networks in a service spec with the networks' names. This is needed
 /// because clients look up a network and then send its ID.
@@ -262,7 +263,7 @@ fn has_same_containers_and_networks(one: &ServiceSpec, other: &ServiceSpec) -> b
 
 /// Adds registry credentials to a spec, for the nodes that pull the image; the API never returns
 /// them.
-pub(crate) fn set_registry_auth(spec: &mut ServiceSpec, auth: Option<RegistryAuth>) {
+pub fn set_registry_auth(spec: &mut ServiceSpec, auth: Option<RegistryAuth>) {
     spec.task_template.container_spec.pull_options =
         auth.map(|registry_auth| PullOptions { registry_auth });
 }
@@ -272,10 +273,10 @@ mod tests {
     use std::sync::Arc;
 
     use serde_json::json;
+    use swarm_domain::Cluster;
+    use swarm_state::fixtures::cluster;
 
     use super::*;
-    use crate::domain::Cluster;
-    use crate::state::fixtures::cluster;
 
     #[test]
     fn a_created_subpath_needs_its_format() {

@@ -3,27 +3,28 @@
 
 use std::net::Ipv4Addr;
 
+use swarm_domain::network::BRIDGE_PREFIX;
+use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+
 use super::node_control::{LocalNodeState, NodeControlError};
 use super::{App, Caller, Error};
-use crate::domain::network::BRIDGE_PREFIX;
-use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 
 /// The predefined networks of every engine.
 const PREDEFINED_NETWORKS: [&str; 4] = ["default", "bridge", "host", "none"];
 
 /// An existing container, as reported by its engine.
 #[derive(Debug)]
-pub(crate) struct ExistingContainer<'a> {
-    pub(crate) name: &'a str,
+pub struct ExistingContainer<'a> {
+    pub name: &'a str,
     /// The name of the service, if the container is a task.
-    pub(crate) service: Option<&'a str>,
+    pub service: Option<&'a str>,
     /// The engine networks that the container is connected to.
-    pub(crate) networks: Vec<&'a str>,
+    pub networks: Vec<&'a str>,
 }
 
 impl ExistingContainer<'_> {
     /// Checks that the container may join a network of the cluster.
-    pub(crate) fn may_join(&self, network: &str) -> Result<(), Error> {
+    pub fn may_join(&self, network: &str) -> Result<(), Error> {
         self.refuse_task(&format!("--network-add {network}"))?;
         if self.networks.contains(&bridge(network).as_str()) {
             let name = self.name.trim_start_matches('/');
@@ -34,7 +35,7 @@ impl ExistingContainer<'_> {
     }
 
     /// Checks that the container may leave a network of the cluster.
-    pub(crate) fn may_leave(&self, network: &str) -> Result<(), Error> {
+    pub fn may_leave(&self, network: &str) -> Result<(), Error> {
         self.refuse_task(&format!("--network-rm {network}"))
     }
 
@@ -48,7 +49,7 @@ impl ExistingContainer<'_> {
 }
 
 /// Builds a container's request to attach to a network, in which its name and the given aliases will resolve to it.
-pub(crate) fn attachment_request<'a>(
+pub fn attachment_request<'a>(
     network: &str,
     name: &'a str,
     given: impl Iterator<Item = &'a str>,
@@ -61,7 +62,7 @@ pub(crate) fn attachment_request<'a>(
 }
 
 /// Rejects a static address chosen by the user; `flag` is the option that set it.
-pub(crate) fn reject_static_address(network: &str, flag: &str, own: &str) -> Result<(), Error> {
+pub fn reject_static_address(network: &str, flag: &str, own: &str) -> Result<(), Error> {
     if own.is_empty() {
         return Ok(());
     }
@@ -71,7 +72,7 @@ pub(crate) fn reject_static_address(network: &str, flag: &str, own: &str) -> Res
 
 /// Reserves an address in each requested network that is a cluster network. If no manager responds, a network that exists
 /// on the engine is treated as a local network.
-pub(crate) async fn reserve(
+pub async fn reserve(
     app: &App,
     caller: &Caller,
     container: &str,
@@ -97,23 +98,23 @@ pub(crate) async fn reserve(
 
 /// Releases the cluster network IP addresses that were reserved for a standalone container, because the container was not
 /// created or has left the network.
-pub(crate) async fn release(app: &App, addrs: &[Ipv4Addr]) {
+pub async fn release(app: &App, addrs: &[Ipv4Addr]) {
     app.control.detach(addrs).await;
 }
 
 /// Whether the local engine has a network with this name.
-pub(crate) async fn exists_on_engine(app: &App, network: &str) -> bool {
+pub async fn exists_on_engine(app: &App, network: &str) -> bool {
     is_predefined(network) || app.engine.network_name(network).await.is_some()
 }
 
 /// Whether a network name has a predefined meaning on every engine, and so cannot be a cluster network.
-pub(crate) fn is_predefined(network: &str) -> bool {
+pub fn is_predefined(network: &str) -> bool {
     network.is_empty()
         || PREDEFINED_NETWORKS.contains(&network)
         || network.starts_with("container:")
 }
 
 /// Returns the name of the engine's bridge network that backs a cluster network.
-pub(crate) fn bridge(network: &str) -> String {
+pub fn bridge(network: &str) -> String {
     format!("{BRIDGE_PREFIX}{network}")
 }

@@ -8,11 +8,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use swarm_domain::Format;
+use swarm_domain::access::audit::AuditEvent;
+use swarm_env::Instant;
+use swarm_state::{Change, View};
+
 use super::{App, Error, lookup};
-use crate::domain::Format;
-use crate::domain::access::audit::AuditEvent;
-use crate::env::Instant;
-use crate::state::{Change, View};
 
 /// How long a request waits for its audit record to be committed before the request is rejected.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -27,39 +28,39 @@ const MAX_RECENT_ACCESSES: usize = 10_000;
 
 /// The originator of a request, as recorded in the audit log. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AuditActor {
+pub struct AuditActor {
     /// The account name, or the local user on the Unix socket.
-    pub(crate) who: String,
+    pub who: String,
     /// The ID of the access key (API token or client certificate) with which the audited request was authenticated.
-    pub(crate) key: String,
+    pub key: String,
     /// The client address of the audited request, or `socket` if it arrived on the Unix socket.
-    pub(crate) from: String,
+    pub from: String,
     /// Whether the request already has an audit record.
     written: Arc<AtomicBool>,
 }
 
 impl AuditActor {
-    pub(crate) fn new(who: String, key: String, from: String) -> Self {
+    pub fn new(who: String, key: String, from: String) -> Self {
         Self { who, key, from, written: Arc::default() }
     }
 
     /// Returns the actor for a local user on the Unix socket.
-    pub(crate) fn at_socket(user: u32) -> Self {
+    pub fn at_socket(user: u32) -> Self {
         let who = if user == 0 { "root".to_owned() } else { format!("uid {user}") };
         Self::new(who, String::new(), "socket".to_owned())
     }
 
     /// Returns the same originator for another request, which has no audit record yet.
-    pub(crate) fn for_next_request(&self) -> Self {
+    pub fn for_next_request(&self) -> Self {
         Self { written: Arc::default(), ..self.clone() }
     }
 
-    pub(crate) fn is_at_socket(&self) -> bool {
+    pub fn is_at_socket(&self) -> bool {
         self.from == "socket"
     }
 
     /// Whether the request already has an audit record.
-    pub(crate) fn is_recorded(&self) -> bool {
+    pub fn is_recorded(&self) -> bool {
         self.written.load(Ordering::Relaxed)
     }
 
@@ -71,7 +72,7 @@ impl AuditActor {
 /// A cache of recently recorded audit events, used to suppress duplicates. Denied requests are cached separately, so that
 /// a flood of them cannot suppress other events. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct AuditDeduplicationCache {
+pub struct AuditDeduplicationCache {
     denials: RecentAuditEvents,
     accesses: RecentAuditEvents,
 }
@@ -204,7 +205,7 @@ impl App {
     }
 
     /// Records a completed action in the audit log.
-    pub(crate) fn audit_completed(&self, actor: &AuditActor, event: AuditEvent) {
+    pub fn audit_completed(&self, actor: &AuditActor, event: AuditEvent) {
         self.write_audit_record_in_background(actor, event, "done");
     }
 
@@ -214,11 +215,7 @@ impl App {
     ///
     /// # Errors
     /// Fails if the audit record cannot be written.
-    pub(crate) async fn audit_started(
-        &self,
-        actor: &AuditActor,
-        event: AuditEvent,
-    ) -> Result<(), Error> {
+    pub async fn audit_started(&self, actor: &AuditActor, event: AuditEvent) -> Result<(), Error> {
         if actor.is_at_socket() {
             self.write_audit_record_in_background(actor, event, "begun");
             return Ok(());
@@ -233,7 +230,7 @@ impl App {
     }
 
     /// Records a read of sensitive data. Programs repeat such reads, so duplicates are suppressed for a while.
-    pub(crate) fn audit_sensitive_read(&self, actor: &AuditActor, event: AuditEvent) {
+    pub fn audit_sensitive_read(&self, actor: &AuditActor, event: AuditEvent) {
         let what = format!("look {} {} {} {}", actor.who, actor.from, event.what, event.name);
         if self.recent_audit_events.should_record_access(
             what,
@@ -245,7 +242,7 @@ impl App {
     }
 
     /// Records a denied request.
-    pub(crate) fn audit_denied(&self, actor: &AuditActor, event: AuditEvent) {
+    pub fn audit_denied(&self, actor: &AuditActor, event: AuditEvent) {
         actor.mark_recorded();
         // For unauthenticated clients, one record per address is enough.
         let what = match actor.who.as_str() {
@@ -269,7 +266,7 @@ impl App {
     }
 
     /// Records the use of an access key as a login, suppressing duplicates for a while.
-    pub(crate) fn audit_key_use(&self, actor: &AuditActor) {
+    pub fn audit_key_use(&self, actor: &AuditActor) {
         let what = format!("login {} {}", actor.key, actor.from);
         if self.recent_audit_events.should_record_access(
             what,

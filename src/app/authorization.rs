@@ -3,15 +3,16 @@
 
 use std::sync::Arc;
 
+use swarm_domain::access::{Account, NO_LABELS, Permission, SHARED};
+use swarm_domain::task::Slot;
+use swarm_domain::{Labels, ServiceId};
+use swarm_state::{Change, Object, Precondition, State, VolumeOperation};
+
 use super::{Caller, Error, ErrorKind, accounts, lookup, remote_access, slots};
-use crate::domain::access::{Account, NO_LABELS, Permission, SHARED};
-use crate::domain::task::Slot;
-use crate::domain::{Labels, ServiceId};
-use crate::state::{Change, Object, Precondition, State, VolumeOperation};
 
 /// The objects to which a request's required permission applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PermissionScope {
+pub enum PermissionScope {
     /// The request needs its permission for the whole cluster.
     Swarm,
     /// The request covers all objects of one kind. The permission is checked for each object separately, against the
@@ -35,7 +36,7 @@ pub(crate) enum PermissionScope {
 
 /// The kinds of objects that belong to stacks.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ResourceKind {
+pub enum ResourceKind {
     Service,
     Task,
     Secret,
@@ -49,7 +50,7 @@ pub(crate) enum ResourceKind {
 ///
 /// # Errors
 /// [`ErrorKind::Forbidden`] with the missing permission, or the lookup error if the object does not exist.
-pub(crate) fn authorize(
+pub fn authorize(
     state: &State,
     account: &Account,
     (permission, scope): (Permission, PermissionScope),
@@ -93,14 +94,14 @@ pub(crate) fn authorize(
 }
 
 /// Whether an admin has shared an object with all stacks. Every account may see such an object, in order to use it.
-pub(crate) fn is_shared(kind: ResourceKind, labels: &Labels) -> bool {
+pub fn is_shared(kind: ResourceKind, labels: &Labels) -> bool {
     matches!(kind, ResourceKind::Secret | ResourceKind::Config | ResourceKind::Network)
         && labels.contains_key(SHARED)
 }
 
 /// Returns the reason why the named account may not make a request; `None` if it may. Only admins may ask about
 /// other accounts.
-pub(crate) fn denial_reason(
+pub fn denial_reason(
     state: &State,
     caller: &Caller,
     name: &str,
@@ -128,7 +129,7 @@ pub(crate) fn denial_reason(
 }
 
 /// Whether the caller may make a request, by the same checks as `swarm can`.
-pub(crate) fn is_allowed(
+pub fn is_allowed(
     state: &State,
     caller: &Caller,
     call: (Permission, PermissionScope),
@@ -161,11 +162,7 @@ fn authorize_content(
 }
 
 /// Returns the labels of the object with the given name or ID. For a task, returns the labels of its service.
-pub(crate) fn labels<'a>(
-    state: &'a State,
-    kind: ResourceKind,
-    text: &str,
-) -> Result<&'a Labels, Error> {
+pub fn labels<'a>(state: &'a State, kind: ResourceKind, text: &str) -> Result<&'a Labels, Error> {
     Ok(match kind {
         ResourceKind::Service => state.labels_of_service(lookup::service(state, text)?.id),
         ResourceKind::Task => state.labels_of_service(lookup::task(state, text)?.service),
@@ -180,7 +177,7 @@ pub(crate) fn labels<'a>(
 }
 
 /// Returns the service that a request names, directly or by one of its tasks.
-pub(crate) fn named_service(state: &State, scope: PermissionScope, id: &str) -> Option<ServiceId> {
+pub fn named_service(state: &State, scope: PermissionScope, id: &str) -> Option<ServiceId> {
     match scope {
         PermissionScope::One(ResourceKind::Service) | PermissionScope::OneOffTask => {
             Some(lookup::service(state, id).ok()?.id)

@@ -2,13 +2,14 @@
 
 use std::path::{Path, PathBuf};
 
+use swarm_domain::access::Permission;
+use swarm_domain::secret::Sensitive;
+use swarm_env::files;
+use swarm_raft::archive::{self, BackupSummary};
+use swarm_state::View;
+
 use super::node_control::BackupStatus;
 use super::{App, Caller, Error, ErrorKind};
-use crate::domain::access::Permission;
-use crate::domain::secret::Sensitive;
-use crate::env::files;
-use crate::raft::archive::{self, BackupSummary};
-use crate::state::View;
 
 /// The error message for a node on which scheduled backups are not configured.
 const NOT_CONFIGURED: &str = "scheduled backups are not configured on this node: add [backup] to the settings file of a \
@@ -18,7 +19,7 @@ const NOT_CONFIGURED: &str = "scheduled backups are not configured on this node:
 const SUFFIX: &str = ".swarm";
 
 /// Returns a backup of the cluster state as one encrypted file.
-pub(crate) async fn write(
+pub async fn write(
     app: &App,
     caller: &Caller,
     view: View,
@@ -38,15 +39,15 @@ pub(crate) async fn write(
 
 /// A file in the directory of scheduled backups.
 #[derive(Debug)]
-pub(crate) struct ClusterBackupFile {
-    pub(crate) name: String,
-    pub(crate) size: usize,
+pub struct ClusterBackupFile {
+    pub name: String,
+    pub size: usize,
     /// A summary of the backup's content, or the reason why the file is unusable.
-    pub(crate) summary: Result<BackupSummary, String>,
+    pub summary: Result<BackupSummary, String>,
 }
 
 /// The state of scheduled backups, and their files. Every file is read and its checksum verified.
-pub(crate) async fn scheduled(
+pub async fn scheduled(
     app: &App,
     caller: &Caller,
 ) -> Result<(BackupStatus, Vec<ClusterBackupFile>), Error> {

@@ -2,16 +2,17 @@
 
 use std::sync::Arc;
 
+use swarm_domain::access::{Account, AuthenticationError, ChangeAuthorRole, Permission};
+use swarm_domain::route::RouteLabelAuthorRole;
+use swarm_domain::{ServiceId, ServiceSpec};
+use swarm_state::{Change, State};
+
 use super::audit::AuditActor;
 use super::error::Error;
-use crate::domain::access::{Account, AuthenticationError, ChangeAuthorRole, Permission};
-use crate::domain::route::RouteLabelAuthorRole;
-use crate::domain::{ServiceId, ServiceSpec};
-use crate::state::{Change, State};
 
 /// The authenticated identity that makes a request.
 #[derive(Clone, Debug, Default)]
-pub(crate) enum Caller {
+pub enum Caller {
     /// An unauthenticated caller, who may change nothing.
     #[default]
     Anonymous,
@@ -23,7 +24,7 @@ pub(crate) enum Caller {
 
 impl Caller {
     /// Whether the caller may do everything.
-    pub(crate) fn is_admin(&self) -> bool {
+    pub fn is_admin(&self) -> bool {
         match self {
             Self::Anonymous => false,
             Self::Root => true,
@@ -40,7 +41,7 @@ impl Caller {
     ///
     /// # Errors
     /// Fails for every caller except admins.
-    pub(crate) fn authorize_engine_access(&self) -> Result<(), Error> {
+    pub fn authorize_engine_access(&self) -> Result<(), Error> {
         if self.is_admin() {
             return Ok(());
         }
@@ -84,7 +85,7 @@ impl Caller {
     ///
     /// # Errors
     /// Names the missing permission.
-    pub(crate) fn authorize_deploy(&self, state: &State, service: ServiceId) -> Result<(), Error> {
+    pub fn authorize_deploy(&self, state: &State, service: ServiceId) -> Result<(), Error> {
         match self {
             Self::Anonymous => {
                 Err(Error::forbidden("permission denied: the request is not authenticated"))
@@ -121,7 +122,7 @@ impl Caller {
     }
 
     /// Returns the name of the caller's account; "" for root.
-    pub(crate) fn name(&self) -> &str {
+    pub fn name(&self) -> &str {
         match self {
             Self::Anonymous | Self::Root => "",
             Self::Account(account) => &account.name,
@@ -132,18 +133,18 @@ impl Caller {
 /// The origin of a change: the caller, the actor for the audit log, and the idempotency key. The default is anonymous and
 /// may change nothing.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct ChangeOrigin {
-    pub(crate) caller: Caller,
+pub struct ChangeOrigin {
+    pub caller: Caller,
     /// The caller as recorded in the audit log; `None` for changes that the daemon makes on its own.
-    pub(crate) actor: Option<AuditActor>,
+    pub actor: Option<AuditActor>,
     /// The client's idempotency key, which makes it safe to retry the request.
-    pub(crate) key: Option<String>,
+    pub key: Option<String>,
 }
 
 impl ChangeOrigin {
     /// Returns the requester for changes that the daemon makes on its own, or to complete an action that it has already
     /// authorized.
-    pub(crate) fn daemon() -> Self {
+    pub fn daemon() -> Self {
         Self { caller: Caller::Root, ..Self::default() }
     }
 }

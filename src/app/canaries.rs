@@ -1,10 +1,11 @@
 //! Admits canaries, and applies the changes of a service to its managed canary in the same commit.
 
+use swarm_domain::labels::{API, PRIORITY, TOLERATE};
+use swarm_domain::{Service, ServiceSpec};
+use swarm_state::{Change, State};
+
 use super::error::{Error, GrpcStatusCode};
 use super::{RequestStateSnapshot, services};
-use crate::domain::labels::{API, PRIORITY, TOLERATE};
-use crate::domain::{Service, ServiceSpec};
-use crate::state::{Change, State};
 
 /// The labels with which an admin grants a service privileges. Changes to these labels are also applied to the service's
 /// managed canary (the canary service that the cluster manages for it).

@@ -3,22 +3,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::certificate::AcmeSpec;
+use swarm_domain::cluster::unlock::UnlockKeyRotation;
+use swarm_domain::cluster::{ClusterSpec, TrustBundle};
+use swarm_domain::node::Availability;
+use swarm_domain::{Cluster, Format, NodeId, Revision, SpecPolicy, UnlockKey};
+use swarm_state::{Change, Object, Precondition, View};
+
 use super::error::{Error, GrpcStatusCode};
 use super::node_control::{InitRequest, JoinRequest, LeaveMode, LocalNodeState};
 use super::{App, ChangeOrigin, RequestStateSnapshot};
-use crate::domain::certificate::AcmeSpec;
-use crate::domain::cluster::unlock::UnlockKeyRotation;
-use crate::domain::cluster::{ClusterSpec, TrustBundle};
-use crate::domain::node::Availability;
-use crate::domain::{Cluster, Format, NodeId, Revision, SpecPolicy, UnlockKey};
-use crate::state::{Change, Object, Precondition, View};
 
 /// How long [`init`] waits for the daemon to open the replicated store of the new cluster.
 const STORE_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Creates a cluster with this node as its first manager or, with `ForceNewCluster`, makes this node the only manager of
 /// its existing cluster.
-pub(crate) async fn init(app: &App, mut request: InitRequest) -> Result<NodeId, Error> {
+pub async fn init(app: &App, mut request: InitRequest) -> Result<NodeId, Error> {
     check_name(&request.spec)?;
     request.spec.access = None;
     request.spec.dashboard_host = None;
@@ -125,7 +126,7 @@ fn check_name(spec: &ClusterSpec) -> Result<(), Error> {
 }
 
 /// Joins this node to a cluster.
-pub(crate) async fn join(app: &App, request: JoinRequest) -> Result<(), Error> {
+pub async fn join(app: &App, request: JoinRequest) -> Result<(), Error> {
     if request.remote_addrs.is_empty() {
         return Err(Error::invalid("at least 1 RemoteAddr is required to join"));
     }
@@ -133,7 +134,7 @@ pub(crate) async fn join(app: &App, request: JoinRequest) -> Result<(), Error> {
 }
 
 /// Makes this node leave its cluster.
-pub(crate) async fn leave(app: &App, leave: LeaveMode) -> Result<(), Error> {
+pub async fn leave(app: &App, leave: LeaveMode) -> Result<(), Error> {
     let locked = app.control.state().participation == LocalNodeState::Locked;
     if locked && leave == LeaveMode::Gracefully {
         let text = "Swarm is encrypted and locked. Please unlock it first or use `--force` to ignore this message.";
@@ -143,12 +144,12 @@ pub(crate) async fn leave(app: &App, leave: LeaveMode) -> Result<(), Error> {
 }
 
 /// Unlocks this manager's encrypted data with the unlock key.
-pub(crate) async fn unlock(app: &App, key: &str) -> Result<(), Error> {
+pub async fn unlock(app: &App, key: &str) -> Result<(), Error> {
     Ok(app.control.unlock(key).await?)
 }
 
 /// Returns the unlock key, or "" if autolock is disabled.
-pub(crate) async fn unlock_key(app: &App) -> Result<String, Error> {
+pub async fn unlock_key(app: &App) -> Result<String, Error> {
     let read = app.read_to_change().await?;
     let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
     Ok(cluster.autolock.key.as_ref().map(UnlockKey::text).unwrap_or_default())
@@ -156,7 +157,7 @@ pub(crate) async fn unlock_key(app: &App) -> Result<String, Error> {
 
 /// A cluster credential that can be rotated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RotatableCredential {
+pub enum RotatableCredential {
     WorkerToken,
     ManagerToken,
     UnlockKey,
@@ -164,7 +165,7 @@ pub(crate) enum RotatableCredential {
 
 /// Updates the cluster settings and rotates the given credentials. Fails if the settings have changed since revision
 /// `at`, which the client last read.
-pub(crate) async fn update(
+pub async fn update(
     app: &App,
     by: &ChangeOrigin,
     (mut spec, at): (ClusterSpec, Revision),
@@ -240,7 +241,7 @@ fn check_acme_secrets(view: &View, spec: &ClusterSpec) -> Result<(), Error> {
 }
 
 /// Checks that the cluster's settings can be changed to `spec`.
-pub(crate) fn check_spec(cluster: &Cluster, spec: &ClusterSpec) -> Result<(), Error> {
+pub fn check_spec(cluster: &Cluster, spec: &ClusterSpec) -> Result<(), Error> {
     // An older manager would store the policy without enforcing it.
     if spec.policy != cluster.spec.policy && !cluster.format.has(Format::POLICY) {
         let text = "the policy cannot be changed until every manager runs a release that enforces it: \
@@ -273,7 +274,7 @@ pub(crate) fn check_spec(cluster: &Cluster, spec: &ClusterSpec) -> Result<(), Er
 }
 
 /// Checks that all managers support rotation of the root certificate.
-pub(crate) fn check_rotation_support(cluster: &Cluster) -> Result<(), Error> {
+pub fn check_rotation_support(cluster: &Cluster) -> Result<(), Error> {
     if cluster.format.has(Format::ROTATION) {
         return Ok(());
     }

@@ -5,17 +5,18 @@
 
 use std::sync::Arc;
 
+use swarm_domain::access::Permission;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::container::registry::registry_of;
+use swarm_domain::{Format, ServiceId, ServiceSpec, SpecVersion};
+use swarm_state::{Change, Object, Precondition, State};
+
 use super::admit::{require_format, set_registry_auth};
 use super::error::{Error, ErrorKind};
 use super::{App, Caller, ChangeOrigin};
-use crate::domain::access::Permission;
-use crate::domain::container::RegistryAuth;
-use crate::domain::container::registry::registry_of;
-use crate::domain::{Format, ServiceId, ServiceSpec, SpecVersion};
-use crate::state::{Change, Object, Precondition, State};
 
 /// Replaces the credentials for a registry. Returns the names of the services that use them.
-pub(crate) async fn renew(
+pub async fn renew(
     app: &App,
     caller: &Caller,
     registry: &str,

@@ -3,19 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::certificate::CertificateProgress;
+use swarm_domain::route::dashboard::parse_host;
+use swarm_domain::{Cluster, Format, Timestamp};
+use swarm_state::{Change, Object, Precondition, State};
+
 use super::admit::require_format;
 use super::error::{Error, GrpcStatusCode};
 use super::{App, ChangeOrigin, RequestStateSnapshot};
-use crate::domain::certificate::CertificateProgress;
-use crate::domain::route::dashboard::parse_host;
-use crate::domain::{Cluster, Format, Timestamp};
-use crate::state::{Change, Object, Precondition, State};
 
 /// How long the nodes may take to apply the dashboard's route.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Publishes the dashboard at a host name, in place of an earlier one. Returns when all nodes that are up have the route.
-pub(crate) async fn publish(app: &App, by: &ChangeOrigin, host: &str) -> Result<(), Error> {
+pub async fn publish(app: &App, by: &ChangeOrigin, host: &str) -> Result<(), Error> {
     let host = parse_host(host).map_err(|text| Error::invalid(format!("invalid Host: {text}")))?;
     let decide = |read: &RequestStateSnapshot| {
         require_format(&read.view, Format::DASHBOARD_ROUTE, "host names for the dashboard")?;
@@ -40,17 +41,17 @@ pub(crate) async fn publish(app: &App, by: &ChangeOrigin, host: &str) -> Result<
 }
 
 /// Removes the dashboard's route. Managers refuse and close its connections from then on, whatever the nodes have applied.
-pub(crate) async fn unpublish(app: &App, by: &ChangeOrigin) -> Result<(), Error> {
+pub async fn unpublish(app: &App, by: &ChangeOrigin) -> Result<(), Error> {
     app.change(by, |read: &RequestStateSnapshot| set_host(&read.view, None)).await
 }
 
 /// Returns the host name at which the dashboard is published, according to this manager's copy of the state.
-pub(crate) fn published_host(app: &App) -> Option<String> {
+pub fn published_host(app: &App) -> Option<String> {
     app.store().ok()?.view().dashboard_host().map(str::to_owned)
 }
 
 /// Returns the changes that store the dashboard's host name, or remove it.
-pub(crate) fn set_host(state: &State, host: Option<&str>) -> Result<Vec<Change>, Error> {
+pub fn set_host(state: &State, host: Option<&str>) -> Result<Vec<Change>, Error> {
     let cluster = state.cluster.as_ref().ok_or_else(Error::no_leader)?;
     if state.dashboard_host() == host {
         return Ok(Vec::new());

@@ -3,16 +3,17 @@
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use swarm_domain::cluster_image::{ClusterImage, ClusterImageReference, ImageContent};
+use swarm_domain::{Meta, Position, Revision, Service};
+use swarm_state::{Change, Command, Object, Precondition, State, View, apply};
+
 use super::admission_webhooks::DryRunWebhookResults;
 use super::services::{REMOVAL_TIMEOUT, wait_for_name};
 use super::{App, Error};
-use crate::domain::cluster_image::{ClusterImage, ClusterImageReference, ImageContent};
-use crate::domain::{Meta, Position, Revision, Service};
-use crate::state::{Change, Command, Object, Precondition, State, View, apply};
 
 /// The copy of the cluster state that a dry run reads and changes.
 #[derive(Clone, Debug)]
-pub(crate) struct DryRunState {
+pub struct DryRunState {
     view: Arc<Mutex<View>>,
     webhook_results: Arc<Mutex<DryRunWebhookResults>>,
 }
@@ -84,7 +85,7 @@ impl App {
     ///
     /// Nothing completes a removal in the copy. So this first waits, as their creation would, until removed services and
     /// networks with one of the `names` are gone.
-    pub(crate) async fn for_dry_run(&self, names: &BTreeSet<&str>) -> Result<Self, Error> {
+    pub async fn for_dry_run(&self, names: &BTreeSet<&str>) -> Result<Self, Error> {
         let store = self.read_to_change().await?.store;
         for name in names {
             wait_for_name(self, &store, name).await?;
@@ -101,7 +102,7 @@ impl App {
     }
 
     /// Returns the warnings that the admission webhooks have given in this dry run since the last call.
-    pub(crate) fn take_webhook_warnings(&self) -> Vec<String> {
+    pub fn take_webhook_warnings(&self) -> Vec<String> {
         let taken =
             self.dry_run.as_ref().map(|it| std::mem::take(&mut it.webhook_results().warnings));
         taken.unwrap_or_default()

@@ -3,11 +3,12 @@
 
 use std::sync::Arc;
 
+use swarm_domain::Node;
+use swarm_health::overlay::{tunnel_port_check_nodes, tunnel_port_obstacle};
+use swarm_state::View;
+
 use super::App;
 use super::error::{Error, GrpcStatusCode};
-use crate::domain::Node;
-use crate::health::overlay::{tunnel_port_check_nodes, tunnel_port_obstacle};
-use crate::state::View;
 
 /// Checks that all nodes can encrypt and reach each other on the WireGuard port, unless all networks are already
 /// encrypted.

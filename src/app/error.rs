@@ -1,16 +1,17 @@
 //! The error type of all use cases. `api` converts it to the responses that Docker clients expect.
 
+use swarm_dispatcher::TunnelError;
+use swarm_raft::{ProposeError, ReadError};
+use swarm_state::Rejection;
+
 use super::node_control::NodeControlError;
-use crate::dispatcher::TunnelError;
-use crate::raft::{ProposeError, ReadError};
-use crate::state::Rejection;
 
 /// Docker's error message for a cluster without a leader.
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.";
 
 /// The gRPC status codes of SwarmKit's control API. Docker clients see these codes in error messages.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GrpcStatusCode {
+pub enum GrpcStatusCode {
     InvalidArgument,
     FailedPrecondition,
     PermissionDenied,
@@ -24,7 +25,7 @@ pub(crate) enum GrpcStatusCode {
 
 /// The category of an [`Error`], which determines the HTTP status code.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ErrorKind {
+pub enum ErrorKind {
     /// The request is malformed or invalid.
     Invalid,
     /// The credential or unlock key is not valid.
@@ -56,14 +57,14 @@ pub(crate) enum ErrorKind {
 /// An error of the application layer: a category and a message for the user.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
-pub(crate) struct Error {
-    pub(crate) kind: ErrorKind,
+pub struct Error {
+    pub kind: ErrorKind,
     /// The message for the user.
-    pub(crate) message: String,
+    pub message: String,
 }
 
 impl Error {
-    pub(crate) fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
+    pub fn new(kind: ErrorKind, message: impl Into<String>) -> Self {
         Self { kind, message: message.into() }
     }
 
@@ -72,7 +73,7 @@ impl Error {
         Self::new(ErrorKind::Control(code), text.to_string())
     }
 
-    pub(crate) fn invalid(message: impl Into<String>) -> Self {
+    pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Invalid, message)
     }
 
@@ -84,23 +85,23 @@ impl Error {
         Self::new(ErrorKind::NotFound, message)
     }
 
-    pub(crate) fn not_found(kind: &str, name: &str) -> Self {
+    pub fn not_found(kind: &str, name: &str) -> Self {
         Self::missing(format!("{kind} {name} not found"))
     }
 
-    pub(crate) fn conflict(message: impl Into<String>) -> Self {
+    pub fn conflict(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Conflict, message)
     }
 
-    pub(crate) fn unavailable(message: impl Into<String>) -> Self {
+    pub fn unavailable(message: impl Into<String>) -> Self {
         Self::new(ErrorKind::Unavailable, message)
     }
 
-    pub(crate) fn no_leader() -> Self {
+    pub fn no_leader() -> Self {
         Self::control(GrpcStatusCode::Unavailable, NO_LEADER)
     }
 
-    pub(crate) fn no_dispatcher() -> Self {
+    pub fn no_dispatcher() -> Self {
         Self::unavailable("this manager is starting: try again in a moment")
     }
 

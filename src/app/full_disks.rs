@@ -5,16 +5,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::NodeId;
+use swarm_domain::node::usage::{UsageQuery, UsageReportKind};
+use swarm_env::Instant;
+use swarm_raft::Store;
+use swarm_state::View;
 use tokio::sync::Mutex;
 
 use super::usage::UsageSource;
 use super::volumes::space;
 use super::{App, Error, images};
-use crate::domain::NodeId;
-use crate::domain::node::usage::{UsageQuery, UsageReportKind};
-use crate::env::Instant;
-use crate::raft::Store;
-use crate::state::View;
 
 /// How often the disk usage of the nodes is checked.
 const POLL_INTERVAL: Duration = Duration::from_secs(300);
@@ -24,7 +24,7 @@ const VOLUME_CHECK_INTERVAL: Duration = Duration::from_secs(3600);
 
 /// Removes unused images and anonymous volumes to keep the disk usage of all nodes below the garbage collection
 /// threshold. Runs while this manager is the Raft leader.
-pub(crate) async fn collect_garbage(app: App, usage: Arc<dyn UsageSource>) {
+pub async fn collect_garbage(app: App, usage: Arc<dyn UsageSource>) {
     let last_checked = Mutex::default();
     let round = |store| clean_full_disks(&app, &*usage, store, &last_checked);
     app.repeat_while_leading(POLL_INTERVAL, round).await;

@@ -1,9 +1,10 @@
 //! Warns on deployment if a service's image declares a `VOLUME` below one of the service's mounts.
 
+use swarm_domain::ServiceSpec;
+use swarm_health::reported_image_volumes;
+use swarm_state::State;
+
 use super::App;
-use crate::domain::ServiceSpec;
-use crate::health::reported_image_volumes;
-use crate::state::State;
 
 /// Returns a warning for each `VOLUME` path in a service's image that is inside the target directory of one of the
 /// service's mounts. Only images that this node's Docker Engine has, or that other nodes have reported, are checked. For

@@ -5,20 +5,20 @@ use std::fmt::Debug;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
+use swarm_domain::NodeId;
+use swarm_domain::access::Permission;
+use swarm_domain::node::Reachability;
+use swarm_domain::node::pulled_images::PulledImages;
+use swarm_domain::node::stored_image::{ImageKeepReason, StoredImage};
+use swarm_state::View;
 
 use super::{App, Caller, Error, lookup};
-use crate::domain::NodeId;
-use crate::domain::access::Permission;
-use crate::domain::node::Reachability;
-use crate::domain::node::pulled_images::PulledImages;
-use crate::domain::node::stored_image::{ImageKeepReason, StoredImage};
-use crate::state::View;
 
 /// The maximum number of engines that are queried concurrently.
 const MAX_CONCURRENT_QUERIES: usize = 32;
 
 /// Access to the images on the engine of any node.
-pub(crate) trait NodeImageStores: Send + Sync + Debug {
+pub trait NodeImageStores: Send + Sync + Debug {
     fn images(&self, node: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, Error>>;
 
     /// Returns the IDs or names of the images that a node's containers use, including stopped containers.
@@ -30,22 +30,22 @@ pub(crate) trait NodeImageStores: Send + Sync + Debug {
 
 /// An image on a node, and the reason why it is still needed, if any.
 #[derive(Debug)]
-pub(crate) struct NodeImage {
-    pub(crate) node: NodeId,
-    pub(crate) image: StoredImage,
-    pub(crate) need: Option<ImageKeepReason>,
+pub struct NodeImage {
+    pub node: NodeId,
+    pub image: StoredImage,
+    pub need: Option<ImageKeepReason>,
 }
 
 /// The images that the nodes reported, and the nodes that failed to respond.
 #[derive(Debug, Default)]
-pub(crate) struct ImageListing {
-    pub(crate) rows: Vec<NodeImage>,
+pub struct ImageListing {
+    pub rows: Vec<NodeImage>,
     /// The nodes that did not respond, each with its error.
-    pub(crate) failed: Vec<(NodeId, Error)>,
+    pub failed: Vec<(NodeId, Error)>,
 }
 
 /// Lists the images of one node, or of all nodes.
-pub(crate) async fn list(
+pub async fn list(
     app: &App,
     caller: &Caller,
     view: &View,
@@ -101,7 +101,7 @@ async fn node_images(
 }
 
 /// Removes an image from a node by its ID, unless it is still needed.
-pub(crate) async fn remove(
+pub async fn remove(
     app: &App,
     caller: &Caller,
     view: &View,

@@ -5,16 +5,17 @@
 use std::net::SocketAddrV4;
 use std::sync::Arc;
 
-use super::admit::{require_format, require_networks_format, resolve};
-use super::error::{Error, ErrorKind, GrpcStatusCode};
-use super::{App, ChangeOrigin, MAX_ATTEMPTS, RequestStateSnapshot, lookup, services};
-use crate::domain::admission::AllowedMountPaths;
-use crate::domain::service::instance::{
+use swarm_domain::admission::AllowedMountPaths;
+use swarm_domain::service::instance::{
     CheckAction, ExternalInstance, ExternalInstanceHealthCheck, ExternalInstanceIdAndUrl, IMAGE,
     INSTANCES_MAX, Registration,
 };
-use crate::domain::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Timestamp};
-use crate::state::{Change, Object, Precondition, State};
+use swarm_domain::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Timestamp};
+use swarm_state::{Change, Object, Precondition, State};
+
+use super::admit::{require_format, require_networks_format, resolve};
+use super::error::{Error, ErrorKind, GrpcStatusCode};
+use super::{App, ChangeOrigin, MAX_ATTEMPTS, RequestStateSnapshot, lookup, services};
 
 /// The minimum length of an ID prefix by which `DELETE /api/services/{id}` removes a service. A shorter text may be the ID
 /// of an instance that is already gone, and must not match an unrelated service by chance.
@@ -24,7 +25,7 @@ const MIN_REMOVAL_PREFIX_LENGTH: usize = 8;
 ///
 /// The service can be removed at any point of the request, when its last instance expires or is deregistered. The instance is
 /// then registered with a new service of the same name.
-pub(crate) async fn register(
+pub async fn register(
     app: &App,
     by: &ChangeOrigin,
     registration: &Registration,
@@ -116,10 +117,7 @@ fn admit_alias(state: &State, name: &str, alias: &ExternalInstanceIdAndUrl) -> R
 }
 
 /// Finds the instance of an external service that a client has registered with the given ID, and that service.
-pub(crate) fn with_id<'a>(
-    state: &'a State,
-    id: &str,
-) -> Option<(&'a Service, &'a ExternalInstance)> {
+pub fn with_id<'a>(state: &'a State, id: &str) -> Option<(&'a Service, &'a ExternalInstance)> {
     let mut services = state.services.values().filter(|it| !it.removing && !id.is_empty());
     services.find_map(|service| {
         Some((&**service, service.instances.iter().find(|it| it.alias.id == id)?))
@@ -205,7 +203,7 @@ fn at_revision(service: Service) -> Change {
 }
 
 /// Deregisters an instance of an external service. Removing the last instance also removes the service.
-pub(crate) async fn deregister(
+pub async fn deregister(
     app: &App,
     by: &ChangeOrigin,
     text: &str,
@@ -225,7 +223,7 @@ pub(crate) async fn deregister(
 }
 
 /// Deregisters the instance with the given ID, or else removes the service with that name or ID.
-pub(crate) async fn remove_instance_or_service(
+pub async fn remove_instance_or_service(
     app: &App,
     by: &ChangeOrigin,
     text: &str,

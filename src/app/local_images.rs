@@ -9,10 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use swarm_domain::NodeId;
+use swarm_env::Instant;
+use swarm_state::State;
+
 use super::App;
-use crate::domain::NodeId;
-use crate::env::Instant;
-use crate::state::State;
 
 /// How long this manager remembers that looking up an image in its registry failed. If a service is updated to that image
 /// within this time, it switches to the latest locally built image of that name.
@@ -22,7 +23,7 @@ const IMAGE_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The images whose registry lookup has recently failed. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct FailedImageLookups(Arc<Mutex<BTreeMap<String, Instant>>>);
+pub struct FailedImageLookups(Arc<Mutex<BTreeMap<String, Instant>>>);
 
 impl FailedImageLookups {
     fn remember(&self, image: &str, now: Instant) {
@@ -38,7 +39,7 @@ impl FailedImageLookups {
 }
 
 /// Records a failed registry lookup, and waits until the cluster state has this host's build of the image.
-pub(crate) async fn record_failed_lookup(app: &App, image: &str) {
+pub async fn record_failed_lookup(app: &App, image: &str) {
     app.failed_image_lookups.remember(image, app.env.clock.instant());
     let Some((store, node)) = app.store().ok().zip(app.control.state().node) else { return };
     let Some(id) = app.engine.image_id(image).await else { return };
@@ -64,7 +65,7 @@ fn is_reported(state: &State, node: NodeId, image: &str, id: &str) -> bool {
 impl App {
     /// Whether a client has just failed to look this image up in its registry. Such a failure is taken to mean that the
     /// client wants the latest locally built image of that name.
-    pub(crate) fn has_recent_failed_lookup(&self, image: &str) -> bool {
+    pub fn has_recent_failed_lookup(&self, image: &str) -> bool {
         self.failed_image_lookups.has(image, self.env.clock.instant())
     }
 }

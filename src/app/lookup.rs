@@ -3,10 +3,11 @@
 use std::str::FromStr;
 use std::sync::Arc;
 
+use swarm_domain::task::Slot;
+use swarm_domain::{Config, NetworkId, Node, NodeId, Secret, Service, Task, Timestamp};
+use swarm_state::{State, Table};
+
 use super::error::Error;
-use crate::domain::task::Slot;
-use crate::domain::{Config, NetworkId, Node, NodeId, Secret, Service, Task, Timestamp};
-use crate::state::{State, Table};
 
 /// The maximum number of matching objects that are listed in the error message for an ambiguous name or ID prefix.
 const MAX_LISTED_MATCHES: usize = 10;
@@ -56,7 +57,7 @@ where
 }
 
 /// Finds a node by its id, name or host name.
-pub(crate) fn node<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Node>, Error> {
+pub fn node<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Node>, Error> {
     find(
         "node",
         text,
@@ -86,7 +87,7 @@ pub(super) fn node_or_all(state: &State, text: Option<&str>) -> Result<Vec<NodeI
 }
 
 /// Finds a service; a service that is being removed counts as absent.
-pub(crate) fn service<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Service>, Error> {
+pub fn service<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Service>, Error> {
     let found = find(
         "service",
         text,
@@ -103,7 +104,7 @@ pub(crate) fn service<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Servic
 }
 
 /// Finds a task by its ID, or by its name as shown in task lists and on its host.
-pub(crate) fn task<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Task>, Error> {
+pub fn task<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Task>, Error> {
     if let Some(found) = named_task(state, text) {
         return Ok(found);
     }
@@ -132,7 +133,7 @@ fn named_task<'a>(state: &'a State, text: &str) -> Option<&'a Arc<Task>> {
 }
 
 /// Finds a secret.
-pub(crate) fn secret<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Secret>, Error> {
+pub fn secret<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Secret>, Error> {
     find(
         "secret",
         text,
@@ -143,7 +144,7 @@ pub(crate) fn secret<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Secret>
 }
 
 /// Finds a config.
-pub(crate) fn config<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Config>, Error> {
+pub fn config<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Config>, Error> {
     find(
         "config",
         text,
@@ -154,7 +155,7 @@ pub(crate) fn config<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Config>
 }
 
 /// Finds a cluster network; a network that is being removed counts as absent.
-pub(crate) fn network(state: &State, text: &str) -> Result<NetworkId, Error> {
+pub fn network(state: &State, text: &str) -> Result<NetworkId, Error> {
     let found = find(
         "network",
         text,

@@ -1,7 +1,7 @@
 //! Generates names for services whose users gave them none, as dockerd does for containers.
 
-use crate::domain::ServiceId;
-use crate::state::State;
+use swarm_domain::ServiceId;
+use swarm_state::State;
 
 const ADJECTIVES: [&str; 32] = [
     "amber", "bold", "brave", "bright", "brisk", "calm", "clear", "clever", "crisp", "eager",
@@ -30,8 +30,9 @@ pub(super) fn generate(state: &State, id: ServiceId) -> String {
 
 #[cfg(test)]
 mod tests {
+    use swarm_state::fixtures::{create, service, small};
+
     use super::*;
-    use crate::state::fixtures::{create, service, small};
 
     #[test]
     fn generated_name_is_unused_and_deterministic() {
@@ -39,10 +40,10 @@ mod tests {
         let first = generate(&state, id);
         assert_eq!(first, generate(&state, id));
         assert!(first.contains('_'), "{first}");
-        let taken = crate::domain::Service { name: first.clone(), ..service(9, 1) };
-        let version = crate::state::fixtures::version(9, 1, crate::domain::ServiceSpec::default());
+        let taken = swarm_domain::Service { name: first.clone(), ..service(9, 1) };
+        let version = swarm_state::fixtures::version(9, 1, swarm_domain::ServiceSpec::default());
         let changes = vec![create(taken), create(version)];
-        crate::state::fixtures::commit(&mut state, changes).0.unwrap();
+        swarm_state::fixtures::commit(&mut state, changes).0.unwrap();
         assert_ne!(generate(&state, id), first);
     }
 }

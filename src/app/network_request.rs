@@ -3,19 +3,20 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use swarm_domain::network::{DualStackSubnets, Subnet, Subnet6};
+use swarm_domain::{Format, Labels, Network, NetworkId};
+use swarm_state::State;
+use swarm_state::subnets::{VNIS, host};
+
 use super::admit::require_format;
 use super::error::{Error, GrpcStatusCode};
-use crate::domain::network::{DualStackSubnets, Subnet, Subnet6};
-use crate::domain::{Format, Labels, Network, NetworkId};
-use crate::state::State;
-use crate::state::subnets::{VNIS, host};
 
 /// The names of the engine's predefined networks.
 const PREDEFINED: [&str; 3] = ["bridge", "host", "none"];
 /// The option of Docker's overlay driver that sets the packet size (MTU).
 const MTU: &str = "com.docker.network.driver.mtu";
 /// The option of Docker's driver that names the VXLAN identifier.
-pub(crate) const VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
+pub const VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
 /// The maximum number of auxiliary addresses that a network may reserve.
 const MAX_AUX_ADDRESSES: usize = 100;
 /// The smallest MTU that IPv4 hosts must support (RFC 791).
@@ -26,26 +27,26 @@ const PREFIX_MAX: u8 = 29;
 
 /// A request to create a cluster network.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct CreateNetworkRequest {
-    pub(crate) name: String,
-    pub(crate) internal: bool,
-    pub(crate) attachable: bool,
+pub struct CreateNetworkRequest {
+    pub name: String,
+    pub internal: bool,
+    pub attachable: bool,
     /// Whether the new network gives tasks IPv6 addresses in addition to IPv4 addresses.
-    pub(crate) has_ipv6: bool,
-    pub(crate) ranges: Vec<IpamRequest>,
-    pub(crate) options: Labels,
-    pub(crate) labels: Labels,
+    pub has_ipv6: bool,
+    pub ranges: Vec<IpamRequest>,
+    pub options: Labels,
+    pub labels: Labels,
 }
 
 /// An IPAM configuration of a new network, as the user wrote it. The cluster chooses the values that are empty.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct IpamRequest {
-    pub(crate) subnet: String,
+pub struct IpamRequest {
+    pub subnet: String,
     /// The part of the subnet from which the cluster allocates addresses.
-    pub(crate) ip_range: String,
-    pub(crate) gateway: String,
+    pub ip_range: String,
+    pub gateway: String,
     /// Auxiliary addresses, reserved for hosts outside the cluster's control, by name.
-    pub(crate) reserved: Labels,
+    pub reserved: Labels,
 }
 
 /// A validated network that still lacks the values allocated from the cluster state, such as its subnet and VXLAN ID.

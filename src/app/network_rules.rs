@@ -3,23 +3,19 @@
 
 use std::sync::Arc;
 
-use super::error::Error;
-use super::{App, ChangeOrigin, RequestStateSnapshot, admit, lookup};
-use crate::domain::access::stack_of;
-use crate::domain::network::rule::{
+use swarm_domain::access::stack_of;
+use swarm_domain::network::rule::{
     LABEL_RULES, NetworkRule, RULES_MAX, RulePeer, RuleVerdict, add_rules_to_labels,
     copy_rules_label,
 };
-use crate::domain::{Format, Service, ServiceSpec};
-use crate::state::{Change, Object, Precondition, State};
+use swarm_domain::{Format, Service, ServiceSpec};
+use swarm_state::{Change, Object, Precondition, State};
+
+use super::error::Error;
+use super::{App, ChangeOrigin, RequestStateSnapshot, admit, lookup};
 
 /// Adds a network policy rule to a service. An allow rule replaces the matching deny rule, and vice versa.
-pub(crate) async fn add(
-    app: &App,
-    by: &ChangeOrigin,
-    text: &str,
-    rule: NetworkRule,
-) -> Result<(), Error> {
+pub async fn add(app: &App, by: &ChangeOrigin, text: &str, rule: NetworkRule) -> Result<(), Error> {
     change(app, by, (text, rule), |read, service, rule| {
         let known = |name: &str| read.view.rule_service(name).map(|it| it.name.clone());
         for name in rule.services() {
@@ -77,7 +73,7 @@ fn check_canary(state: &State, owner: &Service, rule: &NetworkRule) -> Result<()
 }
 
 /// Removes a network policy rule that was added to a service manually rather than in its stack file.
-pub(crate) async fn remove(
+pub async fn remove(
     app: &App,
     by: &ChangeOrigin,
     text: &str,
@@ -138,10 +134,7 @@ async fn change(
 /// Keeps a service's network policy rules from its stack file if an update from a Docker client contains no rules. Docker
 /// clients ignore the keys `x-allow` and `x-deny`, so the rules may still be in the stack file. Returns a warning if
 /// rules were kept.
-pub(crate) fn keep_stack_file_rules(
-    current: &ServiceSpec,
-    spec: &mut ServiceSpec,
-) -> Option<String> {
+pub fn keep_stack_file_rules(current: &ServiceSpec, spec: &mut ServiceSpec) -> Option<String> {
     let rules = current.labels.get(LABEL_RULES).filter(|text| !text.trim().is_empty())?;
     if stack_of(&current.labels).is_empty() || spec.labels.contains_key(LABEL_RULES) {
         return None;

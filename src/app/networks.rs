@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
+use swarm_domain::{Network, NetworkId};
+use swarm_state::{Change, Object, Precondition};
+
 use super::error::{Error, ErrorKind, GrpcStatusCode};
 use super::network_request::{CreateNetworkRequest, VNI};
 use super::services::REMOVAL_TIMEOUT;
 use super::{App, ChangeOrigin, RequestStateSnapshot, admit};
-use crate::domain::{Network, NetworkId};
-use crate::state::{Change, Object, Precondition};
 
 /// The maximum number of attempts to create a network while concurrent requests take the free subnets.
 const MAX_ATTEMPTS: u32 = 8;
 
 /// Creates a cluster network. A retried request with the same idempotency key returns the network that the first attempt
 /// created.
-pub(crate) async fn create(
+pub async fn create(
     app: &App,
     by: &ChangeOrigin,
     request: CreateNetworkRequest,
@@ -68,7 +69,7 @@ const fn is_allocation_conflict(error: &Error) -> bool {
 }
 
 /// Removes the unused networks that `matches` selects, and returns their names.
-pub(crate) async fn prune(
+pub async fn prune(
     app: &App,
     by: &ChangeOrigin,
     matches: impl Fn(&Network) -> bool + Send,
@@ -97,7 +98,7 @@ fn removal(network: &Network) -> Change {
 }
 
 /// Removes a cluster network. `text` is the name or ID that the user gave, and is used in error messages.
-pub(crate) async fn remove(
+pub async fn remove(
     app: &App,
     by: &ChangeOrigin,
     (network, text): (&Network, &str),

@@ -12,16 +12,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use swarm_domain::access::AccountSuspensionAfterRestore;
+use swarm_domain::cluster::{CertificateAuthority, ClusterSpec, RootRotation};
+use swarm_domain::node::Availability;
+use swarm_domain::node::usage::{ProxyTraffic, Usage};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+use swarm_domain::{Cluster, NodeId, Position, TaskState, Timestamp};
 use tokio::io::DuplexStream;
-
-use crate::domain::access::AccountSuspensionAfterRestore;
-use crate::domain::cluster::{CertificateAuthority, ClusterSpec, RootRotation};
-use crate::domain::node::Availability;
-use crate::domain::node::usage::{ProxyTraffic, Usage};
-use crate::domain::secret::Sensitive;
-use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
-use crate::domain::{Cluster, NodeId, Position, TaskState, Timestamp};
-use crate::{health, raft};
 
 /// This node's cluster membership state (Docker: `Info.Swarm.LocalNodeState`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -98,15 +96,15 @@ pub struct BackupStatus {
 impl LocalNodeInfo {
     /// Converts the node's role and membership state to the type that the health checks use.
     #[must_use]
-    pub const fn part(&self) -> health::NodeLifecyclePhase {
+    pub const fn part(&self) -> swarm_health::NodeLifecyclePhase {
         match self.participation {
-            LocalNodeState::Inactive => health::NodeLifecyclePhase::Outside,
-            LocalNodeState::Starting => health::NodeLifecyclePhase::Starting,
-            LocalNodeState::Pending => health::NodeLifecyclePhase::Joining,
-            LocalNodeState::Error => health::NodeLifecyclePhase::Broken,
-            LocalNodeState::Locked => health::NodeLifecyclePhase::Locked,
-            LocalNodeState::Active if self.is_manager => health::NodeLifecyclePhase::Manager,
-            LocalNodeState::Active => health::NodeLifecyclePhase::Worker,
+            LocalNodeState::Inactive => swarm_health::NodeLifecyclePhase::Outside,
+            LocalNodeState::Starting => swarm_health::NodeLifecyclePhase::Starting,
+            LocalNodeState::Pending => swarm_health::NodeLifecyclePhase::Joining,
+            LocalNodeState::Error => swarm_health::NodeLifecyclePhase::Broken,
+            LocalNodeState::Locked => swarm_health::NodeLifecyclePhase::Locked,
+            LocalNodeState::Active if self.is_manager => swarm_health::NodeLifecyclePhase::Manager,
+            LocalNodeState::Active => swarm_health::NodeLifecyclePhase::Worker,
         }
     }
 
@@ -341,9 +339,9 @@ pub enum NodeControlError {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct NodeDiagnostics {
     /// The status of this node's own components, which the health checks evaluate.
-    pub local: health::LocalNodeStatus,
+    pub local: swarm_health::LocalNodeStatus,
     /// The status of this node's Raft member, on a manager.
-    pub raft: Option<raft::RaftMemberHealth>,
+    pub raft: Option<swarm_raft::RaftMemberHealth>,
     /// The number of this node's tasks in each task state, according to its agent.
     pub tasks: BTreeMap<TaskState, usize>,
     /// The resources that the tasks of each service have used on this node.

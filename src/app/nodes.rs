@@ -2,19 +2,20 @@
 
 use std::sync::Arc;
 
+use swarm_domain::access::Permission;
+use swarm_domain::cluster::MANAGERS_MAX;
+use swarm_domain::labels::SSH;
+use swarm_domain::node::{Availability, Membership, NodeSpec, Reachability, Role};
+use swarm_domain::{Labels, Node, Revision};
+use swarm_planner::preview_node_update;
+use swarm_state::drain::TaskRelocation;
+use swarm_state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
+
 use super::error::{Error, ErrorKind, GrpcStatusCode};
 use super::{App, Caller, ChangeOrigin, RequestStateSnapshot, lookup};
-use crate::domain::access::Permission;
-use crate::domain::cluster::MANAGERS_MAX;
-use crate::domain::labels::SSH;
-use crate::domain::node::{Availability, Membership, NodeSpec, Reachability, Role};
-use crate::domain::{Labels, Node, Revision};
-use crate::planner::preview_node_update;
-use crate::state::drain::TaskRelocation;
-use crate::state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
 
 /// Updates a node's spec. Fails if the node has changed since revision `at`, which the client last read.
-pub(crate) async fn update(
+pub async fn update(
     app: &App,
     by: &ChangeOrigin,
     (text, at): (&str, Revision),
@@ -30,20 +31,15 @@ pub(crate) async fn update(
 
 /// A change to the availability and the labels of a node, which leaves the rest of the node's spec as it is.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct NodeSpecPatch {
-    pub(crate) availability: Option<Availability>,
-    pub(crate) add_labels: Labels,
-    pub(crate) remove_labels: Vec<String>,
+pub struct NodeSpecPatch {
+    pub availability: Option<Availability>,
+    pub add_labels: Labels,
+    pub remove_labels: Vec<String>,
 }
 
 impl NodeSpecPatch {
     /// Returns a node's spec with this patch applied, if the spec is valid and the caller may store it.
-    pub(crate) fn apply(
-        &self,
-        caller: &Caller,
-        state: &State,
-        node: &Node,
-    ) -> Result<NodeSpec, Error> {
+    pub fn apply(&self, caller: &Caller, state: &State, node: &Node) -> Result<NodeSpec, Error> {
         let mut spec = node.spec.clone();
         spec.availability = self.availability.unwrap_or(spec.availability);
         spec.labels.extend(self.add_labels.clone());
@@ -64,7 +60,7 @@ impl NodeSpecPatch {
 }
 
 /// Changes the availability and the labels of a node.
-pub(crate) async fn patch(
+pub async fn patch(
     app: &App,
     by: &ChangeOrigin,
     text: &str,
@@ -79,7 +75,7 @@ pub(crate) async fn patch(
 }
 
 /// Predicts what a change to the availability and the labels of a node would do to tasks. Nothing is changed.
-pub(crate) async fn preview(
+pub async fn preview(
     app: &App,
     caller: &Caller,
     view: &View,
@@ -154,7 +150,7 @@ fn check_demotion(state: &State, leaving: &Node) -> Result<(), Error> {
 }
 
 /// Removes a node.
-pub(crate) async fn remove(
+pub async fn remove(
     app: &App,
     by: &ChangeOrigin,
     text: &str,
@@ -172,7 +168,7 @@ pub(crate) async fn remove(
 
 /// Whether a node may be removed while it is reachable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum NodeRemovalMode {
+pub enum NodeRemovalMode {
     IfDown,
     Forced,
 }

@@ -2,23 +2,24 @@
 //!
 //! A one-off task belongs to a [`OneOffSession`] on the manager that serves its client. Every manager removes the one-off
 //! tasks whose session has ended, or whose manager is lost.
+//!
+//! The task runs in an internal service that is built from a replica's spec, and has no volume claims of its own. The planner
+//! prepares it (`planner/one_off`), and `api/one_off` attaches to its container before it starts.
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarm_domain::admission::VolumeHostPathLimit;
+use swarm_domain::service::one_off::{OneOffCommand, OneOffTemplate};
+use swarm_domain::task::Slot;
+use swarm_domain::{Format, NodeId, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState};
+use swarm_state::{Change, Object, Precondition, State, View};
 use tokio::sync::watch;
 
 use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
 use super::{App, ChangeOrigin, RequestStateSnapshot, admit, lookup, services};
-use crate::domain::admission::VolumeHostPathLimit;
-use crate::domain::service::one_off::{OneOffCommand, OneOffTemplate};
-use crate::domain::task::Slot;
-use crate::domain::{
-    Format, NodeId, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState,
-};
-use crate::state::{Change, Object, Precondition, State, View};
 
 /// How often a manager looks for one-off tasks without a client.
 const CLEANUP_INTERVAL: Duration = Duration::from_secs(5);
@@ -30,7 +31,7 @@ const PREPARATION_TIMEOUT: Duration = Duration::from_secs(30 * 60);
 /// The registry of the one-off tasks whose clients are connected to this daemon. Each task is identified by the internal
 /// service that was created to run it. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct OneOffSessionRegistry(Arc<Mutex<BTreeSet<ServiceId>>>);
+pub struct OneOffSessionRegistry(Arc<Mutex<BTreeSet<ServiceId>>>);
 
 impl OneOffSessionRegistry {
     fn lock(&self) -> MutexGuard<'_, BTreeSet<ServiceId>> {
@@ -40,29 +41,29 @@ impl OneOffSessionRegistry {
 
 /// A request for a one-off task.
 #[derive(Debug)]
-pub(crate) struct OneOffRequest {
+pub struct OneOffRequest {
     /// The name or ID of the service whose spec the one-off task is based on.
-    pub(crate) service: String,
+    pub service: String,
     /// The service replica on which the one-off task is based: the replica's number, or for a global service the
     /// replica's node.
-    pub(crate) slot: Option<String>,
+    pub slot: Option<String>,
     /// The command to run.
-    pub(crate) command: OneOffCommand,
+    pub command: OneOffCommand,
 }
 
 /// A guard that ties a one-off task to a client's connection. The task is removed soon after the guard is dropped.
 #[derive(Debug)]
-pub(crate) struct OneOffSession {
+pub struct OneOffSession {
     app: App,
     id: ServiceId,
     views: watch::Receiver<View>,
     template: OneOffTemplate,
     /// The name of the internal service that was created to run the one-off task.
-    pub(crate) name: String,
+    pub name: String,
 }
 
 /// Creates a one-off task, which waits for [`OneOffSession::start`] once its container exists.
-pub(crate) async fn create(
+pub async fn create(
     app: &App,
     by: &ChangeOrigin,
     request: &OneOffRequest,
@@ -201,7 +202,7 @@ impl OneOffSession {
     ///
     /// # Errors
     /// Fails if the cluster stops the task, or if this node is no longer a manager.
-    pub(crate) async fn wait_for(
+    pub async fn wait_for(
         &self,
         condition: impl Fn(&Task) -> bool + Send,
     ) -> Result<Arc<Task>, Error> {
@@ -220,7 +221,7 @@ impl OneOffSession {
     ///
     /// # Errors
     /// Fails with the reason if no node takes the task, or if its node cannot create the container.
-    pub(crate) async fn wait_until_prepared(&self) -> Result<Arc<Task>, Error> {
+    pub async fn wait_until_prepared(&self) -> Result<Arc<Task>, Error> {
         for (state, timeout) in
             [(TaskState::Assigned, SCHEDULING_TIMEOUT), (TaskState::Ready, PREPARATION_TIMEOUT)]
         {
@@ -243,7 +244,7 @@ impl OneOffSession {
     ///
     /// # Errors
     /// Fails if the task was stopped meanwhile, or if an at-most-once replica has begun to run.
-    pub(crate) async fn start(&self) -> Result<(), Error> {
+    pub async fn start(&self) -> Result<(), Error> {
         let start = |read: &RequestStateSnapshot| {
             let (view, task) = (&read.view, self.task_in(&read.view)?);
             let original = lookup::service(view, &self.template.service)?;
@@ -259,7 +260,7 @@ impl OneOffSession {
 
     /// Ends the client's session and removes its one-off task. If the task has ended, also waits briefly until the task
     /// is gone from the cluster state, so that the client's next command does not see it.
-    pub(crate) async fn finish(self) {
+    pub async fn finish(self) {
         let (app, id, mut views) = (self.app.clone(), self.id, self.views.clone());
         drop(self);
         remove_abandoned(&app).await;
@@ -308,10 +309,10 @@ async fn remove_abandoned(app: &App) {
 }
 
 /// Removes the one-off tasks without a client, periodically and on every manager.
-pub(crate) async fn run_cleanup(app: App) {
+pub async fn run_cleanup(app: App) {
     loop {
         app.env.clock.sleep(CLEANUP_INTERVAL).await;
-        let view = app.store.borrow().as_ref().map(crate::raft::Store::view);
+        let view = app.store.borrow().as_ref().map(swarm_raft::Store::view);
         if view.is_some_and(|it| it.one_offs().next().is_some() && !abandoned(&app, &it).is_empty())
         {
             remove_abandoned(&app).await;

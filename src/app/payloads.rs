@@ -2,22 +2,23 @@
 
 use std::sync::Arc;
 
+use swarm_domain::access::{Account, Permission};
+use swarm_domain::certificate::{self, CERTIFICATE};
+use swarm_domain::secret::{PayloadSpec, Sensitive};
+use swarm_domain::validate::InvalidField;
+use swarm_domain::{Config, ConfigId, Meta, Revision, Secret, SecretId};
+use swarm_env::crypto::{check_site_key, constant_time_eq};
+use swarm_raft::Store;
+use swarm_state::{Change, Object, ObjectKey, Precondition, SecretOrConfigConsumer, State};
+
 use super::error::{Error, GrpcStatusCode};
 use super::{App, Caller, ChangeOrigin, admit, lookup};
-use crate::domain::access::{Account, Permission};
-use crate::domain::certificate::{self, CERTIFICATE};
-use crate::domain::secret::{PayloadSpec, Sensitive};
-use crate::domain::validate::InvalidField;
-use crate::domain::{Config, ConfigId, Meta, Revision, Secret, SecretId};
-use crate::env::crypto::{check_site_key, constant_time_eq};
-use crate::raft::Store;
-use crate::state::{Change, Object, ObjectKey, Precondition, SecretOrConfigConsumer, State};
 
 /// A request to create or update a secret or config. In an update, `data` may be absent.
 #[derive(Debug)]
-pub(crate) struct SecretOrConfigRequest {
-    pub(crate) spec: PayloadSpec,
-    pub(crate) data: Option<Vec<u8>>,
+pub struct SecretOrConfigRequest {
+    pub spec: PayloadSpec,
+    pub data: Option<Vec<u8>>,
 }
 
 impl SecretOrConfigRequest {
@@ -61,7 +62,7 @@ fn put(object: Object, expect: Precondition) -> Vec<Change> {
 }
 
 /// Creates a secret.
-pub(crate) async fn create_secret(
+pub async fn create_secret(
     app: &App,
     by: &ChangeOrigin,
     request: SecretOrConfigRequest,
@@ -81,7 +82,7 @@ pub(crate) async fn create_secret(
 }
 
 /// Updates the labels of a secret. Fails if the secret has changed since revision `at`, which the client last read.
-pub(crate) async fn update_secret_labels(
+pub async fn update_secret_labels(
     app: &App,
     by: &ChangeOrigin,
     (text, at): (&str, Revision),
@@ -102,7 +103,7 @@ pub(crate) async fn update_secret_labels(
 /// Whether a secret or config is removed only if it is unused, or even if a service label or a cluster setting refers to
 /// it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SecretOrConfigRemovalMode {
+pub enum SecretOrConfigRemovalMode {
     IfUnused,
     /// The secret or config is removed even if labels or settings refer to it. Use by containers still prevents the
     /// removal, because their tasks could no longer start.
@@ -110,10 +111,10 @@ pub(crate) enum SecretOrConfigRemovalMode {
 }
 
 /// The text that stands for the consumers of a secret or config that the caller may not see.
-pub(crate) const HIDDEN_CONSUMER: &str = "an object that this account may not see";
+pub const HIDDEN_CONSUMER: &str = "an object that this account may not see";
 
 /// Returns the weakest mode in which a secret or config with these consumers can be removed; `None` if containers use it.
-pub(crate) fn required_removal_mode(
+pub fn required_removal_mode(
     users: &[SecretOrConfigConsumer],
 ) -> Option<SecretOrConfigRemovalMode> {
     if users.iter().any(|it| matches!(it, SecretOrConfigConsumer::Containers(_))) {
@@ -127,13 +128,13 @@ pub(crate) fn required_removal_mode(
 }
 
 /// Whether the caller has the permission to remove a secret or config, regardless of its consumers.
-pub(crate) fn may_remove(state: &State, caller: &Caller, key: ObjectKey) -> bool {
+pub fn may_remove(state: &State, caller: &Caller, key: ObjectKey) -> bool {
     let change = Change::Delete { key, expect: Precondition::Present };
     caller.authorize_changes(state, &[change]).is_ok()
 }
 
 /// Whether the caller may read the content of a config, which takes the permission to change the config.
-pub(crate) fn may_read_content(caller: &Caller, config: &Config) -> bool {
+pub fn may_read_content(caller: &Caller, config: &Config) -> bool {
     let may_change = |account: &Account| {
         let labels = Some(&config.spec.labels);
         account.may(Permission::Deploy, labels, None).map_err(|it| it.to_string())
@@ -172,7 +173,7 @@ impl SecretOrConfigRemovalMode {
 }
 
 /// Removes a secret that nothing uses.
-pub(crate) async fn remove_secret(
+pub async fn remove_secret(
     app: &App,
     by: &ChangeOrigin,
     text: &str,
@@ -189,7 +190,7 @@ pub(crate) async fn remove_secret(
 }
 
 /// Creates a config.
-pub(crate) async fn create_config(
+pub async fn create_config(
     app: &App,
     by: &ChangeOrigin,
     request: SecretOrConfigRequest,
@@ -205,7 +206,7 @@ pub(crate) async fn create_config(
 }
 
 /// Updates the labels of a config. Fails if the config has changed since revision `at`, which the client last read.
-pub(crate) async fn update_config_labels(
+pub async fn update_config_labels(
     app: &App,
     by: &ChangeOrigin,
     (text, at): (&str, Revision),
@@ -220,7 +221,7 @@ pub(crate) async fn update_config_labels(
 }
 
 /// Removes a config that nothing uses.
-pub(crate) async fn remove_config(
+pub async fn remove_config(
     app: &App,
     by: &ChangeOrigin,
     text: &str,

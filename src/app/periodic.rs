@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use swarm_raft::{Store, while_leading};
+
 use super::App;
-use crate::raft::{Store, while_leading};
 
 impl App {
     /// Runs a periodic job (`round`) once per `interval` while this node is the Raft leader. A running job is cancelled

@@ -5,12 +5,13 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::{Format, Service, ServiceId};
+use swarm_raft::Store;
+use swarm_state::rebalance::TaskMove;
+use swarm_state::{Change, Object, Precondition};
+
 use super::error::Error;
 use super::{App, ChangeOrigin, RequestStateSnapshot, admit};
-use crate::domain::{Format, Service, ServiceId};
-use crate::raft::Store;
-use crate::state::rebalance::TaskMove;
-use crate::state::{Change, Object, Precondition};
 
 /// How often automatic rebalancing checks for tasks to move.
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -18,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(30);
 const NODE_STABILIZATION_DELAY: Duration = Duration::from_secs(60);
 
 /// Starts rebalancing. Returns the planned task moves and the state snapshot from which they were computed.
-pub(crate) async fn start(
+pub async fn start(
     app: &App,
     by: &ChangeOrigin,
 ) -> Result<(RequestStateSnapshot, Vec<TaskMove>), Error> {
@@ -47,7 +48,7 @@ fn move_changes(read: &RequestStateSnapshot, moves: &[TaskMove]) -> Vec<Change> 
 }
 
 /// Rebalances periodically while this manager is the leader and automatic rebalancing is enabled.
-pub(crate) async fn run(app: App) {
+pub async fn run(app: App) {
     app.repeat_while_leading(POLL_INTERVAL, |store| rebalance_if_enabled(&app, store)).await;
 }
 

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
+use swarm_dispatcher::PortForwardAddressScope;
+use swarm_domain::access::Account;
+use swarm_domain::validate::ENGINE_NETWORKS;
+use swarm_domain::{NodeId, Task, TaskState};
+use swarm_state::{State, View};
+
 use super::admit::policy;
 use super::{Caller, Error, lookup};
-use crate::dispatcher::PortForwardAddressScope;
-use crate::domain::access::Account;
-use crate::domain::validate::ENGINE_NETWORKS;
-use crate::domain::{NodeId, Task, TaskState};
-use crate::state::{State, View};
 
 /// Resolves the node whose Docker Engine the caller wants to access, if the caller's permissions and the cluster's
 /// security policy allow that access.
-pub(crate) fn authorize_engine(view: &View, caller: &Caller, node: &str) -> Result<NodeId, Error> {
+pub fn authorize_engine(view: &View, caller: &Caller, node: &str) -> Result<NodeId, Error> {
     caller.authorize_engine_access()?;
     let node = lookup::node(view, node)?.id;
     if !policy(view).docker_socket {
@@ -24,7 +25,7 @@ pub(crate) fn authorize_engine(view: &View, caller: &Caller, node: &str) -> Resu
 }
 
 /// Checks that the cluster's security policy allows privileged exec commands in containers on other nodes.
-pub(crate) fn check_privileged_exec(view: &View) -> Result<(), Error> {
+pub fn check_privileged_exec(view: &View) -> Result<(), Error> {
     if !policy(view).docker_socket {
         let text = "the policy of the swarm permits no privileged commands on other nodes; to permit them: swarm policy allow docker-socket";
         return Err(Error::forbidden(text));
@@ -33,12 +34,12 @@ pub(crate) fn check_privileged_exec(view: &View) -> Result<(), Error> {
 }
 
 /// Checks that the caller may run commands in the containers of a task.
-pub(crate) fn authorize_exec(view: &State, caller: &Caller, task: &Task) -> Result<(), Error> {
+pub fn authorize_exec(view: &State, caller: &Caller, task: &Task) -> Result<(), Error> {
     caller.authorize_account(|account| view.authorize_exec(account, task))
 }
 
 /// Resolves a container name to its task. The error explains how to name a task.
-pub(crate) fn task_with_container<'a>(view: &'a State, name: &str) -> Result<&'a Arc<Task>, Error> {
+pub fn task_with_container<'a>(view: &'a State, name: &str) -> Result<&'a Arc<Task>, Error> {
     task(view, name).ok_or_else(|| {
         Error::missing(format!(
             "No such container: {name}; name a task as SERVICE.SLOT, as `swarm service ps` lists it"
@@ -47,7 +48,7 @@ pub(crate) fn task_with_container<'a>(view: &'a State, name: &str) -> Result<&'a
 }
 
 /// Resolves a name to a task, if the caller may connect to the task's ports.
-pub(crate) fn authorize_port_forward<'a>(
+pub fn authorize_port_forward<'a>(
     view: &'a View,
     caller: &Caller,
     text: &str,
@@ -67,11 +68,7 @@ pub(crate) fn authorize_port_forward<'a>(
 /// Returns which of a task's addresses the caller may reach by port forwarding: only its network addresses, or also its
 /// loopback interface. A listener on loopback may give control over the container, so if the container has host access,
 /// only admins may reach its loopback interface.
-pub(crate) fn reachable_addresses(
-    view: &State,
-    caller: &Caller,
-    task: &Task,
-) -> PortForwardAddressScope {
+pub fn reachable_addresses(view: &State, caller: &Caller, task: &Task) -> PortForwardAddressScope {
     let is_permitted = view.spec(task.service, task.spec).is_some_and(|version| {
         let check = |it: &Account| view.check_no_host_access(it, version, task.slot, task.node);
         caller.is_admin() || caller.authorize_account(check).is_ok()
@@ -102,7 +99,7 @@ fn running_task<'a>(view: &'a View, name: &str) -> Result<&'a Arc<Task>, Error> 
 
 /// Resolves a container name to its task. The name is `SERVICE.SLOT`, `SERVICE.SLOT.TASK_ID`, or at least 12 characters of
 /// the ID of a task or container.
-pub(crate) fn task<'a>(view: &'a State, name: &str) -> Option<&'a Arc<Task>> {
+pub fn task<'a>(view: &'a State, name: &str) -> Option<&'a Arc<Task>> {
     let has_container = |task: &&Arc<Task>| {
         task.status.container.as_ref().is_some_and(|container| !container.id.is_empty())
     };

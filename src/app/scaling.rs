@@ -3,19 +3,20 @@
 
 use std::sync::Arc;
 
+use swarm_domain::service::autoscale::Autoscale;
+use swarm_domain::{Format, Nanos, Service, ServiceSpec, SpecVersion};
+use swarm_state::{Change, Object, Precondition};
+
 use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
 use super::slots::{self, ReplicaActionTargetKind, ReplicaSlotAction};
 use super::{App, ChangeOrigin, admit, instances, lookup, retry_write_conflicts, services};
-use crate::domain::service::autoscale::Autoscale;
-use crate::domain::{Format, Nanos, Service, ServiceSpec, SpecVersion};
-use crate::state::{Change, Object, Precondition};
 
 /// The label in which a stopped service keeps its previous replica count.
-const LABEL_STOPPED: &str = crate::domain::labels::STOPPED;
+const LABEL_STOPPED: &str = swarm_domain::labels::STOPPED;
 
 /// Enables autoscaling for a service, replacing any existing policy.
-pub(crate) async fn enable_autoscaling(
+pub async fn enable_autoscaling(
     app: &App,
     by: &ChangeOrigin,
     text: &str,
@@ -45,7 +46,7 @@ fn put(service: &Service, next: Service) -> Change {
 
 /// Disables autoscaling of a service. The current number of tasks becomes the spec's replica count, so that no busy task
 /// stops. If the request has `replicas=spec`, the spec stays unchanged instead, and its replica count applies again.
-pub(crate) async fn disable_autoscaling(
+pub async fn disable_autoscaling(
     app: &App,
     by: &ChangeOrigin,
     text: &str,
@@ -128,17 +129,12 @@ fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
 }
 
 /// Sets the replica count of a service.
-pub(crate) async fn scale(
-    app: &App,
-    by: &ChangeOrigin,
-    text: &str,
-    replicas: u64,
-) -> Result<(), Error> {
+pub async fn scale(app: &App, by: &ChangeOrigin, text: &str, replicas: u64) -> Result<(), Error> {
     edit(app, by, text, &|_, spec| set_replicas(spec, replicas)).await
 }
 
 /// Stops one container until it is started again, or scales a whole service to zero.
-pub(crate) async fn stop(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
+pub async fn stop(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
     if slots::apply_action(app, by, text, ReplicaSlotAction::Stop).await?
         == ReplicaActionTargetKind::Container
     {
@@ -160,7 +156,7 @@ pub(crate) async fn stop(app: &App, by: &ChangeOrigin, text: &str) -> Result<(),
 
 /// Starts one container, or restores the previous replica count of a stopped service. A service that has replicas is left
 /// unchanged.
-pub(crate) async fn start(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
+pub async fn start(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
     if slots::apply_action(app, by, text, ReplicaSlotAction::Start).await?
         == ReplicaActionTargetKind::Container
     {
@@ -174,7 +170,7 @@ pub(crate) async fn start(app: &App, by: &ChangeOrigin, text: &str) -> Result<()
 }
 
 /// Replaces one container, or all containers of a service according to its update policy.
-pub(crate) async fn restart(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
+pub async fn restart(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
     if slots::apply_action(app, by, text, ReplicaSlotAction::Restart).await?
         == ReplicaActionTargetKind::Container
     {
@@ -188,7 +184,7 @@ pub(crate) async fn restart(app: &App, by: &ChangeOrigin, text: &str) -> Result<
 }
 
 /// Removes one container from its service, or removes a whole service.
-pub(crate) async fn remove(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
+pub async fn remove(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
     match slots::apply_action(app, by, text, ReplicaSlotAction::Remove).await? {
         ReplicaActionTargetKind::Container => Ok(()),
         ReplicaActionTargetKind::Service => services::remove(app, by, text).await,

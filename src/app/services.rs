@@ -3,21 +3,22 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::admission::AllowedMountPaths;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
+use swarm_domain::service::{Service, ServiceSpec, VersionNumber};
+use swarm_domain::{Revision, ServiceId, SpecVersion};
+use swarm_health::RouteConflictWarnings;
+use swarm_raft::Store;
+use swarm_state::fit::ServiceCapacity;
+use swarm_state::{Change, Object, Precondition, State};
+
 use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
 use super::{
     App, Caller, ChangeOrigin, RequestStateSnapshot, admit, canaries, image_volumes, instances,
     lookup, names, network_rules, one_off, retry_write_conflicts, volumes,
 };
-use crate::domain::admission::AllowedMountPaths;
-use crate::domain::container::RegistryAuth;
-use crate::domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
-use crate::domain::service::{Service, ServiceSpec, VersionNumber};
-use crate::domain::{Revision, ServiceId, SpecVersion};
-use crate::health::RouteConflictWarnings;
-use crate::raft::Store;
-use crate::state::fit::ServiceCapacity;
-use crate::state::{Change, Object, Precondition, State};
 
 /// How long to wait for removed tasks to disappear, in addition to their stop grace period.
 pub(crate) const REMOVAL_TIMEOUT: Duration = Duration::from_secs(15);
@@ -27,34 +28,34 @@ const MAX_NAME_RELEASE_TIMEOUT: Duration = Duration::from_secs(100);
 
 /// A service that is about to be created: its generated ID, and the state snapshot against which its spec is checked.
 #[derive(Debug)]
-pub(crate) struct ServiceSpecInput {
+pub struct ServiceSpecInput {
     read: RequestStateSnapshot,
     id: ServiceId,
 }
 
 impl ServiceSpecInput {
     /// Generates a name for a service that was created without one.
-    pub(crate) fn name(&self) -> String {
+    pub fn name(&self) -> String {
         names::generate(&self.read.view, self.id)
     }
 }
 
 /// The ID of a newly created service, and warnings for the user.
 #[derive(Debug)]
-pub(crate) struct CreatedService {
-    pub(crate) id: ServiceId,
-    pub(crate) warnings: Vec<String>,
+pub struct CreatedService {
+    pub id: ServiceId,
+    pub warnings: Vec<String>,
 }
 
 /// Starts the creation of a service: reads the state and generates the ID.
-pub(crate) async fn draft(app: &App, by: &ChangeOrigin) -> Result<ServiceSpecInput, Error> {
+pub async fn draft(app: &App, by: &ChangeOrigin) -> Result<ServiceSpecInput, Error> {
     let read = app.read_to_change().await?;
     let id = ServiceId::from_bytes(app.generate_id("service", by, &read.store));
     Ok(ServiceSpecInput { read, id })
 }
 
 /// Creates a service. A retried request with the same idempotency key returns the service that the first attempt created.
-pub(crate) async fn create(
+pub async fn create(
     app: &App,
     by: &ChangeOrigin,
     draft: &ServiceSpecInput,
@@ -89,7 +90,7 @@ async fn admit_and_create(
     let spec = Arc::clone(&made.1.spec);
     app.propose_with_admission(store, by, creation(made, leads), admission).await?;
     warnings.extend(image_volumes::warnings(app, view, &spec).await);
-    warnings.extend(crate::health::web_port_conflicts(&store.view(), &spec));
+    warnings.extend(swarm_health::web_port_conflicts(&store.view(), &spec));
     warnings.extend(RouteConflictWarnings::new(&store.view()).of(&spec));
     warnings.extend(volumes::admission::warnings(&store.view(), &spec));
     Ok(warnings)
@@ -126,7 +127,7 @@ pub(super) async fn wait_for_name(app: &App, store: &Store, name: &str) -> Resul
 }
 
 /// Returns how long the tasks of a removed service may keep its name in use.
-pub(crate) fn name_release_timeout(state: &State, name: &str) -> Duration {
+pub fn name_release_timeout(state: &State, name: &str) -> Duration {
     let spec = state.service_named(name).and_then(|it| state.current_spec(it));
     let grace = spec.map(|spec| spec.stop_time()).unwrap_or_default();
     REMOVAL_TIMEOUT.saturating_add(grace).min(MAX_NAME_RELEASE_TIMEOUT)
@@ -134,7 +135,7 @@ pub(crate) fn name_release_timeout(state: &State, name: &str) -> Duration {
 
 /// A service that was read for an update, with its current spec version.
 #[derive(Debug)]
-pub(crate) struct ServiceBeforeUpdate {
+pub struct ServiceBeforeUpdate {
     read: RequestStateSnapshot,
     service: Arc<Service>,
     current: Arc<SpecVersion>,
@@ -142,14 +143,14 @@ pub(crate) struct ServiceBeforeUpdate {
 
 impl ServiceBeforeUpdate {
     /// Returns the service's current spec.
-    pub(crate) fn spec(&self) -> &ServiceSpec {
+    pub fn spec(&self) -> &ServiceSpec {
         &self.current.spec
     }
 }
 
 /// The source of the registry credentials for an updated service.
 #[derive(Clone, Debug)]
-pub(crate) enum PullCredentials {
+pub enum PullCredentials {
     New(RegistryAuth),
     FromCurrentSpec,
     FromPreviousSpec,
@@ -157,15 +158,15 @@ pub(crate) enum PullCredentials {
 
 /// A requested update of a service: the new spec and how its image is pulled.
 #[derive(Debug)]
-pub(crate) struct ServiceUpdate {
-    pub(crate) spec: ServiceSpec,
-    pub(crate) credentials: PullCredentials,
+pub struct ServiceUpdate {
+    pub spec: ServiceSpec,
+    pub credentials: PullCredentials,
     /// Whether to switch to the latest local build of an image that no registry has.
-    pub(crate) use_latest_build: bool,
+    pub use_latest_build: bool,
 }
 
 /// Reads a service for an update. Fails if its spec has changed since revision `at`, which the client last read.
-pub(crate) async fn read_for_update(
+pub async fn read_for_update(
     app: &App,
     text: &str,
     at: Revision,
@@ -180,7 +181,7 @@ pub(crate) async fn read_for_update(
 }
 
 /// Updates a service. Returns warnings for the user.
-pub(crate) async fn update(
+pub async fn update(
     app: &App,
     by: &ChangeOrigin,
     target: &ServiceBeforeUpdate,
@@ -220,7 +221,7 @@ async fn admit_and_update(
     admit::set_registry_auth(&mut spec, auth);
     if use_latest_build {
         force_update_for_newer_build(view, service, &current.spec, &mut spec);
-        warnings.extend(crate::health::different_images(view, service));
+        warnings.extend(swarm_health::different_images(view, service));
     }
     let of_canary = canaries::privilege_changes(&target.read, &current.spec, &spec)?;
     let changes = with_new_spec(&target.read, service, spec)?;
@@ -270,14 +271,14 @@ fn force_update_for_newer_build(
     // Forcing the update of a cron job would start a run. Its next run uses the newer build anyway.
     let is_cron_job =
         service.is_cron_job(current, state.format()) || spec.runs_by_clock(state.format());
-    if keeps && !is_cron_job && crate::health::newer_images(state, service).next().is_some() {
+    if keeps && !is_cron_job && swarm_health::newer_images(state, service).next().is_some() {
         spec.task_template.force_update += 1;
     }
 }
 
 /// Rolls a service back to its previous spec, unless the service has changed since the revision at which it was read.
 /// Also removes the canary service that the cluster manages for it. Returns warnings for the user.
-pub(crate) async fn roll_back_at_revision(
+pub async fn roll_back_at_revision(
     app: &App,
     by: &ChangeOrigin,
     target: &ServiceBeforeUpdate,
@@ -316,7 +317,7 @@ async fn commit_update(
     changes.extend(canary_changes);
     app.propose_with_admission(&read.store, admission.by, changes, admission).await?;
     warnings.extend(image_volumes::warnings(app, &read.view, &spec).await);
-    warnings.extend(crate::health::web_port_conflicts(&read.store.view(), &spec));
+    warnings.extend(swarm_health::web_port_conflicts(&read.store.view(), &spec));
     warnings.extend(RouteConflictWarnings::new(&read.store.view()).of(&spec));
     warnings.extend(volumes::admission::warnings(&read.store.view(), &spec));
     Ok(warnings)
@@ -324,7 +325,7 @@ async fn commit_update(
 
 /// Rolls a service back to its previous spec, whatever its current revision. Also removes the canary service that the
 /// cluster manages for it.
-pub(crate) async fn roll_back(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
+pub async fn roll_back(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
     retry_write_conflicts(|| async move {
         let read = app.read_to_change().await?;
         let service = Arc::clone(lookup::service(&read.view, text)?);
@@ -378,7 +379,7 @@ pub(crate) fn with_new_spec(
     Ok((service, SpecVersion { mount_scope, ..version }))
 }
 
-pub(crate) fn current_version<'a>(
+pub fn current_version<'a>(
     read: &'a RequestStateSnapshot,
     service: &Service,
 ) -> Result<&'a Arc<SpecVersion>, Error> {
@@ -418,7 +419,7 @@ async fn rolled_back(
 
 /// Removes a service together with its one-off tasks and the canary service that the cluster manages for it. They all
 /// disappear from the API at once, and their containers stop in the background.
-pub(crate) async fn remove(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
+pub async fn remove(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
     let remove = |read: &RequestStateSnapshot| match lookup::service(&read.view, text) {
         Ok(service) => Ok([removal(service)]
             .into_iter()

@@ -3,28 +3,27 @@
 
 use std::sync::Arc;
 
+use swarm_domain::service::slot_command::ReplicaCommandKind;
+use swarm_domain::task::Slot;
+use swarm_domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState};
+use swarm_state::{Change, Object, Precondition, State};
+
 use super::error::{Error, ErrorKind, GrpcStatusCode};
 use super::{App, ChangeOrigin, RequestStateSnapshot, admit, lookup, services};
-use crate::domain::service::slot_command::ReplicaCommandKind;
-use crate::domain::task::Slot;
-use crate::domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState};
-use crate::state::{Change, Object, Precondition, State};
 
 /// The service, and optionally the slot and task, that a container reference resolves to.
-pub(crate) struct ResolvedContainerReference<'a> {
-    pub(crate) service: &'a Arc<Service>,
+#[derive(Debug)]
+pub struct ResolvedContainerReference<'a> {
+    pub service: &'a Arc<Service>,
     /// The replica slot that the container reference names, such as 2 in `web.2`; `None` if it names the whole service.
-    pub(crate) slot: Option<Slot>,
+    pub slot: Option<Slot>,
     /// The newest task of the replica that the container reference names, or of the whole service if it names no replica.
-    pub(crate) task: Option<&'a Arc<Task>>,
+    pub task: Option<&'a Arc<Task>>,
 }
 
 /// Finds a service by its name or ID, or one of its containers: by name as `swarm service ps` (`web.2`) or `docker ps`
 /// (`web.2.<task>`) shows it, or by the task's ID.
-pub(crate) fn find<'a>(
-    state: &'a State,
-    text: &str,
-) -> Result<ResolvedContainerReference<'a>, Error> {
+pub fn find<'a>(state: &'a State, text: &str) -> Result<ResolvedContainerReference<'a>, Error> {
     let of = |service: &'a Arc<Service>, slot: Option<Slot>| {
         let tasks = state.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove);
         let tasks = tasks.filter(|task| slot.is_none_or(|slot| task.slot == slot));
@@ -156,13 +155,13 @@ fn removal_changes(
 
 /// Whether containers are to be paused or resumed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PauseState {
+pub enum PauseState {
     Paused,
     Resumed,
 }
 
 /// Pauses or resumes the running containers that `text` names.
-pub(crate) async fn set_pause_state(
+pub async fn set_pause_state(
     app: &App,
     by: &ChangeOrigin,
     text: &str,

@@ -1,12 +1,13 @@
 //! Refuses schedules in unknown time zones. Validation of a spec checks only the form of a zone's name, because it must have
 //! the same result on every host.
 
+use swarm_domain::backup::plan::BackupPlan;
+use swarm_domain::service::job::LABEL_TIMEZONE;
+use swarm_domain::service::time_zone::{TimeZoneDatabase, is_built_in};
+use swarm_domain::{Format, Service, ServiceSpec};
+use swarm_state::{Change, Object, State};
+
 use super::{Error, admit};
-use crate::domain::backup::plan::BackupPlan;
-use crate::domain::service::job::LABEL_TIMEZONE;
-use crate::domain::service::time_zone::{TimeZoneDatabase, is_built_in};
-use crate::domain::{Format, Service, ServiceSpec};
-use crate::state::{Change, Object, State};
 
 /// Checks that this manager's time zone database has every time zone that the proposed state changes introduce. A zone
 /// that is already in use is accepted, so that a manager with an older database can still update the services that use
@@ -55,11 +56,12 @@ fn zones_of_autoscaling(service: &Service) -> Vec<String> {
 mod tests {
     use std::sync::Arc;
 
+    use swarm_domain::service::time_zone::UtcOffsets;
+    use swarm_domain::{Cluster, ServiceId};
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{cluster, commit, create, put, small};
+
     use super::*;
-    use crate::domain::service::time_zone::UtcOffsets;
-    use crate::domain::{Cluster, ServiceId};
-    use crate::state::Precondition;
-    use crate::state::fixtures::{cluster, commit, create, put, small};
 
     fn job_in(zone: &str) -> Vec<Change> {
         let labels = [(LABEL_TIMEZONE.to_owned(), zone.to_owned())].into();

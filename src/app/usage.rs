@@ -3,10 +3,9 @@
 use std::fmt::Debug;
 
 use async_trait::async_trait;
+use swarm_dispatcher::Dispatcher;
+use swarm_domain::node::usage::{NodeUsage, UsageQuery};
 use tokio::sync::watch;
-
-use crate::dispatcher::Dispatcher;
-use crate::domain::node::usage::{NodeUsage, UsageQuery};
 
 /// A source of the resource usage of nodes and tasks.
 #[async_trait]

@@ -1,23 +1,24 @@
 //! The objects that a caller may see in cluster-wide reports, such as the status, events, routes and resource usage.
 
+use swarm_domain::access::{Account, NO_LABELS, Permission};
+use swarm_domain::{Labels, ServiceId};
+use swarm_state::{SecretOrConfigConsumer, State};
+
 use super::{Caller, Error};
-use crate::domain::access::{Account, NO_LABELS, Permission};
-use crate::domain::{Labels, ServiceId};
-use crate::state::{SecretOrConfigConsumer, State};
 
 impl Caller {
     /// Whether the caller may see the objects of all stacks.
-    pub(crate) fn sees_everything(&self) -> bool {
+    pub fn sees_everything(&self) -> bool {
         self.sees(NO_LABELS)
     }
 
     /// Whether the caller has a permission for the whole cluster.
-    pub(crate) fn has_permission(&self, permission: Permission) -> bool {
+    pub fn has_permission(&self, permission: Permission) -> bool {
         self.authorize(permission).is_ok()
     }
 
     /// Whether the caller may see an object with these labels.
-    pub(crate) fn sees(&self, labels: &Labels) -> bool {
+    pub fn sees(&self, labels: &Labels) -> bool {
         match self {
             Self::Anonymous => false,
             Self::Root => true,
@@ -26,18 +27,18 @@ impl Caller {
     }
 
     /// Whether the caller may see a service.
-    pub(crate) fn sees_service(&self, state: &State, service: ServiceId) -> bool {
+    pub fn sees_service(&self, state: &State, service: ServiceId) -> bool {
         self.sees(state.labels_of_service(service))
     }
 
     /// Whether the caller may see the service with this name. An unknown name is treated like a service outside any
     /// stack.
-    pub(crate) fn sees_service_named(&self, state: &State, name: &str) -> bool {
+    pub fn sees_service_named(&self, state: &State, name: &str) -> bool {
         self.sees(state.service_named(name).map_or(NO_LABELS, |it| state.labels_of_service(it.id)))
     }
 
     /// Whether the caller may deploy a stack, and so see the values in the specs of all its services.
-    pub(crate) fn deploys_stack(&self, stack: &str) -> bool {
+    pub fn deploys_stack(&self, stack: &str) -> bool {
         match self {
             Self::Anonymous => false,
             Self::Root => true,
@@ -46,7 +47,7 @@ impl Caller {
     }
 
     /// Whether the caller may see a volume.
-    pub(crate) fn sees_volume(&self, state: &State, volume: &str) -> bool {
+    pub fn sees_volume(&self, state: &State, volume: &str) -> bool {
         match self {
             Self::Anonymous => false,
             Self::Root => true,
@@ -55,7 +56,7 @@ impl Caller {
     }
 
     /// Whether the caller may learn that this consumer uses a secret or config.
-    pub(crate) fn sees_consumer(&self, state: &State, consumer: &SecretOrConfigConsumer) -> bool {
+    pub fn sees_consumer(&self, state: &State, consumer: &SecretOrConfigConsumer) -> bool {
         match consumer {
             SecretOrConfigConsumer::Containers(service)
             | SecretOrConfigConsumer::Backups { service, .. }
@@ -86,7 +87,7 @@ impl Caller {
     ///
     /// # Errors
     /// Names the missing permission.
-    pub(crate) fn authorize_read(&self, state: &State, service: ServiceId) -> Result<(), Error> {
+    pub fn authorize_read(&self, state: &State, service: ServiceId) -> Result<(), Error> {
         self.authorize_account(|account| {
             let labels = state.labels_of_service(service);
             account.may(Permission::See, Some(labels), None).map_err(|denied| denied.to_string())

@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 use std::ffi::{c_char, c_int};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
-use crate::client::Error;
+use swarm_client::Error;
 
 static ALLOCATIONS: Mutex<BTreeMap<usize, FfiAllocationArena>> = Mutex::new(BTreeMap::new());
 

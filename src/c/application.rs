@@ -4,18 +4,19 @@ use std::collections::BTreeSet;
 use std::ffi::{c_char, c_int};
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use swarm_client::{Error, StackDeploy, StackInfo};
+use swarm_domain::container::MountKind;
+
 use super::allocations::{FfiAllocationArena, count, free};
 use super::runtime::{client, ffi_call, null_argument, required_text, run, write_out};
 use super::types::{containerv_application, containerv_service};
 use super::{convert, monitor};
-use crate::client::{Error, StackDeploy, StackInfo};
-use crate::domain::container::MountKind;
 
 /// Whether deployments use image tags as they are, without resolving them to digests.
 static KEEP_TAGS: AtomicBool = AtomicBool::new(false);
 
 fn to_c_application(found: &StackInfo) -> *mut containerv_application {
-    let StackInfo { name, deploys, services, networks, secrets } = found;
+    let StackInfo { name, deploys, services, networks, secrets, .. } = found;
     let mut memory = FfiAllocationArena::default();
     let all: Vec<containerv_service> =
         services.iter().map(|service| convert::service(&mut memory, name, service)).collect();

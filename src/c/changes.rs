@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api_types::map::{ClusterOverviewService, ClusterOverviewTask, ClusterOverviewUpdate};
+
 use super::convert::short_name;
 use super::types::containerv_event::{self, *};
-use crate::api_types::map::{ClusterOverviewService, ClusterOverviewTask, ClusterOverviewUpdate};
 
 /// An event for the C callback: the event's type, the service's name and a message.
 pub(super) type CallbackEvent = (containerv_event, String, String);

@@ -4,16 +4,16 @@
 use std::ffi::{c_char, c_int};
 
 use serde_json::{Value, json};
+use swarm_client::stack::files::service_spec_from_compose;
+use swarm_client::{Error, ServiceInfo, image};
+use swarm_domain::ServiceSpec;
+use swarm_domain::container::{Healthcheck, MountKind};
+use swarm_domain::service::policy::RestartCondition;
+use swarm_domain::service::{DEPENDS_ON, Protocol};
 
 use super::allocations::{FfiAllocationArena, count};
 use super::runtime::text;
 use super::types::{containerv_healthcheck, containerv_service};
-use crate::client::stack::files::service_spec_from_compose;
-use crate::client::{Error, ServiceInfo, image};
-use crate::domain::ServiceSpec;
-use crate::domain::container::{Healthcheck, MountKind};
-use crate::domain::service::policy::RestartCondition;
-use crate::domain::service::{DEPENDS_ON, Protocol};
 
 /// Returns a service's name without the stack name prefix, as it appears in the Compose file.
 pub(super) fn short_name<'a>(application: &str, name: &'a str) -> &'a str {
@@ -93,7 +93,7 @@ fn healthcheck(
     memory: &mut FfiAllocationArena,
     check: &Healthcheck,
 ) -> *const containerv_healthcheck {
-    let seconds = |time: Option<crate::domain::Nanos>| {
+    let seconds = |time: Option<swarm_domain::Nanos>| {
         c_int::try_from(time.unwrap_or_default().duration().as_secs()).unwrap_or(c_int::MAX)
     };
     let check = containerv_healthcheck {

@@ -2,14 +2,16 @@
 
 use std::ffi::{c_char, c_int};
 
+use swarm_client::{Error, ServiceEndpoint};
+use swarm_domain::network::endpoint::BalanceAlgorithm;
+use swarm_domain::service::instance::Registration;
+use swarm_values::units;
+
 use super::allocations::{self, FfiAllocationArena};
 use super::runtime::{client, ffi_call, null_argument, required_text, run, write_out};
 use super::types::{
     containerv_lb_algorithm, containerv_load_balancer, containerv_service_endpoint,
 };
-use crate::client::{Error, Registration, ServiceEndpoint};
-use crate::domain::network::endpoint::BalanceAlgorithm;
-use crate::values::units;
 
 /// A load balancing algorithm as passed from C. A C enum can hold any integer, which would be undefined behavior for a
 /// Rust enum.
@@ -170,7 +172,7 @@ pub unsafe extern "C" fn containerv_create_load_balancer(
         };
         let (client, name) = (client()?, service.clone());
         run(async move {
-            let set = |spec: &mut crate::domain::ServiceSpec| {
+            let set = |spec: &mut swarm_domain::ServiceSpec| {
                 rule.write(&mut spec.labels);
             };
             match client.update(&name, set).await {

@@ -2,6 +2,8 @@
 
 use std::ffi::{c_char, c_int, c_void};
 
+use swarm_client::ServiceHealth;
+
 use super::allocations::{self, FfiAllocationArena, count};
 use super::application::name;
 use super::endpoints::unix_seconds;
@@ -11,7 +13,6 @@ use super::types::{
     containerv_application, containerv_callback, containerv_health_status,
     containerv_service_instance,
 };
-use crate::client::ServiceHealth;
 
 fn to_c_health_status(health: &ServiceHealth) -> *mut containerv_health_status {
     let mut memory = FfiAllocationArena::default();

@@ -8,14 +8,14 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread::{self, JoinHandle};
 use std::time::Duration;
 
+use swarm_api_types::map::ClusterOverviewUpdate;
+use swarm_client::{Client, Error, os};
 use tokio::sync::mpsc;
 use tokio::task::AbortHandle;
 
 use super::changes::{CallbackEvent, WatchedStackState};
 use super::runtime::{client, handle};
 use super::types::containerv_callback;
-use crate::api_types::map::ClusterOverviewUpdate;
-use crate::client::{Client, Error, os};
 
 /// The capacity of the queue of events for the C callback. While it is full, the daemon's cluster state stream is not
 /// read.

@@ -8,10 +8,10 @@ use std::sync::{Mutex, OnceLock, PoisonError, mpsc};
 use std::thread;
 
 use nix::sys::signal::SigSet;
+use swarm_client::{Client, Error};
 use tokio::runtime::{Builder, Handle};
 
 use super::types::containerv_result;
-use crate::client::{Client, Error};
 
 static RUNTIME: OnceLock<Result<Handle, String>> = OnceLock::new();
 /// The client that `containerv_connect` set, or else the default client that the first request created.
@@ -92,7 +92,7 @@ pub(super) fn ffi_call(act: impl FnOnce() -> Result<(), Error>) -> c_int {
         Error::Unreachable(_) => containerv_result::CONTAINERV_UNREACHABLE,
         Error::Late(_) => containerv_result::CONTAINERV_LATE,
         Error::Invalid(_) => containerv_result::CONTAINERV_INVALID,
-        Error::Failed(_) => containerv_result::CONTAINERV_FAILED,
+        _ => containerv_result::CONTAINERV_FAILED,
     };
     result as c_int
 }

@@ -4,7 +4,7 @@
 
 use std::ffi::{c_char, c_int, c_void};
 
-use crate::domain::network::endpoint::BalanceAlgorithm;
+use swarm_domain::network::endpoint::BalanceAlgorithm;
 
 /// The result of a function: 0 for success, or a negative error code. `containerv_last_error` returns the error message.
 #[repr(C)]

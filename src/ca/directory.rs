@@ -1,13 +1,13 @@
 //! Authorizes callers against the replicated state.
 
 use async_trait::async_trait;
+use swarm_domain::node::Role;
+use swarm_identity::{NodeIdentity, RpcCallerRequirement};
+use swarm_raft::Store;
+use swarm_state::State;
+use swarm_transport::{ClusterMembershipLookup, MembershipStatus};
 
 use super::READ_TIMEOUT;
-use crate::domain::node::Role;
-use crate::identity::{NodeIdentity, RpcCallerRequirement};
-use crate::raft::Store;
-use crate::state::State;
-use crate::transport::{ClusterMembershipLookup, MembershipStatus};
 
 /// Authorizes the nodes that call a manager, using the replicated cluster state. A node that the manager's local state
 /// permits is accepted at once. Before a node is refused, the latest state is read from the leader, since a follower may

@@ -8,14 +8,14 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use swarm_domain::node::Reachability;
+use swarm_domain::{Format, Node, NodeId};
+use swarm_identity::authority;
+use swarm_state::{Change, Object, Precondition};
+use swarm_wire::node::{IssueReply, IssueRequest};
 use tonic::Status;
 
 use super::issue::{CertificateIssuer, invalid};
-use crate::domain::node::Reachability;
-use crate::domain::{Format, Node, NodeId};
-use crate::identity::authority;
-use crate::state::{Change, Object, Precondition};
-use crate::wire::node::{IssueReply, IssueRequest};
 
 impl CertificateIssuer {
     /// Renews the certificate of a node that was off for longer than its certificate was valid.

@@ -5,25 +5,25 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use swarm_domain::cluster::MANAGERS_MAX;
+use swarm_domain::node::{Availability, Membership, Role};
+use swarm_domain::{Cluster, Node, NodeId, Timestamp};
+use swarm_env::{Env, Failpoint};
+use swarm_identity::authority::{self, IssuedCertificate};
+use swarm_identity::{Certificate, IdentityError, NodeIdentity, token};
+use swarm_raft::{ProposeError, Store};
+use swarm_state::{Change, Object, Precondition, Rejection, State, View};
+use swarm_transport::PeerIdentity;
+use swarm_wire::node::certificate_authority_server::{
+    CertificateAuthority, CertificateAuthorityServer,
+};
+use swarm_wire::node::{
+    IssueReply, IssueRequest, ManagerAddr, RootCertificateReply, RootCertificateRequest,
+};
 use tonic::{Request, Response, Status};
 
 use super::limiter::JoinRateLimiter;
 use super::{READ_TIMEOUT, WRITE_TIMEOUT, propose_error_status, read_error_status};
-use crate::domain::cluster::MANAGERS_MAX;
-use crate::domain::node::{Availability, Membership, Role};
-use crate::domain::{Cluster, Node, NodeId, Timestamp};
-use crate::env::{Env, Failpoint};
-use crate::identity::authority::{self, IssuedCertificate};
-use crate::identity::{Certificate, IdentityError, NodeIdentity, token};
-use crate::raft::{ProposeError, Store};
-use crate::state::{Change, Object, Precondition, Rejection, State, View};
-use crate::transport::PeerIdentity;
-use crate::wire::node::certificate_authority_server::{
-    CertificateAuthority, CertificateAuthorityServer,
-};
-use crate::wire::node::{
-    IssueReply, IssueRequest, ManagerAddr, RootCertificateReply, RootCertificateRequest,
-};
 
 /// The maximum size in bytes of a gRPC request for a node certificate. It is small because callers are not authenticated
 /// yet.

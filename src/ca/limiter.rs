@@ -5,7 +5,7 @@ use std::net::IpAddr;
 use std::sync::{Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::env::Instant;
+use swarm_env::Instant;
 
 /// The time window over which the join attempts of an IP address are counted.
 const WINDOW: Duration = Duration::from_secs(60);

@@ -6,18 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use swarm_domain::node::{Membership as Part, NodeSpec, Role};
+use swarm_domain::{Format, Node, NodeId};
+use swarm_env::Env;
+use swarm_raft::{ProposeError, Store};
+use swarm_state::{Change, Object, Precondition, Rejection, State};
+use swarm_transport::{PeerIdentity, peer};
+use swarm_wire::cluster::encode_unlock_key;
+use swarm_wire::manager::membership_server::{Membership, MembershipServer};
+use swarm_wire::manager::{JoinReply, JoinRequest, LeaveReply, LeaveRequest};
 use tonic::{Request, Response, Status};
 
 use super::{READ_TIMEOUT, WRITE_TIMEOUT, propose_error_status, read_error_status};
-use crate::domain::node::{Membership as Part, NodeSpec, Role};
-use crate::domain::{Format, Node, NodeId};
-use crate::env::Env;
-use crate::raft::{ProposeError, Store};
-use crate::state::{Change, Object, Precondition, Rejection, State};
-use crate::transport::{PeerIdentity, peer};
-use crate::wire::cluster::encode_unlock_key;
-use crate::wire::manager::membership_server::{Membership, MembershipServer};
-use crate::wire::manager::{JoinReply, JoinRequest, LeaveReply, LeaveRequest};
 
 /// How long the leader may take to remove a manager from the Raft group.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(15);

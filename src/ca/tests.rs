@@ -7,32 +7,32 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec, TrustBundle};
+use swarm_domain::network::Subnet;
+use swarm_domain::node::{Availability, ManagerStatus, Membership, Node, Role};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{Cluster, ClusterId, Format, Meta, Network, NetworkId, NodeId, Timestamp};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_identity::{
+    CertificateDir, Credentials, NodeIdentity, NodeKey, TlsIdentityHandle, authority, token,
+};
+use swarm_raft::Store;
+use swarm_state::{Change, Object, ObjectKey, Precondition};
+use swarm_transport::{
+    CertificateRenewal, CertificateRenewalError, ConnectionLimits, EnrollError, EnrollRequest,
+    EnrollmentResult, LinkError, ManagerChannelPool, RenewalRequest, ServerConfig, TrafficClass,
+    enroll, renew_once, serve,
+};
+use swarm_wire::manager::membership_client::MembershipClient;
+use swarm_wire::manager::{JoinRequest, LeaveRequest};
+use swarm_wire::node::IssueRequest;
+use swarm_wire::node::certificate_authority_client::CertificateAuthorityClient;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, watch};
 use tonic::Code;
 use tonic::service::Routes;
 
 use super::*;
-use crate::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec, TrustBundle};
-use crate::domain::network::Subnet;
-use crate::domain::node::{Availability, ManagerStatus, Membership, Node, Role};
-use crate::domain::secret::Sensitive;
-use crate::domain::{Cluster, ClusterId, Format, Meta, Network, NetworkId, NodeId, Timestamp};
-use crate::env::{AsyncTaskScope, Env};
-use crate::identity::{
-    CertificateDir, Credentials, NodeIdentity, NodeKey, TlsIdentityHandle, authority, token,
-};
-use crate::raft::Store;
-use crate::state::{Change, Object, ObjectKey, Precondition};
-use crate::transport::{
-    CertificateRenewal, CertificateRenewalError, ConnectionLimits, EnrollError, EnrollRequest,
-    EnrollmentResult, LinkError, ManagerChannelPool, RenewalRequest, ServerConfig, TrafficClass,
-    enroll, renew_once, serve,
-};
-use crate::wire::manager::membership_client::MembershipClient;
-use crate::wire::manager::{JoinRequest, LeaveRequest};
-use crate::wire::node::IssueRequest;
-use crate::wire::node::certificate_authority_client::CertificateAuthorityClient;
 
 const SECOND: Duration = Duration::from_secs(1);
 const CLUSTER: ClusterId = ClusterId::from_bytes([1; 16]);
@@ -63,8 +63,8 @@ fn cluster(authority: CertificateAuthority) -> Cluster {
         firing: Vec::new(),
         default_network: NetworkId::from_bytes([1; 16]),
         data_path_port: 4789,
-        format: crate::domain::Format::FIRST,
-        autolock: crate::domain::Autolock::default(),
+        format: swarm_domain::Format::FIRST,
+        autolock: swarm_domain::Autolock::default(),
         trust: TrustBundle::default(),
     }
 }
@@ -313,7 +313,7 @@ async fn host_in_a_task_subnet_is_refused_before_it_joins() {
     let manager = Manager::start().await;
     let nodes = manager.store.view().nodes.len();
     let subnet = Subnet { base: [127, 0, 0, 0].into(), prefix: 16 };
-    let network = Network { subnet, ..crate::state::fixtures::network(1) };
+    let network = Network { subnet, ..swarm_state::fixtures::network(1) };
     manager.propose(vec![put(Object::Network(Arc::new(network)), Precondition::Absent)]).await;
     let error = manager.enroll(&manager.token(Role::Worker)).await.unwrap_err().to_string();
     assert!(error.contains("127.0.0.1 is in 127.0.0.0/16"), "{error}");
@@ -476,6 +476,6 @@ async fn removed_node_gets_an_error() {
 fn removed_node_is_disconnected_within_five_seconds() {
     // The time until a removed node is noticed: the interval of checks plus the longest wait for
     // the leader.
-    let sweep = crate::transport::ConnectionLimits::default().sweep;
+    let sweep = swarm_transport::ConnectionLimits::default().sweep;
     assert!(sweep + READ_TIMEOUT <= Duration::from_secs(5));
 }

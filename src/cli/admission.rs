@@ -2,17 +2,17 @@
 
 use anyhow::{Context as _, ensure};
 use clap::{Args, Subcommand};
+use swarm_api_types::admission_webhooks::{AdmissionWebhookResponse, SetAdmissionWebhookRequest};
+use swarm_domain::Nanos;
+use swarm_domain::cluster::admission_webhook::{
+    AdmissionWebhookKind, MAX_CA_BYTES, MAX_SECRET_BYTES, WebhookFailurePolicy,
+};
+use swarm_domain::text::{duration, units};
 
 use super::os;
 use super::shell::CommandContext;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
-use crate::api_types::admission_webhooks::{AdmissionWebhookResponse, SetAdmissionWebhookRequest};
-use crate::domain::Nanos;
-use crate::domain::cluster::admission_webhook::{
-    AdmissionWebhookKind, MAX_CA_BYTES, MAX_SECRET_BYTES, WebhookFailurePolicy,
-};
-use crate::domain::text::{duration, units};
 
 /// The subcommands of `swarm admission`, which manage admission webhooks.
 #[derive(Debug, Subcommand)]

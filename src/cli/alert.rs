@@ -2,18 +2,18 @@
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use swarm_client::reply;
+use swarm_domain::Nanos;
+use swarm_domain::cluster::alert::{Alert, FiringAlert};
+use swarm_domain::text::duration;
+use swarm_values::UsageError;
+use swarm_values::number;
 
 use super::shell::CommandContext;
 use super::swarm::admin;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units;
-use crate::client::reply;
-use crate::domain::Nanos;
-use crate::domain::cluster::alert::{Alert, FiringAlert};
-use crate::domain::text::duration;
-use crate::values::UsageError;
-use crate::values::number;
 
 /// The subcommands of `swarm alert`, which manage alert rules.
 #[derive(Debug, Subcommand)]

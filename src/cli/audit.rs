@@ -5,6 +5,10 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use serde_json::json;
+use swarm_api_types::audit::{AuditLogVerificationResponse, AuditRecordResponse};
+use swarm_client::extensions::audit::AuditQuery;
+use swarm_domain::access::audit::AuditLimits;
+use swarm_values::UsageError;
 
 use super::events::unix_time;
 use super::os;
@@ -12,10 +16,6 @@ use super::shell::CommandContext;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition, ListQuery};
 use super::text::report::ReportArgs;
 use super::text::rows::{OutputRow, TableLayout};
-use crate::api_types::audit::{AuditLogVerificationResponse, AuditRecordResponse};
-use crate::client::extensions::audit::AuditQuery;
-use crate::domain::access::audit::AuditLimits;
-use crate::values::UsageError;
 
 /// The interval at which `swarm audit --follow` polls for new audit records.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use swarm_api_types::usage::CumulativeUsageRow;
 
 use super::events::unix_time;
 use super::os;
@@ -10,7 +11,6 @@ use super::shell::CommandContext;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units;
-use crate::api_types::usage::CumulativeUsageRow;
 
 /// The arguments of `swarm usage`, which reports the past resource usage of services, for billing.
 #[derive(Args, Clone, Debug)]

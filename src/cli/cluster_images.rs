@@ -1,12 +1,13 @@
 //! `swarm image ls --cluster` and `swarm image rm`: lists and removes the images that the cluster stores.
 
+use swarm_api_types::cluster_images::ListedClusterImage;
+use swarm_client::combine_failures;
+use swarm_domain::cluster_image::reference::CLUSTER_REGISTRY;
+
 use super::shell::CommandContext;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units::{human_size, short_id};
-use crate::api_types::cluster_images::ListedClusterImage;
-use crate::client::combine_failures;
-use crate::domain::cluster_image::reference::CLUSTER_REGISTRY;
 
 const CLUSTER_IMAGE_LIST: ListDefinition = ListDefinition {
     table: TableLayout {

@@ -7,16 +7,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::{Arg, Args, Command, CommandFactory as _};
+use swarm_client::Client;
+use swarm_client::address::Address;
+use swarm_client::engine_api::payloads::SecretOrConfigKind;
+use swarm_client::filters::FilterArgs;
+use swarm_domain::container::auxiliary::AuxiliaryRole;
+use swarm_manifest::NAMESPACE;
 
 use super::Cli;
 use super::os;
 use super::shell::CommandContext;
-use crate::client::Client;
-use crate::client::address::Address;
-use crate::client::engine_api::payloads::SecretOrConfigKind;
-use crate::client::filters::FilterArgs;
-use crate::domain::container::auxiliary::AuxiliaryRole;
-use crate::manifest::NAMESPACE;
 
 /// The timeout of the daemon request that fetches names for shell completion, short enough that users hardly notice it.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(700);

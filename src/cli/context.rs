@@ -7,6 +7,10 @@ use std::collections::BTreeMap;
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use serde_json::json;
+use swarm_client::address::Address;
+use swarm_client::context::{
+    ContextStore, DEFAULT_CONTEXT, DaemonSelection, StoredContext, StoredContexts,
+};
 
 use self::import::ContextImportArgs;
 use super::inspect::InspectResults;
@@ -14,10 +18,6 @@ use super::shell::OutputStreams;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::report::ReportArgs;
 use super::text::rows::{OutputRow, TableLayout};
-use crate::client::address::Address;
-use crate::client::context::{
-    ContextStore, DEFAULT_CONTEXT, DaemonSelection, StoredContext, StoredContexts,
-};
 
 /// The subcommands of `swarm context`, which manage contexts (named daemon addresses).
 #[derive(Clone, Debug, Subcommand)]
@@ -314,8 +314,9 @@ mod tests {
     use std::io::Write;
     use std::sync::{Arc, Mutex};
 
+    use swarm_client::docker_config::DockerConfig;
+
     use super::*;
-    use crate::client::docker_config::DockerConfig;
 
     #[derive(clap::Parser)]
     struct ContextProgram {

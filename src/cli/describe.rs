@@ -98,35 +98,3 @@ function __fish_swarm_names
 end
 complete -c swarm -n "test (count (__fish_swarm_names)) -gt 0" -f -a "(__fish_swarm_names)"
 "#;
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn completions_and_man_pages_cover_all_commands_and_daemon_options() {
-        let daemon = || Some(crate::daemon::DaemonArgs::command());
-        let script = CompletionOrManPagesCommand::Completion { shell: clap_complete::Shell::Bash };
-        let script = script.text(daemon()).unwrap();
-        assert!(script.contains("--replicas") && script.contains("--metrics-addr"));
-        assert!(script.contains("complete -F _swarm_with_names "));
-        for (shell, hook) in [
-            (clap_complete::Shell::Zsh, ":_swarm_names'"),
-            (clap_complete::Shell::Fish, "(__fish_swarm_names)"),
-        ] {
-            let script = CompletionOrManPagesCommand::Completion { shell }.text(daemon()).unwrap();
-            assert!(script.contains("complete -- ") && script.contains(hook), "{shell}");
-        }
-
-        let dir = tempfile::tempdir().unwrap();
-        let said = CompletionOrManPagesCommand::ManPages { directory: dir.path().to_owned() }
-            .text(daemon());
-        assert!(said.unwrap().starts_with("Wrote the man pages to "));
-        let page = |name: &str| std::fs::read_to_string(dir.path().join(name)).unwrap();
-        assert!(page("swarm.1").contains("swarm\\-service(1)"));
-        assert!(page("swarm-service-create.1").contains("\\-\\-replicas"));
-        assert!(page("swarm-daemon.1").contains("SWARM_METRICS_ADDR"));
-        let nowhere = CompletionOrManPagesCommand::ManPages { directory: dir.path().join("none") };
-        assert!(nowhere.text(daemon()).unwrap_err().to_string().contains("cannot write to"));
-    }
-}

@@ -8,17 +8,17 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::Args;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply;
+use swarm_domain::node::drain::{self, RemainingManagerCounts};
+use swarm_domain::text::duration;
+use swarm_domain::{Nanos, TaskState};
 
 use self::budget::{BlockingDisruptionBudget, DisruptionBudgetWaitDeadline};
 use super::os::{self, MonotonicInstant};
 use super::shell::CommandContext;
 use super::tasks::ServiceAndNodeNameCache;
 use super::volume;
-use crate::client::filters::FilterArgs;
-use crate::client::reply;
-use crate::domain::node::drain::{self, RemainingManagerCounts};
-use crate::domain::text::duration;
-use crate::domain::{Nanos, TaskState};
 
 /// The interval at which the tasks of a node are polled while waiting for the node to drain.
 const POLL_INTERVAL: Duration = Duration::from_millis(300);

@@ -3,18 +3,18 @@
 use anyhow::Context as _;
 use clap::Args;
 use serde_json::Value;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply;
+use swarm_domain::Timestamp;
+use swarm_domain::text::duration::DurationSyntax;
+use swarm_template::{MissingFieldBehavior, Template};
+use swarm_values::UsageError;
 
 use super::os;
 use super::shell::CommandContext;
 use super::text::list::{FilterMatch, check_filters};
 use super::text::rows;
 use super::text::units;
-use crate::client::filters::FilterArgs;
-use crate::client::reply;
-use crate::domain::Timestamp;
-use crate::domain::text::duration::DurationSyntax;
-use crate::template::{MissingFieldBehavior, Template};
-use crate::values::UsageError;
 
 const STREAM_ENDED_MESSAGE: &str = "the event stream ended: the daemon or the container engine stopped, or events were read \
      too slowly. Use --since to see the missed events";

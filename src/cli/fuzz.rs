@@ -4,18 +4,18 @@ use std::hint::black_box;
 
 use super::service;
 use super::text::units;
-pub(crate) use crate::manifest::fuzz::stack_file;
-use crate::template::{MissingFieldBehavior, Template};
-use crate::values::{csv, device, files, mount, number, placement, port, words};
+pub use swarm_manifest::fuzz::stack_file;
+use swarm_template::{MissingFieldBehavior, Template};
+use swarm_values::{csv, device, files, mount, number, placement, port, words};
 
 /// Parses a text as the value of each kind of flag.
-pub(crate) fn values(text: &str) {
+pub fn values(text: &str) {
     drop(csv::fields(text));
     drop(device::parse(text));
     drop(files::parse(text));
     drop(mount::parse(text));
     drop(number::duration(text));
-    drop(crate::domain::text::duration::parse_extended(text));
+    drop(swarm_domain::text::duration::parse_extended(text));
     drop(number::bytes(text));
     drop(number::cpus(text));
     drop(number::ratio(text));
@@ -27,17 +27,17 @@ pub(crate) fn values(text: &str) {
     drop(words::split(text));
     black_box(units::parse_time(text));
     drop(units::ellipsis(text, 7));
-    drop(crate::template::capital(text));
+    drop(swarm_template::capital(text));
     units::short_id(text);
 }
 
 /// Returns the messages in a log stream, up to the first invalid frame.
-pub(crate) fn output(stream: &[u8]) -> Vec<Vec<u8>> {
+pub fn output(stream: &[u8]) -> Vec<Vec<u8>> {
     service::messages(stream)
 }
 
 /// Parses a text as a `--format` template, and renders it with an object and with values of other types.
-pub(crate) fn template(text: &str) {
+pub fn template(text: &str) {
     let Ok(template) = Template::parse(text) else { return };
     let object = serde_json::json!({"Name": "web", "Ports": [80, {"a": null}], "Labels": {"a": "b"},
         "N": -1.5e300, "Spec": {"Mode": {"Replicated": {"Replicas": 3}}}});

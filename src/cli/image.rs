@@ -4,13 +4,13 @@ mod push;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use swarm_api_types::images::{ImageList, ListedImage, RemoveImageRequest, UnreachableNode};
 
 use super::shell::CommandContext;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units::{human_size, short_id};
 use super::{cluster_images, os};
-use crate::api_types::images::{ImageList, ListedImage, RemoveImageRequest, UnreachableNode};
 
 /// The subcommands of `swarm image`, which list and prune the images on all nodes.
 #[derive(Clone, Debug, Subcommand)]

@@ -2,13 +2,13 @@
 
 use clap::Args;
 use serde_json::{Value, json};
+use swarm_client::reply;
+use swarm_domain::Nanos;
 
 use super::inspect;
 use super::shell::CommandContext;
 use super::text::report::ReportArgs;
 use super::text::units;
-use crate::client::reply;
-use crate::domain::Nanos;
 
 /// The arguments of `swarm info`, which displays information about this node and its swarm.
 #[derive(Args, Clone, Debug)]

@@ -3,11 +3,11 @@
 
 use bytes::Bytes;
 use serde_json::{Map, Value};
+use swarm_client::ApiError;
+use swarm_template::{MissingFieldBehavior, OMITTED, Template};
 
 use super::shell::OutputStreams;
 use super::text::{json, rows};
-use crate::client::ApiError;
-use crate::template::{MissingFieldBehavior, OMITTED, Template};
 
 /// The results of an `inspect` command for several names: the objects that were found, and the errors for the others.
 #[derive(Debug, Default)]

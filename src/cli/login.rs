@@ -5,13 +5,13 @@ use std::io::IsTerminal as _;
 use anyhow::{Context as _, bail};
 use clap::Args;
 use serde_json::json;
+use swarm_client::{ApiError, auth};
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::container::registry::{display_name, registry_named};
+use swarm_values::UsageError;
 
 use super::os;
 use super::shell::CommandContext;
-use crate::client::{ApiError, auth};
-use crate::domain::container::RegistryAuth;
-use crate::domain::container::registry::{display_name, registry_named};
-use crate::values::UsageError;
 
 /// The maximum size of a password read from standard input, in bytes.
 const MAX_PASSWORD_BYTES: usize = 64 << 10;

@@ -4,16 +4,16 @@ mod rules;
 
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
+use swarm_client::filters::FilterArgs;
+use swarm_domain::network::ENCRYPTED;
+use swarm_domain::network::rule::RuleVerdict;
+use swarm_values::env::pairs;
 
 use super::inspect::InspectResults;
 use super::shell::CommandContext;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units;
-use crate::client::filters::FilterArgs;
-use crate::domain::network::ENCRYPTED;
-use crate::domain::network::rule::RuleVerdict;
-use crate::values::env::pairs;
 use rules::{DeniedConnectionsArgs, ListNetworkRulesArgs, NetworkPolicyTestArgs, NetworkRuleArgs};
 
 /// The subcommands of `swarm network`, which manage networks and network policy.

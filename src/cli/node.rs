@@ -6,6 +6,12 @@ mod role;
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use swarm_client::Client;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply;
+use swarm_domain::node::{Availability, NodeSpec, Role};
+use swarm_template::capital;
+use swarm_values::env::pairs;
 
 use super::drain::DrainFlags;
 use super::hosts::NodeAddArgs;
@@ -16,12 +22,6 @@ use super::tasks::{self, PsArgs};
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units;
-use crate::client::Client;
-use crate::client::filters::FilterArgs;
-use crate::client::reply;
-use crate::domain::node::{Availability, NodeSpec, Role};
-use crate::template::capital;
-use crate::values::env::pairs;
 
 /// The subcommands of `swarm node`, which manage the nodes of the swarm.
 #[derive(Clone, Debug, Subcommand)]
@@ -418,7 +418,7 @@ async fn update(shell: &mut CommandContext, args: &NodeUpdateArgs) -> anyhow::Re
     if args.availability == Some(Availability::Drain) {
         args.wait.prepare(shell, &args.node).await?;
     } else if args.wait.moves_volumes() {
-        bail!(crate::values::UsageError("--move-volumes needs --availability drain".to_owned()));
+        bail!(swarm_values::UsageError("--move-volumes needs --availability drain".to_owned()));
     }
     change(shell, &args.node, |spec| {
         spec.availability = args.availability.unwrap_or(spec.availability);

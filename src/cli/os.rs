@@ -21,7 +21,7 @@ pub(crate) use self::platform::{
 use self::unix as platform;
 #[cfg(windows)]
 use self::windows as platform;
-pub(crate) use crate::client::os::{
+pub(crate) use swarm_client::os::{
     MonotonicInstant, create_private_file, now, read_input, sleep, spawn, timeout,
 };
 
@@ -53,7 +53,7 @@ pub(crate) fn random_hex<const BYTES: usize>() -> anyhow::Result<String> {
     let mut bytes = [0; BYTES];
     getrandom::fill(&mut bytes)
         .map_err(|error| anyhow::anyhow!("cannot generate random bytes: {error}"))?;
-    Ok(crate::domain::text::hex::encode(&bytes))
+    Ok(swarm_domain::text::hex::encode(&bytes))
 }
 
 /// Reads the reply to a confirmation prompt from standard input, and returns whether it is `y` or `yes`.

@@ -3,6 +3,11 @@
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use serde_json::json;
+use swarm_client::engine_api::payloads::SecretOrConfigKind;
+use swarm_client::reply;
+use swarm_domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
+use swarm_domain::text::base64;
+use swarm_values::env::pairs;
 
 use super::inspect::InspectResults;
 use super::os;
@@ -10,33 +15,26 @@ use super::shell::CommandContext;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units;
-use crate::client::engine_api::payloads::SecretOrConfigKind;
-use crate::client::reply;
-use crate::domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
-use crate::domain::text::base64;
-use crate::values::env::pairs;
 
-impl SecretOrConfigKind {
-    const fn max_bytes(self) -> usize {
-        match self {
-            Self::Secret => SECRET_BYTES_MAX,
-            Self::Config => CONFIG_BYTES_MAX,
-        }
+const fn max_bytes(kind: SecretOrConfigKind) -> usize {
+    match kind {
+        SecretOrConfigKind::Secret => SECRET_BYTES_MAX,
+        SecretOrConfigKind::Config => CONFIG_BYTES_MAX,
     }
+}
 
-    const fn listing(self) -> ListDefinition {
-        let table = match self {
-            Self::Secret => SECRETS,
-            Self::Config => CONFIGS,
-        };
-        let filters = &[
-            ("id", FilterMatch::Daemon),
-            ("label", FilterMatch::Daemon),
-            ("name", FilterMatch::Daemon),
-            ("names", FilterMatch::Daemon),
-        ];
-        ListDefinition { table, identifier: "{{.ID}}", filters }
-    }
+const fn listing(kind: SecretOrConfigKind) -> ListDefinition {
+    let table = match kind {
+        SecretOrConfigKind::Secret => SECRETS,
+        SecretOrConfigKind::Config => CONFIGS,
+    };
+    let filters = &[
+        ("id", FilterMatch::Daemon),
+        ("label", FilterMatch::Daemon),
+        ("name", FilterMatch::Daemon),
+        ("names", FilterMatch::Daemon),
+    ];
+    ListDefinition { table, identifier: "{{.ID}}", filters }
 }
 
 /// The subcommands of `swarm secret` and `swarm config`, which create, inspect, list and remove secrets and configs.
@@ -154,11 +152,11 @@ async fn create(
     shell: &mut CommandContext,
     args: &SecretOrConfigCreateArgs,
 ) -> anyhow::Result<()> {
-    let bytes = os::read_input(&args.file, kind.max_bytes())
+    let bytes = os::read_input(&args.file, max_bytes(kind))
         .with_context(|| format!("error reading content from {:?}", args.file))?;
-    if bytes.is_empty() || bytes.len() >= kind.max_bytes() {
+    if bytes.is_empty() || bytes.len() >= max_bytes(kind) {
         let word = kind.singular();
-        bail!("{word} data must be larger than 0 and less than {} bytes", kind.max_bytes());
+        bail!("{word} data must be larger than 0 and less than {} bytes", max_bytes(kind));
     }
     let templating = args.template_driver.as_ref().map(|name| json!({ "Name": name }));
     let body = json!({
@@ -176,7 +174,7 @@ async fn list(
     shell: &mut CommandContext,
     args: &ListArgs,
 ) -> anyhow::Result<()> {
-    let query = args.query(kind.listing())?;
+    let query = args.query(listing(kind))?;
     let mut found = shell.client.list_payloads(kind, &query.daemon_filters()).await?;
     found.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let now = os::now();

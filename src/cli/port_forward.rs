@@ -6,15 +6,15 @@ use std::str::FromStr;
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use futures::future::select_all;
+use swarm_api_types::services::ForwardTarget;
+use swarm_client::Client;
+use swarm_client::log_frames::FrameDecoder;
+use swarm_domain::text::media_type::MULTIPLEXED_STREAM;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::{TcpListener, TcpStream};
 
 use super::os;
 use super::shell::CommandContext;
-use crate::api_types::services::ForwardTarget;
-use crate::client::Client;
-use crate::client::log_frames::FrameDecoder;
-use crate::domain::text::media_type::MULTIPLEXED_STREAM;
 
 /// The size of the read buffer, in bytes.
 const READ_BUFFER_BYTES: usize = 64 << 10;
@@ -153,7 +153,7 @@ async fn relay_framed(
     let downstream = async {
         let (mut frames, mut chunk) = (FrameDecoder::default(), vec![0; READ_BUFFER_BYTES]);
         loop {
-            let Some(frame) = frames.next()? else {
+            let Some(frame) = frames.next_frame()? else {
                 match from_far.read(&mut chunk).await {
                     Ok(length @ 1..) => frames.add(&chunk[..length]),
                     Ok(0) | Err(_) => return Err(Some(anyhow!(CONNECTION_LOST))),

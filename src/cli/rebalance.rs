@@ -4,12 +4,12 @@ use std::io::IsTerminal;
 
 use anyhow::bail;
 use clap::Args;
+use swarm_api_types::services::RebalanceResponse;
 
 use super::os;
 use super::shell::CommandContext;
 use super::text::report::ReportArgs;
 use super::text::table::align;
-use crate::api_types::services::RebalanceResponse;
 
 /// The arguments of `swarm rebalance`, which moves tasks to less loaded nodes.
 #[derive(Args, Clone, Debug)]

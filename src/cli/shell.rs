@@ -8,11 +8,12 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Arguments, Debug};
 use std::io::{self, IsTerminal, Write};
 
+use swarm_client::Client;
+use swarm_client::observer::{ByteProgress, ClientWithOutputObserver, Observer};
+
 use super::os::MonotonicInstant;
 use super::text::transfer_progress::TransferProgressDisplay;
 use super::{DaemonPaths, os};
-use crate::client::Client;
-use crate::client::observer::{ByteProgress, ClientWithOutputObserver, Observer};
 
 /// The context that every CLI command runs with: the client of the daemon's API, the output streams and the daemon's
 /// paths.

@@ -1,17 +1,17 @@
 //! `swarm status`: a summary of the cluster's health and its problems, in a few lines.
 
 use clap::Args;
+use swarm_api_types::status::{
+    ClusterStatus, FormatUpgradeStatus, ManagerBlockingUpgrade, ManagerCounts, StatusAlarm,
+    StatusResponse, UnconvergedService,
+};
+use swarm_domain::Timestamp;
 
 use super::inspect;
 use super::os;
 use super::shell::CommandContext;
 use super::text::report::ReportArgs;
 use super::text::units;
-use crate::api_types::status::{
-    ClusterStatus, FormatUpgradeStatus, ManagerBlockingUpgrade, ManagerCounts, StatusAlarm,
-    StatusResponse, UnconvergedService,
-};
-use crate::domain::Timestamp;
 
 /// The arguments of `swarm status`, which shows the health of the swarm and lists its problems.
 #[derive(Args, Clone, Debug)]

@@ -5,14 +5,14 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, bail};
 use clap::Subcommand;
+use swarm_client::address::Address;
+use swarm_client::connection;
+use swarm_domain::Format;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::process::Command;
 
 use super::os;
 use super::shell::CommandContext;
-use crate::client::address::Address;
-use crate::client::connection;
-use crate::domain::Format;
 
 /// The size of the copy buffer, in bytes.
 const COPY_BUFFER_BYTES: usize = 64 << 10;

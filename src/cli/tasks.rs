@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use clap::Args;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply;
+use swarm_client::{Client, is_not_found};
+use swarm_domain::container::auxiliary::{AuxiliaryRole, Companion};
+use swarm_domain::service::PortConfig;
+use swarm_domain::{TaskStatus, Timestamp};
+use swarm_template::capital;
 
 use super::os;
 use super::shell::CommandContext;
 use super::text::list::{FilterMatch, ListArgs, ListDefinition, ListQuery};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units;
-use crate::client::filters::FilterArgs;
-use crate::client::reply;
-use crate::client::{Client, is_not_found};
-use crate::domain::container::auxiliary::{AuxiliaryRole, Companion};
-use crate::domain::service::PortConfig;
-use crate::domain::{TaskStatus, Timestamp};
-use crate::template::capital;
 
 /// The maximum number of characters of an error that a table shows.
 const MAX_ERROR_CHARS: usize = 30;

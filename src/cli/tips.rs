@@ -49,7 +49,7 @@ mod tests {
         assert!(tip("restart").unwrap().contains("--force"));
         assert_eq!(tip("nosuch"), None);
         let words = ["swarm", "logs", "web"].map(std::ffi::OsString::from);
-        let error = crate::cli::parse(words.into()).unwrap_err();
+        let error = crate::parse(words.into()).unwrap_err();
         assert!(error.to_string().contains("did you mean `swarm service logs`"), "{error}");
         assert_eq!(error.exit_code(), 2);
     }

@@ -4,6 +4,10 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use clap::Args;
+use swarm_api_types::usage::{
+    NodeUsageReadings, ResourceUsageValues, TaskUsageReadings, UsageReading, UsageResponse,
+};
+use swarm_domain::service::autoscale::ServiceUsage;
 
 use super::os;
 use super::route;
@@ -12,10 +16,6 @@ use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::report::ReportArgs;
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units;
-use crate::api_types::usage::{
-    NodeUsageReadings, ResourceUsageValues, TaskUsageReadings, UsageReading, UsageResponse,
-};
-use crate::domain::service::autoscale::ServiceUsage;
 
 /// The interval between two refreshes of the resource usage display of `swarm top` and `swarm service stats`.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(1);

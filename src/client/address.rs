@@ -9,11 +9,11 @@ use super::ssh_endpoint::SshEndpoint;
 use super::tls::{ManagerAddress, TlsEndpoint};
 
 /// The default path of the daemon's socket.
-pub(crate) const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
+pub const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
 
 /// The address at which a client reaches the daemon.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Address {
+pub enum Address {
     /// A local Unix socket.
     Socket(PathBuf),
     /// A remote daemon or several managers, reached through `ssh`.
@@ -24,7 +24,7 @@ pub(crate) enum Address {
 
 /// The destination of an `ssh://` address.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct SshTarget {
+pub struct SshTarget {
     user: Option<String>,
     host: String,
     port: Option<u16>,
@@ -35,7 +35,7 @@ pub(crate) struct SshTarget {
 /// The error for an invalid daemon address.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("invalid host {text:?}: {reason}")]
-pub(crate) struct InvalidAddress {
+pub struct InvalidAddress {
     text: String,
     reason: &'static str,
 }
@@ -70,7 +70,7 @@ impl Address {
     ///
     /// # Errors
     /// Fails if the address is invalid.
-    pub(crate) fn validate(text: &str) -> anyhow::Result<()> {
+    pub fn validate(text: &str) -> anyhow::Result<()> {
         if text.starts_with(TCP_SCHEME) {
             return ManagerAddress::parse_list(text).map(drop);
         }
@@ -121,7 +121,7 @@ pub(super) fn host_and_port(host_port: &str) -> Result<(&str, Option<u16>), &'st
 
 impl SshTarget {
     /// Parses `[user@]host[:port][/socket]`.
-    pub(crate) fn parse(text: &str) -> Result<Self, &'static str> {
+    pub fn parse(text: &str) -> Result<Self, &'static str> {
         if text.contains(['?', '#']) {
             return Err("an ssh address must not have a query or fragment");
         }
@@ -143,35 +143,35 @@ impl SshTarget {
     }
 
     /// Returns the host's name or IP address.
-    pub(crate) fn host(&self) -> &str {
+    pub fn host(&self) -> &str {
         &self.host
     }
 
     /// Returns the login user, unless the user's SSH configuration chooses it.
-    pub(crate) fn user(&self) -> Option<&str> {
+    pub fn user(&self) -> Option<&str> {
         self.user.as_deref()
     }
 
     /// Returns the path of the daemon's socket, if the address has one.
-    pub(crate) fn socket(&self) -> Option<&str> {
+    pub fn socket(&self) -> Option<&str> {
         self.socket.as_deref()
     }
 
     /// Returns the command with which a user logs in to the host, for messages.
-    pub(crate) fn login_command(&self) -> String {
+    pub fn login_command(&self) -> String {
         let port = self.port.map(|port| format!("-p {port} ")).unwrap_or_default();
         let user = self.user.as_ref().map(|user| format!("{user}@")).unwrap_or_default();
         format!("ssh {port}{user}{}", self.host)
     }
 
     /// Returns the host's name in `known_hosts` as a shell word, for messages.
-    pub(crate) fn known_hosts_name(&self) -> String {
+    pub fn known_hosts_name(&self) -> String {
         let port = self.port.filter(|port| *port != 22);
         port.map_or_else(|| self.host.clone(), |port| format!("'[{}]:{port}'", self.host))
     }
 
     /// Returns the arguments that make `ssh` log in without a terminal. The remote command follows them.
-    pub(crate) fn login_arguments(&self) -> Vec<String> {
+    pub fn login_arguments(&self) -> Vec<String> {
         let mut arguments = vec!["-T".to_owned()];
         if let Some(user) = &self.user {
             arguments.extend(["-l".to_owned(), user.clone()]);

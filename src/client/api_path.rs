@@ -1,7 +1,8 @@
 //! Builds the paths of API requests.
 
+use swarm_domain::text::url;
+
 use super::filters::FilterArgs;
-use crate::domain::text::url;
 
 /// A URL path and query string relative to the API's root, with all parts percent-encoded.
 #[derive(Clone, Debug)]

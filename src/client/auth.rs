@@ -9,14 +9,14 @@ use std::time::Duration;
 
 use anyhow::Context;
 use serde_json::Value;
+use swarm_domain::ServiceSpec;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::container::registry::{self, CredentialHelperOutput, DockerConfig};
+use swarm_values::local_path::HOME_VARIABLE;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use super::os;
-use crate::domain::ServiceSpec;
-use crate::domain::container::RegistryAuth;
-use crate::domain::container::registry::{self, CredentialHelperOutput, DockerConfig};
-use crate::values::local_path::HOME_VARIABLE;
 
 /// The timeout of a credential helper, which may prompt the user to unlock a keychain.
 const CREDENTIAL_HELPER_TIMEOUT: Duration = Duration::from_secs(10);
@@ -34,7 +34,7 @@ pub(crate) async fn header(image: &str) -> anyhow::Result<Option<String>> {
 ///
 /// # Errors
 /// Fails if Docker's config cannot be read or the credential helper fails.
-pub(crate) async fn header_of_service(spec: &ServiceSpec) -> anyhow::Result<Option<String>> {
+pub async fn header_of_service(spec: &ServiceSpec) -> anyhow::Result<Option<String>> {
     let template = &spec.task_template;
     let registries: BTreeSet<&str> =
         template.containers().map(|it| registry::registry_of(&it.image)).collect();
@@ -50,7 +50,7 @@ pub(crate) async fn header_of_service(spec: &ServiceSpec) -> anyhow::Result<Opti
 ///
 /// # Errors
 /// Fails if Docker's config cannot be read or the credential helper fails.
-pub(crate) async fn credentials(registry: &str) -> anyhow::Result<Option<Value>> {
+pub async fn credentials(registry: &str) -> anyhow::Result<Option<Value>> {
     let Some(path) = config_path() else { return Ok(None) };
     let text = match std::fs::read_to_string(&path) {
         Ok(text) => text,

@@ -32,7 +32,7 @@ const SSH_EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// An error in connecting to the daemon.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ConnectError {
+pub enum ConnectError {
     /// No process listens on the socket.
     #[error(
         "cannot reach the swarm daemon at {}: {reason}: is it running? If this host is already \
@@ -299,7 +299,7 @@ const CLOSED_WITHOUT_RESPONSE: &str = "the daemon closed the connection without 
 ///
 /// # Errors
 /// Fails if no process listens on the socket, or the user has no permission to open it.
-pub(crate) async fn connect(socket: &Path) -> Result<os::LocalStream, ConnectError> {
+pub async fn connect(socket: &Path) -> Result<os::LocalStream, ConnectError> {
     os::connect_unix_socket(socket)
         .await
         .map_err(|reason| ConnectError::new(socket.to_owned(), reason))

@@ -10,26 +10,26 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
 use serde::{Deserialize, Serialize};
+use swarm_values::local_path::HOME_VARIABLE;
 
 use super::address::{Address, DEFAULT_SOCKET};
 use super::docker_config::DockerConfig;
-use crate::values::local_path::HOME_VARIABLE;
 
 /// The default state directory of a daemon.
-pub(crate) const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";
+pub const DEFAULT_STATE_DIR: &str = "/var/lib/swarm";
 
 /// The name of the built-in context, which uses the address in the environment or else the local daemon.
-pub(crate) const DEFAULT_CONTEXT: &str = "default";
+pub const DEFAULT_CONTEXT: &str = "default";
 
 /// The options that select a daemon, in order of precedence.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DaemonSelection {
+pub struct DaemonSelection {
     /// The value of `--host`.
-    pub(crate) host: Option<String>,
+    pub host: Option<String>,
     /// The value of `--socket`.
-    pub(crate) socket: Option<PathBuf>,
+    pub socket: Option<PathBuf>,
     /// The value of `--context`.
-    pub(crate) context: Option<String>,
+    pub context: Option<String>,
 }
 
 impl DaemonSelection {
@@ -37,7 +37,7 @@ impl DaemonSelection {
     ///
     /// # Errors
     /// Fails if the address is invalid or the context does not exist.
-    pub(crate) fn address(&self, store: &ContextStore) -> anyhow::Result<Option<Address>> {
+    pub fn address(&self, store: &ContextStore) -> anyhow::Result<Option<Address>> {
         if let Some(host) = &self.host {
             return Address::resolve(host, None, &store.docker).map(Some);
         }
@@ -56,7 +56,7 @@ impl DaemonSelection {
     }
 
     /// Returns the address of the default context, as it is shown to the user.
-    pub(crate) fn default_address(&self, store: &ContextStore) -> String {
+    pub fn default_address(&self, store: &ContextStore) -> String {
         let socket = || self.socket.clone().map(|path| Address::Socket(path).to_string());
         let docker_host = || self.docker_host(store).map(str::to_owned);
         let given = self.host.clone().or_else(socket).or_else(docker_host);
@@ -68,7 +68,7 @@ impl DaemonSelection {
     }
 
     /// Returns the name of the context in use.
-    pub(crate) fn context<'a>(&'a self, known: &'a StoredContexts) -> &'a str {
+    pub fn context<'a>(&'a self, known: &'a StoredContexts) -> &'a str {
         if self.host.is_some() || self.socket.is_some() {
             return DEFAULT_CONTEXT;
         }
@@ -79,15 +79,15 @@ impl DaemonSelection {
 /// The content of `contexts.toml`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(default, deny_unknown_fields)]
-pub(crate) struct StoredContexts {
+pub struct StoredContexts {
     /// The name of the current context; `None` for the default context.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) current: Option<String>,
+    pub current: Option<String>,
     /// The contexts by name.
-    pub(crate) contexts: BTreeMap<String, StoredContext>,
+    pub contexts: BTreeMap<String, StoredContext>,
     /// Docker's TLS contexts by name. A context of the same name in `contexts` takes precedence.
     #[serde(skip)]
-    pub(crate) docker_contexts: BTreeMap<String, StoredContext>,
+    pub docker_contexts: BTreeMap<String, StoredContext>,
     /// The name of Docker's current context, which the `swarm` CLI falls back to if it has no current context of its own.
     /// `None` if there is no such fallback.
     #[serde(skip)]
@@ -97,12 +97,12 @@ pub(crate) struct StoredContexts {
 /// A named daemon address that is stored in `contexts.toml`, like a Docker context.
 #[derive(Clone, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct StoredContext {
+pub struct StoredContext {
     /// The daemon's address.
-    pub(crate) host: String,
+    pub host: String,
     /// The user's description of the context.
     #[serde(default, skip_serializing_if = "String::is_empty")]
-    pub(crate) description: String,
+    pub description: String,
     /// The directory with the context's own TLS files, if it has any.
     #[serde(skip)]
     tls_directory: Option<PathBuf>,
@@ -110,14 +110,14 @@ pub(crate) struct StoredContext {
 
 impl StoredContext {
     /// Creates a context for an address.
-    pub(crate) const fn new(host: String, description: String) -> Self {
+    pub const fn new(host: String, description: String) -> Self {
         Self { host, description, tls_directory: None }
     }
 }
 
 impl StoredContexts {
     /// Returns the name of the current context, which applies unless an option overrides it.
-    pub(crate) fn current(&self) -> &str {
+    pub fn current(&self) -> &str {
         self.current.as_deref().or(self.docker_current.as_deref()).unwrap_or(DEFAULT_CONTEXT)
     }
 
@@ -125,7 +125,7 @@ impl StoredContexts {
     ///
     /// # Errors
     /// Fails if the context does not exist.
-    pub(crate) fn entry(&self, name: &str) -> anyhow::Result<&StoredContext> {
+    pub fn entry(&self, name: &str) -> anyhow::Result<&StoredContext> {
         let Some(entry) = self.contexts.get(name).or_else(|| self.docker_contexts.get(name)) else {
             bail!("context {name:?} does not exist; see `swarm context ls`");
         };
@@ -135,18 +135,18 @@ impl StoredContexts {
 
 /// The files that store the user's contexts.
 #[derive(Clone, Debug)]
-pub(crate) struct ContextStore {
+pub struct ContextStore {
     /// The path of `contexts.toml`; `None` if the user has no home directory.
     file: Option<PathBuf>,
     docker: DockerConfig,
     /// Whether `DOCKER_HOST` and Docker's current context select the daemon when no option or context of the `swarm` CLI
     /// does. This is false on a cluster node, so that a command meant for the local daemon never reaches another cluster.
-    pub(crate) follows_docker: bool,
+    pub follows_docker: bool,
 }
 
 impl ContextStore {
     /// Returns the store of the current user's contexts (named daemon addresses).
-    pub(crate) fn for_current_user() -> Self {
+    pub fn for_current_user() -> Self {
         let folder = |name| std::env::var_os(name).map(PathBuf::from).filter(|it| it.is_absolute());
         let config =
             folder("XDG_CONFIG_HOME").or_else(|| Some(folder(HOME_VARIABLE)?.join(".config")));
@@ -159,8 +159,8 @@ impl ContextStore {
     }
 
     /// Returns a context store whose `contexts.toml` is at the given path, for tests.
-    #[cfg(test)]
-    pub(crate) fn at(file: PathBuf, docker: DockerConfig) -> Self {
+    #[cfg(any(test, feature = "test-util"))]
+    pub fn at(file: PathBuf, docker: DockerConfig) -> Self {
         Self { file: Some(file), docker, follows_docker: true }
     }
 
@@ -168,7 +168,7 @@ impl ContextStore {
     ///
     /// # Errors
     /// Fails if the user has no home directory.
-    pub(crate) fn file(&self) -> anyhow::Result<&Path> {
+    pub fn file(&self) -> anyhow::Result<&Path> {
         self.file
             .as_deref()
             .with_context(|| format!("cannot locate the contexts file: set {HOME_VARIABLE}"))
@@ -178,7 +178,7 @@ impl ContextStore {
     ///
     /// # Errors
     /// Fails if the user has no home directory.
-    pub(crate) fn tls_directory(&self, context: &str) -> anyhow::Result<PathBuf> {
+    pub fn tls_directory(&self, context: &str) -> anyhow::Result<PathBuf> {
         // The suffix keeps a name such as `..` in an edited file from selecting another directory.
         Ok(self.file()?.with_file_name("tls").join(format!("{}.d", context.replace('/', "_"))))
     }
@@ -187,7 +187,7 @@ impl ContextStore {
     ///
     /// # Errors
     /// Fails if the files cannot be removed.
-    pub(crate) fn remove_tls_files(&self, context: &str) -> anyhow::Result<()> {
+    pub fn remove_tls_files(&self, context: &str) -> anyhow::Result<()> {
         let directory = self.tls_directory(context)?;
         match std::fs::remove_dir_all(&directory) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
@@ -199,7 +199,7 @@ impl ContextStore {
     ///
     /// # Errors
     /// Fails if the file cannot be read or parsed.
-    pub(crate) fn read(&self) -> anyhow::Result<StoredContexts> {
+    pub fn read(&self) -> anyhow::Result<StoredContexts> {
         let mut known = self.read_file()?;
         for (name, entry) in &mut known.contexts {
             entry.tls_directory = self.tls_directory(name).ok().filter(|it| it.exists());
@@ -233,7 +233,7 @@ impl ContextStore {
     ///
     /// # Errors
     /// Fails if the change fails or the file cannot be written.
-    pub(crate) fn change(
+    pub fn change(
         &self,
         act: impl FnOnce(&mut StoredContexts) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {

@@ -4,15 +4,14 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-
-use crate::values::local_path::HOME_VARIABLE;
+use swarm_values::local_path::HOME_VARIABLE;
 
 /// The scheme of the addresses of the managers' remote API.
-pub(crate) const TCP_SCHEME: &str = "tcp://";
+pub const TCP_SCHEME: &str = "tcp://";
 
 /// The settings of Docker's client for the current user.
 #[derive(Clone, Default)]
-pub(crate) struct DockerConfig {
+pub struct DockerConfig {
     /// The configuration directory: `DOCKER_CONFIG`, or else `~/.docker`.
     directory: Option<PathBuf>,
     /// The environment variables that configure the client, such as `DOCKER_HOST`, by name. Unset and empty variables are
@@ -42,38 +41,38 @@ struct DockerConfigFile {
 /// The file `meta.json` of a Docker context.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct DockerContextMeta {
-    pub(crate) name: String,
-    pub(crate) metadata: DockerContextMetadata,
-    pub(crate) endpoints: BTreeMap<String, DockerContextEndpoint>,
+pub struct DockerContextMeta {
+    pub name: String,
+    pub metadata: DockerContextMetadata,
+    pub endpoints: BTreeMap<String, DockerContextEndpoint>,
 }
 
 /// The free-form `Metadata` object of a Docker context, in which Docker preserves unknown fields.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct DockerContextMetadata {
+pub struct DockerContextMetadata {
     #[serde(skip_serializing_if = "String::is_empty")]
-    pub(crate) description: String,
+    pub description: String,
     /// The addresses of the swarm's other managers as `HOST:PORT`, which the `swarm` client tries when the Docker
     /// context's own address is unreachable.
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) swarm_managers: Vec<String>,
+    pub swarm_managers: Vec<String>,
 }
 
 /// The endpoint entry in a Docker context's `meta.json`, which holds the daemon's address.
 #[derive(Debug, Default, Deserialize, Serialize)]
 #[serde(default)]
-pub(crate) struct DockerContextEndpoint {
+pub struct DockerContextEndpoint {
     #[serde(rename = "Host")]
-    pub(crate) host: String,
+    pub host: String,
     #[serde(rename = "SkipTLSVerify")]
-    pub(crate) skip_tls_verify: bool,
+    pub skip_tls_verify: bool,
 }
 
 impl DockerContextMeta {
     /// Returns the Docker context's daemon address with the swarm's other managers appended, such as
     /// `tcp://a:2376,b:2376`; `None` if the context does not use TCP.
-    pub(crate) fn address(&self) -> Option<String> {
+    pub fn address(&self) -> Option<String> {
         let host = self.endpoints.get("docker").filter(|it| it.host.starts_with(TCP_SCHEME))?;
         let others = self.metadata.swarm_managers.iter().map(String::as_str);
         Some(std::iter::once(host.host.as_str()).chain(others).collect::<Vec<_>>().join(","))
@@ -82,12 +81,12 @@ impl DockerContextMeta {
 
 impl DockerConfig {
     /// Returns the settings of Docker's client, as determined by the environment variables of this process.
-    pub(crate) fn from_env() -> Self {
+    pub fn from_env() -> Self {
         Self::from_variables(|name| std::env::var(name).ok())
     }
 
     /// Returns the settings of Docker's client, as determined by the given environment variables.
-    pub(crate) fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
+    pub fn from_variables(variable: impl Fn(&str) -> Option<String>) -> Self {
         let given = |name: &str| variable(name).filter(|text| !text.is_empty());
         let home = || Some(Path::new(&given(HOME_VARIABLE)?).join(".docker"));
         let names = [
@@ -129,7 +128,7 @@ impl DockerConfig {
     }
 
     /// Returns the key sequence that detaches from a container's terminal, if `config.json` sets one.
-    pub(crate) fn detach_keys(&self) -> Option<String> {
+    pub fn detach_keys(&self) -> Option<String> {
         Some(self.config_file().detach_keys).filter(|keys| !keys.is_empty())
     }
 

@@ -1,9 +1,10 @@
 //! The error type of the public client.
 
+use swarm_values::UsageError;
+
 use super::address::InvalidAddress;
 use super::connection::ConnectError;
 use super::{ApiError, RequestTimeout};
-use crate::values::UsageError;
 
 /// An error from a [`Client`](super::Client) request. Its message says what went wrong and what to do next.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -39,7 +40,7 @@ impl Error {
     }
 
     /// Wraps an error in the caller's input as [`Error::Invalid`].
-    pub(crate) fn invalid(error: &anyhow::Error) -> Self {
+    pub fn invalid(error: &anyhow::Error) -> Self {
         Self::Invalid(format!("{error:#}"))
     }
 }

@@ -2,18 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::values::UsageError;
+use swarm_values::UsageError;
 
 /// The filters of a list request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FilterArgs(BTreeMap<String, BTreeSet<String>>);
+pub struct FilterArgs(BTreeMap<String, BTreeSet<String>>);
 
 impl FilterArgs {
     /// Parses the values of `--filter`; an empty value is ignored.
     ///
     /// # Errors
     /// Fails if a value is not `key=value`.
-    pub(crate) fn parse(given: &[String]) -> anyhow::Result<Self> {
+    pub fn parse(given: &[String]) -> anyhow::Result<Self> {
         let mut filters = Self::default();
         for filter in given.iter().filter(|filter| !filter.is_empty()) {
             let Some((key, value)) = filter.split_once('=') else {
@@ -27,24 +27,24 @@ impl FilterArgs {
     }
 
     /// Adds a filter.
-    pub(crate) fn add(&mut self, key: &str, value: &str) {
+    pub fn add(&mut self, key: &str, value: &str) {
         self.0.entry(key.to_owned()).or_default().insert(value.to_owned());
     }
 
     /// Returns the filters with another one added.
     #[must_use]
-    pub(crate) fn with(mut self, key: &str, value: &str) -> Self {
+    pub fn with(mut self, key: &str, value: &str) -> Self {
         self.add(key, value);
         self
     }
 
     /// Returns the keys that have a value.
-    pub(crate) fn keys(&self) -> impl Iterator<Item = &str> {
+    pub fn keys(&self) -> impl Iterator<Item = &str> {
         self.0.keys().map(String::as_str)
     }
 
     /// Returns the values of a key.
-    pub(crate) fn values(&self, key: &str) -> impl Iterator<Item = &str> {
+    pub fn values(&self, key: &str) -> impl Iterator<Item = &str> {
         self.0.get(key).into_iter().flatten().map(String::as_str)
     }
 
@@ -54,7 +54,7 @@ impl FilterArgs {
     }
 
     /// Encodes the filters as JSON for a request's query string.
-    pub(crate) fn to_json(&self) -> String {
+    pub fn to_json(&self) -> String {
         let object: serde_json::Map<String, serde_json::Value> = self
             .0
             .iter()

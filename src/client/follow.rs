@@ -4,18 +4,18 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::bail;
+use swarm_domain::route::has_routing_labels;
+use swarm_domain::service::policy::{RestartCondition, UpdatePolicy};
+use swarm_values::units;
 
 use super::filters::FilterArgs;
 use super::os::{self, MonotonicInstant};
 use super::progress::{self, ServiceProgress};
 use super::progress_deadline::ProgressDeadline;
 use super::{Client, reply};
-use crate::domain::route::has_routing_labels;
-use crate::domain::service::policy::{RestartCondition, UpdatePolicy};
-use crate::values::units;
 
 /// The interval at which a service's state is polled, as in Docker's client.
-pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(200);
+pub const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The additional time for which running tasks are monitored while the daemon reports an update as in progress.
 const UPDATE_GRACE_PERIOD: Duration = Duration::from_secs(30);
 /// The minimum time for which the client monitors the tasks of a service with a reverse proxy route before the service
@@ -31,7 +31,7 @@ const ROLLBACK_COMPLETED_PREFIX: &str = "rollback completed: ";
 
 /// The kind of change to a service whose completion the client waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AwaitedServiceChange {
+pub enum AwaitedServiceChange {
     /// The client waits for an update to a new service spec, so a rollback counts as a failure.
     Update,
     /// A rollback to the previous spec was requested, so a rollback is the expected result.
@@ -41,9 +41,10 @@ pub(crate) enum AwaitedServiceChange {
 }
 
 /// The state of a service and its tasks at one moment.
-pub(crate) struct ObservedServiceState {
-    pub(crate) service: reply::ApiService,
-    pub(crate) progress: ServiceProgress,
+#[derive(Debug)]
+pub struct ObservedServiceState {
+    pub service: reply::ApiService,
+    pub progress: ServiceProgress,
     /// The most recent error of a task; empty if no task has one.
     pub(super) last_error: String,
     /// The IDs of the tasks that have exited with status 0.
@@ -55,7 +56,7 @@ pub(crate) struct ObservedServiceState {
 
 impl ObservedServiceState {
     /// Builds a snapshot of a service's state from the service, its tasks and the cluster's nodes.
-    pub(crate) fn new(
+    pub fn new(
         service: reply::ApiService,
         tasks: &[reply::ApiTask],
         nodes: &[reply::ApiNode],
@@ -90,7 +91,7 @@ impl ObservedServiceState {
     }
 
     /// Returns the error message for a wait that timed out before the service converged.
-    pub(crate) fn timeout_message(&self, waited: Duration) -> String {
+    pub fn timeout_message(&self, waited: Duration) -> String {
         let ServiceProgress { running, wanted, .. } = &self.progress;
         let name = &self.service.spec.name;
         let last_error = if self.last_error.is_empty() { "" } else { ": " };
@@ -104,7 +105,7 @@ impl ObservedServiceState {
 
     /// Returns how long all tasks must keep running before the service counts as converged. The period is extended by a
     /// fixed grace period while the daemon reports an update as in progress.
-    pub(crate) fn monitor_period(&self) -> Duration {
+    pub fn monitor_period(&self) -> Duration {
         if self.service.spec.mode.is_job() {
             return Duration::ZERO;
         }
@@ -140,17 +141,14 @@ impl ObservedServiceState {
     }
 
     /// Whether the daemon reports an update or rollback as in progress.
-    pub(crate) fn is_updating(&self) -> bool {
+    pub fn is_updating(&self) -> bool {
         let status = self.service.update_status.as_ref();
         status.is_some_and(|it| matches!(it.state.as_str(), "updating" | "rollback_started"))
     }
 }
 
 /// Fetches the current state of a service and its tasks.
-pub(crate) async fn fetch_snapshot(
-    client: &Client,
-    id: &str,
-) -> anyhow::Result<ObservedServiceState> {
+pub async fn fetch_snapshot(client: &Client, id: &str) -> anyhow::Result<ObservedServiceState> {
     let service = client.inspect_service(id).await?;
     let filters = FilterArgs::default().with("service", id).with("_up-to-date", "true");
     let tasks = client.list_tasks(&filters).await?;
@@ -159,12 +157,13 @@ pub(crate) async fn fetch_snapshot(
 }
 
 /// Tracks whether a service has converged to its desired state, across successive polls of the service and its tasks.
-pub(crate) struct ServiceConvergenceTracker {
+#[derive(Debug)]
+pub struct ServiceConvergenceTracker {
     change: AwaitedServiceChange,
     /// The daemon's status message for a rollback of the service, or `None` if no rollback has been observed.
-    pub(crate) rolled_back: Option<String>,
+    pub rolled_back: Option<String>,
     /// The time since which all of the service's tasks have been running; `None` while they are not.
-    pub(crate) converged: Option<MonotonicInstant>,
+    pub converged: Option<MonotonicInstant>,
     begun: MonotonicInstant,
     progress_deadline: ProgressDeadline,
     /// The IDs of the service's completed tasks that any poll has seen so far; `None` before the first poll.
@@ -175,7 +174,7 @@ pub(crate) struct ServiceConvergenceTracker {
 
 impl ServiceConvergenceTracker {
     /// Creates a convergence tracker for a service whose state has not been polled yet.
-    pub(crate) fn new(change: AwaitedServiceChange) -> Self {
+    pub fn new(change: AwaitedServiceChange) -> Self {
         let (begun, progress_deadline) = (MonotonicInstant::now(), ProgressDeadline::default());
         Self {
             change,
@@ -232,7 +231,7 @@ impl ServiceConvergenceTracker {
 
     /// Processes the latest polled state of the service and its tasks. Returns whether the service has converged, or an
     /// error if it cannot converge.
-    pub(crate) fn step(&mut self, snapshot: &ObservedServiceState) -> anyhow::Result<bool> {
+    pub fn step(&mut self, snapshot: &ObservedServiceState) -> anyhow::Result<bool> {
         if snapshot.service.is_cron_job_without_manual_run() {
             return self.finish_cron_job(&snapshot.service);
         }

@@ -18,7 +18,7 @@ impl Client {
     ///
     /// # Errors
     /// Fails if the daemon is unreachable or does not respond in time.
-    pub(crate) async fn forward(
+    pub async fn forward(
         &self,
         method: Method,
         path_and_query: &str,
@@ -46,7 +46,7 @@ impl Client {
 
 /// The body of the daemon's response to a forwarded request. At its end, the connection is returned to the pool.
 #[derive(Debug)]
-pub(crate) struct ForwardedResponseBody {
+pub struct ForwardedResponseBody {
     body: Incoming,
     connection: Option<HttpConnection>,
     pool: ConnectionPool,

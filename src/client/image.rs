@@ -5,23 +5,22 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
+use swarm_domain::ServiceSpec;
+use swarm_domain::cluster_image::ClusterImageReference;
+use swarm_domain::container::RegistryAuth;
 
 use super::observer::ClientWithOutputObserver;
 use super::{ApiError, ApiPath, Client, auth};
-use crate::domain::ServiceSpec;
-use crate::domain::cluster_image::ClusterImageReference;
-use crate::domain::container::RegistryAuth;
-#[cfg(feature = "cli")]
-pub(crate) use crate::domain::service::image::has_resolved_image;
-use crate::domain::service::image::{DistributionInspect, is_resolved_digest, pin_digest};
-pub(crate) use crate::domain::service::image::{replace, tagged};
-use crate::domain::validate::is_image;
+pub use swarm_domain::service::image::has_resolved_image;
+use swarm_domain::service::image::{DistributionInspect, is_resolved_digest, pin_digest};
+pub use swarm_domain::service::image::{replace, tagged};
+use swarm_domain::validate::is_image;
 
 /// Pins the image in a spec to its tag's current digest. A digest that the user pinned is kept.
 ///
 /// # Errors
 /// Fails if a warning cannot be printed. An unreachable registry is not an error.
-pub(crate) async fn resolve(
+pub async fn resolve(
     session: &mut ClientWithOutputObserver<'_>,
     spec: &mut ServiceSpec,
 ) -> anyhow::Result<()> {

@@ -6,9 +6,8 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
-
-use crate::domain::container::auxiliary::LABEL_CONTAINER;
-use crate::domain::text::url;
+use swarm_domain::container::auxiliary::LABEL_CONTAINER;
+use swarm_domain::text::url;
 
 /// The maximum size of a frame in Docker's multiplexed log stream, in bytes. A larger length in a frame header means that
 /// the stream is not multiplexed in that way.
@@ -18,23 +17,24 @@ const MAX_FRAME_BYTES: usize = 16 * 1024 * 1024;
 const ERROR_STREAM: u8 = 3;
 
 /// A frame of the log stream.
-pub(crate) struct LogFrame {
-    pub(crate) stream: u8,
-    pub(crate) payload: Vec<u8>,
+#[derive(Debug)]
+pub struct LogFrame {
+    pub stream: u8,
+    pub payload: Vec<u8>,
 }
 
 /// Collects the bytes of a stream until they form complete frames.
-#[derive(Default)]
-pub(crate) struct FrameDecoder {
+#[derive(Debug, Default)]
+pub struct FrameDecoder {
     pending: Vec<u8>,
 }
 
 impl FrameDecoder {
-    pub(crate) fn add(&mut self, bytes: &[u8]) {
+    pub fn add(&mut self, bytes: &[u8]) {
         self.pending.extend_from_slice(bytes);
     }
 
-    pub(crate) fn next(&mut self) -> anyhow::Result<Option<LogFrame>> {
+    pub fn next_frame(&mut self) -> anyhow::Result<Option<LogFrame>> {
         let Some((&[stream, _, _, _, a, b, c, d], rest)) = self.pending.split_first_chunk() else {
             return Ok(None);
         };
@@ -55,12 +55,12 @@ impl FrameDecoder {
     }
 
     /// Returns the next line of a stream without frames, as sent for containers with a TTY.
-    pub(crate) fn next_line(&mut self) -> Option<LogFrame> {
+    pub fn next_line(&mut self) -> Option<LogFrame> {
         let end = self.pending.iter().position(|byte| *byte == b'\n')?;
         Some(LogFrame { stream: 1, payload: self.pending.drain(..=end).collect() })
     }
 
-    pub(crate) fn end(&self) -> anyhow::Result<()> {
+    pub fn end(&self) -> anyhow::Result<()> {
         if self.pending.is_empty() {
             Ok(())
         } else {
@@ -71,20 +71,21 @@ impl FrameDecoder {
 
 /// Whether log lines start with a timestamp.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Timestamps {
+pub enum Timestamps {
     Present,
     Absent,
 }
 
 /// A parsed log line with its timestamp and its task's attributes.
-pub(crate) struct TaskLogLine<'a> {
-    pub(crate) time: Option<&'a str>,
-    pub(crate) attributes: BTreeMap<String, String>,
-    pub(crate) message: &'a [u8],
+#[derive(Debug)]
+pub struct TaskLogLine<'a> {
+    pub time: Option<&'a str>,
+    pub attributes: BTreeMap<String, String>,
+    pub message: &'a [u8],
 }
 
 impl<'a> TaskLogLine<'a> {
-    pub(crate) fn parse(payload: &'a [u8], times: Timestamps) -> anyhow::Result<Self> {
+    pub fn parse(payload: &'a [u8], times: Timestamps) -> anyhow::Result<Self> {
         let mut rest = payload;
         let mut word = || -> anyhow::Result<&'a str> {
             let end = rest.iter().position(|byte| *byte == b' ');
@@ -111,7 +112,7 @@ impl<'a> TaskLogLine<'a> {
     }
 
     /// Formats the line's attributes, except those that identify its task.
-    pub(crate) fn details(&self) -> String {
+    pub fn details(&self) -> String {
         let is_own = |key: &str| !key.starts_with("com.docker.swarm.") && key != LABEL_CONTAINER;
         let own = self.attributes.iter().filter(|(key, _)| is_own(key));
         own.map(|(key, value)| format!("{key}={value}")).collect::<Vec<_>>().join(",")
@@ -130,7 +131,7 @@ mod tests {
         let mut found = Vec::new();
         for byte in bytes {
             frames.add(&[byte]);
-            while let Some(frame) = frames.next().unwrap() {
+            while let Some(frame) = frames.next_frame().unwrap() {
                 found.push((frame.stream, frame.payload));
             }
         }
@@ -140,7 +141,7 @@ mod tests {
         assert!(frames.end().is_err());
         let mut wrong = FrameDecoder::default();
         wrong.add(b"hello world");
-        assert!(wrong.next().is_err());
+        assert!(wrong.next_frame().is_err());
     }
 
     #[test]

@@ -8,7 +8,7 @@ use futures::future::{BoxFuture, pending};
 use super::Client;
 
 /// Receives the output and progress of a long-running operation. An error from any method aborts the operation.
-pub(crate) trait Observer: Send {
+pub trait Observer: Send {
     /// Reports a change that the operation has made, such as creating a service, as one line of output.
     fn line(&mut self, what: Arguments<'_>) -> io::Result<()>;
 
@@ -43,16 +43,17 @@ pub(crate) trait Observer: Send {
 
 /// The progress of a transfer in bytes.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ByteProgress<'a> {
+pub struct ByteProgress<'a> {
     /// What is being done, such as `Uploading shop/web`.
-    pub(crate) label: &'a str,
-    pub(crate) done: u64,
+    pub label: &'a str,
+    pub done: u64,
     /// The size of the transfer, as far as it is known; it may grow.
-    pub(crate) total: u64,
+    pub total: u64,
 }
 
 /// A client together with the observer that receives an operation's output.
-pub(crate) struct ClientWithOutputObserver<'a> {
-    pub(crate) client: &'a Client,
-    pub(crate) out: &'a mut dyn Observer,
+#[expect(missing_debug_implementations, reason = "an observer has nothing to show")]
+pub struct ClientWithOutputObserver<'a> {
+    pub client: &'a Client,
+    pub out: &'a mut dyn Observer,
 }

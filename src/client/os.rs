@@ -8,17 +8,17 @@ use std::io::{self, Read as _};
 use std::path::Path;
 use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
 
-use crate::domain::Timestamp;
+use swarm_domain::Timestamp;
 
 /// Whether a daemon can run on this operating system.
-pub(crate) const SUPPORTS_DAEMON: bool = cfg!(target_os = "linux");
+pub const SUPPORTS_DAEMON: bool = cfg!(target_os = "linux");
 
 /// A connection to a Unix socket.
 #[cfg(unix)]
-pub(crate) type LocalStream = tokio::net::UnixStream;
+pub type LocalStream = tokio::net::UnixStream;
 /// The type of a connection to a Unix socket, which cannot be opened on Windows.
 #[cfg(windows)]
-pub(crate) type LocalStream = tokio::io::Empty;
+pub type LocalStream = tokio::io::Empty;
 
 /// Connects to a Unix socket.
 #[cfg(unix)]
@@ -34,43 +34,43 @@ pub(crate) async fn connect_unix_socket(_path: &Path) -> io::Result<LocalStream>
 
 /// An instant of the monotonic clock.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct MonotonicInstant(Instant);
+pub struct MonotonicInstant(Instant);
 
 impl MonotonicInstant {
     /// Returns the current instant.
-    pub(crate) fn now() -> Self {
+    pub fn now() -> Self {
         Self(Instant::now())
     }
 
     /// Returns the time that has passed since this instant.
-    pub(crate) fn elapsed(self) -> Duration {
+    pub fn elapsed(self) -> Duration {
         self.0.elapsed()
     }
 }
 
 /// Returns the wall-clock time.
-pub(crate) fn now() -> Timestamp {
+pub fn now() -> Timestamp {
     let since = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     Timestamp(u64::try_from(since.as_nanos()).unwrap_or(u64::MAX))
 }
 
 /// Waits for a duration.
-pub(crate) async fn sleep(duration: Duration) {
+pub async fn sleep(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
 
 /// Runs a future with a timeout. Returns `None` if it does not complete in time.
-pub(crate) async fn timeout<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
+pub async fn timeout<F: Future>(limit: Duration, future: F) -> Option<F::Output> {
     tokio::time::timeout(limit, future).await.ok()
 }
 
 /// Spawns a background task that drives a connection and ends with it.
-pub(crate) fn spawn<F: Future<Output = ()> + Send + 'static>(future: F) {
+pub fn spawn<F: Future<Output = ()> + Send + 'static>(future: F) {
     tokio::spawn(future);
 }
 
 /// Reads a file, or standard input for `-`, up to a limit.
-pub(crate) fn read_input(path: &str, limit: usize) -> io::Result<Vec<u8>> {
+pub fn read_input(path: &str, limit: usize) -> io::Result<Vec<u8>> {
     let mut bytes = Vec::new();
     let most = u64::try_from(limit).unwrap_or(u64::MAX).saturating_add(1);
     if path == "-" {
@@ -83,7 +83,7 @@ pub(crate) fn read_input(path: &str, limit: usize) -> io::Result<Vec<u8>> {
 
 /// Creates a file for reading and writing that only its owner can open. Fails if the file already exists. On Windows, the file
 /// gets the access rights of its directory, which are private within the user's profile.
-pub(crate) fn create_private_file(path: &Path) -> io::Result<std::fs::File> {
+pub fn create_private_file(path: &Path) -> io::Result<std::fs::File> {
     let mut options = std::fs::OpenOptions::new();
     #[cfg(unix)]
     std::os::unix::fs::OpenOptionsExt::mode(&mut options, 0o600);

@@ -5,13 +5,14 @@
 
 use std::collections::BTreeMap;
 
-use super::reply;
-use crate::domain::node::{NodeStatus, Reachability};
-use crate::domain::service::progress::{
+use swarm_domain::node::{NodeStatus, Reachability};
+use swarm_domain::service::progress::{
     DesiredReplicas, ReplicaCounts, ReplicaState, ReplicaTaskSummary, has_slot_on, slot_states,
 };
-use crate::domain::{Node, ServiceSpec, TaskState, Timestamp};
-use crate::values::units;
+use swarm_domain::{Node, ServiceSpec, TaskState, Timestamp};
+use swarm_values::units;
+
+use super::reply;
 
 /// The maximum number of a service's replicas (slots) that get their own line in the progress display.
 const MAX_DISPLAYED_SLOTS: usize = 20;
@@ -21,32 +22,32 @@ pub(crate) const BAR_STEPS: u32 = 9;
 /// The progress of a service towards its desired state: how many of its replicas (slots) have converged, and the state of
 /// each.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct ServiceProgress {
+pub struct ServiceProgress {
     /// The number of replicas (slots) in their desired state, with a running or completed task.
-    pub(crate) running: usize,
+    pub running: usize,
     /// The total number of the service's replicas (slots).
-    pub(crate) wanted: usize,
+    pub wanted: usize,
     /// The last task error of a replica that is no longer restarted, because the service's restart policy allows no more
     /// attempts.
-    pub(crate) given_up: Option<String>,
+    pub given_up: Option<String>,
     /// The progress of each replica (slot), in order; empty if there are too many to show.
-    pub(crate) slots: Vec<SlotProgress>,
+    pub slots: Vec<SlotProgress>,
 }
 
 /// The progress of one slot of a service (one replica, or one node of a global service), as shown in the progress
 /// display.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct SlotProgress {
+pub struct SlotProgress {
     /// The label of the replica's line in the progress display: its number, such as `1/3`, or its node's name for a
     /// global service.
-    pub(crate) label: String,
+    pub label: String,
     /// The state of the replica's current task in Docker's wording, such as `running`; empty if the replica has had no
     /// task yet.
-    pub(crate) state: String,
-    /// The filled length of the replica's progress bar, from 0 to [`BAR_STEPS`].
-    pub(crate) step: u32,
+    pub state: String,
+    /// The filled length of the replica's progress bar, from 0 to `BAR_STEPS`.
+    pub step: u32,
     /// The task's error, in one line.
-    pub(crate) error: String,
+    pub error: String,
 }
 
 impl ServiceProgress {
@@ -215,7 +216,7 @@ fn step(word: &str) -> u32 {
 }
 
 /// Formats a slot's progress bar, such as `running   [=====>   ]`, to fit into `columns`.
-pub(crate) fn bar(slot: &SlotProgress, columns: usize) -> String {
+pub fn bar(slot: &SlotProgress, columns: usize) -> String {
     let text = if slot.error.is_empty() { slot.state.as_str() } else { slot.error.as_str() };
     let head = format!("{}: ", slot.label);
     if slot.state.is_empty() || !slot.error.is_empty() {
@@ -230,9 +231,10 @@ pub(crate) fn bar(slot: &SlotProgress, columns: usize) -> String {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::node::Availability;
+    use swarm_domain::service::policy::RestartCondition;
+
     use super::*;
-    use crate::domain::node::Availability;
-    use crate::domain::service::policy::RestartCondition;
 
     fn service(replicas: Option<u64>) -> reply::ApiService {
         let mode = replicas.map_or_else(
@@ -304,7 +306,7 @@ mod tests {
 
     #[test]
     fn global_services_need_one_task_per_eligible_node() {
-        let ids = [1, 2, 3].map(|id| crate::domain::NodeId::from_bytes([id; 16]).to_string());
+        let ids = [1, 2, 3].map(|id| swarm_domain::NodeId::from_bytes([id; 16]).to_string());
         let [a, b, c] = &ids;
         let nodes = [node(a, "ready"), node(b, "ready"), node(c, "down")];
         // The first node has its task, the second is still to get one.
@@ -340,7 +342,7 @@ mod tests {
 
     #[test]
     fn failed_task_on_an_ineligible_node_is_ignored() {
-        let ids = [1, 2].map(|id| crate::domain::NodeId::from_bytes([id; 16]).to_string());
+        let ids = [1, 2].map(|id| swarm_domain::NodeId::from_bytes([id; 16]).to_string());
         let mut nodes = ids.each_ref().map(|id| node(id, "ready"));
         let tasks = [
             task(0, &ids[0], "running", "running", ""),

@@ -4,7 +4,7 @@ use super::engine_api::services::ServiceUpdateOptions;
 use super::{Client, reply};
 
 /// Sets a service's replica count and returns the service's ID.
-pub(crate) async fn scale(client: &Client, name: &str, count: u64) -> anyhow::Result<String> {
+pub async fn scale(client: &Client, name: &str, count: u64) -> anyhow::Result<String> {
     let mut service = client.inspect_service(name).await?;
     service.spec.set_replicas(count).map_err(anyhow::Error::msg)?;
     let _updated =
@@ -13,7 +13,7 @@ pub(crate) async fn scale(client: &Client, name: &str, count: u64) -> anyhow::Re
 }
 
 /// Runs a job now and returns the service's ID.
-pub(crate) async fn run(client: &Client, name: &str) -> anyhow::Result<String> {
+pub async fn run(client: &Client, name: &str) -> anyhow::Result<String> {
     let mut service = client.inspect_service(name).await?;
     service.spec.request_job_run().map_err(anyhow::Error::msg)?;
     let _updated =
@@ -22,7 +22,7 @@ pub(crate) async fn run(client: &Client, name: &str) -> anyhow::Result<String> {
 }
 
 /// Rolls a service back to its previous spec, and returns the service's ID and the daemon's response.
-pub(crate) async fn roll_back(
+pub async fn roll_back(
     client: &Client,
     name: &str,
 ) -> anyhow::Result<(String, reply::UpdateResponse)> {

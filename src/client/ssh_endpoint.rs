@@ -18,15 +18,16 @@ const FAILOVER_TIMEOUT_SECONDS: u32 = 5;
 
 /// The arguments of an `ssh` process that connects its standard input and output to a daemon.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct SshInvocation {
-    pub(crate) arguments: Vec<String>,
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct SshInvocation {
+    pub arguments: Vec<String>,
     /// The bytes that the remote command reads before the first request. They may contain a password.
-    pub(crate) input: Vec<u8>,
+    pub input: Vec<u8>,
 }
 
 /// One or more hosts with a daemon of the same cluster, written `ssh://host-1,ssh://host-2`.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct SshEndpoint {
+pub struct SshEndpoint {
     /// The hosts in the order in which they are tried; never empty.
     targets: Arc<[SshTarget]>,
     /// The invocation that replaces `ssh HOST swarm system dial-stdio`, if any.
@@ -41,12 +42,12 @@ impl SshEndpoint {
     }
 
     /// Creates an endpoint of one host whose daemon is reached by a custom invocation of `ssh`.
-    pub(crate) fn with_invocation(target: SshTarget, invocation: SshInvocation) -> Self {
+    pub fn with_invocation(target: SshTarget, invocation: SshInvocation) -> Self {
         Self { invocation: Some(Arc::new(invocation)), ..target.into() }
     }
 
     /// Returns the hosts in the order in which they are tried.
-    pub(crate) fn targets(&self) -> &[SshTarget] {
+    pub fn targets(&self) -> &[SshTarget] {
         &self.targets
     }
 
@@ -56,7 +57,7 @@ impl SshEndpoint {
     }
 
     /// Returns the invocation of `ssh` for one of the hosts.
-    pub(crate) fn invocation(&self, target: &SshTarget) -> SshInvocation {
+    pub fn invocation(&self, target: &SshTarget) -> SshInvocation {
         if let Some(invocation) = &self.invocation {
             return SshInvocation::clone(invocation);
         }

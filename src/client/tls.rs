@@ -14,6 +14,7 @@ use futures::stream::FuturesUnordered;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
+use swarm_values::UsageError;
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -21,10 +22,9 @@ use tokio_rustls::client::TlsStream;
 use super::address::host_and_port;
 use super::docker_config::TCP_SCHEME;
 use super::os;
-use crate::values::UsageError;
 
 /// The default port of the managers' remote API.
-pub(crate) const DEFAULT_API_PORT: u16 = 2376;
+pub const DEFAULT_API_PORT: u16 = 2376;
 /// How long a connection attempt runs alone before the next address is also tried (RFC 8305).
 const CONNECTION_ATTEMPT_DELAY: Duration = Duration::from_millis(250);
 /// The timeout for connecting to one manager, including the TLS handshake.
@@ -79,7 +79,7 @@ struct ManagerFailoverState {
 
 /// The addresses of remote managers, with the TLS configuration and credentials for them.
 #[derive(Clone)]
-pub(crate) struct TlsEndpoint {
+pub struct TlsEndpoint {
     /// The addresses of the remote managers that the client can connect to; never empty.
     managers: Arc<[ManagerAddress]>,
     selection: Arc<Mutex<ManagerFailoverState>>,
@@ -115,7 +115,7 @@ impl TlsEndpoint {
     ///
     /// # Errors
     /// Fails if an address or the header is invalid, or a file cannot be read.
-    pub(crate) fn new(
+    pub fn new(
         managers: &str,
         directory: &Path,
         authorization: Option<String>,

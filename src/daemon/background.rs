@@ -19,10 +19,10 @@ use anyhow::{Context as _, bail};
 use nix::fcntl::{Flock, FlockArg};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use swarm_env::{Env, ExponentialBackoff};
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::settings::Settings;
-use crate::env::{Env, ExponentialBackoff};
 
 /// The interval between checks of whether another daemon or supervisor has exited.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

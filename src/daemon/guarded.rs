@@ -4,12 +4,11 @@
 use std::net::Ipv6Addr;
 
 use anyhow::anyhow;
-
-use crate::domain::cluster::DATA_PATH_PORT;
-use crate::domain::network::Subnet6;
-use crate::domain::network::rule::{ProtectedDestinations, RulePeer};
-use crate::domain::service::Protocol;
-use crate::node::NODE_PORT;
+use swarm_domain::cluster::DATA_PATH_PORT;
+use swarm_domain::network::Subnet6;
+use swarm_domain::network::rule::{ProtectedDestinations, RulePeer};
+use swarm_domain::service::Protocol;
+use swarm_node::NODE_PORT;
 
 /// The addresses of cloud metadata services, which expose the host's credentials: all IPv4 link-local addresses, the
 /// addresses that Alibaba, Azure and Oracle use, and the IPv6 addresses that Amazon and Google use.

@@ -11,15 +11,15 @@ use anyhow::{Context as _, bail};
 use clap::builder::Resettable;
 use clap::{Args, CommandFactory as _, Parser};
 use serde::Deserialize;
+use swarm_domain::SpecPolicy;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::cluster_volume::spec::check_name;
+use swarm_domain::network::rule::ProtectedDestinations;
+use swarm_domain::text::duration::DurationSyntax;
+use swarm_env::disk::LogStorageFormat;
+use swarm_node::BackupSchedule;
 
 use super::guarded;
-use crate::domain::SpecPolicy;
-use crate::domain::cluster::timing::Timing;
-use crate::domain::cluster_volume::spec::check_name;
-use crate::domain::network::rule::ProtectedDestinations;
-use crate::domain::text::duration::DurationSyntax;
-use crate::env::disk::LogStorageFormat;
-use crate::node::{self, BackupSchedule};
 
 /// The port of the remote API: Docker's port for TLS.
 const API_PORT: u16 = 2376;
@@ -310,8 +310,8 @@ impl Settings {
     }
 
     /// Returns the settings that the node's components use.
-    pub(super) fn for_node(&self) -> node::NodeSettings {
-        node::NodeSettings {
+    pub(super) fn for_node(&self) -> swarm_node::NodeSettings {
+        swarm_node::NodeSettings {
             state_dir: self.state_dir.clone(),
             run_dir: self.run_dir.clone(),
             socket: self.socket.clone(),

@@ -3,11 +3,10 @@
 use std::path::Path;
 use std::time::Duration;
 
+use swarm_env::Env;
+use swarm_node::ShutdownKind;
 use tokio::process::Command;
 use tokio::signal::unix::{SignalKind, signal};
-
-use crate::env::Env;
-use crate::node::ShutdownKind;
 
 /// A directory that exists only if systemd is the init process (sd_booted(3)).
 const SYSTEMD: &str = "/run/systemd/system";

@@ -5,18 +5,17 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use tonic::{Request, Response, Status};
-
-use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
-use crate::domain::{Format, Network, NodeId, Service, ServiceId, ServiceSpec, Task, TaskState};
-use crate::env::Env;
-use crate::raft::{ProposeError, Store};
-use crate::state::{Change, Object, Precondition, Rejection, View};
-use crate::transport::peer;
-use crate::wire::node::{
+use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+use swarm_domain::{Format, Network, NodeId, Service, ServiceId, ServiceSpec, Task, TaskState};
+use swarm_env::Env;
+use swarm_raft::{ProposeError, Store};
+use swarm_state::{Change, Object, Precondition, Rejection, View};
+use swarm_transport::peer;
+use swarm_wire::node::{
     AttachReply, AttachRequest, DetachReply, DetachRequest, attachments_server,
 };
+use tonic::{Request, Response, Status};
 
 /// Timeout for a quorum read. Without a quorum, this manager uses the networks in its local state.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -278,10 +277,11 @@ impl attachments_server::Attachments for NetworkAttachments {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::Cluster;
+    use swarm_domain::task::TaskAddress;
+    use swarm_state::fixtures as fixed;
+
     use super::*;
-    use crate::domain::Cluster;
-    use crate::domain::task::TaskAddress;
-    use crate::state::fixtures as fixed;
 
     fn requested(network: &str) -> AttachmentRequest {
         AttachmentRequest { network: network.to_owned(), aliases: vec!["tool".to_owned()] }

@@ -15,15 +15,16 @@ use backlog::{AuditBacklog, AuditBacklogFiles};
 use files::AuditFiles;
 pub use files::AuditStorage;
 
+use swarm_domain::access::audit::{AuditEvent, AuditRecord};
+use swarm_domain::{NodeId, Timestamp};
+use swarm_env::{AsyncTaskScope, Env, LogThrottle};
+use swarm_leader::DialManager;
+use swarm_raft::Store;
+use swarm_state::View;
+use swarm_wire::manager::audit_client::AuditClient;
+use swarm_wire::manager::{AuditReply, AuditReport, AuditRequest, audit_server};
+
 use super::tunnels::NodeTunnels;
-use crate::domain::access::audit::{AuditEvent, AuditRecord};
-use crate::domain::{NodeId, Timestamp};
-use crate::env::{AsyncTaskScope, Env, LogThrottle};
-use crate::leader::DialManager;
-use crate::raft::Store;
-use crate::state::View;
-use crate::wire::manager::audit_client::AuditClient;
-use crate::wire::manager::{AuditReply, AuditReport, AuditRequest, audit_server};
 
 /// Minimum interval between two writes to the audit log files, so that a busy cluster writes records in batches.
 const WRITE_INTERVAL: Duration = Duration::from_millis(200);

@@ -4,14 +4,14 @@
 
 use bytes::Bytes;
 use prost::Message;
+use swarm_domain::NodeId;
+use swarm_domain::backup::name::BackupName;
+use swarm_transport::{Tunnel, TunnelError};
+use swarm_wire::node::line_request::Kind as Request;
+use swarm_wire::node::{BackupListing, BackupPage, DumpOutput, DumpRestore, LineRequest};
 
 use super::tunnels::NodeTunnels;
 use super::volumes::RestoreOptions;
-use crate::domain::NodeId;
-use crate::domain::backup::name::BackupName;
-use crate::transport::{Tunnel, TunnelError};
-use crate::wire::node::line_request::Kind as Request;
-use crate::wire::node::{BackupListing, BackupPage, DumpOutput, DumpRestore, LineRequest};
 
 /// The result of listing a backup location (a path or an S3 URL) on a node: a single file, or a list of a volume's
 /// backups.

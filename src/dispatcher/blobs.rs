@@ -15,19 +15,20 @@ use futures::{Stream, StreamExt as _, TryStreamExt as _, stream};
 use serde::de::DeserializeOwned;
 
 pub(super) use self::sources::BlobSources;
-use super::tunnels::NodeTunnels;
-use crate::domain::NodeId;
-use crate::domain::cluster_image::blob_store::{
+use swarm_domain::NodeId;
+use swarm_domain::cluster_image::blob_store::{
     BlobReceipt, BlobStoreError, BlobStoreRequest, BlobSweep, BlobSweepOutcome, BlobUpload,
     BlobUploadProgress, blob_transfer_timeout,
 };
-use crate::domain::cluster_image::{BlobDescriptor, ClusterImageReference, ContentDigest};
-use crate::domain::container::RegistryAuth;
-use crate::domain::node::Reachability;
-use crate::transport::{Tunnel, TunnelReceiver, receive_blob_frame};
-use crate::wire::node::blob_frame::Kind as Frame;
-use crate::wire::node::line_request::Kind;
-use crate::wire::node::{BlobRequest, LineRequest, NeededImage};
+use swarm_domain::cluster_image::{BlobDescriptor, ClusterImageReference, ContentDigest};
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::node::Reachability;
+use swarm_transport::{Tunnel, TunnelReceiver, receive_blob_frame};
+use swarm_wire::node::blob_frame::Kind as Frame;
+use swarm_wire::node::line_request::Kind;
+use swarm_wire::node::{BlobRequest, LineRequest, NeededImage};
+
+use super::tunnels::NodeTunnels;
 
 /// The timeout for a response for which a node reads no blob.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);

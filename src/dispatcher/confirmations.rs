@@ -6,8 +6,8 @@
 
 use std::collections::VecDeque;
 
-use crate::domain::{Position, Revision};
-use crate::env::Instant;
+use swarm_domain::{Position, Revision};
+use swarm_env::Instant;
 
 /// Maximum number of assignment messages that are tracked until the agent confirms them; beyond that, a new message
 /// replaces the newest tracked one.

@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
+use swarm_domain::NodeId;
+use swarm_domain::cluster_volume::csi::{CSI_REQUEST_TIMEOUT, CsiError, CsiRequest, CsiResponse};
+use swarm_transport::TunnelError;
+use swarm_wire::node::line_request::Kind;
+use swarm_wire::node::{CsiPluginRequest, LineRequest};
+use swarm_wire::parts::encode_json;
+
 use super::node_report::sanitize;
 use super::tunnels::NodeTunnels;
-use crate::domain::NodeId;
-use crate::domain::cluster_volume::csi::{CSI_REQUEST_TIMEOUT, CsiError, CsiRequest, CsiResponse};
-use crate::transport::TunnelError;
-use crate::wire::node::line_request::Kind;
-use crate::wire::node::{CsiPluginRequest, LineRequest};
-use crate::wire::parts::encode_json;
 
 /// The time that is added to the node's own timeout, so that its more precise error arrives first.
 const TIMEOUT_MARGIN: Duration = Duration::from_secs(5);

@@ -9,16 +9,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::Node;
+use swarm_domain::node::ManagerStatus;
+use swarm_env::{AsyncTaskScope, Clock, Env, Instant};
+use swarm_raft::Store;
+use swarm_state::assignment::AssignmentIndex;
+use swarm_state::{State, View};
+use swarm_wire::node::ManagerAddr;
 use tokio::sync::watch;
 
 use super::shared_diffs::EncodedSharedDiffs;
-use crate::domain::Node;
-use crate::domain::node::ManagerStatus;
-use crate::env::{AsyncTaskScope, Clock, Env, Instant};
-use crate::raft::Store;
-use crate::state::assignment::AssignmentIndex;
-use crate::state::{State, View};
-use crate::wire::node::ManagerAddr;
 
 /// Maximum interval between two updates of the service endpoints that are sent to all nodes. It is short enough that the
 /// removal of a task's address reaches all nodes well before the task is stopped (`Timing::drain`).

@@ -1,23 +1,23 @@
 //! Access of the fuzz tests to sessions: an agent that sends arbitrary messages.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::sync::{Arc, LazyLock};
 use std::time::Duration;
 
+use swarm_domain::cluster::CertificateAuthority;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::node::Role;
+use swarm_domain::{Cluster, ClusterId, Format, NodeId, SessionId};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_identity::{NodeIdentity, authority};
+use swarm_leader::{DialManager, GrpcLeaseTransport, LeaseSender, LeaseTable};
+use swarm_raft::Store;
+use swarm_state::{Change, Object, Precondition, View};
+use swarm_wire::node::{AgentMessage, Hello, ManagerMessage};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::{Dispatcher, DispatcherSettings, OUTBOX_CAPACITY, session, start};
-use crate::domain::cluster::CertificateAuthority;
-use crate::domain::cluster::timing::Timing;
-use crate::domain::node::Role;
-use crate::domain::{Cluster, ClusterId, Format, NodeId, SessionId};
-use crate::env::{AsyncTaskScope, Env};
-use crate::identity::{NodeIdentity, authority};
-use crate::leader::{DialManager, GrpcLeaseTransport, LeaseSender, LeaseTable};
-use crate::raft::Store;
-use crate::state::{Change, Object, Precondition, View};
-use crate::wire::node::agent_message::Kind;
-use crate::wire::node::{AgentMessage, Hello, ManagerMessage};
 
 /// How long the agent stays connected after its last message. The tests' clock is not the
 /// machine's.
@@ -27,7 +27,7 @@ const TIMEOUT: Duration = Duration::from_secs(1);
 /// Runs a whole session of a worker that sends `messages`, in a cluster with `objects`. Whatever
 /// the messages are, they may change only the worker's own node and the statuses of its own tasks.
 /// Returns the resulting state.
-pub(crate) fn session(node: NodeId, messages: Vec<AgentMessage>, objects: Vec<Object>) -> View {
+pub fn session(node: NodeId, messages: Vec<AgentMessage>, objects: Vec<Object>) -> View {
     let runtime =
         tokio::runtime::Builder::new_current_thread().enable_all().start_paused(true).build();
     runtime.unwrap().block_on(async {
@@ -49,7 +49,7 @@ pub(crate) fn session(node: NodeId, messages: Vec<AgentMessage>, objects: Vec<Ob
                 (Object::Task(was), Some(Object::Task(is))) if was.node == Some(node) => {
                     let joined = was.status.clone().join(is.status.clone());
                     assert_eq!(joined, is.status, "a status went back");
-                    let rest = |task: &crate::domain::Task| crate::domain::Task {
+                    let rest = |task: &swarm_domain::Task| swarm_domain::Task {
                         status: was.status.clone(),
                         meta: was.meta,
                         ..task.clone()
@@ -138,8 +138,12 @@ async fn talk(
 async fn timed_out_session_is_not_reported_as_closed() {
     let node = NodeId::from_bytes([4; 16]);
     let hello = Hello { description_json: b"{}".to_vec().into(), ..Hello::default() };
-    let hello =
-        AgentMessage { kind: Some(Kind::Hello(Hello { addr: vec![10, 0, 0, 1].into(), ..hello })) };
+    let hello = AgentMessage {
+        kind: Some(swarm_wire::node::agent_message::Kind::Hello(Hello {
+            addr: vec![10, 0, 0, 1].into(),
+            ..hello
+        })),
+    };
     let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
     let store = Store::in_memory(env.clone());
     let dispatcher = talk(&env, &store, &scope, node, vec![hello]).await;

@@ -3,11 +3,12 @@
 
 use std::time::Duration;
 
+use swarm_domain::node::usage::{UsageQuery, UsageReportKind};
+use swarm_env::Env;
+use swarm_leader::ServiceLoadTable;
+use swarm_raft::{Store, while_leading};
+
 use super::ClusterUsageCollector;
-use crate::domain::node::usage::{UsageQuery, UsageReportKind};
-use crate::env::Env;
-use crate::leader::ServiceLoadTable;
-use crate::raft::{Store, while_leading};
 
 /// Interval between two measurements of the nodes' resource usage. The scheduler estimates the usage of tasks that were
 /// placed after the last measurement.
@@ -15,12 +16,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_secs(15);
 
 /// While this manager is the leader, periodically records the resource usage of all nodes for the planner. Runs until the
 /// store is dropped.
-pub(crate) async fn run(
-    env: Env,
-    store: Store,
-    usage: ClusterUsageCollector,
-    loads: ServiceLoadTable,
-) {
+pub async fn run(env: Env, store: Store, usage: ClusterUsageCollector, loads: ServiceLoadTable) {
     while_leading(&store, |_| sample_hosts(&env, &usage, &loads)).await;
 }
 

@@ -8,13 +8,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::{Format, NodeId, Revision, SessionId};
+use swarm_env::{AsyncTaskScope, Env, Instant, Outcome};
+use swarm_leader::{LeaseRenewal, LeaseResponse, LeaseSender};
+use swarm_wire::node::Heartbeat;
 use tokio::sync::{Notify, watch};
-
-use crate::domain::cluster::timing::Timing;
-use crate::domain::{Format, NodeId, Revision, SessionId};
-use crate::env::{AsyncTaskScope, Env, Instant, Outcome};
-use crate::leader::{LeaseRenewal, LeaseResponse, LeaseSender};
-use crate::wire::node::Heartbeat;
 
 /// How long a closed agent session is still reported to the leader, in multiples of the node lease duration, so that a
 /// new leader also gets the report.

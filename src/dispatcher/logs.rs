@@ -14,6 +14,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::{Format, NodeId, SessionId, TaskId};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_leader::DialManager;
+use swarm_raft::Store;
+use swarm_transport::{KeyedConnectionLimiter, peer};
+use swarm_wire::node::logs_client::LogsClient;
+use swarm_wire::node::logs_server;
+use swarm_wire::node::manager_message::Kind as ToAgent;
+use swarm_wire::node::{LogMessage, LogOptions, LogRequest, LogSubscription, PublishReply};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
@@ -21,15 +30,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::tunnels::{ConnectedAgent, NodeTunnels, SendOutcome};
-use crate::domain::{Format, NodeId, SessionId, TaskId};
-use crate::env::{AsyncTaskScope, Env};
-use crate::leader::DialManager;
-use crate::raft::Store;
-use crate::transport::{KeyedConnectionLimiter, peer};
-use crate::wire::node::logs_client::LogsClient;
-use crate::wire::node::logs_server;
-use crate::wire::node::manager_message::Kind as ToAgent;
-use crate::wire::node::{LogMessage, LogOptions, LogRequest, LogSubscription, PublishReply};
 use cursor::LogCursor;
 
 /// Capacity of the queue of log lines for one client that reads logs; a slow client applies backpressure to the agents

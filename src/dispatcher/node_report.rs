@@ -3,15 +3,14 @@
 
 use std::net::IpAddr;
 
+use swarm_domain::network::nat;
+use swarm_domain::node::Description;
+use swarm_domain::node::connectivity::ConnectivityFailures;
+use swarm_domain::node::device::MAX_NODE_DEVICES;
+use swarm_domain::volume::VOLUMES_MAX;
+use swarm_domain::{Format, Node, NodeId};
+use swarm_state::Change;
 use tonic::Status;
-
-use crate::domain::network::nat;
-use crate::domain::node::Description;
-use crate::domain::node::connectivity::ConnectivityFailures;
-use crate::domain::node::device::MAX_NODE_DEVICES;
-use crate::domain::volume::VOLUMES_MAX;
-use crate::domain::{Format, Node, NodeId};
-use crate::state::Change;
 
 /// Maximum size in bytes of the node description that an agent reports.
 const MAX_DESCRIPTION_BYTES: usize = 256 << 10;

@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use swarm_domain::NodeId;
+use swarm_domain::node::pulled_images::PulledImages;
+use swarm_env::Env;
+use swarm_transport::TunnelError;
+use swarm_wire::node::line_request::Kind;
+use swarm_wire::node::{LineRequest, PulledImagesRequest};
+
 use super::tunnels::NodeTunnels;
-use crate::domain::NodeId;
-use crate::domain::node::pulled_images::PulledImages;
-use crate::env::Env;
-use crate::transport::TunnelError;
-use crate::wire::node::line_request::Kind;
-use crate::wire::node::{LineRequest, PulledImagesRequest};
 
 /// The timeout for a node's list of pulled images. The node inspects each of them.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,6 +6,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::node::Role;
+use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
+use swarm_domain::{Format, Position, Revision, SessionId, TaskId, TaskStatus};
+use swarm_env::{InjectedBug, Instant};
+use swarm_identity::NodeIdentity;
+use swarm_state::assignment::{self, Assignments, NetworkWideAssignmentDiff};
+use swarm_state::{Change, State};
+use swarm_wire::DecodeError;
+use swarm_wire::node::agent_message::Kind as FromAgent;
+use swarm_wire::node::manager_message::Kind as ToAgent;
+use swarm_wire::node::{
+    AgentMessage, Hello, Leaving, ManagerAddr, ManagerMessage, Managers, ReportAck, Settled,
+    TaskReport, Welcome,
+};
+use swarm_wire::types;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
@@ -17,21 +32,6 @@ use super::node_report::{self, MAX_TEXT_BYTES, NodeReport, sanitize};
 use super::status::StatusBatch;
 use super::trust::TrustBundleSync;
 use super::tunnels::ConnectedAgent;
-use crate::domain::node::Role;
-use crate::domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
-use crate::domain::{Format, Position, Revision, SessionId, TaskId, TaskStatus};
-use crate::env::{InjectedBug, Instant};
-use crate::identity::NodeIdentity;
-use crate::state::assignment::{self, Assignments, NetworkWideAssignmentDiff};
-use crate::state::{Change, State};
-use crate::wire::DecodeError;
-use crate::wire::node::agent_message::Kind as FromAgent;
-use crate::wire::node::manager_message::Kind as ToAgent;
-use crate::wire::node::{
-    AgentMessage, Hello, Leaving, ManagerAddr, ManagerMessage, Managers, ReportAck, Settled,
-    TaskReport, Welcome,
-};
-use crate::wire::types;
 
 mod certificates;
 mod heartbeat;

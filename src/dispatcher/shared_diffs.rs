@@ -4,9 +4,8 @@ use std::collections::VecDeque;
 use std::sync::{Mutex, PoisonError};
 
 use bytes::Bytes;
-
-use crate::state::assignment::{NetworkWideAssignments, SectionDiffCache};
-use crate::wire::assignment::encode_shared;
+use swarm_state::assignment::{NetworkWideAssignments, SectionDiffCache};
+use swarm_wire::assignment::encode_shared;
 
 /// The number of joined diffs that are kept, so that nodes in the same networks are sent the same buffer. More than one is
 /// kept, because new and lagging sessions need diffs from other starting points.

@@ -6,11 +6,10 @@
 
 use std::time::Duration;
 
+use swarm_env::{AsyncTaskScope, Env, Failpoint};
+use swarm_raft::{ProposeError, Store};
+use swarm_state::Change;
 use tokio::sync::{mpsc, watch};
-
-use crate::env::{AsyncTaskScope, Env, Failpoint};
-use crate::raft::{ProposeError, Store};
-use crate::state::Change;
 
 /// Maximum number of agents' status reports that are queued while a Raft proposal is in flight. An agent session waits
 /// when the queue is full.
@@ -105,10 +104,11 @@ mod tests {
     use std::net::IpAddr;
     use std::sync::Arc;
 
+    use swarm_domain::node::{Description, Role};
+    use swarm_domain::{Node, NodeId};
+    use swarm_state::{Object, Precondition};
+
     use super::*;
-    use crate::domain::node::{Description, Role};
-    use crate::domain::{Node, NodeId};
-    use crate::state::{Object, Precondition};
 
     #[tokio::test]
     async fn rejected_report_does_not_affect_other_reports() {

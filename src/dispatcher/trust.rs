@@ -4,11 +4,10 @@
 //! a late report of an earlier digest confirms nothing (docs/decisions.md#root-rotation).
 
 use bytes::Bytes;
-
-use crate::domain::NodeId;
-use crate::identity::{IdentityError, authority};
-use crate::state::State;
-use crate::wire::node::Trust;
+use swarm_domain::NodeId;
+use swarm_identity::{IdentityError, authority};
+use swarm_state::State;
+use swarm_wire::node::Trust;
 
 /// Tracks, for one session, which root certificates the agent should trust and has confirmed.
 #[derive(Debug, Default)]
@@ -84,10 +83,11 @@ impl TrustBundleSync {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::cluster::{Cluster, TrustBundle as Roots};
+    use swarm_domain::{ClusterId, Timestamp};
+    use swarm_state::fixtures::{node_id, small};
+
     use super::*;
-    use crate::domain::cluster::{Cluster, TrustBundle as Roots};
-    use crate::domain::{ClusterId, Timestamp};
-    use crate::state::fixtures::{node_id, small};
     use std::sync::Arc;
 
     fn rotate(state: &mut State) {

@@ -5,14 +5,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use swarm_domain::NodeId;
+use swarm_domain::node::connectivity::TunnelPortReport;
+use swarm_env::Env;
+use swarm_transport::Tunnel;
+use swarm_wire::node::line_request::Kind;
+use swarm_wire::node::{LineRequest, TunnelPortCheck};
 
 use super::tunnels::NodeTunnels;
-use crate::domain::NodeId;
-use crate::domain::node::connectivity::TunnelPortReport;
-use crate::env::Env;
-use crate::transport::Tunnel;
-use crate::wire::node::line_request::Kind;
-use crate::wire::node::{LineRequest, TunnelPortCheck};
 
 /// The timeout for a node's report on its WireGuard port connectivity check. The node sends and receives datagrams for
 /// two seconds.

@@ -15,6 +15,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use swarm_domain::access::AccessRole;
+use swarm_domain::node::{Membership, Reachability};
+use swarm_domain::{Format, NodeId, SessionId, TaskId};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_leader::DialManager;
+use swarm_raft::Store;
+use swarm_transport::{
+    MAX_GRPC_MESSAGE_BYTES, TUNNEL_QUEUE_CAPACITY, Tunnel, TunnelError, TunnelFrames, TunnelStream,
+    peer,
+};
+use swarm_wire::node::line_request::Kind;
+use swarm_wire::node::lines_client::LinesClient;
+use swarm_wire::node::manager_message::Kind as ToAgent;
+use swarm_wire::node::{
+    EngineRequest, Hello, LineCall, LineFrame, LineHead, LineRequest, ManagerMessage, TaskPort,
+    lines_server,
+};
 use tokio::io::DuplexStream;
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -22,23 +39,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::{Code, Request, Response, Status, Streaming};
 
 use super::blobs::BlobSources;
-use crate::domain::access::AccessRole;
-use crate::domain::node::{Membership, Reachability};
-use crate::domain::{Format, NodeId, SessionId, TaskId};
-use crate::env::{AsyncTaskScope, Env};
-use crate::leader::DialManager;
-use crate::raft::Store;
-use crate::transport::{
-    MAX_GRPC_MESSAGE_BYTES, TUNNEL_QUEUE_CAPACITY, Tunnel, TunnelError, TunnelFrames, TunnelStream,
-    peer,
-};
-use crate::wire::node::line_request::Kind;
-use crate::wire::node::lines_client::LinesClient;
-use crate::wire::node::manager_message::Kind as ToAgent;
-use crate::wire::node::{
-    EngineRequest, Hello, LineCall, LineFrame, LineHead, LineRequest, ManagerMessage, TaskPort,
-    lines_server,
-};
 
 /// Timeout for an agent to connect back after a tunnel request.
 const CALLBACK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -479,7 +479,7 @@ impl lines_server::Lines for NodeTunnels {
     }
 }
 
-#[cfg(test)]
+#[cfg(any(test, feature = "test-util"))]
 pub(super) mod simulated;
 #[cfg(test)]
 mod tests;

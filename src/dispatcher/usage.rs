@@ -9,20 +9,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use swarm_domain::node::usage::{NodeUsage, UsageQuery};
+use swarm_domain::{Format, NodeId};
+use swarm_env::Env;
+use swarm_leader::DialManager;
+use swarm_raft::Store;
+use swarm_wire::manager::usage_client::UsageClient;
+use swarm_wire::manager::{UsageReply, usage_server};
+use swarm_wire::node::manager_message::Kind as ToAgent;
+use swarm_wire::node::{UsageReport, UsageRequest};
+use swarm_wire::types;
 use tokio::sync::mpsc;
 use tonic::{Request, Response, Status};
 
 use super::tunnels::{NodeTunnels, SendOutcome};
-use crate::domain::node::usage::{NodeUsage, UsageQuery};
-use crate::domain::{Format, NodeId};
-use crate::env::Env;
-use crate::leader::DialManager;
-use crate::raft::Store;
-use crate::wire::manager::usage_client::UsageClient;
-use crate::wire::manager::{UsageReply, usage_server};
-use crate::wire::node::manager_message::Kind as ToAgent;
-use crate::wire::node::{UsageReport, UsageRequest};
-use crate::wire::types;
 
 /// Timeout for agents to return current usage readings. `HISTORY_TIMEOUT` applies to past readings, which agents read
 /// from disk.
@@ -189,13 +189,14 @@ impl usage_server::Usage for ClusterUsageCollector {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::node::usage::Usage;
+    use swarm_domain::{Task, TaskState, Timestamp};
+    use swarm_env::AsyncTaskScope;
+    use swarm_state::fixtures::{node, node_id, placed, service, task_id, version};
+    use swarm_state::{Change, Object, Precondition};
+
     use super::*;
-    use crate::dispatcher::fuzz::{agent, alone};
-    use crate::domain::node::usage::Usage;
-    use crate::domain::{Task, TaskState, Timestamp};
-    use crate::env::AsyncTaskScope;
-    use crate::state::fixtures::{node, node_id, placed, service, task_id, version};
-    use crate::state::{Change, Object, Precondition};
+    use crate::fuzz::{agent, alone};
 
     const LIMIT: Duration = Duration::from_secs(5);
 
@@ -211,7 +212,7 @@ mod tests {
             Object::Node(Arc::new(node(1))),
             Object::Node(Arc::new(node(2))),
             Object::Service(Arc::new(service(1, 1))),
-            Object::SpecVersion(Arc::new(version(1, 1, crate::domain::ServiceSpec::default()))),
+            Object::SpecVersion(Arc::new(version(1, 1, swarm_domain::ServiceSpec::default()))),
             task(1, 1),
             task(2, 2),
         ];

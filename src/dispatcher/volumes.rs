@@ -9,23 +9,23 @@ mod transfer;
 
 use bytes::Bytes;
 use prost::Message as _;
-use tokio::sync::mpsc;
-
-use self::relay::relay_frames;
-use super::tunnels::NodeTunnels;
-use crate::domain::container::RegistryAuth;
-use crate::domain::volume::claim::SupersededCopy;
-use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::domain::{Labels, NodeId, Timestamp};
-use crate::env::AsyncTaskScope;
-use crate::transport::{Tunnel, TunnelError, TunnelSender};
-use crate::wire::node::line_request::Kind as Request;
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::volume::claim::SupersededCopy;
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_domain::{Labels, NodeId, Timestamp};
+use swarm_env::AsyncTaskScope;
+use swarm_transport::{Tunnel, TunnelError, TunnelSender};
+use swarm_wire::node::line_request::Kind as Request;
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{
     CountedVolume, LineRequest, VolumeAdoption, VolumeArchive, VolumeBackup, VolumeCount,
     VolumeEnd, VolumeFrame, VolumeRemoval, VolumeRestore, VolumeSnapshot, VolumeSource,
     VolumeSupersession, VolumeTarget,
 };
+use tokio::sync::mpsc;
+
+use self::relay::relay_frames;
+use super::tunnels::NodeTunnels;
 
 /// Capacity of the queue of reports from the source and target nodes of a volume transfer.
 const QUEUE_CAPACITY: usize = 16;

@@ -5,10 +5,10 @@ use std::net::IpAddr;
 use super::answer::{DnsQueryDecision, Transport, decide};
 use super::upstream;
 use super::zone::Zone;
-use super::zone::tests::{ME, set};
+use super::zone::fixtures::{ME, set};
 
 /// Answers a query from a client in a cluster network, and from one outside of all networks.
-pub(crate) fn query(bytes: &[u8]) {
+pub fn query(bytes: &[u8]) {
     let zone = Zone::default().next(&set(), ME, &std::collections::BTreeMap::new());
     let client: IpAddr = [10, 1, 0, 20].into();
     let stranger: IpAddr = [203, 0, 113, 9].into();
@@ -31,7 +31,7 @@ pub(crate) fn query(bytes: &[u8]) {
 
 /// Checks a query against a supposed reply; the first byte gives the position where the reply
 /// begins.
-pub(crate) fn reply(bytes: &[u8]) {
+pub fn reply(bytes: &[u8]) {
     let Some((at, rest)) = bytes.split_first() else { return };
     let at = usize::from(*at).min(rest.len());
     let (query, reply) = rest.split_at(at);

@@ -8,7 +8,7 @@ use std::net::IpAddr;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::env::{Instant, TokenBucket, TokenBucketRate};
+use swarm_env::{Instant, TokenBucket, TokenBucketRate};
 
 /// The maximum DNS query rate of one client. It is higher than what a busy proxy without a DNS cache sends.
 const MAX_QUERIES_PER_SECOND: u32 = 2_000;

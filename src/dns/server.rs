@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use hickory_server::proto::op::ResponseCode;
+use swarm_env::{AsyncTaskScope, DnsResponseSource, Env, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
@@ -13,7 +14,6 @@ use super::answer::{DnsQueryDecision, Transport, decide, failure};
 use super::limits::{ConcurrencyLimit, RateLimiter};
 use super::upstream::UpstreamForwarder;
 use super::zone::Zone;
-use crate::env::{AsyncTaskScope, DnsResponseSource, Env, Instant};
 
 /// The most queries that wait for upstream servers, of all clients together.
 const MAX_PENDING_FORWARDS: usize = 1024;

@@ -6,10 +6,10 @@ use hickory_server::proto::rr::rdata::tsig::{TsigAlgorithm, make_tsig_record};
 use hickory_server::proto::rr::rdata::{TSIG, TXT};
 use hickory_server::proto::rr::{DNSClass, Name, RData, Record, RecordType};
 use hickory_server::proto::serialize::binary::BinEncoder;
+use swarm_domain::certificate::TsigKey;
+use swarm_env::crypto;
 
 use super::zone_client::{DnsRecordChange, TxtRecord};
-use crate::domain::certificate::TsigKey;
-use crate::env::crypto;
 
 /// The TTL of ACME challenge records, in seconds.
 const TTL: u32 = 60;

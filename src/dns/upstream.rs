@@ -9,11 +9,11 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use swarm_env::{Env, Instant, ResolverConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
 
 use super::answer::Transport;
-use crate::env::{Env, Instant, ResolverConfig};
 
 /// How long to wait for one upstream name server before also querying the next. Even with three unresponsive servers, the
 /// fourth is queried within one second, while a client waits for two seconds (`timeout:2` in the `resolv.conf` that
@@ -230,9 +230,10 @@ mod tests {
     use std::sync::Arc;
     use std::sync::atomic::{AtomicU64, Ordering};
 
+    use swarm_domain::Timestamp;
+    use swarm_env::Clock;
+
     use super::*;
-    use crate::domain::Timestamp;
-    use crate::env::Clock;
 
     #[test]
     fn only_the_reply_to_the_query_counts() {

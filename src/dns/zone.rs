@@ -22,11 +22,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use crate::domain::network::endpoint::{Endpoint, EndpointSet};
-use crate::domain::network::{DualStackSubnets, Subnet};
-use crate::domain::service::PortConfig;
-use crate::domain::task::Slot;
-use crate::domain::{AssignmentSet, NetworkId, NodeId, Table, Task, TaskId, TaskState};
+use swarm_domain::network::endpoint::{Endpoint, EndpointSet};
+use swarm_domain::network::{DualStackSubnets, Subnet};
+use swarm_domain::service::PortConfig;
+use swarm_domain::task::Slot;
+use swarm_domain::{AssignmentSet, NetworkId, NodeId, Table, Task, TaskId, TaskState};
 
 /// All names that a node resolves, by network. Cheap to clone.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -402,5 +402,7 @@ fn names_of(service: &str, endpoint: &Endpoint) -> (String, String) {
     (slot, task)
 }
 
+#[cfg(any(test, feature = "test-util"))]
+pub(super) mod fixtures;
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;

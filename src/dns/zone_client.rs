@@ -7,12 +7,12 @@ use std::time::Duration;
 
 use hickory_server::proto::op::{Edns, Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_server::proto::rr::{Name, RData, RecordType};
+use swarm_domain::certificate::TsigKey;
+use swarm_env::Env;
 
 use super::answer::Transport;
 use super::update;
 use super::upstream::{UpstreamForwarder, exchange_tcp, exchange_udp};
-use crate::domain::certificate::TsigKey;
-use crate::env::Env;
 
 /// The port of name servers.
 const PORT: u16 = 53;

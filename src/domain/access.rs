@@ -10,6 +10,7 @@ mod jwt;
 mod key;
 mod login;
 mod provider;
+mod repositories;
 mod revocation;
 mod scopes;
 mod suspension;
@@ -424,7 +425,7 @@ impl AccessSpec {
 }
 
 /// Validates an account or stack name. These names appear in commands and file names.
-pub(crate) fn check_name(field: &str, name: &str) -> Result<(), String> {
+pub fn check_name(field: &str, name: &str) -> Result<(), String> {
     let is_plain = |it: char| it.is_ascii_alphanumeric();
     let begins = name.chars().next().is_some_and(is_plain);
     let fits =

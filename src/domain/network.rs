@@ -2,7 +2,7 @@
 
 pub mod endpoint;
 pub mod nat;
-pub(crate) mod not_ready_names;
+pub mod not_ready_names;
 pub mod rule;
 pub mod traffic;
 pub mod tunnel;

@@ -1,6 +1,7 @@
 //! A node: a machine enrolled in the cluster.
 
 pub mod assignment;
+pub mod builder;
 pub mod connectivity;
 pub mod device;
 pub mod drain;

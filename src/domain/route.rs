@@ -29,7 +29,7 @@ mod table;
 mod traefik;
 mod traefik_v1;
 mod validate;
-pub(crate) mod writer;
+pub mod writer;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,13 +44,12 @@ pub use forward_auth::unrouted_auth_services;
 pub use front_spec::ProxySpec;
 pub use health_check::PoolHealthCheck;
 pub use host_owners::host_ranks;
-#[cfg(feature = "daemon")]
-pub(crate) use listener::ProxyListener;
+pub use listener::ProxyListener;
 pub use native::{ROUTE, ROUTE_PAGE, ROUTE_PORT};
 pub use owner::TraefikLabelOwner;
-pub(crate) use response_timeout::{DEFAULT_RESPONSE_TIMEOUT, write_response_timeout};
-pub(crate) use rule::pattern as checked_pattern;
-pub(crate) use settings::{TraefikEntryPoint, names_only_versions_and_ciphers};
+pub use response_timeout::{DEFAULT_RESPONSE_TIMEOUT, write_response_timeout};
+pub use rule::pattern as checked_pattern;
+pub use settings::{TraefikEntryPoint, names_only_versions_and_ciphers};
 pub use short_names::candidate_names;
 pub use table::has_routing_labels;
 pub use validate::check_route_labels;

@@ -1,24 +1,24 @@
 //! A service: its spec as the user wrote it, the versions of the spec, and its recorded state.
 
-pub(crate) mod action;
+pub mod action;
 pub mod autoscale;
 mod canary;
-pub(crate) mod changes;
+pub mod changes;
 pub mod cron;
 pub mod disruption;
 pub(super) mod ignored_settings;
-pub(crate) mod image;
+pub mod image;
 pub mod instance;
 pub mod job;
 pub mod job_times;
 pub mod mode;
 pub mod once;
-pub(crate) mod one_off;
+pub mod one_off;
 pub mod placement;
 pub mod policy;
 mod ports;
 pub mod progress;
-pub(crate) mod scale_risk;
+pub mod scale_risk;
 pub mod scaling_schedule;
 pub mod slot_command;
 pub mod stateful;
@@ -384,7 +384,7 @@ impl ServiceSpec {
     }
 
     /// The full names of the services that this service depends on.
-    pub(crate) fn dependencies(&self) -> impl Iterator<Item = &str> {
+    pub fn dependencies(&self) -> impl Iterator<Item = &str> {
         self.labels.get(DEPENDS_ON).into_iter().flat_map(|names| names.split_whitespace())
     }
 

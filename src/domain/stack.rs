@@ -5,7 +5,7 @@
 
 mod content;
 mod deploy_record;
-pub(crate) mod labels;
+pub mod labels;
 mod snapshot;
 
 pub use content::{DeployFile, MAX_DEPLOY_FILES_BYTES, StackContent, StackContentBody};

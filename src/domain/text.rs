@@ -7,5 +7,5 @@ pub mod hex;
 pub mod media_type;
 pub mod pattern;
 pub mod spelling;
-pub(crate) mod units;
+pub mod units;
 pub mod url;

@@ -56,7 +56,7 @@ fn wrong(field: impl Into<String>, reason: impl Into<String>) -> InvalidField {
 macro_rules! ensure {
     ($holds:expr, $field:expr, $reason:expr) => {
         if !$holds {
-            return Err($crate::domain::validate::wrong($field, $reason));
+            return Err($crate::validate::wrong($field, $reason));
         }
     };
 }

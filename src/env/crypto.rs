@@ -206,7 +206,7 @@ pub fn constant_time_eq(left: &[u8], right: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::env::OsEntropy;
+    use crate::OsEntropy;
 
     #[test]
     fn decryption_needs_the_same_key_and_purpose() {

@@ -320,7 +320,7 @@ mod tests {
         ] {
             let dir = tempfile::tempdir().unwrap();
             let open = |kind| {
-                crate::env::disk::tests::open_with_retries(|| {
+                crate::disk::open_with_retries(|| {
                     FileSystemStorage::new(kind).open_log(dir.path(), &|_| true)
                 })
             };

@@ -411,23 +411,22 @@ fn panic_text(panic: &(dyn std::any::Any + Send)) -> String {
     text.unwrap_or_else(|| "the database cannot be read".to_owned())
 }
 
-#[cfg(test)]
-pub(crate) mod tests {
-    use super::*;
-
-    /// Opens Raft log storage that was closed a moment ago, with retries: sled's threads release the file lock shortly
-    /// after the last handle is dropped (`raft` also waits for this at start).
-    pub(crate) fn open_with_retries<D>(
-        open: impl Fn() -> Result<D, OpenError>,
-    ) -> Result<D, OpenError> {
-        for _ in 0..500 {
-            match open() {
-                Err(OpenError::Locked) => std::thread::sleep(std::time::Duration::from_millis(10)),
-                other => return other,
-            }
+/// Opens Raft log storage that was closed a moment ago, with retries: sled's threads release the file lock shortly
+/// after the last handle is dropped (`raft` also waits for this at start).
+#[cfg(any(test, feature = "test-util"))]
+pub fn open_with_retries<D>(open: impl Fn() -> Result<D, OpenError>) -> Result<D, OpenError> {
+    for _ in 0..500 {
+        match open() {
+            Err(OpenError::Locked) => std::thread::sleep(std::time::Duration::from_millis(10)),
+            other => return other,
         }
-        open()
     }
+    open()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
 
     fn record(index: u64, part: u16) -> RaftLogRecord {
         RaftLogRecord { index, part, bytes: format!("{index}.{part}").into_bytes() }

@@ -6,8 +6,7 @@ use std::net::IpAddr;
 
 use http::Uri;
 use ipnet::IpNet;
-
-use crate::domain::text::{base64, url};
+use swarm_domain::text::{base64, url};
 
 const HTTPS_PROXY: &str = "HTTPS_PROXY";
 const HTTP_PROXY: &str = "HTTP_PROXY";

@@ -5,8 +5,8 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::domain::Timestamp;
-use crate::domain::service::time_zone::{TimeZoneDatabase, TimeZoneName, UtcOffsets};
+use swarm_domain::Timestamp;
+use swarm_domain::service::time_zone::{TimeZoneDatabase, TimeZoneName, UtcOffsets};
 
 /// The directory of the time zone database, unless the variable `TZDIR` names another.
 const DEFAULT_DIRECTORY: &str = "/usr/share/zoneinfo";
@@ -87,8 +87,9 @@ fn read_zone(directory: &Path, name: &str, since: jiff::Timestamp) -> Option<Utc
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::service::cron::CronSchedule;
+
     use super::*;
-    use crate::domain::service::cron::CronSchedule;
 
     const JULY_2026: Timestamp = Timestamp(1_782_864_000_000_000_000);
 

@@ -1,9 +1,10 @@
 //! The alarm for suspended access, and warnings about keys that expire soon.
 
+use swarm_domain::Timestamp;
+use swarm_domain::access::{AccessSpec, Account};
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::Timestamp;
-use crate::domain::access::{AccessSpec, Account};
-use crate::state::State;
 
 fn access(state: &State) -> Option<&AccessSpec> {
     state.cluster.as_ref()?.spec.access.as_ref()
@@ -46,9 +47,10 @@ pub(super) fn expiry_warnings(
 mod tests {
     use std::sync::Arc;
 
+    use swarm_domain::access::{AccessKey, KeyKind};
+    use swarm_state::fixtures::{cluster, small};
+
     use super::*;
-    use crate::domain::access::{AccessKey, KeyKind};
-    use crate::state::fixtures::{cluster, small};
 
     const DAY: u64 = 24 * 3_600 * 1_000_000_000;
 

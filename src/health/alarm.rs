@@ -4,11 +4,12 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::node::{Node, Reachability, Role};
+use swarm_domain::{NodeId, Timestamp};
+use swarm_state::State;
+
 use super::facts::{CertificateValidity, HealthInputs, NodeLifecyclePhase, name_of};
 use super::nodes::is_voter;
-use crate::domain::node::{Node, Reachability, Role};
-use crate::domain::{NodeId, Timestamp};
-use crate::state::State;
 
 /// How far a node's clock may lag behind the latest timestamp in the replicated state. The limit is well below the hour
 /// by which certificates are backdated, and more than a machine without time synchronisation drifts in weeks.
@@ -144,7 +145,8 @@ names! {
     GitDeployFailed = "git-deploy-failed", Warning, 0;
     /// The leader cannot read a followed git repository. The delay allows for a restart of the git server.
     GitUnreachable = "git-unreachable", Warning, 60;
-    /// A stack no longer follows its git repository, because the cluster was restored or the owner has lost the right to it.
+    /// Deployments from a stack's git repository are suspended: the cluster was restored, or the account that set them up
+    /// is disabled, removed or no longer permitted to deploy the stack from that repository.
     GitSuspended = "git-suspended", Warning, 0;
     /// The standby copy of a volume (a regularly refreshed copy on another node) is out of date.
     CopyOld = "copy-old", Warning, 0;

@@ -1,9 +1,10 @@
 //! The service that an alarm is about, which decides whether accounts with a role for one stack see the alarm.
 
+use swarm_domain::ServiceId;
+use swarm_domain::cluster::alert::AlertSubject;
+use swarm_state::State;
+
 use super::{Alarm, AlarmName};
-use crate::domain::ServiceId;
-use crate::domain::cluster::alert::AlertSubject;
-use crate::state::State;
 
 impl Alarm {
     /// Returns the service that the alarm is about; `None` if it is about a node, the cluster or several services.

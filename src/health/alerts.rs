@@ -9,16 +9,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::sync::Arc;
 
+use swarm_domain::cluster::alert::{Alert, AlertKey, AlertMetric, AlertSubject, FiringAlert};
+use swarm_domain::node::Reachability;
+use swarm_domain::node::usage::NodeUsage;
+use swarm_domain::service::autoscale::{Autoscale, ServiceUsage};
+use swarm_domain::{Cluster, Node, NodeId, Service, ServiceId, Timestamp};
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
 use super::reported;
 use super::services::{crash_loop, service_health};
-use crate::domain::cluster::alert::{Alert, AlertKey, AlertMetric, AlertSubject, FiringAlert};
-use crate::domain::node::Reachability;
-use crate::domain::node::usage::NodeUsage;
-use crate::domain::service::autoscale::{Autoscale, ServiceUsage};
-use crate::domain::{Cluster, Node, NodeId, Service, ServiceId, Timestamp};
-use crate::state::State;
 
 /// The maximum number of alerts that fire at a time; more would add no information.
 const MAX_FIRING: usize = 200;
@@ -284,11 +285,12 @@ pub(super) fn alarms(cluster: &Cluster) -> Vec<Alarm> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::node::usage::{Disk, Usage};
+    use swarm_domain::{Nanos, TaskState};
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{commit, node, node_id, placed, put, service_id, small};
+
     use super::*;
-    use crate::domain::node::usage::{Disk, Usage};
-    use crate::domain::{Nanos, TaskState};
-    use crate::state::Precondition;
-    use crate::state::fixtures::{commit, node, node_id, placed, put, service_id, small};
 
     const MINUTE: u64 = 60_000_000_000;
 

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
+use swarm_domain::node::Reachability;
+use swarm_domain::node::connectivity::{BackendFailure, BackendFailureCause};
+use swarm_domain::{Node, Service, Task};
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::node::Reachability;
-use crate::domain::node::connectivity::{BackendFailure, BackendFailureCause};
-use crate::domain::{Node, Service, Task};
-use crate::state::State;
 
 /// The running tasks of a service to which the reverse proxy cannot deliver requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -118,10 +119,11 @@ pub(super) fn hint(state: &State, service: &Service) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::TaskState;
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{commit, node, placed, put, small, task_id};
+
     use super::*;
-    use crate::domain::TaskState;
-    use crate::state::Precondition;
-    use crate::state::fixtures::{commit, node, placed, put, small, task_id};
 
     /// Returns the alarm and the hint for a service with one task on each of two nodes. `reports` holds, for each node,
     /// whether its task's failure is lasting; `None` if the node reports nothing.

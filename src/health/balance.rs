@@ -1,9 +1,10 @@
 //! Finds services whose tasks are spread unevenly although other nodes have capacity. Running tasks are not moved by
 //! default, so a node that comes back stays empty.
 
+use swarm_domain::Service;
+use swarm_state::State;
+
 use super::facts::name_of;
-use crate::domain::Service;
-use crate::state::State;
 
 /// Returns advice for the health report if rebalancing would spread a service's tasks more evenly over the nodes.
 pub(super) fn uneven(state: &State, service: &Service) -> Option<String> {

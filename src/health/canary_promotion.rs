@@ -1,13 +1,14 @@
 //! Decides when a promoted canary can be removed: it serves until its primary service runs the canary's version.
 
+use swarm_domain::service::UpdateState;
+use swarm_domain::{ServiceId, ServiceSpec};
+use swarm_state::State;
+
 use super::services::service_health;
-use crate::domain::service::UpdateState;
-use crate::domain::{ServiceId, ServiceSpec};
-use crate::state::State;
 
 /// How far the update of a service to its canary's version has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CanaryPromotion {
+pub enum CanaryPromotion {
     /// The service's tasks are being replaced.
     InProgress,
     /// All tasks of the service run the canary's version.
@@ -18,7 +19,7 @@ pub(crate) enum CanaryPromotion {
 
 impl CanaryPromotion {
     /// Returns how far the update of the service `primary` to the version of the service `canary` has come.
-    pub(crate) fn of(state: &State, primary: ServiceId, canary: ServiceId) -> Self {
+    pub fn of(state: &State, primary: ServiceId, canary: ServiceId) -> Self {
         let find = |id| {
             let service = state.service(id).filter(|service| !service.removing)?;
             Some((service, state.current_spec(service)?))
@@ -50,7 +51,7 @@ impl CanaryPromotion {
 }
 
 /// Whether two specs have the same task template, apart from registry credentials and forced restarts.
-pub(crate) fn runs_same_version(one: &ServiceSpec, other: &ServiceSpec) -> bool {
+pub fn runs_same_version(one: &ServiceSpec, other: &ServiceSpec) -> bool {
     let template = |spec: &ServiceSpec| {
         let mut template = spec.task_template.settled();
         template.container_spec.pull_options = None;

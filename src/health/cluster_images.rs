@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::cluster_image::ClusterImage;
+use swarm_domain::cluster_image::reference::CLUSTER_REGISTRY;
+use swarm_domain::labels::IMAGE_STORE;
+use swarm_state::State;
+use swarm_state::image_replication::ImageHolderPolicy;
+use swarm_state::image_retention::ClusterImageUser;
+
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::cluster_image::ClusterImage;
-use crate::domain::cluster_image::reference::CLUSTER_REGISTRY;
-use crate::domain::labels::IMAGE_STORE;
-use crate::state::State;
-use crate::state::image_replication::ImageHolderPolicy;
-use crate::state::image_retention::ClusterImageUser;
 
 /// The maximum number of repositories that an alarm lists by name.
 const MAX_LISTED_REPOSITORIES: usize = 5;
@@ -86,8 +87,9 @@ fn single_copy_alarm(repositories: &BTreeSet<&str>) -> Option<Alarm> {
 mod tests {
     use std::sync::Arc;
 
+    use swarm_state::fixtures::{cluster_image, image_nodes};
+
     use super::*;
-    use crate::state::fixtures::{cluster_image, image_nodes};
 
     fn raised(nodes: u8, holders: &[u8], tags: &[&str]) -> Vec<(AlarmName, String)> {
         let mut state = image_nodes(nodes);

@@ -1,9 +1,10 @@
 //! The alarms for cluster volumes that are stuck, and for CSI plugins that do not respond.
 
+use swarm_domain::node::Reachability;
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
-use crate::domain::node::Reachability;
-use crate::state::State;
 
 /// Returns the alarms of all cluster volumes and CSI plugins.
 pub(crate) fn alarms(state: &State) -> Vec<Alarm> {

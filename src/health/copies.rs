@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use swarm_domain::backup::plan::BackupPlan;
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::volume::{BackupState, short_duration, volume_name};
+use swarm_domain::{Task, TaskState, Timestamp};
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
-use crate::domain::backup::plan::BackupPlan;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::volume::{BackupState, short_duration, volume_name};
-use crate::domain::{Task, TaskState, Timestamp};
-use crate::state::State;
 
 /// Returns one alarm for each volume without a recent backup, and one for each volume whose standby copy on another node
 /// is out of date.
@@ -73,12 +74,13 @@ fn describe_time(at: Timestamp) -> String {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::ServiceSpec;
+    use swarm_domain::node::Description;
+    use swarm_domain::volume::ReportedVolume;
+    use swarm_state::fixtures::{commit, create, node, placed, small, version};
+    use swarm_state::{Change, Precondition};
+
     use super::*;
-    use crate::domain::ServiceSpec;
-    use crate::domain::node::Description;
-    use crate::domain::volume::ReportedVolume;
-    use crate::state::fixtures::{commit, create, node, placed, small, version};
-    use crate::state::{Change, Precondition};
 
     #[test]
     fn failed_or_overdue_backup_raises_an_alarm_with_the_reason() {

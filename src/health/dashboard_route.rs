@@ -1,11 +1,12 @@
 //! Finds the nodes whose reverse proxies cannot serve the published dashboard.
 
+use swarm_domain::node::Reachability;
+use swarm_domain::route::RouteDiagnostic;
+use swarm_domain::route::dashboard::DASHBOARD_SERVICE;
+use swarm_domain::{Format, Node};
+use swarm_state::State;
+
 use super::name_of;
-use crate::domain::node::Reachability;
-use crate::domain::route::RouteDiagnostic;
-use crate::domain::route::dashboard::DASHBOARD_SERVICE;
-use crate::domain::{Format, Node};
-use crate::state::State;
 
 /// Returns a note, shown with the list of routes, for each node that is up but does not serve the published dashboard.
 /// The notes disable the route if no node serves it.

@@ -4,19 +4,20 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use swarm_domain::backup::plan::BackupPlan;
+use swarm_domain::service::progress::has_slot_on;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::claim::VolumeExistenceCertainty;
+use swarm_domain::volume::copy::InactiveVolumeCopyKind;
+use swarm_domain::volume::{VolumeNodeUnavailableReason, volume_name};
+use swarm_domain::{Node, NodeId, ServiceSpec, Task, TaskState, Timestamp, VolumeClaim};
+use swarm_state::State;
+use swarm_state::data::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
+use swarm_state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
+use swarm_state::data::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError};
+use swarm_state::data::placer::VolumePlacementResolver;
+
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::backup::plan::BackupPlan;
-use crate::domain::service::progress::has_slot_on;
-use crate::domain::task::Slot;
-use crate::domain::volume::claim::VolumeExistenceCertainty;
-use crate::domain::volume::copy::InactiveVolumeCopyKind;
-use crate::domain::volume::{VolumeNodeUnavailableReason, volume_name};
-use crate::domain::{Node, NodeId, ServiceSpec, Task, TaskState, Timestamp, VolumeClaim};
-use crate::state::State;
-use crate::state::data::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
-use crate::state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
-use crate::state::data::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError};
-use crate::state::data::placer::VolumePlacementResolver;
 
 /// Returns one alarm for each service that cannot start because its volume is unavailable or missing.
 pub(super) fn alarms(state: &State) -> Vec<Alarm> {

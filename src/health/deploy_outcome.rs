@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use swarm_domain::service::UpdateState;
+use swarm_domain::service::policy::UpdatePolicy;
+use swarm_domain::service::progress::ReplicaState;
+use swarm_domain::service::versions::ServiceVersionHealth;
+use swarm_domain::stack::labels::LABEL_HOOK;
+use swarm_domain::stack::{DeployRecord, DeploySource};
+use swarm_domain::{Service, ServiceSpec, TaskState, Timestamp};
+use swarm_state::State;
+
 use super::progress::progress_with_slots;
 use super::services::{service_health, stuck_update};
-use crate::domain::service::UpdateState;
-use crate::domain::service::policy::UpdatePolicy;
-use crate::domain::service::progress::ReplicaState;
-use crate::domain::service::versions::ServiceVersionHealth;
-use crate::domain::stack::labels::LABEL_HOOK;
-use crate::domain::stack::{DeployRecord, DeploySource};
-use crate::domain::{Service, ServiceSpec, TaskState, Timestamp};
-use crate::state::State;
 
 /// The time after which a deployment has failed if tasks of a service fail and none of them has ever served.
 const NEVER_SERVED_TIMEOUT: Duration = Duration::from_secs(2 * 60);

@@ -3,10 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use crate::domain::node::Node;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::{Format, NodeId, Timestamp};
-use crate::state::State;
+use swarm_domain::node::Node;
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::{Format, NodeId, Timestamp};
+use swarm_state::State;
 
 /// A snapshot of everything that this node's health checks evaluate.
 #[derive(Clone, Copy, Debug)]

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swarm_domain::{Timestamp, VolumeClaim};
+use swarm_state::State;
+use swarm_state::data::copies::CurrentVolumeCopy;
+use swarm_state::data::failover::{FailoverGroup, FailoverObstacle};
+
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::{Timestamp, VolumeClaim};
-use crate::state::State;
-use crate::state::data::copies::CurrentVolumeCopy;
-use crate::state::data::failover::{FailoverGroup, FailoverObstacle};
 
 /// How long the alarm about a failover lasts. `volume ls` and the audit log show the failover afterwards, too.
 const FAILED_OVER_ALARM_DURATION: Duration = Duration::from_secs(15 * 60);

@@ -1,11 +1,12 @@
 //! The alarms for stacks that follow a git repository.
 
+use swarm_domain::git_source::{GitPauseReason, GitSource};
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::git_source::{GitPauseReason, GitSource};
-use crate::state::State;
 
 /// Returns the alarms of all git sources.
-pub(crate) fn alarms(state: &State) -> impl Iterator<Item = Alarm> {
+pub fn alarms(state: &State) -> impl Iterator<Item = Alarm> {
     state.git_sources.values().filter_map(|source| {
         let (name, text) = condition(state, source)?;
         Some(Alarm { name, subject: source.stack.clone(), text })

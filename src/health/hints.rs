@@ -1,8 +1,8 @@
 //! Hints: advice about a service that does not make the swarm unhealthy. A service can have several.
 
-use crate::domain::Service;
-use crate::domain::service::UpdateState;
-use crate::state::State;
+use swarm_domain::Service;
+use swarm_domain::service::UpdateState;
+use swarm_state::State;
 
 /// The category of a hint (advice in the health report). The report limits the number of hints per category, so that a
 /// frequent one does not hide the others.
@@ -46,12 +46,13 @@ fn stopped_slots(service: &Service) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::node::LocalImage;
+    use swarm_domain::service::Mode;
+    use swarm_domain::{ServiceSpec, TaskState};
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{commit, node, placed, put, service, small, version};
+
     use super::*;
-    use crate::domain::node::LocalImage;
-    use crate::domain::service::Mode;
-    use crate::domain::{ServiceSpec, TaskState};
-    use crate::state::Precondition;
-    use crate::state::fixtures::{commit, node, placed, put, service, small, version};
 
     #[test]
     fn differing_images_do_not_hide_uneven_tasks() {

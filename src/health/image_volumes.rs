@@ -1,10 +1,11 @@
 //! Detects services that write to an anonymous volume because their image declares a `VOLUME`, based on what the nodes
 //! report about the images.
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::volume::image_volume::ImageVolumes;
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::ServiceSpec;
-use crate::domain::volume::image_volume::ImageVolumes;
-use crate::state::State;
 
 /// Returns the `VOLUME` paths that the images of a service spec declare, as reported by the nodes.
 #[must_use]

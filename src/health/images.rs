@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_domain::node::{LocalImage, Reachability};
+use swarm_domain::{Node, Service, ServiceSpec};
+use swarm_state::State;
+
 use super::facts::name_of;
-use crate::domain::node::{LocalImage, Reachability};
-use crate::domain::{Node, Service, ServiceSpec};
-use crate::state::State;
 
 /// The number of hex digits in a short image ID.
 const ID_DIGITS: usize = 12;
@@ -74,16 +75,17 @@ pub(super) fn newer_image_hint(state: &State, service: &Service) -> Option<Strin
 
 #[cfg(test)]
 mod tests {
+    use swarm_state::fixtures::{commit, node, put, small, version};
+    use swarm_state::{Precondition, State};
+
     use super::*;
-    use crate::state::fixtures::{commit, node, put, small, version};
-    use crate::state::{Precondition, State};
 
     /// A service with the image `app:1`, and nodes with these images of that name.
     fn state(images: &[(u8, &str, bool)]) -> State {
         let mut state = small();
         let mut spec = ServiceSpec::default();
         "app:1".clone_into(&mut spec.task_template.container_spec.image);
-        let service = crate::state::fixtures::service(1, 2);
+        let service = swarm_state::fixtures::service(1, 2);
         let mut changes =
             vec![put(service, Precondition::Any), put(version(1, 2, spec), Precondition::Absent)];
         for (number, id, is_outdated) in images {

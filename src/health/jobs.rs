@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use swarm_domain::service::job::JobSchedule;
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::{Service, Timestamp};
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::service::job::JobSchedule;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::{Service, Timestamp};
-use crate::state::State;
 
 /// The time after its scheduled start at which a cron job run that has not started counts as overdue.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -67,12 +68,13 @@ pub(super) fn problem(
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::service::job::{CronJobHistory, CronJobRun, LABEL_SCHEDULE};
+    use swarm_domain::service::mode::Mode;
+    use swarm_domain::{Cluster, Format, ServiceId, ServiceSpec};
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{cluster, commit, create, put, small};
+
     use super::*;
-    use crate::domain::service::job::{CronJobHistory, CronJobRun, LABEL_SCHEDULE};
-    use crate::domain::service::mode::Mode;
-    use crate::domain::{Cluster, Format, ServiceId, ServiceSpec};
-    use crate::state::Precondition;
-    use crate::state::fixtures::{cluster, commit, create, put, small};
 
     const MINUTE: u64 = 60_000_000_000;
 

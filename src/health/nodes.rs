@@ -3,14 +3,15 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swarm_domain::Timestamp;
+use swarm_domain::cluster::alert::AlertSubject;
+use swarm_domain::node::{Membership, Node, Reachability};
+
 use super::alarm::{Alarm, AlarmName, local_alarms};
 use super::facts::{HealthInputs, name_of};
 use super::reported;
 use super::tracker::RaisedAlarm;
 use super::tunnels::connectivity_alarm;
-use crate::domain::Timestamp;
-use crate::domain::cluster::alert::AlertSubject;
-use crate::domain::node::{Membership, Node, Reachability};
 
 /// How long the alarm for a node that returned with an expired certificate stays active.
 const NODE_RETURNED_ALARM_TTL: Duration = Duration::from_secs(24 * 3600);

@@ -2,12 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::node::Reachability;
+use swarm_domain::node::connectivity::{OverlayTransport, TunnelPortReport, abbreviated_list};
+use swarm_domain::{Node, NodeId};
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
-use crate::domain::node::Reachability;
-use crate::domain::node::connectivity::{OverlayTransport, TunnelPortReport, abbreviated_list};
-use crate::domain::{Node, NodeId};
-use crate::state::State;
 
 /// Returns one alarm for each UDP port on which nodes get no response from each other. Nodes that are down or cannot set
 /// up their network have their own alarms.
@@ -112,10 +113,11 @@ pub fn tunnel_port_obstacle(
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::node::connectivity::OverlayPath;
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{commit, node, node_id, put, small};
+
     use super::*;
-    use crate::domain::node::connectivity::OverlayPath;
-    use crate::state::Precondition;
-    use crate::state::fixtures::{commit, node, node_id, put, small};
 
     /// Returns the alarms of a cluster in which `n1` and a changed `n2` get no response from each other.
     fn alarms_with(change: impl Fn(&mut Node)) -> Vec<Alarm> {

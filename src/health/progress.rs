@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::service::progress::{
+use swarm_domain::service::progress::{
     DesiredReplicas, ReplicaCounts, ReplicaState, ReplicaTaskSummary, has_slot_on, slot_states,
 };
-use crate::domain::task::Slot;
-use crate::domain::{Service, Task, TaskState};
-use crate::state::State;
+use swarm_domain::task::Slot;
+use swarm_domain::{Service, Task, TaskState};
+use swarm_state::State;
 
 /// Returns a service's progress: how many tasks are desired, running and completed.
 #[must_use]

@@ -3,10 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::container::registry::{display_name, is_auth_error, registry_of};
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
 use super::services::service_health;
-use crate::domain::container::registry::{display_name, is_auth_error, registry_of};
-use crate::state::State;
 
 /// Returns an alarm for each registry that denies image pulls for services with missing tasks.
 pub(super) fn alarms(state: &State) -> Vec<Alarm> {
@@ -39,10 +40,11 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::{ServiceSpec, TaskState, TaskStatus};
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{commit, placed, put, service, small, version};
+
     use super::*;
-    use crate::domain::{ServiceSpec, TaskState, TaskStatus};
-    use crate::state::Precondition;
-    use crate::state::fixtures::{commit, placed, put, service, small, version};
 
     #[test]
     fn expired_password_raises_an_alarm_that_lists_the_services() {

@@ -3,17 +3,18 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_domain::cluster::FormerManager;
+use swarm_domain::node::{Availability, Membership, Node, Reachability};
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::{Format, NodeId, RaftId, ServiceId, Timestamp};
+use swarm_state::State;
+
 use super::facts::{HealthInputs, NodeLifecyclePhase, name_of};
 use super::hints::{self, StatusHintKind};
 use super::route_findings::RouteDiagnostics;
 use super::services::{ServiceHealth, problem, service_health};
 use super::tracker::RaisedAlarm;
 use super::tunnels::encryption;
-use crate::domain::cluster::FormerManager;
-use crate::domain::node::{Availability, Membership, Node, Reachability};
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::{Format, NodeId, RaftId, ServiceId, Timestamp};
-use crate::state::State;
 
 /// The maximum number of services that the report lists by name; the others are only counted.
 const MAX_LISTED_SERVICES: usize = 10;

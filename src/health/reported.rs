@@ -1,9 +1,10 @@
 //! Alarms that only the affected node can detect. The node publishes them to all managers in its node description.
 
+use swarm_domain::Node;
+use swarm_domain::node::{Reachability, ReportedAlarm};
+
 use super::alarm::{Alarm, AlarmName, local_alarms};
 use super::facts::{HealthInputs, name_of};
-use crate::domain::Node;
-use crate::domain::node::{Reachability, ReportedAlarm};
 
 /// The alarms that a node reports to the managers: they endanger data, routes or the node's membership, and cannot be
 /// derived from the replicated state.
@@ -47,12 +48,13 @@ pub(super) fn of_node(node: &Node) -> impl Iterator<Item = Alarm> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::Timestamp;
+    use swarm_state::fixtures::{commit, node, node_id, put, small};
+    use swarm_state::{Precondition, State};
+
     use super::*;
-    use crate::domain::Timestamp;
-    use crate::health::alerts::{AlertEvaluator, UsageSample};
-    use crate::health::{DataDiskFreeSpace, LocalNodeStatus, alarms};
-    use crate::state::fixtures::{commit, node, node_id, put, small};
-    use crate::state::{Precondition, State};
+    use crate::alerts::{AlertEvaluator, UsageSample};
+    use crate::{DataDiskFreeSpace, LocalNodeStatus, alarms};
 
     /// A cluster whose worker `n2` has reported the alarms of these facts.
     fn reported_by_worker(local: &LocalNodeStatus, reachability: Reachability) -> State {

@@ -2,10 +2,11 @@
 
 use std::cell::OnceCell;
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::route::{RouteConflict, RouteConflictKind, has_routing_labels};
+use swarm_state::State;
+
 use super::{Alarm, AlarmName};
-use crate::domain::ServiceSpec;
-use crate::domain::route::{RouteConflict, RouteConflictKind, has_routing_labels};
-use crate::state::State;
 
 /// Produces warnings about routes that are not served because their host name belongs to another stack or is outside the
 /// stack's domains. It computes the route table at most once.

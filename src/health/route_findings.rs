@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::domain::Timestamp;
-use crate::domain::certificate::{CertificateProgress, is_private_host_name};
-use crate::domain::route::has_routing_labels;
-use crate::state::State;
+use swarm_domain::Timestamp;
+use swarm_domain::certificate::{CertificateProgress, is_private_host_name};
+use swarm_domain::route::has_routing_labels;
+use swarm_state::State;
 
 /// What is wrong with the routes of one service.
 #[derive(Debug, Default)]
@@ -63,11 +63,12 @@ impl RouteDiagnostics {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::ServiceSpec;
+    use swarm_domain::route::ROUTE;
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{commit, put, service, small, version};
+
     use super::*;
-    use crate::domain::ServiceSpec;
-    use crate::domain::route::ROUTE;
-    use crate::state::Precondition;
-    use crate::state::fixtures::{commit, put, service, small, version};
 
     fn hints(labels: &[(&str, &str)]) -> Vec<String> {
         let labels = labels.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned()));

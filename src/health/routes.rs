@@ -1,13 +1,14 @@
 //! The status of the reverse proxy's routes: their backends, certificates and ports.
 
+use swarm_domain::Timestamp;
+use swarm_domain::certificate::{CertificateProgress, CertificateState, StoredAcmeRecordKind};
+use swarm_domain::node::Reachability;
+use swarm_domain::route::canary::Canary;
+use swarm_domain::route::dashboard::DASHBOARD_SERVICE;
+use swarm_domain::route::{ROUTE_PAGE, Route, RouteDiagnostic, candidate_names};
+use swarm_state::State;
+
 use super::{Alarm, AlarmName};
-use crate::domain::Timestamp;
-use crate::domain::certificate::{CertificateProgress, CertificateState, StoredAcmeRecordKind};
-use crate::domain::node::Reachability;
-use crate::domain::route::canary::Canary;
-use crate::domain::route::dashboard::DASHBOARD_SERVICE;
-use crate::domain::route::{ROUTE_PAGE, Route, RouteDiagnostic, candidate_names};
-use crate::state::State;
 
 /// A reverse proxy route with the status of its backends and its certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]

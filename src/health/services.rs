@@ -4,13 +4,14 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::service::UpdateState;
+use swarm_domain::service::instance::InstanceHealth;
+use swarm_domain::service::progress::{ReplicaCounts, ReplicaState};
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::{Service, Task, TaskState, Timestamp};
+use swarm_state::State;
+
 use super::progress::progress_with_slots;
-use crate::domain::service::UpdateState;
-use crate::domain::service::instance::InstanceHealth;
-use crate::domain::service::progress::{ReplicaCounts, ReplicaState};
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::{Service, Task, TaskState, Timestamp};
-use crate::state::State;
 
 /// A new task that is not running after this time counts as blocking its update; pulling large
 /// images takes a while.

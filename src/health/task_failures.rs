@@ -2,16 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::task::Slot;
-use crate::domain::{Service, Task, TaskState, Timestamp};
-use crate::state::State;
+use swarm_domain::task::Slot;
+use swarm_domain::{Service, Task, TaskState, Timestamp};
+use swarm_state::State;
 
 /// Returns the ended tasks that explain why slots of a service do not work now: at most one for each slot, newest first.
-pub(crate) fn current_failures<'a>(
-    state: &'a State,
-    service: &Service,
-    now: Timestamp,
-) -> Vec<&'a Task> {
+pub fn current_failures<'a>(state: &'a State, service: &Service, now: Timestamp) -> Vec<&'a Task> {
     let mut slots: BTreeMap<Slot, Vec<&Task>> = BTreeMap::new();
     for task in state.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove) {
         slots.entry(task.slot).or_default().push(task);

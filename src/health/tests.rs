@@ -2,22 +2,23 @@
 
 use std::net::SocketAddr;
 
+use swarm_domain::cluster::{CertificateAuthority, RootRotation, TrustBundle};
+use swarm_domain::node::{ManagerStatus, Membership, Reachability, Role};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::service::policy::{RestartCondition, RestartPolicy};
+use swarm_domain::service::progress::ReplicaCounts;
+use swarm_domain::service::{Mode, TaskTemplate, UpdateState, UpdateStatus};
+use swarm_domain::{
+    Cluster, Format, Node, RaftId, Service, ServiceSpec, Task, TaskState, TaskStatus, Timestamp,
+};
+use swarm_state::fixtures::{
+    commit, node, node_id, placed, put, service, service_id, small, task, version,
+};
+use swarm_state::{Precondition, State};
+
 use super::report::{DataFormatUpgrade, DataFormatUpgradeBlocker};
 use super::services::service_health;
 use super::*;
-use crate::domain::cluster::{CertificateAuthority, RootRotation, TrustBundle};
-use crate::domain::node::{ManagerStatus, Membership, Reachability, Role};
-use crate::domain::secret::Sensitive;
-use crate::domain::service::policy::{RestartCondition, RestartPolicy};
-use crate::domain::service::progress::ReplicaCounts;
-use crate::domain::service::{Mode, TaskTemplate, UpdateState, UpdateStatus};
-use crate::domain::{
-    Cluster, Format, Node, RaftId, Service, ServiceSpec, Task, TaskState, TaskStatus, Timestamp,
-};
-use crate::state::fixtures::{
-    commit, node, node_id, placed, put, service, service_id, small, task, version,
-};
-use crate::state::{Precondition, State};
 
 fn at(seconds: u64) -> Timestamp {
     Timestamp(seconds * 1_000_000_000)
@@ -524,7 +525,7 @@ fn unevenly_spread_tasks_are_a_hint_not_a_problem() {
 #[test]
 fn crash_looping_service_is_unhealthy_even_while_running() {
     let mut state = managers();
-    let restarts = crate::domain::task::CrashLoopState { count: 5, since: Timestamp(0) };
+    let restarts = swarm_domain::task::CrashLoopState { count: 5, since: Timestamp(0) };
     let task = Task { restarts, ..placed(1, 1, 1, TaskState::Running) };
     commit(&mut state, vec![put(task, Precondition::Any)]).0.unwrap();
     let local = healthy_status();

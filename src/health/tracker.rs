@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::Timestamp;
+
 use super::alarm::{Alarm, AlarmName};
-use crate::domain::Timestamp;
 
 /// An alarm that has been raised, with the time at which its condition began.
 #[derive(Clone, Debug, PartialEq, Eq)]

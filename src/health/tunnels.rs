@@ -1,11 +1,12 @@
 //! The status of encrypted networks, for the health report and alarms.
 
+use swarm_domain::Node;
+use swarm_domain::network::tunnel::WireGuardBackend;
+use swarm_domain::node::Membership;
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
-use crate::domain::Node;
-use crate::domain::network::tunnel::WireGuardBackend;
-use crate::domain::node::Membership;
-use crate::state::State;
 
 /// Describes how many networks are encrypted, and by which WireGuard implementation; `None` if no network is encrypted.
 pub(super) fn encryption(state: &State) -> Option<String> {

@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_domain::backup::plan::BackupPlan;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty};
+use swarm_domain::volume::copy::InactiveVolumeCopyKind;
+use swarm_domain::volume::{ReportedVolume, VolumeNodeUnavailableReason, volume_name};
+use swarm_domain::{NodeId, TaskState, Timestamp, VolumeClaim};
+use swarm_state::State;
+
 use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
-use crate::domain::backup::plan::BackupPlan;
-use crate::domain::task::Slot;
-use crate::domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty};
-use crate::domain::volume::copy::InactiveVolumeCopyKind;
-use crate::domain::volume::{ReportedVolume, VolumeNodeUnavailableReason, volume_name};
-use crate::domain::{NodeId, TaskState, Timestamp, VolumeClaim};
-use crate::state::State;
 
 /// A volume on a node, with its owners and its state, as `swarm volume ls` lists it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,10 +1,11 @@
 //! Detects services that publish port 80 or 443 and so receive the traffic meant for reverse proxy routes.
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::route::dashboard::DASHBOARD_SERVICE;
+use swarm_domain::route::{ROUTE, Route, RouteDiagnostic};
+use swarm_state::State;
+
 use super::{Alarm, AlarmName};
-use crate::domain::ServiceSpec;
-use crate::domain::route::dashboard::DASHBOARD_SERVICE;
-use crate::domain::route::{ROUTE, Route, RouteDiagnostic};
-use crate::state::State;
 
 const WEB_PORTS: [u16; 2] = [80, 443];
 

@@ -12,13 +12,13 @@ use rcgen::{
 };
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use swarm_domain::cluster::{CertificateAuthority, RootRotation};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{Cluster, ClusterId, NodeId, Timestamp};
+use swarm_env::crypto;
 use time::OffsetDateTime;
 
 use super::{Certificate, IdentityError, NodeIdentity, node_id_of, role_name};
-use crate::domain::cluster::{CertificateAuthority, RootRotation};
-use crate::domain::secret::Sensitive;
-use crate::domain::{Cluster, ClusterId, NodeId, Timestamp};
-use crate::env::crypto;
 
 /// Minimum validity period of a node certificate, the same as in Docker.
 pub const MIN_VALIDITY: Duration = Duration::from_secs(3600);

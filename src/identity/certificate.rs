@@ -5,14 +5,14 @@ use std::fmt;
 use rcgen::{CertificateParams, DistinguishedName, KeyPair, PublicKeyData};
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
+use swarm_domain::node::Role;
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{NodeId, Timestamp};
+use swarm_env::crypto;
 use x509_parser::prelude::{FromDer, X509Certificate, X509Name};
 use x509_parser::x509::AttributeTypeAndValue;
 
 use super::{IdentityError, NodeIdentity, role_name};
-use crate::domain::node::Role;
-use crate::domain::secret::Sensitive;
-use crate::domain::{NodeId, Timestamp};
-use crate::env::crypto;
 
 /// A node's private key (ECDSA P-256). Each certificate gets a new one.
 pub struct NodeKey {

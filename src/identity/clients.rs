@@ -15,16 +15,16 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
 use rustls::{DigitallySignedStruct, Error, ServerConfig, SignatureScheme};
+use swarm_domain::cluster::CertificateAuthority;
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{ClusterId, Timestamp};
+use swarm_env::Clock;
 
 use super::IdentityError;
 use super::authority::{
     CLOCK_SKEW_ALLOWANCE, ROOT_VALIDITY, certificates, date, earlier, failed, issuer,
 };
 use super::tls::{ServerTls, provider, roots, time};
-use crate::domain::cluster::CertificateAuthority;
-use crate::domain::secret::Sensitive;
-use crate::domain::{ClusterId, Timestamp};
-use crate::env::Clock;
 
 /// Validity of a manager's server certificate; managers replace it long before it expires.
 const SERVER_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);

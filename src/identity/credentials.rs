@@ -7,15 +7,16 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarm_domain::cluster::CertificateAuthority;
+use swarm_domain::node::Role;
+use swarm_domain::secret::Sensitive;
+use swarm_domain::text::base64;
+use swarm_domain::{Cluster, ClusterId, NodeId, Timestamp};
+use swarm_env::crypto::EncryptionKey;
+use swarm_env::{Clock, OsEntropy, files};
+
 use super::authority::{self, IssuedCertificate};
 use super::{Certificate, Identity, IdentityError, NodeIdentity, NodeKey};
-use crate::domain::cluster::CertificateAuthority;
-use crate::domain::node::Role;
-use crate::domain::secret::Sensitive;
-use crate::domain::text::base64;
-use crate::domain::{Cluster, ClusterId, NodeId, Timestamp};
-use crate::env::crypto::EncryptionKey;
-use crate::env::{Clock, OsEntropy, files};
 
 const END_CERTIFICATE: &str = "-----END CERTIFICATE-----";
 /// The line in the credentials file between the node's certificates and the trusted root certificates. It is written only

@@ -1,7 +1,7 @@
 //! The roles that may call each RPC: one table, checked before any handler runs. An RPC that the
 //! table lacks is refused; a test compares the table with the descriptors of `proto/`.
 
-use crate::domain::node::Role;
+use swarm_domain::node::Role;
 
 /// The kind of caller that is authorized to call an RPC.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,15 +6,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use rustls::{ClientConnection, ServerConnection};
+use swarm_domain::Cluster;
+use swarm_domain::cluster::{CertificateAuthority, TrustBundle};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::text::base64;
+use swarm_env::crypto::EncryptionKey;
+use swarm_env::{Clock, Env};
+use swarm_state::fixtures;
 
 use super::*;
-use crate::domain::Cluster;
-use crate::domain::cluster::{CertificateAuthority, TrustBundle};
-use crate::domain::secret::Sensitive;
-use crate::domain::text::base64;
-use crate::env::crypto::EncryptionKey;
-use crate::env::{Clock, Env};
-use crate::state::fixtures;
 
 fn clock() -> Arc<dyn Clock> {
     Env::system().clock

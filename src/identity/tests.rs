@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use rustls::CertificateError;
 use rustls::pki_types::UnixTime;
+use swarm_domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{Cluster, Meta, NetworkId};
+use swarm_env::{Clock, Env};
 
 use super::*;
-use crate::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
-use crate::domain::secret::Sensitive;
-use crate::domain::{Cluster, Meta, NetworkId};
-use crate::env::{Clock, Env};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 const NOW: Timestamp = Timestamp(1_800_000_000_000_000_000);
@@ -30,9 +30,9 @@ fn cluster(number: u8) -> Cluster {
         firing: Vec::new(),
         default_network: NetworkId::from_bytes([1; 16]),
         data_path_port: 4789,
-        format: crate::domain::Format::FIRST,
-        autolock: crate::domain::Autolock::default(),
-        trust: crate::domain::cluster::TrustBundle::default(),
+        format: swarm_domain::Format::FIRST,
+        autolock: swarm_domain::Autolock::default(),
+        trust: swarm_domain::cluster::TrustBundle::default(),
     }
 }
 
@@ -215,7 +215,7 @@ fn credentials_are_stored_in_one_private_file() {
 
 #[test]
 fn encrypted_private_key_needs_its_encryption_key() {
-    use crate::env::crypto::EncryptionKey;
+    use swarm_env::crypto::EncryptionKey;
     let cluster = cluster(1);
     let dir = tempfile::tempdir().unwrap();
     let store = CertificateDir::new(dir.path());

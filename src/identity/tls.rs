@@ -20,11 +20,11 @@ use rustls::{
     AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, InvalidMessage,
     RootCertStore, ServerConfig, SignatureScheme,
 };
+use swarm_domain::Timestamp;
+use swarm_env::Clock;
 use tokio::sync::watch;
 
 use super::{Certificate, Credentials, IdentityError};
-use crate::domain::Timestamp;
-use crate::env::Clock;
 
 /// The server name that clients of managers expect: only managers' certificates have it.
 pub const MANAGER_NAME: &str = "swarm-manager";

@@ -4,10 +4,11 @@
 //! secret is an HMAC of role and generation under the cluster's token key, so tokens can be shown
 //! again, and a new generation replaces them (docs/decisions.md#node-ids).
 
+use swarm_domain::Cluster;
+use swarm_domain::node::Role;
+use swarm_env::crypto;
+
 use super::authority;
-use crate::domain::Cluster;
-use crate::domain::node::Role;
-use crate::env::crypto;
 
 const PREFIX: &str = "SWMTKN-1-";
 /// Length of the root certificate's digest in a join token, in base-36 characters: 36^50 > 2^256.

@@ -6,9 +6,9 @@
 
 use std::net::IpAddr;
 
-use crate::domain::cluster::timing::Timing;
-use crate::env::Env;
-use crate::raft::RaftMembershipStatus;
+use swarm_domain::cluster::timing::Timing;
+use swarm_env::Env;
+use swarm_raft::RaftMembershipStatus;
 
 /// Tracks whether this manager's address in the Raft configuration is still assigned to this host.
 #[derive(Clone, Copy, Debug)]

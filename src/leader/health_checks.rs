@@ -11,15 +11,14 @@ use std::net::SocketAddrV4;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use tokio::sync::Notify;
-
-use crate::domain::ServiceId;
-use crate::domain::service::instance::{
+use swarm_domain::ServiceId;
+use swarm_domain::service::instance::{
     CheckResult, ExternalInstance, ExternalInstanceHealthCheck, InstanceHealthCheckReport,
 };
-use crate::env::{AsyncTaskScope, Env, Instant};
-use crate::raft::{Store, while_leading};
-use crate::state::State;
+use swarm_env::{AsyncTaskScope, Env, Instant};
+use swarm_raft::{Store, while_leading};
+use swarm_state::State;
+use tokio::sync::Notify;
 
 /// How often the leader looks for due health checks of service instances outside the cluster.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -186,11 +185,12 @@ impl ExternalInstanceHealthChecks {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::container::Healthcheck;
+    use swarm_domain::service::instance::Registration;
+    use swarm_domain::{Format, Service, Timestamp};
+    use swarm_state::fixtures::{commit, create, service_id, small};
+
     use super::*;
-    use crate::domain::container::Healthcheck;
-    use crate::domain::service::instance::Registration;
-    use crate::domain::{Format, Service, Timestamp};
-    use crate::state::fixtures::{commit, create, service_id, small};
 
     #[test]
     fn only_changes_are_reported_and_a_single_failure_is_ignored() {

@@ -5,19 +5,19 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use swarm_domain::{Format, NodeId, Revision, SessionId};
+use swarm_env::{Clock, Env};
+use swarm_raft::Store;
+use swarm_transport::{
+    RequestQueue, RequestStream, ResponseStream, StreamingOrUnaryRpcClient, serve_requests,
+};
+use swarm_wire::manager::leases_client::LeasesClient;
+use swarm_wire::manager::leases_server::{self, LeasesServer};
+use swarm_wire::manager::{Lease as WireLease, LeaseBatch, LeaseReply};
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status, Streaming};
 
 use super::leases::{LeaseRenewal, LeaseResponse, LeaseTable};
-use crate::domain::{Format, NodeId, Revision, SessionId};
-use crate::env::{Clock, Env};
-use crate::raft::Store;
-use crate::transport::{
-    RequestQueue, RequestStream, ResponseStream, StreamingOrUnaryRpcClient, serve_requests,
-};
-use crate::wire::manager::leases_client::LeasesClient;
-use crate::wire::manager::leases_server::{self, LeasesServer};
-use crate::wire::manager::{Lease as WireLease, LeaseBatch, LeaseReply};
 
 /// How long the leader may take to acknowledge a batch of lease renewals.
 const BATCH_TIMEOUT: Duration = Duration::from_millis(500);

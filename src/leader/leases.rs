@@ -10,11 +10,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarm_domain::{Format, NodeId, Revision, SessionId};
+use swarm_env::Instant;
+use swarm_raft::Leadership;
 use tokio::sync::Notify;
-
-use crate::domain::{Format, NodeId, Revision, SessionId};
-use crate::env::Instant;
-use crate::raft::Leadership;
 
 /// Number of session takeovers after which the leader concludes that two agents share one node identity. A takeover is a
 /// new session that replaces a live one, and counts if it is within `TAKEOVER_WINDOW` of the previous one. Two such

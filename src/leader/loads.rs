@@ -7,14 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use swarm_domain::node::usage::Usage;
+use swarm_domain::service::autoscale::{Autoscale, ServiceUsage, scale_down_window as low_since};
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::{NodeId, ServiceId, Timestamp};
+use swarm_env::Instant;
+use swarm_state::State;
 use tokio::sync::Notify;
-
-use crate::domain::node::usage::Usage;
-use crate::domain::service::autoscale::{Autoscale, ServiceUsage, scale_down_window as low_since};
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::{NodeId, ServiceId, Timestamp};
-use crate::env::Instant;
-use crate::state::State;
 
 /// The last measured load of an autoscaled service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -117,15 +116,16 @@ impl ServiceLoadTable {
 mod tests {
     use std::time::Duration;
 
+    use swarm_domain::{Service, ServiceSpec};
+    use swarm_state::fixtures::{commit, create, service, service_id, small, version};
+
     use super::*;
-    use crate::domain::{Service, ServiceSpec};
-    use crate::state::fixtures::{commit, create, service, service_id, small, version};
 
     #[test]
     fn low_load_period_resets_when_more_tasks_are_needed() {
         let mut state = small();
         let policy = Autoscale { cpu: Some(100), ..Autoscale::up_to(9) };
-        let mode = crate::domain::service::Mode::Replicated { replicas: Some(4) };
+        let mode = swarm_domain::service::Mode::Replicated { replicas: Some(4) };
         let spec = ServiceSpec { mode, ..ServiceSpec::default() };
         let scaled = Service { autoscale: Some(policy), ..service(2, 1) };
         commit(&mut state, vec![create(scaled), create(version(2, 1, spec))]).0.unwrap();

@@ -8,14 +8,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::{NodeId, ServiceId, Timestamp};
+use swarm_env::Instant;
+use swarm_planner::{LeaderObservations, NodeLivenessLease, ServiceResourceLoad};
+
 use super::address::LeaderAddress;
 use super::leases::LeaseEntry;
 use super::loads::ServiceLoadEntry;
-use crate::domain::cluster::timing::Timing;
-use crate::domain::{NodeId, ServiceId, Timestamp};
-use crate::env::Instant;
-use crate::planner::{self, LeaderObservations, NodeLivenessLease, ServiceResourceLoad};
-use crate::raft;
 
 /// Builds the planner's inputs during one leadership term. It converts between this host's monotonic clock and cluster
 /// time, the leader-assigned timestamps of the replicated state.
@@ -88,7 +88,7 @@ impl PlannerInputBuilder {
         now: Instant,
         seed: [u8; 32],
         leases: &BTreeMap<NodeId, LeaseEntry>,
-        members: raft::RaftMembershipStatus,
+        members: swarm_raft::RaftMembershipStatus,
     ) -> LeaderObservations {
         let leases = leases
             .iter()
@@ -111,7 +111,7 @@ impl PlannerInputBuilder {
             reachable_since: self.time_of(self.reachable_since),
             moved_at: self.moved_at.map_or_else(Timestamp::default, |at| self.time_of(at)),
             leases,
-            raft: planner::RaftMembers {
+            raft: swarm_planner::RaftMembers {
                 voters: members.voters,
                 learners: members.learners,
                 addrs: members.addrs.into_iter().map(|(id, (_, addr))| (id, addr)).collect(),
@@ -142,9 +142,10 @@ impl PlannerInputBuilder {
 mod tests {
     use std::time::Duration;
 
+    use swarm_domain::{Format, Revision, SessionId};
+
     use super::*;
-    use crate::domain::{Format, Revision, SessionId};
-    use crate::leader::leases::{LeaseRenewal, LeaseTable};
+    use crate::leases::{LeaseRenewal, LeaseTable};
 
     #[test]
     fn small_wall_clock_steps_do_not_age_leases() {
@@ -174,7 +175,7 @@ mod tests {
                 now,
                 [0; 32],
                 &table.snapshot(),
-                raft::RaftMembershipStatus::default(),
+                swarm_raft::RaftMembershipStatus::default(),
             );
             assert_eq!(observed.now, proposed);
             assert_eq!(
@@ -194,7 +195,7 @@ mod tests {
         let mut term = PlannerInputBuilder::new(Timestamp(0), second(10), Timing::default());
         let mut since = |now: u64, is_held: bool| {
             term.record_address(second(now), LeaderAddress { addr: None, is_held });
-            let group = raft::RaftMembershipStatus::default();
+            let group = swarm_raft::RaftMembershipStatus::default();
             let observed = term.observed(second(now), [0; 32], &BTreeMap::new(), group);
             observed.reachable_since.0 / 1_000_000_000
         };

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::domain::Timestamp;
-use crate::planner::ObjectsToReplan;
-use crate::state::ObjectKey;
+use swarm_domain::Timestamp;
+use swarm_planner::ObjectsToReplan;
+use swarm_state::ObjectKey;
 
 /// The times at which the planner must examine objects again. They are kept only in the leader's memory: at the start of
 /// a leadership term, the planner examines all objects and derives every timer from the state.

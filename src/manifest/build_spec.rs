@@ -4,47 +4,49 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
-use crate::domain::cluster_image::ImagePlatform;
+use swarm_domain::cluster_image::ImagePlatform;
 
 /// The settings of one image build. Equal settings give the same image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct BuildSpec {
-    pub(crate) context: BuildContext,
-    pub(crate) dockerfile: DockerfileSource,
+pub struct BuildSpec {
+    /// The source of the files that the build can read.
+    pub context: BuildContext,
+    /// Where the Dockerfile comes from.
+    pub dockerfile: DockerfileSource,
     /// The values of the Dockerfile's `ARG` variables.
-    pub(crate) args: BTreeMap<String, String>,
+    pub args: BTreeMap<String, String>,
     /// The stage of the Dockerfile to build; `None` for the last one.
-    pub(crate) target: Option<String>,
+    pub target: Option<String>,
     /// The secrets that `RUN --mount=type=secret` can use, by their IDs.
-    pub(crate) secrets: BTreeMap<String, BuildSecret>,
+    pub secrets: BTreeMap<String, BuildSecret>,
     /// The SSH keys that `RUN --mount=type=ssh` can use, by their IDs: the path of a key or socket, or `None` for the user's
     /// SSH agent.
-    pub(crate) ssh: BTreeMap<String, Option<String>>,
+    pub ssh: BTreeMap<String, Option<String>>,
     /// Further contexts that the Dockerfile can name.
-    pub(crate) additional_contexts: BTreeMap<String, BuildContext>,
+    pub additional_contexts: BTreeMap<String, BuildContext>,
     /// The platforms to build for; empty for those of the nodes.
-    pub(crate) platforms: Vec<ImagePlatform>,
+    pub platforms: Vec<ImagePlatform>,
     /// The labels of the image.
-    pub(crate) labels: BTreeMap<String, String>,
+    pub labels: BTreeMap<String, String>,
     /// The network of the `RUN` instructions, such as `host`.
-    pub(crate) network: Option<String>,
+    pub network: Option<String>,
     /// Whether to build without the cache.
-    pub(crate) no_cache: bool,
+    pub no_cache: bool,
     /// Whether to pull the base images even if the builder has them.
-    pub(crate) pull: bool,
+    pub pull: bool,
     /// The images or other sources of cached layers.
-    pub(crate) cache_from: Vec<String>,
+    pub cache_from: Vec<String>,
     /// Additional entries of `/etc/hosts` during the build, as `NAME:ADDRESS`.
-    pub(crate) extra_hosts: Vec<String>,
+    pub extra_hosts: Vec<String>,
     /// The size of `/dev/shm` during the build, such as `2gb`.
-    pub(crate) shm_size: Option<String>,
+    pub shm_size: Option<String>,
     /// The reasons why this build cannot run. They are errors only if the image is built rather than pulled.
-    pub(crate) obstacles: Vec<String>,
+    pub obstacles: Vec<String>,
 }
 
 /// A set of files that a build can read.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum BuildContext {
+pub enum BuildContext {
     /// An absolute path on the client's machine.
     Directory(PathBuf),
     /// A URL that the builder fetches, such as that of a Git repository, or `docker-image://NAME`.
@@ -68,7 +70,7 @@ impl fmt::Display for BuildContext {
 
 /// Where the Dockerfile of a build comes from.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) enum DockerfileSource {
+pub enum DockerfileSource {
     /// The file `Dockerfile` in the context.
     #[default]
     Default,
@@ -80,10 +82,10 @@ pub(crate) enum DockerfileSource {
 
 /// A secret that a build can read, and that does not end up in the image.
 #[derive(Clone, PartialEq, Eq)]
-pub(crate) struct BuildSecret {
-    pub(crate) data: Vec<u8>,
+pub struct BuildSecret {
+    pub data: Vec<u8>,
     /// The file that the content was read from, if any.
-    pub(crate) file: Option<PathBuf>,
+    pub file: Option<PathBuf>,
 }
 
 impl fmt::Debug for BuildSecret {

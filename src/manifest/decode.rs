@@ -29,7 +29,7 @@ pub(crate) fn text(bytes: &[u8]) -> Result<String, String> {
 ///
 /// # Errors
 /// Returns a message if the file is not valid text.
-pub(crate) fn text_of_any_size(bytes: &[u8]) -> Result<String, String> {
+pub fn text_of_any_size(bytes: &[u8]) -> Result<String, String> {
     match bytes {
         [0xef, 0xbb, 0xbf, rest @ ..] => utf8(rest),
         [0xff, 0xfe, rest @ ..] => utf16(rest, u16::from_le_bytes),

@@ -6,7 +6,7 @@ use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
-pub(crate) use crate::yaml::SourcePosition;
+pub(crate) use swarm_yaml::SourcePosition;
 
 /// The maximum number of errors that are shown.
 const MAX_SHOWN_ERRORS: usize = 10;
@@ -22,10 +22,13 @@ pub(crate) struct Diagnostic {
 
 /// An error or warning with the name of its file and its line, if it is about one.
 #[derive(Clone, Debug)]
-pub(crate) struct LocatedMessage {
-    pub(crate) text: String,
-    pub(crate) file: Option<String>,
-    pub(crate) line: Option<usize>,
+pub struct LocatedMessage {
+    /// The message, without its location.
+    pub text: String,
+    /// The file's name; `None` if the message has no source position.
+    pub file: Option<String>,
+    /// The line in `file`, counted from 1.
+    pub line: Option<usize>,
 }
 
 /// The interpolation of one variable in a Compose file.
@@ -42,7 +45,7 @@ pub(super) struct VariableUse {
 /// Collects the errors and warnings about stack files, with the files' text. Reading continues after an error, so that
 /// the user sees all errors at once.
 #[derive(Debug, Default)]
-pub(crate) struct Diagnostics {
+pub struct Diagnostics {
     files: RefCell<Vec<(String, String)>>,
     errors: RefCell<Vec<Diagnostic>>,
     warnings: RefCell<Vec<Diagnostic>>,
@@ -136,7 +139,7 @@ impl Diagnostics {
     ///
     /// # Errors
     /// Returns all errors, each with its source line and a caret.
-    pub(crate) fn finish(&self) -> anyhow::Result<Vec<String>> {
+    pub fn finish(&self) -> anyhow::Result<Vec<String>> {
         let errors = self.errors.borrow();
         if errors.is_empty() {
             let mut warnings: Vec<String> =
@@ -173,7 +176,7 @@ impl Diagnostics {
     ///
     /// # Errors
     /// Fails if there is any warning or ignored key.
-    pub(crate) fn deny_warnings(&self) -> anyhow::Result<()> {
+    pub fn deny_warnings(&self) -> anyhow::Result<()> {
         let warnings = self.all_warnings();
         if warnings.is_empty() { Ok(()) } else { anyhow::bail!("{}", self.render_all(&warnings)) }
     }

@@ -41,7 +41,7 @@ impl FieldReads {
 
 /// Calls a function with a client environment that reads from the directory of the sample stack files for tests.
 fn with_samples<T>(run: impl FnOnce(&ClientEnvironment<'_>) -> T) -> T {
-    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/manifests");
+    let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../tests/manifests");
     let read = |path: &Path, _: usize| std::fs::read(dir.join(path));
     let variable = |name: &str| (name == "TOKEN").then(|| "secret".to_owned());
     run(&ClientEnvironment { read: &read, variable: &variable, dir: &dir })

@@ -7,9 +7,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
 
+use swarm_domain::text::spelling::is_misspelling;
+
 use super::diagnostics::{Diagnostics, SourcePosition};
 use super::tree::{Map, MappingEntry, YamlNode, YamlValue};
-use crate::domain::text::spelling::is_misspelling;
 
 /// A typed reader for the fields of a YAML mapping, which records the keys that were read.
 #[derive(Debug)]

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::labels::extensions;
+use swarm_domain::network::rule::{NetworkRule, add_rules_to_labels};
+use swarm_domain::text::spelling::is_misspelling;
+
 use super::StackService;
 use super::fields::YamlMappingReader;
-use crate::domain::labels::extensions;
-use crate::domain::network::rule::{NetworkRule, add_rules_to_labels};
-use crate::domain::text::spelling::is_misspelling;
 
 /// The top-level keys of a stack file that hold network policy rules, each with its action: `allow` or `deny`.
 pub(super) const FIELDS: [(&str, &str); 2] =

@@ -5,22 +5,22 @@ use std::path::{Path, PathBuf};
 
 /// A file or directory that a Compose file names by a relative path.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct RelativePath {
+pub struct RelativePath {
     /// The absolute path on the machine that reads the Compose file.
-    pub(crate) local: PathBuf,
+    pub local: PathBuf,
     /// The path from the directory of the first Compose file, such as `./site`. It is the same on every machine.
-    pub(crate) name: String,
+    pub name: String,
 }
 
 /// A bind mount whose source is a relative path in the Compose file.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct RelativeMount {
+pub struct RelativeMount {
     /// The sidecar or init container that has the mount; empty for the main container.
-    pub(crate) auxiliary: String,
+    pub auxiliary: String,
     /// The path of the mount in the container.
-    pub(crate) target: String,
+    pub target: String,
     /// The source of the mount.
-    pub(crate) path: RelativePath,
+    pub path: RelativePath,
 }
 
 impl RelativePath {

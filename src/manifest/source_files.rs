@@ -3,17 +3,18 @@
 use std::collections::BTreeSet;
 use std::path::Path;
 
+use swarm_domain::secret::masking::HIDDEN;
+use swarm_domain::stack::DeployFile;
+
 use super::tree::{YamlNode, YamlValue};
 use super::{Diagnostics, render, yaml};
-use crate::domain::secret::masking::HIDDEN;
-use crate::domain::stack::DeployFile;
 
 /// The first line of a stored file that held the values of secrets.
 const MASKED_HEADER: &str = "# Reformatted, because the values of secrets are hidden.\n";
 
 /// Returns the Compose files and manifests that were read, before interpolation, with paths relative to `dir`. Env files
 /// and the files of secrets and configs are not among them.
-pub(crate) fn source_files(log: &Diagnostics, dir: &Path) -> Vec<DeployFile> {
+pub fn source_files(log: &Diagnostics, dir: &Path) -> Vec<DeployFile> {
     let mut files: Vec<DeployFile> = Vec::new();
     for (name, text) in log.files() {
         let name = Path::new(&name)

@@ -4,10 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use swarm_domain::Labels;
+
 use super::diagnostics::SourcePosition;
 use super::tree::{YamlNode, YamlValue};
 use super::{ClientEnvironment, Diagnostics, Stack, decode, yaml};
-use crate::domain::Labels;
 
 const MIDDLEWARE_LABEL_PREFIX: &str = "traefik.http.middlewares.";
 const TLS_OPTIONS_LABEL_PREFIX: &str = "traefik.tls.options.";
@@ -16,12 +17,7 @@ const MAX_DEPTH: usize = 8;
 
 /// Reads the middlewares and TLS options in the Traefik configuration file at `path`, and adds them as labels to the
 /// services that refer to them.
-pub(crate) fn define(
-    stack: &mut Stack,
-    path: &Path,
-    outside: &ClientEnvironment<'_>,
-    log: &Diagnostics,
-) {
+pub fn define(stack: &mut Stack, path: &Path, outside: &ClientEnvironment<'_>, log: &Diagnostics) {
     let shown = path.display().to_string();
     if path.extension().is_some_and(|it| it.eq_ignore_ascii_case("toml")) {
         let text = format!(

@@ -2,10 +2,9 @@
 //! as a relative path.
 
 use super::RelativePath;
-use crate::yaml;
-pub(crate) use crate::yaml::YamlMergeMode;
+pub(crate) use swarm_yaml::YamlMergeMode;
 
-pub(crate) type YamlNode = yaml::YamlNode<RelativePath>;
-pub(crate) type YamlValue = yaml::YamlValue<RelativePath>;
-pub(crate) type Map = yaml::Map<RelativePath>;
-pub(crate) type MappingEntry = yaml::MappingEntry<RelativePath>;
+pub(crate) type YamlNode = swarm_yaml::YamlNode<RelativePath>;
+pub(crate) type YamlValue = swarm_yaml::YamlValue<RelativePath>;
+pub(crate) type Map = swarm_yaml::Map<RelativePath>;
+pub(crate) type MappingEntry = swarm_yaml::MappingEntry<RelativePath>;

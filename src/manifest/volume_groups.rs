@@ -10,7 +10,7 @@ use super::StackService;
 
 /// Adds the label `swarm.data.group` to each service that shares volumes with other services. When the service is first
 /// scheduled, the label makes the scheduler also take the volumes of those other services into account.
-pub(crate) fn label(services: &mut BTreeMap<String, StackService>) {
+pub fn label(services: &mut BTreeMap<String, StackService>) {
     if !services.values().flat_map(|it| it.depends_on.values()).any(|it| it.is_awaited()) {
         return;
     }

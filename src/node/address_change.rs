@@ -8,14 +8,14 @@
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
+use swarm_api::NodeControlError;
+use swarm_domain::NodeId;
+use swarm_env::{AsyncTaskScope, Instant, LogThrottle};
+
 use super::address::{self, AdvertisedInterface};
 use super::manager::ManagerStartMode;
 use super::membership::{NodeHandle, RunningNode};
 use super::worker::RunningWorker;
-use crate::api::NodeControlError;
-use crate::domain::NodeId;
-use crate::env::{AsyncTaskScope, Instant, LogThrottle};
-use crate::transport;
 
 /// The interval of checks of the host's addresses.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
@@ -134,7 +134,7 @@ impl NodeHandle {
         let invalid = |error: &dyn std::fmt::Display| NodeControlError::Invalid(error.to_string());
         let mut found = Vec::new();
         for text in managers {
-            found.extend(transport::resolve(text).await.map_err(|error| invalid(&error))?);
+            found.extend(swarm_transport::resolve(text).await.map_err(|error| invalid(&error))?);
         }
         let mut slot = self.lock_running().await;
         let running = slot.as_mut().ok_or(NodeControlError::NotInSwarm)?;

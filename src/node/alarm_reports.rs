@@ -4,12 +4,13 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::node::ReportedAlarm;
+use swarm_domain::node::usage::{DataDirectoryKind, DirectoryDiskSpace, Disk};
+use swarm_env::HostInfo;
+use swarm_health::{DataDiskFreeSpace, HealthInputs};
+use swarm_raft::Store;
+
 use super::membership::NodeHandle;
-use crate::domain::node::ReportedAlarm;
-use crate::domain::node::usage::{DataDirectoryKind, DirectoryDiskSpace, Disk};
-use crate::env::HostInfo;
-use crate::health::{self, DataDiskFreeSpace, HealthInputs};
-use crate::raft::Store;
 
 /// The interval between checks of this node's alarms and disks.
 const POLL_INTERVAL: Duration = Duration::from_secs(3);
@@ -18,7 +19,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(3);
 const CHECKS_PER_TEXT_REFRESH: u64 = 20;
 
 /// Reports this node's alarms for as long as the daemon runs.
-pub(crate) async fn report(node: NodeHandle) {
+pub async fn report(node: NodeHandle) {
     let clock = &node.inner.env.clock;
     let mut reported: Vec<ReportedAlarm> = Vec::new();
     for check in 0.. {
@@ -26,7 +27,7 @@ pub(crate) async fn report(node: NodeHandle) {
         let local = node.collect_vitals().local;
         let view = node.inner.store.borrow().as_ref().map(Store::view);
         let facts = HealthInputs { now: clock.now(), local: &local, state: view.as_deref() };
-        let alarms = health::alarms_to_report(&facts);
+        let alarms = swarm_health::alarms_to_report(&facts);
         let key = |it: &ReportedAlarm| (it.name.clone(), it.subject.clone());
         if check % CHECKS_PER_TEXT_REFRESH == 0
             || alarms.iter().map(key).ne(reported.iter().map(key))
@@ -41,7 +42,7 @@ pub(crate) async fn report(node: NodeHandle) {
 
 /// Measures free disk space for as long as the daemon runs. This runs separately from the alarm reports, because a call
 /// to the container engine or a file system may hang.
-pub(crate) async fn measure_disks(node: NodeHandle) {
+pub async fn measure_disks(node: NodeHandle) {
     let inner = &node.inner;
     let mut engine_root = None;
     loop {

@@ -5,6 +5,14 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::access::AccessRole;
+use swarm_env::AsyncTaskScope;
+use swarm_reverse_proxy::DashboardConnection;
+use swarm_transport::{
+    KeyedConnectionLimiter, MAX_GRPC_MESSAGE_BYTES, TUNNEL_QUEUE_CAPACITY, TrafficClass, Tunnel,
+};
+use swarm_wire::node::lines_client::LinesClient;
+use swarm_wire::node::{LineFrame, LineHead};
 use tokio::io::DuplexStream;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -12,14 +20,6 @@ use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 use super::membership::NodeHandle;
-use crate::domain::access::AccessRole;
-use crate::env::AsyncTaskScope;
-use crate::reverse_proxy::DashboardConnection;
-use crate::transport::{
-    KeyedConnectionLimiter, MAX_GRPC_MESSAGE_BYTES, TUNNEL_QUEUE_CAPACITY, TrafficClass, Tunnel,
-};
-use crate::wire::node::lines_client::LinesClient;
-use crate::wire::node::{LineFrame, LineHead};
 
 /// How long a manager may take to accept the connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);

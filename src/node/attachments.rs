@@ -4,15 +4,15 @@
 use std::net::{Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use swarm_api::NodeControlError;
+use swarm_dispatcher::AttachError;
+use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+use swarm_transport::ManagerChannelPool;
+use swarm_wire::node::attachments_client::AttachmentsClient;
+use swarm_wire::node::{AttachRequest, DetachRequest};
 use tonic::{Code, Status};
 
 use super::membership::NodeHandle;
-use crate::api::NodeControlError;
-use crate::dispatcher::AttachError;
-use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
-use crate::transport::ManagerChannelPool;
-use crate::wire::node::attachments_client::AttachmentsClient;
-use crate::wire::node::{AttachRequest, DetachRequest};
 
 /// The timeout for attaching a standalone container to cluster networks: a manager allocates the addresses, and the node
 /// sets up the networks. The manager's own timeout is shorter.

@@ -3,8 +3,7 @@
 use std::fmt;
 
 use serde::Serialize;
-
-use crate::raft::archive;
+use swarm_raft::archive;
 
 /// The description of a backup file that has passed its verification.
 #[derive(Clone, Debug, Serialize)]

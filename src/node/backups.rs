@@ -15,15 +15,15 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
+use swarm_api::{BackupStatus, LocalNodeInfo};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{NodeId, Timestamp};
+use swarm_env::{AsyncTaskScope, Env, files};
+use swarm_raft::{Store, archive};
+use swarm_state::View;
 use tokio::sync::watch;
 
 use super::settings::BackupSchedule;
-use crate::api::{BackupStatus, LocalNodeInfo};
-use crate::domain::secret::Sensitive;
-use crate::domain::{NodeId, Timestamp};
-use crate::env::{AsyncTaskScope, Env, files};
-use crate::raft::{Store, archive};
-use crate::state::View;
 pub(super) use plan::overdue;
 use plan::{BackupScheduleAction, BackupScheduleTimes};
 

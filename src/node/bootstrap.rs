@@ -4,14 +4,14 @@
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use crate::domain::cluster::{AddressPool, CertificateAuthority, Cluster, ClusterSpec};
-use crate::domain::network::Subnet;
-use crate::domain::node::{Availability, Role};
-use crate::domain::secret::Sensitive;
-use crate::domain::{
+use swarm_domain::cluster::{AddressPool, CertificateAuthority, Cluster, ClusterSpec};
+use swarm_domain::network::Subnet;
+use swarm_domain::node::{Availability, Role};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{
     Autolock, ClusterId, Format, Meta, Network, NetworkId, Node, NodeId, SpecPolicy,
 };
-use crate::state::{Change, Object, Precondition, subnets};
+use swarm_state::{Change, Object, Precondition, subnets};
 
 /// The name of the network that tasks join if their service names none.
 pub const DEFAULT_NETWORK: &str = "swarm";
@@ -155,7 +155,7 @@ pub fn changes(
         data_path_port: bootstrap.data_path_port,
         format: Format::NEWEST,
         autolock: bootstrap.autolock,
-        trust: crate::domain::cluster::TrustBundle::default(),
+        trust: swarm_domain::cluster::TrustBundle::default(),
     };
     let network = Network::new(bootstrap.network, DEFAULT_NETWORK, FIRST_VNI, subnet);
     let mut node = Node::new(bootstrap.node, Role::Manager);

@@ -5,13 +5,12 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::select_ok;
-
-use crate::domain::{Autolock, Format, NodeId, RaftId};
-use crate::env::Env;
-use crate::transport::ManagerChannelPool;
-use crate::wire::cluster::autolock;
-use crate::wire::manager::membership_client::MembershipClient;
-use crate::wire::manager::{JoinRequest, LeaveRequest};
+use swarm_domain::{Autolock, Format, NodeId, RaftId};
+use swarm_env::Env;
+use swarm_transport::ManagerChannelPool;
+use swarm_wire::cluster::autolock;
+use swarm_wire::manager::membership_client::MembershipClient;
+use swarm_wire::manager::{JoinRequest, LeaveRequest};
 
 /// How long a manager may take to commit a change of the Raft group's membership.
 const MEMBERSHIP_TIMEOUT: Duration = Duration::from_secs(10);

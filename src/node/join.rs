@@ -3,16 +3,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use swarm_api::{JoinRequest, NodeControlError};
+use swarm_domain::{Autolock, NodeId};
+use swarm_identity::NodeIdentity;
+use swarm_raft::Store;
+use swarm_transport::{EnrollError, EnrollRequest, enroll};
+
 use super::address;
 use super::manager::ManagerStartMode;
 use super::membership::NodeHandle;
 use super::record::MembershipRecord;
 use super::worker::RunningWorker;
-use crate::api::{JoinRequest, NodeControlError};
-use crate::domain::{Autolock, NodeId};
-use crate::identity::NodeIdentity;
-use crate::raft::Store;
-use crate::transport::{self, EnrollError, EnrollRequest, enroll};
 
 /// How long `join` waits for the first agent session before it responds that the join continues in the background.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(20);
@@ -28,7 +29,7 @@ impl NodeHandle {
         let mut remotes = Vec::new();
         for text in &request.remote_addrs {
             remotes.extend(
-                transport::resolve(text)
+                swarm_transport::resolve(text)
                     .await
                     .map_err(|error| enroll_error_to_control_error(&error))?,
             );

@@ -21,11 +21,10 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context as _;
-
-use crate::domain::{Autolock, UnlockKey};
-use crate::env::crypto::{self, EncryptionKey};
-use crate::env::{Env, files};
-use crate::identity::{CertificateDir, PrivateKeyEncryptionState};
+use swarm_domain::{Autolock, UnlockKey};
+use swarm_env::crypto::{self, EncryptionKey};
+use swarm_env::{Env, files};
+use swarm_identity::{CertificateDir, PrivateKeyEncryptionState};
 
 const MAGIC: &[u8; 8] = b"swmkey1\n";
 const PLAIN: u8 = 0;

@@ -8,6 +8,15 @@ use std::net::SocketAddr;
 use std::sync::{Arc, OnceLock};
 
 use async_trait::async_trait;
+use swarm_api::{LeaveMode, LocalNodeState, NodeControlError};
+use swarm_domain::UnlockKey;
+use swarm_domain::node::Role;
+use swarm_env::AsyncTaskScope;
+use swarm_health::CertificateValidity;
+use swarm_transport::{
+    AgentSessionStreams, DirectTunnelConnector, GrpcManagerLink, LinkError, ManagerLink, Tunnel,
+};
+use swarm_wire::node::{LineFrame, LogMessage};
 use tokio::sync::mpsc;
 
 use super::keyring::UnlockError;
@@ -15,15 +24,6 @@ use super::manager::ManagerStartMode;
 use super::membership::{NodeHandle, internal, leave_result};
 use super::record::MembershipRecord;
 use super::worker::RunningWorker;
-use crate::api::{LeaveMode, LocalNodeState, NodeControlError};
-use crate::domain::UnlockKey;
-use crate::domain::node::Role;
-use crate::env::AsyncTaskScope;
-use crate::health::CertificateValidity;
-use crate::transport::{
-    AgentSessionStreams, DirectTunnelConnector, GrpcManagerLink, LinkError, ManagerLink, Tunnel,
-};
-use crate::wire::node::{LineFrame, LogMessage};
 
 /// The components that run on a manager node while autolock keeps it locked, until `swarm unlock`.
 #[derive(Debug)]

@@ -4,26 +4,26 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use async_trait::async_trait;
+use swarm_api::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};
+use swarm_dispatcher::{Dispatcher, TaskLogSelection};
+use swarm_domain::{NodeId, TaskId, Timestamp};
+use swarm_env::AsyncTaskScope;
+use swarm_wire::node as wire;
 use tokio::sync::{mpsc, watch};
-
-use crate::api::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};
-use crate::dispatcher::{Dispatcher, TaskLogSelection};
-use crate::domain::{NodeId, TaskId, Timestamp};
-use crate::env::AsyncTaskScope;
-use crate::wire::node as wire;
 
 /// The maximum number of log lines that are queued for one client.
 const QUEUE_CAPACITY: usize = 256;
 
 /// Streams task logs from this manager's dispatcher, while the node has one.
 #[derive(Debug)]
-pub(crate) struct DispatcherLogSource {
+pub struct DispatcherLogSource {
     dispatcher: watch::Receiver<Option<Dispatcher>>,
     scope: AsyncTaskScope,
 }
 
 impl DispatcherLogSource {
-    pub(crate) fn new(
+    /// Creates a source that reads logs through the node's current dispatcher, which only a manager has.
+    pub fn new(
         dispatcher: watch::Receiver<Option<Dispatcher>>,
         scope: &AsyncTaskScope,
     ) -> Arc<Self> {
@@ -97,7 +97,7 @@ fn to_wire(options: ServiceLogOptions) -> wire::LogOptions {
 
 /// Converts a log message from an agent to a log line for the client. Returns `None` for a message without data, such as
 /// the one that marks the end of a task's output.
-fn to_line(item: crate::dispatcher::AgentLogStreamItem) -> Option<LogItem> {
+fn to_line(item: swarm_dispatcher::AgentLogStreamItem) -> Option<LogItem> {
     let message = item.message;
     let (stream, data) = if message.error.is_empty() {
         let stream = if message.stderr { LogStream::Stderr } else { LogStream::Stdout };

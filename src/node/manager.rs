@@ -6,6 +6,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use swarm_api::LocalNodeInfo;
+use swarm_dispatcher::Dispatcher;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::{Autolock, RaftId};
+use swarm_env::{AsyncTaskScope, Env, files};
+use swarm_identity::TlsIdentityHandle;
+use swarm_leader::{DialManager, GrpcLeaseTransport, LeaseRenewalGrpcService, LeaseTable};
+use swarm_raft::Store;
+use swarm_state::{Change, State};
+use swarm_transport::{ManagerAddressOverride, ManagerChannelPool, TrafficClass};
 use tokio::net::TcpListener;
 use tokio::sync::watch;
 
@@ -14,18 +24,6 @@ use super::keyring::Keyring;
 use super::manager_services::{self, ManagerServices};
 use super::record::MembershipRecord;
 use super::settings::BackupSchedule;
-use crate::api::LocalNodeInfo;
-use crate::ca;
-use crate::dispatcher::Dispatcher;
-use crate::domain::cluster::timing::Timing;
-use crate::domain::{Autolock, RaftId};
-use crate::duties;
-use crate::env::{AsyncTaskScope, Env, files};
-use crate::identity::TlsIdentityHandle;
-use crate::leader::{DialManager, GrpcLeaseTransport, LeaseRenewalGrpcService, LeaseTable};
-use crate::raft::{self, Store};
-use crate::state::{Change, State};
-use crate::transport::{self, ManagerAddressOverride, ManagerChannelPool, TrafficClass};
 
 /// How long a manager's async tasks may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -53,7 +51,7 @@ pub(super) struct ManagerDependencies {
 /// The running manager components of a node.
 #[derive(Debug)]
 pub(super) struct RunningManager {
-    raft: raft::RaftMemberHandle,
+    raft: swarm_raft::RaftMemberHandle,
     dispatcher: Dispatcher,
     leases: LeaseTable,
     scope: AsyncTaskScope,
@@ -103,15 +101,15 @@ impl ManagerDependencies {
         &self,
         record: &MembershipRecord,
         raft_id: RaftId,
-    ) -> anyhow::Result<raft::RaftSettings> {
-        Ok(raft::RaftSettings {
+    ) -> anyhow::Result<swarm_raft::RaftSettings> {
+        Ok(swarm_raft::RaftSettings {
             dir: self.state_dir.join(&record.raft_folder),
             raft_id,
             node: record.node,
             addr: record.advertise,
             timing: Timing::DEFAULT,
             key: self.keyring.data_key(&Autolock::default())?,
-            compaction: raft::CompactionPolicy::DEFAULT,
+            compaction: swarm_raft::CompactionPolicy::DEFAULT,
         })
     }
 
@@ -139,7 +137,7 @@ impl ManagerDependencies {
         scope: &AsyncTaskScope,
     ) -> anyhow::Result<()> {
         let settings = self.raft(record, seed.epoch)?;
-        raft::seed_new_group(&settings, &self.env, scope, &seed.state, seed.changes).await?;
+        swarm_raft::seed_new_group(&settings, &self.env, scope, &seed.state, seed.changes).await?;
         Ok(())
     }
 }
@@ -184,8 +182,8 @@ impl RunningManager {
             let channels = channels.clone();
             Arc::new(move |addr: SocketAddr| channels.channel_for(addr, lane))
         };
-        let link = raft::grpc_transport(env.clone(), channels.clone());
-        let raft = raft::start(settings, env.clone(), link, scope).await?;
+        let link = swarm_raft::grpc_transport(env.clone(), channels.clone());
+        let raft = swarm_raft::start(settings, env.clone(), link, scope).await?;
         if let Some(changes) = initial_changes {
             raft.bootstrap(changes)
                 .await
@@ -202,14 +200,14 @@ impl RunningManager {
         let links = manager_services::ManagerPeerConnections { timing, leases, dial };
         let ManagerServices { dispatcher, leases } =
             manager_services::start(&env, record.node, &raft, links, scope);
-        let manager = duties::LeaderTaskDependencies {
+        let manager = swarm_duties::LeaderTaskDependencies {
             env: &env,
             store: &store,
             dispatcher: &dispatcher,
             leases: &leases,
             scope,
         };
-        duties::start_alerts_and_certificates(&manager);
+        swarm_duties::start_alerts_and_certificates(&manager);
         parts.start_scheduled_backups(record, &store, scope);
         let (raft_rpc, proposals) = raft.services();
         let routes = tonic::service::Routes::new(raft_rpc)
@@ -221,18 +219,18 @@ impl RunningManager {
             .add_service(dispatcher.usage_server())
             .add_service(dispatcher.audit_server())
             .add_service(dispatcher.attachments_server())
-            .add_service(ca::CertificateIssuer::service(store.clone(), env.clone()))
-            .add_service(ca::MembershipService::service(store.clone(), env.clone()));
-        let serving = transport::ServerConfig {
+            .add_service(swarm_ca::CertificateIssuer::service(store.clone(), env.clone()))
+            .add_service(swarm_ca::MembershipService::service(store.clone(), env.clone()));
+        let serving = swarm_transport::ServerConfig {
             identity,
-            directory: Arc::new(ca::StateBackedNodeDirectory::new(store)),
+            directory: Arc::new(swarm_ca::StateBackedNodeDirectory::new(store)),
             routes,
             env,
-            limits: transport::ConnectionLimits::default(),
+            limits: swarm_transport::ConnectionLimits::default(),
         };
         let server = scope.clone();
         scope.spawn("port", async move {
-            if let Err(error) = transport::serve(listeners, serving, &server).await {
+            if let Err(error) = swarm_transport::serve(listeners, serving, &server).await {
                 tracing::error!(%error, "the cluster management port stopped accepting connections");
             }
         });
@@ -257,7 +255,7 @@ impl RunningManager {
     }
 
     /// The handle of this node's Raft member.
-    pub(super) fn raft(&self) -> raft::RaftMemberHandle {
+    pub(super) fn raft(&self) -> swarm_raft::RaftMemberHandle {
         self.raft.clone()
     }
 
@@ -332,7 +330,7 @@ pub(super) fn prepare_raft_folder(
     raft_id: RaftId,
 ) -> anyhow::Result<String> {
     for folder in existing_raft_folders(state_dir)? {
-        let owner = raft::owner(&*env.device, &folder).with_context(|| {
+        let owner = swarm_raft::owner(&*env.device, &folder).with_context(|| {
             format!("cannot determine the owner of the Raft log in {}", folder.display())
         })?;
         if let Some(name) = folder.file_name().filter(|_| owner == Some(raft_id)) {

@@ -3,13 +3,11 @@
 
 use std::sync::Arc;
 
-use crate::dispatcher::{self, Dispatcher};
-use crate::domain::NodeId;
-use crate::domain::cluster::timing::Timing;
-use crate::duties;
-use crate::env::{AsyncTaskScope, Env};
-use crate::leader::{DialManager, LeaseSender, LeaseTable, LeaseTransport};
-use crate::raft;
+use swarm_dispatcher::Dispatcher;
+use swarm_domain::NodeId;
+use swarm_domain::cluster::timing::Timing;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_leader::{DialManager, LeaseSender, LeaseTable, LeaseTransport};
 
 /// A manager's connections to the other managers, except Raft's own.
 #[derive(Clone)]
@@ -42,7 +40,7 @@ pub struct ManagerServices {
 pub fn start(
     env: &Env,
     node: NodeId,
-    raft: &raft::RaftMemberHandle,
+    raft: &swarm_raft::RaftMemberHandle,
     links: ManagerPeerConnections,
     scope: &AsyncTaskScope,
 ) -> ManagerServices {
@@ -50,17 +48,17 @@ pub fn start(
     let table = LeaseTable::new(timing.lease);
     let leases = LeaseSender::new(env.clone(), store.clone(), table.clone(), links.leases);
     let (dir, key) = raft.audit_log_location();
-    let audit = Some(dispatcher::AuditStorage { dir, key });
+    let audit = Some(swarm_dispatcher::AuditStorage { dir, key });
     let dial = links.dial;
-    let settings = dispatcher::DispatcherSettings { node, timing, dial, audit };
-    let dispatcher = dispatcher::start(settings, env, &store, leases, scope);
-    let manager = duties::LeaderTaskDependencies {
+    let settings = swarm_dispatcher::DispatcherSettings { node, timing, dial, audit };
+    let dispatcher = swarm_dispatcher::start(settings, env, &store, leases, scope);
+    let manager = swarm_duties::LeaderTaskDependencies {
         env,
         store: &store,
         dispatcher: &dispatcher,
         leases: &table,
         scope,
     };
-    duties::start_planning(&manager, raft, timing);
+    swarm_duties::start_planning(&manager, raft, timing);
     ManagerServices { dispatcher, leases: table }
 }

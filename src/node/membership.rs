@@ -12,6 +12,18 @@ use std::time::Duration;
 use tokio::sync::{Mutex, MutexGuard, mpsc, watch};
 
 pub(super) use self::leave::leave_result;
+use swarm_api::{LeaveMode, LocalNodeInfo, LocalNodeState, NodeControlError};
+use swarm_dispatcher::Dispatcher;
+use swarm_domain::node::Role;
+use swarm_domain::{Autolock, NodeId};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_identity::{Credentials, TlsIdentityHandle};
+use swarm_raft::Store;
+use swarm_runtime::{Runtime, docker};
+use swarm_transport::{
+    CertificateRenewal, GrpcManagerLink, ManagerAddressOverride, ManagerChannelPool, RenewalRequest,
+};
+
 use super::group::RaftMembershipClient;
 use super::keyring::Keyring;
 use super::locked::{DeferredManagerConnection, LockedNode};
@@ -22,24 +34,13 @@ use super::resume::is_transient;
 use super::settings::NodeSettings;
 use super::vitals::NodeHealthSources;
 use super::worker::{self, RunningWorker, ShutdownKind};
-use crate::api::{LeaveMode, LocalNodeInfo, LocalNodeState, NodeControlError};
-use crate::dispatcher::Dispatcher;
-use crate::domain::node::Role;
-use crate::domain::{Autolock, NodeId};
-use crate::env::{AsyncTaskScope, Env};
-use crate::identity::{Credentials, TlsIdentityHandle};
-use crate::raft::Store;
-use crate::runtime::{Runtime, docker};
-use crate::transport::{
-    CertificateRenewal, GrpcManagerLink, ManagerAddressOverride, ManagerChannelPool, RenewalRequest,
-};
 
 /// The delay between attempts to start this node or its manager, or to change its role.
 pub(super) const RETRY_DELAY: Duration = Duration::from_millis(500);
 
 /// A handle to this node's cluster membership and its running components. Clones share the same state.
 #[derive(Clone, Debug)]
-pub(crate) struct NodeHandle {
+pub struct NodeHandle {
     pub(super) inner: Arc<NodeMembershipState>,
 }
 
@@ -94,9 +95,9 @@ impl RunningNode {
     }
 }
 
-/// Creates the handle of a node that is not in a cluster yet; [`NodeHandle::resume`] then starts the components that the
+/// Creates the handle of a node that is not in a cluster yet; `NodeHandle::resume` then starts the components that the
 /// stored membership record requires.
-pub(crate) fn start(settings: NodeSettings, env: Env, scope: &AsyncTaskScope) -> NodeHandle {
+pub fn start(settings: NodeSettings, env: Env, scope: &AsyncTaskScope) -> NodeHandle {
     let hostname = std::fs::read_to_string("/proc/sys/kernel/hostname").unwrap_or_default();
     let local = LocalNodeInfo {
         hostname: hostname.trim().to_owned(),
@@ -122,12 +123,12 @@ pub(crate) fn start(settings: NodeSettings, env: Env, scope: &AsyncTaskScope) ->
 
 impl NodeHandle {
     /// The replicated state, while this node is a manager.
-    pub(crate) fn store(&self) -> watch::Receiver<Option<Store>> {
+    pub fn store(&self) -> watch::Receiver<Option<Store>> {
         self.inner.store.subscribe()
     }
 
     /// The service for agents' sessions, while this node is a manager.
-    pub(crate) fn dispatcher(&self) -> watch::Receiver<Option<Dispatcher>> {
+    pub fn dispatcher(&self) -> watch::Receiver<Option<Dispatcher>> {
         self.inner.dispatcher.subscribe()
     }
 
@@ -424,7 +425,7 @@ impl NodeHandle {
     }
 
     /// Stops the node's async tasks; containers keep running. If the host is shutting down, the managers are notified.
-    pub(crate) async fn stop(&self, host: ShutdownKind) {
+    pub async fn stop(&self, host: ShutdownKind) {
         let running = self.inner.running.lock().await.take();
         if let Some(mut running) = running {
             self.stop_manager(&mut running).await;

@@ -5,6 +5,21 @@ use std::path::PathBuf;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use swarm_api::{
+    ClientCertificate, ExecuteOrDryRun, InitRequest, JoinRequest, JoinTokens, LeaveMode,
+    LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl, NodeControlError,
+    NodeControlWithHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
+};
+use swarm_domain::access::AccountSuspensionAfterRestore;
+use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
+use swarm_domain::cluster::unlock::UnlockKeyRotation;
+use swarm_domain::cluster::{CertificateAuthority, Cluster, DATA_PATH_PORT, RootRotation};
+use swarm_domain::node::{Membership, Reachability, Role};
+use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+use swarm_domain::{Autolock, ClusterId, NetworkId, NodeId, Timestamp, UnlockKey};
+use swarm_identity::{authority, bootstrap_cluster, token};
+use swarm_raft::Store;
+use swarm_runtime::SwarmMode;
 use tokio::io::DuplexStream;
 use tokio::sync::MutexGuard;
 
@@ -14,23 +29,6 @@ use super::group::RaftMembershipClient;
 use super::manager::{self, ManagerStartMode};
 use super::membership::{NodeHandle, NodeMembershipState, RunningNode, internal};
 use super::record::MembershipRecord;
-use crate::api::{
-    ClientCertificate, ExecuteOrDryRun, InitRequest, JoinRequest, JoinTokens, LeaveMode,
-    LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl, NodeControlError,
-    NodeControlWithHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
-};
-use crate::dns;
-use crate::domain::access::AccountSuspensionAfterRestore;
-use crate::domain::cluster::admission_webhook::AdmissionWebhook;
-use crate::domain::cluster::unlock::UnlockKeyRotation;
-use crate::domain::cluster::{CertificateAuthority, Cluster, DATA_PATH_PORT, RootRotation};
-use crate::domain::node::{Membership, Reachability, Role};
-use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
-use crate::domain::{Autolock, ClusterId, NetworkId, NodeId, Timestamp, UnlockKey};
-use crate::identity::{self, authority, bootstrap_cluster, token};
-use crate::raft::Store;
-use crate::runtime::SwarmMode;
-use crate::transport;
 
 impl NodeControl for NodeHandle {
     fn state(&self) -> LocalNodeInfo {
@@ -95,7 +93,7 @@ impl NodeControl for NodeHandle {
                     .iter()
                     .map(|address| address.addr)
                     .chain([advertise.ip()])
-                    .chain(dns::host_servers())
+                    .chain(swarm_dns::host_servers())
                     .chain(address::routes())
                     .collect(),
             };
@@ -235,7 +233,7 @@ impl NodeControl for NodeHandle {
         &self,
         cluster: &Cluster,
     ) -> Result<CertificateAuthority, NodeControlError> {
-        identity::client_root(cluster.id, self.inner.env.clock.now()).map_err(internal)
+        swarm_identity::client_root(cluster.id, self.inner.env.clock.now()).map_err(internal)
     }
 
     fn issue_client_certificate(
@@ -244,9 +242,13 @@ impl NodeControl for NodeHandle {
         account: &str,
         until: Timestamp,
     ) -> Result<ClientCertificate, NodeControlError> {
-        let made =
-            identity::issue_client_certificate(root, account, self.inner.env.clock.now(), until);
-        let identity::ClientCertificate { certificate_pem, der, key_pem } =
+        let made = swarm_identity::issue_client_certificate(
+            root,
+            account,
+            self.inner.env.clock.now(),
+            until,
+        );
+        let swarm_identity::ClientCertificate { certificate_pem, der, key_pem } =
             made.map_err(internal)?;
         Ok(ClientCertificate { certificate_pem, der, key_pem })
     }
@@ -275,14 +277,14 @@ impl NodeControlWithHttp for NodeHandle {
         webhook: &'a AdmissionWebhook,
         request: http::Request<Bytes>,
     ) -> BoxFuture<'a, Result<http::Response<Bytes>, String>> {
-        Box::pin(transport::fetch_from_admission_webhook(&self.inner.env, webhook, request))
+        Box::pin(swarm_transport::fetch_from_admission_webhook(&self.inner.env, webhook, request))
     }
 
     fn request_provider(
         &self,
         request: http::Request<Bytes>,
     ) -> BoxFuture<'_, Result<http::Response<Bytes>, String>> {
-        Box::pin(transport::fetch_from_identity_provider(&self.inner.env, request))
+        Box::pin(swarm_transport::fetch_from_identity_provider(&self.inner.env, request))
     }
 }
 
@@ -306,7 +308,7 @@ impl NodeHandle {
         keyring.set_aside().map_err(to_error)?;
         // A node in a swarm waits for the DNS port to become free; a new node is refused, as its
         // tasks would have no DNS.
-        dns::probe(settings.dns_port, env)
+        swarm_dns::probe(settings.dns_port, env)
             .await
             .map_err(|error| NodeControlError::Unavailable(error.to_string()))?;
         let scope = self.inner.scope.child("admission");
@@ -379,7 +381,7 @@ fn may_leave(store: &Store, node: NodeId) -> Result<(), NodeControlError> {
     if members.len() == 1 {
         return Err(NodeControlError::LastManager);
     }
-    let reachable = |member: &&&std::sync::Arc<crate::domain::Node>| {
+    let reachable = |member: &&&std::sync::Arc<swarm_domain::Node>| {
         member.id != node && member.status.reachability == Reachability::Reachable
     };
     let left = members.iter().filter(reachable).count();

@@ -5,9 +5,8 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
-
-use crate::domain::{ClusterId, NodeId, RaftId};
-use crate::env::files;
+use swarm_domain::{ClusterId, NodeId, RaftId};
+use swarm_env::files;
 
 /// The current format version of `node.json`. A file with a newer version is refused.
 const FORMAT: u32 = 1;

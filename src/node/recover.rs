@@ -1,5 +1,5 @@
 //! Restore and recovery: one manager starts alone, from a backup or from its own copy of the state after the managers
-//! lost their quorum. Both start a new Raft group, called an epoch (`raft::epoch`), without the old managers; workers
+//! lost their quorum. Both start a new Raft group, called an epoch (`swarm_raft::epoch`), without the old managers; workers
 //! remain members of the cluster.
 //!
 //! ```text
@@ -13,25 +13,26 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_api::{
+    ExecuteOrDryRun, LocalNodeState, NodeAddresses, NodeControlError, QuorumRecoveryResult,
+    RecoverRequest, RestoreRequest,
+};
+use swarm_domain::access::AccountSuspensionAfterRestore;
+use swarm_domain::cluster::{Cluster, FormerManager};
+use swarm_domain::git_source::GitPauseReason;
+use swarm_domain::node::{ManagerStatus, Membership, NodeSpec, Role};
+use swarm_domain::{Node as Machine, NodeId, RaftId, Timestamp};
+use swarm_health::REMOVED;
+use swarm_identity::issue_manager_credentials;
+use swarm_raft::{SalvagedState, archive};
+use swarm_state::{Change, Object, ObjectKey, Precondition, State};
+
 use super::address;
 use super::manager::{ManagerStartMode, RecoveryInitialState};
 use super::membership::{NodeHandle, NodeMembershipState, RunningNode, internal};
 use super::record::MembershipRecord;
 use super::resume::is_transient;
 use super::worker::RunningWorker;
-use crate::api::{
-    ExecuteOrDryRun, LocalNodeState, NodeAddresses, NodeControlError, QuorumRecoveryResult,
-    RecoverRequest, RestoreRequest,
-};
-use crate::domain::access::AccountSuspensionAfterRestore;
-use crate::domain::cluster::{Cluster, FormerManager};
-use crate::domain::git_source::GitPauseReason;
-use crate::domain::node::{ManagerStatus, Membership, NodeSpec, Role};
-use crate::domain::{Node as Machine, NodeId, RaftId, Timestamp};
-use crate::health::REMOVED;
-use crate::identity::issue_manager_credentials;
-use crate::raft::{self, SalvagedState, archive};
-use crate::state::{Change, Object, ObjectKey, Precondition, State};
 
 /// The error message for a recovery on a worker.
 const NOT_A_MANAGER: &str = "this node is not a manager: run the recovery on the manager that was up last, \
@@ -62,7 +63,7 @@ impl NodeHandle {
         let now = env.clock.now();
         let (identity, credentials) =
             issue_manager_credentials(&cluster, None, now).map_err(internal)?;
-        let epoch = RaftId(raft::epoch(now, summary.term));
+        let epoch = RaftId(swarm_raft::epoch(now, summary.term));
         let mut changes = single_manager_changes(&state, identity.node, advertise, epoch);
         if let Some(Change::Put { object: Object::Node(node), .. }) = changes.last_mut() {
             Arc::make_mut(node).spec.availability = availability;
@@ -106,7 +107,7 @@ impl NodeHandle {
         self.stop_manager(running).await;
         let settings = self.manager_deps(running).raft(&running.record, raft_id);
         let settings = settings.map_err(|error| internal(format!("{error:#}")))?;
-        let salvaged = raft::salvage(&settings, &self.inner.env, &running.scope).await;
+        let salvaged = swarm_raft::salvage(&settings, &self.inner.env, &running.scope).await;
         let salvaged = match salvaged {
             Ok(salvaged) if salvaged.view.cluster.is_some() => salvaged,
             outcome => {
@@ -121,7 +122,7 @@ impl NodeHandle {
             }
         };
         let now = self.inner.env.clock.now();
-        let epoch = RaftId(raft::epoch(now, salvaged.term));
+        let epoch = RaftId(swarm_raft::epoch(now, salvaged.term));
         let mut changes =
             single_manager_changes(&salvaged.view, running.record.node, advertise, epoch);
         let report = report(&salvaged, running.record.node, advertise, epoch);
@@ -381,9 +382,10 @@ fn report(
 
 #[cfg(test)]
 mod tests {
+    use swarm_state::fixtures::{node_id, small};
+    use swarm_state::{Command, apply};
+
     use super::*;
-    use crate::state::fixtures::{node_id, small};
-    use crate::state::{Command, apply};
 
     #[test]
     fn recovery_keeps_workers_and_removes_other_managers() {
@@ -391,16 +393,16 @@ mod tests {
         for node in [1, 2] {
             let addr = SocketAddr::from(([192, 0, 2, node], 2377));
             let join = Change::JoinManager { node: node_id(node), addr };
-            let at = crate::domain::Position { term: 1, index: state.position.index + 1 };
+            let at = swarm_domain::Position { term: 1, index: state.position.index + 1 };
             let command = Command { changes: vec![join], ..Command::default() };
             apply(&mut state, &command, at).0.unwrap();
         }
         let addr = SocketAddr::from(([192, 0, 2, 9], 2377));
-        let epoch = RaftId(raft::epoch(Timestamp(0), 7));
+        let epoch = RaftId(swarm_raft::epoch(Timestamp(0), 7));
         for (me, left) in [(node_id(1), 1), (NodeId::from_bytes([9; 16]), 1)] {
             let mut state = state.clone();
             let changes = single_manager_changes(&state, me, addr, epoch);
-            let at = crate::domain::Position { term: epoch.0, index: 1 << 20 };
+            let at = swarm_domain::Position { term: epoch.0, index: 1 << 20 };
             let command = Command { changes, ..Command::default() };
             apply(&mut state, &command, at).0.unwrap();
             let managers: Vec<_> = state.managers().map(|(node, part)| (node.id, part)).collect();
@@ -414,7 +416,7 @@ mod tests {
         let spec = labelled.spec.clone();
         let change =
             Change::Put { object: Object::Node(Arc::new(labelled)), expect: Precondition::Any };
-        let at = crate::domain::Position { term: 1, index: state.position.index + 1 };
+        let at = swarm_domain::Position { term: 1, index: state.position.index + 1 };
         apply(&mut state, &Command { changes: vec![change], ..Command::default() }, at).0.unwrap();
         let cluster = state.cluster.clone().unwrap();
         let known = with_former_managers(&state, &cluster, (node_id(1), Timestamp(7_000_000_000)));
@@ -424,23 +426,23 @@ mod tests {
 
     #[test]
     fn root_rotation_continues_after_a_recovery() {
-        use crate::domain::cluster::{CertificateAuthority, Cluster, RootRotation, TrustBundle};
+        use swarm_domain::cluster::{CertificateAuthority, Cluster, RootRotation, TrustBundle};
         let mut state = small();
         let next = CertificateAuthority {
             root_pem: "next".into(),
-            ..crate::state::fixtures::cluster().authority
+            ..swarm_state::fixtures::cluster().authority
         };
         let rotation = Some(RootRotation { next, cross_pem: "cross".into() });
         let trust = TrustBundle { generation: 4, rotation };
-        let cluster = Cluster { trust: trust.clone(), ..crate::state::fixtures::cluster() };
+        let cluster = Cluster { trust: trust.clone(), ..swarm_state::fixtures::cluster() };
         state.cluster = Some(Arc::new(cluster));
         let commit = |state: &mut State, changes| {
-            let at = crate::domain::Position { term: 1, index: state.position.index + 1 };
+            let at = swarm_domain::Position { term: 1, index: state.position.index + 1 };
             apply(state, &Command { changes, ..Command::default() }, at).0.unwrap();
         };
         commit(&mut state, vec![Change::ReportTrust { node: node_id(1), trust: 3 }]);
         let addr = SocketAddr::from(([192, 0, 2, 9], 2377));
-        let epoch = RaftId(raft::epoch(Timestamp(0), 7));
+        let epoch = RaftId(swarm_raft::epoch(Timestamp(0), 7));
         // A manager that was in the state keeps its confirmed trust generation; a new node starts
         // with the current one.
         for (me, confirmed) in [(node_id(1), 3), (NodeId::from_bytes([9; 16]), 4)] {
@@ -455,10 +457,10 @@ mod tests {
     #[test]
     fn epochs_rise_past_every_term_and_with_the_clock() {
         let second = |seconds: u64| Timestamp(seconds * 1_000_000_000);
-        let first = raft::epoch(second(1_800_000_000), 12);
+        let first = swarm_raft::epoch(second(1_800_000_000), 12);
         assert!(first > 12 && first < 1 << 53, "{first}");
-        assert!(raft::epoch(second(1_800_000_001), 12) > first + 1_000_000);
-        let late = raft::epoch(second(0), first + 17);
+        assert!(swarm_raft::epoch(second(1_800_000_001), 12) > first + 1_000_000);
+        let late = swarm_raft::epoch(second(0), first + 17);
         assert!(late > first + 17, "a clock that is wrong does no harm");
     }
 }

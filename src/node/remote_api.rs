@@ -5,18 +5,18 @@ use std::net::{Ipv4Addr, Ipv6Addr};
 use std::sync::OnceLock;
 use std::time::Duration;
 
+use swarm_api::RemoteApi;
+use swarm_domain::Timestamp;
+use swarm_domain::cluster::CertificateAuthority;
+use swarm_env::{AsyncTaskScope, Env, Instant};
+use swarm_identity::{ServerTls, remote_api_tls};
+use swarm_raft::Store;
+use swarm_state::View;
+use swarm_transport::serve_clients;
 use tokio::net::TcpListener;
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::membership::NodeHandle;
-use crate::api::RemoteApi;
-use crate::domain::Timestamp;
-use crate::domain::cluster::CertificateAuthority;
-use crate::env::{AsyncTaskScope, Env, Instant};
-use crate::identity::{ServerTls, remote_api_tls};
-use crate::raft::Store;
-use crate::state::View;
-use crate::transport::serve_clients;
 
 /// The minimum interval between two checks of whether the remote API port must be opened, closed or reconfigured, while
 /// the cluster state keeps changing.
@@ -72,12 +72,18 @@ struct RemoteApiListener {
 }
 
 /// The async task that opens, serves and closes the remote API port.
-pub(crate) struct RemoteApiPort {
-    pub(crate) port: u16,
-    pub(crate) stores: watch::Receiver<Option<Store>>,
-    pub(crate) api: RemoteApi,
-    pub(crate) env: Env,
-    pub(crate) scope: AsyncTaskScope,
+#[derive(Debug)]
+pub struct RemoteApiPort {
+    /// The TCP port to listen on (the setting `api-port`).
+    pub port: u16,
+    /// The node's current store; `None` while it is not a manager.
+    pub stores: watch::Receiver<Option<Store>>,
+    /// The API that serves the accepted connections.
+    pub api: RemoteApi,
+    /// The clock and the node's other access to its machine.
+    pub env: Env,
+    /// The owner of the listener's async tasks.
+    pub scope: AsyncTaskScope,
 }
 
 fn desired_spec(view: &View, now: Timestamp) -> Option<RemoteApiTlsSpec> {
@@ -87,7 +93,7 @@ fn desired_spec(view: &View, now: Timestamp) -> Option<RemoteApiTlsSpec> {
         return None;
     }
     let managers = view.managers().map(|(node, _)| node);
-    let of = |node: &crate::domain::Node| {
+    let of = |node: &swarm_domain::Node| {
         let host = node.description.as_ref().map(|it| it.hostname.clone());
         host.into_iter().chain(node.status.addr.map(|addr| addr.to_string())).collect::<Vec<_>>()
     };
@@ -103,7 +109,7 @@ fn desired_spec(view: &View, now: Timestamp) -> Option<RemoteApiTlsSpec> {
 
 impl RemoteApiPort {
     /// Opens the remote API port while a user account can sign in through it, and closes the port otherwise.
-    pub(crate) async fn run(mut self, node: NodeHandle) {
+    pub async fn run(mut self, node: NodeHandle) {
         let (sender, mut requests) = mpsc::channel(REQUEST_QUEUE_SIZE);
         node.inner.remote_api_port.0.get_or_init(|| sender);
         let mut open = None;
@@ -194,7 +200,7 @@ impl RemoteApiPort {
         };
         let scope = self.scope.child("client port");
         let api = self.api.clone();
-        let serve = move |stream: crate::transport::RemoteApiConnection| {
+        let serve = move |stream: swarm_transport::RemoteApiConnection| {
             let (addr, certificate, token) =
                 (stream.addr, stream.certificate.clone(), stream.token());
             api.serve(stream, addr, certificate.as_deref(), token);

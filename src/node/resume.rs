@@ -2,22 +2,22 @@
 
 use std::time::Duration;
 
+use swarm_api::{LocalNodeInfo, LocalNodeState};
+use swarm_domain::node::Role;
+use swarm_env::{AsyncTaskScope, ExponentialBackoff};
+use swarm_identity::PrivateKeyEncryptionState;
+
 use super::keyring::DataEncryptionKeyState;
 use super::manager::ManagerStartMode;
 use super::membership::{NodeHandle, RETRY_DELAY, RunningNode};
 use super::record::MembershipRecord;
-use crate::api::{LocalNodeInfo, LocalNodeState};
-use crate::domain::node::Role;
-use crate::env::{AsyncTaskScope, ExponentialBackoff};
-use crate::identity::PrivateKeyEncryptionState;
-use crate::raft;
 
 /// The maximum delay between attempts to start the node.
 const MAX_BACKOFF: Duration = Duration::from_secs(30);
 
 impl NodeHandle {
     /// Starts the node from its stored membership record (`node.json`). If that fails, keeps retrying in the background.
-    pub(crate) async fn resume(&self) {
+    pub async fn resume(&self) {
         let mut slot = self.inner.running.lock().await;
         let resumed = match MembershipRecord::load(&self.inner.settings.state_dir) {
             Ok(Some(record)) => self.start_from_record(record).await,
@@ -153,6 +153,8 @@ impl NodeHandle {
 /// Whether a manager that failed to start may succeed later. At boot, its port may be in use, its address may be missing,
 /// all other managers may be down, or a disk may not be ready. Errors in the content of the Raft log are permanent.
 pub(super) fn is_transient(error: &anyhow::Error) -> bool {
-    let of_log = error.downcast_ref::<raft::Error>();
-    of_log.is_none_or(|it| matches!(it, raft::Error::Io { .. } | raft::Error::Locked { .. }))
+    let of_log = error.downcast_ref::<swarm_raft::Error>();
+    of_log.is_none_or(|it| {
+        matches!(it, swarm_raft::Error::Io { .. } | swarm_raft::Error::Locked { .. })
+    })
 }

@@ -1,12 +1,13 @@
 //! Role changes: starts the node's manager, joins the Raft group, and stops the manager as the node's role requires.
 
+use swarm_domain::node::Role;
+use swarm_domain::{Autolock, RaftId};
+use swarm_transport::ManagerChannelPool;
+
 use super::group::RaftMembershipClient;
 use super::manager::{self, ManagerDependencies, ManagerStartMode, RunningManager};
 use super::membership::{NodeHandle, NodeMembershipState, RunningNode};
 use super::record::MembershipRecord;
-use crate::domain::node::Role;
-use crate::domain::{Autolock, RaftId};
-use crate::transport::ManagerChannelPool;
 
 impl NodeHandle {
     /// Collects the dependencies of this node's manager.

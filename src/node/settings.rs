@@ -5,13 +5,13 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use crate::agent::NodeAdmissionPolicyEnforcer;
-use crate::domain::SpecPolicy;
-use crate::domain::network::rule::ProtectedDestinations;
-use crate::runtime::spec::csi_directory;
+use swarm_agent::NodeAdmissionPolicyEnforcer;
+use swarm_domain::SpecPolicy;
+use swarm_domain::network::rule::ProtectedDestinations;
+use swarm_runtime::spec::csi_directory;
 
 /// The TCP port between nodes (IANA: "docker swarm").
-pub(crate) const NODE_PORT: u16 = 2377;
+pub const NODE_PORT: u16 = 2377;
 
 /// The schedule of the backups that this manager writes.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,32 +28,32 @@ pub struct BackupSchedule {
 
 /// The settings of a node.
 #[derive(Clone, Debug)]
-pub(crate) struct NodeSettings {
+pub struct NodeSettings {
     /// The directory of the node's identity, Raft log and assignment journal.
-    pub(crate) state_dir: PathBuf,
+    pub state_dir: PathBuf,
     /// The directory of sockets and of running tasks' files.
-    pub(crate) run_dir: PathBuf,
+    pub run_dir: PathBuf,
     /// The path of the API's socket.
-    pub(crate) socket: PathBuf,
+    pub socket: PathBuf,
     /// The path of the Docker Engine's socket.
-    pub(crate) engine: PathBuf,
+    pub engine: PathBuf,
     /// The port of the DNS server.
-    pub(crate) dns_port: u16,
+    pub dns_port: u16,
     /// The name servers for names outside the cluster; those of the host's resolv.conf if absent.
-    pub(crate) upstream_dns: Option<Vec<SocketAddr>>,
+    pub upstream_dns: Option<Vec<SocketAddr>>,
     /// The destinations that tasks can reach only if a network policy rule allows them explicitly.
-    pub(crate) guarded: ProtectedDestinations,
+    pub guarded: ProtectedDestinations,
     /// The port of the remote API; 0 if it is disabled.
-    pub(crate) api_port: u16,
+    pub api_port: u16,
     /// The privileged options that this node permits services to use.
-    pub(crate) policy: SpecPolicy,
+    pub policy: SpecPolicy,
     /// The delay before this node, as the leader, upgrades the cluster to a newer version of the replicated data format.
     /// The delay starts once all managers support that version.
-    pub(crate) format_hold: Duration,
+    pub format_hold: Duration,
     /// The schedule of the backups that this node writes while it is a manager.
-    pub(crate) backup: Option<BackupSchedule>,
+    pub backup: Option<BackupSchedule>,
     /// The sockets of the CSI plugins on this node, by the plugins' names.
-    pub(crate) csi_plugins: BTreeMap<String, PathBuf>,
+    pub csi_plugins: BTreeMap<String, PathBuf>,
 }
 
 impl NodeSettings {

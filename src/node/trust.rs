@@ -10,18 +10,18 @@
 
 use std::time::Duration;
 
+use swarm_domain::Cluster;
+use swarm_domain::NodeId;
+use swarm_domain::node::Role;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_identity::{
+    CertificateDir, Identity, IdentityError, TlsIdentityHandle, issue_manager_credentials,
+};
+use swarm_raft::Store;
+use swarm_transport::RenewalRequest;
 use tokio::sync::{mpsc, watch};
 
 use super::membership::{NodeHandle, RunningNode};
-use crate::domain::Cluster;
-use crate::domain::NodeId;
-use crate::domain::node::Role;
-use crate::env::{AsyncTaskScope, Env};
-use crate::identity::{
-    CertificateDir, Identity, IdentityError, TlsIdentityHandle, issue_manager_credentials,
-};
-use crate::raft::Store;
-use crate::transport::RenewalRequest;
 
 /// The longest sleep before the system clock is read again, since it may be adjusted.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(5);
@@ -180,15 +180,16 @@ fn may_sign(cluster: &Cluster, current: &Identity) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::cluster::TrustBundle;
+    use swarm_domain::node::{ManagerStatus, Membership};
+    use swarm_domain::{ClusterId, Node, RaftId, Timestamp};
+    use swarm_env::{Clock, Instant};
+    use swarm_identity::authority;
+    use swarm_raft::Leadership;
+    use swarm_state::fixtures::{cluster, node};
+    use swarm_state::{Change, Object, ObjectKey, Precondition};
+
     use super::*;
-    use crate::domain::cluster::TrustBundle;
-    use crate::domain::node::{ManagerStatus, Membership};
-    use crate::domain::{ClusterId, Node, RaftId, Timestamp};
-    use crate::env::{Clock, Instant};
-    use crate::identity::authority;
-    use crate::raft::Leadership;
-    use crate::state::fixtures::{cluster, node};
-    use crate::state::{Change, Object, ObjectKey, Precondition};
     use std::pin::Pin;
     use std::sync::Arc;
 
@@ -303,7 +304,7 @@ mod tests {
             silent: false,
         };
         let led = Store::in_memory(env.clone());
-        let other = Node { manager: Some(part(2)), ..crate::state::fixtures::node(2) };
+        let other = Node { manager: Some(part(2)), ..swarm_state::fixtures::node(2) };
         let me = Node { manager: Some(part(1)), ..node };
         let both = [me, other.clone()].map(|node| put(Object::Node(Arc::new(node))));
         let changes = [&[cluster][..], &both].concat();

@@ -1,25 +1,24 @@
 //! The health of this node, collected from its components on request. Nothing here waits for the network, the disk or the
 //! engine, so the node can respond while those hang.
 
+use swarm_api::NodeDiagnostics;
+use swarm_health::{CertificateValidity, DataDiskFreeSpace, LocalNodeStatus, RaftLogDiskSpace};
+use swarm_identity::TlsIdentityHandle;
+use swarm_leader::LeaseTable;
+
 use super::backups::overdue;
 use super::membership::NodeHandle;
-use crate::agent;
-use crate::api::NodeDiagnostics;
-use crate::health::{CertificateValidity, DataDiskFreeSpace, LocalNodeStatus, RaftLogDiskSpace};
-use crate::identity::TlsIdentityHandle;
-use crate::leader::LeaseTable;
-use crate::raft;
 
 /// The components of a node that report their health.
 #[derive(Clone, Debug, Default)]
 pub(super) struct NodeHealthSources {
-    pub(super) agent: Option<agent::AgentHandle>,
+    pub(super) agent: Option<swarm_agent::AgentHandle>,
     pub(super) identity: Option<TlsIdentityHandle>,
     /// The validity period of this node's certificate while autolock keeps the manager locked, so that its private key
     /// cannot be read.
     pub(super) locked_certificate: Option<CertificateValidity>,
     /// The Raft member, on managers only.
-    pub(super) raft: Option<raft::RaftMemberHandle>,
+    pub(super) raft: Option<swarm_raft::RaftMemberHandle>,
     pub(super) leases: Option<LeaseTable>,
     /// The latest measurement of free space on the fullest data disk (see `alarm_reports`).
     pub(super) data_disk: Option<DataDiskFreeSpace>,
@@ -30,7 +29,7 @@ impl NodeHandle {
     pub(super) fn collect_vitals(&self) -> NodeDiagnostics {
         let parts = self.inner.parts.borrow().clone();
         let state = self.inner.local.borrow().clone();
-        let raft = parts.raft.as_ref().map(raft::RaftMemberHandle::health);
+        let raft = parts.raft.as_ref().map(swarm_raft::RaftMemberHandle::health);
         let leadership = parts.raft.as_ref().map(|raft| *raft.store().leadership().borrow());
         let (now, wall) = (self.inner.env.clock.instant(), self.inner.env.clock.now());
         let log_disk = raft
@@ -50,7 +49,7 @@ impl NodeHandle {
             is_connected: parts.agent.as_ref().map(|it| it.connected().borrow().is_some()),
             is_removed: parts.agent.as_ref().is_some_and(|it| *it.removed().borrow()),
             degraded: parts.agent.as_ref().map(|it| it.describe().degraded).unwrap_or_default(),
-            proxy_error: parts.agent.as_ref().and_then(agent::AgentHandle::proxy_error),
+            proxy_error: parts.agent.as_ref().and_then(swarm_agent::AgentHandle::proxy_error),
             log_disk,
             data_disk: parts.data_disk,
             unfit_reasons: unfit_reasons.collect(),
@@ -70,9 +69,11 @@ impl NodeHandle {
             name: state.hostname,
             error: state.error,
         };
-        let tasks = parts.agent.as_ref().map(agent::AgentHandle::task_counts).unwrap_or_default();
-        let usage = parts.agent.as_ref().map(agent::AgentHandle::usage).unwrap_or_default();
-        let traffic = parts.agent.as_ref().map(agent::AgentHandle::traffic).unwrap_or_default();
+        let tasks =
+            parts.agent.as_ref().map(swarm_agent::AgentHandle::task_counts).unwrap_or_default();
+        let usage = parts.agent.as_ref().map(swarm_agent::AgentHandle::usage).unwrap_or_default();
+        let traffic =
+            parts.agent.as_ref().map(swarm_agent::AgentHandle::traffic).unwrap_or_default();
         NodeDiagnostics { local, raft, tasks, usage, traffic }
     }
 }

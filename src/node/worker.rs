@@ -7,22 +7,20 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use swarm_agent::ClusterLeaveMode;
+use swarm_api::LeaveMode;
+use swarm_domain::NodeId;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::node::Role;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_identity::Identity;
+use swarm_overlay::ReverseProxyPorts;
+use swarm_runtime::Runtime;
+use swarm_transport::ManagerLink;
 use tokio::sync::{mpsc, watch};
 
 use super::record::MembershipRecord;
 use super::settings::NodeSettings;
-use crate::agent::{self, ClusterLeaveMode};
-use crate::api::LeaveMode;
-use crate::dns;
-use crate::domain::NodeId;
-use crate::domain::cluster::timing::Timing;
-use crate::domain::node::Role;
-use crate::env::{AsyncTaskScope, Env};
-use crate::identity::Identity;
-use crate::overlay::{self, ReverseProxyPorts};
-use crate::reverse_proxy;
-use crate::runtime::Runtime;
-use crate::transport::ManagerLink;
 
 /// How long a worker's async tasks may take to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(3);
@@ -32,15 +30,15 @@ const DNS_BIND_RETRY_DELAY: Duration = Duration::from_secs(1);
 /// The running worker components of a node.
 #[derive(Debug)]
 pub(super) struct RunningWorker {
-    agent: agent::AgentHandle,
-    overlay: overlay::OverlayHandle,
+    agent: swarm_agent::AgentHandle,
+    overlay: swarm_overlay::OverlayHandle,
     scope: AsyncTaskScope,
     run_dir: PathBuf,
 }
 
 /// Whether only the daemon stops, or the whole host shuts down.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ShutdownKind {
+pub enum ShutdownKind {
     /// Only the daemon stops; the host and its containers keep running.
     DaemonOnly,
     /// The host is shutting down or restarting, which stops its containers.
@@ -55,7 +53,7 @@ pub(super) struct WorkerDependencies {
     pub(super) runtime: Arc<dyn Runtime>,
     pub(super) link: Arc<dyn ManagerLink>,
     /// The queue of the reverse proxy's connections that are to be forwarded to a manager's API.
-    pub(super) dashboard_connections: mpsc::Sender<reverse_proxy::DashboardConnection>,
+    pub(super) dashboard_connections: mpsc::Sender<swarm_reverse_proxy::DashboardConnection>,
 }
 
 impl RunningWorker {
@@ -82,21 +80,21 @@ impl RunningWorker {
     ) -> anyhow::Result<Self> {
         let WorkerDependencies { env, settings, runtime, link, dashboard_connections } =
             parts.clone();
-        let listeners = reverse_proxy::ReverseProxyListeners::open()
+        let listeners = swarm_reverse_proxy::ReverseProxyListeners::open()
             .context("cannot open the listeners of the reverse proxy")?;
         let [http, https] =
             listeners.ports().context("cannot open the listeners of the reverse proxy")?;
-        let network = overlay::OverlaySettings {
+        let network = swarm_overlay::OverlaySettings {
             node: record.node,
             dns_port: settings.dns_port,
             reverse_proxy: Some(ReverseProxyPorts { http, https }),
             guarded: settings.guarded.clone(),
             run_dir: settings.run_dir.clone(),
         };
-        let overlay = overlay::start(network, env.clone(), scope.child("overlay"))
+        let overlay = swarm_overlay::start(network, env.clone(), scope.child("overlay"))
             .await
             .context("cannot prepare the overlay network")?;
-        let agent_settings = agent::AgentSettings {
+        let agent_settings = swarm_agent::AgentSettings {
             data_dir: settings.state_dir.join("agent"),
             run_dir: settings.run_dir.clone(),
             node: record.node,
@@ -109,22 +107,24 @@ impl RunningWorker {
             csi_plugins: settings.csi_plugins.clone(),
         };
         let network = Arc::new(overlay.clone());
-        let deps = agent::AgentDependencies { env: env.clone(), runtime, link, overlay: network };
-        let agent =
-            agent::start(agent_settings, deps, &scope).await.context("cannot start the agent")?;
-        let dns_settings = dns::DnsServerSettings {
+        let deps =
+            swarm_agent::AgentDependencies { env: env.clone(), runtime, link, overlay: network };
+        let agent = swarm_agent::start(agent_settings, deps, &scope)
+            .await
+            .context("cannot start the agent")?;
+        let dns_settings = swarm_dns::DnsServerSettings {
             port: settings.dns_port,
             node: record.node,
             upstreams: settings.upstream_dns.clone(),
         };
         let sources =
-            dns::DnsRecordSources { assignments: agent.assignments(), local: agent.local() };
+            swarm_dns::DnsRecordSources { assignments: agent.assignments(), local: agent.local() };
         let (dns_agent, dns_scope) = (agent.clone(), scope.child("dns"));
         scope.spawn(
             "names",
             start_dns_when_port_is_free(dns_settings, env, sources, dns_agent, dns_scope),
         );
-        let proxy = reverse_proxy::ReverseProxySettings {
+        let proxy = swarm_reverse_proxy::ReverseProxySettings {
             listeners,
             dashboard_connections,
             node: record.node,
@@ -159,12 +159,12 @@ impl RunningWorker {
     }
 
     /// The handle of the agent.
-    pub(super) fn agent(&self) -> agent::AgentHandle {
+    pub(super) fn agent(&self) -> swarm_agent::AgentHandle {
         self.agent.clone()
     }
 
     /// The managers that the node currently has addresses for.
-    pub(super) fn managers(&self) -> Vec<(crate::domain::NodeId, SocketAddr)> {
+    pub(super) fn managers(&self) -> Vec<(swarm_domain::NodeId, SocketAddr)> {
         self.agent.managers().borrow().clone()
     }
 
@@ -223,7 +223,7 @@ impl RunningWorker {
         let left = self.agent.clone().leave(farewell).await;
         let run_dir = self.run_dir.clone();
         self.stop().await;
-        reverse_proxy::stop_leftover_process(&run_dir);
+        swarm_reverse_proxy::stop_leftover_process(&run_dir);
         left
     }
 }
@@ -231,14 +231,15 @@ impl RunningWorker {
 /// Starts the DNS server as soon as its port is free. Until then the node gets no new tasks, because they could not
 /// resolve names.
 async fn start_dns_when_port_is_free(
-    settings: dns::DnsServerSettings,
+    settings: swarm_dns::DnsServerSettings,
     env: Env,
-    sources: dns::DnsRecordSources,
-    agent: agent::AgentHandle,
+    sources: swarm_dns::DnsRecordSources,
+    agent: swarm_agent::AgentHandle,
     scope: AsyncTaskScope,
 ) {
     loop {
-        match dns::start(settings.clone(), env.clone(), sources.clone(), scope.clone()).await {
+        match swarm_dns::start(settings.clone(), env.clone(), sources.clone(), scope.clone()).await
+        {
             Ok(_) => return agent.set_problem(String::new()),
             Err(error) => agent.set_problem(error.to_string()),
         }
@@ -248,19 +249,19 @@ async fn start_dns_when_port_is_free(
 
 /// Starts the reverse proxy, and passes its status, its request metrics and its applied Raft log position to the agent.
 fn start_reverse_proxy(
-    settings: reverse_proxy::ReverseProxySettings,
+    settings: swarm_reverse_proxy::ReverseProxySettings,
     env: Env,
-    agent: &agent::AgentHandle,
-    overlay: &overlay::OverlayHandle,
+    agent: &swarm_agent::AgentHandle,
+    overlay: &swarm_overlay::OverlayHandle,
     scope: &AsyncTaskScope,
 ) {
-    let sources = reverse_proxy::ProxyConfigSources {
+    let sources = swarm_reverse_proxy::ProxyConfigSources {
         assignments: agent.assignments(),
         local: agent.local(),
         are_certificates_pending: agent.are_certificates_pending(),
         network_assignments: overlay.applied_assignments(),
     };
-    let proxy = reverse_proxy::start(settings, env, sources, scope);
+    let proxy = swarm_reverse_proxy::start(settings, env, sources, scope);
     let (mut applied_position, mut traffic) = (proxy.applied_position(), proxy.traffic());
     let mut status = proxy.status();
     let agent = agent.clone();
@@ -287,17 +288,17 @@ pub(super) async fn clean_up_stopped_worker(
     node: NodeId,
     scope: &AsyncTaskScope,
 ) -> Vec<String> {
-    let left = agent::remove_leftovers(env, runtime, &settings.run_dir).await;
-    reverse_proxy::stop_leftover_process(&settings.run_dir);
+    let left = swarm_agent::remove_leftovers(env, runtime, &settings.run_dir).await;
+    swarm_reverse_proxy::stop_leftover_process(&settings.run_dir);
     let run_dir = settings.run_dir.clone();
-    let network = overlay::OverlaySettings {
+    let network = swarm_overlay::OverlaySettings {
         node,
         dns_port: settings.dns_port,
         reverse_proxy: None,
         guarded: settings.guarded.clone(),
         run_dir,
     };
-    let removed = match overlay::start(network, env.clone(), scope.child("overlay")).await {
+    let removed = match swarm_overlay::start(network, env.clone(), scope.child("overlay")).await {
         Ok(overlay) => overlay.teardown().await,
         Err(error) => Err(error),
     };

@@ -10,10 +10,9 @@ use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
-
-use crate::env::{AsyncTaskScope, Env};
 
 /// How long a helper process may take to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);

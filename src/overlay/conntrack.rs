@@ -8,11 +8,12 @@ use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::time::Duration;
 
+use swarm_domain::network::DualStackSubnets;
+use swarm_domain::service::Protocol;
+
 use super::desired::EndpointChanges;
 use super::nfnetlink::{ConntrackEntry, delete_flow, flows};
 use super::probe::probe;
-use crate::domain::network::DualStackSubnets;
-use crate::domain::service::Protocol;
 
 /// The addresses of this host and of its tasks.
 #[derive(Clone, Debug, Default)]

@@ -3,8 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, SocketAddrV4};
 
+use swarm_domain::ServiceId;
+
 use super::{OverlayHandle, RejectedFlow, nfnetlink, policy, rules};
-use crate::domain::ServiceId;
 
 impl OverlayHandle {
     /// Returns the number of connections that this node has load-balanced to each service since the nftables counters

@@ -7,6 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
+use swarm_domain::network::endpoint::EndpointSet;
+use swarm_domain::network::rule::ProtectedDestinations;
+use swarm_domain::network::{DualStackSubnets, Subnet};
+use swarm_domain::node::assignment::OverlayPeer;
+use swarm_domain::service::Protocol;
+use swarm_domain::{AssignmentSet, Network, NetworkId, NodeId, ServiceId, Table, TaskId};
+
 use super::difference::differences;
 use super::plan::{DesiredWireGuardTunnel, inner_port, tunnel};
 use super::policy::{self, NetworkPolicyInputs};
@@ -14,12 +21,6 @@ use super::port_proxy::PortProxyListenPorts;
 use super::published::{self, HostPort, PortDestination, PublishedPorts, ReverseProxyPorts};
 use super::rules::{self, RulesetFragment, RulesetFragmentKey, RulesetFragments};
 use super::service::OverlayService;
-use crate::domain::network::endpoint::EndpointSet;
-use crate::domain::network::rule::ProtectedDestinations;
-use crate::domain::network::{DualStackSubnets, Subnet};
-use crate::domain::node::assignment::OverlayPeer;
-use crate::domain::service::Protocol;
-use crate::domain::{AssignmentSet, Network, NetworkId, NodeId, ServiceId, Table, TaskId};
 
 /// The maximum number of IP addresses of removed tasks that are remembered, so that clients that still send to them get a
 /// TCP reset.

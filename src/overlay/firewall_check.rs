@@ -8,12 +8,13 @@
 use std::collections::BTreeSet;
 use std::io;
 
+use swarm_env::Env;
+
 use super::desired::DesiredNetworkState;
 use super::nfnetlink::NetfilterSocket;
 use super::plan::vni_of;
 use super::program::run;
 use super::rules::TABLE;
-use crate::env::Env;
 
 /// The nftables table of a Docker Engine that uses nftables.
 const ENGINE_TABLE: &str = "ip docker-bridges";

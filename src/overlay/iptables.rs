@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use swarm_env::Env;
+
 use super::Error;
 use super::program::{first_line, run};
 use super::published::ReverseProxyPorts;
 use super::rules::IPV6_CLIENT_MARK;
-use crate::env::Env;
 
 /// The comment that marks the overlay's rules.
 const COMMENT: &str = "swarm-overlay";

@@ -5,8 +5,9 @@ use std::collections::BTreeSet;
 use std::io::{BufRead as _, BufReader};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
+use swarm_domain::service::Protocol;
+
 use super::published::HostPort;
-use crate::domain::service::Protocol;
 
 /// The kernel's socket tables below `/proc`, each with its protocol and the state code of listening sockets. For TCP, the
 /// kernel lists listening sockets first.

@@ -19,6 +19,8 @@ use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
 use rtnetlink::{LinkBridgePort, LinkUnspec, LinkVxlan};
+use swarm_domain::network::tunnel::WireGuardBackend;
+use swarm_env::AsyncTaskScope;
 
 use super::Error;
 use super::plan::{
@@ -27,8 +29,6 @@ use super::plan::{
 };
 use super::return_path::{return_route_message, rule_message};
 use super::veth::is_external_interface;
-use crate::domain::network::tunnel::WireGuardBackend;
-use crate::env::AsyncTaskScope;
 
 const ENOENT: i32 = 2;
 const ESRCH: i32 = 3;

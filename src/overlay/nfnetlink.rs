@@ -5,9 +5,8 @@ use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
 use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
-
-use crate::domain::network::DualStackSubnets;
-use crate::domain::service::Protocol;
+use swarm_domain::network::DualStackSubnets;
+use swarm_domain::service::Protocol;
 
 const REQUEST: u16 = 0x1;
 const ACK: u16 = 0x4;

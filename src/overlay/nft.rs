@@ -7,11 +7,12 @@
 
 use std::io::ErrorKind;
 
+use swarm_env::Env;
+
 use super::nfnetlink::NetfilterSocket;
 use super::program::{first_line, run};
 use super::rules::{RulesetFragments, TABLE, TABLES, complete, removal, steps};
 use super::{Error, NetworkReconcileScope};
-use crate::env::Env;
 
 /// The nftables ruleset that was last loaded.
 #[derive(Debug, Default)]

@@ -15,10 +15,10 @@ mod return_path;
 mod wireguard;
 
 use super::desired::{DesiredNetworkState, DesiredOverlayNetwork, ServiceChange, changed};
-pub(super) use crate::domain::network::mac_of;
-use crate::domain::network::tunnel::WireGuardBackend;
 pub(super) use op::{LinkOp, describe};
 pub(super) use return_path::{ReturnRoute, RoutingRule};
+pub(super) use swarm_domain::network::mac_of;
+use swarm_domain::network::tunnel::WireGuardBackend;
 pub use wireguard::encryption_overhead;
 pub(super) use wireguard::{
     DesiredWireGuardPeer, DesiredWireGuardTunnel, NatRelayConfig, WIREGUARD_INTERFACE,

@@ -1,5 +1,5 @@
 //! `swarm port-check`: a short-lived process that sends probes to other hosts' ports and receives theirs. It needs no daemon,
-//! so it can run before a host joins. [`crate::domain::node::port_check`] describes the protocol.
+//! so it can run before a host joins. [`swarm_domain::node::port_check`] describes the protocol.
 
 use std::collections::BTreeSet;
 use std::io::{self, BufRead, Write};
@@ -10,8 +10,7 @@ use std::thread;
 use std::time::Duration;
 
 use nix::sys::socket::{AddressFamily, SockFlag, SockProtocol, SockType, socket};
-
-use crate::domain::node::port_check::{PortCheckRequest, PortProbe, PortProtocol};
+use swarm_domain::node::port_check::{PortCheckRequest, PortProbe, PortProtocol};
 
 /// The timeout of a TCP probe. It allows for one lost SYN packet, which is retransmitted after one second.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(2500);

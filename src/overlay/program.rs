@@ -3,7 +3,7 @@
 use std::process::Stdio;
 use std::time::Duration;
 
-use crate::env::{Env, ProgramError, SubprocessLimits, run_program};
+use swarm_env::{Env, ProgramError, SubprocessLimits, run_program};
 
 /// The timeout for running an external program such as `nft` or `iptables`, including the wait for the `iptables` lock.
 const PROGRAM_TIMEOUT: Duration = Duration::from_secs(15);

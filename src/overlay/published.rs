@@ -4,16 +4,17 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use swarm_domain::AssignmentSet;
+use swarm_domain::network::endpoint::EndpointSet;
+use swarm_domain::network::rule::{ConnectionPeer, ProtectedDestinations, decide};
+use swarm_domain::node::TakenPorts;
+use swarm_domain::service::{PortConfig, Protocol, PublishMode};
+
 use super::desired::ServiceKey;
 use super::listeners::conflicts_with;
 use super::port_proxy::{PortProxyListenPorts, ProxiedPort};
 use super::rules::LoadBalancedService;
 use super::service::OverlayService;
-use crate::domain::AssignmentSet;
-use crate::domain::network::endpoint::EndpointSet;
-use crate::domain::network::rule::{ConnectionPeer, ProtectedDestinations, decide};
-use crate::domain::node::TakenPorts;
-use crate::domain::service::{PortConfig, Protocol, PublishMode};
 
 /// A port of the host: one address or all (`None`), protocol and number.
 pub(super) type HostPort = (Option<IpAddr>, Protocol, u16);

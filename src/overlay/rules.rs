@@ -25,8 +25,9 @@ pub(super) use base::{anti_spoofing, fixed, network, node, removed_task};
 pub(super) use ipv6::IPV6_CLIENT_MARK;
 pub(super) use service_traffic::service_traffic;
 
+use swarm_domain::{NetworkId, ServiceId, Table};
+
 use super::difference::differences;
-use crate::domain::{NetworkId, ServiceId, Table};
 
 /// The overlay's tables, as `nft` names them.
 pub(super) const TABLES: [&str; 2] = ["inet swarm", "bridge swarm"];

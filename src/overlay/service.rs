@@ -4,13 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddrV4};
 use std::sync::Arc;
 
+use swarm_domain::TaskId;
+use swarm_domain::network::DualStackSubnets;
+use swarm_domain::network::endpoint::EndpointSet;
+
 use super::desired::DesiredOverlayNetwork;
 use super::plan::{Mac, mac_of};
 use super::published::ports;
 use super::rules::{self, LoadBalancedService, RulesetFragment};
-use crate::domain::TaskId;
-use crate::domain::network::DualStackSubnets;
-use crate::domain::network::endpoint::EndpointSet;
 
 /// A service on one overlay network, with the task addresses and neighbour entries that this node needs for it.
 #[derive(Debug)]

@@ -9,11 +9,12 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 use std::sync::Arc;
 
+use swarm_domain::task::TaskAddress;
+use swarm_domain::{Network, NetworkId};
+use swarm_state::View;
+
 use super::pass::PlanningPass;
 use super::schedule::ReservedResources;
-use crate::domain::task::TaskAddress;
-use crate::domain::{Network, NetworkId};
-use crate::state::View;
 
 /// Allocates IP addresses during one planning pass, and records the allocated addresses by network.
 #[derive(Debug, Default)]

@@ -8,13 +8,14 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use swarm_domain::service::EndpointMode;
+use swarm_domain::task::TaskAddress;
+use swarm_domain::{Format, Meta, NetworkId, NetworkNode, TaskState};
+
 use super::addresses::{free_count, next};
 use super::pass::PlanningPass;
 use super::schedule::ReservedResources;
 use super::service_plan::{PlannedTask, ServicePlan};
-use crate::domain::service::EndpointMode;
-use crate::domain::task::TaskAddress;
-use crate::domain::{Format, Meta, NetworkId, NetworkNode, TaskState};
 
 /// The number of tasks per network that have an address and no node yet.
 pub(super) type WaitingTaskCounts = BTreeMap<NetworkId, u64>;

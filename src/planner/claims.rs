@@ -4,21 +4,25 @@
 //! released if no task ever ran. Tasks of earlier releases get their claims on the node where they run, without a
 //! restart. Claims outlive their service, which finds its data when it is created again. The effects of claims are in
 //! `state/data` and [`data`](super::data).
+//!
+//! The assignment also records each volume's data set in the task. Before the node creates a container, it checks that the
+//! volume exists and has no marker (`agent/volume/marker`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_domain::task::Slot;
+use swarm_domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty, is_same_host};
+use swarm_domain::volume::data_set::{TaskVolume, VolumeDataOrigin, VolumeDataSetId};
+use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
+use swarm_domain::{ClaimId, Format, Node, NodeId, Task, TaskState, VolumeClaim};
+use swarm_state::data::VolumeClaimTable;
+use swarm_state::data::copies::CurrentVolumeCopy;
+use swarm_state::{Precondition, View};
+
 use super::data::{must_leave, tied_volumes};
 use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, ServicePlan};
-use crate::domain::task::Slot;
-use crate::domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty, is_same_host};
-use crate::domain::volume::data_set::{TaskVolume, VolumeDataOrigin, VolumeDataSetId};
-use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
-use crate::domain::{ClaimId, Format, Node, NodeId, Task, TaskState, VolumeClaim};
-use crate::state::data::VolumeClaimTable;
-use crate::state::data::copies::CurrentVolumeCopy;
-use crate::state::{Precondition, View};
 
 /// All volume claims (records of which node holds a service replica's volume), including the changes of the current run
 /// of the planner.

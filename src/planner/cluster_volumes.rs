@@ -7,19 +7,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::cluster_volume::mount::{AssignedClusterVolume, ClusterVolumeRequest};
+use swarm_domain::cluster_volume::spec::{VolumeAvailability, VolumeUsage};
+use swarm_domain::cluster_volume::{
+    AttachmentGeneration, AttachmentState, ClusterVolume, VolumeAttachment, VolumeUser,
+};
+use swarm_domain::node::Reachability;
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::{ClusterVolumeId, NodeId, Task, TaskId, TaskState};
+use swarm_state::ObjectKey;
+use swarm_state::cluster_volumes::placement::ClusterVolumeCandidates;
+
 use super::fence;
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
-use crate::domain::cluster_volume::mount::{AssignedClusterVolume, ClusterVolumeRequest};
-use crate::domain::cluster_volume::spec::{VolumeAvailability, VolumeUsage};
-use crate::domain::cluster_volume::{
-    AttachmentGeneration, AttachmentState, ClusterVolume, VolumeAttachment, VolumeUser,
-};
-use crate::domain::node::Reachability;
-use crate::domain::task::eviction::EvictionReason;
-use crate::domain::{ClusterVolumeId, NodeId, Task, TaskId, TaskState};
-use crate::state::ObjectKey;
-use crate::state::cluster_volumes::placement::ClusterVolumeCandidates;
 
 /// Removes the users whose containers have certainly stopped.
 pub(super) fn remove_stopped_users(pass: &mut PlanningPass<'_>) {

@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_domain::service::job::{CronJobHistory, CronJobRun, JobSchedule, OverlapPolicy};
+use swarm_domain::task::Slot;
+use swarm_domain::{TaskState, Timestamp};
+
 use super::global::qualifies;
 use super::job;
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, ended_before_start, slot_need};
 use super::service_plan::{PlannedTask, ServicePlan};
-use crate::domain::service::job::{CronJobHistory, CronJobRun, JobSchedule, OverlapPolicy};
-use crate::domain::task::Slot;
-use crate::domain::{TaskState, Timestamp};
 
 /// The maximum number of concurrent runs of a job; further runs are skipped.
 const MAX_CONCURRENT_RUNS: usize = 10;

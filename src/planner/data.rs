@@ -4,17 +4,18 @@
 //! A task whose data is on an unreachable node is neither replaced nor stopped: no other task could replace it, and a brief
 //! network outage must not restart a database.
 
+use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::policy::UpdateOrder;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty};
+use swarm_domain::volume::data_set::VolumeDataOrigin;
+use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
+use swarm_domain::{Format, NodeId, Service, ServiceSpec, Task, TaskState};
+use swarm_state::data::copies::VolumeOwnershipLookup;
+
 use super::facts::SpecVersionSchedulingInfo;
 use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, ServicePlan};
-use crate::domain::node::{Availability, Reachability};
-use crate::domain::service::policy::UpdateOrder;
-use crate::domain::task::Slot;
-use crate::domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty};
-use crate::domain::volume::data_set::VolumeDataOrigin;
-use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
-use crate::domain::{Format, NodeId, Service, ServiceSpec, Task, TaskState};
-use crate::state::data::copies::VolumeOwnershipLookup;
 
 /// Whether a service uses node-local volumes: either a node is recorded as holding its data (a volume claim), or one of
 /// its stored spec versions mounts volumes that bind tasks to nodes.
@@ -158,7 +159,7 @@ fn is_outdated_copy(
         _ => data.copies_in_role(&volume.name, VolumeClaimRole::Writer),
     };
     // Upgrading the cluster must not stop a read-only task whose copy of the volume a user may be synchronizing manually.
-    let is_as_found = |claim: &std::sync::Arc<crate::domain::VolumeClaim>| {
+    let is_as_found = |claim: &std::sync::Arc<swarm_domain::VolumeClaim>| {
         claim.generation == 1
             && claim.data_set.is_none_or(|it| it.origin == VolumeDataOrigin::Existing)
     };

@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use swarm_domain::{Network, NodeId, ServiceId, SpecVersion, Timestamp};
+use swarm_state::{Event, EventKind, Object, ObjectKey, View};
+
 use super::idle::IdleServiceDetector;
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
-use crate::domain::{Network, NodeId, ServiceId, SpecVersion, Timestamp};
-use crate::state::{Event, EventKind, Object, ObjectKey, View};
 
 /// The objects that a planning pass must examine.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]

@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
+use swarm_domain::service::disruption::{DisruptionBudget, DisruptionStatus};
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::{Node, Task, TaskState};
+
 use super::drain::{is_awaiting_successor, is_on_drained_node};
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
-use crate::domain::service::disruption::{DisruptionBudget, DisruptionStatus};
-use crate::domain::task::eviction::EvictionReason;
-use crate::domain::{Node, Task, TaskState};
 
 /// Whether the service's disruption budget decides when a task leaves its node.
 pub(super) fn applies_to(pass: &PlanningPass<'_>, plan: &ServicePlan, task: &Task) -> bool {

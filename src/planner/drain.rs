@@ -11,6 +11,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::policy::RestartCondition;
+use swarm_domain::task::Slot;
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::{Node, NodeId, Task, TaskState};
+
 use super::data;
 use super::disruption;
 use super::liveness;
@@ -19,11 +25,6 @@ use super::pass::PlanningPass;
 use super::restart::next_attempt_time;
 use super::service_plan::{ADDED, ServicePlan};
 use super::update_slots::starts_first;
-use crate::domain::node::{Availability, Reachability};
-use crate::domain::service::policy::RestartCondition;
-use crate::domain::task::Slot;
-use crate::domain::task::eviction::EvictionReason;
-use crate::domain::{Node, NodeId, Task, TaskState};
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     for index in 0..plan.members.len() {

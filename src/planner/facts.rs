@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
-use crate::domain::service::VersionNumber;
-use crate::domain::service::versions::TaskSpecDifference;
-use crate::domain::volume::mount::NodeBoundVolumeTemplate;
-use crate::domain::{ServiceSpec, SpecVersion};
-use crate::state::View;
-use crate::state::filter::NodeRequirements;
+use swarm_domain::service::VersionNumber;
+use swarm_domain::service::versions::TaskSpecDifference;
+use swarm_domain::volume::mount::NodeBoundVolumeTemplate;
+use swarm_domain::{ServiceSpec, SpecVersion};
+use swarm_state::View;
+use swarm_state::filter::NodeRequirements;
 
 /// The scheduling data that the planner computes from one version of a service spec: node requirements, node-bound
 /// volumes, and how the version differs from the current one.

@@ -8,15 +8,16 @@
 use std::ops::Range;
 use std::sync::Arc;
 
+use swarm_domain::service::policy::RestartCondition;
+use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
+use swarm_domain::service::{UpdateState, UpdateStatus};
+use swarm_domain::{Task, TaskState, Timestamp};
+
 use super::pass::PlanningPass;
 use super::restart::{ended_before_start, next_attempt_time_for};
 use super::service_plan::{PlannedTask, ServicePlan, ended_itself};
 use super::update::check_references_exist;
 use super::update_slots::{accepts_new_task, starts_first};
-use crate::domain::service::policy::RestartCondition;
-use crate::domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
-use crate::domain::service::{UpdateState, UpdateStatus};
-use crate::domain::{Task, TaskState, Timestamp};
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let is_kept_up = !plan.service.removing

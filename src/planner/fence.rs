@@ -8,12 +8,13 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_domain::node::Reachability;
+use swarm_domain::{NodeId, Task, TaskId};
+use swarm_state::ObjectKey;
+
 use super::liveness;
 use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, ServicePlan};
-use crate::domain::node::Reachability;
-use crate::domain::{NodeId, Task, TaskId};
-use crate::state::ObjectKey;
 
 /// The tasks that may still run on unreachable nodes, for a service whose replicas must never run twice at the same time
 /// (at-most-once).

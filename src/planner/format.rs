@@ -5,11 +5,12 @@
 //! is increased when all managers have supported it for `Timing::format_hold`, and is never decreased. Until then each
 //! manager can be downgraded by one release; afterwards none can.
 
+use swarm_domain::node::{ManagerStatus, Membership};
+use swarm_domain::{Format, NodeId, Timestamp};
+use swarm_state::ObjectKey;
+
 use super::pass::PlanningPass;
 use super::{NodeLivenessLease, RaftMembers};
-use crate::domain::node::{ManagerStatus, Membership};
-use crate::domain::{Format, NodeId, Timestamp};
-use crate::state::ObjectKey;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>) {
     let raft = &pass.observed.raft;

@@ -7,14 +7,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::route::TraefikLabelOwner;
+use swarm_domain::{Format, Meta, NetworkId, NetworkNode, NodeId, TaskId, TaskState};
+use swarm_state::ObjectKey;
+
 use super::addresses::{free_count, next};
 use super::allocate;
 use super::pass::PlanningPass;
 use super::service_index::service_ingress_networks;
 use super::service_plan::ServicePlan;
-use crate::domain::route::TraefikLabelOwner;
-use crate::domain::{Format, Meta, NetworkId, NetworkNode, NodeId, TaskId, TaskState};
-use crate::state::ObjectKey;
 
 /// Identifies a node's gateway IP address in an overlay network, by network ID and node ID.
 type GatewayKey = (NetworkId, NodeId);

@@ -6,13 +6,14 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use swarm_domain::task::Slot;
+use swarm_domain::{Node, NodeId, Timestamp};
+
 use super::data;
 use super::facts::SpecVersionSchedulingInfo;
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, is_postponed, refill, slot_need};
 use super::service_plan::{ADDED, ServicePlan};
-use crate::domain::task::Slot;
-use crate::domain::{Node, NodeId, Timestamp};
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if !plan.spec.mode.is_per_node() || plan.service.removing {

@@ -4,10 +4,10 @@
 use std::iter::Peekable;
 use std::sync::Arc;
 
-use crate::domain::node::{Availability, Reachability};
-use crate::domain::service::versions::ServiceVersionHealth;
-use crate::domain::service::{EndpointMode, UpdateState, VersionNumber};
-use crate::domain::{
+use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::versions::ServiceVersionHealth;
+use swarm_domain::service::{EndpointMode, UpdateState, VersionNumber};
+use swarm_domain::{
     Format, Node, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState,
 };
 

@@ -3,7 +3,7 @@
 //! `SplitMix64` (Steele, Lea, Flood 2014) over two lanes that are keyed by all 32 bytes of the seed.
 //! Ids must be distinct, not secret; the seed itself comes from the operating system's entropy.
 
-use crate::domain::{ClaimId, TaskId};
+use swarm_domain::{ClaimId, TaskId};
 
 /// A deterministic generator of IDs for tasks and volume claims.
 #[derive(Debug)]

@@ -5,9 +5,10 @@
 
 use std::time::Duration;
 
+use swarm_domain::Timestamp;
+
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
-use crate::domain::Timestamp;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if !plan.service.is_external() || plan.service.removing {
@@ -35,13 +36,14 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
 
 #[cfg(test)]
 mod tests {
-    use crate::domain::service::instance::{
+    use swarm_domain::service::instance::{
         ExternalInstance, InstanceHealth, InstanceHealthCheckReport, Registration,
     };
-    use crate::domain::{Format, Nanos, Service, Timestamp};
-    use crate::planner::{LeaderObservations, ObjectsToReplan, plan};
-    use crate::state::View;
-    use crate::state::fixtures::{commit, create, service_id, small};
+    use swarm_domain::{Format, Nanos, Service, Timestamp};
+    use swarm_state::View;
+    use swarm_state::fixtures::{commit, create, service_id, small};
+
+    use crate::{LeaderObservations, ObjectsToReplan, plan};
 
     #[test]
     fn expired_instance_is_removed_with_its_service() {

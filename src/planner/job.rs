@@ -7,15 +7,16 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use swarm_domain::TaskState;
+use swarm_domain::service::job::CronJobHistory;
+use swarm_domain::service::mode::JobConcurrencyAndCompletions;
+use swarm_domain::task::Slot;
+
 use super::cron;
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, is_postponed, refill, slot_need};
 use super::service_plan::ServicePlan;
 use super::vacancies::{self, UnfilledReplicaSlots};
-use crate::domain::TaskState;
-use crate::domain::service::job::CronJobHistory;
-use crate::domain::service::mode::JobConcurrencyAndCompletions;
-use crate::domain::task::Slot;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let Some(run) = plan.service.job.filter(|_| !plan.service.removing) else { return };

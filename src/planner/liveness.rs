@@ -8,12 +8,13 @@
 
 use std::time::Duration;
 
+use swarm_domain::node::{NodeStatus, Reachability};
+use swarm_domain::{Node, NodeId, TaskState, Timestamp};
+use swarm_state::ObjectKey;
+
 use super::NodeLivenessLease;
 use super::pass::PlanningPass;
 use super::sorted_cursor::SortedCursor;
-use crate::domain::node::{NodeStatus, Reachability};
-use crate::domain::{Node, NodeId, TaskState, Timestamp};
-use crate::state::ObjectKey;
 
 /// How long a node may be unreachable before its tasks are orphaned (Docker: `defaultNodeDownPeriod`).
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);

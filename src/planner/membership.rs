@@ -4,12 +4,13 @@
 //! its node is gone. A change that would leave the group without a quorum of reachable members is
 //! not made; a note says so instead.
 
+use swarm_domain::cluster::MANAGERS_MAX;
+use swarm_domain::node::{ManagerStatus, Membership, Node, Role};
+use swarm_domain::{NodeId, RaftId};
+use swarm_state::ObjectKey;
+
 use super::pass::PlanningPass;
 use super::{RaftMembers, RaftMembershipOrLeaderChange};
-use crate::domain::cluster::MANAGERS_MAX;
-use crate::domain::node::{ManagerStatus, Membership, Node, Role};
-use crate::domain::{NodeId, RaftId};
-use crate::state::ObjectKey;
 
 /// The maximum number of Raft log entries by which a learner may lag and still count as caught up. It receives that many
 /// in less than a heartbeat interval.

@@ -1,12 +1,13 @@
 //! Moves slots of a service to other nodes (`swarm rebalance`): a successor starts on the target node, then the current
 //! task stops, as `drain` and `update` do for drained nodes. The update parallelism limits how many slots move at a time.
 
+use swarm_domain::service::slot_command::{ReplicaCommandKind, ReplicaStopStartCommand};
+use swarm_domain::{Task, TaskState};
+
 use super::drain::create_successor;
 use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::update_slots::{is_active, policy};
-use crate::domain::service::slot_command::{ReplicaCommandKind, ReplicaStopStartCommand};
-use crate::domain::{Task, TaskState};
 
 /// Whether a task is being moved by `swarm rebalance`, and so stops once its replacement on the target node works.
 pub(super) fn is_leaving(plan: &ServicePlan, task: &Task) -> bool {

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use swarm_domain::{Network, ServiceId, TaskId};
+use swarm_state::IpAddressOwner;
+
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
-use crate::domain::{Network, ServiceId, TaskId};
-use crate::state::IpAddressOwner;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) {
     let view = pass.view;

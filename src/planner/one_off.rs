@@ -1,10 +1,11 @@
 //! Creates the single task of a one-off run. The task is prepared but not started: the manager that serves its client
 //! starts it once the client is attached, so that no output is lost.
 
+use swarm_domain::task::Slot;
+use swarm_domain::{TaskState, Timestamp};
+
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
-use crate::domain::task::Slot;
-use crate::domain::{TaskState, Timestamp};
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let is_new = plan.service.job.is_some_and(|run| run.started_at.0 == 0);

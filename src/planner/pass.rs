@@ -13,6 +13,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::access::stack_of;
+use swarm_domain::cluster_volume::ClusterVolume;
+use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::task::CrashLoopState;
+use swarm_domain::{
+    Cluster, ClusterVolumeId, Format, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId,
+    SpecVersion, Table, Task, Timestamp,
+};
+use swarm_state::data::copies::VolumeOwnershipLookup;
+use swarm_state::data::placer::VolumePlacementResolver;
+use swarm_state::{Change, Object, ObjectKey, Precondition, View};
+
 use self::object_size::{size, task_size};
 use super::addresses::AddressAllocator;
 use super::claims::PlannedVolumeClaims;
@@ -22,17 +34,6 @@ use super::service_index::ServiceIndex;
 use super::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::task_usage::TaskUsageCache;
 use super::{LeaderObservations, ObjectsToReplan, Plan, RaftMembershipOrLeaderChange};
-use crate::domain::access::stack_of;
-use crate::domain::cluster_volume::ClusterVolume;
-use crate::domain::node::{Availability, Reachability};
-use crate::domain::task::CrashLoopState;
-use crate::domain::{
-    Cluster, ClusterVolumeId, Format, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId,
-    SpecVersion, Table, Task, Timestamp,
-};
-use crate::state::data::copies::VolumeOwnershipLookup;
-use crate::state::data::placer::VolumePlacementResolver;
-use crate::state::{Change, Object, ObjectKey, Precondition, View};
 
 /// The maximum estimated size of a batch of state changes. The sled database stores values of 128 KiB and more out of
 /// line (docs/decisions.md#log-storage), and a Raft log entry needs room for its own metadata too.

@@ -2,10 +2,11 @@
 
 use std::sync::Arc;
 
+use swarm_domain::TaskState;
+
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
 use super::update_slots::{SlotUpdateState, starts_first};
-use crate::domain::TaskState;
 
 /// Whether the images that an update needs for a slot have arrived.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,14 +6,15 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_domain::cluster_volume::ClusterVolume;
+use swarm_domain::node::drain::TaskRelocationOutcome;
+use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::{Format, Node, Position, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_state::drain::TaskRelocation;
+use swarm_state::{Change, Command, Event, Object, Precondition, State, View, apply};
+
 use super::{LeaderObservations, NodeLivenessLease, ObjectsToReplan, Planner};
-use crate::domain::cluster_volume::ClusterVolume;
-use crate::domain::node::drain::TaskRelocationOutcome;
-use crate::domain::node::{Availability, Reachability};
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::{Format, Node, Position, Task, TaskId, TaskState, TaskStatus, Timestamp};
-use crate::state::drain::TaskRelocation;
-use crate::state::{Change, Command, Event, Object, Precondition, State, View, apply};
 
 /// The number of planning passes that the replacement of one task may need: to stop it, to place and to start its successor.
 const MAX_PASSES_PER_TASK: usize = 4;
@@ -46,7 +47,7 @@ pub fn preview_node_update(
 fn detached(volume: &ClusterVolume) -> Option<Change> {
     let mut next = volume.clone();
     next.status.attachments.retain(|_, it| !it.state.is_released());
-    (next != *volume).then(|| next.into_update())
+    (next != *volume).then(|| Change::update_cluster_volume(next))
 }
 
 /// A copy of the cluster state with a planner and simulated agents.

@@ -6,10 +6,11 @@
 use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
+use swarm_domain::service::{PortConfig, Protocol};
+use swarm_domain::{Format, ServiceId};
+
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
-use crate::domain::service::{PortConfig, Protocol};
-use crate::domain::{Format, ServiceId};
 
 /// The range from which a published port is allocated if the service spec gives no port number; the same as in Docker.
 const DYNAMIC_PORT_RANGE: RangeInclusive<u16> = 30_000..=32_767;

@@ -5,13 +5,14 @@ use std::collections::BTreeSet;
 use std::ops::Range;
 use std::time::Duration;
 
+use swarm_domain::task::Slot;
+use swarm_domain::{Task, TaskState};
+
 use super::pass::PlanningPass;
 use super::restart::ended_at;
 use super::schedule::FAILURES_WINDOW;
 use super::service_plan::{PlannedTaskOrigin, ServicePlan, ended_itself};
 use super::update_slots;
-use crate::domain::task::Slot;
-use crate::domain::{Task, TaskState};
 
 /// The number of failed tasks of a slot that are kept for [`FAILURES_WINDOW`] even under a lower
 /// history limit.

@@ -13,10 +13,11 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::node::{Availability, Membership, Reachability, Role};
+use swarm_domain::{Node, Timestamp};
+use swarm_state::ObjectKey;
+
 use super::pass::PlanningPass;
-use crate::domain::node::{Availability, Membership, Reachability, Role};
-use crate::domain::{Node, Timestamp};
-use crate::state::ObjectKey;
 
 /// How long the user-defined settings of a removed manager are kept, so that they can be restored if it rejoins.
 const FORMER_MANAGER_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);

@@ -5,15 +5,16 @@ use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use swarm_domain::service::placement::label_value;
+use swarm_domain::service::stateful::{ReplicaOrderingPolicy, unready_predecessor};
+use swarm_domain::task::Slot;
+use swarm_domain::{Node, NodeId, TaskState};
+
 use super::data::has_data_in_slots;
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, has_stopping_task, is_postponed, refill, slot_need};
 use super::service_plan::ServicePlan;
 use super::vacancies::{self, UnfilledReplicaSlots};
-use crate::domain::service::placement::label_value;
-use crate::domain::service::stateful::{ReplicaOrderingPolicy, unready_predecessor};
-use crate::domain::task::Slot;
-use crate::domain::{Node, NodeId, TaskState};
 
 /// A numbered task slot that counts towards a service's replicas, and whether it needs a new task.
 struct ReplicaSlot {

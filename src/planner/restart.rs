@@ -8,14 +8,15 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::service::VersionNumber;
+use swarm_domain::service::policy::{RestartCondition, RestartPolicy};
+use swarm_domain::task::Slot;
+use swarm_domain::{Task, TaskState, Timestamp};
+
 use super::data::{has_active_writer, must_leave};
 use super::fallback::is_rolling_back_failed_update;
 use super::pass::PlanningPass;
 use super::service_plan::{ADDED, PlannedTask, ServicePlan, ended_itself};
-use crate::domain::service::VersionNumber;
-use crate::domain::service::policy::{RestartCondition, RestartPolicy};
-use crate::domain::task::Slot;
-use crate::domain::{Task, TaskState, Timestamp};
 
 /// The minimum time for which a new task waits for its predecessor to stop (Docker: `defaultOldTaskTimeout`).
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(60);

@@ -6,9 +6,10 @@
 //! node ends the delay. The progress is stored only in the nodes' confirmations, so that any leader
 //! can continue.
 
+use swarm_domain::cluster::TrustBundle;
+use swarm_state::ObjectKey;
+
 use super::pass::PlanningPass;
-use crate::domain::cluster::TrustBundle;
-use crate::state::ObjectKey;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>) {
     let Some(cluster) = pass.cluster() else { return };

@@ -4,11 +4,12 @@
 //! fewer tasks would have been enough for a while. It is stored separately from the user's replica count: a new leader or
 //! image leaves it unchanged, and a new replica count from the user resets it.
 
+use swarm_domain::Timestamp;
+use swarm_domain::service::autoscale::{Autoscale, AutoscaleState};
+use swarm_state::canary::ReplicaCountSource;
+
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
-use crate::domain::Timestamp;
-use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
-use crate::state::canary::ReplicaCountSource;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let requested = plan.spec.replicas().filter(|_| !plan.service.removing);

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use crate::domain::route::{TraefikLabelOwner, has_routing_labels};
-use crate::domain::service::VersionNumber;
-use crate::domain::{Network, NetworkId, Service, ServiceId, ServiceSpec};
-use crate::state::affinity::ServiceAffinity;
-use crate::state::{State, View};
+use swarm_domain::route::{TraefikLabelOwner, has_routing_labels};
+use swarm_domain::service::VersionNumber;
+use swarm_domain::{Network, NetworkId, Service, ServiceId, ServiceSpec};
+use swarm_state::affinity::ServiceAffinity;
+use swarm_state::{State, View};
 
 /// An index of the services that affect others: those with affinities, global services, Traefik services and those with
 /// ingress traffic.

@@ -4,20 +4,21 @@ use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use swarm_domain::service::VersionNumber;
+use swarm_domain::service::policy::UpdateOrder;
+use swarm_domain::service::versions::TaskSpecDifference;
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::task::{CrashLoopState, Slot};
+use swarm_domain::{
+    Format, Meta, NodeId, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus, Timestamp,
+};
+use swarm_state::ObjectKey;
+
 use super::data::{has_volumes, is_exclusive};
 use super::facts::SpecVersionSchedulingInfo;
 use super::fence::TasksPossiblyRunningOnLostNodes;
 use super::pass::PlanningPass;
 use super::vacancies::UnfilledReplicaSlots;
-use crate::domain::service::VersionNumber;
-use crate::domain::service::policy::UpdateOrder;
-use crate::domain::service::versions::TaskSpecDifference;
-use crate::domain::task::eviction::EvictionReason;
-use crate::domain::task::{CrashLoopState, Slot};
-use crate::domain::{
-    Format, Meta, NodeId, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus, Timestamp,
-};
-use crate::state::ObjectKey;
 
 /// A sentinel value for a task's earliest start time (`not_before`). It marks a task that was added to its service rather
 /// than created to replace another task, and causes no delay. Rolling updates do not wait for such a task. Because the

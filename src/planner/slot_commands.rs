@@ -6,13 +6,14 @@
 use std::collections::BTreeSet;
 use std::ops::Range;
 
+use swarm_domain::TaskState;
+use swarm_domain::service::slot_command::ReplicaCommandKind;
+use swarm_domain::task::Slot;
+
 use super::pass::PlanningPass;
 use super::restart::initial_desired_state;
 use super::service_plan::{ADDED, PlannedTask, ServicePlan};
 use super::update_slots::accepts_new_task;
-use crate::domain::TaskState;
-use crate::domain::service::slot_command::ReplicaCommandKind;
-use crate::domain::task::Slot;
 
 /// Applies users' pending commands for single replicas (slots): stop, start, restart and remove. This runs before the
 /// replicas are counted, so that a scale-down removes the replica that the user asked to remove.

@@ -4,10 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::domain::service::VersionNumber;
-use crate::domain::{NodeId, ServiceId, Task, TaskId, Timestamp};
-use crate::state::fit::{NodeAllocation, ResourceRequests};
-use crate::state::{State, View};
+use swarm_domain::service::VersionNumber;
+use swarm_domain::{NodeId, ServiceId, Task, TaskId, Timestamp};
+use swarm_state::fit::{NodeAllocation, ResourceRequests};
+use swarm_state::{State, View};
 
 /// How long after its creation a task is assumed not to show in its node's measured CPU and memory usage.
 const MEASUREMENT_DELAY: Duration = Duration::from_secs(20);

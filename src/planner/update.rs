@@ -17,6 +17,14 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::network::rule::{LABEL_RULES, copy_rules_label};
+use swarm_domain::service::policy::{FailureAction, UpdateOrder};
+use swarm_domain::service::versions::{
+    MANUAL_ROLLBACK_MESSAGE, ServiceVersionHealth, is_one_version,
+};
+use swarm_domain::service::{UpdateState, UpdateStatus};
+use swarm_domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState, Timestamp};
+
 use super::data::update_started_message;
 use super::fallback::is_fallback_task;
 use super::pass::PlanningPass;
@@ -27,13 +35,6 @@ use super::update_slots::{
     SlotUpdateState, classify_slots, has_served_long_enough, is_active, is_starting, policy,
     starts_first,
 };
-use crate::domain::network::rule::{LABEL_RULES, copy_rules_label};
-use crate::domain::service::policy::{FailureAction, UpdateOrder};
-use crate::domain::service::versions::{
-    MANUAL_ROLLBACK_MESSAGE, ServiceVersionHealth, is_one_version,
-};
-use crate::domain::service::{UpdateState, UpdateStatus};
-use crate::domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState, Timestamp};
 
 /// The maximum number of characters of a failed task's error that go into the update's message.
 const MAX_REASON_LENGTH: usize = 300;

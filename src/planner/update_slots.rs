@@ -9,15 +9,16 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::service::UpdateState;
+use swarm_domain::service::policy::{FailureAction, RestartCondition, UpdateOrder, UpdatePolicy};
+use swarm_domain::task::Slot;
+use swarm_domain::{Task, TaskState, Timestamp};
+
 use super::drain::is_leaving;
 use super::global::qualifies;
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, has_run_once, next_attempt_time, slot_need};
 use super::service_plan::{ADDED, PlannedTask, ServicePlan, ended_itself};
-use crate::domain::service::UpdateState;
-use crate::domain::service::policy::{FailureAction, RestartCondition, UpdateOrder, UpdatePolicy};
-use crate::domain::task::Slot;
-use crate::domain::{Task, TaskState, Timestamp};
 
 /// The policy of an update with Docker's defaults filled in.
 pub(super) struct EffectiveUpdatePolicy {

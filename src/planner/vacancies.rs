@@ -5,14 +5,15 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use swarm_domain::TaskState;
+use swarm_domain::service::stateful::ReplicaOrderingPolicy;
+use swarm_domain::task::Slot;
+
 use super::addresses;
 use super::pass::PlanningPass;
 use super::restart::initial_desired_state;
 use super::service_plan::{ADDED, PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::update_slots::starts_first;
-use crate::domain::TaskState;
-use crate::domain::service::stateful::ReplicaOrderingPolicy;
-use crate::domain::task::Slot;
 
 /// The maximum number of tasks that one run of the planner creates for a service, unless the per-node allowance
 /// (`MAX_NEW_TASKS_PER_NODE`) adds up to more. Committing these tasks triggers another run, which creates more. This

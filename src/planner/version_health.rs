@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
+use swarm_domain::TaskState;
+use swarm_domain::service::UpdateState;
+use swarm_domain::service::versions::ServiceVersionHealth;
+
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
 use super::update_slots::policy;
-use crate::domain::TaskState;
-use crate::domain::service::UpdateState;
-use crate::domain::service::versions::ServiceVersionHealth;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if plan.service.removing || plan.service.trial == ServiceVersionHealth::Passed {

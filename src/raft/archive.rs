@@ -11,14 +11,14 @@
 //! passphrase.
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::text::base64;
+use swarm_domain::{ClusterId, Timestamp};
+use swarm_env::Entropy;
+use swarm_env::crypto::{self, EncryptionKey, Hasher};
+use swarm_state::State;
 
 use super::codec::{self, CodecError, RaftLogEntryId};
 use super::types::{LogId, SnapshotMeta, StoredMembership};
-use crate::domain::text::base64;
-use crate::domain::{ClusterId, Timestamp};
-use crate::env::Entropy;
-use crate::env::crypto::{self, EncryptionKey, Hasher};
-use crate::state::State;
 
 const MAGIC: &[u8; 8] = b"swmbak1\n";
 const FORMAT: u32 = 1;
@@ -243,14 +243,15 @@ fn associated_data(header: &[u8], number: usize, rest: usize) -> [u8; 32] {
 
 #[cfg(test)]
 mod tests {
+    use swarm_env::OsEntropy;
+
     use super::*;
-    use crate::env::OsEntropy;
 
     const SECRET: &[u8] = b"correct horse battery";
 
     #[test]
     fn backup_round_trips_and_is_encrypted() {
-        let state = crate::state::fixtures::small();
+        let state = swarm_state::fixtures::small();
         let (summary, file) = write(&state, SECRET, Timestamp(7), &OsEntropy).unwrap();
         assert_eq!(super::summary(&file), Ok(summary.clone()));
         let (read_summary, read_state) = read(&file, SECRET).unwrap();
@@ -267,10 +268,10 @@ mod tests {
 
     #[test]
     fn backup_of_a_newer_release_is_not_reported_as_damaged() {
-        use crate::domain::cluster::Cluster;
-        let mut state = crate::state::fixtures::small();
+        use swarm_domain::cluster::Cluster;
+        let mut state = swarm_state::fixtures::small();
         let cluster = (**state.cluster.as_ref().unwrap()).clone();
-        let format = crate::domain::Format(200);
+        let format = swarm_domain::Format(200);
         state.cluster = Some(std::sync::Arc::new(Cluster { format, ..cluster }));
         let (_, file) = write(&state, SECRET, Timestamp(7), &OsEntropy).unwrap();
         assert_eq!(read(&file, SECRET).map(|_| ()), Err(BackupFileError::Newer(200)));
@@ -278,7 +279,7 @@ mod tests {
 
     #[test]
     fn damage_is_distinguished_from_a_wrong_passphrase() {
-        let state = crate::state::fixtures::small();
+        let state = swarm_state::fixtures::small();
         let (_, file) = write(&state, SECRET, Timestamp(7), &OsEntropy).unwrap();
         for at in (0..file.len()).step_by(37) {
             let mut damaged = file.clone();

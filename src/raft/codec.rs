@@ -20,14 +20,14 @@ use openraft::vote::leader_id_adv::LeaderId;
 use prost::Message;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use swarm_domain::{Format, NodeId, Position, RequestId, Timestamp};
+use swarm_env::crypto;
+use swarm_state::{Change, Command, Object, State};
+use swarm_wire::types;
 
 use super::types::{
     CommandBatch, Entry, LogId, RaftNode, SnapshotMeta, StoredMembership, TypeConfig, Vote,
 };
-use crate::domain::{Format, NodeId, Position, RequestId, Timestamp};
-use crate::env::crypto;
-use crate::state::{Change, Command, Object, State};
-use crate::wire::types;
 
 /// The format version of Raft messages, and of data that is stored only on one manager's own disk.
 pub(super) const FORMAT: u8 = 1;

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::env::{InjectedBug, InjectedFaults, Instant};
+use swarm_env::{InjectedBug, InjectedFaults, Instant};
 
 /// How long a write to the Raft log may take before the member counts as too unhealthy to lead. Disks that are merely
 /// slow take about a second.

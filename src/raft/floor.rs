@@ -12,11 +12,11 @@ use std::io;
 use std::path::Path;
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::RaftId;
+use swarm_env::{OverwritableFile, StorageDevice};
 
 use super::codec::{self, CodecError, RaftLogEntryId};
 use super::record::ChainHash;
-use crate::domain::RaftId;
-use crate::env::{OverwritableFile, StorageDevice};
 
 const MAGIC: &[u8; 8] = b"swmfloor";
 const SLOT_SIZE: usize = 4_096;
@@ -133,8 +133,9 @@ fn parse(slot: &[u8]) -> Option<Result<SyncedLogPositionWatermark, CodecError>> 
 
 #[cfg(test)]
 mod tests {
+    use swarm_env::FileSystemStorage;
+
     use super::*;
-    use crate::env::FileSystemStorage;
 
     #[test]
     fn newest_intact_slot_is_used() {

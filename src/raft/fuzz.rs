@@ -1,18 +1,19 @@
 //! The functions by which the fuzz tests reach the formats of Raft's messages and files.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry as _;
 use openraft::raft::{AppendEntriesRequest, VoteRequest};
+use swarm_env::{FileSystemStorage, crypto};
+use swarm_state::{Change, Command};
 
 use super::codec::{self, RaftLogEntryId};
 use super::floor::{SyncedLogPositionWatermark, SyncedLogWatermarkFile};
 use super::peer::VoteOrPreVoteRequest;
 use super::types::{CommandBatch, Entry, LogId, TypeConfig, Vote};
-use crate::env::{FileSystemStorage, crypto};
-use crate::state::{Change, Command};
 
 /// Decodes a request for a vote.
-pub(crate) fn message(bytes: &[u8]) {
+pub fn message(bytes: &[u8]) {
     if let Ok(ballot) = codec::decode_message::<VoteOrPreVoteRequest>(bytes) {
         assert_round_trip(&codec::encode_message(&ballot).unwrap(), |bytes| {
             let ballot = codec::decode_message::<VoteOrPreVoteRequest>(bytes).unwrap();
@@ -22,7 +23,7 @@ pub(crate) fn message(bytes: &[u8]) {
 }
 
 /// Decodes an AppendEntries request.
-pub(crate) fn append(bytes: &[u8]) {
+pub fn append(bytes: &[u8]) {
     if let Ok(request) = codec::decode_append(bytes) {
         assert_round_trip(&codec::encode_append(&request).unwrap(), |bytes| {
             codec::encode_append(&codec::decode_append(bytes).unwrap()).unwrap().to_vec()
@@ -31,7 +32,7 @@ pub(crate) fn append(bytes: &[u8]) {
 }
 
 /// Decodes a snapshot, after adding the right digest to the fuzzed bytes.
-pub(crate) fn snapshot(bytes: &[u8]) {
+pub fn snapshot(bytes: &[u8]) {
     assert!(
         codec::decode_snapshot(bytes).is_err()
             || crypto::digest(&bytes[..bytes.len() - 32]) == bytes[bytes.len() - 32..]
@@ -46,7 +47,7 @@ pub(crate) fn snapshot(bytes: &[u8]) {
 }
 
 /// Decodes an entry of the log, as it is after decryption.
-pub(crate) fn record(bytes: &[u8]) {
+pub fn record(bytes: &[u8]) {
     if let Ok(entry) = codec::decode_entry(bytes) {
         assert_round_trip(&codec::encode_entry(&entry).unwrap(), |bytes| {
             codec::encode_entry(&codec::decode_entry(bytes).unwrap()).unwrap()
@@ -55,7 +56,7 @@ pub(crate) fn record(bytes: &[u8]) {
 }
 
 /// Decodes a floor, as the body of a slot and as a whole file.
-pub(crate) fn floor(bytes: &[u8]) {
+pub fn floor(bytes: &[u8]) {
     drop(codec::decode_message::<SyncedLogPositionWatermark>(bytes));
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("floor");
@@ -70,14 +71,14 @@ fn assert_round_trip(bytes: &[u8], read_and_write: impl Fn(&[u8]) -> Vec<u8>) {
 
 fn entries(changes: Vec<Change>) -> Vec<Entry> {
     let id = |index: u64| LogId::from(RaftLogEntryId { term: 2, leader: 1, index });
-    let proposed_at = crate::domain::Timestamp(1_700_000_000_000_000_000);
+    let proposed_at = swarm_domain::Timestamp(1_700_000_000_000_000_000);
     let command = Command { proposed_at, request: None, changes };
     vec![
         Entry::new_blank(id(1)),
         Entry::new(
             id(300),
             EntryPayload::Normal(CommandBatch {
-                format: crate::domain::Format::FIRST,
+                format: swarm_domain::Format::FIRST,
                 commands: vec![command].into(),
             }),
         ),
@@ -85,12 +86,12 @@ fn entries(changes: Vec<Change>) -> Vec<Entry> {
 }
 
 /// Encoded entries of the log.
-pub(crate) fn records(changes: Vec<Change>) -> Vec<Vec<u8>> {
+pub fn records(changes: Vec<Change>) -> Vec<Vec<u8>> {
     entries(changes).iter().map(|entry| codec::encode_entry(entry).unwrap()).collect()
 }
 
 /// Encoded AppendEntries requests with entries.
-pub(crate) fn appends(changes: Vec<Change>) -> Vec<Vec<u8>> {
+pub fn appends(changes: Vec<Change>) -> Vec<Vec<u8>> {
     let request = AppendEntriesRequest::<TypeConfig> {
         vote: Vote::new_committed(5, 1),
         prev_log_id: Some(RaftLogEntryId { term: 1, leader: 1, index: 0 }.into()),
@@ -101,7 +102,7 @@ pub(crate) fn appends(changes: Vec<Change>) -> Vec<Vec<u8>> {
 }
 
 /// Encoded requests for votes.
-pub(crate) fn messages() -> Vec<Vec<u8>> {
+pub fn messages() -> Vec<Vec<u8>> {
     let request = || VoteRequest::<TypeConfig>::new(Vote::new(3, 7), None);
     [VoteOrPreVoteRequest::Vote(request()), VoteOrPreVoteRequest::PreVote(request())]
         .iter()
@@ -110,7 +111,7 @@ pub(crate) fn messages() -> Vec<Vec<u8>> {
 }
 
 /// Encoded snapshots without their digests.
-pub(crate) fn snapshots(state: &crate::state::State) -> Vec<Vec<u8>> {
+pub fn snapshots(state: &swarm_state::State) -> Vec<Vec<u8>> {
     let meta = super::types::SnapshotMeta::default();
     let mut bytes = codec::encode_snapshot(&meta, state).unwrap().to_vec();
     bytes.truncate(bytes.len() - 32);
@@ -118,7 +119,7 @@ pub(crate) fn snapshots(state: &crate::state::State) -> Vec<Vec<u8>> {
 }
 
 /// Encoded floors: the body of a slot, and a whole file.
-pub(crate) fn floors() -> Vec<Vec<u8>> {
+pub fn floors() -> Vec<Vec<u8>> {
     let floor = SyncedLogPositionWatermark {
         raft_id: 7,
         vote: Some((3, 7, true)),

@@ -9,6 +9,13 @@ use std::time::Duration;
 use openraft::ChangeMembers;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::{ChangeMembershipError, ClientWriteError, RaftError};
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::{NodeId, RaftId};
+use swarm_env::crypto::EncryptionKey;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_state::Change;
+use swarm_wire::manager::proposals_server::ProposalsServer;
+use swarm_wire::manager::raft_server::RaftServer;
 use tokio::sync::{oneshot, watch};
 
 use super::Error;
@@ -22,13 +29,6 @@ use super::store::Store;
 use super::types::TypeConfig;
 use super::types::{LogId, Raft, RaftNode};
 use super::watcher::RaftMembershipStatus;
-use crate::domain::cluster::timing::Timing;
-use crate::domain::{NodeId, RaftId};
-use crate::env::crypto::EncryptionKey;
-use crate::env::{AsyncTaskScope, Env};
-use crate::state::Change;
-use crate::wire::manager::proposals_server::ProposalsServer;
-use crate::wire::manager::raft_server::RaftServer;
 
 /// The longest that each step of stopping a member may take.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);

@@ -7,10 +7,10 @@
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use swarm_domain::RaftId;
+use swarm_env::Env;
 
 use super::types::Raft;
-use crate::domain::RaftId;
-use crate::env::Env;
 
 /// The async task that sends Raft heartbeats while this member is the leader of a group with other members. It also
 /// enables openraft's election timers while this member is not the leader.

@@ -11,6 +11,11 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::entry::RaftEntry;
 use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest};
 use serde::Serialize;
+use swarm_domain::{RaftId, RequestId};
+use swarm_env::{Env, Instant};
+use swarm_state::{Change, State};
+use swarm_wire::manager::{ProposeReply, ProposeRequest, propose_reply};
+use swarm_wire::types;
 use tokio::sync::watch;
 
 use super::codec::{self, CodecError};
@@ -19,11 +24,6 @@ use super::replica::{LocalReplica, read_index};
 use super::space::DiskSpaceMonitor;
 use super::store::ProposeError;
 use super::types::{Entry, Raft, Snapshot, TypeConfig, Vote};
-use crate::domain::{RaftId, RequestId};
-use crate::env::{Env, Instant};
-use crate::state::{Change, State};
-use crate::wire::manager::{ProposeReply, ProposeRequest, propose_reply};
-use crate::wire::types;
 
 /// The maximum timeout of a request that a follower forwards to the Raft leader.
 const MAX_FORWARDED_TIMEOUT: Duration = Duration::from_secs(60);
@@ -260,11 +260,12 @@ fn failed(error: &impl std::fmt::Display) -> PeerError {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::Format;
+    use swarm_state::Command;
+
     use super::*;
-    use crate::domain::Format;
-    use crate::raft::codec::RaftLogEntryId;
-    use crate::raft::types::{CommandBatch, LogId};
-    use crate::state::Command;
+    use crate::codec::RaftLogEntryId;
+    use crate::types::{CommandBatch, LogId};
 
     #[test]
     fn full_disk_accepts_what_a_new_leader_sends_but_no_new_change() {

@@ -7,19 +7,19 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use tonic::{Code, Response, Status, Streaming};
-
-use super::peer::{HeartbeatSender, PeerError, PeerTransport, RaftPeer};
-use crate::env::Env;
-use crate::transport::{
+use swarm_env::Env;
+use swarm_transport::{
     ConnectionState, MAX_GRPC_MESSAGE_BYTES, ManagerChannelPool, RequestQueue, RequestStream,
     StreamingOrUnaryRpcClient, TrafficClass,
 };
-use crate::wire::manager::proposals_client::ProposalsClient;
-use crate::wire::manager::raft_client::RaftClient;
-use crate::wire::manager::{
+use swarm_wire::manager::proposals_client::ProposalsClient;
+use swarm_wire::manager::raft_client::RaftClient;
+use swarm_wire::manager::{
     ProposeReply, ProposeRequest, RaftMessage, ReadIndexRequest, SnapshotChunk,
 };
+use tonic::{Code, Response, Status, Streaming};
+
+use super::peer::{HeartbeatSender, PeerError, PeerTransport, RaftPeer};
 
 /// The number of snapshot bytes in one message.
 const CHUNK_SIZE: usize = 1 << 20;

@@ -14,6 +14,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use openraft::entry::RaftEntry;
 use openraft::storage::{IOFlushed, LogState, RaftLogStorage};
 use openraft::{OptionalSend, RaftLogReader};
+use swarm_env::disk::{RaftLogStorageBackend, WriterClosed, WriterThread};
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::oneshot;
 
 use super::Error;
@@ -22,8 +24,6 @@ use super::log_writer::{self, LogWriteJob, LogWriter};
 use super::record::{self, EntryCipher};
 use super::stall_monitor::StallMonitor;
 use super::types::{Entry, LogId, TypeConfig, Vote};
-use crate::env::disk::{RaftLogStorageBackend, WriterClosed, WriterThread};
-use crate::env::{AsyncTaskScope, Env};
 
 /// The maximum size of the encoded entries that are cached in memory.
 const MAX_CACHED_BYTES: usize = 16 << 20;

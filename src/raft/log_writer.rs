@@ -13,6 +13,8 @@ use std::sync::Arc;
 
 use openraft::storage::IOFlushed;
 use serde::{Deserialize, Serialize};
+use swarm_env::disk::RaftLogStorageBackend;
+use swarm_env::{Env, Failpoint, InjectedBug};
 use tokio::sync::oneshot;
 
 use super::Error;
@@ -21,8 +23,6 @@ use super::floor::{SyncedLogPositionWatermark, SyncedLogWatermarkFile};
 use super::log::{RaftLogOpenOptions, SharedRaftLog};
 use super::record::{self, ChainHash, EntryCipher, UnreadableEntry};
 use super::types::{LogId, TypeConfig, Vote};
-use crate::env::disk::RaftLogStorageBackend;
-use crate::env::{Env, Failpoint, InjectedBug};
 
 /// A job for the log's writer thread.
 pub(super) enum LogWriteJob {
@@ -464,7 +464,7 @@ fn parts(vote: &Vote) -> (u64, u64, bool) {
 }
 
 fn stamp_chain(stamp: RaftLogEntryId) -> ChainHash {
-    let mut hasher = crate::env::crypto::Hasher::new();
+    let mut hasher = swarm_env::crypto::Hasher::new();
     hasher.update(b"purged");
     hasher.update(&stamp.term.to_le_bytes());
     hasher.update(&stamp.leader.to_le_bytes());

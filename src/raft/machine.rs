@@ -2,7 +2,7 @@
 //! installs snapshots.
 //!
 //! The state lives in memory; a restart rebuilds it from the newest snapshot and the log.
-//! `state::apply` defines the effect of each command.
+//! `swarm_state::apply` defines the effect of each command.
 
 use std::borrow::Cow;
 use std::io;
@@ -13,6 +13,9 @@ use futures::TryStreamExt;
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
+use swarm_domain::{Format, Timestamp};
+use swarm_env::{AsyncTaskScope, Env, Failpoint, InjectedBug};
+use swarm_state::{Command, Event, EventKind, Object, State, View};
 use tokio::sync::{broadcast, watch};
 
 use super::Error;
@@ -22,9 +25,6 @@ use super::store::EVENT_BUFFER_SIZE;
 use super::types::{
     CommandOutcomes, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
-use crate::domain::{Format, Timestamp};
-use crate::env::{AsyncTaskScope, Env, Failpoint, InjectedBug};
-use crate::state::{self, Command, Event, EventKind, Object, State, View};
 
 /// The replicated state machine, to which Raft applies committed entries. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -112,7 +112,8 @@ impl StateMachine {
                 EntryPayload::Normal(batch) => {
                     for command in batch.commands.iter() {
                         let command = &self.as_proposed(command);
-                        let (outcome, caused) = state::apply(&mut applied.state, command, position);
+                        let (outcome, caused) =
+                            swarm_state::apply(&mut applied.state, command, position);
                         outcomes.0.push(outcome);
                         events.extend(caused);
                     }

@@ -6,15 +6,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use swarm_domain::{Position, RaftId, RequestId, Revision, Timestamp};
+use swarm_env::Env;
+use swarm_state::{Change, Command, Event, State, View};
 use tokio::sync::{broadcast, watch};
 
 use super::proposer::measure;
 use super::store::{
     EVENT_BUFFER_SIZE, Leadership, ProposalForwarding, ProposeError, RaftReplica, ReadError, Store,
 };
-use crate::domain::{Position, RaftId, RequestId, Revision, Timestamp};
-use crate::env::Env;
-use crate::state::{self, Change, Command, Event, State, View};
 
 /// The term in which an in-memory store always leads.
 const TERM: u64 = 1;
@@ -38,7 +38,7 @@ impl Store {
     }
 
     /// An in-memory store that delays proposals and reads, so that concurrent requests interleave. For tests.
-    pub(crate) fn in_memory_with_latency(env: Env, latency: Duration) -> Self {
+    pub fn in_memory_with_latency(env: Env, latency: Duration) -> Self {
         let leader = (RaftId(1), SocketAddr::from((Ipv4Addr::LOCALHOST, 2377)));
         let leadership = Leadership { term: TERM, leader: Some(leader), is_self: true };
         Self::new(Arc::new(InMemoryReplica::new(env, leadership, latency)))
@@ -107,7 +107,7 @@ impl RaftReplica for InMemoryReplica {
         };
         let command = Command { proposed_at: self.env.clock.now().max(at), request, changes };
         let position = Position { term: TERM, index: state.position.index + 1 };
-        let (outcome, events) = state::apply(&mut state, &command, position);
+        let (outcome, events) = swarm_state::apply(&mut state, &command, position);
         self.views.send_replace(View::new(state.clone()));
         if !events.is_empty() {
             self.events.send(Arc::new(events)).ok();
@@ -123,8 +123,9 @@ impl RaftReplica for InMemoryReplica {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::NodeId;
+
     use super::*;
-    use crate::domain::NodeId;
 
     #[tokio::test]
     async fn proposals_are_applied_and_seen() {

@@ -20,14 +20,14 @@ use openraft::raft::{
 };
 use openraft::{AnyError, OptionalSend};
 use serde::{Deserialize, Serialize};
+use swarm_domain::RaftId;
+use swarm_env::ExponentialBackoff;
+use swarm_wire::manager::{ProposeReply, ProposeRequest};
 use tokio::sync::watch;
 
 use super::codec::{self, CodecError};
 use super::types::{RaftNode, Snapshot, TypeConfig, Vote};
 use super::watcher::RaftMembershipStatus;
-use crate::domain::RaftId;
-use crate::env::ExponentialBackoff;
-use crate::wire::manager::{ProposeReply, ProposeRequest};
 
 /// How long another member may take to write appended entries. It replaces openraft's timeout of one heartbeat interval,
 /// which a slow disk would always exceed. A host that is gone is detected earlier by the kernel.

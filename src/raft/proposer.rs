@@ -11,6 +11,10 @@ use openraft::errors::{ClientWriteError, Fatal};
 use openraft::impls::ProgressResponder;
 use openraft::vote::leader_id_adv::LeaderId;
 use prost::Message;
+use swarm_domain::{Format, RaftId, RequestId, Revision, Timestamp};
+use swarm_env::{Env, Failpoint, Instant, ProposalOutcome};
+use swarm_state::{Change, Command, Object, Rejection};
+use swarm_wire::types;
 use tokio::sync::{mpsc, oneshot};
 
 use super::machine::StateMachine;
@@ -18,10 +22,6 @@ use super::space::DiskSpaceMonitor;
 use super::stall_monitor::StallMonitor;
 use super::store::ProposeError;
 use super::types::{CommandBatch, CommandOutcomes, Raft, TypeConfig};
-use crate::domain::{Format, RaftId, RequestId, Revision, Timestamp};
-use crate::env::{Env, Failpoint, Instant, ProposalOutcome};
-use crate::state::{Change, Command, Object, Rejection};
-use crate::wire::types;
 
 /// The maximum number of proposals that may be queued while the previous log entry is being replicated.
 pub(super) const QUEUE_CAPACITY: usize = 4_096;
@@ -343,8 +343,9 @@ mod tests {
     use std::pin::Pin;
     use std::sync::Mutex;
 
+    use swarm_env::Clock;
+
     use super::*;
-    use crate::env::Clock;
 
     #[derive(Debug, Default)]
     struct ManualClock {

@@ -13,11 +13,12 @@ use std::io;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use swarm_env::Entropy;
+use swarm_env::crypto::{EncryptionKey, Hasher, hmac};
+use swarm_env::disk::{MAX_RECORD_BYTES, RaftLogRecord, RaftLogStorageBackend};
+
 use super::codec::{self, FORMAT, RaftLogEntryId};
 use super::types::{Entry, LogId};
-use crate::env::Entropy;
-use crate::env::crypto::{EncryptionKey, Hasher, hmac};
-use crate::env::disk::{MAX_RECORD_BYTES, RaftLogRecord, RaftLogStorageBackend};
 
 /// A running hash over a Raft log entry and all entries before it.
 pub(super) type ChainHash = [u8; 32];
@@ -291,10 +292,7 @@ pub(super) mod tests {
 
     /// Test helper that rewrites the stored records of a Raft log entry with another index and the next format version,
     /// as if a newer release had written them.
-    pub(in crate::raft) fn in_newer_format(
-        records: &[RaftLogRecord],
-        index: u64,
-    ) -> Vec<RaftLogRecord> {
+    pub(crate) fn in_newer_format(records: &[RaftLogRecord], index: u64) -> Vec<RaftLogRecord> {
         let mut raw: Vec<u8> =
             records.iter().flat_map(|it| &it.bytes[RECORD_HEADER_LEN..]).copied().collect();
         raw[0] = FORMAT + 1;

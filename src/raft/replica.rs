@@ -8,6 +8,11 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use openraft::ReadPolicy;
+use swarm_domain::{RaftId, RequestId, Revision, Timestamp};
+use swarm_env::{Env, InjectedBug, Instant};
+use swarm_state::{Change, Event, Rejection, View};
+use swarm_wire::manager::{ProposeReply, ProposeRequest, propose_reply};
+use swarm_wire::types;
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
 use super::machine::StateMachine;
@@ -15,11 +20,6 @@ use super::peer::{PeerError, PeerTransport, RaftPeer};
 use super::proposer::{Proposal, measure};
 use super::store::{Leadership, ProposalForwarding, ProposeError, RaftReplica, ReadError};
 use super::types::Raft;
-use crate::domain::{RaftId, RequestId, Revision, Timestamp};
-use crate::env::{Env, InjectedBug, Instant};
-use crate::state::{Change, Event, Rejection, View};
-use crate::wire::manager::{ProposeReply, ProposeRequest, propose_reply};
-use crate::wire::types;
 
 /// The mean delay between two attempts to find the leader.
 const RETRY_DELAY: Duration = Duration::from_millis(25);

@@ -15,6 +15,9 @@ use std::time::Duration;
 
 use openraft::Membership;
 use openraft::storage::RaftLogStorage;
+use swarm_domain::{Position, Timestamp};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_state::{Change, Command, State, View};
 
 use super::codec::{self, RaftLogEntryId};
 use super::handle::RaftSettings;
@@ -23,9 +26,6 @@ use super::snapshots::SnapshotStore;
 use super::start::{open_log, open_machine};
 use super::types::{LogId, RaftNode, SnapshotMeta, StoredMembership, Vote};
 use super::{Error, ProposeError};
-use crate::domain::{Position, Timestamp};
-use crate::env::{AsyncTaskScope, Env};
-use crate::state::{self, Change, Command, State, View};
 
 /// The granularity of epochs. An epoch is the initial Raft term of a new Raft group that a restore or a disaster recovery
 /// creates. The step is so large that the old Raft group cannot reach the next epoch through elections.
@@ -158,7 +158,7 @@ fn first_snapshot(
     let id = LogId::from(RaftLogEntryId { term: epoch, leader: epoch, index });
     let mut state = state.clone();
     let command = Command { proposed_at: now.max(state.clock), request: None, changes };
-    let (outcome, _) = state::apply(&mut state, &command, codec::position(&id));
+    let (outcome, _) = swarm_state::apply(&mut state, &command, codec::position(&id));
     outcome.map_err(|rejection| Error::Propose(ProposeError::Rejected(rejection)))?;
     let node = RaftNode { node: settings.node, addr: settings.addr };
     let membership =

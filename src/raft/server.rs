@@ -3,17 +3,17 @@
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
+use swarm_domain::RaftId;
+use swarm_transport::{MAX_GRPC_MESSAGE_BYTES, ResponseStream, serve_requests};
+use swarm_wire::manager::proposals_server::{Proposals, ProposalsServer};
+use swarm_wire::manager::raft_server::{Raft, RaftServer};
+use swarm_wire::manager::{
+    ProposeReply, ProposeRequest, RaftMessage, ReadIndexReply, ReadIndexRequest, SnapshotChunk,
+};
 use tonic::{Request, Response, Status, Streaming};
 
 use super::inbound::InboundRpcHandler;
 use super::peer::PeerError;
-use crate::domain::RaftId;
-use crate::transport::{MAX_GRPC_MESSAGE_BYTES, ResponseStream, serve_requests};
-use crate::wire::manager::proposals_server::{Proposals, ProposalsServer};
-use crate::wire::manager::raft_server::{Raft, RaftServer};
-use crate::wire::manager::{
-    ProposeReply, ProposeRequest, RaftMessage, ReadIndexReply, ReadIndexRequest, SnapshotChunk,
-};
 
 /// The maximum size in bytes of a Raft snapshot that is accepted from another member: ten times the snapshot of a cluster
 /// of the maximum size.

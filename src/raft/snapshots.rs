@@ -12,13 +12,13 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use bytes::Bytes;
+use swarm_env::Env;
+use swarm_env::crypto::EncryptionKey;
+use swarm_state::State;
 
 use super::Error;
 use super::codec::{self, CodecError};
 use super::types::SnapshotMeta;
-use crate::env::Env;
-use crate::env::crypto::EncryptionKey;
-use crate::state::State;
 
 const MAGIC: &[u8; 8] = b"swmsnap1";
 const CHUNK_SIZE: usize = 1 << 20;

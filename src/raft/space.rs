@@ -13,8 +13,9 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use swarm_env::{AsyncTaskScope, Env, StorageDevice};
+
 use super::snapshots::RETAINED_SNAPSHOTS;
-use crate::env::{AsyncTaskScope, Env, StorageDevice};
 
 /// The free disk space, in bytes, below which no write to the Raft log is accepted. It leaves room for two entries of the
 /// maximum size, a snapshot of an ordinary swarm, and sled's own compaction.

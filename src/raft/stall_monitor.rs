@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarm_env::{Clock, Instant};
+
 use super::fitness::LeaderIneligibilityReason;
-use crate::env::{Clock, Instant};
 
 /// Detects a stalled Raft member. It tracks how long log writes take, and how long the leader's planner (orchestrator and
 /// scheduler) has made no progress.

@@ -5,6 +5,9 @@ use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::{Config, SnapshotPolicy};
+use swarm_domain::RaftId;
+use swarm_env::disk::{OpenError, RaftLogStorageBackend};
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Error;
@@ -24,9 +27,6 @@ use super::store::{Leadership, Store};
 use super::types::{Executor, Raft};
 use super::watchdog::LeaderHealthWatchdog;
 use super::watcher::{FastFailover, RaftMembershipStatus, RaftMetricsWatcher};
-use crate::domain::RaftId;
-use crate::env::disk::{OpenError, RaftLogStorageBackend};
-use crate::env::{AsyncTaskScope, Env};
 
 /// The ratio of the heartbeat interval that openraft is configured with to the interval at which this crate itself sends
 /// Raft heartbeats. openraft's longer interval suffices, because openraft uses it only to check for an election timeout,

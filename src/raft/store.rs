@@ -6,10 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use swarm_domain::{RaftId, RequestId, Revision, Timestamp};
+use swarm_state::{Change, Event, Rejection, View};
 use tokio::sync::{broadcast, watch};
-
-use crate::domain::{RaftId, RequestId, Revision, Timestamp};
-use crate::state::{Change, Event, Rejection, View};
 
 /// The current term and leader, as seen by this manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -179,7 +178,7 @@ impl Store {
     pub async fn applied(
         &self,
         index: u64,
-        clock: &Arc<dyn crate::env::Clock>,
+        clock: &Arc<dyn swarm_env::Clock>,
         limit: Duration,
     ) -> View {
         let mut views = self.replica.views();

@@ -7,7 +7,7 @@ macro_rules! over_both {
             $(
                 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
                 async fn $name() {
-                    super::$name(crate::env::disk::LogStorageFormat::Sled).await;
+                    super::$name(swarm_env::disk::LogStorageFormat::Sled).await;
                 }
             )*
         }
@@ -15,7 +15,7 @@ macro_rules! over_both {
             $(
                 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
                 async fn $name() {
-                    super::$name(crate::env::disk::LogStorageFormat::Segments).await;
+                    super::$name(swarm_env::disk::LogStorageFormat::Segments).await;
                 }
             )*
         }
@@ -31,13 +31,13 @@ use std::sync::Arc;
 use openraft::EntryPayload;
 use openraft::entry::RaftEntry;
 use openraft::raft::AppendEntriesRequest;
+use swarm_domain::node::Role;
+use swarm_domain::secret::PayloadSpec;
+use swarm_domain::{Config, ConfigId, Format, Meta, Node, NodeId};
+use swarm_state::{Change, Command, Object, Precondition};
 
 use super::codec::{self, RaftLogEntryId};
 use super::types::{CommandBatch, Entry, LogId, TypeConfig, Vote};
-use crate::domain::node::Role;
-use crate::domain::secret::PayloadSpec;
-use crate::domain::{Config, ConfigId, Format, Meta, Node, NodeId};
-use crate::state::{Change, Command, Object, Precondition};
 
 /// The content of test configs. If these bytes are found on the disk, the data was not encrypted.
 pub(super) const CONTENT: &[u8] = b"a content that must be sealed";

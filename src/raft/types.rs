@@ -8,9 +8,8 @@ use openraft::alias::{EntryOf, LogIdOf, SnapshotMetaOf, SnapshotOf, StoredMember
 use openraft::rt::deterministic_rng::DeterministicRng;
 use openraft_rt_tokio::TokioRuntime;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
-
-use crate::domain::{Format, NodeId};
-use crate::state::{Command, Outcome};
+use swarm_domain::{Format, NodeId};
+use swarm_state::{Command, Outcome};
 
 openraft::declare_raft_types!(
     /// The type configuration that openraft is instantiated with.

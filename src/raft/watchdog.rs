@@ -6,6 +6,8 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use openraft::RaftMetrics;
+use swarm_domain::RaftId;
+use swarm_env::{Env, Instant, LeadershipChange};
 
 use super::fitness::{
     LeaderEligibilityDecision, LeaderEligibilityTracker, MemberHealthSample, RaftRole,
@@ -15,8 +17,6 @@ use super::stall_monitor::StallMonitor;
 use super::store::Leadership;
 use super::types::{Raft, TypeConfig};
 use super::watcher::RaftMembershipStatus;
-use crate::domain::RaftId;
-use crate::env::{Env, Instant, LeadershipChange};
 
 /// How long a transfer of leadership may take to start: openraft may be blocked by the disk that
 /// hangs.

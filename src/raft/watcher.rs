@@ -18,6 +18,9 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
 use openraft::raft::TransferLeaderRequest;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::{NodeId, RaftId};
+use swarm_env::{Env, InjectedBug, Instant, LeadershipChange};
 use tokio::sync::watch;
 
 use super::inbound::LeaderContact;
@@ -26,9 +29,6 @@ use super::peer::{PeerTransport, RaftPeer};
 use super::store::Leadership;
 use super::types::{Raft, TypeConfig};
 use super::watchdog::LeaderHealthWatchdog;
-use crate::domain::cluster::timing::Timing;
-use crate::domain::{NodeId, RaftId};
-use crate::env::{Env, InjectedBug, Instant, LeadershipChange};
 
 /// The maximum interval between two checks of the Raft group while it has no established leader or a learner is catching
 /// up.

@@ -3,14 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use swarm_domain::certificate::{CERTIFICATE, StoredAcmeRecordKind};
+use swarm_domain::network::endpoint::EndpointSet;
+use swarm_domain::route::canary::{Canary, weights};
+use swarm_domain::route::{ProxySpec, RouteTable, candidate_names};
+use swarm_domain::service::Protocol;
+use swarm_domain::{AssignmentSet, Config, NetworkId, NodeId, TaskId};
+
 use super::protocol::{CertificatePem, ProxyCommand, ProxySettings, TaskEndpoint};
 use super::service_ports::{self, ServicePorts};
-use crate::domain::certificate::{CERTIFICATE, StoredAcmeRecordKind};
-use crate::domain::network::endpoint::EndpointSet;
-use crate::domain::route::canary::{Canary, weights};
-use crate::domain::route::{ProxySpec, RouteTable, candidate_names};
-use crate::domain::service::Protocol;
-use crate::domain::{AssignmentSet, Config, NetworkId, NodeId, TaskId};
 
 /// The complete configuration of the proxy process, derived from a node's assignments.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -32,7 +33,7 @@ pub(super) struct ProxyConfig {
 }
 
 /// A service's routing labels and the target ports of its published TCP ports.
-type LabelsAndPorts = (crate::domain::Labels, Vec<u16>);
+type LabelsAndPorts = (swarm_domain::Labels, Vec<u16>);
 
 impl ProxyConfig {
     /// Returns the configuration for a newer assignment set. `local` holds the health of this node's tasks; tasks that

@@ -3,18 +3,21 @@
 //!
 //! Each connection begins with a PROXY protocol header that names the client, and carries session cookies. Both ends
 //! therefore check the process ID of their peer: no other process on the host can forge an address or pose as the daemon.
+//!
+//! The daemon opens a tunnel (`node/api_tunnel`), and the manager treats the connection as one to the remote API that is
+//! limited to the dashboard's routes.
 
 use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use swarm_env::Clock;
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{UnixListener, UnixStream};
 use tokio::sync::mpsc;
 
 use super::server::proxy_protocol;
-use crate::env::Clock;
 
 /// The delay after a failed accept (out of file descriptors), which prevents a busy loop.
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
@@ -96,10 +99,10 @@ fn is_peer(stream: &UnixStream, pid: u32) -> bool {
 
 #[cfg(test)]
 mod tests {
+    use swarm_env::Env;
     use tokio::io::AsyncReadExt as _;
 
     use super::*;
-    use crate::env::Env;
 
     /// Connects to a socket that expects the process `proxy_pid`; returns the client that the daemon's side sees, if any.
     async fn client_seen(proxy_pid: u32) -> Option<IpAddr> {

@@ -6,8 +6,7 @@ use std::path::Path;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-
-use crate::env::files;
+use swarm_env::files;
 
 /// The file with the PID of the newest proxy process. Daemons of all releases write it and read it.
 const NEWEST_PID_FILE: &str = "front.pid";

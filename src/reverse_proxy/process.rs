@@ -9,6 +9,10 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::Position;
+use swarm_domain::node::connectivity::ProxyStatus;
+use swarm_domain::node::usage::{ProxyTraffic, RouteTraffic};
+use swarm_env::{Env, ExponentialBackoff};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -20,10 +24,6 @@ use super::dashboard_socket::DashboardSocket;
 use super::pid_files;
 use super::protocol::{MetricsSubject, ProxyCommand, ProxyReport, RouteMetricsReport};
 use super::{ProxyConfigSources, ReverseProxySettings};
-use crate::domain::Position;
-use crate::domain::node::connectivity::ProxyStatus;
-use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
-use crate::env::{Env, ExponentialBackoff};
 
 /// The backoff between restarts of a failing proxy process.
 const RESTART_BACKOFF: ExponentialBackoff =

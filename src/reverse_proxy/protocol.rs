@@ -5,10 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
-
-use crate::domain::network::traffic::RequestPolicy;
-use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
-use crate::domain::route::RouteTable;
+use swarm_domain::network::traffic::RequestPolicy;
+use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
+use swarm_domain::route::RouteTable;
 
 /// A command from the agent to the proxy process. Each command replaces the configuration that the previous command of
 /// the same kind set; [`Self::Tasks`] replaces only the tasks of one service.

@@ -47,6 +47,8 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use swarm_env::crypto::task_tls_config;
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::{Notify, mpsc, watch};
 use tokio_rustls::TlsAcceptor;
 use tokio_util::sync::CancellationToken;
@@ -59,9 +61,7 @@ use self::listen::ClientConnectionAcceptor;
 use self::shutdown::GracefulShutdownState;
 use self::state::{ConfigSnapshot, ProxyState};
 use self::worker::{CrossThreadProxyState, WorkerThreadState};
-use crate::env::crypto::task_tls_config;
-use crate::env::{AsyncTaskScope, Env};
-use crate::reverse_proxy::protocol::{MetricsSubject, ProxyReport};
+use crate::protocol::{MetricsSubject, ProxyReport};
 
 /// How often a worker thread that is shutting down checks whether requests are still in flight.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -84,7 +84,7 @@ pub fn run() -> ExitCode {
         // The process was not started by the daemon, so there is no agent to report the error to.
         Err(_) => return ExitCode::from(2),
     };
-    crate::env::process::tune_for_proxy();
+    swarm_env::process::tune_for_proxy();
     let to_agent = sockets.agent.try_clone();
     let report_error = move |problem: String| {
         let line = serde_json::to_string(&ProxyReport::Problem(problem)).unwrap_or_default();

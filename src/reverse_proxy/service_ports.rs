@@ -3,10 +3,11 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use swarm_domain::network::traffic::proxied_ports::{ProxiedVipPort, TrafficDestination};
+use swarm_domain::{AssignmentSet, ServiceSpec, TaskId};
+
 use super::config::serving_tasks;
 use super::protocol::{ServicePort, ServicePortBackends, TaskEndpoint};
-use crate::domain::network::traffic::proxied_ports::{ProxiedVipPort, TrafficDestination};
-use crate::domain::{AssignmentSet, ServiceSpec, TaskId};
 
 /// The proxied ports of virtual IPs, by a name that is unique on the node.
 pub(super) type ServicePorts = BTreeMap<String, ServicePort>;

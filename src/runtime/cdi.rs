@@ -10,10 +10,9 @@ use std::path::Path;
 
 use serde::Deserialize;
 use serde_json::Value;
-
-use crate::domain::container::device_request::DeviceRequest;
-use crate::domain::node::device::{Device, DeviceSource};
-use crate::yaml::{self, ParsedYamlFile, YamlNode, YamlValue};
+use swarm_domain::container::device_request::DeviceRequest;
+use swarm_domain::node::device::{Device, DeviceSource};
+use swarm_yaml::{ParsedYamlFile, YamlNode, YamlValue};
 
 /// The maximum size of a spec file. NVIDIA's file for eight partitioned GPUs has a few hundred kilobytes.
 const MAX_FILE_BYTES: u64 = 4 << 20;
@@ -99,7 +98,7 @@ fn read_file(path: &Path) -> io::Result<Vec<Device>> {
 
 /// Parses the first document of a YAML file.
 fn parse_yaml(text: &str) -> io::Result<Value> {
-    let ParsedYamlFile { documents, errors } = yaml::parse(text, 0);
+    let ParsedYamlFile { documents, errors } = swarm_yaml::parse(text, 0);
     match errors.first() {
         Some((at, message)) => Err(io::Error::other(format!("line {}: {message}", at.line))),
         None => Ok(documents.first().map(json_with_string_scalars).unwrap_or_default()),

@@ -1,7 +1,7 @@
 //! A task's containers, as the engine reports them.
 
-use crate::domain::TaskId;
-use crate::domain::service::PortConfig;
+use swarm_domain::TaskId;
+use swarm_domain::service::PortConfig;
 
 /// A container as the engine reports it.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::container::registry::{
+    CredentialHelperOutput, DockerConfig, is_auth_error, registry_of,
+};
+use swarm_env::{Env, ProgramError, SubprocessLimits, run_program};
 use tokio::process::Command;
 
 use super::rate_limit::is_rate_limit_error;
-use crate::domain::container::RegistryAuth;
-use crate::domain::container::registry::{
-    CredentialHelperOutput, DockerConfig, is_auth_error, registry_of,
-};
-use crate::env::{Env, ProgramError, SubprocessLimits, run_program};
 
 /// Timeout for a credential helper: some call a cloud service.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);

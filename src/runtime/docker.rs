@@ -35,11 +35,11 @@ use bollard::errors::Error as EngineError;
 use bollard::models::ContainerSummary;
 use bollard::query_parameters as query;
 use bollard::{API_DEFAULT_VERSION, Docker};
+use swarm_domain::{NodeId, TaskId};
+use swarm_env::{AsyncTaskScope, Env};
 
 use super::rate_limit::RegistryRateLimits;
 use super::{Container, Error, RootUserMapping, credentials, spec};
-use crate::domain::{NodeId, TaskId};
-use crate::env::{AsyncTaskScope, Env};
 
 /// Timeout for requests that the engine serves from memory.
 const FAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -126,7 +126,7 @@ use version::versioned;
 
 /// The kind of engine request that failed. It is needed to classify an error, because the same error text means different
 /// things for different requests.
-pub(super) use crate::env::EngineOperation as Act;
+pub(super) use swarm_env::EngineOperation as Act;
 
 impl DockerRuntime {
     /// The connection to the engine; connects and negotiates the API version if necessary.

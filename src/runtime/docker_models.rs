@@ -9,16 +9,16 @@ use bollard::models::{
     HealthStatusEnum, Ipam, IpamConfig, LocalNodeState, NetworkCreateRequest, NetworkInspect,
     SystemInfo,
 };
+use swarm_domain::Network;
+use swarm_domain::container::resources::{GenericResource, Resources};
+use swarm_domain::network::BRIDGE_LABEL;
+use swarm_domain::node::{Description, EngineDescription, Platform, Plugin};
+use swarm_domain::service::{PortConfig, Protocol, PublishMode};
 
 use super::{
     Container, ContainerHealth, ContainerPhase, DesiredBridgeNetwork, Error, RootUserMapping,
     SwarmMode, spec,
 };
-use crate::domain::Network;
-use crate::domain::container::resources::{GenericResource, Resources};
-use crate::domain::network::BRIDGE_LABEL;
-use crate::domain::node::{Description, EngineDescription, Platform, Plugin};
-use crate::domain::service::{PortConfig, Protocol, PublishMode};
 
 const BRIDGE_NAME: &str = "com.docker.network.bridge.name";
 const MTU: &str = "com.docker.network.driver.mtu";
@@ -293,14 +293,14 @@ pub(super) fn container(found: ContainerInspectResponse) -> Option<Container> {
 #[cfg(test)]
 mod tests {
     use serde_json::{Value, json};
+    use swarm_domain::NetworkId;
+    use swarm_domain::network::{DualStackSubnets, Subnet};
 
     use super::*;
-    use crate::domain::NetworkId;
-    use crate::domain::network::{DualStackSubnets, Subnet};
 
     #[expect(clippy::needless_pass_by_value, reason = "states are literals")]
     fn phase(state: Value) -> ContainerPhase {
-        let labels = json!({spec::LABEL_TASK: crate::domain::TaskId::from_bytes([1; 16])});
+        let labels = json!({spec::LABEL_TASK: swarm_domain::TaskId::from_bytes([1; 16])});
         let found = json!({"Id": "c", "Config": {"Labels": labels}, "State": state});
         container(serde_json::from_value(found).unwrap()).unwrap().phase
     }

@@ -2,13 +2,14 @@
 
 use std::hint::black_box;
 
+use swarm_domain::ServiceSpec;
+
 use super::spec::{self, bind_sources, create_body};
 use super::template::expand;
 use super::{docker_models, stream};
-use crate::domain::ServiceSpec;
 
 /// Reads a container, an event or a description of an engine.
-pub(crate) fn engine(bytes: &[u8]) {
+pub fn engine(bytes: &[u8]) {
     if let Ok(found) = serde_json::from_slice(bytes) {
         drop(docker_models::container(found));
     }
@@ -22,7 +23,7 @@ pub(crate) fn engine(bytes: &[u8]) {
 }
 
 /// Reads a line of a container's output, and checks that only the timestamp is removed.
-pub(crate) fn line(bytes: &[u8]) {
+pub fn line(bytes: &[u8]) {
     let message = bytes::Bytes::copy_from_slice(bytes);
     let line = stream::line(bollard::container::LogOutput::StdOut { message });
     assert!(bytes.ends_with(&line.data));
@@ -30,14 +31,14 @@ pub(crate) fn line(bytes: &[u8]) {
 }
 
 /// Expands a template of a service.
-pub(crate) fn template(text: &str) {
-    drop(expand(text, &spec::tests::plan_of(ServiceSpec::default())));
+pub fn template(text: &str) {
+    drop(expand(text, &spec::fixtures::plan_of(ServiceSpec::default())));
 }
 
 /// Translates an accepted spec, and checks that the task's files are mounted read-only at valid
 /// paths.
-pub(crate) fn container(spec: ServiceSpec) {
-    let plan = spec::tests::plan_of(spec);
+pub fn container(spec: ServiceSpec) {
+    let plan = spec::fixtures::plan_of(spec);
     drop(bind_sources(&plan));
     let Ok(body) = create_body(&plan) else { return };
     let mounts = body.host_config.and_then(|host| host.mounts).unwrap_or_default();

@@ -6,12 +6,12 @@
 use std::sync::Arc;
 
 use bollard::models::{ContainerCreateBody, HostConfigLogConfig, MountType};
+use swarm_domain::ServiceSpec;
+use swarm_domain::container::ContainerSpec;
 
 use super::{ContainerCreationInput, pause, spec};
-use crate::domain::ServiceSpec;
-use crate::domain::container::ContainerSpec;
-pub use crate::domain::container::auxiliary::LABEL_CONTAINER as LABEL;
-use crate::domain::container::auxiliary::engine_name;
+pub use swarm_domain::container::auxiliary::LABEL_CONTAINER as LABEL;
+use swarm_domain::container::auxiliary::engine_name;
 
 /// The name of the pause container within its task. No sidecar or init container can have this name.
 pub const PAUSE_CONTAINER: &str = "(network)";

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::TaskId;
+use swarm_domain::TaskId;
 
 /// The image IDs of running tasks and of image names, according to the engine.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

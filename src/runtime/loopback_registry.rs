@@ -2,6 +2,9 @@
 //!
 //! Engines accept plain HTTP from loopback, and use no proxy for it. The repository has a random name, because containers
 //! in the host's network can reach the port. The registry implements the pull part of the OCI distribution specification.
+//!
+//! The engine requests only the blobs that it lacks. `agent/blobs` gets each through its manager, which selects a holder or a
+//! node with a cached copy (`dispatcher/blobs`).
 
 use std::convert::Infallible;
 use std::fmt::Debug;
@@ -19,14 +22,14 @@ use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper_util::rt::TokioIo;
+use swarm_domain::cluster_image::content::{INDEX_MEDIA_TYPE, MANIFEST_MEDIA_TYPE};
+use swarm_domain::cluster_image::{BlobDescriptor, ContentDigest, ImageContent, PlatformImage};
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::AsyncWriteExt as _;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
 
 use super::Error;
-use crate::domain::cluster_image::content::{INDEX_MEDIA_TYPE, MANIFEST_MEDIA_TYPE};
-use crate::domain::cluster_image::{BlobDescriptor, ContentDigest, ImageContent, PlatformImage};
-use crate::env::{AsyncTaskScope, Env};
 
 /// The start of the repository's name, by which the names of interrupted pulls are recognised.
 const REPOSITORY_PREFIX: &str = "swarm-pull-";

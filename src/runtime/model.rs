@@ -12,14 +12,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 use bollard::models::{Mount, MountType};
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::{Labels, TaskId};
 use tokio::sync::{mpsc, watch};
 
 use super::{
     AuxiliaryContainer, Container, ContainerChangeHint, ContainerCreationInput, ContainerHealth,
     ContainerPhase, DesiredBridgeNetwork, Error, LogLine,
 };
-use crate::domain::container::RegistryAuth;
-use crate::domain::{Labels, TaskId};
 
 pub use call::RecordedEngineCall;
 

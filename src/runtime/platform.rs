@@ -8,9 +8,8 @@
 use std::path::Path;
 
 use serde::Deserialize;
-
-use crate::domain::node::Platform;
-use crate::domain::service::placement::normal_arch;
+use swarm_domain::node::Platform;
+use swarm_domain::service::placement::normal_arch;
 
 /// The folder where the kernel lists interpreters for programs of other architectures (such as
 /// QEMU).

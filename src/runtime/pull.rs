@@ -13,12 +13,12 @@ use http::{HeaderValue, Method, Request, Response, StatusCode, header};
 use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Incoming;
 use serde::Deserialize;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::text::url;
+use swarm_env::{AsyncTaskScope, Clock};
 
 use super::Error;
 use super::request::{connection_error, response_error, send};
-use crate::domain::container::RegistryAuth;
-use crate::domain::text::url;
-use crate::env::{AsyncTaskScope, Clock};
 
 /// Maximum number of bytes of a progress line that are read; a normal line has a few hundred.
 const MAX_LINE_BYTES: usize = 1 << 20;

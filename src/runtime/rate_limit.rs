@@ -4,9 +4,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::domain::container::RegistryAuth;
-use crate::domain::container::registry::{display_name, registry_of};
-use crate::env::{ExponentialBackoff, Instant, crypto};
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::container::registry::{display_name, registry_of};
+use swarm_env::{ExponentialBackoff, Instant, crypto};
 
 /// The delay before a node asks a registry again that has refused a pull because of its rate limit.
 const BACKOFF: ExponentialBackoff =

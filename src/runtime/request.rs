@@ -10,11 +10,11 @@ use hyper::client::conn::http1;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use swarm_env::AsyncTaskScope;
 use tokio::net::UnixStream;
 
 use super::Error;
 use super::docker::{Act, classify_response};
-use crate::env::AsyncTaskScope;
 
 /// Maximum number of bytes of a response that are read; a typical one has a few thousand.
 const MAX_RESPONSE_BYTES: usize = 1 << 20;

@@ -19,19 +19,19 @@ use bollard::models::{
     NetworkingConfig, PortBinding, ResourcesUlimits,
 };
 use serde::de::DeserializeOwned;
+use swarm_domain::access::swarm_api::{SOCKET, socket};
+use swarm_domain::cluster_image::reference::engine_image_name;
+use swarm_domain::container::{
+    self, ContainerSpec, FileTarget, Healthcheck, MountKind, SecretReference,
+};
+use swarm_domain::labels::DEVICES;
+use swarm_domain::network::mac_of;
+use swarm_domain::task::attachment;
+use swarm_domain::text::base64;
+use swarm_domain::{Extra, Nanos, Task, TaskId};
 
 use super::template::{expand, expand_confidential};
 use super::{ContainerCreationInput, DesiredBridgeNetwork, Error, group};
-use crate::domain::access::swarm_api::{SOCKET, socket};
-use crate::domain::cluster_image::reference::engine_image_name;
-use crate::domain::container::{
-    self, ContainerSpec, FileTarget, Healthcheck, MountKind, SecretReference,
-};
-use crate::domain::labels::DEVICES;
-use crate::domain::network::mac_of;
-use crate::domain::task::attachment;
-use crate::domain::text::base64;
-use crate::domain::{Extra, Nanos, Task, TaskId};
 pub use cluster_volumes::{csi_directory, csi_target_path};
 pub(super) use devices::devices_of_label;
 pub use image_mounts::{ImageMount, image_mounts};
@@ -41,8 +41,8 @@ pub use sources::{
 pub(super) use subpaths::pause_container_mounts;
 pub use subpaths::{SubpathMount, subpath_directory, subpath_mounts};
 
-pub use crate::domain::task::LABEL_NODE;
-use crate::domain::task::LABEL_SERVICE_NAME;
+pub use swarm_domain::task::LABEL_NODE;
+use swarm_domain::task::LABEL_SERVICE_NAME;
 /// The label with the task's id.
 pub const LABEL_TASK: &str = "com.docker.swarm.task.id";
 /// The label that marks a container as a task's; its value is always empty.
@@ -67,7 +67,7 @@ pub fn container_name(plan: &ContainerCreationInput) -> String {
 
 /// The engine's network that the spec names (`host`, `none`, `bridge`), if it names one.
 #[must_use]
-pub fn engine_network(spec: &crate::domain::ServiceSpec) -> Option<&'static str> {
+pub fn engine_network(spec: &swarm_domain::ServiceSpec) -> Option<&'static str> {
     let wanted = &spec.task_template.networks;
     ENGINE_NETWORKS.into_iter().find(|name| wanted.iter().any(|network| network.target == *name))
 }
@@ -75,7 +75,7 @@ pub fn engine_network(spec: &crate::domain::ServiceSpec) -> Option<&'static str>
 /// The IP address at which this node reaches a task: its first cluster network address, or localhost with host
 /// networking. `None` if neither applies.
 #[must_use]
-pub fn address(task: &Task, spec: &crate::domain::ServiceSpec) -> Option<IpAddr> {
+pub fn address(task: &Task, spec: &swarm_domain::ServiceSpec) -> Option<IpAddr> {
     match engine_network(spec) {
         Some("host") => Some(Ipv4Addr::LOCALHOST.into()),
         Some(_) => None,
@@ -492,5 +492,7 @@ pub(super) fn task_of<'a>(
     task.and_then(|(_, value)| value.parse().ok())
 }
 
+#[cfg(any(test, feature = "test-util"))]
+pub(super) mod fixtures;
 #[cfg(test)]
-pub(super) mod tests;
+mod tests;

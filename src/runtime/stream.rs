@@ -10,14 +10,14 @@ use bollard::models::EventMessage;
 use bollard::query_parameters as query;
 use bytes::Bytes;
 use futures::StreamExt as _;
+use swarm_domain::Timestamp;
+use swarm_env::{AsyncTaskScope, ExponentialBackoff};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 use tokio::sync::mpsc;
 
 use super::docker::{Act, DockerRuntime, classify};
 use super::{ContainerChangeHint, ContainerLogOptions, Error, LogLine, spec};
-use crate::domain::Timestamp;
-use crate::env::{AsyncTaskScope, ExponentialBackoff};
 
 /// Capacity of the queue of container change notifications; the engine's event stream is blocked while the queue is full.
 const HINT_QUEUE_CAPACITY: usize = 256;
@@ -128,7 +128,7 @@ fn events(
     docker.events(Some(options))
 }
 
-pub(super) fn hint(event: &EventMessage) -> Option<crate::domain::TaskId> {
+pub(super) fn hint(event: &EventMessage) -> Option<swarm_domain::TaskId> {
     let labels = event.actor.as_ref()?.attributes.as_ref()?;
     spec::task_of(labels.iter())
 }

@@ -8,13 +8,13 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use swarm_domain::container::FileTarget;
+use swarm_domain::secret::PayloadSpec;
+use swarm_domain::task::Slot;
+use swarm_domain::{Config, Secret};
+use swarm_template::{ELSE, MissingFieldBehavior, Template, TemplateError};
 
 use super::ContainerCreationInput;
-use crate::domain::container::FileTarget;
-use crate::domain::secret::PayloadSpec;
-use crate::domain::task::Slot;
-use crate::domain::{Config, Secret};
-use crate::template::{ELSE, MissingFieldBehavior, Template, TemplateError};
 
 /// A template that cannot be expanded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -227,12 +227,13 @@ fn template_context(plan: &ContainerCreationInput) -> Value {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::ServiceSpec;
+
     use super::*;
-    use crate::domain::ServiceSpec;
 
     #[test]
     fn node_resources_are_divided_and_rounded_up() {
-        let mut plan = crate::runtime::spec::tests::plan_of(ServiceSpec::default());
+        let mut plan = crate::spec::fixtures::plan_of(ServiceSpec::default());
         plan.node.resources.memory_bytes = (8 << 30) + 1;
         assert_eq!(
             expand("{{divCeil .Node.Resources.MemoryBytes 1048576}}", &plan).unwrap(),

@@ -2,7 +2,7 @@
 
 use std::fmt::Debug;
 
-use crate::domain::Labels;
+use swarm_domain::Labels;
 
 /// A volume as the engine lists it.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]

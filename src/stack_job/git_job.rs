@@ -2,10 +2,11 @@
 
 use std::io;
 
+use swarm_api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
+
 use super::protocol::{GitJobDeploy, GitJobReport, GitJobRequest};
 use super::repository::GitRepository;
 use super::sandbox::{self, API_SOCKET, WORKSPACE_INODES, WORKSPACE_MIB};
-use crate::api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
 
 /// The function that deploys the checkout in the current directory.
 type CheckoutDeployer = fn(CheckoutDeployRequest) -> CheckoutDeployResult;

@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use swarm_app::git_sources::job::{GitDeployJob, GitDeployOutcome, GitJobRunner, GitRemote};
+use swarm_domain::git_source::GitCommit;
+use swarm_env::files;
 
 use super::protocol::{GitJobDeploy, GitJobReport, GitJobRequest, StackJobRequest};
 use super::runner::{StackJobProcessRunner, run_process};
-use crate::app::git_sources::job::{GitDeployJob, GitDeployOutcome, GitJobRunner, GitRemote};
-use crate::domain::git_source::GitCommit;
-use crate::env::files;
 
 /// The time after which a job that finds the tip of a branch is killed.
 const POLL_TIMEOUT: Duration = Duration::from_secs(45);

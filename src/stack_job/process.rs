@@ -7,11 +7,11 @@ use std::path::Path;
 use std::process::ExitCode;
 
 use serde::Serialize;
+use swarm_api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
+use swarm_api_types::stack_jobs::{StackJob, StackJobEvent};
 
 use super::protocol::{GitJobReport, StackJobRequest};
 use super::{git_job, sandbox};
-use crate::api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
-use crate::api_types::stack_jobs::{StackJob, StackJobEvent};
 
 /// Runs the job on standard input, and writes its results to standard output. The arguments are the command line's functions
 /// that deploy the checkout in the current directory, and that run any other job on an API socket.

@@ -4,9 +4,8 @@ use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-
-use crate::api_types::stack_jobs::StackJob;
-use crate::domain::git_source::{GitCommit, GitSourceSpec};
+use swarm_api_types::stack_jobs::StackJob;
+use swarm_domain::git_source::{GitCommit, GitSourceSpec};
 
 /// The work of one stack job.
 #[derive(Serialize, Deserialize)]

@@ -6,10 +6,11 @@ use std::os::unix::fs::{OpenOptionsExt as _, fchown};
 use std::os::unix::process::CommandExt as _;
 use std::process::{Command, Stdio};
 
+use swarm_domain::git_source::{GitCommit, GitTransport};
+use swarm_domain::text::base64;
+
 use super::protocol::GitJobRequest;
 use super::sandbox::{CHECKOUT, GIT_HOME, NOBODY};
-use crate::domain::git_source::{GitCommit, GitTransport};
-use crate::domain::text::base64;
 
 /// The number of bytes of git's output that are kept. The server controls how much there is.
 const OUTPUT_BYTES_MAX: u64 = 16 << 10;

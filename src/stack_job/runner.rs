@@ -8,22 +8,22 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use swarm_api::{RemoteApi, StackJobCaller, StackJobRunner};
+use swarm_api_types::stack_jobs::{StackJob, StackJobEvent};
+use swarm_env::process::ProcessGroupGuard;
+use swarm_env::{Env, files};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 use tokio::process::Command;
 
 use super::protocol::StackJobRequest;
-use crate::api::{RemoteApi, StackJobCaller, StackJobRunner};
-use crate::api_types::stack_jobs::{StackJob, StackJobEvent};
-use crate::env::process::ProcessGroupGuard;
-use crate::env::{Env, files};
 
 /// The maximum size of one line that a job writes, in bytes.
 const LINE_BYTES_MAX: u64 = 16 << 20;
 
 /// Runs each stack job in a sandboxed child process.
 #[derive(Debug)]
-pub(crate) struct StackJobProcessRunner {
+pub struct StackJobProcessRunner {
     pub(super) env: Env,
     pub(super) api: RemoteApi,
     /// The directory for the API sockets of jobs, which only root may enter.
@@ -62,7 +62,7 @@ impl StackJobRunner for StackJobProcessRunner {
 
 impl StackJobProcessRunner {
     /// Creates the runner, and removes the files that the jobs of an earlier daemon have left.
-    pub(crate) fn new(env: Env, api: RemoteApi, run_dir: &Path, state_dir: &Path) -> Self {
+    pub fn new(env: Env, api: RemoteApi, run_dir: &Path, state_dir: &Path) -> Self {
         let (socket_dir, scratch_dir) = (run_dir.join("jobs"), state_dir.join("jobs"));
         files::remove_dir(&socket_dir).and_then(|()| files::remove_dir(&scratch_dir)).ok();
         Self { env, api, socket_dir, scratch_dir }

@@ -15,16 +15,17 @@ mod volume_operations;
 
 pub use volume_operations::VolumeOperation;
 
-use super::{Change, Object, ObjectKey, State};
-use crate::domain::access::{
+use swarm_domain::access::{
     Account, NO_LABELS, Permission, SHARED, STACK, stack_of, stack_owns_name,
 };
-use crate::domain::labels::NAMESPACE_PREFIX;
-use crate::domain::service::VersionNumber;
-use crate::domain::service::placement::Constraint;
-use crate::domain::task::Slot;
-use crate::domain::volume::volume_name;
-use crate::domain::{Labels, Service, ServiceId, ServiceSpec};
+use swarm_domain::labels::NAMESPACE_PREFIX;
+use swarm_domain::service::VersionNumber;
+use swarm_domain::service::placement::Constraint;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::volume_name;
+use swarm_domain::{Labels, Service, ServiceId, ServiceSpec};
+
+use super::{Change, Object, ObjectKey, State};
 
 /// The result of an authorization check; the error is a user-facing message.
 type AuthorizationResult = Result<(), String>;

@@ -3,8 +3,9 @@
 use std::net::{IpAddr, Ipv4Addr};
 use std::ops::Range;
 
+use swarm_domain::{NetworkId, NodeId, ServiceId, TaskId};
+
 use super::State;
-use crate::domain::{NetworkId, NodeId, ServiceId, TaskId};
 
 /// The owner of an address on a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

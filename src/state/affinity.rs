@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use swarm_domain::access::stack_of;
+use swarm_domain::service::placement::Constraint;
+use swarm_domain::service::placement::labels::{PREFER, preferred_constraints, priority_of};
+use swarm_domain::{Service, ServiceId, ServiceSpec, SpecVersion};
+
 use super::State;
-use crate::domain::access::stack_of;
-use crate::domain::service::placement::Constraint;
-use crate::domain::service::placement::labels::{PREFER, preferred_constraints, priority_of};
-use crate::domain::{Service, ServiceId, ServiceSpec, SpecVersion};
 
 /// An index of the affinity and anti-affinity constraints between all services.
 #[derive(Clone, Debug, Default)]

@@ -7,14 +7,15 @@
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use swarm_domain::cluster::MANAGERS_MAX;
+use swarm_domain::node::{Description, ManagerStatus, Membership};
+use swarm_domain::{
+    Meta, Node, NodeId, Position, RaftId, Revision, Task, TaskId, TaskState, TaskStatus,
+};
+
 use super::{
     Change, Command, Event, EventKind, Object, ObjectKey, Outcome, Precondition, Rejection, State,
     rules,
-};
-use crate::domain::cluster::MANAGERS_MAX;
-use crate::domain::node::{Description, ManagerStatus, Membership};
-use crate::domain::{
-    Meta, Node, NodeId, Position, RaftId, Revision, Task, TaskId, TaskState, TaskStatus,
 };
 
 /// Applies a command that was committed at a Raft log position.

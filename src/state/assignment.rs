@@ -14,12 +14,13 @@ use std::sync::Arc;
 pub use self::index::AssignmentIndex;
 use self::index::Generation;
 pub use self::shared::{NetworkWideAssignmentDiff, NetworkWideAssignments, SectionDiffCache};
-use super::View;
-use crate::domain::backup::plan::BackupPlan;
-use crate::domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
-use crate::domain::{
+use swarm_domain::backup::plan::BackupPlan;
+use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
+use swarm_domain::{
     AssignmentSet, Meta, NodeId, Position, SpecVersion, Task, TaskState, TaskStatus,
 };
+
+use super::View;
 
 /// Everything that the managers send to one node's agent, such as its tasks, secrets and network endpoints, derived from
 /// one snapshot of the cluster state.

@@ -5,9 +5,10 @@ use std::ops::RangeInclusive;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::Timestamp;
+use swarm_domain::access::audit::AuditRecord;
+
 use super::State;
-use crate::domain::Timestamp;
-use crate::domain::access::audit::AuditRecord;
 
 /// The number of audit records kept in the replicated state. It bounds how far a manager may fall behind in writing them
 /// to its files while its disk is slow or while it restarts.

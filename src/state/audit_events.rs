@@ -6,15 +6,16 @@ mod changed_fields;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub use self::changed_fields::changed_spec_fields;
+use swarm_domain::access::audit::AuditEvent;
+use swarm_domain::access::{Account, IdentityProvider, stack_of};
+use swarm_domain::cluster::ClusterSpec;
+use swarm_domain::cluster_image::ClusterImage;
+use swarm_domain::container::{Mount, MountKind};
+use swarm_domain::service::PortConfig;
+use swarm_domain::{Cluster, Service, ServiceId, ServiceSpec, SpecVersion};
+
 use self::changed_fields::{differences, json};
 use super::{Change, Object, ObjectKey, State};
-use crate::domain::access::audit::AuditEvent;
-use crate::domain::access::{Account, IdentityProvider, stack_of};
-use crate::domain::cluster::ClusterSpec;
-use crate::domain::cluster_image::ClusterImage;
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::service::PortConfig;
-use crate::domain::{Cluster, Service, ServiceId, ServiceSpec, SpecVersion};
 
 impl State {
     /// The audit events for applying changes to this state, one per object. The caller fills in who made them.
@@ -343,7 +344,7 @@ fn values(spec: &ServiceSpec) -> BTreeMap<String, String> {
         _ => Some(container.image.as_str()),
     };
     add("Image", image.unwrap_or_default().to_owned());
-    if let crate::domain::service::Mode::Replicated { replicas } = spec.mode {
+    if let swarm_domain::service::Mode::Replicated { replicas } = spec.mode {
         add("Replicas", replicas.unwrap_or(1).to_string());
     }
     let port = |it: &PortConfig| {
@@ -367,10 +368,11 @@ fn values(spec: &ServiceSpec) -> BTreeMap<String, String> {
 mod tests {
     use std::sync::Arc;
 
+    use swarm_domain::access::{AccessKey, AccessSpec, KeyKind};
+
     use super::*;
-    use crate::domain::access::{AccessKey, AccessSpec, KeyKind};
-    use crate::state::Precondition;
-    use crate::state::fixtures::{commit, create, secret, service, small, version};
+    use crate::Precondition;
+    use crate::fixtures::{commit, create, secret, service, small, version};
 
     fn spec(text: &str) -> ServiceSpec {
         serde_json::from_str(text).unwrap()
@@ -449,7 +451,7 @@ mod tests {
         assert!(
             commit(&mut state, vec![Change::Delete { key, expect: Precondition::Any }]).0.is_err()
         );
-        let forged = Object::Audit(Arc::new(crate::domain::access::audit::AuditRecord {
+        let forged = Object::Audit(Arc::new(swarm_domain::access::audit::AuditRecord {
             text: "c".to_owned(),
             ..(*first).clone()
         }));

@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use swarm_domain::access::ChangeAuthorRole;
+use swarm_domain::admission::volume_limits;
+use swarm_domain::network::rule::{NetworkRule, PolicyDecision};
+use swarm_domain::{Format, Service, ServiceSpec, SpecVersion};
+
 use super::{Change, Object, State};
-use crate::domain::access::ChangeAuthorRole;
-use crate::domain::admission::volume_limits;
-use crate::domain::network::rule::{NetworkRule, PolicyDecision};
-use crate::domain::{Format, Service, ServiceSpec, SpecVersion};
 
 /// Returns the network policy rules that a service has with a given spec: the rules in the spec's labels, and the rules
 /// that were added by command.

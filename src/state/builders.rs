@@ -1,10 +1,12 @@
 //! Chooses the node that builds an image for a followed git repository, and the limits of that build.
 
+use swarm_domain::labels::BUILDER;
+use swarm_domain::node::Reachability;
+use swarm_domain::node::builder::BuildNetwork;
+use swarm_domain::service::placement::normal_arch;
+use swarm_domain::{Node, NodeId};
+
 use super::State;
-use crate::domain::labels::BUILDER;
-use crate::domain::node::Reachability;
-use crate::domain::service::placement::normal_arch;
-use crate::domain::{Node, NodeId};
 
 /// A node that builds an image, with the resources that each step of the build may use: half of the node's.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -19,27 +21,6 @@ pub struct BuilderNode {
     pub nano_cpus: i64,
     /// The network access of a build step.
     pub network: BuildNetwork,
-}
-
-/// The network access that an admin has given the builds on a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BuildNetwork {
-    /// Build steps use the engine's default bridge.
-    Bridge,
-    /// Build steps have no network.
-    Offline,
-}
-
-impl Node {
-    /// Returns the network of this node's builds; `None` unless an admin has chosen the node to build images.
-    #[must_use]
-    pub fn build_network(&self) -> Option<BuildNetwork> {
-        match self.spec.labels.get(BUILDER)?.as_str() {
-            "true" => Some(BuildNetwork::Bridge),
-            "offline" => Some(BuildNetwork::Offline),
-            _ => None,
-        }
-    }
 }
 
 impl State {

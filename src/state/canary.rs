@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::Arc;
 
+use swarm_domain::access::{stack_of, stack_owns_name};
+use swarm_domain::network::rule::RulePeer;
+use swarm_domain::service::VersionNumber;
+use swarm_domain::service::autoscale::Autoscale;
+use swarm_domain::{Service, ServiceId, ServiceSpec, SpecVersion};
+
 use super::State;
-use crate::domain::access::{stack_of, stack_owns_name};
-use crate::domain::network::rule::RulePeer;
-use crate::domain::service::VersionNumber;
-use crate::domain::service::autoscale::Autoscale;
-use crate::domain::{Service, ServiceId, ServiceSpec, SpecVersion};
 
 /// The key of a spec version in the index of canaries: the primary service's name, the canary and the version.
 pub(super) type CanaryVersionKey = (String, ServiceId, VersionNumber);
@@ -25,17 +26,23 @@ pub(super) fn index_key(version: &SpecVersion) -> Option<CanaryVersionKey> {
 
 /// The service that a canary belongs to.
 #[derive(Clone, Debug)]
-pub(crate) struct PrimaryService<'a> {
-    pub(crate) service: &'a Arc<Service>,
-    pub(crate) spec: &'a ServiceSpec,
+pub struct PrimaryService<'a> {
+    /// The primary service's record.
+    pub service: &'a Arc<Service>,
+    /// The primary service's current spec.
+    pub spec: &'a ServiceSpec,
 }
 
 /// The reason why a service cannot be the canary of the service that its label names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum InvalidCanaryReason {
+pub enum InvalidCanaryReason {
+    /// The label names a canary, or the service itself.
     PrimaryIsCanary,
+    /// One of the two services is a job, which receives no traffic.
     Job,
+    /// The two services are not in the same stack.
     OtherStack,
+    /// The canary's name has a special meaning in network policy rules.
     ReservedName,
 }
 
@@ -54,7 +61,7 @@ impl fmt::Display for InvalidCanaryReason {
 
 /// What determines the number of replicas of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ReplicaCountSource {
+pub enum ReplicaCountSource {
     /// The number of replicas comes from the service's spec.
     Spec,
     /// An autoscaling policy: the service's own, or the one that it inherits as a canary.
@@ -97,7 +104,7 @@ impl State {
     ///
     /// # Errors
     /// Fails if the named service cannot have this canary.
-    pub(crate) fn resolve_canary(
+    pub fn resolve_canary(
         &self,
         spec: &ServiceSpec,
     ) -> Result<Option<PrimaryService<'_>>, InvalidCanaryReason> {
@@ -128,18 +135,18 @@ impl State {
     }
 
     /// Returns the primary service of a canary, given the canary's spec.
-    pub(crate) fn primary_of(&self, spec: &ServiceSpec) -> Option<PrimaryService<'_>> {
+    pub fn primary_of(&self, spec: &ServiceSpec) -> Option<PrimaryService<'_>> {
         self.resolve_canary(spec).ok().flatten()
     }
 
     /// Returns the primary service of a managed canary (one that `swarm service update --canary` creates), given the
     /// canary's spec.
-    pub(crate) fn primary_of_managed(&self, spec: &ServiceSpec) -> Option<PrimaryService<'_>> {
+    pub fn primary_of_managed(&self, spec: &ServiceSpec) -> Option<PrimaryService<'_>> {
         spec.managed_canary_of().and_then(|_| self.primary_of(spec))
     }
 
     /// The canaries of the service with this name, including those that are being removed.
-    pub(crate) fn canaries_of(&self, primary: &str) -> Vec<&Arc<Service>> {
+    pub fn canaries_of(&self, primary: &str) -> Vec<&Arc<Service>> {
         let key = |id, number| (primary.to_owned(), ServiceId::from_bytes([id; 16]), number);
         let versions = self.canary_versions.range(key(0, 0)..=key(0xff, VersionNumber::MAX));
         let accepted = versions.filter(|(_, version)| self.primary_of(&version.spec).is_some());
@@ -148,7 +155,7 @@ impl State {
 
     /// Returns the canary that `swarm service update --canary` created for the named service, unless the canary is being
     /// removed.
-    pub(crate) fn managed_canary(&self, primary: &str) -> Option<&Arc<Service>> {
+    pub fn managed_canary(&self, primary: &str) -> Option<&Arc<Service>> {
         self.canaries_of(primary).into_iter().find(|it| {
             let spec = self.current_spec(it).filter(|_| !it.removing);
             spec.is_some_and(|spec| spec.managed_canary_of().is_some())
@@ -181,11 +188,7 @@ impl State {
     }
 
     /// Determines what sets the number of replicas of a service with this spec.
-    pub(crate) fn replica_source(
-        &self,
-        service: &Service,
-        spec: &ServiceSpec,
-    ) -> ReplicaCountSource {
+    pub fn replica_source(&self, service: &Service, spec: &ServiceSpec) -> ReplicaCountSource {
         let primary = self.primary_of_managed(spec).map(|it| (&**it.service, it.spec));
         ReplicaCountSource::of((service, spec), primary)
     }

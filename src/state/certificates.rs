@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use swarm_domain::certificate::CertificateInventory;
+use swarm_domain::route::{RouteTable, dashboard};
+use swarm_domain::service::{PortConfig, Protocol};
+use swarm_domain::{Labels, ServiceId};
+
 use super::State;
-use crate::domain::certificate::CertificateInventory;
-use crate::domain::route::{RouteTable, dashboard};
-use crate::domain::service::{PortConfig, Protocol};
-use crate::domain::{Labels, ServiceId};
 
 /// The port on which CAs validate HTTP-01 challenges.
 const CHALLENGE_PORT: u16 = 80;

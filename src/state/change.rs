@@ -4,14 +4,14 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use crate::domain::access::audit::AuditRecord;
-use crate::domain::cluster_image::ClusterImage;
-use crate::domain::cluster_volume::ClusterVolume;
-use crate::domain::git_source::GitSource;
-use crate::domain::node::Description;
-use crate::domain::service::VersionNumber;
-use crate::domain::stack::{Stack, StackContent};
-use crate::domain::{
+use swarm_domain::access::audit::AuditRecord;
+use swarm_domain::cluster_image::ClusterImage;
+use swarm_domain::cluster_volume::ClusterVolume;
+use swarm_domain::git_source::GitSource;
+use swarm_domain::node::Description;
+use swarm_domain::service::VersionNumber;
+use swarm_domain::stack::{Stack, StackContent};
+use swarm_domain::{
     ClaimId, Cluster, ClusterImageId, ClusterVolumeId, Config, ConfigId, GitSourceId, Network,
     NetworkId, NetworkNode, Node, NodeId, RequestId, Revision, Secret, SecretId, Service,
     ServiceId, SpecVersion, StackContentId, StackId, Task, TaskId, TaskStatus, Timestamp,
@@ -77,7 +77,7 @@ pub enum Change {
         trust: u64,
     },
     /// Adds a node to the Raft group. Its Raft ID is the log index of this entry (1 for the first manager). The change is
-    /// rejected beyond [`crate::domain::cluster::MANAGERS_MAX`] managers.
+    /// rejected beyond [`swarm_domain::cluster::MANAGERS_MAX`] managers.
     JoinManager {
         /// The node that joins the Raft group as a manager.
         node: NodeId,
@@ -87,7 +87,7 @@ pub enum Change {
     /// Adds a record to the audit log. The record is skipped if it follows other changes in the same command and those
     /// had no effect, as when a request is retried.
     Note {
-        /// An [`AuditEvent`](crate::domain::access::audit::AuditEvent) as JSON.
+        /// An [`AuditEvent`](swarm_domain::access::audit::AuditEvent) as JSON.
         text: String,
     },
 }

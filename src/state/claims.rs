@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use swarm_domain::container::Mount;
+use swarm_domain::node::Reachability;
+use swarm_domain::volume::{ReportedVolume, options_digest};
+use swarm_domain::{Labels, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
+
 use super::State;
-use crate::domain::container::Mount;
-use crate::domain::node::Reachability;
-use crate::domain::volume::{ReportedVolume, options_digest};
-use crate::domain::{Labels, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
 
 /// The digest of the options that a mount sets for its volume; `None` if it sets none, or if they contain templates.
 fn wanted_options(mount: &Mount) -> Option<String> {
@@ -84,7 +85,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::state::fixtures::{commit, create, node};
+    use crate::fixtures::{commit, create, node};
 
     #[test]
     fn conflicting_volume_options_are_reported_with_their_nodes() {

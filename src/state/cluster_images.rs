@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use super::{Rejection, State};
-use crate::domain::cluster_image::{
+use swarm_domain::cluster_image::{
     ClusterImage, ClusterImageReference, ContentDigest, ImagePlatform, ImageRepository,
 };
-use crate::domain::service::TaskTemplate;
-use crate::domain::{Format, Node, SpecVersion};
+use swarm_domain::service::TaskTemplate;
+use swarm_domain::{Format, Node, SpecVersion};
+
+use super::{Rejection, State};
 
 /// The platforms of each cluster image from which a task's containers are created.
 #[derive(Debug)]

@@ -2,18 +2,23 @@
 //!
 //! A task holds its devices from its assignment to a node until it has ended. No other record exists, so the devices in
 //! use on a node are always those of its unfinished tasks.
+//!
+//! Nodes report each CDI name with its device nodes (`runtime/cdi`), so a device that is held under one name is not free
+//! under another. The managers may forget a task on a lost node, so the node also waits until no running container has a
+//! task's devices (`runtime/docker/devices`).
 
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::fmt;
 
+use swarm_domain::container::auxiliary::AuxiliaryRole;
+use swarm_domain::container::device_request::{ALL_DEVICES, DeviceKind, DeviceSelection};
+use swarm_domain::container::resources::{GenericResource, ResourceRequirements};
+use swarm_domain::node::device::{AssignedDevice, Device, DeviceSource, HeldDevice};
+use swarm_domain::service::TaskTemplate;
+use swarm_domain::{Node, NodeId};
+
 use super::State;
-use crate::domain::container::auxiliary::AuxiliaryRole;
-use crate::domain::container::device_request::{ALL_DEVICES, DeviceKind, DeviceSelection};
-use crate::domain::container::resources::{GenericResource, ResourceRequirements};
-use crate::domain::node::device::{AssignedDevice, Device, DeviceSource, HeldDevice};
-use crate::domain::service::TaskTemplate;
-use crate::domain::{Node, NodeId};
 
 /// The devices that each task of a spec needs, in the order in which they are chosen.
 #[derive(Clone, Debug, Default, PartialEq)]

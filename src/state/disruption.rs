@@ -1,22 +1,19 @@
 //! The state of a service's disruption budget, for reports. The planner enforces the budget (`planner/disruption`).
 
+use swarm_domain::node::Availability;
+use swarm_domain::service::disruption::{DisruptionStatus, describe_availability};
+use swarm_domain::{Node, Service, Task, TaskId};
+
 use super::State;
-use crate::domain::node::Availability;
-use crate::domain::service::disruption::{DisruptionStatus, describe_availability};
-use crate::domain::{Node, Service, Task, TaskId};
 
 impl State {
     /// Compares a service's available replicas with its disruption budget; `None` if the service has no budget.
-    pub(crate) fn disruption_status(&self, service: &Service) -> Option<DisruptionStatus> {
+    pub fn disruption_status(&self, service: &Service) -> Option<DisruptionStatus> {
         DisruptionStatus::new(service, self.current_spec(service)?, self.placed_tasks(service))
     }
 
     /// Returns the tasks of a service that its disruption budget keeps a drain from stopping now.
-    pub(crate) fn protected_tasks(
-        &self,
-        service: &Service,
-        status: &DisruptionStatus,
-    ) -> Vec<TaskId> {
+    pub fn protected_tasks(&self, service: &Service, status: &DisruptionStatus) -> Vec<TaskId> {
         let protected = self.placed_tasks(service).filter(|(task, node)| {
             status.protects(task, node) && !self.has_started_replacement(task, node)
         });
@@ -24,7 +21,7 @@ impl State {
     }
 
     /// Returns the reason why a task still runs on a drained node, if that reason is its service's disruption budget.
-    pub(crate) fn disruption_budget_wait(&self, task: &Task) -> Option<String> {
+    pub fn disruption_budget_wait(&self, task: &Task) -> Option<String> {
         let node = self.node(task.node?).filter(|node| is_drained(node) && task.is_live())?;
         let status = self.disruption_status(self.service(task.service)?)?;
         (status.protects(task, node) && !self.has_started_replacement(task, node)).then(|| {

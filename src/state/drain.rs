@@ -1,17 +1,20 @@
 //! Describes what becomes of the tasks that must leave their node. The planner moves them (`planner/drain`).
+//!
+//! The preview of a drain (`planner/preview`) and the progress of a real one both use this description.
 
 use std::sync::Arc;
 
-use super::State;
-use crate::domain::node::drain::{
+use swarm_domain::node::drain::{
     RemainingManagerCounts, TaskRelocationOutcome, blocked_replacement_message, down_message,
     drained_message, replacement_failure,
 };
-use crate::domain::node::{Availability, Reachability};
-use crate::domain::service::disruption::unsatisfiable_budget_message;
-use crate::domain::task::Slot;
-use crate::domain::task::eviction::EvictionReason;
-use crate::domain::{Node, NodeId, Task};
+use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::disruption::unsatisfiable_budget_message;
+use swarm_domain::task::Slot;
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::{Node, NodeId, Task};
+
+use super::State;
 
 /// What happens to one task when its node is drained or otherwise updated.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,22 +11,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use self::reachability::{EndpointServingStatus, EndpointServingStatusResolver};
-use super::{Table, View};
-use crate::domain::certificate;
-use crate::domain::cluster::stack_limits::StackLimits;
-use crate::domain::network::endpoint::{
-    BalanceAlgorithm, Endpoint, EndpointSet, vip_port_mappings,
-};
-use crate::domain::network::not_ready_names;
-use crate::domain::node::Reachability;
-use crate::domain::node::assignment::{AssignmentItemKey, OverlayPeer};
-use crate::domain::route::{ProxySpec, TraefikLabelOwner};
-use crate::domain::task::TaskAddress;
-use crate::domain::{
+use swarm_domain::certificate;
+use swarm_domain::cluster::stack_limits::StackLimits;
+use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, vip_port_mappings};
+use swarm_domain::network::not_ready_names;
+use swarm_domain::node::Reachability;
+use swarm_domain::node::assignment::{AssignmentItemKey, OverlayPeer};
+use swarm_domain::route::{ProxySpec, TraefikLabelOwner};
+use swarm_domain::task::TaskAddress;
+use swarm_domain::{
     Config, ConfigId, Format, Labels, Meta, Network, NetworkId, NodeId, Secret, SecretId, Service,
     ServiceId, ServiceSpec, Task, TaskId, TaskState,
 };
+
+use self::reachability::{EndpointServingStatus, EndpointServingStatusResolver};
+use super::{Table, View};
 
 /// An index of the data that managers send to several nodes' agents alike, such as service endpoints, networks and peer
 /// nodes. It is derived from one state snapshot.

@@ -2,17 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::labels::{SPREAD, STATEFUL};
+use swarm_domain::service::Protocol;
+use swarm_domain::service::placement::labels::{SKEW, TOLERATE};
+use swarm_domain::service::placement::{SpreadLabelKey, spread_key};
+use swarm_domain::service::stateful::{ReplicaOrderingPolicy, unready_predecessor};
+use swarm_domain::task::Slot;
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::{Labels, Node, Service, ServiceSpec, Task, TaskState, Timestamp};
+
 use super::State;
 use super::filter::NodeRejectionReason;
 use super::fit::{CapacityEstimator, ResourceKind, ResourceRequests};
-use crate::domain::labels::{SPREAD, STATEFUL};
-use crate::domain::service::Protocol;
-use crate::domain::service::placement::labels::{SKEW, TOLERATE};
-use crate::domain::service::placement::{SpreadLabelKey, spread_key};
-use crate::domain::service::stateful::{ReplicaOrderingPolicy, unready_predecessor};
-use crate::domain::task::Slot;
-use crate::domain::task::eviction::EvictionReason;
-use crate::domain::{Labels, Node, Service, ServiceSpec, Task, TaskState, Timestamp};
 
 /// The scheduler's assessment of every node for the tasks of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

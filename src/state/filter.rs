@@ -10,14 +10,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 pub use self::reasons::{NodeRejectionCategory, NodeRejectionReason};
+use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::placement::Constraint;
+use swarm_domain::service::placement::labels::PlacementLabels;
+use swarm_domain::service::placement::spread;
+use swarm_domain::{Format, NetworkId, Node, ServiceId, ServiceSpec};
+
 use super::fit::{NodeAllocation, ResourceRequests};
 use super::topology::SpreadLimitSource;
 use super::{ClusterImagePlatforms, State};
-use crate::domain::node::{Availability, Reachability};
-use crate::domain::service::placement::Constraint;
-use crate::domain::service::placement::labels::PlacementLabels;
-use crate::domain::service::placement::spread;
-use crate::domain::{Format, NetworkId, Node, ServiceId, ServiceSpec};
 
 /// The requirements that a version of a service has of its nodes.
 #[derive(Debug)]

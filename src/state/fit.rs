@@ -7,14 +7,15 @@ use std::borrow::Cow;
 use std::fmt;
 
 pub use self::capacity::{CapacityEstimator, NodeCapacity, ServiceCapacity};
-use super::devices::DeviceNeeds;
-use crate::domain::container::auxiliary::AuxiliaryRole;
-use crate::domain::container::resources::{
+use swarm_domain::container::auxiliary::AuxiliaryRole;
+use swarm_domain::container::resources::{
     GenericResource, Reservations, ResourceRequirements, Resources,
 };
-use crate::domain::node::device::{AssignedDevice, Device};
-use crate::domain::service::Protocol;
-use crate::domain::{NetworkId, Node, ServiceSpec};
+use swarm_domain::node::device::{AssignedDevice, Device};
+use swarm_domain::service::Protocol;
+use swarm_domain::{NetworkId, Node, ServiceSpec};
+
+use super::devices::DeviceNeeds;
 
 /// The maximum number of tasks on cluster networks per node. A Linux bridge has at most 1,023 ports, and a stopping task
 /// still uses one.

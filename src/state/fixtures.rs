@@ -1,39 +1,26 @@
 //! Small objects for the tests of pure code.
+#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
-use super::{Change, Command, Event, Object, Outcome, Precondition, State, apply};
-use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
-use crate::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
-use crate::domain::cluster_image::{ClusterImage, ContentDigest, ImageContent};
-use crate::domain::network::Subnet;
-use crate::domain::node::{Description, NodeStatus, Reachability, Role};
-use crate::domain::secret::{PayloadSpec, Sensitive};
-use crate::domain::service::VersionNumber;
-use crate::domain::task::{CrashLoopState, Slot, TaskAddress};
-use crate::domain::{
-    Cluster, ClusterId, Config, ConfigId, Meta, Network, NetworkId, NetworkNode, Node, NodeId,
-    Position, Secret, SecretId, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId,
-    TaskState, TaskStatus, Timestamp,
+use swarm_domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
+use swarm_domain::cluster_image::{ClusterImage, ContentDigest, ImageContent};
+pub use swarm_domain::fixtures::*;
+use swarm_domain::network::Subnet;
+use swarm_domain::node::{Description, NodeStatus, Reachability, Role};
+use swarm_domain::secret::{PayloadSpec, Sensitive};
+use swarm_domain::service::VersionNumber;
+use swarm_domain::task::TaskAddress;
+use swarm_domain::{
+    Cluster, ClusterId, Config, Meta, Network, NetworkNode, Node, Position, Secret, Service,
+    ServiceSpec, SpecVersion, Task, TaskState, TaskStatus, Timestamp,
 };
 
-macro_rules! ids {
-    ($($name:ident => $id:ident),*) => {$(
-        pub(crate) fn $name(number: u8) -> $id {
-            let mut bytes = [0; 16];
-            bytes[15] = number;
-            $id::from_bytes(bytes)
-        }
-    )*};
-}
+use super::{Change, Command, Event, Object, Outcome, Precondition, State, apply};
 
-ids! {
-    node_id => NodeId, service_id => ServiceId, task_id => TaskId, network_id => NetworkId,
-    secret_id => SecretId, config_id => ConfigId
-}
-
-pub(crate) fn cluster() -> Cluster {
+/// Builds a test cluster with the default spec and placeholder keys.
+pub fn cluster() -> Cluster {
     Cluster {
         id: ClusterId::from_bytes([7; 16]),
         meta: Meta::default(),
@@ -50,13 +37,14 @@ pub(crate) fn cluster() -> Cluster {
         firing: Vec::new(),
         default_network: network_id(1),
         data_path_port: 4789,
-        format: crate::domain::Format::FIRST,
-        autolock: crate::domain::Autolock::default(),
-        trust: crate::domain::cluster::TrustBundle::default(),
+        format: swarm_domain::Format::FIRST,
+        autolock: swarm_domain::Autolock::default(),
+        trust: swarm_domain::cluster::TrustBundle::default(),
     }
 }
 
-pub(crate) fn network(number: u8) -> Network {
+/// Builds the network `net<number>` with the subnet `10.<number>.0.0/16`.
+pub fn network(number: u8) -> Network {
     Network::new(
         network_id(number),
         &format!("net{number}"),
@@ -65,7 +53,8 @@ pub(crate) fn network(number: u8) -> Network {
     )
 }
 
-pub(crate) fn part(network: u8, node: u8) -> NetworkNode {
+/// Builds the record of a node's gateway in a test network.
+pub fn part(network: u8, node: u8) -> NetworkNode {
     NetworkNode {
         network: network_id(network),
         node: node_id(node),
@@ -74,7 +63,8 @@ pub(crate) fn part(network: u8, node: u8) -> NetworkNode {
     }
 }
 
-pub(crate) fn node(number: u8) -> Node {
+/// Builds the reachable worker `n<number>` with the address `192.0.2.<number>`.
+pub fn node(number: u8) -> Node {
     Node {
         description: Some(Description { hostname: format!("n{number}"), ..Description::default() }),
         status: NodeStatus {
@@ -87,18 +77,18 @@ pub(crate) fn node(number: u8) -> Node {
 }
 
 /// Returns a state with nodes that can store cluster images.
-pub(crate) fn image_nodes(count: u8) -> State {
+pub fn image_nodes(count: u8) -> State {
     let mut state = State::default();
     for number in 1..=count {
         let mut node = node(number);
-        node.description.as_mut().unwrap().agent_format = Some(crate::domain::Format::NEWEST.0);
+        node.description.as_mut().unwrap().agent_format = Some(swarm_domain::Format::NEWEST.0);
         state.nodes.insert(node.id, Arc::new(node));
     }
     state
 }
 
 /// Returns the record of an image for `linux/amd64` that has only a config.
-pub(crate) fn cluster_image(repository: &str, config: &str, holders: &[u8]) -> ClusterImage {
+pub fn cluster_image(repository: &str, config: &str, holders: &[u8]) -> ClusterImage {
     let config =
         serde_json::json!({"Digest": ContentDigest::of(config.as_bytes()), "Size": config.len()});
     let platform = serde_json::json!({"OS": "linux", "Architecture": "amd64"});
@@ -112,50 +102,17 @@ pub(crate) fn cluster_image(repository: &str, config: &str, holders: &[u8]) -> C
         tags: std::collections::BTreeSet::new(),
         content,
         holders: holders.iter().copied().map(node_id).collect(),
-        pushed_at: crate::domain::Timestamp(0),
+        pushed_at: swarm_domain::Timestamp(0),
     }
 }
 
-pub(crate) fn service(number: u8, current: VersionNumber) -> Service {
+/// Builds the service `web<number>`, whose current spec version is `current`.
+pub fn service(number: u8, current: VersionNumber) -> Service {
     Service::new(service_id(number), &format!("web{number}"), current)
 }
 
-pub(crate) fn version(service: u8, number: VersionNumber, spec: ServiceSpec) -> SpecVersion {
-    let (service, spec) = (service_id(service), Arc::new(spec));
-    SpecVersion {
-        service,
-        number,
-        spec,
-        mount_scope: AllowedMountPaths::default(),
-        volume_limits: VolumeLimits::new(),
-        route_claims: crate::domain::route::RouteHostOwnership::default(),
-    }
-}
-
-pub(crate) fn task(number: u8, service: u8) -> Task {
-    Task {
-        id: task_id(number),
-        meta: Meta::default(),
-        service: service_id(service),
-        spec: 1,
-        slot: Slot::Number(u32::from(number)),
-        node: None,
-        addresses: Vec::new(),
-        desired: TaskState::Running,
-        not_before: Timestamp(0),
-        paused: false,
-        eviction: None,
-        devices: Vec::new(),
-        cluster_volumes: Vec::new(),
-        run: 0,
-        volumes: Vec::new(),
-        restarts: CrashLoopState::default(),
-        status: TaskStatus::default(),
-    }
-}
-
 /// Builds a test task in the given state that is assigned to a node and has an IP address.
-pub(crate) fn placed(number: u8, service: u8, node: u8, state: TaskState) -> Task {
+pub fn placed(number: u8, service: u8, node: u8, state: TaskState) -> Task {
     Task {
         node: Some(node_id(node)),
         addresses: vec![address(number)],
@@ -169,7 +126,8 @@ pub(crate) fn address(number: u8) -> TaskAddress {
     TaskAddress { network: network_id(1), addr }
 }
 
-pub(crate) fn secret(number: u8) -> Secret {
+/// Builds the secret `secret<number>` with the data `hidden`.
+pub fn secret(number: u8) -> Secret {
     Secret {
         id: secret_id(number),
         meta: Meta::default(),
@@ -178,7 +136,8 @@ pub(crate) fn secret(number: u8) -> Secret {
     }
 }
 
-pub(crate) fn config(number: u8) -> Config {
+/// Builds the config `config<number>` with the data `shown`.
+pub fn config(number: u8) -> Config {
     Config {
         id: config_id(number),
         meta: Meta::default(),
@@ -199,23 +158,25 @@ macro_rules! objects {
 
 objects!(Cluster, Node, Service, SpecVersion, Task, Network, NetworkNode, Secret, Config);
 
-pub(crate) fn put(object: impl Into<Object>, expect: Precondition) -> Change {
+/// Returns the change that stores an object if the precondition holds.
+pub fn put(object: impl Into<Object>, expect: Precondition) -> Change {
     Change::Put { object: object.into(), expect }
 }
 
-pub(crate) fn create(object: impl Into<Object>) -> Change {
+/// Returns the change that stores an object that must not exist yet.
+pub fn create(object: impl Into<Object>) -> Change {
     put(object, Precondition::Absent)
 }
 
 /// Applies changes to the test's cluster state as the next Raft log entry.
-pub(crate) fn commit(state: &mut State, changes: Vec<Change>) -> (Outcome, Vec<Event>) {
+pub fn commit(state: &mut State, changes: Vec<Change>) -> (Outcome, Vec<Event>) {
     let position = Position { term: 1, index: state.position.index + 1 };
     let proposed_at = Timestamp(state.clock.0 + 1_000);
     apply(state, &Command { proposed_at, request: None, changes }, position)
 }
 
 /// A cluster with its default network, nodes 1 to 3 in that network, and service 1.
-pub(crate) fn small() -> State {
+pub fn small() -> State {
     let mut state = State::default();
     let mut changes = vec![create(cluster()), create(network(1))];
     for number in 1..=3 {

@@ -4,11 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::cluster_image::{BlobDescriptor, ClusterImage};
+use swarm_domain::labels::IMAGE_STORE;
+use swarm_domain::node::{Reachability, Role};
+use swarm_domain::{Format, Node, NodeId, Timestamp};
+
 use super::State;
-use crate::domain::cluster_image::{BlobDescriptor, ClusterImage};
-use crate::domain::labels::IMAGE_STORE;
-use crate::domain::node::{Reachability, Role};
-use crate::domain::{Format, Node, NodeId, Timestamp};
 
 /// The number of nodes that hold each cluster image, if the cluster has as many.
 pub const IMAGE_COPIES: usize = 3;

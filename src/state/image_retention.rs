@@ -7,12 +7,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
+use swarm_domain::access::stack_of;
+use swarm_domain::cluster_image::blob_store::BlobSweep;
+use swarm_domain::cluster_image::{BlobDescriptor, ClusterImage, ContentDigest};
+use swarm_domain::{ClusterImageId, NodeId, ServiceSpec, Timestamp};
+
 use super::image_replication::{ImageHolderPolicy, blob_store_nodes};
 use super::{Change, ObjectKey, Precondition, State};
-use crate::domain::access::stack_of;
-use crate::domain::cluster_image::blob_store::BlobSweep;
-use crate::domain::cluster_image::{BlobDescriptor, ClusterImage, ContentDigest};
-use crate::domain::{ClusterImageId, NodeId, ServiceSpec, Timestamp};
 
 /// How long an image without a tag or a user is kept, and how long a node keeps a blob after its upload or transfer.
 pub const UNUSED_IMAGE_LIFETIME: Duration = Duration::from_secs(3600);

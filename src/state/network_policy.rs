@@ -5,14 +5,15 @@ mod one_offs;
 
 use std::net::{IpAddr, Ipv4Addr};
 
-use super::State;
-use crate::domain::network::rule::{
+use swarm_domain::network::rule::{
     ConnectionPeer, NetworkRule, PolicyDecision, ProtectedDestinations, RulePeer, RulePort, decide,
     rules_from_labels,
 };
-use crate::domain::service::PortConfig;
-use crate::domain::text::spelling::is_misspelling;
-use crate::domain::{Service, ServiceSpec, route};
+use swarm_domain::service::PortConfig;
+use swarm_domain::text::spelling::is_misspelling;
+use swarm_domain::{Service, ServiceSpec, route};
+
+use super::State;
 
 /// The result of checking a connection against the network policy.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,14 +4,15 @@
 
 use std::sync::Arc;
 
-use super::{Object, ObjectKey};
-use crate::domain::cluster_image::ClusterImage;
-use crate::domain::cluster_volume::ClusterVolume;
-use crate::domain::git_source::GitSource;
-use crate::domain::stack::Stack;
-use crate::domain::{
+use swarm_domain::cluster_image::ClusterImage;
+use swarm_domain::cluster_volume::ClusterVolume;
+use swarm_domain::git_source::GitSource;
+use swarm_domain::stack::Stack;
+use swarm_domain::{
     Cluster, Config, Meta, Network, NetworkNode, Node, Secret, Service, Task, VolumeClaim,
 };
+
+use super::{Object, ObjectKey};
 
 impl ObjectKey {
     /// The kind of the object as text, for messages to users.

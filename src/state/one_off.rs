@@ -4,15 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::node::Reachability;
+use swarm_domain::service::one_off::OneOffTaskNodeAffinity;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::VolumeNodeUnavailableReason;
+use swarm_domain::volume::claim::VolumeExistenceCertainty;
+use swarm_domain::{NodeId, Service, ServiceSpec, Task, TaskState, Timestamp};
+
 use super::data::placement::{SlotPlacementRequest, allows};
 use super::data::placer::VolumePlacementResolver;
 use super::{Change, State};
-use crate::domain::node::Reachability;
-use crate::domain::service::one_off::OneOffTaskNodeAffinity;
-use crate::domain::task::Slot;
-use crate::domain::volume::VolumeNodeUnavailableReason;
-use crate::domain::volume::claim::VolumeExistenceCertainty;
-use crate::domain::{NodeId, Service, ServiceSpec, Task, TaskState, Timestamp};
 
 /// How long the manager that a one-off task's client is connected to may be unreachable before other managers remove the
 /// task.
@@ -31,12 +32,12 @@ fn may_start_exclusive_replica(service: &Service, spec: &ServiceSpec, slot: Slot
 impl State {
     /// Returns the internal services that represent one-off tasks, with their specs, including those that are being
     /// removed.
-    pub(crate) fn one_offs(&self) -> impl Iterator<Item = (&Arc<Service>, &ServiceSpec)> {
+    pub fn one_offs(&self) -> impl Iterator<Item = (&Arc<Service>, &ServiceSpec)> {
         self.one_off_versions.values().filter_map(|it| Some((self.service(it.service)?, &*it.spec)))
     }
 
     /// Returns the internal services that represent the one-off tasks which were started from the named service's spec.
-    pub(crate) fn one_offs_of(&self, template: &str) -> Vec<&Service> {
+    pub fn one_offs_of(&self, template: &str) -> Vec<&Service> {
         let copies =
             |spec: &ServiceSpec| spec.one_off_template().is_some_and(|it| it.service == template);
         self.one_offs().filter(|(_, spec)| copies(spec)).map(|(service, _)| &**service).collect()
@@ -44,11 +45,7 @@ impl State {
 
     /// Returns the replica (slot) of a service that a one-off task is modelled on if the user names none: the first
     /// replica or, for a global service, the replica of a node on which the service runs or could run.
-    pub(crate) fn default_one_off_slot(
-        &self,
-        service: &Service,
-        spec: &ServiceSpec,
-    ) -> Option<Slot> {
+    pub fn default_one_off_slot(&self, service: &Service, spec: &ServiceSpec) -> Option<Slot> {
         if !spec.mode.is_per_node() {
             return Some(Slot::Number(1));
         }
@@ -68,7 +65,7 @@ impl State {
     ///
     /// # Errors
     /// Names the container that may run, and the next step.
-    pub(crate) fn check_replica_is_idle(
+    pub fn check_replica_is_idle(
         &self,
         (service, spec): (&Service, &ServiceSpec),
         slot: Slot,
@@ -117,7 +114,7 @@ impl State {
     /// # Errors
     /// Fails if the replica's data is unavailable, or if the replica has no data yet. Only the service's own tasks create
     /// its volumes, so that the cluster records where the data is.
-    pub(crate) fn one_off_node(
+    pub fn one_off_node(
         &self,
         (service, spec): (&Service, &ServiceSpec),
         slot: Slot,
@@ -192,7 +189,7 @@ impl State {
     }
 
     /// Whether the manager that serves the client of a one-off task is lost or no longer a manager.
-    pub(crate) fn has_lost_its_manager(&self, one_off: &ServiceSpec, now: Timestamp) -> bool {
+    pub fn has_lost_its_manager(&self, one_off: &ServiceSpec, now: Timestamp) -> bool {
         let manager = self.managers().find(|(node, _)| Some(node.id) == one_off.one_off_manager());
         manager.is_none_or(|(node, _)| {
             node.status.reachability == Reachability::Unreachable
@@ -203,7 +200,7 @@ impl State {
     /// Whether a one-off task may still be running on a node that recently became unreachable, for a service whose
     /// replicas must never run twice at the same time (at-most-once). The task's record must be kept until the task has
     /// certainly stopped, because the record keeps the service's replica from starting.
-    pub(crate) fn awaits_fencing(
+    pub fn awaits_fencing(
         &self,
         (one_off, spec): (&Service, &ServiceSpec),
         now: Timestamp,

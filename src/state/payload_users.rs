@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
-use super::{ObjectKey, State};
-use crate::domain::certificate::{
+use swarm_domain::certificate::{
     ACME_SERVER, AcmeSecretKind, CERTIFICATE, ProxyCertificateInfo, StoredAcmeRecordKind,
 };
-use crate::domain::secret::reference::SecretOrConfigReference;
-use crate::domain::{Config, Secret, Timestamp};
+use swarm_domain::secret::reference::SecretOrConfigReference;
+use swarm_domain::{Config, Secret, Timestamp};
+
+use super::{ObjectKey, State};
 
 /// A consumer of a secret or config, such as a service's containers or backups, which would stop working if it were
 /// removed.
@@ -285,12 +286,12 @@ impl State {
 #[cfg(test)]
 mod tests {
     use serde_json::json;
+    use swarm_domain::certificate::CERTIFICATE;
+    use swarm_domain::secret::Sensitive;
 
     use super::*;
-    use crate::domain::certificate::CERTIFICATE;
-    use crate::domain::secret::Sensitive;
-    use crate::state::Precondition;
-    use crate::state::fixtures::{commit, create, put, secret, service, small, version};
+    use crate::Precondition;
+    use crate::fixtures::{commit, create, put, secret, service, small, version};
 
     #[test]
     fn a_certificate_is_in_use_while_a_route_has_no_other_valid_one() {

@@ -1,8 +1,9 @@
 //! The ports that services publish, and conflicts between services over them.
 
+use swarm_domain::service::{PortConfig, PublishMode};
+use swarm_domain::{Service, ServiceId, ServiceSpec};
+
 use super::State;
-use crate::domain::service::{PortConfig, PublishMode};
-use crate::domain::{Service, ServiceId, ServiceSpec};
 
 /// The published ports that a service holds: those that its spec sets by number, and those that were allocated for it.
 fn held<'a>(

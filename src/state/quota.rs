@@ -7,13 +7,14 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::access::stack_of;
+use swarm_domain::cluster::stack_limits::StackLimits;
+use swarm_domain::container::device_request::DeviceKind;
+use swarm_domain::{Service, ServiceSpec, TaskState};
+
 use super::canary::ReplicaCountSource;
 use super::fit::ResourceRequests;
 use super::{Change, Object, State};
-use crate::domain::access::stack_of;
-use crate::domain::cluster::stack_limits::StackLimits;
-use crate::domain::container::device_request::DeviceKind;
-use crate::domain::{Service, ServiceSpec, TaskState};
 
 /// The maximum amount of resources that some services can use, for comparison with their stack's quota.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -7,16 +7,17 @@ use std::collections::{BTreeMap, BTreeSet};
 
 pub use staying::{RebalanceObstacle, UnmovedTasks};
 
+use swarm_domain::service::UpdateState;
+use swarm_domain::service::placement::label_value;
+use swarm_domain::service::placement::labels::PlacementStrategy;
+use swarm_domain::service::placement::spread::{self, SpreadConstraint};
+use swarm_domain::service::policy::RestartCondition;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::mount::VolumeAffinity;
+use swarm_domain::{Node, NodeId, Service, ServiceId, ServiceSpec};
+
 use super::State;
 use super::fit::CapacityEstimator;
-use crate::domain::service::UpdateState;
-use crate::domain::service::placement::label_value;
-use crate::domain::service::placement::labels::PlacementStrategy;
-use crate::domain::service::placement::spread::{self, SpreadConstraint};
-use crate::domain::service::policy::RestartCondition;
-use crate::domain::task::Slot;
-use crate::domain::volume::mount::VolumeAffinity;
-use crate::domain::{Node, NodeId, Service, ServiceId, ServiceSpec};
 
 /// A proposed move of a task to another node, to balance the cluster.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -4,15 +4,16 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use super::{Change, Object, State};
-use crate::domain::access::{SHARED, stack_of};
-use crate::domain::labels::ROUTE_SHARE;
-use crate::domain::route::dashboard::DASHBOARD_SERVICE;
-use crate::domain::route::{
+use swarm_domain::access::{SHARED, stack_of};
+use swarm_domain::labels::ROUTE_SHARE;
+use swarm_domain::route::dashboard::DASHBOARD_SERVICE;
+use swarm_domain::route::{
     RouteHostOwnership, RouteLabelAuthorRole, RouteOwnershipMetadata, TraefikLabelOwner,
     has_routing_labels, host_ranks,
 };
-use crate::domain::{Format, Labels, ServiceId, ServiceSpec, SpecVersion};
+use swarm_domain::{Format, Labels, ServiceId, ServiceSpec, SpecVersion};
+
+use super::{Change, Object, State};
 
 impl State {
     /// The labels from which the routes of a spec version are computed; empty if it has no routes.

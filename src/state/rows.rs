@@ -4,11 +4,12 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use swarm_domain::service::{PortConfig, Protocol};
+use swarm_domain::task::TaskAddress;
+use swarm_domain::{NetworkId, NodeId, Position, Task, TaskId, Timestamp};
+
 use super::addresses::IpAddressOwner;
 use super::{Object, ObjectKey, State, canary};
-use crate::domain::service::{PortConfig, Protocol};
-use crate::domain::task::TaskAddress;
-use crate::domain::{NetworkId, NodeId, Position, Task, TaskId, Timestamp};
 
 impl State {
     /// The state made of the objects of a snapshot, in any order.

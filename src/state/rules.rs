@@ -6,16 +6,17 @@
 
 use std::net::IpAddr;
 
+use swarm_domain::{
+    Cluster, Config, ConfigId, Format, Network, NetworkId, NetworkNode, Node, Secret, SecretId,
+    Service, ServiceSpec, SpecVersion, VolumeClaim,
+};
+
 use self::tasks::{
     check_task_monotonic, check_task_references, check_task_resources, check_task_state,
 };
 use super::addresses::IpAddressOwner;
 use super::rows::index_name;
 use super::{Event, EventKind, Object, ObjectKey, Rejection, State};
-use crate::domain::{
-    Cluster, Config, ConfigId, Format, Network, NetworkId, NetworkNode, Node, Secret, SecretId,
-    Service, ServiceSpec, SpecVersion, VolumeClaim,
-};
 
 /// Checks whether an object may be written over its current state.
 pub(super) fn check(

@@ -3,11 +3,12 @@
 use std::fmt;
 use std::time::Duration;
 
+use swarm_domain::node::usage::series::UsagePoint;
+use swarm_domain::service::{UpdateState, VersionNumber};
+use swarm_domain::stack::{DeployNumber, DeployRecord};
+use swarm_domain::{Service, Timestamp};
+
 use super::State;
-use crate::domain::node::usage::series::UsagePoint;
-use crate::domain::service::{UpdateState, VersionNumber};
-use crate::domain::stack::{DeployNumber, DeployRecord};
-use crate::domain::{Service, Timestamp};
 
 /// How long after a recorded change the first task of its version may start, for example because an image is pulled.
 const MAX_START_DELAY: Duration = Duration::from_secs(120);

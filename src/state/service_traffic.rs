@@ -1,19 +1,23 @@
 //! Resolves which services respond to the calls that a service receives through the reverse proxy, and their shares.
+//!
+//! The managers add these shares and the service's settings to its endpoint sets. Each node then decides which of its tasks
+//! the proxy serves (`domain/network/traffic/proxied_ports`).
 
 use std::collections::BTreeMap;
 
+use swarm_domain::access::stack_of;
+use swarm_domain::network::traffic::{ServiceTraffic, TrafficSettings, TrafficSplit};
+use swarm_domain::route::has_routing_labels;
+use swarm_domain::{Service, ServiceId, ServiceSpec};
+
 use super::State;
-use crate::domain::access::stack_of;
-use crate::domain::network::traffic::{ServiceTraffic, TrafficSettings, TrafficSplit};
-use crate::domain::route::has_routing_labels;
-use crate::domain::{Service, ServiceId, ServiceSpec};
 
 /// The sum of the shares of all services that respond to a service's calls.
 const ALL_CALLS: u64 = 1_000_000;
 
 impl State {
     /// Returns what nodes need to proxy the calls to a service; `None` if the service has not opted in.
-    pub(crate) fn traffic_of(&self, service: &Service) -> Option<ServiceTraffic> {
+    pub fn traffic_of(&self, service: &Service) -> Option<ServiceTraffic> {
         // Only the ordinary path applies a caller's egress rules to the instances of an external service.
         let spec = self.current_spec(service).filter(|_| !service.is_external())?;
         // Specs with invalid labels are never accepted.
@@ -34,7 +38,7 @@ impl State {
     }
 
     /// Whether a spec is that of a canary that gets only calls from other services, because its primary has no routes.
-    pub(crate) fn is_canary_without_routes(&self, spec: &ServiceSpec) -> bool {
+    pub fn is_canary_without_routes(&self, spec: &ServiceSpec) -> bool {
         self.primary_of(spec).is_some_and(|primary| {
             let labels = &primary.spec.labels;
             !has_routing_labels(labels) && matches!(TrafficSettings::of(labels), Ok(Some(_)))

@@ -9,14 +9,15 @@ use std::sync::Arc;
 
 pub use edit::StackHistoryEdit;
 
-use super::State;
-use crate::domain::access::stack_of;
-use crate::domain::service::policy::RestartCondition;
-use crate::domain::stack::{
+use swarm_domain::access::stack_of;
+use swarm_domain::service::policy::RestartCondition;
+use swarm_domain::stack::{
     DeployFile, RecordedNetwork, RecordedService, Stack, StackContent, StackContentBody,
     StackSnapshot,
 };
-use crate::domain::{Service, ServiceSpec, StackContentId, StackId, TaskState};
+use swarm_domain::{Service, ServiceSpec, StackContentId, StackId, TaskState};
+
+use super::State;
 
 impl State {
     /// Looks up a stack by its name. A stack that has not changed since its history could begin has no object yet.

@@ -6,9 +6,10 @@
 
 use std::net::{IpAddr, Ipv4Addr};
 
+use swarm_domain::cluster::AddressPool;
+use swarm_domain::network::Subnet;
+
 use super::State;
-use crate::domain::cluster::AddressPool;
-use crate::domain::network::Subnet;
 
 /// The VXLAN identifiers that are given to networks; Docker starts at the same number.
 pub const VNIS: std::ops::Range<u32> = 4097..1 << 24;

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::Node;
+use swarm_domain::node::Availability;
+use swarm_domain::service::placement::label_value;
+use swarm_domain::service::placement::spread::{HOSTNAME_KEY, SpreadLimit, preferred_keys};
+
 use super::filter::NodeRequirements;
-use crate::domain::Node;
-use crate::domain::node::Availability;
-use crate::domain::service::placement::label_value;
-use crate::domain::service::placement::spread::{HOSTNAME_KEY, SpreadLimit, preferred_keys};
 
 /// A service's task counts per topology domain, for each limit on its spread. Empty if the service sets no limit.
 #[derive(Clone, Debug, Default)]

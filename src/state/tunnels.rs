@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use swarm_domain::network::ENCRYPTED;
+use swarm_domain::{Network, Node};
+
 use super::State;
-use crate::domain::network::ENCRYPTED;
-use crate::domain::{Network, Node};
 
 impl State {
     /// Whether the cluster encrypts all its networks.

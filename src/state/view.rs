@@ -3,17 +3,18 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use super::State;
-use super::fit::ResourceRequests;
-use super::rows::index_name;
-use crate::domain::node::{ManagerStatus, Membership};
-use crate::domain::route::TraefikLabelOwner;
-use crate::domain::service::VersionNumber;
-use crate::domain::service::versions::TaskSpecDifference;
-use crate::domain::{
+use swarm_domain::node::{ManagerStatus, Membership};
+use swarm_domain::route::TraefikLabelOwner;
+use swarm_domain::service::VersionNumber;
+use swarm_domain::service::versions::TaskSpecDifference;
+use swarm_domain::{
     Config, Format, Network, NetworkId, NetworkNode, Node, NodeId, Secret, Service, ServiceId,
     ServiceSpec, SpecVersion, Task, TaskId,
 };
+
+use super::State;
+use super::fit::ResourceRequests;
+use super::rows::index_name;
 
 /// A read-only snapshot of the cluster state. It dereferences to [`State`], which holds the tables.
 #[derive(Clone, Debug, Default)]
@@ -113,7 +114,7 @@ impl State {
     }
 
     /// The names of all networks by their IDs, with which specs refer to them.
-    pub(crate) fn network_names(&self) -> Vec<(String, &str)> {
+    pub fn network_names(&self) -> Vec<(String, &str)> {
         self.networks.values().map(|it| (it.id.to_string(), it.name.as_str())).collect()
     }
 
@@ -200,10 +201,7 @@ impl State {
     }
 
     /// The services that declare a dependency on the service with this name.
-    pub(crate) fn dependents_of<'a>(
-        &'a self,
-        name: &'a str,
-    ) -> impl Iterator<Item = &'a Arc<Service>> {
+    pub fn dependents_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a Arc<Service>> {
         self.user_services().filter(move |service| {
             self.current_spec(service).is_some_and(|spec| spec.dependencies().any(|it| it == name))
         })

@@ -12,14 +12,14 @@ use super::{Template, TemplateError, TemplateNode, TemplateOperand, TemplatePipe
 
 /// A reserved key in template data. Its value holds the empty fields that the object's JSON form omits. Templates can
 /// read these fields, but the key itself is never printed.
-pub(crate) const OMITTED: &str = "$omitted";
+pub const OMITTED: &str = "$omitted";
 
 /// A reserved key in template data. Its value is the default for every field that the object lacks.
-pub(crate) const ELSE: &str = "$else";
+pub const ELSE: &str = "$else";
 
 /// How a template treats a field that does not exist.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum MissingFieldBehavior {
+pub enum MissingFieldBehavior {
     /// An absent field prints `<no value>`.
     Shown,
     /// An absent field is an error that names the known fields.
@@ -36,7 +36,7 @@ impl Template {
     ///
     /// # Errors
     /// Fails on an unknown function, an invalid argument, or a missing field in a strict template.
-    pub(crate) fn render(&self, data: &Value, absent: MissingFieldBehavior) -> EvalResult<String> {
+    pub fn render(&self, data: &Value, absent: MissingFieldBehavior) -> EvalResult<String> {
         self.render_with(data, absent, &|_, _| None)
     }
 
@@ -44,7 +44,7 @@ impl Template {
     ///
     /// # Errors
     /// As [`Self::render`].
-    pub(crate) fn render_with(
+    pub fn render_with(
         &self,
         data: &Value,
         absent: MissingFieldBehavior,

@@ -132,7 +132,7 @@ pub(super) fn slice(whole: &Value, ends: &[Value]) -> Result<Value, TemplateErro
 }
 
 /// The word with its first letter in upper case: `Running`.
-pub(crate) fn capital(word: &str) -> String {
+pub fn capital(word: &str) -> String {
     let mut letters = word.chars();
     letters.next().map_or_else(String::new, |first| first.to_uppercase().chain(letters).collect())
 }

@@ -14,6 +14,11 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::FutureExt;
+use swarm_domain::node::Role;
+use swarm_env::{AsyncTaskScope, Env, LogThrottle};
+use swarm_identity::{
+    Certificate, NodeIdentity, RpcCallerRequirement, TlsIdentityHandle, explain_handshake_error,
+};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::mpsc;
@@ -29,11 +34,6 @@ use super::authorization::{
 };
 use super::session_executor::AgentConnectionRuntime;
 use super::slots::{ConnectionSlot, KeyedConnectionLimiter};
-use crate::domain::node::Role;
-use crate::env::{AsyncTaskScope, Env, LogThrottle};
-use crate::identity::{
-    Certificate, NodeIdentity, RpcCallerRequirement, TlsIdentityHandle, explain_handshake_error,
-};
 
 /// An idle connection is pinged after this time. That frees the resources of dead connections; a
 /// dead node is found earlier, by its missing heartbeats.

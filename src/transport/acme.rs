@@ -17,9 +17,9 @@ use instant_acme::{
 use rustls::pki_types::CertificateDer;
 use rustls::pki_types::pem::PemObject;
 use serde_json::Value;
+use swarm_env::Env;
 
 use super::http_client::{SYSTEM_ROOT_FILES, TrustedRoots, fetch_buffered};
-use crate::env::Env;
 
 /// The timeout of one request.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);

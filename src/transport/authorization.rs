@@ -9,12 +9,11 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
+use swarm_env::{Clock, Instant};
+use swarm_identity::{NodeIdentity, RpcCallerRequirement, TlsIdentityHandle, permitted};
 use tonic::Status;
 use tonic::body::Body;
 use tower::{Layer, Service};
-
-use crate::env::{Clock, Instant};
-use crate::identity::{NodeIdentity, RpcCallerRequirement, TlsIdentityHandle, permitted};
 
 /// The address and, if it presented a certificate, the node identity of a connection's peer. It is attached to every
 /// request as an extension.

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use prost::Message as _;
+use swarm_domain::cluster_image::blob_store::BlobStoreError;
+use swarm_env::Env;
+use swarm_wire::node::BlobFrame;
+use swarm_wire::node::blob_frame::Kind as Frame;
 
 use super::{TunnelError, TunnelReceiver, TunnelSender};
-use crate::domain::cluster_image::blob_store::BlobStoreError;
-use crate::env::Env;
-use crate::wire::node::BlobFrame;
-use crate::wire::node::blob_frame::Kind as Frame;
 
 impl From<TunnelError> for BlobStoreError {
     fn from(error: TunnelError) -> Self {

@@ -9,15 +9,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_identity::{Certificate, Identity, IdentityError, NodeIdentity, TlsIdentityHandle};
+use swarm_wire::node::RootCertificateRequest;
+use swarm_wire::node::certificate_authority_client::CertificateAuthorityClient;
 use tokio::sync::watch;
 use tonic::transport::{Channel, Endpoint};
 
 use super::dial::{Dialer, connect};
 use super::{LinkError, root_cause};
-use crate::env::{AsyncTaskScope, Env};
-use crate::identity::{Certificate, Identity, IdentityError, NodeIdentity, TlsIdentityHandle};
-use crate::wire::node::RootCertificateRequest;
-use crate::wire::node::certificate_authority_client::CertificateAuthorityClient;
 
 /// The kind of traffic on a connection to a manager. Urgent calls do not share a connection with large transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

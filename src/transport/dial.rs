@@ -9,6 +9,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use nix::sys::socket::{setsockopt, sockopt};
+use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff};
+use swarm_identity::{ClientTls, explain_handshake_error, manager_name};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpSocket, TcpStream};
 use tokio::sync::watch;
@@ -16,8 +18,6 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::channels::{AddressOverrides, ConnectionState};
-use crate::env::{AsyncTaskScope, Env, ExponentialBackoff};
-use crate::identity::{ClientTls, explain_handshake_error, manager_name};
 
 /// The timeout of a TCP connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);

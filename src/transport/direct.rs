@@ -14,6 +14,10 @@ use nix::sys::socket::{setsockopt, sockopt};
 use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use rustls::pki_types::ServerName;
+use swarm_domain::NodeId;
+use swarm_env::{AsyncTaskScope, BufferPool, Env};
+use swarm_identity::{Certificate, TlsIdentityHandle, explain_handshake_error};
+use swarm_wire::node::LineFrame;
 use tokio::io::{
     AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter, ReadHalf,
     WriteHalf, split,
@@ -26,10 +30,6 @@ use tonic::Status;
 
 use super::dial::connect_tcp;
 use super::{DEFAULT_PORT, MAX_GRPC_MESSAGE_BYTES, TUNNEL_QUEUE_CAPACITY, Tunnel};
-use crate::domain::NodeId;
-use crate::env::{AsyncTaskScope, BufferPool, Env};
-use crate::identity::{Certificate, TlsIdentityHandle, explain_handshake_error};
-use crate::wire::node::LineFrame;
 
 /// The timeout of the TCP connect, and of the TLS handshake, for a direct tunnel between two nodes. It is short, because
 /// relaying through the managers is available at once as a fallback.
@@ -241,8 +241,9 @@ where
 
 #[cfg(test)]
 mod tests {
+    use swarm_wire::node::LineHead;
+
     use super::*;
-    use crate::wire::node::LineHead;
 
     #[tokio::test]
     async fn frames_arrive_as_they_were_sent() {

@@ -3,6 +3,9 @@
 //! First the node fetches the root certificate over a connection that trusts any peer, and compares
 //! its digest with the one in the token. Only then the node sends the token, over a connection that
 //! trusts this root alone. The given managers are tried in turn.
+//!
+//! The token comes with a certificate request. The manager signs it and records the node (`ca/issue`). A new manager is a
+//! Raft learner until it has caught up (`planner/membership`).
 
 use std::io;
 use std::net::SocketAddr;
@@ -10,21 +13,21 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use hyper_util::rt::TokioIo;
+use swarm_domain::NodeId;
+use swarm_domain::node::Availability;
+use swarm_env::Env;
+use swarm_identity::{
+    ClientTls, Credentials, IdentityError, JoinTokenParts, NodeIdentity, NodeKey, TokenError,
+    pinned, token, unverified,
+};
+use swarm_wire::node::certificate_authority_client::CertificateAuthorityClient;
+use swarm_wire::node::{IssueReply, IssueRequest, RootCertificateRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tonic::transport::Channel;
 use tonic::{Code, Status};
 
 use super::DEFAULT_PORT;
 use super::dial::connect;
-use crate::domain::NodeId;
-use crate::domain::node::Availability;
-use crate::env::Env;
-use crate::identity::{
-    ClientTls, Credentials, IdentityError, JoinTokenParts, NodeIdentity, NodeKey, TokenError,
-    pinned, token, unverified,
-};
-use crate::wire::node::certificate_authority_client::CertificateAuthorityClient;
-use crate::wire::node::{IssueReply, IssueRequest, RootCertificateRequest};
 
 /// The timeout for fetching the root certificate.
 const ROOT_FETCH_TIMEOUT: Duration = Duration::from_secs(3);

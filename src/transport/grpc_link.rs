@@ -4,6 +4,11 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use async_trait::async_trait;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_wire::node::dispatcher_client::DispatcherClient;
+use swarm_wire::node::lines_client::LinesClient;
+use swarm_wire::node::logs_client::LogsClient;
+use swarm_wire::node::{AgentMessage, LineFrame, LogMessage, ManagerMessage};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::transport::Channel;
@@ -14,11 +19,6 @@ use super::{
     AgentSessionStreams, DirectTunnelConnector, LinkError, MAX_GRPC_MESSAGE_BYTES, ManagerLink,
     TUNNEL_QUEUE_CAPACITY, Tunnel, TunnelFrames,
 };
-use crate::env::{AsyncTaskScope, Env};
-use crate::wire::node::dispatcher_client::DispatcherClient;
-use crate::wire::node::lines_client::LinesClient;
-use crate::wire::node::logs_client::LogsClient;
-use crate::wire::node::{AgentMessage, LineFrame, LogMessage, ManagerMessage};
 
 /// The timeout for opening a connection, including its handshake.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(3_500);

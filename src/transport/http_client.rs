@@ -18,13 +18,13 @@ use hyper_util::rt::TokioIo;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
+use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
+use swarm_env::{Env, ForwardProxy, HttpOrigin};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
 use super::{http_connect, root_cause};
-use crate::domain::cluster::admission_webhook::AdmissionWebhook;
-use crate::env::{Env, ForwardProxy, HttpOrigin};
 
 /// The files in which distributions keep trusted root certificates: Debian and Alpine, Fedora and RHEL, their older
 /// releases, SUSE.

@@ -1,9 +1,8 @@
 //! Opens a tunnel through a forward proxy with the HTTP method `CONNECT` (RFC 9110, 9.3.6).
 
 use http::StatusCode;
+use swarm_env::{ForwardProxy, HttpOrigin};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
-
-use crate::env::{ForwardProxy, HttpOrigin};
 
 /// The maximum size of the status line and the headers of a proxy's response, in bytes.
 const MAX_RESPONSE_HEAD_BYTES: usize = 16 << 10;

@@ -5,10 +5,10 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 
 use async_trait::async_trait;
+use swarm_wire::node::{AgentMessage, LineFrame, LogMessage, ManagerMessage};
 use tokio::sync::mpsc;
 
 use super::{DirectTunnelConnector, Tunnel};
-use crate::wire::node::{AgentMessage, LineFrame, LogMessage, ManagerMessage};
 
 /// The agent's end of its session with a manager: a queue of outgoing and a queue of incoming messages. The session ends
 /// when `outgoing` is dropped, when `incoming` ends, or with the first error in `incoming`; the agent then opens another

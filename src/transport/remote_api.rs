@@ -10,6 +10,8 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use futures::FutureExt as _;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_identity::{ServerTls, explain_handshake_error};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::watch;
@@ -18,8 +20,6 @@ use tokio_rustls::server::TlsStream;
 use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
 
 use super::slots::{ConnectionSlot, KeyedConnectionLimiter};
-use crate::env::{AsyncTaskScope, Env};
-use crate::identity::{ServerTls, explain_handshake_error};
 
 /// The timeout of a TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);

@@ -5,17 +5,17 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use swarm_domain::Timestamp;
+use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff, LogThrottle};
+use swarm_identity::{
+    CertificateDir, Credentials, Identity, IdentityError, NodeKey, TlsIdentityHandle,
+};
+use swarm_wire::node::IssueRequest;
+use swarm_wire::node::certificate_authority_client::CertificateAuthorityClient;
 use tokio::sync::{mpsc, watch};
 
 use super::renew_expired::renew_expired_certificate;
 use super::{LinkError, ManagerChannelPool, TrafficClass};
-use crate::domain::Timestamp;
-use crate::env::{AsyncTaskScope, Env, ExponentialBackoff, LogThrottle};
-use crate::identity::{
-    CertificateDir, Credentials, Identity, IdentityError, NodeKey, TlsIdentityHandle,
-};
-use crate::wire::node::IssueRequest;
-use crate::wire::node::certificate_authority_client::CertificateAuthorityClient;
 
 /// The timeout of one renewal, which takes one Raft commit at most.
 const RENEWAL_TIMEOUT: Duration = Duration::from_secs(10);

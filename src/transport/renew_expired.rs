@@ -4,15 +4,15 @@
 use std::net::SocketAddr;
 use std::time::Duration;
 
+use swarm_env::Env;
+use swarm_identity::{Credentials, Identity, NodeKey, pinned};
+use swarm_wire::node::IssueRequest;
+use swarm_wire::node::certificate_authority_client::CertificateAuthorityClient;
 use tonic::Code;
 
 use super::dial::connect;
 use super::enroll::single_use_channel;
 use super::{CertificateRenewalError, LinkError};
-use crate::env::Env;
-use crate::identity::{Credentials, Identity, NodeKey, pinned};
-use crate::wire::node::IssueRequest;
-use crate::wire::node::certificate_authority_client::CertificateAuthorityClient;
 
 /// The timeout for issuing a certificate, which takes one or two Raft commits.
 const ISSUE_TIMEOUT: Duration = Duration::from_secs(15);

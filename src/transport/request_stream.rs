@@ -23,11 +23,10 @@ use std::time::Duration;
 use async_trait::async_trait;
 use futures::Stream;
 use futures::stream;
+use swarm_env::{Clock, Instant};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Response, Status, Streaming};
-
-use crate::env::{Clock, Instant};
 
 /// How long the server keeps a request stream open. The limit forces a new authorization, because the client's
 /// certificate may have expired or its manager may have been demoted since the stream was opened.

@@ -10,7 +10,7 @@ use tokio_util::sync::CancellationToken;
 /// A limit on the number of open connections, in total and per key (such as an IP address). Each connection holds one
 /// slot.
 #[derive(Debug)]
-pub(crate) struct KeyedConnectionLimiter<K: Ord + Copy> {
+pub struct KeyedConnectionLimiter<K: Ord + Copy> {
     taken: Arc<Mutex<ConnectionSlotTable<K>>>,
     total: usize,
     per_key: usize,
@@ -26,7 +26,7 @@ struct ConnectionSlotTable<K: Ord + Copy> {
 
 /// One connection's slot in a connection limit. The slot is freed when this value is dropped.
 #[derive(Debug)]
-pub(crate) struct ConnectionSlot<K: Ord + Copy> {
+pub struct ConnectionSlot<K: Ord + Copy> {
     taken: Arc<Mutex<ConnectionSlotTable<K>>>,
     number: u64,
     token: CancellationToken,
@@ -35,7 +35,7 @@ pub(crate) struct ConnectionSlot<K: Ord + Copy> {
 impl<K: Ord + Copy> KeyedConnectionLimiter<K> {
     /// Creates a limit of `total` connections, and of `per_key` connections for one key. Cancelling `parent` cancels all
     /// connections.
-    pub(crate) fn new(total: usize, per_key: usize, parent: &CancellationToken) -> Self {
+    pub fn new(total: usize, per_key: usize, parent: &CancellationToken) -> Self {
         let taken = ConnectionSlotTable { next: 0, tokens: BTreeMap::new(), keys: BTreeMap::new() };
         let taken = Arc::new(Mutex::new(taken));
         Self { taken, total, per_key, parent: parent.clone() }
@@ -43,7 +43,7 @@ impl<K: Ord + Copy> KeyedConnectionLimiter<K> {
 
     /// Takes a slot for a new connection. If the limit is reached, evicts the oldest connection of the key (such as an IP
     /// address) that has the most connections.
-    pub(crate) fn enter(&self, key: K) -> ConnectionSlot<K> {
+    pub fn enter(&self, key: K) -> ConnectionSlot<K> {
         let mut taken = lock(&self.taken);
         if taken.keys.get(&key).is_some_and(|held| held.len() >= self.per_key) {
             taken.evict_oldest(key);
@@ -81,7 +81,7 @@ impl<K: Ord + Copy> KeyedConnectionLimiter<K> {
 
 impl<K: Ord + Copy> ConnectionSlot<K> {
     /// Returns the token that is cancelled when the connection is evicted or its slot is dropped.
-    pub(crate) const fn token(&self) -> &CancellationToken {
+    pub const fn token(&self) -> &CancellationToken {
         &self.token
     }
 }

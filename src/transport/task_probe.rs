@@ -8,6 +8,7 @@ use http::StatusCode;
 use http_body_util::Empty;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
+use swarm_env::crypto::task_tls_config;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -17,7 +18,6 @@ use tonic_prost::ProstCodec;
 
 use super::enroll::single_use_channel;
 use super::root_cause;
-use crate::env::crypto::task_tls_config;
 
 /// The path of the gRPC health check method.
 const HEALTH_CHECK_METHOD: &str = "/grpc.health.v1.Health/Check";
@@ -180,7 +180,7 @@ mod tests {
 
     /// Returns the text that a server with one TLS version and a self-signed X.509 version 1 certificate sends.
     async fn read_from_tls_server(version: &'static SupportedProtocolVersion) -> String {
-        let pem = concat!(env!("CARGO_MANIFEST_DIR"), "/src/transport/tests/x509_v1.pem");
+        let pem = concat!(env!("CARGO_MANIFEST_DIR"), "/../transport/tests/x509_v1.pem");
         let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(pem).unwrap().collect();
         let key = PrivateKeyDer::from_pem_file(pem).unwrap();
         let provider = Arc::new(rustls::crypto::ring::default_provider());

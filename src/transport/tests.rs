@@ -17,28 +17,28 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use swarm_domain::cluster::{AddressPool, ClusterSpec};
+use swarm_domain::node::Role;
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{Cluster, ClusterId, Meta, NetworkId, NodeId, Timestamp};
+use swarm_env::{AsyncTaskScope, Clock, Env, Instant, SystemClock};
+use swarm_identity::{
+    Credentials, NodeIdentity, NodeKey, RpcCallerRequirement, TlsIdentityHandle, authority, token,
+};
+use swarm_wire::node::certificate_authority_server::{
+    CertificateAuthority, CertificateAuthorityServer,
+};
+use swarm_wire::node::dispatcher_server::{Dispatcher, DispatcherServer};
+use swarm_wire::node::{
+    AgentMessage, IssueReply, IssueRequest, ManagerMessage, RootCertificateReply,
+    RootCertificateRequest, Welcome, manager_message,
+};
 use tokio::net::TcpListener;
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::service::Routes;
 use tonic::{Request, Response, Status};
 
 use super::*;
-use crate::domain::cluster::{AddressPool, ClusterSpec};
-use crate::domain::node::Role;
-use crate::domain::secret::Sensitive;
-use crate::domain::{Cluster, ClusterId, Meta, NetworkId, NodeId, Timestamp};
-use crate::env::{AsyncTaskScope, Clock, Env, Instant, SystemClock};
-use crate::identity::{
-    Credentials, NodeIdentity, NodeKey, RpcCallerRequirement, TlsIdentityHandle, authority, token,
-};
-use crate::wire::node::certificate_authority_server::{
-    CertificateAuthority, CertificateAuthorityServer,
-};
-use crate::wire::node::dispatcher_server::{Dispatcher, DispatcherServer};
-use crate::wire::node::{
-    AgentMessage, IssueReply, IssueRequest, ManagerMessage, RootCertificateReply,
-    RootCertificateRequest, Welcome, manager_message,
-};
 
 const DAY: Duration = Duration::from_secs(24 * 3600);
 
@@ -205,9 +205,9 @@ fn new_cluster(number: u8, now: Timestamp) -> Cluster {
         firing: Vec::new(),
         default_network: NetworkId::from_bytes([1; 16]),
         data_path_port: 4789,
-        format: crate::domain::Format::FIRST,
-        autolock: crate::domain::Autolock::default(),
-        trust: crate::domain::cluster::TrustBundle::default(),
+        format: swarm_domain::Format::FIRST,
+        autolock: swarm_domain::Autolock::default(),
+        trust: swarm_domain::cluster::TrustBundle::default(),
     }
 }
 

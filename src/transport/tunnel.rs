@@ -7,12 +7,11 @@ use std::fmt;
 use std::pin::Pin;
 
 use bytes::{Bytes, BytesMut};
+use swarm_wire::node::LineFrame;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
-
-use crate::wire::node::LineFrame;
 
 /// The number of messages that are queued in each direction of a tunnel. It is small because messages may be large, and
 /// HTTP/2 flow control buffers more.
@@ -173,7 +172,7 @@ pub(super) mod tests {
     use tokio_stream::wrappers::ReceiverStream;
 
     /// Creates both ends of an in-memory tunnel.
-    pub(in crate::transport) fn pair() -> (Tunnel, Tunnel) {
+    pub(crate) fn pair() -> (Tunnel, Tunnel) {
         let (here, there) =
             (mpsc::channel(TUNNEL_QUEUE_CAPACITY), mpsc::channel(TUNNEL_QUEUE_CAPACITY));
         let end = |to, from| Tunnel::new(to, Box::pin(ReceiverStream::new(from).map(Ok)));

@@ -7,11 +7,11 @@ use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::task::{Context, Poll, ready};
 
+use swarm_env::AsyncTaskScope;
 use tokio::io::{AsyncRead, AsyncWrite, DuplexStream, ReadBuf};
 use tokio_stream::StreamExt as _;
 
 use super::tunnel::Tunnel;
-use crate::env::AsyncTaskScope;
 
 /// The buffer size in each direction.
 const BUFFER_BYTES: usize = 64 << 10;
@@ -91,7 +91,7 @@ mod tests {
     use tokio::io::AsyncReadExt as _;
 
     use super::*;
-    use crate::transport::tunnel::tests::pair;
+    use crate::tunnel::tests::pair;
 
     #[tokio::test]
     async fn only_an_orderly_end_is_the_end_of_the_data() {

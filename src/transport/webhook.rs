@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::{Request, header};
+use swarm_env::Env;
 
 use super::http_client::{SYSTEM_ROOT_FILES, TrustedRoots, send_with_roots};
-use crate::env::Env;
 
 /// The timeout of the whole request, from the name lookup to the response.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     /// A certificate for 127.0.0.1, that of its issuer, and its key.
-    const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/src/transport/tests/webhook.pem");
+    const SERVER: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../transport/tests/webhook.pem");
 
     /// Answers one request, if the client accepts the certificate.
     async fn serve(listener: &TcpListener) {
@@ -74,7 +74,7 @@ mod tests {
         let (posted, ()) =
             tokio::join!(post(&env, &url, b"{}".to_vec(), &[SERVER]), serve(&listener));
         assert_eq!(posted, Ok(()));
-        let others = [concat!(env!("CARGO_MANIFEST_DIR"), "/src/api/tests/next-root.pem")];
+        let others = [concat!(env!("CARGO_MANIFEST_DIR"), "/../api/tests/next-root.pem")];
         let (posted, ()) =
             tokio::join!(post(&env, &url, b"{}".to_vec(), &others), serve(&listener));
         let refused = posted.unwrap_err();

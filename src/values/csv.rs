@@ -4,7 +4,7 @@
 ///
 /// # Errors
 /// Fails if a quote is not closed.
-pub(crate) fn fields(text: &str) -> Result<Vec<String>, String> {
+pub fn fields(text: &str) -> Result<Vec<String>, String> {
     let mut fields = vec![String::new()];
     let mut quoted = false;
     let mut chars = text.chars().peekable();

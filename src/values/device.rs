@@ -1,12 +1,12 @@
 //! Parses `--device /dev/ttyUSB0:/dev/modem:rw`, `--device nvidia.com/gpu=0` and `--gpus 2`.
 
-use crate::domain::container::HostDevice;
-use crate::domain::container::device_request::{DeviceKind, DeviceRequest};
-use crate::domain::service::TaskTemplate;
+use swarm_domain::container::HostDevice;
+use swarm_domain::container::device_request::{DeviceKind, DeviceRequest};
+use swarm_domain::service::TaskTemplate;
 
 /// A device as a flag or a Compose file names it.
 #[derive(Clone, Debug)]
-pub(crate) enum DeviceArg {
+pub enum DeviceArg {
     /// A device node of the host, which any number of tasks may share.
     Path(HostDevice),
     /// A CDI device, which the scheduler assigns to one task at a time.
@@ -15,7 +15,7 @@ pub(crate) enum DeviceArg {
 
 impl DeviceArg {
     /// Adds the device to the main container of a task.
-    pub(crate) fn add_to(self, task: &mut TaskTemplate) {
+    pub fn add_to(self, task: &mut TaskTemplate) {
         match self {
             Self::Path(device) => task.container_spec.devices.push(device),
             Self::Cdi(request) => task.add_device_requests([request]),
@@ -25,13 +25,13 @@ impl DeviceArg {
 
 /// The requests that the flag `--gpus` stands for; empty for `--gpus 0`.
 #[derive(Clone, Debug)]
-pub(crate) struct GpuRequests(pub(crate) Vec<DeviceRequest>);
+pub struct GpuRequests(pub Vec<DeviceRequest>);
 
 /// Parses `--gpus`: a number, `all`, or `device=` with a list of indexes or UUIDs.
 ///
 /// # Errors
 /// Names the invalid number or name.
-pub(crate) fn gpus(text: &str) -> Result<GpuRequests, String> {
+pub fn gpus(text: &str) -> Result<GpuRequests, String> {
     // Docker's client needs quotes around a list of devices.
     let text = text.trim_matches('"');
     let requests = match text.strip_prefix("device=") {
@@ -46,11 +46,7 @@ pub(crate) fn gpus(text: &str) -> Result<GpuRequests, String> {
 }
 
 /// Writes the fields of a device in a Compose file's long syntax as one text. Compose repeats a CDI name as its target.
-pub(crate) fn short_syntax(
-    source: &str,
-    target: Option<&str>,
-    permissions: Option<&str>,
-) -> String {
+pub fn short_syntax(source: &str, target: Option<&str>, permissions: Option<&str>) -> String {
     let (target, permissions) = (target.unwrap_or(source), permissions.unwrap_or("rwm"));
     if is_cdi_name(source) && (target, permissions) == (source, "rwm") {
         return source.to_owned();
@@ -66,7 +62,7 @@ fn is_cdi_name(text: &str) -> bool {
 ///
 /// # Errors
 /// For a path, an error with Docker's wording.
-pub(crate) fn parse(text: &str) -> Result<DeviceArg, String> {
+pub fn parse(text: &str) -> Result<DeviceArg, String> {
     if is_cdi_name(text) {
         text.parse().map(DeviceArg::Cdi)
     } else {

@@ -3,16 +3,16 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, bail};
+use swarm_domain::Labels;
+use swarm_domain::service::action::variable_name;
 
 use super::UsageError;
-use crate::domain::Labels;
-use crate::domain::service::action::variable_name;
 
 /// A function that looks up a variable in the CLI user's environment, for `--env NAME` without a value.
-pub(crate) type EnvLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
+pub type EnvLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 
 /// Looks up a variable in the caller's environment.
-pub(crate) fn caller(name: &str) -> Option<String> {
+pub fn caller(name: &str) -> Option<String> {
     std::env::var(name).ok()
 }
 
@@ -21,7 +21,7 @@ pub(crate) fn caller(name: &str) -> Option<String> {
 ///
 /// # Errors
 /// Fails if a file cannot be read or a variable has no name.
-pub(crate) fn environment(
+pub fn environment(
     files: &[String],
     flags: &[String],
     lookup: EnvLookup<'_>,
@@ -65,7 +65,7 @@ pub(crate) fn environment(
 ///
 /// # Errors
 /// Fails if the variable has no name.
-pub(crate) fn variable(flag: &str, lookup: EnvLookup<'_>) -> anyhow::Result<String> {
+pub fn variable(flag: &str, lookup: EnvLookup<'_>) -> anyhow::Result<String> {
     if variable_name(flag).is_empty() {
         bail!(UsageError(format!("invalid environment variable: {flag}")));
     }
@@ -76,7 +76,7 @@ pub(crate) fn variable(flag: &str, lookup: EnvLookup<'_>) -> anyhow::Result<Stri
 }
 
 /// Parses `key[=value]` flags to a map.
-pub(crate) fn pairs(flags: &[String]) -> Labels {
+pub fn pairs(flags: &[String]) -> Labels {
     flags
         .iter()
         .map(|flag| {
@@ -90,7 +90,7 @@ pub(crate) fn pairs(flags: &[String]) -> Labels {
 ///
 /// # Errors
 /// An error with Docker's wording.
-pub(crate) fn host_entry(text: &str) -> Result<String, String> {
+pub fn host_entry(text: &str) -> Result<String, String> {
     let bad = || format!("bad format for add-host: {text:?}");
     let (name, ip) = text.split_once([':', '=']).ok_or_else(bad)?;
     if name.is_empty() {
@@ -105,7 +105,7 @@ pub(crate) fn host_entry(text: &str) -> Result<String, String> {
 }
 
 /// The capabilities with the engine's names, `CAP_NET_ADMIN` or `ALL`, sorted and without duplicates.
-pub(crate) fn capabilities(flags: &[String]) -> BTreeSet<String> {
+pub fn capabilities(flags: &[String]) -> BTreeSet<String> {
     flags
         .iter()
         .map(|flag| {

@@ -1,26 +1,27 @@
 //! Parses `--secret NAME` and `--secret source=NAME,target=FILE,uid=0,gid=0,mode=0400`; `--config` alike. Secrets can be
 //! variables, too: `--secret NAME,type=env,target=VARIABLE`.
 
+use swarm_domain::SecretId;
+use swarm_domain::container::{FileTarget, SecretReference};
+
 use super::csv;
-use crate::domain::SecretId;
-use crate::domain::container::{FileTarget, SecretReference};
 
 /// A reference to a secret or config by name, before its id is known.
 #[derive(Clone, Debug, PartialEq, Eq, Default)]
-pub(crate) struct SecretOrConfigRef {
+pub struct SecretOrConfigRef {
     /// The name of the secret or config.
-    pub(crate) source: String,
+    pub source: String,
     /// The file in which the container finds the content.
-    pub(crate) file: FileTarget,
+    pub file: FileTarget,
     /// The environment variable that receives the secret instead of a file.
-    pub(crate) env: Option<String>,
+    pub env: Option<String>,
     /// The sidecar or init container that receives the secret or config; empty for the main container.
-    pub(crate) auxiliary: String,
+    pub auxiliary: String,
 }
 
 impl SecretOrConfigRef {
     /// The reference to the secret, once its id is known.
-    pub(crate) fn secret(&self, secret_id: SecretId, secret_name: String) -> SecretReference {
+    pub fn secret(&self, secret_id: SecretId, secret_name: String) -> SecretReference {
         let file = self.env.is_none().then(|| self.file.clone());
         SecretReference { file, secret_id, secret_name, env: self.env.clone() }
     }
@@ -30,7 +31,7 @@ impl SecretOrConfigRef {
 ///
 /// # Errors
 /// As [`parse`].
-pub(crate) fn parse_config(text: &str) -> Result<SecretOrConfigRef, String> {
+pub fn parse_config(text: &str) -> Result<SecretOrConfigRef, String> {
     let request = parse(text)?;
     match request.env {
         Some(_) => {
@@ -45,7 +46,7 @@ pub(crate) fn parse_config(text: &str) -> Result<SecretOrConfigRef, String> {
 ///
 /// # Errors
 /// An error with Docker's wording.
-pub(crate) fn parse(text: &str) -> Result<SecretOrConfigRef, String> {
+pub fn parse(text: &str) -> Result<SecretOrConfigRef, String> {
     let mut request = SecretOrConfigRef {
         source: String::new(),
         file: FileTarget {

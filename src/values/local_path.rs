@@ -1,11 +1,11 @@
 //! The syntax of paths on the user's machine. Paths on nodes and in containers always have the Unix syntax.
 
 /// The environment variable that holds the user's home directory.
-pub(crate) const HOME_VARIABLE: &str = if cfg!(windows) { "USERPROFILE" } else { "HOME" };
+pub const HOME_VARIABLE: &str = if cfg!(windows) { "USERPROFILE" } else { "HOME" };
 
 /// The way in which an operating system writes paths. It is a value, so that tests on any system cover both.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PathSyntax {
+pub enum PathSyntax {
     /// Only `/` separates directories.
     Unix,
     /// Both `\` and `/` separate directories, and a path may begin with a drive such as `C:`.
@@ -14,22 +14,22 @@ pub(crate) enum PathSyntax {
 
 impl PathSyntax {
     /// The syntax of the system for which this program was compiled.
-    pub(crate) const NATIVE: Self = if cfg!(windows) { Self::Windows } else { Self::Unix };
+    pub const NATIVE: Self = if cfg!(windows) { Self::Windows } else { Self::Unix };
 
     /// Whether a text begins with the root of a drive, such as `C:\` or `C:/`.
-    pub(crate) fn starts_with_drive(self, text: &str) -> bool {
+    pub fn starts_with_drive(self, text: &str) -> bool {
         self == Self::Windows
             && matches!(text.as_bytes(), [letter, b':', b'\\' | b'/', ..] if letter.is_ascii_alphabetic())
     }
 
     /// Whether a path is an absolute path of Windows, which cannot exist on a node: one on a drive or on a network share.
-    pub(crate) fn is_windows_path(self, path: &str) -> bool {
+    pub fn is_windows_path(self, path: &str) -> bool {
         self.starts_with_drive(path) || (self == Self::Windows && path.starts_with('\\'))
     }
 
     /// Splits the short form of a mount, `SOURCE:TARGET:OPTIONS`, at its colons, except the colon of a drive. `c:/data` and
     /// `c:/data:ro` mount the volume `c`, because no target follows the supposed drive.
-    pub(crate) fn split_mount(self, text: &str) -> Vec<&str> {
+    pub fn split_mount(self, text: &str) -> Vec<&str> {
         let mut parts: Vec<&str> = text.split(':').collect();
         if let [drive, path, target, ..] = parts[..]
             && self.starts_with_drive(text)
@@ -42,7 +42,7 @@ impl PathSyntax {
     }
 
     /// Returns a path with `/` as its only separator, which every system accepts.
-    pub(crate) fn with_slashes(self, path: &str) -> String {
+    pub fn with_slashes(self, path: &str) -> String {
         match self {
             Self::Unix => path.to_owned(),
             Self::Windows => path.replace('\\', "/"),
@@ -51,7 +51,7 @@ impl PathSyntax {
 
     /// Whether one component of a path names an ordinary file. Windows takes some names as a drive, a device or an alternate
     /// data stream, and drops final dots and spaces.
-    pub(crate) fn is_valid_file_name(self, name: &str) -> bool {
+    pub fn is_valid_file_name(self, name: &str) -> bool {
         if self == Self::Unix {
             return true;
         }

@@ -1,11 +1,11 @@
 //! Parses `--mount type=volume,source=data,target=/data,readonly`.
 
 use serde_json::{Map, Value, json};
+use swarm_domain::container::{Mount, MountKind};
+use swarm_domain::volume::image_mount::IMAGE_OPTIONS;
 
 use super::csv;
 use super::number;
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::volume::image_mount::IMAGE_OPTIONS;
 
 /// The options for each kind of mount, under the names of the Engine API.
 #[derive(Default)]
@@ -23,7 +23,7 @@ struct MountTypeOptions {
 ///
 /// # Errors
 /// An error with Docker's wording.
-pub(crate) fn parse(text: &str) -> Result<Mount, String> {
+pub fn parse(text: &str) -> Result<Mount, String> {
     let mut mount = Mount::default();
     let mut options = MountTypeOptions::default();
     for field in csv::fields(text)? {

@@ -1,13 +1,13 @@
 //! Parses durations, sizes, CPUs and other numbers.
 
-use crate::domain::Nanos;
-use crate::domain::text::duration::{DurationSyntax, multiply_decimal};
+use swarm_domain::Nanos;
+use swarm_domain::text::duration::{DurationSyntax, multiply_decimal};
 
 /// Parses a duration in Go's format: `1h30m`, `1.5s`, `300ms`; negative durations are refused.
 ///
 /// # Errors
 /// An error with Go's wording.
-pub(crate) fn duration(text: &str) -> Result<Nanos, String> {
+pub fn duration(text: &str) -> Result<Nanos, String> {
     DurationSyntax::Docker.parse_nanos(text)
 }
 
@@ -15,7 +15,7 @@ pub(crate) fn duration(text: &str) -> Result<Nanos, String> {
 ///
 /// # Errors
 /// An error with Docker's wording.
-pub(crate) fn bytes(text: &str) -> Result<i64, String> {
+pub fn bytes(text: &str) -> Result<i64, String> {
     let invalid = || format!("invalid size: '{text}'");
     let end = text.rfind(|c: char| c.is_ascii_digit() || c == '.').ok_or_else(invalid)? + 1;
     let (number, unit) = text.split_at(end);
@@ -48,7 +48,7 @@ fn scaled_decimal(number: &str, scale: u128) -> Option<u128> {
 ///
 /// # Errors
 /// An error with Docker's wording.
-pub(crate) fn cpus(text: &str) -> Result<i64, String> {
+pub fn cpus(text: &str) -> Result<i64, String> {
     let (_, fraction) = text.split_once('.').unwrap_or((text, ""));
     if fraction.trim_end_matches('0').len() > 9 {
         return Err("value is too precise".to_owned());
@@ -62,7 +62,7 @@ pub(crate) fn cpus(text: &str) -> Result<i64, String> {
 ///
 /// # Errors
 /// Fails if the text is not a number or is out of range.
-pub(crate) fn ratio(text: &str) -> Result<f64, String> {
+pub fn ratio(text: &str) -> Result<f64, String> {
     match text.parse::<f64>() {
         Ok(ratio) if (0.0..=1.0).contains(&ratio) => Ok(ratio),
         Ok(_) => Err(format!("{text} is not between 0 and 1")),
@@ -93,7 +93,7 @@ const ULIMITS: [&str; 15] = [
 ///
 /// # Errors
 /// An error with Docker's wording.
-pub(crate) fn ulimit(text: &str) -> Result<crate::domain::container::Ulimit, String> {
+pub fn ulimit(text: &str) -> Result<swarm_domain::container::Ulimit, String> {
     let invalid = || format!("invalid ulimit argument: {text}");
     let (name, limits) = text.split_once('=').ok_or_else(invalid)?;
     if !ULIMITS.contains(&name) {
@@ -107,11 +107,11 @@ pub(crate) fn ulimit(text: &str) -> Result<crate::domain::container::Ulimit, Str
             "ulimit soft limit must be less than or equal to hard limit: {soft} > {hard}"
         ));
     }
-    Ok(crate::domain::container::Ulimit { name: name.to_owned(), soft, hard })
+    Ok(swarm_domain::container::Ulimit { name: name.to_owned(), soft, hard })
 }
 
 /// Parses a percentage, `70` or `70%`.
-pub(crate) fn percent(text: &str) -> Result<u32, String> {
+pub fn percent(text: &str) -> Result<u32, String> {
     let number = text.trim().trim_end_matches('%').parse().ok().filter(|share| *share > 0);
     number.ok_or_else(|| format!("{text:?} is not a percentage, such as 70"))
 }

@@ -1,15 +1,16 @@
 //! Parses placement preferences, generic resources and networks.
 
+use swarm_domain::container::resources::GenericResource;
+use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::service::placement::{Preference, SpreadOver};
+
 use super::csv;
-use crate::domain::container::resources::GenericResource;
-use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::service::placement::{Preference, SpreadOver};
 
 /// Parses a placement preference such as `spread=node.labels.zone`.
 ///
 /// # Errors
 /// An error with Docker's wording.
-pub(crate) fn preference(text: &str) -> Result<Preference, String> {
+pub fn preference(text: &str) -> Result<Preference, String> {
     let Some((strategy, by)) = text.split_once('=') else {
         return Err("placement preference must be of the format \"<strategy>=<arg>\"".to_owned());
     };
@@ -25,7 +26,7 @@ pub(crate) fn preference(text: &str) -> Result<Preference, String> {
 ///
 /// # Errors
 /// An error with Docker's wording.
-pub(crate) fn generic(text: &str) -> Result<GenericResource, String> {
+pub fn generic(text: &str) -> Result<GenericResource, String> {
     let (kind, value) = text.split_once('=').unwrap_or((text, ""));
     if kind.is_empty() || value.is_empty() {
         return Err(format!("incorrect term {text}, missing '=' or malformed expression"));
@@ -40,7 +41,7 @@ pub(crate) fn generic(text: &str) -> Result<GenericResource, String> {
 ///
 /// # Errors
 /// An error with Docker's wording.
-pub(crate) fn network(text: &str) -> Result<NetworkAttachmentSpec, String> {
+pub fn network(text: &str) -> Result<NetworkAttachmentSpec, String> {
     let mut network = NetworkAttachmentSpec::default();
     if !text.contains('=') {
         text.clone_into(&mut network.target);

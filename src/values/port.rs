@@ -2,20 +2,21 @@
 
 use std::net::IpAddr;
 
+use swarm_domain::service::{PortConfig, Protocol, PublishMode};
+
 use super::csv;
-use crate::domain::service::{PortConfig, Protocol, PublishMode};
 
 /// Parses a port or a range of ports.
 ///
 /// # Errors
 /// An error with Docker's wording.
-pub(crate) fn parse(text: &str) -> Result<Ports, String> {
+pub fn parse(text: &str) -> Result<Ports, String> {
     if text.contains('=') { long(text).map(|port| Ports(vec![port])) } else { short(text) }
 }
 
 /// The ports of one `--publish`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Ports(pub(crate) Vec<PortConfig>);
+pub struct Ports(pub Vec<PortConfig>);
 
 fn long(text: &str) -> Result<PortConfig, String> {
     let mut port = PortConfig::default();

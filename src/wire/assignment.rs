@@ -4,13 +4,13 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
+use swarm_domain::network::endpoint::EndpointsChange;
+use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
+use swarm_domain::{ConfigId, NetworkId, NodeId, Position, SecretId, ServiceId, TaskId};
+use swarm_state::assignment::NetworkWideAssignmentDiff;
 
 use super::parts::{encode_id, id, invalid_field, required};
 use super::{DecodeError, types};
-use crate::domain::network::endpoint::EndpointsChange;
-use crate::domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
-use crate::domain::{ConfigId, NetworkId, NodeId, Position, SecretId, ServiceId, TaskId};
-use crate::state::assignment::NetworkWideAssignmentDiff;
 
 impl From<&AssignmentItem> for types::Item {
     fn from(it: &AssignmentItem) -> Self {

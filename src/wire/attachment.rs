@@ -1,7 +1,8 @@
 //! Converts the network addresses of standalone containers to and from messages.
 
+use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+
 use super::{DecodeError, node};
-use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 
 impl From<&AttachmentRequest> for node::WantedPlace {
     fn from(it: &AttachmentRequest) -> Self {

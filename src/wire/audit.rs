@@ -1,9 +1,10 @@
 //! Converts audit log records to and from messages.
 
+use swarm_domain::Timestamp;
+use swarm_domain::access::audit::AuditRecord;
+
 use super::parts::invalid_field;
 use super::{DecodeError, types};
-use crate::domain::Timestamp;
-use crate::domain::access::audit::AuditRecord;
 
 impl From<&AuditRecord> for types::AuditRecord {
     fn from(it: &AuditRecord) -> Self {

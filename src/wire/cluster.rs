@@ -1,19 +1,19 @@
 //! Converts the cluster and its nodes to and from messages.
 
 use bytes::Bytes;
+use swarm_domain::cluster::{AddressPool, CertificateAuthority, RootRotation, TrustBundle};
+use swarm_domain::node::{ManagerStatus, Membership, NodeStatus, Reachability, Role};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{
+    Autolock, Cluster, ClusterId, Format, NetworkId, Node, NodeId, RaftId, Revision, Timestamp,
+    UnlockKey,
+};
 
 use super::parts::{
     ProtobufEnum, encode_id, encode_ip, encode_json, id, invalid_field, ip, ipv4, json, meta,
     narrow, numbered, prefix, socket,
 };
 use super::{DecodeError, types};
-use crate::domain::cluster::{AddressPool, CertificateAuthority, RootRotation, TrustBundle};
-use crate::domain::node::{ManagerStatus, Membership, NodeStatus, Reachability, Role};
-use crate::domain::secret::Sensitive;
-use crate::domain::{
-    Autolock, Cluster, ClusterId, Format, NetworkId, Node, NodeId, RaftId, Revision, Timestamp,
-    UnlockKey,
-};
 
 numbered!(Role { Worker = 0, Manager = 1 });
 numbered!(Reachability { Unknown = 0, Reachable = 1, Unreachable = 2 });
@@ -76,7 +76,7 @@ impl TryFrom<types::AddressPool> for AddressPool {
 }
 
 /// Encodes the managers' autolock unlock key as bytes for a protobuf message; empty if there is no key.
-pub(crate) fn encode_unlock_key(autolock: &Autolock) -> Bytes {
+pub fn encode_unlock_key(autolock: &Autolock) -> Bytes {
     let key = autolock.key.as_ref();
     key.map(|key| Bytes::copy_from_slice(key.expose())).unwrap_or_default()
 }
@@ -85,7 +85,7 @@ pub(crate) fn encode_unlock_key(autolock: &Autolock) -> Bytes {
 ///
 /// # Errors
 /// When the key is neither empty nor 32 bytes long.
-pub(crate) fn autolock(generation: u64, key: &[u8]) -> Result<Autolock, DecodeError> {
+pub fn autolock(generation: u64, key: &[u8]) -> Result<Autolock, DecodeError> {
     let named = (!key.is_empty()).then(|| UnlockKey::from_slice(key));
     let wrong_length =
         || invalid_field("unlock_key", format!("it has {} bytes, not 32", key.len()));

@@ -1,10 +1,11 @@
 //! Converts the records of cluster images to and from messages.
 
+use swarm_domain::cluster_image::reference::InvalidImageName;
+use swarm_domain::cluster_image::{ClusterImage, ContentDigest};
+use swarm_domain::{NodeId, Timestamp};
+
 use super::parts::{encode_id, encode_json, id, invalid_field, json, meta};
 use super::{DecodeError, types};
-use crate::domain::cluster_image::reference::InvalidImageName;
-use crate::domain::cluster_image::{ClusterImage, ContentDigest};
-use crate::domain::{NodeId, Timestamp};
 
 impl From<&ClusterImage> for types::ClusterImage {
     fn from(it: &ClusterImage) -> Self {

@@ -1,10 +1,11 @@
 //! Converts cluster volumes, and their assignments to tasks, to and from messages.
 
+use swarm_domain::ClusterVolumeId;
+use swarm_domain::cluster_volume::mount::AssignedClusterVolume;
+use swarm_domain::cluster_volume::{AttachmentGeneration, ClusterVolume};
+
 use super::parts::{encode_id, encode_json, id, json, meta};
 use super::{DecodeError, types};
-use crate::domain::ClusterVolumeId;
-use crate::domain::cluster_volume::mount::AssignedClusterVolume;
-use crate::domain::cluster_volume::{AttachmentGeneration, ClusterVolume};
 
 impl From<&ClusterVolume> for types::ClusterVolume {
     fn from(it: &ClusterVolume) -> Self {

@@ -1,10 +1,11 @@
 //! Converts git sources to and from messages.
 
+use swarm_domain::GitSourceId;
+use swarm_domain::git_source::GitSource;
+use swarm_domain::secret::Sensitive;
+
 use super::parts::{encode_id, encode_json, id, json, meta};
 use super::{DecodeError, types};
-use crate::domain::GitSourceId;
-use crate::domain::git_source::GitSource;
-use crate::domain::secret::Sensitive;
 
 impl From<&GitSource> for types::GitSource {
     fn from(it: &GitSource) -> Self {

@@ -1,10 +1,11 @@
 //! Converts log filters to and from messages.
 
+use swarm_domain::Timestamp;
+use swarm_domain::task::log_filter::LogFilter;
+use swarm_domain::text::pattern::SearchPattern;
+
 use super::parts::invalid_field;
 use super::{DecodeError, node};
-use crate::domain::Timestamp;
-use crate::domain::task::log_filter::LogFilter;
-use crate::domain::text::pattern::SearchPattern;
 
 impl From<LogFilter> for node::LogFilter {
     fn from(it: LogFilter) -> Self {

@@ -2,20 +2,21 @@
 
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
+use swarm_domain::cluster::DATA_PATH_PORT;
+use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
+use swarm_domain::network::nat::NatEndpoint;
+use swarm_domain::network::tunnel::TunnelKey;
+use swarm_domain::network::{Subnet, Subnet6};
+use swarm_domain::node::assignment::OverlayPeer;
+use swarm_domain::service::{EndpointMode, PortConfig, Protocol};
+use swarm_domain::{Network, NetworkId, NetworkNode, NodeId, ServiceId, TaskId};
+
 use super::parts::{
     ProtobufEnum, encode_id, encode_ip, id, invalid_field, ip, ip_opt, ipv4, ipv4_opt, meta,
     narrow, numbered, parse_all, prefix, socket_v4,
 };
 use super::task::{encode_slot, ports, slot};
 use super::{DecodeError, types};
-use crate::domain::cluster::DATA_PATH_PORT;
-use crate::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
-use crate::domain::network::nat::NatEndpoint;
-use crate::domain::network::tunnel::TunnelKey;
-use crate::domain::network::{Subnet, Subnet6};
-use crate::domain::node::assignment::OverlayPeer;
-use crate::domain::service::{EndpointMode, PortConfig, Protocol};
-use crate::domain::{Network, NetworkId, NetworkNode, NodeId, ServiceId, TaskId};
 
 numbered!(EndpointMode { Vip = 0, Dnsrr = 1 });
 numbered!(BalanceAlgorithm { RoundRobin = 0, SourceAddress = 1, LeastConnections = 2 });

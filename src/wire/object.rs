@@ -3,16 +3,16 @@
 use std::sync::Arc;
 
 use prost::Message as _;
+use swarm_domain::{
+    ClaimId, ClusterImageId, ClusterVolumeId, ConfigId, GitSourceId, NetworkId, NodeId, Revision,
+    SecretId, ServiceId, StackContentId, StackId, TaskId,
+};
+use swarm_state::{Change, Object, ObjectKey, Precondition, Rejection};
 
 use super::parts::{
     encode_id, encode_ip, encode_json, id, invalid_field, ip, json, required, socket,
 };
 use super::{DecodeError, types};
-use crate::domain::{
-    ClaimId, ClusterImageId, ClusterVolumeId, ConfigId, GitSourceId, NetworkId, NodeId, Revision,
-    SecretId, ServiceId, StackContentId, StackId, TaskId,
-};
-use crate::state::{Change, Object, ObjectKey, Precondition, Rejection};
 
 /// Encodes a change of the cluster state for the Raft log.
 #[must_use]

@@ -6,9 +6,9 @@ use std::str::FromStr;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use swarm_domain::{Meta, Position, Revision, Timestamp};
 
 use super::{DecodeError, types};
-use crate::domain::{Meta, Position, Revision, Timestamp};
 
 pub(crate) fn invalid_field(field: &'static str, reason: impl Into<String>) -> DecodeError {
     DecodeError { field, reason: reason.into() }
@@ -99,7 +99,7 @@ pub(crate) fn parse_all<T: FromStr<Err = String>>(
 }
 
 /// Encodes a spec as JSON. That cannot fail: all map keys of specs are strings.
-pub(crate) fn encode_json<T: Serialize>(value: &T) -> Bytes {
+pub fn encode_json<T: Serialize>(value: &T) -> Bytes {
     serde_json::to_vec(value).map(Bytes::from).unwrap_or_default()
 }
 
@@ -148,7 +148,7 @@ pub(crate) trait ProtobufEnum: Sized {
 /// Assigns fixed numbers to the variants of an enum.
 macro_rules! numbered {
     ($kind:ty { $($variant:ident = $number:literal),* $(,)? }) => {
-        impl $crate::wire::parts::ProtobufEnum for $kind {
+        impl $crate::parts::ProtobufEnum for $kind {
             fn number(self) -> u32 {
                 match self {
                     $(Self::$variant => $number,)*
@@ -158,10 +158,10 @@ macro_rules! numbered {
             fn numbered(
                 field: &'static str,
                 number: u32,
-            ) -> Result<Self, $crate::wire::DecodeError> {
+            ) -> Result<Self, $crate::DecodeError> {
                 match number {
                     $($number => Ok(Self::$variant),)*
-                    _ => Err($crate::wire::parts::invalid_field(
+                    _ => Err($crate::parts::invalid_field(
                         field,
                         format!("this release does not support the enum value {number}"),
                     )),

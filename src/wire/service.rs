@@ -3,6 +3,19 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
+use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
+use swarm_domain::route::RouteHostOwnership;
+use swarm_domain::secret::Sensitive;
+use swarm_domain::service::autoscale::{Autoscale, AutoscaleState};
+use swarm_domain::service::instance::{ExternalInstance, ExternalInstanceIdAndUrl, InstanceHealth};
+use swarm_domain::service::job::{CronJobHistory, CronJobRun};
+use swarm_domain::service::scaling_schedule::ScalingSchedule;
+use swarm_domain::service::slot_command::{ReplicaCommandKind, ReplicaStopStartCommand};
+use swarm_domain::service::versions::ServiceVersionHealth;
+use swarm_domain::service::{JobRun, UpdateState, UpdateStatus};
+use swarm_domain::{
+    Config, ConfigId, Nanos, NodeId, Secret, SecretId, Service, ServiceId, SpecVersion, Timestamp,
+};
 
 use super::parts::{
     ProtobufEnum, encode_id, encode_json, id, id_opt, json, meta, numbered, parse_all, socket_v4,
@@ -10,21 +23,6 @@ use super::parts::{
 };
 use super::task::{addresses, encode_slot, ports, slot};
 use super::{DecodeError, types};
-use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
-use crate::domain::route::RouteHostOwnership;
-use crate::domain::secret::Sensitive;
-use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
-use crate::domain::service::instance::{
-    ExternalInstance, ExternalInstanceIdAndUrl, InstanceHealth,
-};
-use crate::domain::service::job::{CronJobHistory, CronJobRun};
-use crate::domain::service::scaling_schedule::ScalingSchedule;
-use crate::domain::service::slot_command::{ReplicaCommandKind, ReplicaStopStartCommand};
-use crate::domain::service::versions::ServiceVersionHealth;
-use crate::domain::service::{JobRun, UpdateState, UpdateStatus};
-use crate::domain::{
-    Config, ConfigId, Nanos, NodeId, Secret, SecretId, Service, ServiceId, SpecVersion, Timestamp,
-};
 
 numbered!(UpdateState {
     Updating = 0,

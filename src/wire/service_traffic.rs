@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use swarm_domain::ServiceId;
+use swarm_domain::network::traffic::{RequestPolicy, ServiceTraffic, TrafficSettings};
+
 use super::parts::{encode_id, id, narrow};
 use super::{DecodeError, types};
-use crate::domain::ServiceId;
-use crate::domain::network::traffic::{RequestPolicy, ServiceTraffic, TrafficSettings};
 
 impl From<&ServiceTraffic> for types::ServiceTraffic {
     fn from(it: &ServiceTraffic) -> Self {

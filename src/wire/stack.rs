@@ -1,9 +1,10 @@
 //! Converts stacks and the contents of their histories to and from messages.
 
+use swarm_domain::stack::{Stack, StackContent};
+use swarm_domain::{StackContentId, StackId};
+
 use super::parts::{encode_id, encode_json, id, json, meta};
 use super::{DecodeError, types};
-use crate::domain::stack::{Stack, StackContent};
-use crate::domain::{StackContentId, StackId};
 
 impl From<&Stack> for types::Stack {
     fn from(it: &Stack) -> Self {

@@ -1,15 +1,16 @@
 //! Converts tasks, their statuses and ports to and from messages.
 
+use swarm_domain::node::device::{AssignedDevice, Device, DeviceSource};
+use swarm_domain::service::{PortConfig, Protocol, PublishMode};
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::task::{ContainerStatus, CrashLoopState, Slot, TaskAddress};
+use swarm_domain::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
+
 use super::parts::{
     ProtobufEnum, encode_id, encode_ip, id, id_opt, invalid_field, ip, ip_opt, meta, narrow,
     numbered,
 };
 use super::{DecodeError, types};
-use crate::domain::node::device::{AssignedDevice, Device, DeviceSource};
-use crate::domain::service::{PortConfig, Protocol, PublishMode};
-use crate::domain::task::eviction::EvictionReason;
-use crate::domain::task::{ContainerStatus, CrashLoopState, Slot, TaskAddress};
-use crate::domain::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 numbered!(Protocol { Tcp = 0, Udp = 1, Sctp = 2 });
 numbered!(PublishMode { Ingress = 0, Host = 1 });

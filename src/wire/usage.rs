@@ -2,14 +2,15 @@
 
 use std::time::Duration;
 
-use super::parts::{ProtobufEnum, encode_id, id, numbered, time_opt};
-use super::{DecodeError, types};
-use crate::domain::node::usage::series::{RequestCounts, ResourceRates, UsagePoint};
-use crate::domain::node::usage::{
+use swarm_domain::node::usage::series::{RequestCounts, ResourceRates, UsagePoint};
+use swarm_domain::node::usage::{
     DataDirectoryKind, DirectoryDiskSpace, Disk, NodeUsage, RouteTraffic, Usage, UsageQuery,
     UsageReportKind, UsageTotals,
 };
-use crate::domain::{NodeId, ServiceId, TaskId, Timestamp};
+use swarm_domain::{NodeId, ServiceId, TaskId, Timestamp};
+
+use super::parts::{ProtobufEnum, encode_id, id, numbered, time_opt};
+use super::{DecodeError, types};
 
 numbered!(UsageReportKind { Tasks = 0, Nodes = 1, ServiceTotals = 2, Connections = 3, Routes = 4, Refusals = 5, Series = 190 });
 numbered!(DataDirectoryKind { Engine = 0, Volumes = 1, Daemon = 2 });

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use super::parts::{ProtobufEnum, encode_id, id, id_opt, invalid_field, meta, numbered};
-use super::task::{encode_slot, slot};
-use super::{DecodeError, types};
-use crate::domain::volume::claim::{
+use swarm_domain::volume::claim::{
     MaintenanceOperation, StandbyCopy, SupersededCopy, VolumeClaimRole, VolumeCutover,
     VolumeExistenceCertainty, VolumeMaintenance,
 };
-use crate::domain::volume::data_set::{TaskVolume, VolumeDataSetId};
-use crate::domain::volume::failover::{FailoverPolicy, FailoverRecord};
-use crate::domain::{ClaimId, NodeId, Timestamp, VolumeClaim};
+use swarm_domain::volume::data_set::{TaskVolume, VolumeDataSetId};
+use swarm_domain::volume::failover::{FailoverPolicy, FailoverRecord};
+use swarm_domain::{ClaimId, NodeId, Timestamp, VolumeClaim};
+
+use super::parts::{ProtobufEnum, encode_id, id, id_opt, invalid_field, meta, numbered};
+use super::task::{encode_slot, slot};
+use super::{DecodeError, types};
 
 numbered!(VolumeClaimRole { Replaceable = 1, Reader = 2, Writer = 3 });
 numbered!(VolumeExistenceCertainty { Used = 0, Reserved = 1, Reported = 2 });

@@ -16,7 +16,7 @@ const MAX_EXPANDED_SIZE: usize = 16 << 20;
 const VALUE_COST: usize = MAX_EXPANDED_SIZE / 100_000;
 
 /// Parses all documents of a file. `file` is its number in the source positions.
-pub(crate) fn parse<A: Clone>(text: &str, file: usize) -> ParsedYamlFile<A> {
+pub fn parse<A: Clone>(text: &str, file: usize) -> ParsedYamlFile<A> {
     let mut outcome = TreeBuilder::new(file, &BTreeMap::new()).build(text);
     if let Err(ParseError::Syntax(position, _)) = &outcome {
         // The parser may require deeper indentation than Docker's client does. If it fails on a later line after
@@ -35,9 +35,12 @@ pub(crate) fn parse<A: Clone>(text: &str, file: usize) -> ParsedYamlFile<A> {
 }
 
 /// The documents of a file, and its errors. After any error but a duplicate key, there are no documents.
-pub(crate) struct ParsedYamlFile<A> {
-    pub(crate) documents: Vec<YamlNode<A>>,
-    pub(crate) errors: Vec<(SourcePosition, String)>,
+#[derive(Debug)]
+pub struct ParsedYamlFile<A> {
+    /// The root of each document, in the file's order.
+    pub documents: Vec<YamlNode<A>>,
+    /// The position and the message of each error.
+    pub errors: Vec<(SourcePosition, String)>,
 }
 
 /// An error that stops the parsing of a file.

@@ -6,30 +6,41 @@ use std::collections::BTreeMap;
 /// A position in a source file: file number, line and column, the latter two counted from 1. The default means no
 /// position.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct SourcePosition {
-    pub(crate) file: usize,
-    pub(crate) line: usize,
-    pub(crate) column: usize,
+pub struct SourcePosition {
+    /// The number that the caller of the parser gave the file.
+    pub file: usize,
+    /// The line, counted from 1.
+    pub line: usize,
+    /// The column, counted from 1.
+    pub column: usize,
 }
 
 /// A YAML value with its source position. `A` is the type of its annotation.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct YamlNode<A> {
-    pub(crate) position: SourcePosition,
-    pub(crate) value: YamlValue<A>,
-    pub(crate) merge_mode: YamlMergeMode,
+pub struct YamlNode<A> {
+    /// Where the value begins.
+    pub position: SourcePosition,
+    /// The scalar, list or mapping.
+    pub value: YamlValue<A>,
+    /// How the value is merged with that of an earlier file.
+    pub merge_mode: YamlMergeMode,
     /// A fact that the reader of the file has attached to the node, and that stays with it when trees are merged.
-    pub(crate) annotation: Option<Box<A>>,
+    pub annotation: Option<Box<A>>,
 }
 
 /// The value of a YAML node.
 #[derive(Clone, Debug, Default, PartialEq)]
-pub(crate) enum YamlValue<A> {
+pub enum YamlValue<A> {
     /// An absent value, `~` or `null`.
     #[default]
     Null,
-    /// A scalar; `plain` if the text had no quotes.
-    Text { text: String, plain: bool },
+    /// A scalar, which stays text until its reader knows the type.
+    Text {
+        /// The text, without quotes and with escapes resolved.
+        text: String,
+        /// Whether the text had no quotes.
+        plain: bool,
+    },
     /// A list, such as `- a`.
     List(Vec<YamlNode<A>>),
     /// A mapping, such as `a: b`.
@@ -37,18 +48,20 @@ pub(crate) enum YamlValue<A> {
 }
 
 /// The entries of a YAML mapping, by key.
-pub(crate) type Map<A> = BTreeMap<String, MappingEntry<A>>;
+pub type Map<A> = BTreeMap<String, MappingEntry<A>>;
 
 /// An entry of a YAML mapping: the position of its key, and its value.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct MappingEntry<A> {
-    pub(crate) key: SourcePosition,
-    pub(crate) node: YamlNode<A>,
+pub struct MappingEntry<A> {
+    /// The position of the key.
+    pub key: SourcePosition,
+    /// The entry's value.
+    pub node: YamlNode<A>,
 }
 
 /// How a value is merged with that of an earlier file.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum YamlMergeMode {
+pub enum YamlMergeMode {
     /// The two values are merged.
     #[default]
     Merge,
@@ -73,12 +86,12 @@ impl<A> Default for MappingEntry<A> {
 
 impl<A> YamlNode<A> {
     /// A node with a position and a value.
-    pub(crate) const fn at(position: SourcePosition, value: YamlValue<A>) -> Self {
+    pub const fn at(position: SourcePosition, value: YamlValue<A>) -> Self {
         Self { position, value, merge_mode: YamlMergeMode::Merge, annotation: None }
     }
 
     /// The text of a scalar.
-    pub(crate) fn text(&self) -> Option<&str> {
+    pub fn text(&self) -> Option<&str> {
         match &self.value {
             YamlValue::Text { text, .. } => Some(text),
             _ => None,
@@ -86,7 +99,7 @@ impl<A> YamlNode<A> {
     }
 
     /// Returns the entries, if the node is a mapping.
-    pub(crate) const fn map(&self) -> Option<&Map<A>> {
+    pub const fn map(&self) -> Option<&Map<A>> {
         match &self.value {
             YamlValue::Map(map) => Some(map),
             _ => None,
@@ -94,7 +107,7 @@ impl<A> YamlNode<A> {
     }
 
     /// Returns the entries mutably, if the node is a mapping.
-    pub(crate) const fn map_mut(&mut self) -> Option<&mut Map<A>> {
+    pub const fn map_mut(&mut self) -> Option<&mut Map<A>> {
         match &mut self.value {
             YamlValue::Map(map) => Some(map),
             _ => None,
@@ -102,13 +115,13 @@ impl<A> YamlNode<A> {
     }
 
     /// Returns the value of a key, unless it is absent or null.
-    pub(crate) fn get(&self, name: &str) -> Option<&Self> {
+    pub fn get(&self, name: &str) -> Option<&Self> {
         let member = self.map()?.get(name)?;
         (!matches!(member.node.value, YamlValue::Null)).then_some(&member.node)
     }
 
     /// Returns the items of the list under a key; none if the value is absent or not a list.
-    pub(crate) fn items(&self, name: &str) -> &[Self] {
+    pub fn items(&self, name: &str) -> &[Self] {
         match self.get(name).map(|node| &node.value) {
             Some(YamlValue::List(items)) => items,
             _ => &[],
@@ -116,7 +129,7 @@ impl<A> YamlNode<A> {
     }
 
     /// Returns the items of a list, or the values of a mapping.
-    pub(crate) fn children(&self) -> Vec<&Self> {
+    pub fn children(&self) -> Vec<&Self> {
         match &self.value {
             YamlValue::List(items) => items.iter().collect(),
             YamlValue::Map(map) => map.values().map(|entry| &entry.node).collect(),
@@ -125,7 +138,7 @@ impl<A> YamlNode<A> {
     }
 
     /// Whether the node is null, an empty string, an empty list or an empty mapping.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         match &self.value {
             YamlValue::Null => true,
             YamlValue::Text { text, .. } => text.is_empty(),
@@ -135,12 +148,12 @@ impl<A> YamlNode<A> {
     }
 
     /// Returns the value of a key mutably.
-    pub(crate) fn get_mut(&mut self, name: &str) -> Option<&mut Self> {
+    pub fn get_mut(&mut self, name: &str) -> Option<&mut Self> {
         self.map_mut()?.get_mut(name).map(|member| &mut member.node)
     }
 
     /// The name of the value's type for error messages.
-    pub(crate) const fn kind(&self) -> &'static str {
+    pub const fn kind(&self) -> &'static str {
         match self.value {
             YamlValue::Null => "null",
             YamlValue::Text { .. } => "a string",

@@ -19,18 +19,18 @@ use std::time::{Duration, Instant};
 use nix::sched::{CloneFlags, unshare};
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::TimeValLike as _;
-use swarm::dns::NodeDnsRecords;
-use swarm::domain::network::Subnet;
-use swarm::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
-use swarm::domain::network::rule::ProtectedDestinations;
-use swarm::domain::node::assignment::{AssignmentDiff, AssignmentItem, OverlayPeer};
-use swarm::domain::service::EndpointMode;
-use swarm::domain::task::Slot;
-use swarm::domain::{
+use swarm_dns::NodeDnsRecords;
+use swarm_domain::network::Subnet;
+use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
+use swarm_domain::network::rule::ProtectedDestinations;
+use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, OverlayPeer};
+use swarm_domain::service::EndpointMode;
+use swarm_domain::task::Slot;
+use swarm_domain::{
     AssignmentSet, Meta, Network, NetworkId, NetworkNode, NodeId, Position, ServiceId, TaskId,
 };
-use swarm::env::{AsyncTaskScope, Env};
-use swarm::overlay::{self, NetworkReconcileScope, OverlaySettings};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_overlay::{NetworkReconcileScope, OverlaySettings};
 
 /// The measured sizes: the numbers of networks, services and tasks.
 const SIZES: [[u16; 3]; 4] =
@@ -135,7 +135,7 @@ impl ClusterSize {
                 vip: Some(Ipv4Addr::from([10, self.network(number), 200 + high, low])),
                 balance: BalanceAlgorithm::default(),
                 external_addrs: Vec::new(),
-                routes: swarm::domain::Labels::new(),
+                routes: swarm_domain::Labels::new(),
                 port_mappings: std::collections::BTreeMap::new(),
                 not_ready_names: Vec::new(),
                 traffic: None,
@@ -231,7 +231,7 @@ async fn follow(size: ClusterSize) {
         run_dir,
     };
     let (local, started) = (BTreeMap::new(), memory());
-    let overlay = overlay::start(settings, env, scope.clone()).await.unwrap();
+    let overlay = swarm_overlay::start(settings, env, scope.clone()).await.unwrap();
     let mut set = size.assignments();
     let before = cpu_time();
     overlay.apply(&set, &local, NetworkReconcileScope::Kernel).await.unwrap();

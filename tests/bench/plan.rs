@@ -15,28 +15,27 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use nix::sys::resource::{UsageWho, getrusage};
-
-use swarm::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
-use swarm::domain::container::Mount;
-use swarm::domain::container::resources::{Reservations, ResourceRequirements};
-use swarm::domain::network::{NetworkAttachmentSpec, Subnet};
-use swarm::domain::node::usage::Usage;
-use swarm::domain::node::{Description, NodeStatus, Reachability, Role};
-use swarm::domain::secret::Sensitive;
-use swarm::domain::service::placement::Placement;
-use swarm::domain::service::placement::labels::PRIORITY;
-use swarm::domain::service::{EndpointSpec, Mode, PortConfig, PublishMode, TaskTemplate};
-use swarm::domain::volume::ReportedVolume;
-use swarm::domain::{
+use swarm_domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
+use swarm_domain::container::Mount;
+use swarm_domain::container::resources::{Reservations, ResourceRequirements};
+use swarm_domain::network::{NetworkAttachmentSpec, Subnet};
+use swarm_domain::node::usage::Usage;
+use swarm_domain::node::{Description, NodeStatus, Reachability, Role};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::service::placement::Placement;
+use swarm_domain::service::placement::labels::PRIORITY;
+use swarm_domain::service::{EndpointSpec, Mode, PortConfig, PublishMode, TaskTemplate};
+use swarm_domain::volume::ReportedVolume;
+use swarm_domain::{
     Cluster, ClusterId, Format, Meta, Network, NetworkId, Node, NodeId, Position, Service,
     ServiceId, ServiceSpec, Task, TaskState, TaskStatus, Timestamp,
 };
-use swarm::health::{self, HealthInputs, LocalNodeStatus};
-use swarm::planner::{LeaderObservations, NodeLivenessLease, ObjectsToReplan, Plan, Planner};
-use swarm::state::assignment::{
+use swarm_health::{HealthInputs, LocalNodeStatus};
+use swarm_planner::{LeaderObservations, NodeLivenessLease, ObjectsToReplan, Plan, Planner};
+use swarm_state::assignment::{
     AssignmentIndex, Assignments, NetworkWideAssignmentDiff, SectionDiffCache, for_node,
 };
-use swarm::state::{Change, Command, Event, Object, ObjectKey, Precondition, State, View, apply};
+use swarm_state::{Change, Command, Event, Object, ObjectKey, Precondition, State, View, apply};
 
 type AssignmentsByNode = BTreeMap<NodeId, Assignments>;
 /// The rows of a table, by which those of the next one are compared.
@@ -116,8 +115,8 @@ fn cluster(size: &Size) -> State {
             default_network: network,
             data_path_port: 4789,
             format: Format::NEWEST,
-            autolock: swarm::domain::Autolock::default(),
-            trust: swarm::domain::cluster::TrustBundle::default(),
+            autolock: swarm_domain::Autolock::default(),
+            trust: swarm_domain::cluster::TrustBundle::default(),
         }))),
         put(Object::Network(Arc::new(Network::new(
             network,
@@ -410,10 +409,10 @@ fn check_health(rows: &mut Rows, state: &State) {
     let local = LocalNodeStatus::default();
     let inputs = HealthInputs { now: state.clock, local: &local, state: Some(state) };
     let start = cpu_time();
-    let alarms = health::alarms(&inputs);
+    let alarms = swarm_health::alarms(&inputs);
     rows.row("evaluate the alarms", cpu_time() - start, &format!("{} alarms", alarms.len()));
     let start = cpu_time();
-    let report = health::report(&inputs, &[]);
+    let report = swarm_health::report(&inputs, &[]);
     rows.row("the report of `swarm status`", cpu_time() - start, &report.verdict);
 }
 

@@ -18,8 +18,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use swarm::env::disk::{LogStorageFormat, RaftLogRecord, RaftLogStorageBackend};
-use swarm::env::{FileSystemStorage, OverwritableFile, StorageDevice};
+use swarm_env::disk::{LogStorageFormat, RaftLogRecord, RaftLogStorageBackend};
+use swarm_env::{FileSystemStorage, OverwritableFile, StorageDevice};
 
 /// The commits per figure; the logs take turns of ten commits.
 const COMMITS: usize = 400;

@@ -9,20 +9,20 @@ use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering}
 use std::time::Duration;
 
 use bytes::Bytes;
-use swarm::domain::container::resources::Resources;
-use swarm::domain::node::usage::{NodeUsage, Usage};
-use swarm::domain::node::{Availability, Description, EngineDescription, Platform};
-use swarm::domain::{Format, TaskId, TaskState, TaskStatus};
-use swarm::env::{AsyncTaskScope, Env};
-use swarm::identity::TlsIdentityHandle;
-use swarm::transport::{
+use swarm_domain::container::resources::Resources;
+use swarm_domain::node::usage::{NodeUsage, Usage};
+use swarm_domain::node::{Availability, Description, EngineDescription, Platform};
+use swarm_domain::{Format, TaskId, TaskState, TaskStatus};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_identity::TlsIdentityHandle;
+use swarm_transport::{
     AgentSessionStreams, EnrollRequest, EnrollmentResult, GrpcManagerLink, ManagerChannelPool,
     ManagerLink, enroll,
 };
-use swarm::wire::node::agent_message::Kind as ToManager;
-use swarm::wire::node::manager_message::Kind as FromManager;
-use swarm::wire::node::{AgentMessage, Heartbeat, Hello, Report, TaskReport, UsageReport};
-use swarm::wire::types;
+use swarm_wire::node::agent_message::Kind as ToManager;
+use swarm_wire::node::manager_message::Kind as FromManager;
+use swarm_wire::node::{AgentMessage, Heartbeat, Hello, Report, TaskReport, UsageReport};
+use swarm_wire::types;
 
 /// The interval between two heartbeats of a node, as managers request it.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);

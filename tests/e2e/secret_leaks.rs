@@ -238,7 +238,7 @@ impl Scenario {
         }
         let password = random("password");
         self.canaries.add("registry password", password.as_bytes());
-        let auth = swarm::domain::text::base64::encode(format!("me:{password}").as_bytes());
+        let auth = swarm_domain::text::base64::encode(format!("me:{password}").as_bytes());
         let arch = lab.docker(1, &["version", "--format", "{{.Server.Arch}}"]);
         let registry =
             |host| RegistryBuilder::default().login(&auth).image("private", &arch).open(lab, host);
@@ -298,7 +298,7 @@ impl Scenario {
             self.printed.swarm(&self.lab, 1, &line);
         }
         let sealed = std::fs::read(&backup).unwrap();
-        let (_, state) = swarm::raft::archive::read(&sealed, self.passphrase.as_bytes()).unwrap();
+        let (_, state) = swarm_raft::archive::read(&sealed, self.passphrase.as_bytes()).unwrap();
         let cluster = state.cluster.clone().unwrap();
         self.canaries.add("token key", cluster.token_key.expose());
         let key = cluster.autolock.key.as_ref().unwrap();
@@ -307,7 +307,7 @@ impl Scenario {
         let body: String = pem.lines().filter(|line| !line.starts_with('-')).collect();
         // The first 48 characters only name the key type P-256: every node's key begins with them.
         self.canaries.add("root key in its file", &body.as_bytes()[48..88]);
-        self.canaries.add("root key", &swarm::domain::text::base64::decode(&body).unwrap());
+        self.canaries.add("root key", &swarm_domain::text::base64::decode(&body).unwrap());
         let found = self.canaries.search();
         assert_eq!(found.within(&sealed), BTreeSet::new(), "the backup is sealed");
         let secret = self.secret.as_bytes();

@@ -12,24 +12,24 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use serde_json::json;
-use swarm::agent::{self, AgentHandle, ClusterLeaveMode, OverlayDriver};
-use swarm::domain::admission::{AllowedMountPaths, VolumeLimits};
-use swarm::domain::cluster::timing::Timing;
-use swarm::domain::network::Subnet;
-use swarm::domain::node::assignment::AssignmentItem;
-use swarm::domain::secret::{PayloadSpec, Sensitive};
-use swarm::domain::task::{CrashLoopState, Slot, TaskAddress};
-use swarm::domain::{
+use swarm_agent::{AgentHandle, ClusterLeaveMode, OverlayDriver};
+use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::network::Subnet;
+use swarm_domain::node::assignment::AssignmentItem;
+use swarm_domain::secret::{PayloadSpec, Sensitive};
+use swarm_domain::task::{CrashLoopState, Slot, TaskAddress};
+use swarm_domain::{
     AssignmentSet, Meta, Network, NetworkId, NetworkNode, NodeId, Position, Secret, SecretId,
     ServiceId, SpecVersion, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
-use swarm::env::{AsyncTaskScope, Env};
-use swarm::overlay::{self, NetworkApplyReport, NetworkReconcileScope};
-use swarm::runtime::{Runtime, docker};
-use swarm::transport::{AgentSessionStreams, LinkError, ManagerLink, Tunnel};
-use swarm::wire::node::agent_message::Kind as FromAgent;
-use swarm::wire::node::manager_message::Kind as ToAgent;
-use swarm::wire::node::{
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope};
+use swarm_runtime::{Runtime, docker};
+use swarm_transport::{AgentSessionStreams, LinkError, ManagerLink, Tunnel};
+use swarm_wire::node::agent_message::Kind as FromAgent;
+use swarm_wire::node::manager_message::Kind as ToAgent;
+use swarm_wire::node::{
     AgentMessage, LineFrame, LogMessage, LogOptions, LogRequest, ManagerMessage, ReportAck, Welcome,
 };
 use tokio::sync::mpsc;
@@ -82,7 +82,7 @@ impl OverlayDriver for BridgeOnly {
         _: &AssignmentSet,
         _: &BTreeMap<TaskId, bool>,
         _: NetworkReconcileScope,
-    ) -> Result<NetworkApplyReport, overlay::Error> {
+    ) -> Result<NetworkApplyReport, swarm_overlay::Error> {
         Ok(NetworkApplyReport::default())
     }
 
@@ -90,7 +90,7 @@ impl OverlayDriver for BridgeOnly {
         1450
     }
 
-    async fn teardown(&self) -> Result<(), overlay::Error> {
+    async fn teardown(&self) -> Result<(), swarm_overlay::Error> {
         Ok(())
     }
 }
@@ -123,7 +123,7 @@ impl Fixture {
         let runtime = docker::start(settings, self.env.clone(), &scope);
         let (sessions, mut peers) = mpsc::channel(4);
         let (sender, output) = mpsc::channel(64);
-        let settings = agent::AgentSettings {
+        let settings = swarm_agent::AgentSettings {
             csi_plugins: [].into(),
             data_path: None,
             is_behind_nat: false,
@@ -133,15 +133,15 @@ impl Fixture {
             addr: Ipv4Addr::LOCALHOST.into(),
             managers: vec!["127.0.0.1:2377".parse().unwrap()],
             timing: Timing::DEFAULT,
-            node_policy: agent::NodeAdmissionPolicyEnforcer::permissive(),
+            node_policy: swarm_agent::NodeAdmissionPolicyEnforcer::permissive(),
         };
-        let deps = agent::AgentDependencies {
+        let deps = swarm_agent::AgentDependencies {
             env: self.env.clone(),
             runtime: runtime as Arc<dyn Runtime>,
             link: Arc::new(Link { sessions, output: sender }),
             overlay: Arc::new(BridgeOnly),
         };
-        let agent = agent::start(settings, deps, &scope).await.unwrap();
+        let agent = swarm_agent::start(settings, deps, &scope).await.unwrap();
         let mut peer = peers.recv().await.unwrap();
         let first = peer.from.recv().await.unwrap();
         assert!(matches!(first.kind, Some(FromAgent::Hello(_))), "{first:?}");
@@ -163,7 +163,7 @@ impl RunningAgent {
         self.peer.to.send(Ok(ManagerMessage { kind: Some(kind) })).await.unwrap();
     }
 
-    fn record(&mut self, report: swarm::wire::node::TaskReport) {
+    fn record(&mut self, report: swarm_wire::node::TaskReport) {
         let task = TaskId::from_slice(&report.task).unwrap();
         self.statuses.insert(task, TaskStatus::try_from(report.status.unwrap()).unwrap());
     }
@@ -212,7 +212,7 @@ fn assignments(node: NodeId, task: &Task) -> AssignmentSet {
             spec: Arc::new(serde_json::from_value(spec).unwrap()),
             mount_scope: AllowedMountPaths::default(),
             volume_limits: VolumeLimits::new(),
-            route_claims: swarm::domain::route::RouteHostOwnership::default(),
+            route_claims: swarm_domain::route::RouteHostOwnership::default(),
         })),
         AssignmentItem::Secret(Arc::new(Secret {
             id: SECRET,

@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use hickory_server::proto::op::{Message, MessageType, OpCode, Query, ResponseCode};
 use hickory_server::proto::rr::{Name, RData, Record, RecordType, rdata::A};
-use swarm::dns::{self, DnsRecordSources, DnsServerHandle, DnsServerSettings};
-use swarm::domain::network::Subnet;
-use swarm::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
-use swarm::domain::node::assignment::AssignmentItem;
-use swarm::domain::service::EndpointMode;
-use swarm::domain::task::Slot;
-use swarm::domain::{AssignmentSet, Network, NetworkId, NodeId, ServiceId, TaskId};
-use swarm::env::{AsyncTaskScope, Env};
+use swarm_dns::{DnsRecordSources, DnsServerHandle, DnsServerSettings};
+use swarm_domain::network::Subnet;
+use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
+use swarm_domain::node::assignment::AssignmentItem;
+use swarm_domain::service::EndpointMode;
+use swarm_domain::task::Slot;
+use swarm_domain::{AssignmentSet, Network, NetworkId, NodeId, ServiceId, TaskId};
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 use tokio::sync::watch;
@@ -60,7 +60,7 @@ fn set(tasks: u16) -> Arc<AssignmentSet> {
         vip: None,
         balance: BalanceAlgorithm::default(),
         external_addrs: Vec::new(),
-        routes: swarm::domain::Labels::new(),
+        routes: swarm_domain::Labels::new(),
         port_mappings: std::collections::BTreeMap::new(),
         not_ready_names: Vec::new(),
         traffic: None,
@@ -82,7 +82,7 @@ async fn server(tasks: u16, upstreams: Vec<SocketAddr>) -> Server {
     let scope = AsyncTaskScope::root("test");
     let settings = DnsServerSettings { port: 0, node: NODE, upstreams: Some(upstreams) };
     let sources = DnsRecordSources { assignments: watch_set, local: watch_local };
-    let handle = dns::start(settings, Env::system(), sources, scope.clone()).await.unwrap();
+    let handle = swarm_dns::start(settings, Env::system(), sources, scope.clone()).await.unwrap();
     Server { handle, assignments, local, scope }
 }
 
@@ -287,7 +287,8 @@ async fn bind_error_names_the_port() {
     let port = first.handle.port();
     let settings = DnsServerSettings { port, node: NODE, upstreams: None };
     let sources = DnsRecordSources { assignments, local };
-    let error = dns::start(settings, Env::system(), sources, AsyncTaskScope::root("second")).await;
+    let error =
+        swarm_dns::start(settings, Env::system(), sources, AsyncTaskScope::root("second")).await;
     let text = error.unwrap_err().to_string();
     assert!(text.contains(&port.to_string()), "{text}");
 }

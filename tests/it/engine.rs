@@ -11,15 +11,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde_json::{Value, json};
-use swarm::domain::network::Subnet;
-use swarm::domain::node::Platform;
-use swarm::domain::task::{CrashLoopState, Slot, TaskAddress};
-use swarm::domain::{
+use swarm_domain::network::Subnet;
+use swarm_domain::node::Platform;
+use swarm_domain::task::{CrashLoopState, Slot, TaskAddress};
+use swarm_domain::{
     Meta, Network, NetworkId, NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
-use swarm::env::{AsyncTaskScope, Env};
-use swarm::runtime::model::FakeRuntime;
-use swarm::runtime::{
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_runtime::model::FakeRuntime;
+use swarm_runtime::{
     ContainerCreationInput, ContainerHealth, ContainerLogOptions, ContainerPhase,
     DesiredBridgeNetwork, Error, NodeInfo, Runtime, docker, group,
 };

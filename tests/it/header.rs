@@ -25,7 +25,7 @@ fn header_is_fresh() {
     let given = "containerv_lb_algorithm_given".to_owned();
     config.export.exclude.push(given.clone());
     config.export.rename.insert(given, "enum containerv_lb_algorithm".to_owned());
-    let builder = Builder::new().with_config(config).with_src(folder.join("mod.rs"));
+    let builder = Builder::new().with_config(config).with_src(folder.join("lib.rs"));
     let mut fresh = Vec::new();
     builder.generate().unwrap().write(&mut fresh);
     let fresh = String::from_utf8(fresh).unwrap();

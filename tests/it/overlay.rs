@@ -10,18 +10,18 @@ use std::net::{IpAddr, SocketAddr, TcpListener, TcpStream, UdpSocket};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::AssignmentSet;
+use swarm_domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
+use swarm_domain::node::assignment::{AssignmentItem, OverlayPeer};
+use swarm_domain::service::{PortConfig, Protocol};
+use swarm_domain::task::TaskAddress;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_overlay::{Error, NetworkApplyReport, NetworkReconcileScope};
+
 use lab::{
     DNS_PORT, Lab, addr, assignments, connects, node, publish, request, resolve, responses,
     resync_and_apply, run, serve, transfer, within,
 };
-use swarm::dns;
-use swarm::domain::AssignmentSet;
-use swarm::domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
-use swarm::domain::node::assignment::{AssignmentItem, OverlayPeer};
-use swarm::domain::service::{PortConfig, Protocol};
-use swarm::domain::task::TaskAddress;
-use swarm::env::{AsyncTaskScope, Env};
-use swarm::overlay::{Error, NetworkApplyReport, NetworkReconcileScope};
 use tokio::sync::watch;
 
 /// The time within which connections that a change has made stale are closed, if another change was made just before.
@@ -183,7 +183,7 @@ fn netlink_messages_create_the_same_rules_as_nft() {
             set.insert(AssignmentItem::Endpoints(Arc::new(web)));
             let network = set.networks().next().unwrap();
             let ipv6 = "fd00:1::/64".parse().ok();
-            let network = swarm::domain::Network { ipv6, ..(**network).clone() };
+            let network = swarm_domain::Network { ipv6, ..(**network).clone() };
             set.insert(AssignmentItem::Network(Arc::new(network)));
             set
         };
@@ -358,11 +358,12 @@ fn dns_is_served_only_at_the_gateway() {
             runtime.block_on(async move {
                 let (_assignments, watched) = watch::channel(Arc::new(set));
                 let (_local, local) = watch::channel(Arc::new(BTreeMap::new()));
-                let sources = dns::DnsRecordSources { assignments: watched, local };
+                let sources = swarm_dns::DnsRecordSources { assignments: watched, local };
                 let upstreams = Some(Vec::new());
-                let settings = dns::DnsServerSettings { port: DNS_PORT, node: node(1), upstreams };
+                let settings =
+                    swarm_dns::DnsServerSettings { port: DNS_PORT, node: node(1), upstreams };
                 let scope = AsyncTaskScope::root("dns");
-                dns::start(settings, Env::system(), sources, scope).await.unwrap();
+                swarm_dns::start(settings, Env::system(), sources, scope).await.unwrap();
                 ready.send(()).unwrap();
                 stopped.notified().await;
             });

@@ -11,26 +11,26 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use async_trait::async_trait;
-use swarm::domain::cluster::CertificateAuthority;
-use swarm::domain::cluster::timing::Timing;
-use swarm::domain::node::{Node, Role};
-use swarm::domain::{ClusterId, NodeId, RaftId};
-use swarm::env::disk::LogStorageFormat;
-use swarm::env::{AsyncTaskScope, Env, FileSystemStorage};
-use swarm::identity::{
+use swarm_domain::cluster::CertificateAuthority;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::node::{Node, Role};
+use swarm_domain::{ClusterId, NodeId, RaftId};
+use swarm_env::disk::LogStorageFormat;
+use swarm_env::{AsyncTaskScope, Env, FileSystemStorage};
+use swarm_identity::{
     CertificateDir, Credentials, NodeIdentity, NodeKey, RpcCallerRequirement, TlsIdentityHandle,
     authority,
 };
-use swarm::raft::{self, CompactionPolicy, RaftMemberHandle};
-use swarm::state::{Change, Object, Precondition};
-use swarm::transport::{
+use swarm_raft::{CompactionPolicy, RaftMemberHandle};
+use swarm_state::{Change, Object, Precondition};
+use swarm_transport::{
     ClusterMembershipLookup, ConnectionLimits, ManagerChannelPool, MembershipStatus, ServerConfig,
     TrafficClass,
 };
-use swarm::wire::manager::proposals_client::ProposalsClient;
-use swarm::wire::manager::raft_client::RaftClient;
-use swarm::wire::manager::{ProposeRequest, RaftMessage, propose_reply};
-use swarm::wire::types;
+use swarm_wire::manager::proposals_client::ProposalsClient;
+use swarm_wire::manager::raft_client::RaftClient;
+use swarm_wire::manager::{ProposeRequest, RaftMessage, propose_reply};
+use swarm_wire::types;
 
 const MANAGERS: u8 = 3;
 const CLUSTER: ClusterId = ClusterId::from_bytes([7; 16]);
@@ -101,7 +101,7 @@ async fn a_manager() {
     };
     let identity = identity(&dir, &env);
     let channels = ManagerChannelPool::new(identity.clone(), env.clone(), scope.clone());
-    let settings = raft::RaftSettings {
+    let settings = swarm_raft::RaftSettings {
         dir: dir.join("raft"),
         raft_id: RaftId(number.into()),
         node: node(number),
@@ -110,8 +110,8 @@ async fn a_manager() {
         key: [number; 32],
         compaction: CompactionPolicy::DEFAULT,
     };
-    let link = raft::grpc_transport(env.clone(), channels);
-    let handle = raft::start(settings, env.clone(), link, &scope).await.unwrap();
+    let link = swarm_raft::grpc_transport(env.clone(), channels);
+    let handle = swarm_raft::start(settings, env.clone(), link, &scope).await.unwrap();
     let (raft, proposals) = handle.services();
     let serving = ServerConfig {
         identity,
@@ -123,7 +123,7 @@ async fn a_manager() {
     if number == 1 {
         scope.spawn("found", found(handle.clone(), addrs));
     }
-    swarm::transport::serve(vec![listener], serving, &scope).await.unwrap();
+    swarm_transport::serve(vec![listener], serving, &scope).await.unwrap();
 }
 
 /// Founds the group on the first manager, which then adds the others.

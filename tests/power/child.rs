@@ -12,19 +12,18 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use swarm::domain::cluster::timing::Timing;
-use swarm::domain::secret::PayloadSpec;
-use swarm::domain::{Config, ConfigId, Meta, NodeId, RaftId};
-use swarm::env::disk::{LogStorageFormat, OpenError, RaftLogRecord, RaftLogStorageBackend};
-use swarm::env::{
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::secret::PayloadSpec;
+use swarm_domain::{Config, ConfigId, Meta, NodeId, RaftId};
+use swarm_env::disk::{LogStorageFormat, OpenError, RaftLogRecord, RaftLogStorageBackend};
+use swarm_env::{
     AsyncTaskScope, Env, FileSystemStorage, InjectedBug, InjectedFaults, StorageDevice, files,
 };
-use swarm::raft::{
-    self, CompactionPolicy, Error, PeerError, PeerTransport, ProposeError, RaftMemberHandle,
-    RaftPeer,
+use swarm_raft::{
+    CompactionPolicy, Error, PeerError, PeerTransport, ProposeError, RaftMemberHandle, RaftPeer,
 };
-use swarm::state::{Change, Object, Precondition, View};
-use swarm::wire::manager::{ProposeReply, ProposeRequest};
+use swarm_state::{Change, Object, Precondition, View};
+use swarm_wire::manager::{ProposeReply, ProposeRequest};
 
 use crate::rng::Rng;
 
@@ -266,10 +265,10 @@ impl PeerTransport for NoPeers {
     }
 }
 
-pub(crate) fn settings(dir: &Path) -> raft::RaftSettings {
+pub(crate) fn settings(dir: &Path) -> swarm_raft::RaftSettings {
     // An endless run tests snapshots and purges, too; a run with a fixed count keeps a longer log.
     let (entries, kept) = if env_var(COUNT).is_some() { (1_000, 900) } else { (60, 10) };
-    raft::RaftSettings {
+    swarm_raft::RaftSettings {
         dir: dir.to_owned(),
         raft_id: RaftId(1),
         node: NodeId::from_bytes([1; 16]),
@@ -320,7 +319,7 @@ fn report_view(view: &View) {
 /// Runs a single manager that writes configs.
 async fn manager(env: &Env, dir: &Path) {
     let scope = AsyncTaskScope::root("manager");
-    let started = raft::start(settings(dir), env.clone(), Arc::new(NoPeers), &scope).await;
+    let started = swarm_raft::start(settings(dir), env.clone(), Arc::new(NoPeers), &scope).await;
     let handle = match started {
         Ok(handle) => handle,
         Err(error) => return report(&format!("refused {error}")),
@@ -358,7 +357,7 @@ async fn write(env: &Env, handle: &RaftMemberHandle) {
 
 /// Reports the content of a manager's directory without writing to it.
 async fn check(env: &Env, dir: &Path) {
-    match raft::salvage(&settings(dir), env, &AsyncTaskScope::root("check")).await {
+    match swarm_raft::salvage(&settings(dir), env, &AsyncTaskScope::root("check")).await {
         Ok(salvaged) => {
             report(&format!("term {}", salvaged.term));
             report_view(&salvaged.view);

@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swarm::env::disk::LogStorageFormat;
+use swarm_env::disk::LogStorageFormat;
 
 use crate::disk_model::{Call, InjectedFault, SurvivalMode};
 use crate::mount::Disk;

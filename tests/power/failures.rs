@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use fuser::Errno;
-use swarm::env::disk::LogStorageFormat;
+use swarm_env::disk::LogStorageFormat;
 
 use crate::cuts::env_or;
 use crate::disk_model::{Call, InjectedFault, SurvivalMode};

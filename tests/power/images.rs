@@ -11,9 +11,8 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use swarm::env::disk::{LogStorageFormat, outlive_probe};
-use swarm::env::{AsyncTaskScope, Env, FileSystemStorage};
-use swarm::raft;
+use swarm_env::disk::{LogStorageFormat, outlive_probe};
+use swarm_env::{AsyncTaskScope, Env, FileSystemStorage};
 
 use crate::child;
 use crate::cuts::{UNREADABLE, env_or};
@@ -51,10 +50,10 @@ fn scratch() -> PathBuf {
 }
 
 /// The numbers of the configs that a manager finds in a directory.
-async fn found(kind: LogStorageFormat, dir: &Path) -> Result<BTreeSet<u64>, raft::Error> {
+async fn found(kind: LogStorageFormat, dir: &Path) -> Result<BTreeSet<u64>, swarm_raft::Error> {
     let env = Env { device: Arc::new(FileSystemStorage::new(kind)), ..Env::system() };
     let salvaged =
-        raft::salvage(&child::settings(dir), &env, &AsyncTaskScope::root("image")).await?;
+        swarm_raft::salvage(&child::settings(dir), &env, &AsyncTaskScope::root("image")).await?;
     Ok(child::numbers(&salvaged.view).collect())
 }
 

@@ -10,7 +10,7 @@ use std::fs;
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
-use swarm::env::disk::LogStorageFormat;
+use swarm_env::disk::LogStorageFormat;
 
 use crate::cuts::env_or;
 use crate::process::{End, Process, Role, all_reports, first_report};

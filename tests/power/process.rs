@@ -9,7 +9,7 @@ use std::thread::JoinHandle;
 use std::time::Duration;
 
 use nix::sys::signal::Signal;
-use swarm::env::disk::LogStorageFormat;
+use swarm_env::disk::LogStorageFormat;
 
 use crate::child;
 

@@ -1,7 +1,7 @@
 //! The scenario commands for cron jobs and clock steps.
 
-use swarm::domain::service::job::LABEL_SCHEDULE;
-use swarm::domain::{ServiceSpec, Timestamp};
+use swarm_domain::service::job::LABEL_SCHEDULE;
+use swarm_domain::{ServiceSpec, Timestamp};
 
 use super::script::duration;
 use super::world::World;
@@ -37,7 +37,7 @@ pub(crate) fn set(spec: &mut ServiceSpec, key: &str, value: &str) {
 pub(crate) fn runs(world: &World, name: &str) -> Vec<String> {
     let time = |at: Timestamp| at.to_string()[8..19].replace('T', " ");
     let service = world.state.service_named(name).unwrap();
-    let line = |run: &swarm::domain::service::job::CronJobRun| {
+    let line = |run: &swarm_domain::service::job::CronJobRun| {
         let cause = match run.due {
             Timestamp(0) => "by hand".to_owned(),
             due => format!("due {}", time(due)),

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use swarm::domain::Format;
-use swarm::domain::container::device_request::{DeviceKind, DeviceRequest};
-use swarm::domain::node::Description;
-use swarm::domain::node::device::{Device, DeviceSource};
-use swarm::domain::service::TaskTemplate;
-use swarm::state::State;
+use swarm_domain::Format;
+use swarm_domain::container::device_request::{DeviceKind, DeviceRequest};
+use swarm_domain::node::Description;
+use swarm_domain::node::device::{Device, DeviceSource};
+use swarm_domain::service::TaskTemplate;
+use swarm_state::State;
 
 /// Gives a node GPUs, each under an index and a UUID, and together as `all`.
 pub(crate) fn install(description: &mut Description, count: usize) {

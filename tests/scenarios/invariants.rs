@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use swarm::domain::node::Availability;
-use swarm::domain::service::Protocol;
-use swarm::domain::task::Slot;
-use swarm::domain::volume::mount::VolumeAffinity;
-use swarm::domain::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskState};
-use swarm::planner::{LeaderObservations, ObjectsToReplan, Plan, plan};
-use swarm::state::{Change, State, View};
+use swarm_domain::node::Availability;
+use swarm_domain::service::Protocol;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::mount::VolumeAffinity;
+use swarm_domain::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskState};
+use swarm_planner::{LeaderObservations, ObjectsToReplan, Plan, plan};
+use swarm_state::{Change, State, View};
 
 use super::world::commit;
 
@@ -156,7 +156,7 @@ fn slot_holds(
     let start_first = state.specs.range((service, 0)..=(service, u64::MAX)).any(|(_, it)| {
         let configs = [&it.spec.update_config, &it.spec.rollback_config];
         let orders = configs.map(|config| config.as_ref().and_then(|it| it.order));
-        orders.contains(&Some(swarm::domain::service::policy::UpdateOrder::StartFirst))
+        orders.contains(&Some(swarm_domain::service::policy::UpdateOrder::StartFirst))
     });
     let moves = state.service(service).is_some_and(|it| it.moves_to(slot).is_some());
     assert!(

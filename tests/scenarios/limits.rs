@@ -2,14 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm::domain::labels::DISRUPTION_MAX_UNAVAILABLE;
-use swarm::domain::node::{Availability, Reachability};
-use swarm::domain::service::placement::label_value;
-use swarm::domain::service::placement::spread::{SpreadConstraint, SpreadLimit};
-use swarm::domain::service::policy::UpdateOrder;
-use swarm::domain::task::Slot;
-use swarm::domain::{Node, Service, ServiceSpec, Task, TaskState};
-use swarm::state::State;
+use swarm_domain::labels::DISRUPTION_MAX_UNAVAILABLE;
+use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::placement::label_value;
+use swarm_domain::service::placement::spread::{SpreadConstraint, SpreadLimit};
+use swarm_domain::service::policy::UpdateOrder;
+use swarm_domain::task::Slot;
+use swarm_domain::{Node, Service, ServiceSpec, Task, TaskState};
+use swarm_state::State;
 
 /// Checks the budgets and spread constraints of all services whose spec the plan has not changed.
 pub(crate) fn hold(before: &State, after: &State) {

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use swarm::domain::network::NetworkAttachmentSpec;
-use swarm::domain::service::{EndpointSpec, PortConfig, Protocol};
-use swarm::domain::{Format, Network, NetworkId, ServiceId, ServiceSpec};
-use swarm::state::{Change, Object, Precondition, Rejection};
+use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::service::{EndpointSpec, PortConfig, Protocol};
+use swarm_domain::{Format, Network, NetworkId, ServiceId, ServiceSpec};
+use swarm_state::{Change, Object, Precondition, Rejection};
 
 use super::world::World;
 

@@ -1,8 +1,8 @@
 //! The commands of the scenarios for nodes.
 
-use swarm::domain::Format;
-use swarm::domain::cluster::FormerManager;
-use swarm::domain::node::{Availability, Description, NodeSpec, Role};
+use swarm_domain::Format;
+use swarm_domain::cluster::FormerManager;
+use swarm_domain::node::{Availability, Description, NodeSpec, Role};
 
 use super::script::{bytes, nano_cpus};
 use super::world::World;

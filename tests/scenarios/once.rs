@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swarm::domain::cluster::timing::Timing;
-use swarm::domain::task::Slot;
-use swarm::domain::{NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
-use swarm::planner::NodeLivenessLease;
-use swarm::state::State;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::task::Slot;
+use swarm_domain::{NodeId, ServiceId, Task, TaskId, TaskState, Timestamp};
+use swarm_planner::NodeLivenessLease;
+use swarm_state::State;
 
 /// The containers of all nodes.
 #[derive(Default)]

@@ -4,11 +4,11 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use serde_json::json;
-use swarm::domain::cluster_image::prefetch::ImagePrefetch;
-use swarm::domain::cluster_image::{ClusterImage, ContentDigest, ImageContent};
-use swarm::domain::service::UpdateState;
-use swarm::domain::{Format, Meta, TaskState};
-use swarm::state::{Change, Object, Precondition};
+use swarm_domain::cluster_image::prefetch::ImagePrefetch;
+use swarm_domain::cluster_image::{ClusterImage, ContentDigest, ImageContent};
+use swarm_domain::service::UpdateState;
+use swarm_domain::{Format, Meta, TaskState};
+use swarm_state::{Change, Object, Precondition};
 
 use super::world::World;
 

@@ -5,16 +5,16 @@
 use std::time::Duration;
 
 use proptest::prelude::*;
-use swarm::domain::container::resources::{Reservations, ResourceRequirements};
-use swarm::domain::labels::{DISRUPTION_MAX_UNAVAILABLE, SPREAD, STATEFUL};
-use swarm::domain::network::NetworkAttachmentSpec;
-use swarm::domain::node::{Availability, Description, NodeSpec};
-use swarm::domain::service::once::LABEL_ONCE;
-use swarm::domain::service::placement::Placement;
-use swarm::domain::service::policy::{FailureAction, RestartPolicy, UpdateOrder, UpdatePolicy};
-use swarm::domain::service::slot_command::ReplicaCommandKind;
-use swarm::domain::service::{EndpointSpec, Mode, PortConfig, PublishMode};
-use swarm::domain::{Nanos, ServiceSpec, Task, TaskState};
+use swarm_domain::container::resources::{Reservations, ResourceRequirements};
+use swarm_domain::labels::{DISRUPTION_MAX_UNAVAILABLE, SPREAD, STATEFUL};
+use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::node::{Availability, Description, NodeSpec};
+use swarm_domain::service::once::LABEL_ONCE;
+use swarm_domain::service::placement::Placement;
+use swarm_domain::service::policy::{FailureAction, RestartPolicy, UpdateOrder, UpdatePolicy};
+use swarm_domain::service::slot_command::ReplicaCommandKind;
+use swarm_domain::service::{EndpointSpec, Mode, PortConfig, PublishMode};
+use swarm_domain::{Nanos, ServiceSpec, Task, TaskState};
 
 use super::world::{Behaviour, World};
 
@@ -409,7 +409,7 @@ proptest! {
         steps in prop::collection::vec(step(), 1..60),
         history in 0..4i64,
     ) {
-        let mut world = World::new(history, 24, swarm::domain::Format::NEWEST);
+        let mut world = World::new(history, 24, swarm_domain::Format::NEWEST);
         for (count, step) in steps.iter().enumerate() {
             perform(&mut world, step, count);
         }

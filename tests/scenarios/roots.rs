@@ -3,10 +3,10 @@
 
 use std::sync::Arc;
 
-use swarm::domain::Cluster;
-use swarm::domain::cluster::{CertificateAuthority, RootRotation, TrustBundle};
-use swarm::domain::secret::Sensitive;
-use swarm::state::{Change, Object, Precondition};
+use swarm_domain::Cluster;
+use swarm_domain::cluster::{CertificateAuthority, RootRotation, TrustBundle};
+use swarm_domain::secret::Sensitive;
+use swarm_state::{Change, Object, Precondition};
 
 use super::world::World;
 
@@ -54,7 +54,7 @@ fn put(
     world: &mut World,
     cluster: Cluster,
     expect: Precondition,
-) -> Result<(), swarm::state::Rejection> {
+) -> Result<(), swarm_state::Rejection> {
     let object = Object::Cluster(Arc::new(cluster));
     world.commit(vec![Change::Put { object, expect }])
 }
@@ -64,7 +64,7 @@ pub(crate) fn rotate(
     world: &mut World,
     name: &str,
     seen: Option<u64>,
-) -> Result<(), swarm::state::Rejection> {
+) -> Result<(), swarm_state::Rejection> {
     let cluster = cluster(world);
     let expect = Precondition::SpecAt(cluster.meta.spec_revision);
     let mut changed = (*cluster).clone();

@@ -3,20 +3,20 @@
 use std::fmt::Write as _;
 use std::time::Duration;
 
-use swarm::domain::container::resources::{Reservations, ResourceRequirements};
-use swarm::domain::container::{PullOptions, RegistryAuth};
-use swarm::domain::node::{Membership, Reachability};
-use swarm::domain::service::autoscale::Autoscale;
-use swarm::domain::service::once::LABEL_ONCE;
-use swarm::domain::service::placement::{Placement, Preference, SpreadOver};
-use swarm::domain::service::policy::{
+use swarm_domain::container::resources::{Reservations, ResourceRequirements};
+use swarm_domain::container::{PullOptions, RegistryAuth};
+use swarm_domain::node::{Membership, Reachability};
+use swarm_domain::service::autoscale::Autoscale;
+use swarm_domain::service::once::LABEL_ONCE;
+use swarm_domain::service::placement::{Placement, Preference, SpreadOver};
+use swarm_domain::service::policy::{
     FailureAction, RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy,
 };
-use swarm::domain::service::{EndpointSpec, Mode, PortConfig, PublishMode};
-use swarm::domain::task::Slot;
-use swarm::domain::{Format, Nanos, NodeId, RaftId, ServiceSpec, Task, TaskId, TaskState};
-use swarm::planner::RaftMembershipOrLeaderChange;
-use swarm::state::ObjectKey;
+use swarm_domain::service::{EndpointSpec, Mode, PortConfig, PublishMode};
+use swarm_domain::task::Slot;
+use swarm_domain::{Format, Nanos, NodeId, RaftId, ServiceSpec, Task, TaskId, TaskState};
+use swarm_planner::RaftMembershipOrLeaderChange;
+use swarm_state::ObjectKey;
 
 use super::world::{Behaviour, World};
 
@@ -220,11 +220,10 @@ fn set_service(spec: &mut ServiceSpec, option: &str) {
             super::clock::set(spec, key, value);
         }
         "network" => {
-            let named =
-                value.split(',').map(|name| swarm::domain::network::NetworkAttachmentSpec {
-                    target: name.to_owned(),
-                    ..Default::default()
-                });
+            let named = value.split(',').map(|name| swarm_domain::network::NetworkAttachmentSpec {
+                target: name.to_owned(),
+                ..Default::default()
+            });
             template.networks = named.collect();
         }
         "cpu" | "mem" => {
@@ -263,7 +262,7 @@ fn set_placement(placement: &mut Placement, key: &str, value: &str) {
         "spread" => placement
             .preferences
             .push(Preference { spread: Some(SpreadOver { spread_descriptor: value.to_owned() }) }),
-        "arch" => placement.platforms.push(swarm::domain::node::Platform {
+        "arch" => placement.platforms.push(swarm_domain::node::Platform {
             architecture: value.to_owned(),
             os: "linux".to_owned(),
         }),
@@ -340,7 +339,7 @@ pub(super) fn slot_text(world: &World, slot: Slot) -> String {
 }
 
 fn nodes(world: &World) -> Vec<String> {
-    let line = |node: &swarm::domain::Node| {
+    let line = |node: &swarm_domain::Node| {
         let status = &node.status;
         let state = match status.reachability {
             Reachability::Unreachable => format!("{} ({})", "down", status.message),
@@ -451,7 +450,7 @@ fn addresses(world: &World) -> Vec<String> {
 
 fn managers(world: &mut World) -> Vec<String> {
     let name = |raft_id: RaftId| {
-        let owner = |node: &&std::sync::Arc<swarm::domain::Node>| {
+        let owner = |node: &&std::sync::Arc<swarm_domain::Node>| {
             node.manager.is_some_and(|it| it.raft_id == raft_id)
         };
         let node = world.state.nodes.values().find(owner);

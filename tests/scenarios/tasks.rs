@@ -1,8 +1,8 @@
 //! The commands of scenarios that are about tasks.
 
-use swarm::domain::service::slot_command::ReplicaCommandKind;
-use swarm::domain::task::Slot;
-use swarm::domain::{Task, TaskId, TaskState};
+use swarm_domain::service::slot_command::ReplicaCommandKind;
+use swarm_domain::task::Slot;
+use swarm_domain::{Task, TaskId, TaskState};
 
 use super::script::slot_name;
 use super::world::World;
@@ -60,7 +60,7 @@ fn find(world: &World, name: &str, image: Option<&str>) -> TaskId {
 pub(crate) fn evictions(world: &World, name: &str) -> Vec<String> {
     let state = &world.state;
     let found =
-        swarm::state::explain::PlacementExplanation::of(state, state.service_named(name).unwrap());
+        swarm_state::explain::PlacementExplanation::of(state, state.service_named(name).unwrap());
     let lines = found.evictions.into_iter().map(|it| {
         format!("{} from {}: {}", it.task, it.node, state.describe_eviction(it.reason, |_| true))
     });

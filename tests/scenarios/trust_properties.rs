@@ -5,9 +5,9 @@
 use std::collections::BTreeMap;
 
 use proptest::prelude::*;
-use swarm::domain::node::{Description, NodeSpec};
-use swarm::domain::{Cluster, Format, NodeId};
-use swarm::state::Change;
+use swarm_domain::node::{Description, NodeSpec};
+use swarm_domain::{Cluster, Format, NodeId};
+use swarm_state::Change;
 
 use super::roots;
 use super::world::World;

@@ -1,9 +1,9 @@
 //! The commands of scenarios that are about volumes.
 
-use swarm::domain::container::{ContainerSpec, Mount};
-use swarm::domain::volume::{LABEL_DATA, ReportedVolume};
-use swarm::domain::{Timestamp, VolumeClaim};
-use swarm::state::{Change, Object, Precondition};
+use swarm_domain::container::{ContainerSpec, Mount};
+use swarm_domain::volume::{LABEL_DATA, ReportedVolume};
+use swarm_domain::{Timestamp, VolumeClaim};
+use swarm_state::{Change, Object, Precondition};
 
 use super::script::slot_text;
 use super::world::{SECOND, World};

@@ -5,23 +5,23 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec, FormerManager};
-use swarm::domain::network::Subnet;
-use swarm::domain::node::{Description, NodeSpec, NodeStatus};
-use swarm::domain::secret::Sensitive;
-use swarm::domain::service::autoscale::{Autoscale, ServiceUsage, scale_down_window};
-use swarm::domain::service::slot_command::ReplicaCommandKind;
-use swarm::domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
-use swarm::domain::task::Slot;
-use swarm::domain::{
+use swarm_domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec, FormerManager};
+use swarm_domain::network::Subnet;
+use swarm_domain::node::{Description, NodeSpec, NodeStatus};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::service::autoscale::{Autoscale, ServiceUsage, scale_down_window};
+use swarm_domain::service::slot_command::ReplicaCommandKind;
+use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
+use swarm_domain::task::Slot;
+use swarm_domain::{
     Cluster, ClusterId, Format, Meta, Network, NetworkId, Node, NodeId, Position, RaftId, Service,
     ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
-use swarm::planner::{
+use swarm_planner::{
     LeaderObservations, NodeLivenessLease, ObjectsToReplan, Plan, Planner, RaftMembers,
     RaftMembershipOrLeaderChange, ServiceResourceLoad,
 };
-use swarm::state::{
+use swarm_state::{
     Change, Command, Event, Object, ObjectKey, Precondition, Rejection, State, View, apply,
 };
 
@@ -127,8 +127,8 @@ impl World {
             default_network: id,
             data_path_port: 4789,
             format,
-            autolock: swarm::domain::Autolock::default(),
-            trust: swarm::domain::cluster::TrustBundle::default(),
+            autolock: swarm_domain::Autolock::default(),
+            trust: swarm_domain::cluster::TrustBundle::default(),
         };
         let network =
             Network::new(id, "default", 4097, Subnet { base: Ipv4Addr::new(10, 0, 0, 0), prefix });

@@ -4,7 +4,7 @@ use std::sync::{Arc, Mutex};
 
 use bytes::Bytes;
 use serde::Deserialize;
-use swarm::raft::{InboundRpcHandler, PeerError, RaftPeer};
+use swarm_raft::{InboundRpcHandler, PeerError, RaftPeer};
 
 use crate::net::{Call, Response, serve};
 use crate::oracle::Oracle;

@@ -4,11 +4,11 @@
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swarm::domain::secret::PayloadSpec;
-use swarm::domain::{Config, Meta, Revision};
-use swarm::env::Env;
-use swarm::raft::{ProposeError, RaftMemberHandle, Store};
-use swarm::state::{Change, Object, Precondition, Rejection, View};
+use swarm_domain::secret::PayloadSpec;
+use swarm_domain::{Config, Meta, Revision};
+use swarm_env::Env;
+use swarm_raft::{ProposeError, RaftMemberHandle, Store};
+use swarm_state::{Change, Object, Precondition, Rejection, View};
 use tokio::sync::broadcast::error::RecvError;
 
 use crate::net::Host;

@@ -12,8 +12,8 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use swarm::env::disk::{LogCompletenessCheck, OpenError, RaftLogRecord, RaftLogStorageBackend};
-use swarm::env::{AppendOnlyFile, OverwritableFile, SimulatedLatency, StorageDevice};
+use swarm_env::disk::{LogCompletenessCheck, OpenError, RaftLogRecord, RaftLogStorageBackend};
+use swarm_env::{AppendOnlyFile, OverwritableFile, SimulatedLatency, StorageDevice};
 
 use crate::rng::Rng;
 use files::{SimSlots, SimTail};

@@ -1,6 +1,6 @@
 //! An unfit leader must give its leadership up.
 
-use swarm::env::{InjectedBug, InjectedFaults};
+use swarm_env::{InjectedBug, InjectedFaults};
 
 use crate::world::{LeaderFault, inject_leader_fault};
 

@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swarm::domain::cluster::timing::Timing;
-use swarm::domain::{NodeId, RaftId, Timestamp};
-use swarm::env::{AsyncTaskScope, Clock, Env, HostInfo, InjectedFaults, Instant};
-use swarm::raft::{self, CompactionPolicy, Error, RaftMemberHandle, RaftSettings};
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::{NodeId, RaftId, Timestamp};
+use swarm_env::{AsyncTaskScope, Clock, Env, HostInfo, InjectedFaults, Instant};
+use swarm_raft::{CompactionPolicy, Error, RaftMemberHandle, RaftSettings};
 use tokio::runtime::{Builder, RngSeed, Runtime};
 
 use crate::device::{Death, SimDevice};
@@ -213,7 +213,7 @@ impl Server {
         executor.block_on(async {
             let (env, outer, outcome) = (env.clone(), scope.clone(), Arc::clone(&outcome));
             scope.spawn("start", async move {
-                let started = raft::start(settings, env, link, &outer).await;
+                let started = swarm_raft::start(settings, env, link, &outer).await;
                 *outcome.lock().unwrap() = Some(started);
             });
         });

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
-use swarm::env::{InjectedBug, InjectedFaults};
+use swarm_env::{InjectedBug, InjectedFaults};
 
 use crate::sweep;
 use crate::timeline::Profile;

@@ -36,7 +36,8 @@ mod sweep;
 mod timeline;
 mod world;
 
-use swarm::env::InjectedFaults;
+use swarm_env::InjectedFaults;
+
 use timeline::Profile;
 
 /// How many seeds a plain `cargo test` tries; `scripts/sim.sh` tries more.

@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use swarm::domain::NodeId;
-use swarm::domain::node::Role;
-use swarm::env::Env;
-use swarm::raft::{InboundRpcHandler, PeerError, PeerTransport, RaftPeer};
-use swarm::wire::manager::{LeaseBatch, ProposeReply, ProposeRequest};
+use swarm_domain::NodeId;
+use swarm_domain::node::Role;
+use swarm_env::Env;
+use swarm_raft::{InboundRpcHandler, PeerError, PeerTransport, RaftPeer};
+use swarm_wire::manager::{LeaseBatch, ProposeReply, ProposeRequest};
 use tokio::sync::oneshot;
 
 use crate::rng::Rng;

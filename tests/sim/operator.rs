@@ -6,11 +6,11 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swarm::domain::node::{Node, Role};
-use swarm::domain::{NodeId, RaftId};
-use swarm::env::Env;
-use swarm::raft::RaftMemberHandle;
-use swarm::state::{Change, Object, ObjectKey, Precondition};
+use swarm_domain::node::{Node, Role};
+use swarm_domain::{NodeId, RaftId};
+use swarm_env::Env;
+use swarm_raft::RaftMemberHandle;
+use swarm_state::{Change, Object, ObjectKey, Precondition};
 
 use crate::net::{self, Host};
 

@@ -24,10 +24,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use swarm::domain::{Config, ConfigId, RaftId};
-use swarm::raft::{Leadership, ReplicationProgress};
-use swarm::state::{Event, EventKind, Object, ObjectKey, View};
-use swarm::wire;
+use swarm_domain::{Config, ConfigId, RaftId};
+use swarm_raft::{Leadership, ReplicationProgress};
+use swarm_state::{Event, EventKind, Object, ObjectKey, View};
 
 use crate::net::Host;
 use crate::rng::Rng;
@@ -147,7 +146,7 @@ pub(crate) fn value(config: &Config) -> Option<u64> {
 
 fn hash_of(object: &Object) -> u64 {
     let mut hasher = DefaultHasher::new();
-    wire::object::encode_object(object).hash(&mut hasher);
+    swarm_wire::object::encode_object(object).hash(&mut hasher);
     hasher.finish()
 }
 
@@ -156,7 +155,7 @@ fn digest(view: &View) -> u64 {
     view.position.hash(&mut hasher);
     view.clock.hash(&mut hasher);
     for object in view.objects() {
-        wire::object::encode_object(&object).hash(&mut hasher);
+        swarm_wire::object::encode_object(&object).hash(&mut hasher);
     }
     hasher.finish()
 }

@@ -3,7 +3,7 @@
 use std::sync::Mutex;
 use std::time::Duration;
 
-use swarm::env::Entropy;
+use swarm_env::Entropy;
 
 /// A seeded pseudo-random number generator (SplitMix64).
 #[derive(Clone, Debug)]

@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Mutex, Once};
 use std::time::{Duration, Instant};
 
-use swarm::env::{InjectedBug, InjectedFaults};
+use swarm_env::{InjectedBug, InjectedFaults};
 
 use crate::cluster;
 use crate::rng::Rng;

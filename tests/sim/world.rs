@@ -7,10 +7,10 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swarm::domain::RaftId;
-use swarm::env::InjectedFaults;
-use swarm::raft::{Error, RaftMemberHandle};
-use swarm::state::Change;
+use swarm_domain::RaftId;
+use swarm_env::InjectedFaults;
+use swarm_raft::{Error, RaftMemberHandle};
+use swarm_state::Change;
 
 use crate::clients::{self, Client, SharedOracle};
 use crate::device::Death;
@@ -240,7 +240,7 @@ impl World {
                 && self.net.machine(host) == HostState::Refuses
             {
                 let reason = "refused".to_owned();
-                let refused = swarm::raft::PeerError::Unreachable { addr: to.addr, reason };
+                let refused = swarm_raft::PeerError::Unreachable { addr: to.addr, reason };
                 self.net.respond(host, from, id, Err(refused));
             }
         }

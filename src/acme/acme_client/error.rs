@@ -1,11 +1,10 @@
 //! The errors of an ACME order, and their messages.
 
 use instant_acme::{Order, Problem};
-
-use crate::raft::ProposeError;
+use swarm_raft::ProposeError;
 
 /// The reason why an order produced no certificate.
-pub(in crate::acme) enum AcmeError {
+pub(crate) enum AcmeError {
     /// The ACME client could not commit a cluster state change: another manager leads, or there is no quorum. The leader
     /// resumes the ACME order later.
     State(ProposeError),
@@ -67,7 +66,7 @@ pub(super) fn describe_problem(problem: &Problem) -> String {
 }
 
 /// Whether an ACME error is transient, so that the same request may succeed later.
-pub(in crate::acme) fn is_transient(problem: &Problem) -> bool {
+pub(crate) fn is_transient(problem: &Problem) -> bool {
     let kind = problem.r#type.as_deref().and_then(|it| it.rsplit(':').next());
     matches!(kind, Some("badNonce" | "rateLimited" | "serverInternal"))
 }

@@ -3,9 +3,10 @@
 
 use std::net::SocketAddr;
 
+use swarm_dns::{DnsRecordChange, PublicZoneClient, TxtRecord};
+use swarm_domain::certificate::TsigKey;
+
 use super::*;
-use crate::dns::{DnsRecordChange, PublicZoneClient, TxtRecord};
-use crate::domain::certificate::TsigKey;
 
 /// The wildcard and the domain itself, which have the same record.
 const NAMES: [&str; 2] = ["*.a.test", "a.test"];

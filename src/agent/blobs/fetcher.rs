@@ -5,18 +5,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use swarm_domain::cluster_image::blob_store::{BlobStoreError, blob_transfer_timeout};
+use swarm_domain::cluster_image::{BlobDescriptor, ClusterImageReference, ImageContent};
+use swarm_domain::container::RegistryAuth;
+use swarm_runtime::{ClusterImageSource, Error};
+use swarm_transport::{Tunnel, receive_blob_frame, send_blob_response};
+use swarm_wire::node::blob_frame::Kind as Frame;
+use swarm_wire::node::{ImageRequest, LineFrame, LineHead, NeededImage};
 
 use super::BlobService;
 use super::locks::KeyedLocks;
 use super::store::BlobRetention;
-use crate::agent::images::PULL_IDLE_TIMEOUT;
-use crate::domain::cluster_image::blob_store::{BlobStoreError, blob_transfer_timeout};
-use crate::domain::cluster_image::{BlobDescriptor, ClusterImageReference, ImageContent};
-use crate::domain::container::RegistryAuth;
-use crate::runtime::{ClusterImageSource, Error};
-use crate::transport::{Tunnel, receive_blob_frame, send_blob_response};
-use crate::wire::node::blob_frame::Kind as Frame;
-use crate::wire::node::{ImageRequest, LineFrame, LineHead, NeededImage};
+use crate::images::PULL_IDLE_TIMEOUT;
 
 /// How long a fetch waits for the agent to have a session with a manager.
 const SESSION_TIMEOUT: Duration = Duration::from_secs(10);
@@ -25,22 +25,22 @@ const CONTENT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Fetches the cluster images that this node's tasks name. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(in crate::agent) struct ClusterImageFetcher {
-    pub(in crate::agent) blobs: BlobService,
+pub(crate) struct ClusterImageFetcher {
+    pub(crate) blobs: BlobService,
     /// The running pulls by image. A failed pull leaves its error for the tasks that have waited for it.
     pulls: Arc<KeyedLocks<String, Option<Error>>>,
 }
 
 impl ClusterImageFetcher {
     /// Creates the fetcher, and starts prefetching the images of updates.
-    pub(in crate::agent) fn start(blobs: BlobService) -> Self {
+    pub(crate) fn start(blobs: BlobService) -> Self {
         let fetcher = Self { blobs, pulls: Arc::default() };
         fetcher.blobs.scope.spawn("prefetches", fetcher.clone().run_prefetches());
         fetcher
     }
 
     /// Asks a manager for the configs and layers of an image that a task of this node names.
-    pub(in crate::agent) async fn content(
+    pub(crate) async fn content(
         &self,
         image: &ClusterImageReference,
     ) -> Result<ImageContent, Error> {
@@ -60,7 +60,7 @@ impl ClusterImageFetcher {
 
     /// Opens a blob of an image that a task of this node names, after fetching it from another node if necessary. The
     /// file is verified against the digest, is positioned at its start, and stays readable if the store removes the blob.
-    pub(in crate::agent) async fn blob(
+    pub(crate) async fn blob(
         &self,
         image: &ClusterImageReference,
         blob: BlobDescriptor,
@@ -79,11 +79,7 @@ impl ClusterImageFetcher {
     }
 
     /// Makes sure that the engine has an image, be it a cluster image or one of a registry.
-    pub(in crate::agent) async fn pull(
-        &self,
-        image: &str,
-        auth: Option<&RegistryAuth>,
-    ) -> Result<(), Error> {
+    pub(crate) async fn pull(&self, image: &str, auth: Option<&RegistryAuth>) -> Result<(), Error> {
         match ClusterImageReference::parse(image) {
             Ok(None) => self.blobs.runtime.pull(image, auth, PULL_IDLE_TIMEOUT).await,
             Ok(Some(image)) => self.pull_cluster_image(image, None).await,
@@ -92,7 +88,7 @@ impl ClusterImageFetcher {
     }
 
     /// Makes sure that the engine has an image that a manager has described, although no task of this node may name it.
-    pub(in crate::agent) async fn pull_needed(&self, image: NeededImage) -> Result<(), Error> {
+    pub(crate) async fn pull_needed(&self, image: NeededImage) -> Result<(), Error> {
         if let Ok(Some(reference)) = ClusterImageReference::parse(&image.name) {
             let content = serde_json::from_slice(&image.content_json).ok();
             return self.pull_cluster_image(reference, content).await;

@@ -5,14 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::cluster_image::ClusterImageReference;
+use swarm_domain::cluster_image::prefetch::ImagePrefetch;
+use swarm_domain::node::assignment::{AssignmentItem, AssignmentItemKey};
+use swarm_domain::service::VersionNumber;
+use swarm_domain::{AssignmentSet, ServiceId, SpecVersion};
+use swarm_env::{AsyncTaskScope, ExponentialBackoff};
+use swarm_runtime::Error;
+
 use super::ClusterImageFetcher;
-use crate::domain::cluster_image::ClusterImageReference;
-use crate::domain::cluster_image::prefetch::ImagePrefetch;
-use crate::domain::node::assignment::{AssignmentItem, AssignmentItemKey};
-use crate::domain::service::VersionNumber;
-use crate::domain::{AssignmentSet, ServiceId, SpecVersion};
-use crate::env::{AsyncTaskScope, ExponentialBackoff};
-use crate::runtime::Error;
 
 /// The delay before a failed prefetch is tried again.
 const RETRY_BACKOFF: ExponentialBackoff =

@@ -6,18 +6,16 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::FutureExt as _;
 use futures::future::{Fuse, FusedFuture as _};
+use swarm_domain::NodeId;
+use swarm_domain::cluster_image::BlobDescriptor;
+use swarm_domain::cluster_image::blob_store::{BlobReceipt, BlobStoreError, blob_transfer_timeout};
+use swarm_transport::{Tunnel, TunnelReceiver, receive_blob_frame, send_blob_frame};
+use swarm_wire::node::BlobWanted;
+use swarm_wire::node::blob_frame::Kind as Frame;
 
 use super::BlobService;
 use super::store::{BlobRetention, BlobStore};
 use super::writer::BlobWriter;
-use crate::domain::NodeId;
-use crate::domain::cluster_image::BlobDescriptor;
-use crate::domain::cluster_image::blob_store::{
-    BlobReceipt, BlobStoreError, blob_transfer_timeout,
-};
-use crate::transport::{Tunnel, TunnelReceiver, receive_blob_frame, send_blob_frame};
-use crate::wire::node::BlobWanted;
-use crate::wire::node::blob_frame::Kind as Frame;
 
 /// How long a source may send nothing before another one is tried.
 const STALL_TIMEOUT: Duration = Duration::from_secs(20);

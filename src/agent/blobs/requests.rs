@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::cluster_image::BlobDescriptor;
+use swarm_domain::cluster_image::blob_store::{
+    BlobReceipt, BlobStoreError, BlobStoreRequest, BlobSweep, BlobSweepOutcome, BlobUpload,
+    BlobUploadProgress,
+};
+use swarm_transport::{Tunnel, TunnelError, TunnelReceiver, send_blob_response};
 
 use super::BlobService;
 use super::store::{BlobRetention, BlobStore};
 use super::writer::BlobWriter;
-use crate::domain::cluster_image::BlobDescriptor;
-use crate::domain::cluster_image::blob_store::{
-    BlobReceipt, BlobStoreError, BlobStoreRequest, BlobSweep, BlobSweepOutcome, BlobUpload,
-    BlobUploadProgress,
-};
-use crate::transport::{Tunnel, TunnelError, TunnelReceiver, send_blob_response};
 
 /// The timeout for the request, which is the first message of the tunnel.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
@@ -22,7 +22,7 @@ const UPLOAD_IDLE_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl BlobService {
     /// Reads a manager's request from a tunnel, and serves it.
-    pub(in crate::agent) async fn serve(&self, mut tunnel: Tunnel) -> Result<(), TunnelError> {
+    pub(crate) async fn serve(&self, mut tunnel: Tunnel) -> Result<(), TunnelError> {
         tunnel.to.send(Bytes::new()).await?;
         let request = self.env.clock.timeout(REQUEST_TIMEOUT, tunnel.from.next()).await;
         let request = request.map_err(|late| TunnelError::Broken(late.to_string()))??;

@@ -9,14 +9,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::NodeId;
+use swarm_domain::cluster_image::BlobDescriptor;
+use swarm_domain::cluster_image::blob_store::BlobStoreError;
+use swarm_transport::{Tunnel, TunnelSender, send_blob_frame};
+use swarm_wire::node::blob_frame::Kind as Frame;
 
 use super::BlobService;
 use super::store::CHUNK_BYTES;
-use crate::domain::NodeId;
-use crate::domain::cluster_image::BlobDescriptor;
-use crate::domain::cluster_image::blob_store::BlobStoreError;
-use crate::transport::{Tunnel, TunnelSender, send_blob_frame};
-use crate::wire::node::blob_frame::Kind as Frame;
 
 /// How long a receiver may take no data before the transfer is abandoned.
 const SEND_TIMEOUT: Duration = Duration::from_secs(60);

@@ -16,12 +16,12 @@ use std::path::{Path, PathBuf};
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, SystemTime};
 
-use crate::domain::cluster_image::blob_store::{
+use swarm_domain::cluster_image::blob_store::{
     BLOB_CACHE_LIFETIME, BlobReceipt, BlobStoreError, BlobSweep, BlobSweepOutcome,
     BlobUploadProgress,
 };
-use crate::domain::cluster_image::{BlobDescriptor, ContentDigest, ContentHasher};
-use crate::env::{Env, files};
+use swarm_domain::cluster_image::{BlobDescriptor, ContentDigest, ContentHasher};
+use swarm_env::{Env, files};
 
 /// The number of bytes of a blob that are read, and sent, at a time.
 pub(super) const CHUNK_BYTES: usize = 256 << 10;
@@ -64,15 +64,6 @@ struct StoredFile {
     digest: Option<ContentDigest>,
     size: u64,
     age: Duration,
-}
-
-impl From<io::Error> for BlobStoreError {
-    fn from(error: io::Error) -> Self {
-        if error.kind() == io::ErrorKind::StorageFull {
-            return Self::DiskFull("the disk of the blob store is full: free up space".to_owned());
-        }
-        Self::Failed(format!("cannot read or write the blob store: {error}"))
-    }
 }
 
 impl BlobStore {

@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use flate2::Compression;
 use flate2::write::GzEncoder;
+use swarm_domain::cluster_image::blob_store::{
+    BlobReceipt, BlobStoreError, BlobSweep, BlobUploadProgress,
+};
+use swarm_domain::cluster_image::{BlobDescriptor, ContentDigest};
+use swarm_env::Env;
 
 use super::store::{BlobRetention, BlobStore};
 use super::writer::BlobWriter;
-use crate::domain::cluster_image::blob_store::{
-    BlobReceipt, BlobStoreError, BlobSweep, BlobUploadProgress,
-};
-use crate::domain::cluster_image::{BlobDescriptor, ContentDigest};
-use crate::env::Env;
 
 fn store() -> (BlobStore, tempfile::TempDir) {
     let directory = tempfile::tempdir().unwrap();

@@ -5,11 +5,11 @@ use std::io::{self, Read as _, Seek as _, Write};
 use std::path::PathBuf;
 
 use flate2::write::MultiGzDecoder;
+use swarm_domain::cluster_image::blob_store::{BlobReceipt, BlobStoreError};
+use swarm_domain::cluster_image::{ContentDigest, ContentHasher};
+use swarm_env::files;
 
 use super::store::{BlobRetention, BlobStore, CHUNK_BYTES};
-use crate::domain::cluster_image::blob_store::{BlobReceipt, BlobStoreError};
-use crate::domain::cluster_image::{ContentDigest, ContentHasher};
-use crate::env::files;
 
 /// The free space in bytes that held blobs leave on the disk. It is above the threshold of the `disk-low` alarm, because
 /// a manager's Raft log is on the same disk.

@@ -11,16 +11,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use swarm_domain::node::connectivity::{BackendFailure, BackendFailureCause, ConnectivityFailures};
+use swarm_domain::route::{DEFAULT_BACKEND_PORT, RouteTable};
+use swarm_domain::{AssignmentSet, NodeId, TaskId};
+use swarm_env::{AsyncTaskScope, Env, Instant};
 use tokio::net::TcpStream;
 
-use crate::agent::shared_state::SharedState;
-use crate::domain::node::connectivity::{
-    BackendFailure, BackendFailureCause, ConnectivityFailures,
-};
-use crate::domain::route::{DEFAULT_BACKEND_PORT, RouteTable};
-use crate::domain::{AssignmentSet, NodeId, TaskId};
-use crate::env::{AsyncTaskScope, Env, Instant};
-use crate::overlay;
+use crate::shared_state::SharedState;
 
 /// The delay before the ports of this node's tasks are checked after a change. It batches changes, and gives a new
 /// container time to open its port.
@@ -102,12 +99,7 @@ enum BackendPoolHealth {
 }
 
 /// Periodically checks the reverse proxy backends (tasks) on this node, for as long as the agent runs.
-pub(in crate::agent) async fn run(
-    env: Env,
-    shared: Arc<SharedState>,
-    node: NodeId,
-    scope: AsyncTaskScope,
-) {
+pub(crate) async fn run(env: Env, shared: Arc<SharedState>, node: NodeId, scope: AsyncTaskScope) {
     let (mut sets, mut proxy) = (shared.assignments.subscribe(), shared.proxy_status.subscribe());
     let mut histories: BTreeMap<Backend, BackendCheckHistory> = BTreeMap::new();
     loop {
@@ -174,7 +166,7 @@ async fn check_port(
 ) -> Option<BackendFailureCause> {
     let status = shared.status(task).filter(|status| status.serves())?;
     let pid = status.container?.pid;
-    let listeners = scope.blocking(move || overlay::other_tcp_listeners(pid, addr)).await??;
+    let listeners = scope.blocking(move || swarm_overlay::other_tcp_listeners(pid, addr)).await??;
     let error = env.clock.timeout(CONNECT_TIMEOUT, TcpStream::connect(addr)).await.ok()?.err()?;
     (error.kind() == ErrorKind::ConnectionRefused).then(|| cause(listeners, addr.port()))
 }

@@ -12,12 +12,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use swarm_domain::node::connectivity::{ConnectivityFailures, OverlayPath, OverlayTransport};
+use swarm_domain::{AssignmentSet, NodeId};
+use swarm_env::Env;
 
-use crate::agent::OverlayDriver;
-use crate::agent::shared_state::SharedState;
-use crate::domain::node::connectivity::{ConnectivityFailures, OverlayPath, OverlayTransport};
-use crate::domain::{AssignmentSet, NodeId};
-use crate::env::Env;
+use crate::OverlayDriver;
+use crate::shared_state::SharedState;
 
 /// The interval between two rounds of the probes that test the overlay network's connectivity to other nodes.
 const ROUND_INTERVAL: Duration = Duration::from_secs(4);
@@ -90,7 +90,7 @@ enum ProbeOutcome {
 }
 
 /// Probes the other nodes for as long as the agent runs.
-pub(in crate::agent) async fn run(
+pub(crate) async fn run(
     env: Env,
     overlay: Arc<dyn OverlayDriver>,
     shared: Arc<SharedState>,

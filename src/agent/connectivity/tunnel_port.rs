@@ -9,15 +9,15 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::NodeId;
+use swarm_domain::node::connectivity::{OverlayTransport, TunnelPortReport};
+use swarm_env::Env;
+use swarm_overlay::port_check::raw_udp_receiver;
+use swarm_transport::{Tunnel, TunnelError};
+use swarm_wire::node::TunnelPortCheck;
 use tokio::net::UdpSocket;
 
-use crate::agent::shared_state::SharedState;
-use crate::domain::NodeId;
-use crate::domain::node::connectivity::{OverlayTransport, TunnelPortReport};
-use crate::env::Env;
-use crate::overlay::port_check::raw_udp_receiver;
-use crate::transport::{Tunnel, TunnelError};
-use crate::wire::node::TunnelPortCheck;
+use crate::shared_state::SharedState;
 
 /// How long this node listens on the WireGuard port for the manager's signal to start the connectivity check, while the
 /// other nodes get ready.
@@ -31,7 +31,7 @@ const SEND_INTERVAL: Duration = Duration::from_millis(250);
 ///
 /// # Errors
 /// When this node cannot take part, or the manager has gone.
-pub(in crate::agent) async fn serve(
+pub(crate) async fn serve(
     env: &Env,
     (shared, node): (&SharedState, NodeId),
     request: &TunnelPortCheck,

@@ -2,25 +2,24 @@
 
 use std::path::Path;
 
-use tonic::transport::{Channel, Endpoint};
-use tonic::{Code, Response, Status};
-
-use crate::domain::Labels;
-use crate::domain::cluster_volume::csi::{
+use swarm_domain::Labels;
+use swarm_domain::cluster_volume::csi::{
     AttachmentCall, CreateVolumeCall, CsiError, CsiErrorKind, CsiPluginInfo, ProvisionedSnapshot,
     ProvisionedVolume,
 };
-use crate::domain::cluster_volume::spec::{
+use swarm_domain::cluster_volume::spec::{
     CapacityRange, Topology, TopologyRequirement, VolumeAccessMode, VolumeScope, VolumeSharing,
 };
-use crate::wire::csi;
-use crate::wire::csi::controller_client::ControllerClient;
-use crate::wire::csi::controller_service_capability::rpc::Type as ControllerCapability;
-use crate::wire::csi::identity_client::IdentityClient;
-use crate::wire::csi::node_client::NodeClient;
-use crate::wire::csi::node_service_capability::rpc::Type as NodeCapability;
-use crate::wire::csi::plugin_capability::service::Type as PluginCapability;
-use crate::wire::csi::volume_capability::access_mode::Mode;
+use swarm_wire::csi;
+use swarm_wire::csi::controller_client::ControllerClient;
+use swarm_wire::csi::controller_service_capability::rpc::Type as ControllerCapability;
+use swarm_wire::csi::identity_client::IdentityClient;
+use swarm_wire::csi::node_client::NodeClient;
+use swarm_wire::csi::node_service_capability::rpc::Type as NodeCapability;
+use swarm_wire::csi::plugin_capability::service::Type as PluginCapability;
+use swarm_wire::csi::volume_capability::access_mode::Mode;
+use tonic::transport::{Channel, Endpoint};
+use tonic::{Code, Response, Status};
 
 /// A connection to a CSI plugin.
 pub(super) struct CsiClient {

@@ -2,6 +2,9 @@
 //!
 //! The leader decides every call but one. The node unmounts a volume by itself when none of its tasks needs it, because the
 //! leader cannot reach a node that is cut off, and detaches the volume without it.
+//!
+//! A task waits until its volumes are mounted for the attachments that it was assigned, so it never starts on a mount that is
+//! left from before a partition.
 
 mod client;
 mod records;
@@ -14,23 +17,23 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::join_all;
+use swarm_domain::cluster_volume::csi::{
+    AttachmentCall, CSI_REQUEST_TIMEOUT, CsiCall, CsiError, CsiPluginInfo, CsiRequest, CsiResponse,
+    MountedClusterVolumes,
+};
+use swarm_domain::cluster_volume::spec::VolumeSharing;
+use swarm_domain::{ClusterVolumeId, Labels};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_runtime::docker::make_writable;
+use swarm_transport::{Tunnel, TunnelError};
+use swarm_wire::node::CsiPluginRequest;
+use swarm_wire::parts::encode_json;
 use tokio::sync::watch;
 
 use self::client::CsiClient;
 use self::records::{MountDirectory, MountRecord};
 use super::AgentSettings;
 use super::shared_state::SharedState;
-use crate::domain::cluster_volume::csi::{
-    AttachmentCall, CSI_REQUEST_TIMEOUT, CsiCall, CsiError, CsiPluginInfo, CsiRequest, CsiResponse,
-    MountedClusterVolumes,
-};
-use crate::domain::cluster_volume::spec::VolumeSharing;
-use crate::domain::{ClusterVolumeId, Labels};
-use crate::env::{AsyncTaskScope, Env};
-use crate::runtime::docker::make_writable;
-use crate::transport::{Tunnel, TunnelError};
-use crate::wire::node::CsiPluginRequest;
-use crate::wire::parts::encode_json;
 
 /// How often each plugin is asked whether it is ready.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);

@@ -8,11 +8,11 @@ use std::os::unix::fs::DirBuilderExt as _;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::ClusterVolumeId;
+use swarm_domain::cluster_volume::AttachmentGeneration;
+use swarm_runtime::spec::{csi_directory, csi_target_path};
 
 use super::client::MountPaths;
-use crate::domain::ClusterVolumeId;
-use crate::domain::cluster_volume::AttachmentGeneration;
-use crate::runtime::spec::{csi_directory, csi_target_path};
 
 const RECORD_FILE: &str = "mount.json";
 const STAGING_DIRECTORY: &str = "staging";

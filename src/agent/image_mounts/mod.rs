@@ -19,13 +19,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use swarm_domain::TaskId;
+use swarm_domain::cluster_image::ContentDigest;
+use swarm_domain::volume::subpath::MissingSubpathPolicy;
+use swarm_env::files::{private_dir, sync_dir};
+use swarm_runtime::RootUserMapping;
+use swarm_runtime::spec::ImageMount;
+
 use super::subpaths;
-use crate::domain::TaskId;
-use crate::domain::cluster_image::ContentDigest;
-use crate::domain::volume::subpath::MissingSubpathPolicy;
-use crate::env::files::{private_dir, sync_dir};
-use crate::runtime::RootUserMapping;
-use crate::runtime::spec::ImageMount;
 
 /// The directory with the unpacked images of this node's image mounts. Clones share their locks.
 #[derive(Clone, Debug)]

@@ -13,14 +13,14 @@ use std::os::unix::fs::{PermissionsExt as _, lchown, symlink};
 use std::path::{Component, Path, PathBuf};
 
 use flate2::read::MultiGzDecoder;
-
-use crate::agent::volume::disk_space::check_free_space;
-use crate::agent::volume::tar_reader::TarReader;
-use crate::domain::volume::image_mount::{
+use swarm_domain::volume::image_mount::{
     MAX_IMAGE_MOUNT_BYTES, MAX_IMAGE_MOUNT_DEPTH, MAX_IMAGE_MOUNT_ENTRIES,
 };
-use crate::runtime::RootUserMapping;
-use crate::wire::node::{VolumeFile, VolumeFileKind};
+use swarm_runtime::RootUserMapping;
+use swarm_wire::node::{VolumeFile, VolumeFileKind};
+
+use crate::volume::disk_space::check_free_space;
+use crate::volume::tar_reader::TarReader;
 
 /// The maximum size of the headers of one entry in bytes, which the reader keeps in memory.
 const MAX_HEADER_BYTES: u64 = 64 << 10;

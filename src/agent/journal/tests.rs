@@ -2,13 +2,14 @@
 
 use std::path::PathBuf;
 
-use super::*;
-use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
-use crate::domain::secret::PayloadSpec;
-use crate::domain::task::{CrashLoopState, Slot};
-use crate::domain::{
+use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
+use swarm_domain::secret::PayloadSpec;
+use swarm_domain::task::{CrashLoopState, Slot};
+use swarm_domain::{
     Meta, Position, SecretId, ServiceId, ServiceSpec, SpecVersion, Task, TaskState, Timestamp,
 };
+
+use super::*;
 
 struct Fixture {
     dir: tempfile::TempDir,
@@ -66,7 +67,7 @@ fn set(index: u64, tasks: &[u8]) -> AssignmentSet {
         spec: Arc::new(spec),
         mount_scope: AllowedMountPaths::default(),
         volume_limits: VolumeLimits::new(),
-        route_claims: crate::domain::route::RouteHostOwnership::default(),
+        route_claims: swarm_domain::route::RouteHostOwnership::default(),
     })));
     set.insert(AssignmentItem::Secret(Arc::new(Secret {
         id: SecretId::from_bytes([7; 16]),

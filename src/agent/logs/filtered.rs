@@ -2,13 +2,12 @@
 
 use std::time::Duration;
 
-use tokio::sync::mpsc;
-
-use crate::domain::Timestamp;
-use crate::domain::task::log_filter::{
+use swarm_domain::Timestamp;
+use swarm_domain::task::log_filter::{
     ContainerLogLine, DAEMON_RETAINED_BYTES, LogFilter, LogLineSelector,
 };
-use crate::runtime::{Error, LogLine};
+use swarm_runtime::{Error, LogLine};
+use tokio::sync::mpsc;
 
 /// Reading a container's log stops at the first line whose timestamp is this much later than the filter's end time. The
 /// margin is needed because lines of standard output and standard error may be stored slightly out of order.

@@ -7,8 +7,7 @@ use std::os::unix::fs::MetadataExt as _;
 use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
-
-use crate::runtime::Container;
+use swarm_runtime::Container;
 
 /// Connects to `127.0.0.1`, or else `::1`, in a running container. Blocks for at most `timeout` per address.
 pub(super) fn connect(

@@ -10,15 +10,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub(super) use request::probe_once;
-use tokio::sync::watch;
-
-use crate::domain::container::probe::{
+use swarm_domain::container::probe::{
     ConsecutiveProbeResults, Probe, ProbeHandler, ProbeKind, Probes,
 };
-use crate::domain::task::condition::{TaskCondition, overdue_reason};
-use crate::domain::{TaskId, TaskState, TaskStatus};
-use crate::env::{AsyncTaskScope, Env, Instant};
-use crate::runtime::{Error, Runtime};
+use swarm_domain::task::condition::{TaskCondition, overdue_reason};
+use swarm_domain::{TaskId, TaskState, TaskStatus};
+use swarm_env::{AsyncTaskScope, Env, Instant};
+use swarm_runtime::{Error, Runtime};
+use tokio::sync::watch;
 
 /// The delay before the first retry of a probe of a container that is still starting.
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);

@@ -4,14 +4,13 @@ use std::io;
 use std::net::{IpAddr, SocketAddr};
 
 use http::{Request, header};
+use swarm_domain::container::probe::{Probe, ProbeHandler};
+use swarm_transport::{HttpProbeError, connect_tls_unverified, grpc_health, http_probe};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-use crate::domain::container::probe::{Probe, ProbeHandler};
-use crate::transport::{HttpProbeError, connect_tls_unverified, grpc_health, http_probe};
-
 /// Probes the task at an address; the error describes the failure or the unexpected response.
-pub(in crate::agent) async fn probe_once(addr: IpAddr, probe: &Probe) -> Result<(), String> {
+pub(crate) async fn probe_once(addr: IpAddr, probe: &Probe) -> Result<(), String> {
     let handler = &probe.handler;
     let response = match handler {
         ProbeHandler::Http { tls: false, port, .. } => {
@@ -71,12 +70,12 @@ where
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::ServiceSpec;
+    use swarm_domain::container::probe::Probes;
     use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
     use tokio::net::TcpListener;
 
     use super::*;
-    use crate::domain::ServiceSpec;
-    use crate::domain::container::probe::Probes;
 
     fn probe(handler: &str) -> Probe {
         let labels = [("", handler), (".header.X-Key", "k")];

@@ -3,8 +3,8 @@
 
 use std::time::Duration;
 
-use crate::env::Env;
-use crate::runtime::{ContainerCreationInput, spec};
+use swarm_env::Env;
+use swarm_runtime::{ContainerCreationInput, spec};
 
 /// How long the agent waits for a service's cluster API socket to exist before creating a container that mounts it.
 const SOCKET_TIMEOUT: Duration = Duration::from_secs(10);

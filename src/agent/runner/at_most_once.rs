@@ -1,12 +1,13 @@
 //! An at-most-once task stops when its node is partitioned from the cluster, and starts only while the leader
 //! acknowledges the node's heartbeats.
 
+use swarm_domain::TaskState;
+use swarm_runtime::ContainerPhase;
+
 use super::TaskRunner;
-use crate::agent::fencing::LeaderContact;
-use crate::agent::step::{DesiredTaskState, ObservedContainer};
-use crate::agent::worker::TaskAssignment;
-use crate::domain::TaskState;
-use crate::runtime::ContainerPhase;
+use crate::fencing::LeaderContact;
+use crate::step::{DesiredTaskState, ObservedContainer};
+use crate::worker::TaskAssignment;
 
 /// Tracks whether an at-most-once task must stop because its node was partitioned from the leader (fenced) after the task
 /// started.

@@ -4,15 +4,16 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::container::auxiliary::Companion;
+use swarm_domain::{TaskCondition, TaskState};
+use swarm_env::{ExponentialBackoff, Instant};
+use swarm_runtime::group::PAUSE_CONTAINER;
+use swarm_runtime::{Container, ContainerPhase};
+
 use super::{RunnerLoopControl, TaskRunner};
-use crate::agent::auxiliary::{self, AuxiliaryContainerAction};
-use crate::agent::step::ObservedContainer;
-use crate::agent::worker::TaskAssignment;
-use crate::domain::container::auxiliary::Companion;
-use crate::domain::{TaskCondition, TaskState};
-use crate::env::{ExponentialBackoff, Instant};
-use crate::runtime::group::PAUSE_CONTAINER;
-use crate::runtime::{Container, ContainerPhase};
+use crate::auxiliary::{self, AuxiliaryContainerAction};
+use crate::step::ObservedContainer;
+use crate::worker::TaskAssignment;
 
 /// The restart backoff is reset after a sidecar has run for this long.
 const BACKOFF_RESET_AFTER: Duration = Duration::from_secs(600);

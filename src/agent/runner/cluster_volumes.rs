@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use swarm_domain::Task;
+
 use super::{SLOW_THRESHOLD, TaskRunner};
-use crate::agent::step::DesiredTaskState;
-use crate::domain::Task;
+use crate::step::DesiredTaskState;
 
 impl TaskRunner {
     /// Waits until each cluster volume of the task is mounted for the attachment that the task was assigned. Returns

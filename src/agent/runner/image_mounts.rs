@@ -4,11 +4,12 @@
 use std::io;
 use std::sync::Arc;
 
+use swarm_domain::TaskId;
+use swarm_domain::cluster_image::ClusterImageReference;
+use swarm_runtime::{ContainerCreationInput, Error, spec};
+
 use super::{TaskRunner, TaskRunnerContext};
-use crate::agent::step::DesiredTaskState;
-use crate::domain::TaskId;
-use crate::domain::cluster_image::ClusterImageReference;
-use crate::runtime::{ContainerCreationInput, Error, spec};
+use crate::step::DesiredTaskState;
 
 impl TaskRunner {
     /// Fetches and unpacks the images that the task mounts, unless this node has them. Returns whether the task should

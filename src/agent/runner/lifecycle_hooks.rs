@@ -3,14 +3,15 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::container::hook::Hooks;
+use swarm_domain::{TaskCondition, TaskState};
+use swarm_runtime::{Container, ContainerPhase, Error, spec};
+
 use super::TaskRunner;
 use super::operations::grace_period;
-use crate::agent::hooks::{self, LifecycleHookContainer};
-use crate::agent::step::ObservedContainer;
-use crate::agent::worker::TaskAssignment;
-use crate::domain::container::hook::Hooks;
-use crate::domain::{TaskCondition, TaskState};
-use crate::runtime::{Container, ContainerPhase, Error, spec};
+use crate::hooks::{self, LifecycleHookContainer};
+use crate::step::ObservedContainer;
+use crate::worker::TaskAssignment;
 
 /// Timeout for all post-start hooks together.
 const POST_START_TIMEOUT: Duration = Duration::from_secs(600);

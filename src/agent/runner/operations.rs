@@ -4,23 +4,24 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::task::exit_status::SIGKILL_EXIT_CODE;
+use swarm_domain::{TaskCondition, TaskState, TaskStatus};
+use swarm_env::{Env, Failpoint};
+use swarm_runtime::{
+    Container, ContainerCreationInput, ContainerHealth, ContainerPhase, DesiredBridgeNetwork,
+    Error, NodeInfo, PauseState,
+};
+
 use super::TaskRunner;
 use super::image_mounts::mount_images;
 use super::policy_check::check_node_policy;
 use super::restart_delay::missing_device;
 use super::start_queue::{acquire_permit, with_permit};
 use super::volumes::mount_subpaths;
-use crate::agent::auxiliary::AuxiliaryContainerAction;
-use crate::agent::step::{DesiredTaskState, ObservedContainer};
-use crate::agent::stop_order::TaskStopOrdering;
-use crate::agent::worker::{TaskAssignment, TaskRunnerInputs};
-use crate::domain::task::exit_status::SIGKILL_EXIT_CODE;
-use crate::domain::{TaskCondition, TaskState, TaskStatus};
-use crate::env::{Env, Failpoint};
-use crate::runtime::{
-    Container, ContainerCreationInput, ContainerHealth, ContainerPhase, DesiredBridgeNetwork,
-    Error, NodeInfo, PauseState,
-};
+use crate::auxiliary::AuxiliaryContainerAction;
+use crate::step::{DesiredTaskState, ObservedContainer};
+use crate::stop_order::TaskStopOrdering;
+use crate::worker::{TaskAssignment, TaskRunnerInputs};
 
 /// How long the agent waits before it reports a container that exited while the engine is unreachable. Within this time
 /// the engine may come back and provide the exit code.
@@ -206,7 +207,7 @@ impl TaskRunner {
     ) -> ContainerCreationInput {
         let description = self.context.shared.description.borrow().clone();
         let description =
-            description.unwrap_or_else(|| crate::agent::describe::machine(&self.context.env));
+            description.unwrap_or_else(|| crate::describe::machine(&self.context.env));
         ContainerCreationInput {
             task: Arc::clone(&inputs.task),
             spec: Arc::clone(&inputs.spec),

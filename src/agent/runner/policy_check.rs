@@ -1,10 +1,11 @@
 //! Applies the node's policy to a container before it is created.
 
+use swarm_runtime::{ContainerCreationInput, Error};
+
 use super::TaskRunnerContext;
 use super::api_socket::await_socket;
-use crate::agent::node_policy::host_path_volumes;
-use crate::agent::worker::TaskRunnerInputs;
-use crate::runtime::{ContainerCreationInput, Error};
+use crate::node_policy::host_path_volumes;
+use crate::worker::TaskRunnerInputs;
 
 /// Checks whether this node's admission policy permits the task's container, and creates the missing host paths of bind
 /// mounts that request it.

@@ -2,14 +2,15 @@
 
 use std::sync::Arc;
 
+use swarm_domain::container::probe::{ProbeKind, Probes};
+use swarm_domain::{TaskCondition, TaskState, TaskStatus};
+use swarm_runtime::{ContainerHealth, ContainerPhase, spec};
+
 use super::TaskRunner;
 use super::lifecycle_hooks::TaskHooks;
-use crate::agent::probe::{ProbeStatus, ProbeTaskHandle, ProbedTask, StartupAndLivenessState};
-use crate::agent::step::{DesiredTaskState, ObservedContainer};
-use crate::agent::worker::{TaskAssignment, TaskRunnerInputs};
-use crate::domain::container::probe::{ProbeKind, Probes};
-use crate::domain::{TaskCondition, TaskState, TaskStatus};
-use crate::runtime::{ContainerHealth, ContainerPhase, spec};
+use crate::probe::{ProbeStatus, ProbeTaskHandle, ProbedTask, StartupAndLivenessState};
+use crate::step::{DesiredTaskState, ObservedContainer};
+use crate::worker::{TaskAssignment, TaskRunnerInputs};
 
 /// The state of a task's startup, liveness and readiness probes and of its lifecycle hooks.
 #[derive(Debug, Default)]

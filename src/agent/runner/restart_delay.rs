@@ -5,10 +5,11 @@
 use std::path::Path;
 use std::time::Duration;
 
+use swarm_domain::{ServiceSpec, TaskState};
+
 use super::TaskRunner;
-use crate::agent::step::{DesiredTaskState, TaskStartCondition};
-use crate::agent::worker::TaskAssignment;
-use crate::domain::{ServiceSpec, TaskState};
+use crate::step::{DesiredTaskState, TaskStartCondition};
+use crate::worker::TaskAssignment;
 
 /// Returns the first device in a container spec that does not exist on this host. The engine checks devices only when a
 /// container starts. The agent checks earlier, so that a task in its restart delay can retry and notice when the device

@@ -3,8 +3,8 @@
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
 use super::{SLOW_THRESHOLD, TaskRunnerContext};
-use crate::agent::step::DesiredTaskState;
-use crate::agent::worker::TaskAssignment;
+use crate::step::DesiredTaskState;
+use crate::worker::TaskAssignment;
 
 /// Waits for a semaphore permit to create or start a container; `None` if the task is shut down meanwhile. So if a
 /// service is scaled up by mistake and scaled down again, the tasks that are still queued cause no work for the engine.
@@ -39,7 +39,7 @@ pub(super) async fn with_permit<T, P>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::agent::fencing::LeaderContact;
+    use crate::fencing::LeaderContact;
 
     #[tokio::test]
     async fn cancelled_task_leaves_the_queue() {

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use swarm_domain::task::ContainerStatus;
+use swarm_domain::{TaskState, TaskStatus};
+use swarm_runtime::ContainerPhase;
+
 use super::TaskRunner;
-use crate::domain::task::ContainerStatus;
-use crate::domain::{TaskState, TaskStatus};
-use crate::runtime::ContainerPhase;
 
 impl TaskRunner {
     /// Reports a task's new state to the managers, with the status message that Docker uses for that state.

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use swarm_domain::{TaskCondition, TaskState};
+
 use super::TaskRunner;
-use crate::agent::worker::TaskAssignment;
-use crate::domain::{TaskCondition, TaskState};
+use crate::worker::TaskAssignment;
 
 impl TaskRunner {
     /// How long the task may keep running; `None` if it has no limit or is not running. If a previous agent process

@@ -3,13 +3,14 @@
 use std::io;
 use std::sync::Arc;
 
+use swarm_domain::volume::subpath::MissingSubpathPolicy;
+use swarm_runtime::spec::{self, SubpathMount};
+use swarm_runtime::{ContainerCreationInput, EngineVolume, Error};
+
 use super::{SLOW_THRESHOLD, TaskRunner, TaskRunnerContext};
-use crate::agent::step::DesiredTaskState;
-use crate::agent::volume::marker::unusable_volume;
-use crate::agent::{host_paths, subpaths};
-use crate::domain::volume::subpath::MissingSubpathPolicy;
-use crate::runtime::spec::{self, SubpathMount};
-use crate::runtime::{ContainerCreationInput, EngineVolume, Error};
+use crate::step::DesiredTaskState;
+use crate::volume::marker::unusable_volume;
+use crate::{host_paths, subpaths};
 
 impl TaskRunner {
     /// Waits while a volume of the task is missing on this node or is an outdated copy. Returns whether the task should

@@ -3,10 +3,11 @@
 use std::net::SocketAddr;
 use std::sync::atomic::Ordering;
 
+use swarm_domain::NodeId;
+use swarm_wire::node::manager_message::Kind as ToAgent;
+use swarm_wire::node::{ManagerAddr, Managers};
+
 use super::world::{FakeManager, TestNode};
-use crate::domain::NodeId;
-use crate::wire::node::manager_message::Kind as ToAgent;
-use crate::wire::node::{ManagerAddr, Managers};
 
 pub(super) const OWN: &str = "10.9.9.1:2377";
 pub(super) const OTHER: &str = "10.9.9.2:2377";

@@ -41,7 +41,7 @@ async fn dependencies_stop_last() {
     let service = |name: &str, needs: &str| {
         let mut spec = spec(&["sleep"]);
         spec["Name"] = json!(name);
-        spec["Labels"] = json!({ crate::domain::service::DEPENDS_ON: needs });
+        spec["Labels"] = json!({ swarm_domain::service::DEPENDS_ON: needs });
         spec
     };
     let both = |index, desired| {

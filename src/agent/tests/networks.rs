@@ -2,14 +2,15 @@
 
 use std::sync::atomic::Ordering;
 
+use swarm_domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
+use swarm_domain::network::{NetworkNode, Subnet};
+use swarm_domain::service::EndpointMode;
+use swarm_domain::task::TaskAddress;
+use swarm_domain::{Labels, Network, NetworkId};
+use swarm_wire::node::agent_message::Kind as FromAgent;
+use swarm_wire::node::{Heartbeat, Settled};
+
 use super::*;
-use crate::domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
-use crate::domain::network::{NetworkNode, Subnet};
-use crate::domain::service::EndpointMode;
-use crate::domain::task::TaskAddress;
-use crate::domain::{Labels, Network, NetworkId};
-use crate::wire::node::agent_message::Kind as FromAgent;
-use crate::wire::node::{Heartbeat, Settled};
 
 /// A task in several networks; this node has a gateway in those in `parts`.
 fn joined(index: u64, parts: &[u8]) -> (TaskId, AssignmentSet) {

@@ -1,8 +1,9 @@
 //! Tests of at-most-once tasks on a node that is partitioned from the cluster.
 
+use swarm_domain::service::once::LABEL_ONCE;
+use swarm_wire::node::Welcome;
+
 use super::*;
-use crate::domain::service::once::LABEL_ONCE;
-use crate::wire::node::Welcome;
 
 /// A running at-most-once task, and a manager that acknowledges heartbeats.
 async fn running(world: &TestNode) -> (AgentRun, FakeManager, TaskId) {

@@ -3,11 +3,11 @@
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use swarm_wire::node::{LogMessage, LogOptions, LogRequest};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::agent::logs::MAX_SUBSCRIPTIONS;
-use crate::wire::node::{LogMessage, LogOptions, LogRequest};
+use crate::logs::MAX_SUBSCRIPTIONS;
 
 fn request(number: usize, task: TaskId) -> LogRequest {
     let tasks = vec![Bytes::copy_from_slice(&task.to_bytes())];

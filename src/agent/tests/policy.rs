@@ -2,12 +2,13 @@
 
 use std::os::unix::fs::PermissionsExt as _;
 
+use swarm_domain::SpecPolicy;
+use swarm_domain::admission::VolumeHostPathLimit;
+use swarm_transport::TunnelError;
+use swarm_wire::node::line_request::Kind as Asked;
+use swarm_wire::node::{VolumeBackup, VolumeRestore};
+
 use super::*;
-use crate::domain::SpecPolicy;
-use crate::domain::admission::VolumeHostPathLimit;
-use crate::transport::TunnelError;
-use crate::wire::node::line_request::Kind as Asked;
-use crate::wire::node::{VolumeBackup, VolumeRestore};
 
 #[tokio::test]
 async fn stricter_policy_rejects_new_tasks_and_keeps_running_ones() {

@@ -1,8 +1,9 @@
 //! Tests of a node while its engine is down, and after the engine is back.
 
+use swarm_domain::network::{NetworkNode, Subnet};
+use swarm_domain::{Network, NetworkId};
+
 use super::*;
-use crate::domain::network::{NetworkNode, Subnet};
-use crate::domain::{Network, NetworkId};
 
 /// A set of assignments with a cluster network in which this node has a gateway.
 fn joined(index: u64) -> AssignmentSet {

@@ -2,9 +2,10 @@
 
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
+use swarm_env::SimulatedLatency;
+use swarm_wire::node::agent_message::Kind as FromAgent;
+
 use super::*;
-use crate::env::SimulatedLatency;
-use crate::wire::node::agent_message::Kind as FromAgent;
 
 /// A disk whose writes can be blocked.
 #[derive(Debug, Default)]

@@ -7,29 +7,27 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStatus};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope};
+use swarm_runtime::Runtime;
+use swarm_runtime::model::{FakeRuntime, RecordedEngineCall};
+use swarm_transport::{AgentSessionStreams, LinkError, ManagerLink, TUNNEL_QUEUE_CAPACITY, Tunnel};
+use swarm_wire::node::agent_message::Kind as FromAgent;
+use swarm_wire::node::line_request;
+use swarm_wire::node::manager_message::Kind as ToAgent;
+use swarm_wire::node::{
+    AgentMessage, Heard, LineCall, LineFrame, LineRequest, LogMessage, ManagerMessage, ReportAck,
+    Welcome,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::StreamExt as _;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::agent::{
+use crate::{
     AgentDependencies, AgentHandle, AgentSettings, NodeAdmissionPolicyEnforcer, OverlayDriver,
     start,
-};
-use crate::domain::cluster::timing::Timing;
-use crate::domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStatus};
-use crate::env::{AsyncTaskScope, Env};
-use crate::overlay::{NetworkApplyReport, NetworkReconcileScope};
-use crate::runtime::Runtime;
-use crate::runtime::model::{FakeRuntime, RecordedEngineCall};
-use crate::transport::{
-    AgentSessionStreams, LinkError, ManagerLink, TUNNEL_QUEUE_CAPACITY, Tunnel,
-};
-use crate::wire::node::agent_message::Kind as FromAgent;
-use crate::wire::node::line_request;
-use crate::wire::node::manager_message::Kind as ToAgent;
-use crate::wire::node::{
-    AgentMessage, Heard, LineCall, LineFrame, LineRequest, LogMessage, ManagerMessage, ReportAck,
-    Welcome,
 };
 
 pub(super) const LONG: Duration = Duration::from_secs(10);
@@ -117,15 +115,15 @@ impl ManagerLink for FakeLink {
 }
 
 #[derive(Debug, Default)]
-pub(in crate::agent) struct FakeOverlayDriver {
+pub(crate) struct FakeOverlayDriver {
     applied: Mutex<Vec<Position>>,
     /// Whether reading the kernel's state hangs.
-    pub(in crate::agent) hangs: AtomicBool,
+    pub(crate) hangs: AtomicBool,
 }
 
 impl FakeOverlayDriver {
     /// The position of the assignments that were last applied to the tunnels.
-    pub(in crate::agent) fn last(&self) -> Position {
+    pub(crate) fn last(&self) -> Position {
         self.applied.lock().unwrap().last().copied().unwrap_or_default()
     }
 }
@@ -137,7 +135,7 @@ impl OverlayDriver for FakeOverlayDriver {
         set: &AssignmentSet,
         _local: &BTreeMap<TaskId, bool>,
         look: NetworkReconcileScope,
-    ) -> Result<NetworkApplyReport, crate::overlay::Error> {
+    ) -> Result<NetworkApplyReport, swarm_overlay::Error> {
         if look == NetworkReconcileScope::Kernel && self.hangs.load(Ordering::Relaxed) {
             std::future::pending::<()>().await;
         }
@@ -149,7 +147,7 @@ impl OverlayDriver for FakeOverlayDriver {
         1450
     }
 
-    async fn teardown(&self) -> Result<(), crate::overlay::Error> {
+    async fn teardown(&self) -> Result<(), swarm_overlay::Error> {
         Ok(())
     }
 }
@@ -311,7 +309,7 @@ impl FakeManager {
         env.clock.timeout(LONG, rest).await.expect("the agent does not leave");
     }
 
-    fn note(&mut self, report: crate::wire::node::TaskReport) {
+    fn note(&mut self, report: swarm_wire::node::TaskReport) {
         let task = TaskId::from_slice(&report.task).unwrap();
         let status = TaskStatus::try_from(report.status.unwrap()).unwrap();
         self.statuses.entry(task).or_default().push(status);

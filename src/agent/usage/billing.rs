@@ -9,10 +9,11 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::Timestamp;
+use swarm_domain::node::usage::{NodeUsage, UsageTotals};
+use swarm_env::{AppendOnlyFile, StorageDevice};
+
 use super::files::{UsageHistoryFiles, encode};
-use crate::domain::Timestamp;
-use crate::domain::node::usage::{NodeUsage, UsageTotals};
-use crate::env::{AppendOnlyFile, StorageDevice};
 
 const HOUR: u64 = 3_600_000_000_000;
 const DAY: u64 = 24 * HOUR;
@@ -139,8 +140,9 @@ fn hourly(at: Timestamp, bills: &[UsageTotals]) -> NodeUsage {
 
 #[cfg(test)]
 mod tests {
+    use swarm_env::Env;
+
     use super::*;
-    use crate::env::Env;
 
     #[test]
     fn totals_survive_restarts_and_day_changes_with_their_labels() {

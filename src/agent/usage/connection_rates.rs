@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::ServiceId;
-use crate::env::Instant;
+use swarm_domain::ServiceId;
+use swarm_env::Instant;
 
 /// Connection rates of the services to which this node forwards traffic.
 #[derive(Debug, Default)]

@@ -8,11 +8,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use prost::Message as _;
-
-use crate::domain::Timestamp;
-use crate::domain::node::usage::NodeUsage;
-use crate::env::{AppendOnlyFile, StorageDevice};
-use crate::wire::types;
+use swarm_domain::Timestamp;
+use swarm_domain::node::usage::NodeUsage;
+use swarm_env::{AppendOnlyFile, StorageDevice};
+use swarm_wire::types;
 
 const SECOND: u64 = 1_000_000_000;
 

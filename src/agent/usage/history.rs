@@ -6,10 +6,11 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::Timestamp;
+use swarm_domain::node::usage::NodeUsage;
+use swarm_env::{AppendOnlyFile, StorageDevice};
+
 use super::files::{UsageHistoryFiles, encode};
-use crate::domain::Timestamp;
-use crate::domain::node::usage::NodeUsage;
-use crate::env::{AppendOnlyFile, StorageDevice};
 
 /// The time span that one file of the usage history covers.
 const FILE_SPAN: Duration = Duration::from_secs(3_600);
@@ -76,8 +77,9 @@ impl UsageHistory {
 
 #[cfg(test)]
 mod tests {
+    use swarm_env::Env;
+
     use super::*;
-    use crate::env::Env;
 
     #[test]
     fn history_of_one_day_survives_restarts_and_truncated_files() {

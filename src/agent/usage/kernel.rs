@@ -7,9 +7,9 @@
 
 use std::path::Path;
 
-use crate::domain::node::usage::{Disk, Usage};
-use crate::domain::task::ContainerStatus;
-use crate::env::HostInfo;
+use swarm_domain::node::usage::{Disk, Usage};
+use swarm_domain::task::ContainerStatus;
+use swarm_env::HostInfo;
 
 /// Nanoseconds per tick of `/proc/stat`: the kernel reports 100 ticks a second to user space.
 const NANOS_PER_TICK: u64 = 10_000_000;

@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use swarm_domain::node::usage::series::RequestCounts;
+use swarm_domain::node::usage::{NodeUsage, ProxyTraffic};
+use swarm_domain::route::RouteTable;
+use swarm_domain::{AssignmentSet, ServiceId};
+
 use super::routes::TrafficDelta;
-use crate::domain::node::usage::series::RequestCounts;
-use crate::domain::node::usage::{NodeUsage, ProxyTraffic};
-use crate::domain::route::RouteTable;
-use crate::domain::{AssignmentSet, ServiceId};
 
 /// The number of complete minutes whose readings are kept.
 const MAX_MINUTES: usize = 16;
@@ -97,8 +98,9 @@ impl RecentReadings {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::Timestamp;
+
     use super::*;
-    use crate::domain::Timestamp;
 
     #[test]
     fn memory_is_bounded_and_no_request_is_counted_twice_or_lost() {

@@ -4,9 +4,9 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use crate::domain::node::usage::series::RequestCounts;
-use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
-use crate::env::Instant;
+use swarm_domain::node::usage::series::RequestCounts;
+use swarm_domain::node::usage::{ProxyTraffic, RouteTraffic};
+use swarm_env::Instant;
 
 /// The length of the sliding window over which the traffic of each reverse proxy route is measured.
 const WINDOW: Duration = Duration::from_secs(60);

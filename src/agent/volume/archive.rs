@@ -5,13 +5,13 @@ use std::io::{self, Read, Write};
 use std::os::unix::ffi::OsStrExt as _;
 use std::os::unix::fs::FileExt as _;
 
+use swarm_wire::node::{VolumeFile, VolumeFileKind as Kind};
 use tar::{Builder, EntryType, Header};
 
 use super::blocks::BLOCK_SIZE;
 use super::pax::{attribute_key, encode_record};
 use super::tar_reader::{DISK_USAGE_PREFIX, TarEntry, TarReader};
 use super::tree::{OverwrittenPathKind, VolumeError, VolumeTree};
-use crate::wire::node::{VolumeFile, VolumeFileKind as Kind};
 
 /// Estimated disk space of one directory entry, without the file's content.
 const ENTRY_SIZE: u64 = 4 << 10;

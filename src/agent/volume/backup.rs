@@ -16,6 +16,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use swarm_domain::backup::container::BackupServiceSelector;
+use swarm_domain::backup::name::{BackupKind, BackupName};
+use swarm_domain::backup::retention::RetentionPolicy;
+use swarm_runtime::command::CommandTimeout;
+use swarm_transport::{Tunnel, TunnelError};
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{VolumeArchive, VolumeBackup};
 
 use super::content::{BackupContent, VolumeDirectoryIdentity, verify};
 use super::inventory::disk_usage;
@@ -25,13 +32,6 @@ use super::shell::{ContainerForBackupCommand, shell_arguments, timeout_or};
 use super::storage::{BackupStorage, blocking, failed_at};
 use super::tree::{VolumeError, VolumeTree};
 use super::{VolumeManager, encoded};
-use crate::domain::backup::container::BackupServiceSelector;
-use crate::domain::backup::name::{BackupKind, BackupName};
-use crate::domain::backup::retention::RetentionPolicy;
-use crate::runtime::command::CommandTimeout;
-use crate::transport::{Tunnel, TunnelError};
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{VolumeArchive, VolumeBackup};
 
 /// Timeout of a backup's dump command and hooks if the user sets none. It is an idle timeout, because the dump of a large
 /// database takes hours but keeps producing output.
@@ -52,7 +52,7 @@ struct BackupJob<'a> {
 
 impl VolumeManager {
     /// Serves a backup request, and responds with the file that was written.
-    pub(in crate::agent) async fn back_up(
+    pub(crate) async fn back_up(
         &self,
         wanted: VolumeBackup,
         tunnel: Tunnel,

@@ -8,11 +8,11 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::thread::{Builder, Scope};
 
 use bytes::Bytes;
+use swarm_env::crypto::{self, AesGcmMacKey};
+use swarm_env::{BufferPool, PooledBuffer};
+use swarm_wire::node::VolumeFile;
 
 use super::tree::{VolumeError, VolumeTree};
-use crate::env::crypto::{self, AesGcmMacKey};
-use crate::env::{BufferPool, PooledBuffer};
-use crate::wire::node::VolumeFile;
 
 /// Size in bytes of a block, the unit in which the files of a volume are compared and sent to another node.
 pub(super) const BLOCK_SIZE: usize = 1 << 20;
@@ -227,8 +227,9 @@ fn length_of(number: u64, size: u64) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use swarm_runtime::RootUserMapping;
+
     use super::*;
-    use crate::runtime::RootUserMapping;
 
     #[test]
     fn every_block_is_read_by_one_thread_and_comes_in_order() {

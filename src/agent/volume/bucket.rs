@@ -15,6 +15,9 @@ use std::io::{self, Write};
 use bytes::{Bytes, BytesMut};
 use http::header;
 use rusty_s3::{Bucket, Credentials, Method, UrlStyle};
+use swarm_chunk_channel::{ChunkReader, ChunkWriter};
+use swarm_domain::backup::name::UNVERIFIED;
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::mpsc;
 
 use self::request::{
@@ -23,9 +26,6 @@ use self::request::{
 use super::pack::BackupDigestAndSize;
 use super::storage::{BackupReader, StoredBackupFile, blocking};
 use super::tree::VolumeError;
-use crate::chunk_channel::{ChunkReader, ChunkWriter};
-use crate::domain::backup::name::UNVERIFIED;
-use crate::env::{AsyncTaskScope, Env};
 
 /// Minimum part size of an S3 multipart upload. The part limits are chosen to suit all common S3 servers: not all accept
 /// parts of different sizes, and some allow only 1,000 parts, others 10,000.

@@ -5,15 +5,16 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use swarm_domain::backup::name::BackupKind;
+use swarm_env::Entropy;
+use swarm_env::crypto::Hasher;
+use swarm_runtime::command::CommandEvent;
+
 use super::archive::{unreadable, verify_archive};
 use super::pack::{BackupDecoder, BackupDigestAndSize, BackupEncoder};
 use super::shell::RunningBackupCommand;
 use super::storage::{BackupReader, failed_at};
 use super::tree::{MARKER_FILE, VolumeError, VolumeTree};
-use crate::domain::backup::name::BackupKind;
-use crate::env::Entropy;
-use crate::env::crypto::Hasher;
-use crate::runtime::command::CommandEvent;
 
 /// Maximum number of bytes that a compression program produces for an empty input.
 const MAX_EMPTY_COMPRESSED_BYTES: usize = 64;
@@ -157,11 +158,11 @@ impl Read for HashingReader {
 
 #[cfg(test)]
 mod tests {
+    use swarm_env::OsEntropy;
+    use swarm_runtime::RootUserMapping;
     use tokio::sync::mpsc;
 
     use super::*;
-    use crate::env::OsEntropy;
-    use crate::runtime::RootUserMapping;
 
     fn pack(content: BackupContent) -> Result<(BackupReader, BackupDigestAndSize), VolumeError> {
         let mut file = Vec::new();

@@ -41,7 +41,7 @@ pub(super) struct VolumeDigestCache {
 
 /// The digest caches of all volumes, by name.
 #[derive(Debug, Default)]
-pub(in crate::agent) struct DigestCaches(Mutex<BTreeMap<String, VolumeDigestCache>>);
+pub(crate) struct DigestCaches(Mutex<BTreeMap<String, VolumeDigestCache>>);
 
 fn locked<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -55,7 +55,7 @@ impl DigestCaches {
     }
 
     /// Drops the caches of the volumes for which `exists` is false.
-    pub(in crate::agent) fn retain(&self, exists: impl Fn(&str) -> bool) {
+    pub(crate) fn retain(&self, exists: impl Fn(&str) -> bool) {
         locked(&self.0).retain(|volume, _| exists(volume));
     }
 }

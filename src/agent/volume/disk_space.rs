@@ -12,7 +12,7 @@ const MAX_RESERVE_BYTES: u64 = 1 << 30;
 const INODE_RESERVE: u64 = 256;
 
 /// Checks that the file system of a path has space for `needed` more bytes.
-pub(in crate::agent) fn check_free_space(path: &Path, needed: u64) -> Result<(), VolumeError> {
+pub(crate) fn check_free_space(path: &Path, needed: u64) -> Result<(), VolumeError> {
     let disk = nix::sys::statvfs::statvfs(path);
     let disk = disk.map_err(|error| format!("{}: {error}", path.display()))?;
     // File systems without a limit report no inodes at all.

@@ -7,6 +7,12 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use swarm_domain::admission::MountAccess;
+use swarm_domain::backup::container::BackupServiceSelector;
+use swarm_domain::backup::name::BackupKind;
+use swarm_runtime::command::{CommandEvent, CommandInput, CommandTimeout};
+use swarm_transport::{Tunnel, TunnelError, TunnelSender};
+use swarm_wire::node::{DumpOutput, DumpRestore};
 use tokio::sync::mpsc;
 
 use super::archive::unreadable;
@@ -15,12 +21,6 @@ use super::pack::BackupDecoder;
 use super::shell::{ContainerForBackupCommand, timeout_or};
 use super::tree::VolumeError;
 use super::{QUEUE_CAPACITY, VolumeManager};
-use crate::domain::admission::MountAccess;
-use crate::domain::backup::container::BackupServiceSelector;
-use crate::domain::backup::name::BackupKind;
-use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout};
-use crate::transport::{Tunnel, TunnelError, TunnelSender};
-use crate::wire::node::{DumpOutput, DumpRestore};
 
 /// Timeout of the command that loads a dump, if the user sets none. It is a total timeout, not an idle timeout, because a
 /// database produces no output while it builds an index.
@@ -31,7 +31,7 @@ const CHUNK_SIZE: u64 = 64 << 10;
 impl VolumeManager {
     /// Restores a backup that holds a dump command's output, such as a database dump. The tunnel to the manager closes
     /// without an error only if the whole dump was delivered.
-    pub(in crate::agent) async fn restore_dump(
+    pub(crate) async fn restore_dump(
         &self,
         wanted: DumpRestore,
         tunnel: Tunnel,

@@ -5,15 +5,15 @@ use std::path::Path;
 
 use prost::Message as _;
 use rustix::fs::{CWD, RenameFlags, renameat_with};
+use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
+use swarm_domain::{Labels, Timestamp};
+use swarm_env::files;
+use swarm_transport::{TunnelError, TunnelReceiver, TunnelSender};
+use swarm_wire::node::VolumeFrame;
+use swarm_wire::node::volume_frame::Kind as Frame;
 
 use super::tree::{MARKER_FILE, VolumeError};
 use super::{VolumeManager, encoded, marker};
-use crate::domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
-use crate::domain::{Labels, Timestamp};
-use crate::env::files;
-use crate::transport::{TunnelError, TunnelReceiver, TunnelSender};
-use crate::wire::node::VolumeFrame;
-use crate::wire::node::volume_frame::Kind as Frame;
 
 /// Exchanges two directories atomically and durably.
 pub(super) fn swap(one: &Path, other: &Path) -> Result<(), VolumeError> {

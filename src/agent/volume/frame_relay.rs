@@ -5,16 +5,16 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use swarm_env::BufferPool;
+use swarm_runtime::PauseAction;
+use swarm_transport::{TunnelError, TunnelReceiver, TunnelSender};
+use swarm_wire::node::VolumeFrame;
+use swarm_wire::node::volume_frame::Kind as Frame;
 use tokio::sync::{Mutex, mpsc};
 
 use super::{
     IDLE_TIMEOUT, MIN_THROTTLE_DELAY, PausedContainers, QUEUE_CAPACITY, VolumeManager, refused,
 };
-use crate::env::BufferPool;
-use crate::runtime::PauseAction;
-use crate::transport::{TunnelError, TunnelReceiver, TunnelSender};
-use crate::wire::node::VolumeFrame;
-use crate::wire::node::volume_frame::Kind as Frame;
 
 /// Relays the frames (protocol messages) of the sending or receiving side of a volume transfer, and limits their rate. A
 /// transfer copies the changed files in several rounds; the relay pauses the volume's containers for the rounds that

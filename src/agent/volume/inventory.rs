@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_env::{Clock, Instant};
+use swarm_runtime::EngineVolume;
+use swarm_transport::{Tunnel, TunnelError};
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{CountedVolume, CountedVolumes, VolumeCount, VolumeRemoval};
 
 use super::{VolumeManager, encoded, refused};
-use crate::env::{Clock, Instant};
-use crate::runtime::EngineVolume;
-use crate::transport::{Tunnel, TunnelError};
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{CountedVolume, CountedVolumes, VolumeCount, VolumeRemoval};
 
 /// Timeout for measuring the volumes, since a user is waiting for the result.
 const DISK_USAGE_TIMEOUT: Duration = Duration::from_secs(25);
@@ -24,7 +24,7 @@ const REMOVAL_RETRY_DELAY: Duration = Duration::from_millis(250);
 
 impl VolumeManager {
     /// Responds with the disk usage of the volumes.
-    pub(in crate::agent) async fn report_disk_usage(
+    pub(crate) async fn report_disk_usage(
         &self,
         wanted: VolumeCount,
         tunnel: Tunnel,
@@ -43,7 +43,7 @@ impl VolumeManager {
     }
 
     /// Removes a volume.
-    pub(in crate::agent) async fn remove_volume(
+    pub(crate) async fn remove_volume(
         &self,
         wanted: VolumeRemoval,
         tunnel: Tunnel,

@@ -4,18 +4,18 @@ use std::path::Path;
 
 use bytes::Bytes;
 use prost::Message as _;
+use swarm_domain::admission::MountAccess;
+use swarm_domain::backup::choice::backup_to_restore;
+use swarm_domain::backup::name::{BackupKind, UNVERIFIED};
+use swarm_domain::backup::plan::is_bucket;
+use swarm_transport::{Tunnel, TunnelError};
+use swarm_wire::node::{BackupListing, BackupPage, VolumeArchive, VolumeRestore};
 
 use super::VolumeManager;
 use super::archive::unreadable;
 use super::pack::BackupDecoder;
 use super::storage::{BackupStorage, blocking, failed_at};
 use super::tree::VolumeError;
-use crate::domain::admission::MountAccess;
-use crate::domain::backup::choice::backup_to_restore;
-use crate::domain::backup::name::{BackupKind, UNVERIFIED};
-use crate::domain::backup::plan::is_bucket;
-use crate::transport::{Tunnel, TunnelError};
-use crate::wire::node::{BackupListing, BackupPage, VolumeArchive, VolumeRestore};
 
 /// Maximum number of backups that are listed in one response message to the manager.
 const PAGE_SIZE: usize = 1_000;
@@ -65,7 +65,7 @@ impl StoredBackup {
 
 impl VolumeManager {
     /// Responds to a manager's request with the list of a volume's backups in a directory or under an S3 key prefix.
-    pub(in crate::agent) async fn list_backups(
+    pub(crate) async fn list_backups(
         &self,
         wanted: BackupListing,
         tunnel: Tunnel,

@@ -8,18 +8,18 @@ use std::path::Path;
 use std::time::{Duration, UNIX_EPOCH};
 
 use bytes::Bytes;
+use swarm_domain::Timestamp;
+use swarm_domain::volume::copy::{
+    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
+};
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_env::files;
+use swarm_runtime::{ContainerCreationInput, Error, Runtime, spec};
+use swarm_transport::{Tunnel, TunnelError};
+use swarm_wire::node::{VolumeAdoption, VolumeSupersession};
 
 use super::tree::{MARKER_FILE, VolumeError};
 use super::{VolumeManager, refused, staging};
-use crate::domain::Timestamp;
-use crate::domain::volume::copy::{
-    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
-};
-use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::env::files;
-use crate::runtime::{ContainerCreationInput, Error, Runtime, spec};
-use crate::transport::{Tunnel, TunnelError};
-use crate::wire::node::{VolumeAdoption, VolumeSupersession};
 
 /// Maximum size that is read of the marker file, which marks a volume as a standby, incomplete or outdated copy. The
 /// limit is needed because a container may have put any file there.
@@ -33,7 +33,7 @@ fn failed(root: &Path) -> impl Fn(io::Error) -> VolumeError {
 
 /// Reads the marker file that marks a volume as a standby, incomplete or outdated copy; `None` if there is none. An
 /// unreadable marker file counts as marking an incomplete copy.
-pub(in crate::agent) fn read(root: &Path) -> Option<NonCurrentCopyMarker> {
+pub(crate) fn read(root: &Path) -> Option<NonCurrentCopyMarker> {
     let path = root.join(MARKER_FILE);
     let found = std::fs::symlink_metadata(&path).ok()?;
     let is_plain = found.is_file() && found.len() <= MAX_MARKER_BYTES;
@@ -101,7 +101,7 @@ fn superseded_as_of(root: &Path, until: Timestamp) -> Timestamp {
 impl VolumeManager {
     /// Promotes this node's copy of a volume to the live one, so that containers may use it, by removing the file that
     /// marks it as a copy. The manager's request may ask for a dry run instead (`begin` is false).
-    pub(in crate::agent) async fn adopt(
+    pub(crate) async fn adopt(
         &self,
         wanted: VolumeAdoption,
         tunnel: Tunnel,
@@ -134,7 +134,7 @@ impl VolumeManager {
 
     /// Marks this node's copy of a volume as outdated, by writing a marker file into it. Does nothing if the volume is
     /// already marked as a standby, incomplete or outdated copy.
-    pub(in crate::agent) async fn supersede(
+    pub(crate) async fn supersede(
         &self,
         wanted: VolumeSupersession,
         tunnel: Tunnel,
@@ -162,7 +162,7 @@ impl VolumeManager {
 /// Returns the reason if one of a task's volumes prevents its containers from being created now. One reason is that this
 /// node has only a standby, incomplete or outdated copy of the volume. The other is that a volume that must already exist
 /// is missing, so that the engine would create an empty one.
-pub(in crate::agent) async fn unusable_volume(
+pub(crate) async fn unusable_volume(
     runtime: &dyn Runtime,
     plan: &ContainerCreationInput,
 ) -> Result<Option<String>, Error> {

@@ -44,6 +44,17 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use swarm_domain::Timestamp;
+use swarm_domain::admission::MountAccess;
+use swarm_domain::backup::plan::is_bucket;
+use swarm_domain::volume::copy::{
+    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind,
+};
+use swarm_env::{AsyncTaskScope, Env, files};
+use swarm_runtime::{Error, PauseAction, Runtime};
+use swarm_transport::{ManagerLink, Tunnel, TunnelError};
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{VolumeFrame, VolumeSource, VolumeTarget};
 use tokio::sync::{Mutex, mpsc};
 
 use self::blocks::BlockHasher;
@@ -56,17 +67,6 @@ use self::tree::{VolumeError, VolumeTree};
 use super::blobs::ClusterImageFetcher;
 use super::node_policy::NodeAdmissionPolicyEnforcer;
 use super::shared_state::SharedState;
-use crate::domain::Timestamp;
-use crate::domain::admission::MountAccess;
-use crate::domain::backup::plan::is_bucket;
-use crate::domain::volume::copy::{
-    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind,
-};
-use crate::env::{AsyncTaskScope, Env, files};
-use crate::runtime::{Error, PauseAction, Runtime};
-use crate::transport::{ManagerLink, Tunnel, TunnelError};
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{VolumeFrame, VolumeSource, VolumeTarget};
 
 /// Capacity of a volume transfer's message queue in each direction; a message has at most one MiB.
 const QUEUE_CAPACITY: usize = 4;

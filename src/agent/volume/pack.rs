@@ -14,9 +14,8 @@ use std::sync::Arc;
 
 use ruzstd::decoding::{FrameDecoder, StreamingDecoder};
 use ruzstd::encoding::{CompressionLevel, compress_to_vec};
-
-use crate::env::Entropy;
-use crate::env::crypto::{EncryptionKey, Hasher, derive_from_passphrase};
+use swarm_env::Entropy;
+use swarm_env::crypto::{EncryptionKey, Hasher, derive_from_passphrase};
 
 /// Number of bytes of a backup that are compressed into one Zstandard frame.
 const CHUNK_SIZE: usize = 4 << 20;
@@ -255,8 +254,9 @@ impl Read for BackupDecoder {
 
 #[cfg(test)]
 mod tests {
+    use swarm_env::OsEntropy;
+
     use super::*;
-    use crate::env::OsEntropy;
 
     fn packed(data: &[u8], passphrase: &[u8]) -> (Vec<u8>, BackupDigestAndSize) {
         let mut packer = BackupEncoder::new(Vec::new(), passphrase, Arc::new(OsEntropy)).unwrap();
@@ -276,7 +276,7 @@ mod tests {
             (0..CHUNK_SIZE + 99).map(|it| u8::try_from(it % 251).unwrap()).collect();
         for secret in [&b""[..], b"correct horse"] {
             let (file, about) = packed(&data, secret);
-            assert_eq!(about.digest, crate::env::crypto::digest(&data));
+            assert_eq!(about.digest, swarm_env::crypto::digest(&data));
             assert_eq!(about.bytes, file.len() as u64);
             assert!(unpacked(file, secret).unwrap() == data);
         }

@@ -4,6 +4,12 @@
 use std::path::PathBuf;
 
 use bytes::Bytes;
+use swarm_domain::Labels;
+use swarm_domain::backup::name::BackupKind;
+use swarm_domain::volume::copy::NonCurrentCopyMarker;
+use swarm_transport::{Tunnel, TunnelError};
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{VolumeArchive, VolumeRestore};
 
 use super::disk_space::check_free_space;
 use super::inventory::disk_usage;
@@ -12,12 +18,6 @@ use super::scratch::{ScratchDirectoryPurpose, remove_all};
 use super::storage::{blocking, failed_at};
 use super::tree::{VolumeError, VolumeTree};
 use super::{VolumeManager, encoded, marker, refused};
-use crate::domain::Labels;
-use crate::domain::backup::name::BackupKind;
-use crate::domain::volume::copy::NonCurrentCopyMarker;
-use crate::transport::{Tunnel, TunnelError};
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{VolumeArchive, VolumeRestore};
 
 /// Name of a staging directory next to a volume's data directory. It holds the fully unpacked backup until the two
 /// directories are swapped, and the volume's previous data afterwards.
@@ -35,7 +35,7 @@ enum RestoreSource {
 impl VolumeManager {
     /// Restores a volume from a backup or a snapshot. The volume's data is replaced only after the manager confirms that
     /// the service that uses the volume may be stopped.
-    pub(in crate::agent) async fn restore(
+    pub(crate) async fn restore(
         &self,
         wanted: VolumeRestore,
         tunnel: Tunnel,

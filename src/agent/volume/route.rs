@@ -12,15 +12,15 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use prost::Message as _;
+use swarm_domain::NodeId;
+use swarm_env::BufferPool;
+use swarm_transport::{Tunnel, TunnelError, TunnelReceiver, TunnelSender};
+use swarm_wire::node::VolumeFrame;
+use swarm_wire::node::volume_frame::Kind as Frame;
 use tokio::sync::mpsc;
 
 use super::blocks::BlockHasher;
 use super::{VolumeManager, encoded};
-use crate::domain::NodeId;
-use crate::env::BufferPool;
-use crate::transport::{Tunnel, TunnelError, TunnelReceiver, TunnelSender};
-use crate::wire::node::VolumeFrame;
-use crate::wire::node::volume_frame::Kind as Frame;
 
 /// How long the target node of a volume transfer waits for the source node to report whether the direct connection was
 /// established. Nodes of earlier releases never send that report.

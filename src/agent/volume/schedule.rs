@@ -7,19 +7,19 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use swarm_domain::admission::MountAccess;
+use swarm_domain::backup::container::BackupServiceSelector;
+use swarm_domain::backup::plan::{BackupPlan, is_bucket};
+use swarm_domain::node::assignment::AssignmentItem;
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_domain::volume::{BackupState, volume_name};
+use swarm_domain::{TaskState, Timestamp};
+use swarm_env::{Instant, files};
+use swarm_wire::node::VolumeBackup;
 
 use super::VolumeManager;
 use super::tree::VolumeError;
-use crate::domain::admission::MountAccess;
-use crate::domain::backup::container::BackupServiceSelector;
-use crate::domain::backup::plan::{BackupPlan, is_bucket};
-use crate::domain::node::assignment::AssignmentItem;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::domain::volume::{BackupState, volume_name};
-use crate::domain::{TaskState, Timestamp};
-use crate::env::{Instant, files};
-use crate::wire::node::VolumeBackup;
 
 /// Interval between checks for backups that are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(20);
@@ -140,7 +140,7 @@ impl LastSuccessfulBackup {
 
 impl VolumeManager {
     /// Runs backups when they are due.
-    pub(in crate::agent) async fn run_scheduled_backups(self) {
+    pub(crate) async fn run_scheduled_backups(self) {
         let clock = &self.env.clock;
         let mut queue = BackupQueue { last: self.load_last_backups(), ..BackupQueue::default() };
         for (volume, last) in &queue.last {

@@ -5,6 +5,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_env::crypto::AesGcmMacKey;
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{VolumeEnd, VolumePass};
 use tokio::sync::mpsc;
 
 use super::blocks::BlockHasher;
@@ -13,9 +16,6 @@ use super::storage::{blocking, failed_at};
 use super::target::VolumeCopyTarget;
 use super::tree::{VolumeError, VolumeTree};
 use super::{QUEUE_CAPACITY, VolumeLock, VolumeManager};
-use crate::env::crypto::AesGcmMacKey;
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{VolumeEnd, VolumePass};
 
 /// Maximum number of rounds in which a volume's changed files are copied to a local directory while its containers keep
 /// running. After that many rounds, or after a round shorter than `SHORT_PASS_THRESHOLD`, the containers are paused for

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
+use swarm_domain::backup::container::{
+    BackupServiceSelector, TaskContainerName, command_containers,
+};
+use swarm_runtime::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
 use tokio::sync::mpsc;
 
 use super::VolumeManager;
 use super::tree::VolumeError;
-use crate::domain::backup::container::{
-    BackupServiceSelector, TaskContainerName, command_containers,
-};
-use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
 
 /// Maximum number of bytes of a command's standard error that an error message quotes.
 const MAX_STDERR_BYTES: usize = 500;

@@ -3,23 +3,23 @@
 use std::path::Path;
 
 use bytes::Bytes;
+use swarm_domain::Labels;
+use swarm_domain::volume::copy::NonCurrentCopyMarker;
+use swarm_transport::{Tunnel, TunnelError};
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{VolumeArchive, VolumeSnapshot};
 
 use super::exchange::swap;
 use super::scratch::ScratchDirectoryPurpose;
 use super::tree::{VolumeError, VolumeTree};
 use super::{VolumeManager, encoded, marker, refused};
-use crate::domain::Labels;
-use crate::domain::volume::copy::NonCurrentCopyMarker;
-use crate::transport::{Tunnel, TunnelError};
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{VolumeArchive, VolumeSnapshot};
 
 /// The label of a snapshot that names the original volume.
-const SNAPSHOT_OF_LABEL: &str = crate::domain::labels::SNAPSHOT_OF;
+const SNAPSHOT_OF_LABEL: &str = swarm_domain::labels::SNAPSHOT_OF;
 
 impl VolumeManager {
     /// Creates a snapshot of a volume. Its containers are paused only while the last changes are copied.
-    pub(in crate::agent) async fn snapshot(
+    pub(crate) async fn snapshot(
         &self,
         wanted: VolumeSnapshot,
         tunnel: Tunnel,

@@ -9,6 +9,11 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use swarm_env::Clock;
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{
+    VolumeBlock, VolumeFile, VolumeFileKind, VolumePass, VolumeProgress, VolumeSize,
+};
 use tokio::sync::mpsc;
 
 use super::blocks::{
@@ -16,11 +21,6 @@ use super::blocks::{
 };
 use super::digest_cache::{CachedDigests, CachedFileDigests, VolumeDigestCache};
 use super::tree::{ScannedFile, VolumeError, VolumeTree};
-use crate::env::Clock;
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{
-    VolumeBlock, VolumeFile, VolumeFileKind, VolumePass, VolumeProgress, VolumeSize,
-};
 
 /// Tolerance for file timestamps that lag behind the clock, in nanoseconds.
 const TIMESTAMP_TOLERANCE_NANOS: i64 = 1_000_000_000;

@@ -7,17 +7,18 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use swarm_domain::Timestamp;
+use swarm_domain::volume::copy::{
+    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
+};
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_transport::TunnelError;
+
 use super::exchange::swap;
 use super::scratch::remove_all;
 use super::storage::{blocking, failed_at};
 use super::tree::VolumeError;
 use super::{VolumeManager, marker};
-use crate::domain::Timestamp;
-use crate::domain::volume::copy::{
-    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
-};
-use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::transport::TunnelError;
 
 /// The name of the staging directory, next to the directory with the volume's files.
 const STAGING_DIRECTORY: &str = "swarm-standby";
@@ -142,8 +143,9 @@ impl VolumeManager {
 mod tests {
     use std::fs;
 
+    use swarm_domain::volume::data_set::VolumeDataOrigin;
+
     use super::*;
-    use crate::domain::volume::data_set::VolumeDataOrigin;
 
     fn of_second(second: u64) -> NonCurrentCopyMarker {
         let data_set = VolumeDataSetId { origin: VolumeDataOrigin::Empty, id: 1 };

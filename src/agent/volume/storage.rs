@@ -6,13 +6,14 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
+use swarm_domain::backup::name::{BackupName, UNVERIFIED};
+use swarm_domain::backup::plan::is_bucket;
+use swarm_domain::backup::retention::{RetentionPolicy, expired_backups};
+use swarm_env::{AsyncTaskScope, Env, files};
+
 use super::bucket::ObjectStore;
 use super::pack::BackupDigestAndSize;
 use super::tree::VolumeError;
-use crate::domain::backup::name::{BackupName, UNVERIFIED};
-use crate::domain::backup::plan::is_bucket;
-use crate::domain::backup::retention::{RetentionPolicy, expired_backups};
-use crate::env::{AsyncTaskScope, Env, files};
 
 /// A reader of the raw bytes of a stored backup.
 pub(super) type BackupReader = Box<dyn Read + Send>;

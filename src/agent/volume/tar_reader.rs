@@ -6,10 +6,10 @@ use std::collections::VecDeque;
 use std::io::{self, Read};
 
 use bytes::Bytes;
+use swarm_wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 use tar::{EntryType, GnuExtSparseHeader, GnuSparseHeader, Header};
 
 use super::pax::{PaxRecord, attribute_name, decode_records};
-use crate::wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 
 /// Size in bytes of a tar block. A header takes one block, and file content is padded to a multiple of this size.
 const TAR_BLOCK_SIZE: u64 = 512;
@@ -20,7 +20,7 @@ const MAX_EXTENSION_BYTES: u64 = 64 << 20;
 pub(super) const DISK_USAGE_PREFIX: &str = "swarm.disk-usage=";
 
 /// Iterates over the files of an archive, and implements [`Read`] for the content of the current file.
-pub(in crate::agent) struct TarReader<R> {
+pub(crate) struct TarReader<R> {
     source: R,
     /// Number of bytes that remain in the input before the next header.
     unread: u64,
@@ -37,8 +37,8 @@ enum FileExtent {
 
 /// A file in an archive.
 #[derive(Debug)]
-pub(in crate::agent) struct TarEntry {
-    pub(in crate::agent) file: VolumeFile,
+pub(crate) struct TarEntry {
+    pub(crate) file: VolumeFile,
     /// The disk space that all files of the archive take, if this entry records it.
     pub(super) disk_usage: Option<u64>,
 }
@@ -48,13 +48,13 @@ pub(in crate::agent) struct TarEntry {
 struct PaxRecords(Vec<PaxRecord>);
 
 impl<R: Read> TarReader<R> {
-    pub(in crate::agent) const fn new(source: R) -> Self {
+    pub(crate) const fn new(source: R) -> Self {
         Self { source, unread: 0, extents: VecDeque::new() }
     }
 
     /// Returns the next archive entry, skipping entry types that volumes cannot contain. At the end of the archive, reads
     /// the rest of the input and returns `None`.
-    pub(in crate::agent) fn next_entry(&mut self) -> io::Result<Option<TarEntry>> {
+    pub(crate) fn next_entry(&mut self) -> io::Result<Option<TarEntry>> {
         let mut records = PaxRecords::default();
         while let Some(header) = self.next_header()? {
             match header.entry_type() {

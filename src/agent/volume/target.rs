@@ -9,6 +9,12 @@ use std::fs::File;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use swarm_domain::Timestamp;
+use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_env::files;
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{VolumeBlock, VolumeEnd, VolumeFile, VolumeFileKind as Kind};
 use tokio::sync::mpsc;
 
 use super::blocks::{
@@ -21,12 +27,6 @@ use super::tree::{
     OverwrittenPathKind, ScannedFile, VolumeError, VolumeTree, hard_link, parent_of,
 };
 use super::writer::{BlockWriter, TransferTargetFile};
-use crate::domain::Timestamp;
-use crate::domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
-use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::env::files;
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{VolumeBlock, VolumeEnd, VolumeFile, VolumeFileKind as Kind};
 
 /// Number of files that the target node of a volume transfer reports to the source node in one batch.
 const REPORT_BATCH_SIZE: usize = 1024;

@@ -6,6 +6,13 @@ use std::path::Path;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use swarm_domain::volume::copy::{
+    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
+};
+use swarm_env::SystemClock;
+use swarm_runtime::RootUserMapping;
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{VolumeEnd, VolumeFile, VolumeFileKind, VolumePass, VolumeProgress};
 use tokio::sync::mpsc;
 
 use super::blocks::{BLOCK_SIZE, BlockHasher};
@@ -14,13 +21,6 @@ use super::marker;
 use super::source::VolumeCopySource;
 use super::target::VolumeCopyTarget;
 use super::tree::{MARKER_FILE, OverwrittenPathKind, VolumeTree};
-use crate::domain::volume::copy::{
-    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
-};
-use crate::env::SystemClock;
-use crate::runtime::RootUserMapping;
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{VolumeEnd, VolumeFile, VolumeFileKind, VolumePass, VolumeProgress};
 
 fn tree(root: &Path) -> VolumeTree {
     VolumeTree { root: root.to_owned(), owner: RootUserMapping::default() }
@@ -180,7 +180,7 @@ fn a_volume_with_data_of_its_own_is_not_overwritten() {
     let action = |unmarked| marker::action(to.path(), None, unmarked).unwrap();
     assert_eq!(action(ExistingVolumeCopy::Unknown), ExistingVolumeCopyAction::Refuse);
     assert_eq!(action(ExistingVolumeCopy::Superseded), ExistingVolumeCopyAction::KeepAside);
-    let as_of = crate::domain::Timestamp(1_800_000_000_000_000_000);
+    let as_of = swarm_domain::Timestamp(1_800_000_000_000_000_000);
     let superseded =
         NonCurrentCopyMarker { kind: InactiveVolumeCopyKind::Superseded, as_of, data_set: None };
     marker::write(to.path(), superseded).unwrap();

@@ -17,10 +17,10 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use nix::sys::stat::{Mode, SFlag};
+use swarm_runtime::RootUserMapping;
+use swarm_wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 
 use super::blocks::BLOCK_SIZE;
-use crate::runtime::RootUserMapping;
-use crate::wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 
 /// Name of the marker file in a volume's root directory. The file marks the volume as a standby, incomplete or outdated
 /// copy, which no container may use.

@@ -10,11 +10,11 @@ use std::thread::{Builder, JoinHandle};
 
 use bytes::Bytes;
 use nix::fcntl::{FallocateFlags, fallocate};
+use swarm_env::files;
+use swarm_wire::node::{VolumeBlock, VolumeFile};
 
 use super::blocks::{BLOCK_SIZE, BlockHasher, Digest};
 use super::tree::{VolumeError, VolumeTree};
-use crate::env::files;
-use crate::wire::node::{VolumeBlock, VolumeFile};
 
 /// Number of blocks that are written concurrently: network disks have a high latency, but handle many requests at once.
 const BLOCK_WRITER_THREADS: usize = 8;
@@ -171,8 +171,9 @@ impl TransferTargetFile {
 
 #[cfg(test)]
 mod tests {
+    use swarm_runtime::RootUserMapping;
+
     use super::*;
-    use crate::runtime::RootUserMapping;
 
     #[test]
     fn blocks_are_written_with_direct_io_and_without() {

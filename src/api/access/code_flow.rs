@@ -7,6 +7,15 @@
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Redirect, Response};
 use http::{HeaderMap, StatusCode, header};
+use swarm_api_types::browser::cookie as request_cookie;
+use swarm_api_types::login::LoginProvider;
+use swarm_app::logins::browser::{self, SessionCredentials};
+use swarm_app::logins::code_flow::{
+    self, AuthorizationRequest, AuthorizationResponse, LOGIN_TIMEOUT,
+};
+use swarm_domain::access::PendingLogin;
+use swarm_domain::text::base64;
+use swarm_env::crypto;
 
 use super::super::context::{HandlerContext, json};
 use super::super::dashboard;
@@ -14,36 +23,24 @@ use super::super::error::Error;
 use super::super::extract::ApiRequest;
 use super::super::oidc_client::form;
 use super::login;
-use crate::api_types::browser::cookie as request_cookie;
-use crate::api_types::login::LoginProvider;
-use crate::app;
-use crate::app::logins::browser::{self, SessionCredentials};
-use crate::app::logins::code_flow::{
-    self, AuthorizationRequest, AuthorizationResponse, LOGIN_TIMEOUT,
-};
-use crate::domain::access::PendingLogin;
-use crate::domain::text::base64;
-use crate::env::crypto;
 
 const COOKIE: &str = "__Host-swarm-login";
 /// The error with which an identity provider refuses a requested scope (RFC 6749, 4.1.2.1).
 const INVALID_SCOPE: &str = "invalid_scope";
 
 /// `GET /x/v1/login`: lists the identity providers that support browser login.
-pub(in crate::api) async fn list_providers(
-    State(ctx): State<HandlerContext>,
-) -> Result<Response, Error> {
+pub(crate) async fn list_providers(State(ctx): State<HandlerContext>) -> Result<Response, Error> {
     let names = code_flow::provider_names(&ctx.app)?.into_iter();
     Ok(json(StatusCode::OK, &names.map(|name| LoginProvider { name }).collect::<Vec<_>>()))
 }
 
 /// Returns an error page with the reason why the login failed.
-fn failed(error: app::Error) -> Response {
+fn failed(error: swarm_app::Error) -> Response {
     dashboard::message(StatusCode::FORBIDDEN, "Login failed", &Error::from(error).message)
 }
 
 /// `GET /x/v1/login/{provider}`: redirects the browser to the identity provider.
-pub(in crate::api) async fn begin(
+pub(crate) async fn begin(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     headers: HeaderMap,
@@ -86,7 +83,7 @@ fn authorization_url(
 }
 
 /// `GET /x/v1/login/{provider}/done`: the callback to which the identity provider redirects the browser.
-pub(in crate::api) async fn callback(
+pub(crate) async fn callback(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     headers: HeaderMap,

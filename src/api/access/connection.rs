@@ -6,14 +6,14 @@ use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarm_app::authorization::{self, PermissionScope};
+use swarm_domain::access::{Account, Credential};
+use swarm_domain::{Labels, ServiceId, TaskId};
+use swarm_state::View;
 use tokio_util::sync::CancellationToken;
 
 use super::super::context::HandlerContext;
 use super::super::route_entry::RouteAccessRule;
-use crate::app::authorization::{self, PermissionScope};
-use crate::domain::access::{Account, Credential};
-use crate::domain::{Labels, ServiceId, TaskId};
-use crate::state::View;
 
 /// How often the accounts that have authenticated on an open API connection are checked again for changed permissions.
 const REVALIDATION_INTERVAL: Duration = Duration::from_secs(1);
@@ -22,7 +22,7 @@ const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// A TLS connection from a remote client, with the identities that have authenticated on it.
 #[derive(Debug)]
-pub(in crate::api) struct RemoteConnection {
+pub(crate) struct RemoteConnection {
     /// The client's address.
     pub(super) addr: SocketAddr,
     /// The digest of the client certificate, if the client presented one.
@@ -30,7 +30,7 @@ pub(in crate::api) struct RemoteConnection {
     /// Whether a node's reverse proxy has forwarded the connection from the dashboard's host name.
     pub(super) is_at_dashboard_host: bool,
     /// The token that closes the connection when it is cancelled, and that is cancelled when the connection ends.
-    pub(in crate::api) closed: CancellationToken,
+    pub(crate) closed: CancellationToken,
     /// The credentials used on this API connection, each with a copy of its account from the time of authentication.
     identities: Mutex<Vec<(Credential, Account)>>,
     /// The newest authorized request on this API connection. In HTTP/1.1, no earlier request can still have an open
@@ -68,7 +68,7 @@ impl InFlightAuthorizedRequest {
 }
 
 impl RemoteConnection {
-    pub(in crate::api) fn new(
+    pub(crate) fn new(
         addr: SocketAddr,
         certificate: Option<&[u8]>,
         closed: CancellationToken,
@@ -79,7 +79,7 @@ impl RemoteConnection {
     }
 
     /// Creates the connection of a client of the reverse proxy at the dashboard's host name. Its port is not known.
-    pub(in crate::api) fn at_dashboard_host(client: IpAddr, closed: CancellationToken) -> Self {
+    pub(crate) fn at_dashboard_host(client: IpAddr, closed: CancellationToken) -> Self {
         Self { is_at_dashboard_host: true, ..Self::new(SocketAddr::new(client, 0), None, closed) }
     }
 
@@ -121,7 +121,7 @@ impl RemoteConnection {
     }
 
     /// Closes the connection when it is no longer authorized; returns once it is closed.
-    pub(in crate::api) async fn watch_authorization(&self, ctx: &HandlerContext) {
+    pub(crate) async fn watch_authorization(&self, ctx: &HandlerContext) {
         let clock = &ctx.deps.env.clock;
         let began = clock.instant();
         loop {
@@ -145,7 +145,7 @@ impl RemoteConnection {
     fn is_still_authorized(&self, ctx: &HandlerContext) -> bool {
         // The lock is taken first, so that the state is not older than the one that authorized the request.
         let mut request = self.request();
-        let view = ctx.deps.store.borrow().as_ref().map(crate::raft::Store::view);
+        let view = ctx.deps.store.borrow().as_ref().map(swarm_raft::Store::view);
         let Some(view) = view else { return false };
         if self.is_at_dashboard_host && view.dashboard_host().is_none() {
             return false;

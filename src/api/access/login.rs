@@ -6,20 +6,20 @@ use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, HeaderValue, Method, StatusCode, header};
+use swarm_api_types::browser as browser_rules;
+use swarm_api_types::login::{
+    CallerResponse, ClusterPermission, ExchangedToken, LoginRequest, LoginResponse,
+};
+use swarm_app::logins::browser::{self, SESSION_TTL};
+use swarm_app::logins::exchange;
+use swarm_app::{Caller, ErrorKind};
+use swarm_domain::Timestamp;
+use swarm_domain::access::{AccessRole, AccessSpec, Credential, Permission, RoleGrant};
 
 use super::super::context::{HandlerContext, json};
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
 use super::PresentedCredential;
-use crate::api_types::browser as browser_rules;
-use crate::api_types::login::{
-    CallerResponse, ClusterPermission, ExchangedToken, LoginRequest, LoginResponse,
-};
-use crate::app::logins::browser::{self, SESSION_TTL};
-use crate::app::logins::exchange;
-use crate::app::{Caller, ErrorKind};
-use crate::domain::Timestamp;
-use crate::domain::access::{AccessRole, AccessSpec, Credential, Permission, RoleGrant};
 
 /// The session cookie's name and its `SameSite` attribute.
 pub(super) const COOKIE: (&str, &str) = ("__Host-swarm", "Strict");
@@ -48,7 +48,7 @@ pub(super) fn token(
 }
 
 /// `POST /x/v1/login`: logs a browser in with an API token and sets the session cookie.
-pub(in crate::api) async fn login(
+pub(crate) async fn login(
     State(ctx): State<HandlerContext>,
     headers: HeaderMap,
     req: ApiRequest,
@@ -69,7 +69,7 @@ pub(in crate::api) async fn login(
 }
 
 /// `POST /x/v1/token`: exchanges an OIDC identity provider's token for an API token that is valid for an hour.
-pub(in crate::api) async fn exchange(
+pub(crate) async fn exchange(
     State(ctx): State<HandlerContext>,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
@@ -83,7 +83,7 @@ pub(in crate::api) async fn exchange(
 }
 
 /// `POST /x/v1/logout`: deletes the browser's session cookie.
-pub(in crate::api) async fn logout() -> Response {
+pub(crate) async fn logout() -> Response {
     with_cookie(StatusCode::NO_CONTENT.into_response(), COOKIE, "", Duration::ZERO)
 }
 
@@ -103,7 +103,7 @@ pub(super) fn with_cookie(
 }
 
 /// `GET /x/v1/me`: returns the caller's name, role grants and cluster-wide permissions. It does not read the cluster state.
-pub(in crate::api) async fn me(headers: HeaderMap, req: ApiRequest) -> Response {
+pub(crate) async fn me(headers: HeaderMap, req: ApiRequest) -> Response {
     let caller = &req.by.caller;
     let (name, grants) = match caller {
         Caller::Account(account) => (account.name.as_str(), account.grants.clone()),

@@ -25,6 +25,20 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 
 pub(super) use connection::RemoteConnection;
 pub(super) use redaction::redacted;
+use swarm_api_types::browser::is_dashboard_route;
+use swarm_app::accounts::digest;
+use swarm_app::audit::AuditActor;
+use swarm_app::git_sources::job::GitDeployJob;
+use swarm_app::logins::{exchange, key_id};
+use swarm_app::{Caller, ReadConsistency};
+use swarm_domain::access::swarm_api::LABEL_API;
+use swarm_domain::access::{
+    AccessRole, AccessSpec, Account, AccountOrigin, AuthenticationError, Credential, KeyKind,
+    Permission, RoleGrant, is_jwt,
+};
+use swarm_domain::text::base64;
+use swarm_state::View;
+
 use relayed::ForwardedReadRequest;
 
 use super::account_exec::ExecSessionRequest;
@@ -34,19 +48,6 @@ use super::error::Error;
 use super::exec_sessions::ExecAccountAndTask;
 use super::route_entry::{RouteAccessRule, RouteTable};
 use super::stack_job_runner::StackJobCaller;
-use crate::api_types::browser::is_dashboard_route;
-use crate::app::accounts::digest;
-use crate::app::audit::AuditActor;
-use crate::app::git_sources::job::GitDeployJob;
-use crate::app::logins::{exchange, key_id};
-use crate::app::{Caller, ReadConsistency};
-use crate::domain::access::swarm_api::LABEL_API;
-use crate::domain::access::{
-    AccessRole, AccessSpec, Account, AccountOrigin, AuthenticationError, Credential, KeyKind,
-    Permission, RoleGrant, is_jwt,
-};
-use crate::domain::text::base64;
-use crate::state::View;
 
 /// The listener through which a request arrived, which determines how it is authenticated.
 #[derive(Clone, Debug)]

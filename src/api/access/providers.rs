@@ -4,21 +4,22 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use swarm_api_types::accounts::{
+    CreateIdentityProviderRequest, CreatedIdentityProvider, IdentityProviderResponse,
+    UpdateIdentityProviderRequest,
+};
+use swarm_app::accounts::{self, ProviderUpdate, access};
+use swarm_domain::access::IdentityProvider;
+use swarm_domain::secret::Sensitive;
 
 use super::super::context::{HandlerContext, json};
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
 use super::users::connection_details;
-use crate::api_types::accounts::{
-    CreateIdentityProviderRequest, CreatedIdentityProvider, IdentityProviderResponse,
-    UpdateIdentityProviderRequest,
-};
-use crate::app::accounts::{self, ProviderUpdate, access};
-use crate::domain::access::IdentityProvider;
-use crate::domain::secret::Sensitive;
+use crate::json_response::SnapshotResponse as _;
 
 /// `GET /x/v1/providers`: lists the OIDC identity providers.
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
@@ -36,7 +37,7 @@ pub(in crate::api) async fn list(
 }
 
 /// `POST /x/v1/providers`: adds an identity provider without any grants.
-pub(in crate::api) async fn create(
+pub(crate) async fn create(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
     body: Bytes,
@@ -60,7 +61,7 @@ pub(in crate::api) async fn create(
 }
 
 /// `DELETE /x/v1/providers/{name}`: removes an identity provider and invalidates its sessions.
-pub(in crate::api) async fn remove(
+pub(crate) async fn remove(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -70,7 +71,7 @@ pub(in crate::api) async fn remove(
 }
 
 /// `POST /x/v1/providers/{name}/update`: updates an identity provider and its grants.
-pub(in crate::api) async fn update(
+pub(crate) async fn update(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,

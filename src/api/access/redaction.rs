@@ -7,14 +7,14 @@ use http::header;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
+use swarm_app::authorization::{self, PermissionScope, ResourceKind};
+use swarm_domain::access::{Account, NO_LABELS, Permission};
+use swarm_domain::secret::masking::{HIDDEN, masked_label, masked_variable};
+use swarm_domain::{Labels, ServiceId};
+use swarm_state::State;
 
 use super::super::error::Error;
 use super::super::route_entry::RouteAccessRule;
-use crate::app::authorization::{self, PermissionScope, ResourceKind};
-use crate::domain::access::{Account, NO_LABELS, Permission};
-use crate::domain::secret::masking::{HIDDEN, masked_label, masked_variable};
-use crate::domain::{Labels, ServiceId};
-use crate::state::State;
 
 /// The fields of a cluster and of its spec that every account may see; the others may hold URLs with passwords.
 const PUBLIC_CLUSTER_FIELDS: [&str; 9] = [
@@ -66,7 +66,7 @@ pub(super) async fn redact_response(
 
 /// Returns a service spec, or a value that contains specs, as viewers see it. Responses that flatten or compare specs
 /// start from this, because [`redact_response`] cannot recognize the values in them.
-pub(in crate::api) fn redacted<T: Serialize + DeserializeOwned>(specs: &T) -> Result<T, Error> {
+pub(crate) fn redacted<T: Serialize + DeserializeOwned>(specs: &T) -> Result<T, Error> {
     let mut value = serde_json::json!(specs);
     hide(&mut value);
     serde_json::from_value(value).map_err(|_| Error::internal("failed to redact the response"))

@@ -3,12 +3,12 @@
 use axum::body::Body;
 use axum::response::Response;
 use http::{HeaderMap, Method, Request, StatusCode, Uri, header};
+use swarm_domain::access::Permission;
 
 use super::super::context::HandlerContext;
 use super::super::node_control::LocalNodeState;
 use super::super::route_entry::RouteAccessRule;
 use super::super::version::RequestedVersion;
-use crate::domain::access::Permission;
 
 /// A read request that a worker cannot handle itself and forwards to a manager.
 pub(super) struct ForwardedReadRequest {

@@ -6,16 +6,16 @@ use std::fmt::Write as _;
 use axum::body::Body;
 use http::Method;
 use serde_json::json;
-
-use crate::api::table;
-use crate::api::tests::TestApi;
-use crate::app::authorization::{PermissionScope, ResourceKind};
-use crate::domain::access::{AccessRole, Account, Permission, RoleGrant, STACK};
-use crate::domain::{Labels, ServiceSpec};
-use crate::state::State;
-use crate::state::fixtures::{
+use swarm_app::authorization::{PermissionScope, ResourceKind};
+use swarm_domain::access::{AccessRole, Account, Permission, RoleGrant, STACK};
+use swarm_domain::{Labels, ServiceSpec};
+use swarm_state::State;
+use swarm_state::fixtures::{
     commit, config, create, network, secret, service, small, task, task_id, version,
 };
+
+use crate::table;
+use crate::tests::TestApi;
 
 /// The middleware finds the required permission by method and path, so the router must not pass other methods to a
 /// route's handler.

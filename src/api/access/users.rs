@@ -7,26 +7,27 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use swarm_api_types::accounts::{
+    AccountKeyResponse, AccountResponse, AuthorizationResponse, CreateAccountRequest,
+    CreatedAccount, IssueKeyRequest, IssuedCredential, RemoteApiAccessDetails,
+    UpdateAccountRequest,
+};
+use swarm_app::accounts::{
+    self, AccessKeySecret, AccountUpdate, CreateKeyRequest, RemoteApiConnectionInfo, access,
+};
+use swarm_app::authorization;
+use swarm_app::dashboard_route;
+use swarm_domain::Timestamp;
+use swarm_domain::access::{AccessKey, Account};
 
 use super::super::context::{HandlerContext, json};
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
 use super::super::route_entry::{RouteAccessRule, RouteTable};
-use crate::api_types::accounts::{
-    AccountKeyResponse, AccountResponse, AuthorizationResponse, CreateAccountRequest,
-    CreatedAccount, IssueKeyRequest, IssuedCredential, RemoteApiAccessDetails,
-    UpdateAccountRequest,
-};
-use crate::app::accounts::{
-    self, AccessKeySecret, AccountUpdate, CreateKeyRequest, RemoteApiConnectionInfo, access,
-};
-use crate::app::authorization;
-use crate::app::dashboard_route;
-use crate::domain::Timestamp;
-use crate::domain::access::{AccessKey, Account};
+use crate::json_response::SnapshotResponse as _;
 
 /// `GET /x/v1/users`: lists the user accounts.
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
@@ -59,7 +60,7 @@ fn account(it: &Account, now: Timestamp, current_key: &str) -> AccountResponse {
 }
 
 /// `POST /x/v1/users`: creates an account without any permissions.
-pub(in crate::api) async fn create(
+pub(crate) async fn create(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
     body: Bytes,
@@ -71,7 +72,7 @@ pub(in crate::api) async fn create(
 }
 
 /// `DELETE /x/v1/users/{name}`: removes an account and invalidates its access keys.
-pub(in crate::api) async fn remove(
+pub(crate) async fn remove(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -81,7 +82,7 @@ pub(in crate::api) async fn remove(
 }
 
 /// `POST /x/v1/users/{name}/update`: updates an account.
-pub(in crate::api) async fn update(
+pub(crate) async fn update(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -95,7 +96,7 @@ pub(in crate::api) async fn update(
 }
 
 /// `POST /x/v1/users/{name}/keys`: creates an access key. This is the only response that contains its secret.
-pub(in crate::api) async fn create_key(
+pub(crate) async fn create_key(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -138,7 +139,7 @@ pub(super) async fn connection_details(
 }
 
 /// `DELETE /x/v1/users/{name}/keys/{key}`: revokes an access key of an account.
-pub(in crate::api) async fn remove_key(
+pub(crate) async fn remove_key(
     State(ctx): State<HandlerContext>,
     Path((name, id)): Path<(String, String)>,
     req: ApiRequest,
@@ -149,7 +150,7 @@ pub(in crate::api) async fn remove_key(
 
 /// `GET /x/v1/users/{name}/may?method=POST&route=/services/{id}/update&id=web`: checks whether an account may make a
 /// request, and names the missing permission if not.
-pub(in crate::api) async fn check_access(
+pub(crate) async fn check_access(
     State(ctx): State<HandlerContext>,
     Extension(table): Extension<RouteTable>,
     Path(name): Path<String>,

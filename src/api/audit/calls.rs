@@ -2,14 +2,14 @@
 //! of volumes, requests to engines, and reads of logs, join tokens and the unlock key.
 
 use http::{Method, Uri};
+use swarm_app::audit::AuditActor;
+use swarm_app::{lookup, slots};
+use swarm_domain::access::audit::AuditEvent;
+use swarm_domain::text::url;
+use swarm_state::View;
 
 use super::super::extract::QueryParams;
 use super::super::task_containers;
-use crate::app::audit::AuditActor;
-use crate::app::{lookup, slots};
-use crate::domain::access::audit::AuditEvent;
-use crate::domain::text::url;
-use crate::state::View;
 
 /// The path suffixes of requests that read or write inside a container, each with its audit action.
 const CONTAINER_ACCESS_ACTIONS: [(&str, &str); 5] = [
@@ -31,7 +31,7 @@ const VOLUME_DATA_ROUTES: &str = "/x/v1/volumes/{name}/";
 
 /// The parts of an API request from which its audit event is derived.
 #[derive(Clone, Debug)]
-pub(in crate::api) struct AuditedRequest {
+pub(crate) struct AuditedRequest {
     method: Method,
     /// The API route pattern that the audited request matched; "" for requests that are forwarded to the Docker Engine.
     route: &'static str,
@@ -61,7 +61,7 @@ fn container_event(view: Option<&View>, action: &str, name: &str) -> AuditEvent 
 }
 
 impl AuditedRequest {
-    pub(in crate::api) const fn new(method: Method, route: &'static str, uri: Uri) -> Self {
+    pub(crate) const fn new(method: Method, route: &'static str, uri: Uri) -> Self {
         Self { method, route, uri }
     }
 
@@ -149,7 +149,7 @@ impl AuditedRequest {
     }
 
     /// Returns the request's audit event: the last segment of its route as the action, the kind of object, and its name.
-    pub(in crate::api) fn to_event(&self) -> AuditEvent {
+    pub(crate) fn to_event(&self) -> AuditEvent {
         if self.is_engine_request() {
             let path = self.uri.path();
             let word = path.trim_start_matches('/').split('/').next().unwrap_or_default();

@@ -5,15 +5,16 @@ use std::collections::BTreeMap;
 
 use axum::extract::State;
 use axum::response::Response;
+use swarm_api_types::audit::{KeyUsageResponse, RecordedKeyUse};
+use swarm_app::accounts::access;
+use swarm_domain::Timestamp;
+use swarm_domain::access::audit::{AuditEvent, AuditRecord};
 
 use super::super::context::HandlerContext;
 use super::super::error::Error;
 use super::super::extract::ApiRequest;
 use super::search::unreadable;
-use crate::api_types::audit::{KeyUsageResponse, RecordedKeyUse};
-use crate::app::accounts::access;
-use crate::domain::Timestamp;
-use crate::domain::access::audit::{AuditEvent, AuditRecord};
+use crate::json_response::SnapshotResponse as _;
 
 /// The maximum number of audit records that one request searches.
 const MAX_SEARCHED_RECORDS: usize = 100_000;
@@ -47,7 +48,7 @@ impl KeyUsageSearch {
 }
 
 /// `GET /x/v1/audit/keys`: returns the last recorded use of the keys of all accounts.
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {

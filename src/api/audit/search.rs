@@ -5,15 +5,16 @@ use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde_json::Map;
+use swarm_api_types::audit::{AuditLogVerificationResponse, AuditRecordResponse};
+use swarm_app::accounts;
+use swarm_dispatcher::AuditVerification;
+use swarm_domain::Timestamp;
+use swarm_domain::access::audit::{AuditEvent, AuditLimits, AuditRecord};
 
 use super::super::context::HandlerContext;
 use super::super::error::Error;
 use super::super::extract::{self, ApiRequest};
-use crate::api_types::audit::{AuditLogVerificationResponse, AuditRecordResponse};
-use crate::app::accounts;
-use crate::dispatcher::AuditVerification;
-use crate::domain::Timestamp;
-use crate::domain::access::audit::{AuditEvent, AuditLimits, AuditRecord};
+use crate::json_response::SnapshotResponse as _;
 
 /// The default number of records in the response to an audit log query. A query may request up to `MAX_LIMIT`.
 const DEFAULT_LIMIT: usize = 1_000;
@@ -104,7 +105,7 @@ impl AuditFilter {
 }
 
 /// `GET /x/v1/audit`: returns the most recent audit records that match the query, in chronological order.
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
@@ -125,7 +126,7 @@ pub(super) fn unreadable(error: &std::io::Error) -> Error {
 }
 
 /// `GET /x/v1/audit/verify`: checks the integrity of each manager's copy of the audit log.
-pub(in crate::api) async fn verify(
+pub(crate) async fn verify(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
@@ -137,7 +138,7 @@ pub(in crate::api) async fn verify(
     let state = ctx.deps.control.state();
     let own_name = state.node.and_then(|node| read.view.node(node)).map(|it| it.title());
     let name = |addr| {
-        let is_it = |part: crate::domain::node::ManagerStatus| part.addr == addr;
+        let is_it = |part: swarm_domain::node::ManagerStatus| part.addr == addr;
         let node = read.view.nodes.values().find(|node| node.manager.is_some_and(is_it));
         node.map_or_else(|| addr.to_string(), |node| node.title())
     };
@@ -160,7 +161,7 @@ pub(in crate::api) async fn verify(
 }
 
 /// `GET /x/v1/audit/limits`: returns the retention limits of the audit log.
-pub(in crate::api) async fn limits(
+pub(crate) async fn limits(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
@@ -171,7 +172,7 @@ pub(in crate::api) async fn limits(
 }
 
 /// `POST /x/v1/audit/limits`: sets how long audit records are kept.
-pub(in crate::api) async fn set_limits(
+pub(crate) async fn set_limits(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
     body: Bytes,

@@ -6,27 +6,27 @@ use axum::extract::{FromRequestParts as _, Path, State};
 use axum::response::{IntoResponse as _, Response};
 use http::{Method, Request, StatusCode, header};
 use serde_json::{Value, json};
+use swarm_app::cluster_volumes;
+use swarm_domain::cluster_volume::ClusterVolume;
+use swarm_domain::cluster_volume::spec::ClusterVolumeOptions;
+use swarm_state::View;
 
 use super::convert;
-use crate::api::context::{HandlerContext, json as answer};
-use crate::api::engine::RESPONSE_BYTES_MAX;
-use crate::api::error::Error;
-use crate::api::extract::{self, ApiRequest, BODY_BYTES_MAX};
-use crate::api::filter::FilterMap;
-use crate::api::version::ApiVersion;
-use crate::api::{networks, schemas};
-use crate::app::cluster_volumes;
-use crate::domain::cluster_volume::ClusterVolume;
-use crate::domain::cluster_volume::spec::ClusterVolumeOptions;
-use crate::state::View;
+use crate::context::{HandlerContext, json as answer};
+use crate::engine::RESPONSE_BYTES_MAX;
+use crate::error::Error;
+use crate::extract::{self, ApiRequest, BODY_BYTES_MAX};
+use crate::filter::FilterMap;
+use crate::version::ApiVersion;
+use crate::{networks, schemas};
 
 /// Whether a path is `/volumes` or lies below it.
-pub(in crate::api) fn is_volume_path(path: &str) -> bool {
+pub(crate) fn is_volume_path(path: &str) -> bool {
     path == "/volumes" || path.starts_with("/volumes/")
 }
 
 /// Serves a request below `/volumes`.
-pub(in crate::api) async fn serve(
+pub(crate) async fn serve(
     ctx: HandlerContext,
     request: Request<Body>,
     version: Option<ApiVersion>,

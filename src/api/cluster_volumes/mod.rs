@@ -7,20 +7,21 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use http::StatusCode;
+use swarm_api_types::cluster_volumes::{
+    ApiClusterVolume, ApiVolumeSnapshot, ClusterVolumeDetails, ClusterVolumeUpdateRequest,
+    ClusterVolumeVersion, PublishStatus,
+};
+use swarm_app::Caller;
+use swarm_app::cluster_volumes::{self, StuckRemovalPolicy, snapshots};
+use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
+use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeOperation, SnapshotReference};
+use swarm_state::View;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
+use super::json_response::SnapshotResponse as _;
 use super::schemas;
-use crate::api_types::cluster_volumes::{
-    ApiClusterVolume, ApiVolumeSnapshot, ClusterVolumeDetails, ClusterVolumeUpdateRequest,
-    ClusterVolumeVersion, PublishStatus,
-};
-use crate::app::Caller;
-use crate::app::cluster_volumes::{self, StuckRemovalPolicy, snapshots};
-use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
-use crate::domain::cluster_volume::{ClusterVolume, ClusterVolumeOperation, SnapshotReference};
-use crate::state::View;
 
 fn convert(view: &View, caller: &Caller, volume: &ClusterVolume) -> ApiClusterVolume {
     let volume = &cluster_volumes::redacted(caller, volume);

@@ -4,15 +4,16 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use http::StatusCode;
+use swarm_app::cluster_volumes::storage_classes;
 
-use crate::api::context::HandlerContext;
-use crate::api::error::Error;
-use crate::api::extract::{self, ApiRequest};
-use crate::api::schemas;
-use crate::app::cluster_volumes::storage_classes;
+use crate::context::HandlerContext;
+use crate::error::Error;
+use crate::extract::{self, ApiRequest};
+use crate::json_response::SnapshotResponse as _;
+use crate::schemas;
 
 /// `GET /x/v1/storage-classes`: lists the storage classes.
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
@@ -21,7 +22,7 @@ pub(in crate::api) async fn list(
 }
 
 /// `POST /x/v1/storage-classes`: defines or replaces a storage class.
-pub(in crate::api) async fn set(
+pub(crate) async fn set(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
     body: Bytes,
@@ -32,7 +33,7 @@ pub(in crate::api) async fn set(
 }
 
 /// `DELETE /x/v1/storage-classes/{name}`: removes a storage class.
-pub(in crate::api) async fn remove(
+pub(crate) async fn remove(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,

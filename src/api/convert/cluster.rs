@@ -1,17 +1,17 @@
 //! The cluster as Docker's JSON.
 
 use serde_json::{Map, Value, json};
+use swarm_domain::Cluster;
+use swarm_domain::cluster::RAFT_DEFAULTS;
+use swarm_domain::text::base64;
+use swarm_domain::text::hex;
+use swarm_env::crypto;
 
 use super::{common_members, put, spec_value, value};
-use crate::api::schemas;
-use crate::domain::Cluster;
-use crate::domain::cluster::RAFT_DEFAULTS;
-use crate::domain::text::base64;
-use crate::domain::text::hex;
-use crate::env::crypto;
+use crate::schemas;
 
 /// The cluster as `GET /info` shows it; `GET /swarm` adds the join tokens.
-pub(in crate::api) fn cluster(cluster: &Cluster) -> Value {
+pub(crate) fn cluster(cluster: &Cluster) -> Value {
     let mut members =
         common_members(cluster.id.to_string(), &cluster.meta, cluster.meta.spec_revision);
     put(&mut members, "Spec", spec(cluster));
@@ -58,7 +58,7 @@ fn spec(cluster: &Cluster) -> Value {
 
 /// Builds Docker's `TLSInfo` object: the trusted root certificates, if they are known, and the subject and public key of
 /// the issuing CA as base64-encoded DER.
-pub(in crate::api) fn tls_info(roots_pem: Option<&str>, issuer_pem: &str) -> Value {
+pub(crate) fn tls_info(roots_pem: Option<&str>, issuer_pem: &str) -> Value {
     let mut members = Map::new();
     if let Some(roots) = roots_pem {
         put(&mut members, "TrustRoot", Value::from(roots));

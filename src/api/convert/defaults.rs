@@ -25,7 +25,7 @@ pub(super) fn fill_in_service(spec: &mut Value) {
 }
 
 /// Adds the defaults for `insertDefaults=true` to a service: every default that applies where the user set nothing.
-pub(in crate::api) fn insert_defaults(shown: &mut Value) {
+pub(crate) fn insert_defaults(shown: &mut Value) {
     let Some(spec) = shown.get_mut("Spec") else { return };
     let policy = json!({
         "Parallelism": 1, "FailureAction": "pause", "Monitor": 5_000_000_000u64,
@@ -71,11 +71,12 @@ fn merge_fields(into: &mut Map<String, Value>, defaults: Map<String, Value>) {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::ServiceSpec;
+    use swarm_domain::service::TaskTemplate;
+    use swarm_domain::service::versions::{TaskSpecDifference, is_one_version};
+
     use super::super::service::spec_json;
     use super::*;
-    use crate::domain::ServiceSpec;
-    use crate::domain::service::TaskTemplate;
-    use crate::domain::service::versions::{TaskSpecDifference, is_one_version};
 
     fn read(spec: &Value) -> ServiceSpec {
         serde_json::from_value(spec.clone()).unwrap()

@@ -4,34 +4,33 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use serde_json::json;
-
-use crate::app::Caller;
-use crate::domain::Timestamp;
-use crate::domain::node::Description;
-use crate::domain::task::eviction::EvictionReason;
-use crate::domain::{Labels, Network, Node, Service};
-use crate::state::{Event, EventKind, Object, State};
+use swarm_app::Caller;
+use swarm_domain::Timestamp;
+use swarm_domain::node::Description;
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::{Labels, Network, Node, Service};
+use swarm_state::{Event, EventKind, Object, State};
 
 /// A cluster event in Docker's format.
 #[derive(Clone, Debug, PartialEq)]
-pub(in crate::api) struct ApiEventMessage {
-    pub(in crate::api) kind: &'static str,
-    pub(in crate::api) action: &'static str,
-    pub(in crate::api) id: String,
-    pub(in crate::api) attributes: BTreeMap<String, String>,
-    pub(in crate::api) at: Timestamp,
+pub(crate) struct ApiEventMessage {
+    pub(crate) kind: &'static str,
+    pub(crate) action: &'static str,
+    pub(crate) id: String,
+    pub(crate) attributes: BTreeMap<String, String>,
+    pub(crate) at: Timestamp,
     /// The labels that the event's object had, which decide who may see the event. They are not sent.
-    pub(in crate::api) labels: Labels,
+    pub(crate) labels: Labels,
 }
 
 impl ApiEventMessage {
     /// Whether a caller may see the event. Every account may read the nodes.
-    pub(in crate::api) fn is_visible_to(&self, caller: &Caller) -> bool {
+    pub(crate) fn is_visible_to(&self, caller: &Caller) -> bool {
         self.kind == "node" || caller.sees(&self.labels)
     }
 
     /// Encodes the event as one line of the event stream.
-    pub(in crate::api) fn line(&self) -> Bytes {
+    pub(crate) fn line(&self) -> Bytes {
         let value = json!({
             "Type": self.kind,
             "Action": self.action,
@@ -61,7 +60,7 @@ fn object_labels(object: &Object, state: &State, earlier: &State) -> Option<Labe
 
 /// Converts a change of the cluster state to the event that Docker would send; `None` where Docker sends none. `earlier`
 /// is a snapshot of the cluster state from before the change.
-pub(in crate::api) fn docker_event(
+pub(crate) fn docker_event(
     event: &Event,
     state: &State,
     earlier: &State,
@@ -73,7 +72,7 @@ pub(in crate::api) fn docker_event(
 
 /// Returns the `evict` events for the tasks that a batch of state changes evicts. There is one event per combination of
 /// service, node and reason, so that the loss of a node with many tasks does not flood the event stream.
-pub(in crate::api) fn eviction_events(batch: &[Event], state: &State) -> Vec<ApiEventMessage> {
+pub(crate) fn eviction_events(batch: &[Event], state: &State) -> Vec<ApiEventMessage> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for event in batch {
         if let (Object::Task(task), Some(Object::Task(before))) = (&event.object, &event.before)
@@ -181,7 +180,7 @@ fn service_event(event: &Event, service: &Service, state: &State) -> Option<ApiE
     };
     if let Some(before) = before.filter(|_| action == "update") {
         let (old, new) = (state.current_spec(before), state.current_spec(service));
-        let image = |spec: &std::sync::Arc<crate::domain::ServiceSpec>| {
+        let image = |spec: &std::sync::Arc<swarm_domain::ServiceSpec>| {
             spec.task_template.container_spec.image.clone()
         };
         if old.is_some() && new.is_some() {

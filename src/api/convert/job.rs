@@ -1,12 +1,12 @@
 //! The parts of a service's JSON that describe the runs of a job.
 
 use serde_json::{Map, Value, json};
+use swarm_domain::service::UpdateState;
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::{Service, ServiceSpec, Timestamp};
+use swarm_state::State;
 
 use super::put;
-use crate::domain::service::UpdateState;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::{Service, ServiceSpec, Timestamp};
-use crate::state::State;
 
 /// Adds the current run of a job to a service's JSON, and the schedule status of a cron job.
 pub(super) fn put_job_status(
@@ -43,7 +43,7 @@ fn schedule_status(service: &Service, spec: &ServiceSpec, zones: &TimeZoneDataba
 /// Adds an `UpdateStatus` to a cron job's JSON so that the Docker CLI does not block. Unless that status is `completed`
 /// or `paused`, the CLI waits for all tasks of a job to complete, which may be hours away. The status is omitted during a
 /// job run that the latest service update has triggered, so that `docker service update --force` does wait for that run.
-pub(in crate::api) fn show_cron_job_update(shown: &mut Value, state: &State, service: &Service) {
+pub(crate) fn show_cron_job_update(shown: &mut Value, state: &State, service: &Service) {
     let spec = state.current_spec(service).filter(|it| service.is_cron_job(it, state.format()));
     let Some(job) = spec.and(service.job) else { return };
     let status =

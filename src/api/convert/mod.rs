@@ -24,9 +24,9 @@ pub(super) use task::{add_eviction, add_restart_info, task, task_error, task_nam
 
 use serde::Serialize;
 use serde_json::{Map, Value, json};
+use swarm_domain::{Meta, Revision};
 
 use super::member_names::{self, Schema};
-use crate::domain::{Meta, Revision};
 
 /// Serializes a domain value; no domain type can fail to serialize.
 fn value(of: &impl Serialize) -> Value {

@@ -4,16 +4,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
+use swarm_app::network_request::VNI;
+use swarm_domain::network::mac_of;
+use swarm_domain::task::TaskAddress;
+use swarm_domain::{Network, NodeId, Service, TaskState};
+use swarm_state::State;
 
 use super::{task_name, value};
-use crate::app::network_request::VNI;
-use crate::domain::network::mac_of;
-use crate::domain::task::TaskAddress;
-use crate::domain::{Network, NodeId, Service, TaskState};
-use crate::state::State;
 
 /// A cluster network as `GET /networks` shows it.
-pub(in crate::api) fn network(network: &Network) -> Value {
+pub(crate) fn network(network: &Network) -> Value {
     json!({
         "Name": network.name,
         "Id": network.id.to_string(),
@@ -99,7 +99,7 @@ fn options(network: &Network) -> Value {
 
 /// Adds to a network's JSON the fields that only `GET /networks/{id}` returns: the network's tasks that run on this node,
 /// and the nodes that take part in the network.
-pub(in crate::api) fn network_members(
+pub(crate) fn network_members(
     state: &State,
     network: &Network,
     here: Option<NodeId>,
@@ -133,7 +133,7 @@ pub(in crate::api) fn network_members(
 
 /// Returns the `Services` field that `GET /networks/{id}?verbose=true` adds: the services of a network with their virtual
 /// IPs, ports and tasks.
-pub(in crate::api) fn network_services(state: &State, network: &Network) -> Value {
+pub(crate) fn network_services(state: &State, network: &Network) -> Value {
     let is_attached = |service: &&Arc<Service>| {
         let spec = state.current_spec(service);
         !service.removing && spec.is_some_and(|it| state.networks_of(it).contains(&network.id))
@@ -169,7 +169,7 @@ pub(in crate::api) fn network_services(state: &State, network: &Network) -> Valu
 
 /// Returns the JSON of a predefined Docker Engine network that services may use, in the form that clients expect when
 /// they look it up with `scope=swarm`.
-pub(in crate::api) fn predefined(name: &str, driver: &str) -> Value {
+pub(crate) fn predefined(name: &str, driver: &str) -> Value {
     json!({
         "Name": name,
         "Id": name,
@@ -190,7 +190,7 @@ pub(in crate::api) fn predefined(name: &str, driver: &str) -> Value {
 }
 
 /// A task's attachment to a network (`NetworksAttachments`); `None` when the network is gone.
-pub(in crate::api) fn network_attachment(state: &State, address: &TaskAddress) -> Option<Value> {
+pub(crate) fn network_attachment(state: &State, address: &TaskAddress) -> Option<Value> {
     let network = state.networks.get(&address.network)?;
     let mut spec = json!({
         "Name": network.name,

@@ -4,18 +4,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
+use swarm_domain::node::device::HeldDevice;
+use swarm_domain::node::{Description, Membership, Reachability};
+use swarm_domain::{Cluster, Node, NodeId};
+use swarm_raft::Leadership;
+use swarm_state::State;
 
 use super::{common_members, put, spec_value, tls_info, value};
-use crate::api::schemas;
-use crate::domain::node::device::HeldDevice;
-use crate::domain::node::{Description, Membership, Reachability};
-use crate::domain::{Cluster, Node, NodeId};
-use crate::raft::Leadership;
-use crate::state::State;
+use crate::schemas;
 
 /// Converts nodes to Docker's JSON, using the cluster data that all nodes in a response share.
 #[derive(Debug)]
-pub(in crate::api) struct NodeConverter {
+pub(crate) struct NodeConverter {
     leadership: Leadership,
     trust: u64,
     tls_info: Option<Value>,
@@ -27,7 +27,7 @@ pub(in crate::api) struct NodeConverter {
 }
 
 impl NodeConverter {
-    pub(in crate::api) fn new(state: &State, leadership: Leadership) -> Self {
+    pub(crate) fn new(state: &State, leadership: Leadership) -> Self {
         let cluster = state.cluster.as_ref();
         let now = |it: &Arc<Cluster>| tls_info(Some(&it.roots_pem()), &it.issuer().root_pem);
         // During a rotation such nodes trust the old root only. After it, they also trust a root
@@ -47,7 +47,7 @@ impl NodeConverter {
     }
 
     /// A node as `GET /nodes/{id}` shows it.
-    pub(in crate::api) fn node(&self, node: &Node) -> Value {
+    pub(crate) fn node(&self, node: &Node) -> Value {
         let mut members = common_members(node.id.to_string(), &node.meta, node.meta.spec_revision);
         put(&mut members, "Spec", spec_value(&node.spec, schemas::NODE));
         let described = node.description.as_ref().map(Description::for_clients);

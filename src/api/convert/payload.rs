@@ -1,14 +1,14 @@
 //! Secrets and configs as Docker's JSON.
 
 use serde_json::Value;
+use swarm_domain::text::base64;
+use swarm_domain::{Config, Secret};
 
 use super::{common_members, put, spec_value};
-use crate::api::schemas;
-use crate::domain::text::base64;
-use crate::domain::{Config, Secret};
+use crate::schemas;
 
 /// A secret as `GET /secrets/{id}` shows it: never its data.
-pub(in crate::api) fn secret(secret: &Secret) -> Value {
+pub(crate) fn secret(secret: &Secret) -> Value {
     let mut members =
         common_members(secret.id.to_string(), &secret.meta, secret.meta.spec_revision);
     put(&mut members, "Spec", spec_value(&secret.spec, schemas::PAYLOAD));
@@ -16,7 +16,7 @@ pub(in crate::api) fn secret(secret: &Secret) -> Value {
 }
 
 /// A config as `GET /configs/{id}` shows it, with its data.
-pub(in crate::api) fn config(config: &Config) -> Value {
+pub(crate) fn config(config: &Config) -> Value {
     let mut members =
         common_members(config.id.to_string(), &config.meta, config.meta.spec_revision);
     let mut spec = spec_value(&config.spec, schemas::PAYLOAD);

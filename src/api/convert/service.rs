@@ -3,21 +3,20 @@
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
+use swarm_api_types::status::RouteFailure;
+use swarm_app::services::CreatedService;
+use swarm_domain::service::autoscale::AutoscaleState;
+use swarm_domain::service::instance::ExternalInstance;
+use swarm_domain::service::policy::UpdatePolicy;
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
+use swarm_domain::task::TaskAddress;
+use swarm_domain::{TaskState, Timestamp};
+use swarm_state::State;
 
 use super::network::addresses;
 use super::{common_members, defaults, job, put, spec_value, value};
-use crate::api::schemas;
-use crate::api_types::status::RouteFailure;
-use crate::app::services::CreatedService;
-use crate::domain::service::autoscale::AutoscaleState;
-use crate::domain::service::instance::ExternalInstance;
-use crate::domain::service::policy::UpdatePolicy;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
-use crate::domain::task::TaskAddress;
-use crate::domain::{TaskState, Timestamp};
-use crate::health;
-use crate::state::State;
+use crate::schemas;
 
 /// How long a rollback is shown as started, even if it has already completed.
 const MIN_ROLLBACK_DISPLAY_TIME: Duration = Duration::from_secs(2);
@@ -37,7 +36,7 @@ fn put_autoscaling(members: &mut Map<String, Value>, state: &State, service: &Se
 
 /// Adds to a service's JSON the reason why its running tasks cannot serve requests from the reverse proxy.
 fn put_route_failure(members: &mut Map<String, Value>, state: &State, service: &Service) {
-    if let Some(failing) = health::backends::FailingBackends::of(state, service) {
+    if let Some(failing) = swarm_health::backends::FailingBackends::of(state, service) {
         let failure = RouteFailure {
             message: failing.message(),
             is_misconfigured: failing.is_misconfigured(),
@@ -47,10 +46,10 @@ fn put_route_failure(members: &mut Map<String, Value>, state: &State, service: &
 }
 
 /// A service as `GET /services/{id}` shows it.
-pub(in crate::api) fn service(
+pub(crate) fn service(
     state: &State,
     service: &Service,
-    route_conflicts: &health::RouteConflictWarnings<'_>,
+    route_conflicts: &swarm_health::RouteConflictWarnings<'_>,
     zones: &TimeZoneDatabase,
 ) -> Value {
     let mut members =
@@ -64,7 +63,7 @@ pub(in crate::api) fn service(
     }
     put_autoscaling(&mut members, state, service);
     put_route_failure(&mut members, state, service);
-    if health::newer_images(state, service).next().is_some() {
+    if swarm_health::newer_images(state, service).next().is_some() {
         put(&mut members, "NewerImage", true.into());
     }
     let admin_rules = state.admin_rules_of(service);
@@ -75,7 +74,7 @@ pub(in crate::api) fn service(
         put(&mut members, "DataNodes", nodes.iter().map(ToString::to_string).collect());
     }
     let warnings = state.current_spec(service).map(|spec| {
-        let mut warnings = health::image_volume_warnings(state, spec);
+        let mut warnings = swarm_health::image_volume_warnings(state, spec);
         warnings.extend(spec.label_warnings());
         warnings.extend(route_conflicts.of(spec));
         warnings
@@ -125,7 +124,7 @@ fn virtual_ip(state: &State, it: &TaskAddress) -> Vec<Value> {
 }
 
 /// A service's spec with Docker's defaults, and without registry credentials, which are never shown.
-pub(in crate::api) fn spec_json(spec: &ServiceSpec) -> Value {
+pub(crate) fn spec_json(spec: &ServiceSpec) -> Value {
     let mut shown = common_spec_json(spec);
     defaults::fill_in_service(&mut shown);
     shown
@@ -165,7 +164,7 @@ fn update_status(update: &UpdateStatus) -> Value {
 /// Shows a service's rollback as started during its first seconds, even if it has completed. A rollback completes at once
 /// if the old tasks still run. The Docker CLI, which polls five times a second, reports a rollback only if it sees the
 /// started state.
-pub(in crate::api) fn show_new_rollback(shown: &mut Value, service: &Service, now: Timestamp) {
+pub(crate) fn show_new_rollback(shown: &mut Value, service: &Service, now: Timestamp) {
     let Some(update) = &service.update else { return };
     let is_new = now < update.started_at.after(MIN_ROLLBACK_DISPLAY_TIME);
     if update.state == UpdateState::RollbackCompleted && is_new {
@@ -184,7 +183,7 @@ pub(in crate::api) fn show_new_rollback(shown: &mut Value, service: &Service, no
 /// Docker's rules, not those of `domain::progress`. For a job, the desired number is the number of tasks that may run
 /// concurrently, and only the current run counts. A task that is shutting down does not count, though its container may
 /// still run.
-pub(in crate::api) fn service_status(state: &State, service: &Service) -> Value {
+pub(crate) fn service_status(state: &State, service: &Service) -> Value {
     let (mut running, mut wanted, mut completed) = (0u64, 0u64, 0u64);
     for task in state.tasks_of(service.id).filter(|task| service.is_in_current_run(task)) {
         let is_done = service.job.is_some() && task.status.state == TaskState::Complete;
@@ -214,7 +213,7 @@ fn count(length: usize) -> u64 {
 }
 
 /// Returns the response body for a created service.
-pub(in crate::api) fn created_service(created: CreatedService) -> Value {
+pub(crate) fn created_service(created: CreatedService) -> Value {
     let mut made = json!({ "ID": created.id.to_string() });
     if !created.warnings.is_empty() {
         made["Warnings"] = created.warnings.into();

@@ -1,18 +1,18 @@
 //! Tasks as Docker's JSON.
 
 use serde_json::{Map, Value, json};
+use swarm_app::Caller;
+use swarm_domain::container::resources::GenericResource;
+use swarm_domain::node::device::granted_generic_resources;
+use swarm_domain::task::{ContainerStatus, CrashLoopState, Slot};
+use swarm_domain::{Service, Task, TaskState, Timestamp};
+use swarm_state::State;
 
 use super::service::task_spec_json;
 use super::{common_members, network_attachment, put, value};
-use crate::app::Caller;
-use crate::domain::container::resources::GenericResource;
-use crate::domain::node::device::granted_generic_resources;
-use crate::domain::task::{ContainerStatus, CrashLoopState, Slot};
-use crate::domain::{Service, Task, TaskState, Timestamp};
-use crate::state::State;
 
 /// A task as `GET /tasks/{id}` shows it.
-pub(in crate::api) fn task(state: &State, task: &Task, now: Timestamp) -> Value {
+pub(crate) fn task(state: &State, task: &Task, now: Timestamp) -> Value {
     let mut members = common_members(task.id.to_string(), &task.meta, task.meta.revision);
     put(&mut members, "Labels", json!({}));
     let template = state.spec(task.service, task.spec).map(|it| task_spec_json(&it.spec));
@@ -64,12 +64,7 @@ fn generic_resources(state: &State, task: &Task) -> Option<Vec<GenericResource>>
 
 /// Adds restart information to the error text in a task's JSON: when the next attempt is due, and how often the task's
 /// container has exited recently.
-pub(in crate::api) fn add_restart_info(
-    shown: &mut Value,
-    state: &State,
-    task: &Task,
-    now: Timestamp,
-) {
+pub(crate) fn add_restart_info(shown: &mut Value, state: &State, task: &Task, now: Timestamp) {
     let delay = task.not_before.since(now).as_secs();
     let is_over = task.status.state.is_terminal();
     let waits = delay > 0 && (task.status.state < TaskState::Starting || is_over);
@@ -94,7 +89,7 @@ pub(in crate::api) fn add_restart_info(
 
 /// Adds the reason why a task was evicted to the task's JSON: as an identifier in the `Eviction` field, and as a readable
 /// description in front of the error text.
-pub(in crate::api) fn add_eviction(shown: &mut Value, state: &State, task: &Task, caller: &Caller) {
+pub(crate) fn add_eviction(shown: &mut Value, state: &State, task: &Task, caller: &Caller) {
     let Some(reason) = task.eviction else { return };
     let Some(Value::Object(status)) = shown.get_mut("Status") else { return };
     let mut text = format!("evicted: {}", state.describe_eviction(reason, |it| caller.sees(it)));
@@ -107,7 +102,7 @@ pub(in crate::api) fn add_eviction(shown: &mut Value, state: &State, task: &Task
 
 /// Returns the desired state of a task as Docker shows it. For a job's tasks, Docker shows `complete` instead of
 /// `running`.
-pub(in crate::api) fn desired(state: &State, task: &Task) -> TaskState {
+pub(crate) fn desired(state: &State, task: &Task) -> TaskState {
     let is_job = state.service(task.service).is_some_and(|service| service.job.is_some());
     let is_done = task.status.state == TaskState::Complete && task.desired == TaskState::Shutdown;
     if is_job && (task.desired == TaskState::Running || is_done) {
@@ -137,7 +132,7 @@ fn status(state: &State, task: &Task, now: Timestamp) -> Value {
 }
 
 /// Returns the error of a task, or the reason why the task waits or was stopped; empty if there is none.
-pub(in crate::api) fn task_error(state: &State, task: &Task, now: Timestamp) -> String {
+pub(crate) fn task_error(state: &State, task: &Task, now: Timestamp) -> String {
     let status = &task.status;
     let error = match state.data_away(task) {
         Some((claim, away)) => away.text(&claim.host, Some(now)),
@@ -192,7 +187,7 @@ fn container_status(container: &ContainerStatus) -> Value {
 }
 
 /// The name of a task's container: `web.1.<task id>`, `web.<node id>.<task id>`.
-pub(in crate::api) fn task_name(state: &State, task: &Task) -> String {
+pub(crate) fn task_name(state: &State, task: &Task) -> String {
     let service = state.service(task.service);
     service.map_or_else(|| task.name(&task.service.to_string()), |it| task.name(&it.name))
 }

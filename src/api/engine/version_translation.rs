@@ -10,15 +10,15 @@ use axum::body::{Body, Bytes};
 use axum::response::Response;
 use http::{Method, Request, StatusCode, header, request};
 use serde_json::{Map, Value, json};
+use swarm_domain::Labels;
+use swarm_domain::text::url::escape;
 
 use super::{LocalEngineClient, RESPONSE_BYTES_MAX};
-use crate::api::error::Error;
-use crate::api::extract::{BODY_BYTES_MAX, QueryParams};
-use crate::api::filter::FilterMap;
-use crate::api::json_response;
-use crate::api::version::ApiVersion;
-use crate::domain::Labels;
-use crate::domain::text::url::escape;
+use crate::error::Error;
+use crate::extract::{BODY_BYTES_MAX, QueryParams};
+use crate::filter::FilterMap;
+use crate::json_response;
+use crate::version::ApiVersion;
 
 /// Docker Engine API version 1.42. From this version on, pruning keeps named volumes, and stop and restart accept a
 /// signal.

@@ -14,17 +14,18 @@ use axum::response::Response;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::BodyExt as _;
 use serde_json::Value;
+use swarm_app::Caller;
+use swarm_domain::NodeId;
+use swarm_domain::access::AccountOrigin;
+use swarm_domain::node::builder::BuildNetwork;
+use swarm_domain::text::url;
+use swarm_state::BuilderNode;
 use tokio::sync::oneshot;
 
 use self::build_log::BuildLog;
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::{ApiRequest, QueryParams};
-use crate::app::Caller;
-use crate::domain::NodeId;
-use crate::domain::access::AccountOrigin;
-use crate::domain::text::url;
-use crate::state::{BuildNetwork, BuilderNode};
 
 /// The time after which a build is cancelled. The export of its image gets the same time again.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(20 * 60);
@@ -121,7 +122,7 @@ async fn run_build(
 /// Returns when the stack's git source no longer has the deployment that is running now.
 async fn wait_for_cancellation(ctx: &HandlerContext, stack: &str) {
     let Ok(store) = ctx.store() else { return };
-    let running = |view: &crate::state::View| view.git_source(stack)?.status.running.clone();
+    let running = |view: &swarm_state::View| view.git_source(stack)?.status.running.clone();
     let (first, mut leadership) = (running(&store.view()), store.leadership());
     let mut views = store.watch();
     tokio::select! {

@@ -6,12 +6,12 @@
 use std::net::SocketAddrV4;
 
 use serde_json::{Map, Value};
+use swarm_domain::Labels;
+use swarm_domain::container::Healthcheck;
+use swarm_domain::service::instance::{ExternalInstanceIdAndUrl, Registration};
 
-use crate::api::error::Error;
-use crate::api::{extract, schemas};
-use crate::domain::Labels;
-use crate::domain::container::Healthcheck;
-use crate::domain::service::instance::{ExternalInstanceIdAndUrl, Registration};
+use crate::error::Error;
+use crate::{extract, schemas};
 
 /// The maximum length, in bytes, of the ID or URL with which an instance of an external service is registered.
 const MAX_ALIAS_BYTES: usize = 255;

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use swarm_api_types::logs::{LogEvent, LogLineMessage};
+use swarm_domain::{TaskId, Timestamp};
+
 use super::super::log_source::LogItem;
 use super::request::SCAN_LIMIT_LINES;
-use crate::api_types::logs::{LogEvent, LogLineMessage};
-use crate::domain::{TaskId, Timestamp};
 
 /// The maximum size of the texts in a backlog. Beyond it, the oldest lines are left out as if `tail` were smaller.
 const MAX_BACKLOG_BYTES: usize = 8 << 20;

@@ -17,6 +17,9 @@ use futures::StreamExt as _;
 use futures::stream::SelectAll;
 use http::header;
 use serde_json::json;
+use swarm_api_types::logs::LogEvent;
+use swarm_domain::TaskId;
+use swarm_state::View;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -28,9 +31,6 @@ use super::error::Error;
 use super::extract::ApiRequest;
 use super::log_selection;
 use super::log_source::{LogItem, ServiceLogOptions};
-use crate::api_types::logs::LogEvent;
-use crate::domain::TaskId;
-use crate::state::View;
 
 /// How long new lines are collected before they are sorted and sent.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);

@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use swarm_app::Caller;
+use swarm_domain::task::log_filter::LogFilter;
+use swarm_domain::text::pattern::SearchPattern;
+use swarm_domain::{ServiceId, Task, TaskId, Timestamp};
+use swarm_state::State;
+
 use super::super::error::Error;
 use super::super::events::timestamp;
 use super::super::extract::QueryParams;
 use super::super::log_source::{LogStream, ServiceLogOptions};
 use super::super::lookup;
-use crate::app::Caller;
-use crate::domain::task::log_filter::LogFilter;
-use crate::domain::text::pattern::SearchPattern;
-use crate::domain::{ServiceId, Task, TaskId, Timestamp};
-use crate::state::State;
 
 /// The number of lines in the backlog of a request without `tail`.
 const DEFAULT_TAIL: u64 = 1_000;

@@ -3,15 +3,16 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_api_types::logs::{LogEvent, LogLineMessage, OutputStreamName};
+use swarm_app::Caller;
+use swarm_domain::node::Reachability;
+use swarm_domain::task::Slot;
+use swarm_domain::task::log_filter::ENGINE_LINE_PART_BYTES;
+use swarm_domain::{NodeId, ServiceId, Task, TaskId, Timestamp};
+use swarm_state::State;
+
 use super::super::log_source::{LogItem, LogStream};
 use super::request::LogTarget;
-use crate::api_types::logs::{LogEvent, LogLineMessage, OutputStreamName};
-use crate::app::Caller;
-use crate::domain::node::Reachability;
-use crate::domain::task::Slot;
-use crate::domain::task::log_filter::ENGINE_LINE_PART_BYTES;
-use crate::domain::{NodeId, ServiceId, Task, TaskId, Timestamp};
-use crate::state::State;
 
 /// The maximum number of tasks whose logs one stream reads at a time. Running and newer tasks are preferred.
 const MAX_TASKS: usize = 256;

@@ -4,23 +4,24 @@ use std::collections::BTreeMap;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
-
-use crate::api::alarms::{self, AlarmCheckResult};
-use crate::api::context::{HandlerContext, RequestStateSnapshot};
-use crate::api::error::Error;
-use crate::api::extract::ApiRequest;
-use crate::api::status;
-use crate::api_types::nodes::{
+use swarm_api_types::nodes::{
     CpuAndMemoryAmounts, NodeDetailsResponse, NodeFileSystemSpace, NodeSummary,
 };
-use crate::app::nodes::NodeSpecPatch;
-use crate::app::{Caller, lookup};
-use crate::domain::node::usage::{Disk, NodeUsage, UsageQuery, UsageReportKind};
-use crate::domain::{Node, NodeId, TaskState};
-use crate::health::raised_alarms_of_node;
+use swarm_app::nodes::NodeSpecPatch;
+use swarm_app::{Caller, lookup};
+use swarm_domain::node::usage::{Disk, NodeUsage, UsageQuery, UsageReportKind};
+use swarm_domain::{Node, NodeId, TaskState};
+use swarm_health::raised_alarms_of_node;
+
+use crate::alarms::{self, AlarmCheckResult};
+use crate::context::{HandlerContext, RequestStateSnapshot};
+use crate::error::Error;
+use crate::extract::ApiRequest;
+use crate::json_response::SnapshotResponse as _;
+use crate::status;
 
 /// `GET /x/v1/nodes`: lists all nodes.
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
@@ -31,7 +32,7 @@ pub(in crate::api) async fn list(
 }
 
 /// `GET /x/v1/nodes/{id}`: shows one node, and which of its settings the caller may change.
-pub(in crate::api) async fn details(
+pub(crate) async fn details(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,

@@ -4,22 +4,23 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
-
-use crate::api::context::{HandlerContext, json};
-use crate::api::error::Error;
-use crate::api::extract::{self, ApiRequest};
-use crate::api::schemas;
-use crate::api_types::nodes::{
+use swarm_api_types::nodes::{
     NodeDrainProgressResponse, NodeUpdatePlanResponse, NodeUpdateRequest, TaskRelocationRow,
 };
-use crate::app::nodes::{self, NodeSpecPatch};
-use crate::app::{Caller, lookup};
-use crate::domain::task::Slot;
-use crate::state::View;
-use crate::state::drain::TaskRelocation;
+use swarm_app::nodes::{self, NodeSpecPatch};
+use swarm_app::{Caller, lookup};
+use swarm_domain::task::Slot;
+use swarm_state::View;
+use swarm_state::drain::TaskRelocation;
+
+use crate::context::{HandlerContext, json};
+use crate::error::Error;
+use crate::extract::{self, ApiRequest};
+use crate::json_response::SnapshotResponse as _;
+use crate::schemas;
 
 /// `POST /x/v1/nodes/{id}/update`: changes the availability and the labels of a node.
-pub(in crate::api) async fn update(
+pub(crate) async fn update(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -30,7 +31,7 @@ pub(in crate::api) async fn update(
 }
 
 /// `GET /x/v1/nodes/{id}/plan?update=JSON`: predicts what an update of a node would do to tasks.
-pub(in crate::api) async fn plan(
+pub(crate) async fn plan(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -47,7 +48,7 @@ pub(in crate::api) async fn plan(
 }
 
 /// `GET /x/v1/nodes/{id}/drain`: shows the tasks for which the drain of a node waits.
-pub(in crate::api) async fn drain_progress(
+pub(crate) async fn drain_progress(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,

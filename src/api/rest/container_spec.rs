@@ -4,10 +4,10 @@
 //! defaults and errors.
 
 use serde_json::{Value, json};
+use swarm_domain::ServiceSpec;
 
-use crate::api::error::Error;
-use crate::api::{extract, schemas, service_spec};
-use crate::domain::ServiceSpec;
+use crate::error::Error;
+use crate::{extract, schemas, service_spec};
 
 /// The body of `POST /api/containers`, checked for unknown JSON fields and rearranged into the structure of a service
 /// spec.

@@ -8,22 +8,23 @@ use axum::response::Response;
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use swarm_app::admit::set_registry_auth;
+use swarm_app::slots::{self, PauseState, find};
+use swarm_app::{scaling, services};
+use swarm_domain::{Task, TaskState};
+use swarm_health::name_of;
+use swarm_state::State as Replicated;
 
 use super::container_spec::CreateContainerBody;
 use super::{empty_ok, example};
-use crate::api::context::{HandlerContext, json};
-use crate::api::error::Error;
-use crate::api::extract::{self, ApiRequest};
-use crate::api::{convert, schemas};
-use crate::app::admit::set_registry_auth;
-use crate::app::slots::{self, PauseState, find};
-use crate::app::{scaling, services};
-use crate::domain::{Task, TaskState};
-use crate::health::name_of;
-use crate::state::State as Replicated;
+use crate::context::{HandlerContext, json};
+use crate::error::Error;
+use crate::extract::{self, ApiRequest};
+use crate::json_response::SnapshotResponse as _;
+use crate::{convert, schemas};
 
 /// `GET /api/containers`: lists the containers of services, that is, the cluster's tasks.
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
@@ -45,7 +46,7 @@ fn tasks(state: &Replicated) -> impl Iterator<Item = &Arc<Task>> {
 }
 
 /// `GET /api/containers/{id}`: returns the task that a container reference names.
-pub(in crate::api) async fn inspect(
+pub(crate) async fn inspect(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -60,7 +61,7 @@ pub(in crate::api) async fn inspect(
 
 /// `POST /api/containers`: creates a service. The request body has the fields of a container spec and a few fields of a
 /// service spec.
-pub(in crate::api) async fn create(
+pub(crate) async fn create(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
     body: Bytes,
@@ -74,7 +75,7 @@ pub(in crate::api) async fn create(
 }
 
 /// `POST /api/containers/{id}/stop`: stops a container, or all containers of a service.
-pub(in crate::api) async fn stop(
+pub(crate) async fn stop(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -84,7 +85,7 @@ pub(in crate::api) async fn stop(
 }
 
 /// `POST /api/containers/{id}/start`: starts a stopped container or service.
-pub(in crate::api) async fn start(
+pub(crate) async fn start(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -94,7 +95,7 @@ pub(in crate::api) async fn start(
 }
 
 /// `POST /api/containers/{id}/restart`: replaces a container, or all containers of a service.
-pub(in crate::api) async fn restart(
+pub(crate) async fn restart(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -104,7 +105,7 @@ pub(in crate::api) async fn restart(
 }
 
 /// `POST /api/containers/{id}/pause`: pauses a container, or all containers of a service.
-pub(in crate::api) async fn pause(
+pub(crate) async fn pause(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -114,7 +115,7 @@ pub(in crate::api) async fn pause(
 }
 
 /// `POST /api/containers/{id}/unpause` and `/resume`: resumes a paused container, or all containers of a service.
-pub(in crate::api) async fn resume(
+pub(crate) async fn resume(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -130,7 +131,7 @@ struct ScaleRequest {
 }
 
 /// `POST /api/containers/{id}/scale`: sets the replica count of the container's service.
-pub(in crate::api) async fn scale(
+pub(crate) async fn scale(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -146,7 +147,7 @@ pub(in crate::api) async fn scale(
 }
 
 /// `DELETE /api/containers/{id}`: removes a container from its service, or removes a whole service.
-pub(in crate::api) async fn remove(
+pub(crate) async fn remove(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -156,7 +157,7 @@ pub(in crate::api) async fn remove(
 }
 
 /// `GET /api/health/containers`: returns the health of each container that the caller may see.
-pub(in crate::api) async fn health(
+pub(crate) async fn health(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
@@ -188,7 +189,7 @@ pub(super) fn health_of(state: &Replicated, task: &Task) -> Value {
 }
 
 /// Returns an example request body of `POST /api/containers` for the OpenAPI document.
-pub(in crate::api) fn example() -> Value {
+pub(crate) fn example() -> Value {
     json!({
         "Name": "web",
         "Image": "nginx:1.27",
@@ -199,7 +200,7 @@ pub(in crate::api) fn example() -> Value {
 }
 
 /// Returns an example item of the `GET /api/health/containers` response for the OpenAPI document.
-pub(in crate::api) fn healthy_example() -> Value {
+pub(crate) fn healthy_example() -> Value {
     let (state, task) = example::state();
     health_of(&state, &task)
 }

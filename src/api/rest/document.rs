@@ -7,14 +7,14 @@ use http::StatusCode;
 use serde_json::{Map, Value, json};
 
 use super::example;
-use crate::api::context::json;
-use crate::api::route_entry::{ApiRoute, RouteTable};
+use crate::context::json;
+use crate::route_entry::{ApiRoute, RouteTable};
 
 /// The version of the OpenAPI format.
-pub(in crate::api) const VERSION: &str = "3.1.0";
+pub(crate) const VERSION: &str = "3.1.0";
 
 /// `GET /api/openapi.json`: returns the OpenAPI document of the REST API.
-pub(in crate::api) async fn serve(Extension(table): Extension<RouteTable>) -> Response {
+pub(crate) async fn serve(Extension(table): Extension<RouteTable>) -> Response {
     json(StatusCode::OK, &document(table))
 }
 

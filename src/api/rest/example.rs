@@ -3,23 +3,23 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-
-use crate::api::{convert, map, usage as usages};
-use crate::domain::container::Healthcheck;
-use crate::domain::node::Role;
-use crate::domain::node::usage::{NodeUsage, Usage, UsageQuery};
-use crate::domain::service::instance::Registration;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::task::{ContainerStatus, CrashLoopState, Slot};
-use crate::domain::{
+use swarm_domain::container::Healthcheck;
+use swarm_domain::node::Role;
+use swarm_domain::node::usage::{NodeUsage, Usage, UsageQuery};
+use swarm_domain::service::instance::Registration;
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::task::{ContainerStatus, CrashLoopState, Slot};
+use swarm_domain::{
     Format, Labels, Meta, Nanos, Node, NodeId, Revision, Service, ServiceId, ServiceSpec, Task,
     TaskId, TaskState, TaskStatus, Timestamp,
 };
-use crate::health::RouteConflictWarnings;
-use crate::state::{State, View};
+use swarm_health::RouteConflictWarnings;
+use swarm_state::{State, View};
+
+use crate::{convert, map, usage as usages};
 
 /// The ID that all objects in the OpenAPI document's examples have, in its text form.
-pub(in crate::api) const ID: &str = "0000000000000000000000001";
+pub(crate) const ID: &str = "0000000000000000000000001";
 const BYTES: [u8; 16] = [0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 0, 1];
 const AT: Timestamp = Timestamp(1_767_225_600_000_000_000);
 
@@ -72,12 +72,12 @@ pub(super) fn state() -> (State, Task) {
     (state, task)
 }
 
-pub(in crate::api) fn task() -> Value {
+pub(crate) fn task() -> Value {
     let (state, task) = state();
     convert::task(&state, &task, AT)
 }
 
-pub(in crate::api) fn service() -> Value {
+pub(crate) fn service() -> Value {
     let (state, task) = state();
     let service = state.service(task.service);
     service
@@ -92,11 +92,11 @@ pub(in crate::api) fn service() -> Value {
         .unwrap_or_default()
 }
 
-pub(in crate::api) fn map() -> Value {
+pub(crate) fn map() -> Value {
     json!(map::snapshot(&View::new(state().0)))
 }
 
-pub(in crate::api) fn usage() -> Value {
+pub(crate) fn usage() -> Value {
     let (state, task) = state();
     let used = Usage { nano_cpus: 500_000_000, memory: 64 << 20, pids: 3, ..Usage::default() };
     let node = NodeId::from_bytes(BYTES);
@@ -110,7 +110,7 @@ pub(in crate::api) fn usage() -> Value {
     json!(usages::usage_response(&state, &UsageQuery::default(), &[reading]))
 }
 
-pub(in crate::api) fn registration() -> Value {
+pub(crate) fn registration() -> Value {
     let healthcheck = Healthcheck {
         test: vec!["HTTP".to_owned(), "/healthz".to_owned()],
         interval: Some(Nanos::from_secs(5)),

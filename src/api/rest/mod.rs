@@ -12,12 +12,13 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::json;
+use swarm_app::slots;
 
 use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::ApiRequest;
+use super::json_response::SnapshotResponse as _;
 use super::usage;
-use crate::app::slots;
 
 /// `GET /api/services/map`: returns a snapshot of the nodes, services and tasks in the dashboard's format.
 pub(super) async fn map(

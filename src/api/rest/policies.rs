@@ -5,18 +5,19 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
 use serde_json::{Value, json};
+use swarm_app::scaling;
+use swarm_domain::Service;
+use swarm_domain::service::autoscale::Autoscale;
 
 use super::empty_ok;
-use crate::api::context::HandlerContext;
-use crate::api::error::Error;
-use crate::api::extract::{self, ApiRequest};
-use crate::api::{lookup, schemas};
-use crate::app::scaling;
-use crate::domain::Service;
-use crate::domain::service::autoscale::Autoscale;
+use crate::context::HandlerContext;
+use crate::error::Error;
+use crate::extract::{self, ApiRequest};
+use crate::json_response::SnapshotResponse as _;
+use crate::{lookup, schemas};
 
 /// `GET /api/scaling/policies`: lists the autoscaling policies of all services.
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
@@ -27,7 +28,7 @@ pub(in crate::api) async fn list(
 }
 
 /// `GET /api/scaling/policies/{id}`: returns the autoscaling policy of a service.
-pub(in crate::api) async fn inspect(
+pub(crate) async fn inspect(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,
@@ -48,7 +49,7 @@ fn policy_json(service: &Service) -> Option<Value> {
 }
 
 /// `POST /api/scaling/policies`: sets the autoscaling policy of the service that the request body names.
-pub(in crate::api) async fn create(
+pub(crate) async fn create(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
     body: Bytes,
@@ -63,12 +64,12 @@ pub(in crate::api) async fn create(
 }
 
 /// Returns an example autoscaling policy for the OpenAPI document, without a service name.
-pub(in crate::api) fn rule() -> Value {
+pub(crate) fn rule() -> Value {
     json!(Autoscale { min: 2, cpu: Some(70), ..Autoscale::up_to(10) })
 }
 
 /// Returns an example autoscaling policy for the OpenAPI document, including a service name.
-pub(in crate::api) fn example() -> Value {
+pub(crate) fn example() -> Value {
     let mut policy = rule();
     policy["Service"] = "web".into();
     policy

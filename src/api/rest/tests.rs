@@ -4,13 +4,13 @@ use std::collections::BTreeSet;
 
 use http::Method;
 use serde_json::Value;
+use swarm_state::Object;
 
 use super::document::{document, routes, schema};
 use super::*;
-use crate::api::route_entry::ApiRoute;
-use crate::api::table;
-use crate::api::tests::{TestApi, node_usage, put, running};
-use crate::state::Object;
+use crate::route_entry::ApiRoute;
+use crate::table;
+use crate::tests::{TestApi, node_usage, put, running};
 
 /// Whether a value fits a schema. Members of the schema may be missing, and others may be present.
 fn fits(value: &Value, schema: &Value) -> bool {
@@ -130,7 +130,7 @@ async fn a_container_is_stopped_started_scaled_and_restarted_by_any_of_its_names
 
 #[tokio::test]
 async fn one_container_is_acted_on_alone() {
-    use crate::domain::service::slot_command::ReplicaCommandKind::{
+    use swarm_domain::service::slot_command::ReplicaCommandKind::{
         Remove, Restart, Start, Stopped,
     };
     let api = TestApi::manager().await;

@@ -7,23 +7,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use axum::extract::{Path, State};
 use axum::response::Response;
+use swarm_api_types::service_detail::{
+    CronJobDetail, CronJobRunRow, ServiceAutoscaling, ServiceCondition,
+    ServiceConfigurationResponse, ServiceDetailResponse, ServiceRollout,
+};
+use swarm_app::services::current_version;
+use swarm_domain::service::changes::{changes, spec_fields};
+use swarm_domain::service::job::JobSchedule;
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::{Service, ServiceSpec, Timestamp};
+use swarm_health::task_failures::current_failures;
+use swarm_state::State as Replicated;
 
 use super::access::redacted;
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
+use super::json_response::SnapshotResponse as _;
 use super::{alarms, lookup, map, status};
-use crate::api_types::service_detail::{
-    CronJobDetail, CronJobRunRow, ServiceAutoscaling, ServiceCondition,
-    ServiceConfigurationResponse, ServiceDetailResponse, ServiceRollout,
-};
-use crate::app::services::current_version;
-use crate::domain::service::changes::{changes, spec_fields};
-use crate::domain::service::job::JobSchedule;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::{Service, ServiceSpec, Timestamp};
-use crate::health::task_failures::current_failures;
-use crate::state::State as Replicated;
 
 /// `GET /x/v1/services/{id}`: returns a service's condition, its tasks, and the objects that it uses.
 pub(super) async fn inspect(

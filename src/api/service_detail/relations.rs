@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::api_types::service_detail::{ServiceCanaryRow, ServiceMountRow};
-use crate::app::Caller;
-use crate::domain::container::Mount;
-use crate::domain::network::rule::RulePeer;
-use crate::domain::{Service, ServiceSpec};
-use crate::health::canary_promotion::runs_same_version;
-use crate::state::State;
+use swarm_api_types::service_detail::{ServiceCanaryRow, ServiceMountRow};
+use swarm_app::Caller;
+use swarm_domain::container::Mount;
+use swarm_domain::network::rule::RulePeer;
+use swarm_domain::{Service, ServiceSpec};
+use swarm_health::canary_promotion::runs_same_version;
+use swarm_state::State;
 
 /// Returns the mounts of all containers of a spec.
 pub(super) fn mounts(state: &State, spec: &ServiceSpec) -> Vec<ServiceMountRow> {

@@ -3,12 +3,12 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::api_types::service_detail::{ServiceTaskRow, TaskRowRole};
-use crate::domain::task::Slot;
-use crate::domain::task::exit_status::ProcessExit;
-use crate::domain::{Service, Task};
-use crate::health::name_of;
-use crate::state::State;
+use swarm_api_types::service_detail::{ServiceTaskRow, TaskRowRole};
+use swarm_domain::task::Slot;
+use swarm_domain::task::exit_status::ProcessExit;
+use swarm_domain::{Service, Task};
+use swarm_health::name_of;
+use swarm_state::State;
 
 /// Returns the tasks that should run, by slot, followed by the ended ones, newest first.
 pub(super) fn of_service(state: &State, service: &Service) -> Vec<ServiceTaskRow> {

@@ -7,20 +7,21 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{Method, StatusCode};
 use serde_json::Value;
+use swarm_api_types::tasks::{ContainerHealthCheck, TaskCheckState, TaskContainerState};
+use swarm_app::lookup;
+use swarm_domain::task::exit_status::ProcessExit;
 
-use crate::api::context::HandlerContext;
-use crate::api::error::Error;
-use crate::api::extract::ApiRequest;
-use crate::api::task_containers::engine_container;
-use crate::api_types::tasks::{ContainerHealthCheck, TaskCheckState, TaskContainerState};
-use crate::app::lookup;
-use crate::domain::task::exit_status::ProcessExit;
+use crate::context::HandlerContext;
+use crate::error::Error;
+use crate::extract::ApiRequest;
+use crate::json_response::SnapshotResponse as _;
+use crate::task_containers::engine_container;
 
 /// How long to wait for the engine's responses about all containers of a task.
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Lists those containers of a task that exist on the task's node.
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     Path(text): Path<String>,
     req: ApiRequest,

@@ -4,18 +4,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::{Buf as _, BytesMut};
+use swarm_api_types::terminal::{
+    FLOW_CONTROL_WINDOW_BYTES, TerminalEndReason, TerminalEvent, TerminalRequest,
+};
+use swarm_domain::TaskId;
+use swarm_domain::task::exit_status::{ProcessExit, SIGKILL_EXIT_CODE};
+use swarm_env::Clock;
+use swarm_state::View;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::watch;
 
 use super::shell::{ContainerShell, RemoteContainer, ShellExecSession};
-use crate::api::websocket::{CloseCode, Message, WebSocket};
-use crate::api_types::terminal::{
-    FLOW_CONTROL_WINDOW_BYTES, TerminalEndReason, TerminalEvent, TerminalRequest,
-};
-use crate::domain::TaskId;
-use crate::domain::task::exit_status::{ProcessExit, SIGKILL_EXIT_CODE};
-use crate::env::Clock;
-use crate::state::View;
+use crate::websocket::{CloseCode, Message, WebSocket};
 
 /// How often the client gets a heartbeat, which it must answer.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(10);

@@ -11,12 +11,12 @@ use http::{Method, Request};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use serde_json::json;
+use swarm_api_types::one_off::TerminalSize;
+use swarm_domain::NodeId;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
-use crate::api::engines::AllNodesEngineClient;
-use crate::api::error::Error;
-use crate::api_types::one_off::TerminalSize;
-use crate::domain::NodeId;
+use crate::engines::AllNodesEngineClient;
+use crate::error::Error;
 
 /// The shells that a terminal tries, in order.
 const SHELLS: [&str; 2] = ["bash", "sh"];

@@ -1,10 +1,10 @@
 //! Tests of remote clients: authentication, what each role sees, and disconnection after a change of permissions.
 
 use serde_json::json;
+use swarm_domain::access::STACK;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::domain::access::STACK;
 
 impl TestApi {
     /// Connects as from another machine.
@@ -113,7 +113,7 @@ async fn a_viewer_sees_all_but_secrets_and_changes_nothing() {
     }
     // The token also works as the password of Basic authentication.
     let token = viewer.strip_prefix("Bearer ").unwrap();
-    let basic = crate::domain::text::base64::encode(format!("x:{token}").as_bytes());
+    let basic = swarm_domain::text::base64::encode(format!("x:{token}").as_bytes());
     let response =
         api.remote_request(&format!("Basic {basic}"), Method::GET, "/nodes", &Value::Null).await;
     assert_eq!(response.status, StatusCode::OK);

@@ -4,13 +4,13 @@ mod server;
 mod stacks;
 
 use serde_json::json;
+use swarm_domain::access::STACK;
+use swarm_domain::access::audit::AuditEvent;
+use swarm_domain::text::{base64, hex};
+use swarm_domain::{Format, ServiceSpec};
 
 use self::server::{WebhookReply, WebhookServer};
 use super::*;
-use crate::domain::access::STACK;
-use crate::domain::access::audit::AuditEvent;
-use crate::domain::text::{base64, hex};
-use crate::domain::{Format, ServiceSpec};
 
 const WEBHOOKS: &str = "/x/v1/admission/webhooks";
 const IMAGE: &str = "/Spec/TaskTemplate/ContainerSpec/Image";
@@ -78,7 +78,7 @@ impl TestApi {
 
     /// Waits for the audit event of a review with the given outcome.
     async fn admission_event(&self, outcome: &str) -> AuditEvent {
-        let find = |view: &crate::state::View| {
+        let find = |view: &swarm_state::View| {
             let mut events = view.audit.values().map(|it| AuditEvent::read(&it.text));
             events.find(|it| it.values.get("Outcome").is_some_and(|it| it == outcome))
         };
@@ -156,7 +156,7 @@ async fn requests_are_signed_and_contain_no_credentials() {
     api.post("/api/containers/shop_web/scale", &json!({"Replicas": 2})).await;
     assert_eq!(server.requests().len(), 2);
     for (head, body) in server.requests() {
-        let signature = hex::encode(&crate::env::crypto::hmac(key.as_bytes(), body.as_bytes()));
+        let signature = hex::encode(&swarm_env::crypto::hmac(key.as_bytes(), body.as_bytes()));
         assert!(head.contains(&format!("x-swarm-signature-256: sha256={signature}")), "{head}");
         for hidden in ["hunter", &base64::encode(b"hunter2"), &auth, "PullOptions"] {
             assert!(!body.contains(hidden), "{body}");

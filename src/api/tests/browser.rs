@@ -3,13 +3,13 @@
 use futures::StreamExt as _;
 use hyper::upgrade::Upgraded;
 use serde_json::json;
+use swarm_api_types::browser::is_session_request;
+use swarm_domain::access::{Permission, STACK};
 use tokio_tungstenite::WebSocketStream;
 use tokio_tungstenite::tungstenite::protocol::Role as WebSocketRole;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::api_types::browser::is_session_request;
-use crate::domain::access::{Permission, STACK};
 
 /// The client's end of a WebSocket.
 pub(super) type ClientWebSocket = WebSocketStream<TokioIo<Upgraded>>;
@@ -74,7 +74,7 @@ async fn files_are_revalidated_by_their_tag() {
 #[test]
 fn routes_that_require_root_are_closed_to_browsers() {
     let headers = HeaderMap::from_iter([(http::header::ORIGIN, "https://a".parse().unwrap())]);
-    for route in crate::api::table::all().iter().filter(|it| it.access.2 == Permission::Root) {
+    for route in crate::table::all().iter().filter(|it| it.access.2 == Permission::Root) {
         assert!(!is_session_request(&Method::POST, route.path(), &headers), "{}", route.path());
     }
 }

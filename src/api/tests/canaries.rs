@@ -2,12 +2,12 @@
 
 use http::StatusCode;
 use serde_json::{Value, json};
+use swarm_domain::ServiceSpec;
+use swarm_domain::access::STACK;
+use swarm_domain::labels::API;
+use swarm_domain::text::url;
 
 use super::{TestApi, TestResponse};
-use crate::domain::ServiceSpec;
-use crate::domain::access::STACK;
-use crate::domain::labels::API;
-use crate::domain::text::url;
 
 fn web() -> ServiceSpec {
     serde_json::from_value(json!({

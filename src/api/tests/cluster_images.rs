@@ -1,10 +1,10 @@
 //! Tests of looking up, listing and removing cluster images. `tests/operator/images` covers pushes.
 
 use serde_json::json;
+use swarm_domain::cluster_image::ClusterImage;
+use swarm_state::fixtures::cluster_image;
 
 use super::*;
-use crate::domain::cluster_image::ClusterImage;
-use crate::state::fixtures::cluster_image;
 
 async fn manager_with_image() -> (TestApi, String) {
     let api = TestApi::manager().await;

@@ -1,13 +1,13 @@
 //! Tests that a deployer can neither undo what an admin set nor reach the hosts or the cluster's credentials.
 
 use serde_json::json;
+use swarm_domain::access::STACK;
+use swarm_domain::admission::VolumeHostPathLimit;
+use swarm_domain::network::rule::LABEL_RULES;
+use swarm_domain::text::url::escape;
 
 use super::policy::set_policy;
 use super::*;
-use crate::domain::access::STACK;
-use crate::domain::admission::VolumeHostPathLimit;
-use crate::domain::network::rule::LABEL_RULES;
-use crate::domain::text::url::escape;
 
 /// An account of a test cluster.
 struct User<'a> {
@@ -214,7 +214,7 @@ async fn a_deployers_network_takes_no_addresses_from_the_hosts() {
             &format!("only an admin may choose the subnet {subnet}"),
         );
     }
-    let options = json!({"Options": {crate::app::network_request::VNI: "5000"}});
+    let options = json!({"Options": {swarm_app::network_request::VNI: "5000"}});
     refused(&create(options).await, "only an admin may set");
     accepted(&create(json!({"EnableIPv6": true})).await);
 }
@@ -246,7 +246,7 @@ async fn an_operator_cannot_use_or_change_the_clusters_credentials() {
     );
     db["Name"] = "db".into();
     for (number, label) in [(1, "swarm.certificate"), (2, "swarm.acme"), (3, "team")] {
-        let mut secret = crate::state::fixtures::secret(number);
+        let mut secret = swarm_state::fixtures::secret(number);
         secret.spec.labels.insert(label.to_owned(), "account".to_owned());
         put(&api.store(), vec![Object::Secret(Arc::new(secret))]).await;
     }

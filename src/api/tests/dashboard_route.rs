@@ -1,10 +1,10 @@
 //! Tests of the dashboard at a host name of the reverse proxy.
 
 use serde_json::json;
+use swarm_domain::access::STACK;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::domain::access::STACK;
 
 const HOST: &str = "swarm.my-shop.de";
 const PATH: &str = "/x/v1/dashboard";

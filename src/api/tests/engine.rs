@@ -1,11 +1,11 @@
 //! Tests of requests that are forwarded to the local engine, with a mock engine.
 
 use serde_json::json;
+use swarm_domain::text::url::escape;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::UnixListener;
 
 use super::*;
-use crate::domain::text::url::escape;
 
 /// The oldest and the newest API version that the mock engine supports.
 type Range = (&'static str, &'static str);

@@ -136,7 +136,7 @@ async fn secret_and_config_errors() {
         );
         check(&api, Method::POST, &create, r#"{"Name":"s2"}"#, (400, &text)).await;
         let large =
-            json!({"Name": "s2", "Data": crate::domain::text::base64::encode(&vec![0; max])});
+            json!({"Name": "s2", "Data": swarm_domain::text::base64::encode(&vec![0; max])});
         check(&api, Method::POST, &create, &large.to_string(), (400, &text)).await;
         let text = "illegal base64 data at input byte 0";
         check(&api, Method::POST, &create, r#"{"Name":"s2","Data":"*"}"#, (400, text)).await;

@@ -1,8 +1,9 @@
 //! Tests of how the API shows evicted tasks.
 
+use swarm_domain::task::eviction::EvictionReason;
+
 use super::*;
-use crate::api::convert::event::eviction_events;
-use crate::domain::task::eviction::EvictionReason;
+use crate::convert::event::eviction_events;
 
 #[tokio::test]
 async fn an_eviction_shows_in_the_task_the_explanation_and_one_event() {

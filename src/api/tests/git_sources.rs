@@ -1,9 +1,9 @@
 //! Tests of who may make a stack follow a git repository, of what others see of it, and of its webhook.
 
 use serde_json::json;
+use swarm_domain::access::STACK;
 
 use super::*;
-use crate::domain::access::STACK;
 
 const SOURCE: &str = "/x/v1/git-sources/shop";
 const URL: &str = "https://git.test/team/shop.git";
@@ -77,7 +77,7 @@ async fn only_authentic_webhooks_wake_the_poll_and_only_at_a_limited_rate() {
     assert_eq!(api.send_webhook(("x-gitlab-token", ""), "").await, StatusCode::UNAUTHORIZED);
     let enabled = api.post(&format!("{SOURCE}/webhook-secret"), &Value::Null).await.json();
     let secret = enabled["Secret"].as_str().unwrap();
-    let signature = crate::env::crypto::hmac(secret.as_bytes(), b"push");
+    let signature = swarm_env::crypto::hmac(secret.as_bytes(), b"push");
     let signature = signature.map(|byte| format!("{byte:02x}")).concat();
     let github = format!("sha256={signature}");
     let signed = [
@@ -105,7 +105,7 @@ async fn only_an_admin_chooses_build_nodes_and_only_git_jobs_use_them() {
     let operator = api.account("ops", json!({"Role": "operator"})).await;
     let node = api.get("/nodes").await.json()[0].take();
     let mut spec = node["Spec"].clone();
-    spec["Labels"] = json!({crate::domain::labels::BUILDER: "true"});
+    spec["Labels"] = json!({swarm_domain::labels::BUILDER: "true"});
     let id = node["ID"].as_str().unwrap();
     let path = format!("/nodes/{id}/update?version={}", node["Version"]["Index"]);
     let refused = api.remote_request(&operator, Method::POST, &path, &spec).await;

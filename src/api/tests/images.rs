@@ -1,10 +1,10 @@
 //! Tests of images and their registries: builds without a registry, credentials.
 
 use serde_json::json;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::node::LocalImage;
 
 use super::*;
-use crate::domain::container::RegistryAuth;
-use crate::domain::node::LocalImage;
 
 /// Records what nodes have under the name of a service's image.
 async fn built(api: &TestApi, images: &[(u8, &str, bool)]) {

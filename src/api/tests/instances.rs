@@ -1,12 +1,12 @@
 //! Tests of services with instances outside of the cluster.
 
 use serde_json::json;
+use swarm_app::{ChangeOrigin, instances};
+use swarm_dispatcher::Dispatcher;
+use swarm_domain::service::instance::{ExternalInstanceIdAndUrl, InstanceHealth, Registration};
+use swarm_state::ObjectKey;
 
 use super::*;
-use crate::app::{ChangeOrigin, instances};
-use crate::dispatcher::Dispatcher;
-use crate::domain::service::instance::{ExternalInstanceIdAndUrl, InstanceHealth, Registration};
-use crate::state::ObjectKey;
 
 #[tokio::test]
 async fn instances_are_registered_listed_and_deregistered() {

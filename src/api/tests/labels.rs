@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use serde_json::json;
+use swarm_domain::service::versions::TaskSpecDifference;
+use swarm_manifest::{ClientEnvironment, Diagnostics, StackLoadOptions, load};
 
 use super::*;
-use crate::domain::service::versions::TaskSpecDifference;
-use crate::manifest::{ClientEnvironment, Diagnostics, StackLoadOptions, load};
 
 const MANIFEST_WITH_VOLUMES: &str = "
 apiVersion: v1
@@ -72,7 +72,7 @@ fn web_with_labels(labels: &Value) -> Value {
     json!({"Name": "web", "Labels": labels, "TaskTemplate": {"ContainerSpec": {"Image": "nginx"}}})
 }
 
-fn current_web_spec(bench: &TestApi) -> Arc<crate::domain::ServiceSpec> {
+fn current_web_spec(bench: &TestApi) -> Arc<swarm_domain::ServiceSpec> {
     let view = bench.store().view();
     Arc::clone(view.current_spec(view.service_named("web").unwrap()).unwrap())
 }

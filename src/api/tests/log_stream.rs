@@ -2,11 +2,11 @@
 
 use http_body_util::BodyExt as _;
 use serde_json::json;
+use swarm_api_types::logs::LogEvent;
+use swarm_domain::access::STACK;
+use swarm_domain::task::log_filter::ENGINE_LINE_PART_BYTES;
 
 use super::*;
-use crate::api_types::logs::LogEvent;
-use crate::domain::access::STACK;
-use crate::domain::task::log_filter::ENGINE_LINE_PART_BYTES;
 
 /// Creates `shop_web` and `shop_db` in the stack `shop`, and `blog_web`, and returns their running tasks.
 async fn three_services() -> (TestApi, [Task; 3]) {

@@ -24,6 +24,7 @@ mod network_rules;
 mod networks;
 mod node_updates;
 mod objects;
+mod operator;
 mod payload_reports;
 mod payload_users;
 mod policy;
@@ -63,24 +64,25 @@ use tokio::net::UnixStream;
 use tokio::sync::{mpsc, watch};
 
 pub(crate) use self::use_cases::app_without_engine;
-use super::*;
-use crate::domain::cluster::admission_webhook::AdmissionWebhook;
-use crate::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec, RootRotation};
-use crate::domain::container::resources::Resources;
-use crate::domain::network::Subnet;
-use crate::domain::node::usage::{NodeUsage, Usage, UsageQuery};
-use crate::domain::node::{
+use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
+use swarm_domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec, RootRotation};
+use swarm_domain::container::resources::Resources;
+use swarm_domain::network::Subnet;
+use swarm_domain::node::usage::{NodeUsage, Usage, UsageQuery};
+use swarm_domain::node::{
     Description, ManagerStatus, Membership, NodeSpec, NodeStatus, Platform, Reachability, Role,
 };
-use crate::domain::secret::Sensitive;
-use crate::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
-use crate::domain::task::{ContainerStatus, CrashLoopState, Slot, TaskAddress};
-use crate::domain::{
+use swarm_domain::secret::Sensitive;
+use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+use swarm_domain::task::{ContainerStatus, CrashLoopState, Slot, TaskAddress};
+use swarm_domain::{
     Cluster, ClusterId, Meta, Network, NetworkId, Node, NodeId, RaftId, Service, ServiceId, Task,
     TaskId, TaskState, TaskStatus, Timestamp,
 };
-use crate::env::AsyncTaskScope;
-use crate::state::{Change, Object, Precondition};
+use swarm_env::AsyncTaskScope;
+use swarm_state::{Change, Object, Precondition};
+
+use super::*;
 
 /// Docker's payloads as recorded, Engine 20.10.24.
 fn sample(name: &str) -> Value {
@@ -188,7 +190,7 @@ impl NodeControl for MockControl {
 
     fn restore(&self, request: RestoreRequest) -> BoxFuture<'_, Result<NodeId, NodeControlError>> {
         Box::pin(async move {
-            match crate::raft::archive::read(&request.archive, request.passphrase.expose()) {
+            match swarm_raft::archive::read(&request.archive, request.passphrase.expose()) {
                 Ok(_) => Ok(NodeId::from_bytes(id(1))),
                 Err(error) => Err(NodeControlError::Invalid(error.to_string())),
             }
@@ -208,7 +210,7 @@ impl NodeControl for MockControl {
                 addr: manager_addr(),
                 epoch: 7 << 20,
                 term: 6,
-                last: crate::domain::Position { term: 5, index: 41 },
+                last: swarm_domain::Position { term: 5, index: 41 },
                 committed: 40,
                 newest: Timestamp(1_800_000_000_000_000_000),
                 removed: vec![(NodeId::from_bytes(id(2)), "host-2".to_owned())],
@@ -317,7 +319,7 @@ impl NodeControlWithHttp for MockControl {
         webhook: &'a AdmissionWebhook,
         request: Request<Bytes>,
     ) -> BoxFuture<'a, Result<http::Response<Bytes>, String>> {
-        Box::pin(crate::transport::fetch_from_admission_webhook(&self.env, webhook, request))
+        Box::pin(swarm_transport::fetch_from_admission_webhook(&self.env, webhook, request))
     }
 
     fn request_provider(
@@ -404,9 +406,9 @@ fn cluster(spec: ClusterSpec) -> Cluster {
         firing: Vec::new(),
         default_network: NetworkId::from_bytes(id(8)),
         data_path_port: 4789,
-        format: crate::domain::Format::NEWEST,
-        autolock: crate::domain::Autolock::default(),
-        trust: crate::domain::cluster::TrustBundle::default(),
+        format: swarm_domain::Format::NEWEST,
+        autolock: swarm_domain::Autolock::default(),
+        trust: swarm_domain::cluster::TrustBundle::default(),
     }
 }
 
@@ -562,12 +564,12 @@ impl TestApi {
             usage: Arc::<MockSources>::clone(&logs),
             dispatcher: watch::channel(None).1,
             engine: folder.path().join("engine.sock"),
-            guarded: crate::domain::network::rule::ProtectedDestinations::default(),
+            guarded: swarm_domain::network::rule::ProtectedDestinations::default(),
         };
         let settings =
             ApiSettings { socket: folder.path().join("api.sock"), group: None, metrics: None };
         let handle = serve(settings, deps, &scope).await.unwrap();
-        crate::duties::start_use_cases(handle.use_cases());
+        swarm_duties::start_use_cases(handle.use_cases());
         Self { scope, folder, control, logs, handle: Some(handle) }
     }
 

@@ -4,9 +4,10 @@ mod exposition;
 
 use std::collections::BTreeSet;
 
+use swarm_domain::node::usage::{ProxyTraffic, RouteTraffic};
+use swarm_health::{CertificateValidity, RaftLogDiskSpace};
+
 use super::*;
-use crate::domain::node::usage::{ProxyTraffic, RouteTraffic};
-use crate::health::{CertificateValidity, RaftLogDiskSpace};
 use exposition::{Kind, parse};
 
 /// The diagnostics of a healthy manager.
@@ -22,9 +23,9 @@ fn healthy_diagnostics() -> NodeDiagnostics {
     let answered = RouteTraffic { statuses: [0, 1, 0, 0, 0], ..RouteTraffic::default() };
     traffic.routes.insert(("shop.test".to_owned(), "shop".to_owned()), answered);
     vitals.traffic = Arc::new(traffic);
-    vitals.raft = Some(crate::raft::RaftMemberHealth {
+    vitals.raft = Some(swarm_raft::RaftMemberHealth {
         free: 1 << 40,
-        ..crate::raft::RaftMemberHealth::default()
+        ..swarm_raft::RaftMemberHealth::default()
     });
     vitals
 }
@@ -39,7 +40,7 @@ impl TestApi {
 
     async fn lose_leader(&self) {
         let store =
-            Store::in_memory_with_leadership(Env::system(), crate::raft::Leadership::default());
+            Store::in_memory_with_leadership(Env::system(), swarm_raft::Leadership::default());
         fill(&store, ClusterSpec::default()).await;
         self.control.stores.send_replace(Some(store));
     }
@@ -169,7 +170,7 @@ async fn documented_metrics_match_the_exposed_ones() {
 #[test]
 fn every_alarm_is_documented_with_what_to_do() {
     let text = include_str!("../../../docs/monitoring.md");
-    for name in crate::health::AlarmName::ALL {
+    for name in swarm_health::AlarmName::ALL {
         let row = format!("| `{}` | {} |", name.as_str(), name.severity().as_str());
         assert!(text.contains(&row), "docs/monitoring.md has no row {row:?}");
     }
@@ -189,7 +190,7 @@ async fn monitoring_listener_serves_only_metrics_and_health() {
         usage: Arc::<MockSources>::clone(&api.logs),
         dispatcher: watch::channel(None).1,
         engine: PathBuf::from("/nonexistent"),
-        guarded: crate::domain::network::rule::ProtectedDestinations::default(),
+        guarded: swarm_domain::network::rule::ProtectedDestinations::default(),
     };
     let settings = |name: &str| ApiSettings {
         socket: folder.path().join(name),

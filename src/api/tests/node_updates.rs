@@ -1,14 +1,14 @@
 //! Tests of the routes below `/x/v1/nodes`: summaries, the plan of an update, and the progress of a drain.
 
 use serde_json::json;
+use swarm_domain::access::STACK;
+use swarm_domain::labels::{DISRUPTION_MAX_UNAVAILABLE, DISRUPTION_MIN_AVAILABLE, SSH};
+use swarm_domain::node::usage::{DataDirectoryKind, DirectoryDiskSpace, Disk};
+use swarm_domain::text::url;
+use swarm_domain::volume::ReportedVolume;
+use swarm_domain::{ClaimId, VolumeClaim};
 
 use super::*;
-use crate::domain::access::STACK;
-use crate::domain::labels::{DISRUPTION_MAX_UNAVAILABLE, DISRUPTION_MIN_AVAILABLE, SSH};
-use crate::domain::node::usage::{DataDirectoryKind, DirectoryDiskSpace, Disk};
-use crate::domain::text::url;
-use crate::domain::volume::ReportedVolume;
-use crate::domain::{ClaimId, VolumeClaim};
 
 /// Creates a cluster in which the manager `vm` has the label `disk=ssd` and the volume `shop_data`, beside the empty
 /// worker `vm2`.

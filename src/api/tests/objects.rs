@@ -1,10 +1,10 @@
 //! Tests that create, list, change and remove objects.
 
 use serde_json::json;
+use swarm_domain::Secret;
+use swarm_domain::service::{UpdateState, UpdateStatus};
 
 use super::*;
-use crate::domain::Secret;
-use crate::domain::service::{UpdateState, UpdateStatus};
 
 fn filters(value: &Value) -> String {
     let text = value.to_string();
@@ -95,7 +95,7 @@ async fn undecodable_members_from_earlier_releases_are_omitted() {
         "Privileges":{"Seccomp":{"Mode":"custom","Profile":"{}"}},
         "Mounts":[{"Type":"tmpfs","Target":"/t","TmpfsOptions":{"SizeBytes":9,"Options":["ro"]}}]},
         "Resources":{"SwapBytes":"1g","MemorySwappiness":"high"}}}"#;
-    let version = crate::wire::types::SpecVersion {
+    let version = swarm_wire::types::SpecVersion {
         service: web.id.to_bytes().to_vec().into(),
         number: 2,
         spec_json: Bytes::from_static(stored),
@@ -103,7 +103,7 @@ async fn undecodable_members_from_earlier_releases_are_omitted() {
         volume_limits_json: Bytes::new(),
         route_claims_json: Bytes::new(),
     };
-    let secret: Secret = crate::wire::types::Payload {
+    let secret: Secret = swarm_wire::types::Payload {
         id: id(7).to_vec().into(),
         meta: None,
         spec_json: Bytes::from_static(br#"{"Name":"s","Templating":"golang"}"#),
@@ -220,10 +220,10 @@ async fn a_removed_service_is_gone_at_once_and_its_name_when_its_tasks_are() {
     // tasks have their grace period to stop.
     let store = api.store();
     let grace = store.view().current_spec(&web).unwrap().stop_grace().duration();
-    let wait = |name| crate::app::services::name_release_timeout(&store.view(), name);
+    let wait = |name| swarm_app::services::name_release_timeout(&store.view(), name);
     assert_eq!(wait("web"), wait("other") + grace);
     let keys =
-        [crate::state::ObjectKey::Service(web.id), crate::state::ObjectKey::SpecVersion(web.id, 1)];
+        [swarm_state::ObjectKey::Service(web.id), swarm_state::ObjectKey::SpecVersion(web.id, 1)];
     let gone = async {
         Env::system().clock.sleep(Duration::from_millis(200)).await;
         let changes = keys.map(|key| Change::Delete { key, expect: Precondition::Any }).to_vec();
@@ -515,7 +515,7 @@ async fn a_task_of_a_global_service_names_the_node_that_it_waits_for() {
 
 #[tokio::test]
 async fn task_shows_its_next_attempt_and_restart_count() {
-    use crate::domain::task::CrashLoopState;
+    use swarm_domain::task::CrashLoopState;
     let api = TestApi::manager().await;
     let service = api.web().await;
     let now = api.store().view().clock;

@@ -2,9 +2,9 @@
 
 use futures::StreamExt as _;
 use serde_json::json;
+use swarm_domain::access::{SHARED, STACK};
 
 use super::*;
-use crate::domain::access::{SHARED, STACK};
 
 /// The content `hunter2` in Base64.
 const DATA: &str = "aHVudGVyMg==";

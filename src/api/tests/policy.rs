@@ -2,9 +2,9 @@
 //! and running services are not affected.
 
 use serde_json::json;
+use swarm_app::cluster;
 
 use super::*;
-use crate::app::cluster;
 
 fn spec(name: &str, container: &Value, replicas: u64) -> Value {
     let mut spec = json!({"Name": name, "Mode": {"Replicated": {"Replicas": replicas}},
@@ -124,7 +124,7 @@ async fn clients_that_do_not_know_the_policy_keep_it() {
 
 #[test]
 fn a_policy_waits_for_the_oldest_manager() {
-    use crate::domain::{Format, SpecPolicy};
+    use swarm_domain::{Format, SpecPolicy};
     let policy = Some(SpecPolicy::everything());
     let request = ClusterSpec { policy, ..ClusterSpec::default() };
     let at = |format| Cluster { format, ..cluster(ClusterSpec::default()) };
@@ -150,9 +150,9 @@ fn a_release_without_policies_keeps_them() {
         #[serde(rename = "Name")]
         name: String,
         #[serde(flatten)]
-        extra: crate::domain::Extra,
+        extra: swarm_domain::Extra,
     }
-    let policy = Some(crate::domain::SpecPolicy::everything());
+    let policy = Some(swarm_domain::SpecPolicy::everything());
     let spec = ClusterSpec { policy, ..ClusterSpec::default() };
     let older: Older = serde_json::from_value(serde_json::to_value(&spec).unwrap()).unwrap();
     let back: ClusterSpec = serde_json::from_value(serde_json::to_value(&older).unwrap()).unwrap();

@@ -2,11 +2,11 @@
 
 use http_body_util::BodyExt as _;
 use serde_json::json;
+use swarm_domain::access::STACK;
+use swarm_domain::access::audit::AuditEvent;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
-use crate::domain::access::STACK;
-use crate::domain::access::audit::AuditEvent;
 
 /// The time in which every connection is revalidated at least once.
 const REVALIDATION_TIME: Duration = Duration::from_millis(1_500);

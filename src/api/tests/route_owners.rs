@@ -2,9 +2,9 @@
 
 use http::{Method, StatusCode};
 use serde_json::{Value, json};
+use swarm_domain::access::STACK;
 
 use super::TestApi;
-use crate::domain::access::STACK;
 
 fn site(stack: &str, route: &str) -> Value {
     json!({"Name": format!("{stack}_web"), "Labels": {STACK: stack, "swarm.route": route},

@@ -1,11 +1,11 @@
 //! Tests of a service's details, and of planning and applying actions on it.
 
 use serde_json::json;
+use swarm_domain::ServiceSpec;
+use swarm_domain::access::STACK;
+use swarm_domain::labels::SCHEDULE;
 
 use super::*;
-use crate::domain::ServiceSpec;
-use crate::domain::access::STACK;
-use crate::domain::labels::SCHEDULE;
 
 const WEB: &str = "/x/v1/services/shop_web";
 

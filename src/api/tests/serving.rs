@@ -13,7 +13,7 @@ async fn a_stale_socket_is_replaced_and_one_in_use_is_not() {
         usage: Arc::<MockSources>::clone(&api.logs),
         dispatcher: watch::channel(None).1,
         engine: PathBuf::from("/nonexistent"),
-        guarded: crate::domain::network::rule::ProtectedDestinations::default(),
+        guarded: swarm_domain::network::rule::ProtectedDestinations::default(),
     };
     let settings = ApiSettings { socket: api.socket(), group: None, metrics: None };
     let taken = serve(settings.clone(), deps(&api), &api.scope).await.unwrap_err();

@@ -1,10 +1,10 @@
 //! Tests of what accounts with a role for one stack or label may see and do: reports, volumes and exec.
 
 use serde_json::json;
+use swarm_domain::access::STACK;
+use swarm_domain::volume::ReportedVolume;
 
 use super::*;
-use crate::domain::access::STACK;
-use crate::domain::volume::ReportedVolume;
 
 const SNAPSHOT: &str = "shop_data-2026-12-21T030000Z";
 
@@ -23,7 +23,7 @@ async fn two_stacks() -> TestApi {
         let route = format!("http://{}.test", name.replace('_', "-"));
         let spec = json!({
             "Name": name,
-            "Labels": {STACK: stack, "team": stack, crate::domain::route::ROUTE: route},
+            "Labels": {STACK: stack, "team": stack, swarm_domain::route::ROUTE: route},
             "TaskTemplate": {"ContainerSpec": {"Image": "nginx", "Mounts": mounts}},
         });
         let created = api.post("/services/create", &spec).await;
@@ -103,7 +103,7 @@ async fn access_check_agrees_with_the_request() {
     let api = two_stacks().await;
     let anna = api.account("anna", json!({"Role": "deployer", "Stack": "shop"})).await;
     let may = async |method: &str, route: &str, id: &str| {
-        let route = crate::domain::text::url::escape(route);
+        let route = swarm_domain::text::url::escape(route);
         let path = format!("/x/v1/users/anna/may?method={method}&route={route}&id={id}");
         api.remote_request(&anna, Method::GET, &path, &Value::Null).await.json()["May"] == true
     };
@@ -121,7 +121,7 @@ async fn access_check_agrees_with_the_request() {
 async fn shared_networks_are_visible_to_every_stack() {
     let api = TestApi::manager().await;
     for (name, labels) in
-        [("edge", json!({crate::domain::access::SHARED: "true"})), ("private", json!({}))]
+        [("edge", json!({swarm_domain::access::SHARED: "true"})), ("private", json!({}))]
     {
         let network = json!({"Name": name, "Driver": "overlay", "Labels": labels});
         assert_eq!(api.post("/networks/create", &network).await.status, StatusCode::CREATED);
@@ -183,16 +183,16 @@ async fn deployer_backs_up_own_volumes_to_named_locations_only() {
 #[tokio::test]
 async fn exec_is_refused_in_a_container_with_acme_credentials() {
     let api = TestApi::manager().await;
-    let mut secret = crate::state::fixtures::secret(1);
-    secret.spec.labels.insert(crate::domain::certificate::ACME.to_owned(), "account".to_owned());
+    let mut secret = swarm_state::fixtures::secret(1);
+    secret.spec.labels.insert(swarm_domain::certificate::ACME.to_owned(), "account".to_owned());
     let reference = json!({
         "SecretID": secret.id.to_string(), "SecretName": secret.spec.name,
         "File": {"Name": "key", "UID": "0", "GID": "0", "Mode": 256},
     });
     let spec = json!({"Name": "edge", "TaskTemplate": {"ContainerSpec": {"Secrets": [reference]}}});
-    let mut service = crate::state::fixtures::service(5, 1);
+    let mut service = swarm_state::fixtures::service(5, 1);
     service.name = "edge".to_owned();
-    let version = crate::state::fixtures::version(5, 1, serde_json::from_value(spec).unwrap());
+    let version = swarm_state::fixtures::version(5, 1, serde_json::from_value(spec).unwrap());
     let task = running(&service, 1);
     let objects = vec![
         Object::Secret(Arc::new(secret)),

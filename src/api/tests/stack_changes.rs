@@ -3,17 +3,17 @@
 use std::io;
 
 use serde_json::json;
+use swarm_api_types::stack_jobs::{StackJob, StackJobEvent};
+use swarm_client::address::Address;
+use swarm_client::observer::ClientWithOutputObserver;
+use swarm_client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use swarm_client::stack::files::StackFiles;
+use swarm_client::stack::plan::OrphanedServicePolicy;
+use swarm_client::stack::relative_paths::{RelativePathMode, RelativePathOptions};
+use swarm_client::{Client, DeployReport};
+use swarm_manifest::StackLoadOptions;
 
 use super::*;
-use crate::api_types::stack_jobs::{StackJob, StackJobEvent};
-use crate::client::address::Address;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
-use crate::client::stack::files::StackFiles;
-use crate::client::stack::plan::OrphanedServicePolicy;
-use crate::client::stack::relative_paths::{RelativePathMode, RelativePathOptions};
-use crate::client::{Client, DeployReport};
-use crate::manifest::StackLoadOptions;
 
 const SITE: &str = "services:
   web:
@@ -58,7 +58,7 @@ impl StackJobRunner for ThreadJobRunner {
             let listener = tokio::net::UnixListener::bind(&socket)?;
             let mut work = Box::pin(self.scope.blocking(move || {
                 let mut out = Vec::new();
-                crate::cli::run_stack_job(job, &socket, &mut out).map(|()| out)
+                swarm_cli::run_stack_job(job, &socket, &mut out).map(|()| out)
             }));
             let out = loop {
                 tokio::select! {

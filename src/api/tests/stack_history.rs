@@ -1,19 +1,19 @@
 //! Tests of the history of stacks, with the client's own deployments and rollbacks.
 
 use serde_json::json;
+use swarm_client::address::Address;
+use swarm_client::observer::ClientWithOutputObserver;
+use swarm_client::stack::deploy::DeployOptions;
+use swarm_client::stack::restore::plan_restore;
+use swarm_client::stack::{diff, show};
+use swarm_client::{Client, DeployReport, StackDeploy};
+use swarm_domain::access::STACK;
+use swarm_domain::stack::MAX_DEPLOY_FILES_BYTES;
+use swarm_domain::{Format, ServiceSpec};
+use swarm_state::{ObjectKey, State};
+use swarm_wire::object::{decode_object, encode_object};
 
 use super::*;
-use crate::client::address::Address;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::stack::deploy::DeployOptions;
-use crate::client::stack::restore::plan_restore;
-use crate::client::stack::{diff, show};
-use crate::client::{Client, DeployReport, StackDeploy};
-use crate::domain::access::STACK;
-use crate::domain::stack::MAX_DEPLOY_FILES_BYTES;
-use crate::domain::{Format, ServiceSpec};
-use crate::state::{ObjectKey, State};
-use crate::wire::object::{decode_object, encode_object};
 
 const SHOP: &str = "# The shop.
 services:

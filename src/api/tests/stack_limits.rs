@@ -1,9 +1,9 @@
 //! Tests of what an admin sets for a team's stack (quotas, labels), and of the check of a whole deployment.
 
 use serde_json::json;
+use swarm_domain::access::STACK;
 
 use super::*;
-use crate::domain::access::STACK;
 
 fn service(name: &str, replicas: u64, nano_cpus: u64) -> Value {
     json!({

@@ -20,7 +20,7 @@ async fn past_events_are_replayed() {
     put(&api.store(), vec![Object::Task(Arc::new(running(&web, 1)))]).await;
     assert_eq!(api.delete("/services/web").await.status, StatusCode::OK);
     let mut drained = node(1, Role::Manager);
-    drained.spec.availability = crate::domain::node::Availability::Drain;
+    drained.spec.availability = swarm_domain::node::Availability::Drain;
     put(&api.store(), vec![Object::Node(Arc::new(drained))]).await;
 
     let until = Env::system().clock.now().0 / 1_000_000_000 + 1;

@@ -54,7 +54,7 @@ async fn join_and_leave_reach_the_daemon() {
     assert_eq!(api.post("/v1.41/swarm/join", &body).await.status, StatusCode::OK);
     let request = api.control.join.lock().unwrap().clone().unwrap();
     assert_eq!(request.token, "SWMTKN-1-x");
-    assert_eq!(request.availability, crate::domain::node::Availability::Drain);
+    assert_eq!(request.availability, swarm_domain::node::Availability::Drain);
     let info = api.get("/info").await.json();
     assert_eq!(info["Swarm"]["LocalNodeState"], "active");
     assert_eq!(info["Swarm"]["ControlAvailable"], false);
@@ -113,8 +113,8 @@ async fn root_rotation_reports_its_progress() {
         store.propose(None, vec![change], Duration::from_secs(5)).await.unwrap();
     };
     let cluster = || (**store.view().cluster.as_ref().unwrap()).clone();
-    let old = Cluster { format: crate::domain::Format::FIRST, ..cluster() };
-    let refused = crate::app::cluster::check_rotation_support(&old).unwrap_err().to_string();
+    let old = Cluster { format: swarm_domain::Format::FIRST, ..cluster() };
+    let refused = swarm_app::cluster::check_rotation_support(&old).unwrap_err().to_string();
     assert!(refused.contains("every manager must run a release"), "{refused}");
     let before = api.get("/swarm").await.json();
     assert_eq!(before["RootRotationInProgress"], false);
@@ -154,7 +154,7 @@ async fn root_rotation_reports_its_progress() {
     assert_eq!(tls().await, before["TLSInfo"], "what was confirmed does not count any more");
     let switched = Cluster {
         authority: cluster().issuer().clone(),
-        trust: crate::domain::cluster::TrustBundle { generation: 3, rotation: None },
+        trust: swarm_domain::cluster::TrustBundle { generation: 3, rotation: None },
         ..cluster()
     };
     put(Object::Cluster(Arc::new(switched))).await;
@@ -215,7 +215,7 @@ async fn ping_version_and_health_always_respond() {
 #[tokio::test]
 async fn backup_is_written_verified_and_restored() {
     let api = TestApi::manager().await;
-    let passphrase = |text: &str| crate::domain::text::base64::encode(text.as_bytes());
+    let passphrase = |text: &str| swarm_domain::text::base64::encode(text.as_bytes());
     let req = async |path: &str, secret: &str, body: Vec<u8>| {
         let request = Request::post(path).header("host", "docker");
         let request = request.header("x-swarm-passphrase", passphrase(secret));
@@ -229,7 +229,7 @@ async fn backup_is_written_verified_and_restored() {
     let file = req("/v1.41/x/v1/backup", "correct horse battery", Vec::new()).await;
     assert_eq!(file.status, StatusCode::OK);
     let file = file.bytes.to_vec();
-    assert!(crate::raft::archive::summary(&file).is_ok());
+    assert!(swarm_raft::archive::summary(&file).is_ok());
     let wrong = req("/x/v1/restore", "incorrect horse battery", file.clone()).await;
     assert_eq!(wrong.status, StatusCode::BAD_REQUEST);
     assert!(wrong.message().contains("wrong passphrase"), "{}", wrong.message());

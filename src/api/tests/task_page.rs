@@ -1,9 +1,9 @@
 //! Tests of the routes for the dashboard's task page: a task's details, and the rules for its terminal.
 
 use serde_json::json;
+use swarm_domain::access::STACK;
 
 use super::*;
-use crate::domain::access::STACK;
 
 impl TestApi {
     /// Creates the service `shop_web`, with two probes and a volume for each slot, and returns its running task.

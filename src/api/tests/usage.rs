@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::json;
+use swarm_domain::service::autoscale::AutoscaleState;
 
 use super::*;
-use crate::domain::service::autoscale::AutoscaleState;
 
 #[tokio::test]
 async fn usage_is_shown_by_node_and_task_and_lists_unresponsive_nodes() {

@@ -1,10 +1,10 @@
 //! Tests of the time series of usage.
 
 use serde_json::json;
+use swarm_domain::access::STACK;
+use swarm_domain::node::usage::series::{RequestCounts, ResourceRates, UsagePoint};
 
 use super::*;
-use crate::domain::access::STACK;
-use crate::domain::node::usage::series::{RequestCounts, ResourceRates, UsagePoint};
 
 /// The point of one node at a Unix time: a quarter of a CPU, and two requests per second of which one fails.
 fn point(seconds: u64, newest_spec: u64) -> UsagePoint {

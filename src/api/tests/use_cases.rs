@@ -2,14 +2,15 @@
 
 use std::collections::BTreeSet;
 
+use swarm_app::images::NodeImageStores;
+use swarm_app::volumes::creation::{NodeVolumeCreator, VolumeSettings};
+use swarm_app::{App, LocalEngine};
+use swarm_dispatcher::Dispatcher;
+use swarm_domain::node::stored_image::StoredImage;
+
 use super::*;
-use crate::api::admission_client::HttpAdmissionClient;
-use crate::api::oidc_client::HttpOidcClient;
-use crate::app::images::NodeImageStores;
-use crate::app::volumes::creation::{NodeVolumeCreator, VolumeSettings};
-use crate::app::{self, App, LocalEngine};
-use crate::dispatcher::Dispatcher;
-use crate::domain::node::stored_image::StoredImage;
+use crate::admission_client::HttpAdmissionClient;
+use crate::oidc_client::HttpOidcClient;
 
 /// An engine without networks and images.
 #[derive(Debug)]
@@ -30,16 +31,20 @@ impl LocalEngine for EmptyEngine {
 }
 
 impl NodeImageStores for EmptyEngine {
-    fn images(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, app::Error>> {
+    fn images(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<StoredImage>, swarm_app::Error>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn in_use(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<String>, app::Error>> {
+    fn in_use(&self, _: NodeId) -> BoxFuture<'_, Result<Vec<String>, swarm_app::Error>> {
         Box::pin(async { Ok(Vec::new()) })
     }
 
-    fn remove<'a>(&'a self, _: NodeId, name: &'a str) -> BoxFuture<'a, Result<(), app::Error>> {
-        Box::pin(async move { Err(app::Error::not_found("image", name)) })
+    fn remove<'a>(
+        &'a self,
+        _: NodeId,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(), swarm_app::Error>> {
+        Box::pin(async move { Err(swarm_app::Error::not_found("image", name)) })
     }
 }
 
@@ -49,8 +54,8 @@ impl NodeVolumeCreator for EmptyEngine {
         _: NodeId,
         _: &'a str,
         _: &'a VolumeSettings,
-    ) -> BoxFuture<'a, Result<VolumeSettings, app::Error>> {
-        Box::pin(async { Err(app::Error::unavailable("there is no engine")) })
+    ) -> BoxFuture<'a, Result<VolumeSettings, swarm_app::Error>> {
+        Box::pin(async { Err(swarm_app::Error::unavailable("there is no engine")) })
     }
 }
 
@@ -79,7 +84,7 @@ pub(crate) fn app_without_engine(
         issuers: Default::default(),
         recent_audit_events: Default::default(),
         volume_locks: Default::default(),
-        one_off_sessions: crate::app::one_off::OneOffSessionRegistry::default(),
+        one_off_sessions: swarm_app::one_off::OneOffSessionRegistry::default(),
         quota_lock: Arc::default(),
         dry_run: None,
         scope: scope.clone(),

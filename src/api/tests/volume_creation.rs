@@ -1,13 +1,13 @@
 //! Tests of `POST /x/v1/volumes/{name}/create`, with a mock engine on the manager.
 
 use serde_json::json;
+use swarm_domain::VolumeClaim;
+use swarm_domain::volume::claim::VolumeExistenceCertainty;
+use swarm_domain::volume::{ReportedVolume, options_digest};
 use tokio::io::AsyncReadExt as _;
 use tokio::net::UnixListener;
 
 use super::*;
-use crate::domain::VolumeClaim;
-use crate::domain::volume::claim::VolumeExistenceCertainty;
-use crate::domain::volume::{ReportedVolume, options_digest};
 
 /// Starts a manager whose engine confirms every request to create a volume, and returns it with those requests.
 async fn manager_with_engine() -> (TestApi, Arc<Mutex<Vec<Value>>>) {
@@ -57,7 +57,7 @@ async fn add_worker(api: &TestApi, volume: ReportedVolume, reachability: Reachab
 }
 
 fn plain(name: &str) -> ReportedVolume {
-    let options = options_digest("local", &crate::domain::Labels::new());
+    let options = options_digest("local", &swarm_domain::Labels::new());
     ReportedVolume { name: name.to_owned(), options, ..ReportedVolume::default() }
 }
 
@@ -91,7 +91,7 @@ async fn existing_or_lost_data_is_never_replaced_by_an_empty_volume() {
     let (api, requests) = manager_with_engine().await;
     let worker = add_worker(&api, plain("old"), Reachability::Reachable).await;
     let claim = VolumeClaim::new(
-        crate::domain::ClaimId::from_bytes(id(50)),
+        swarm_domain::ClaimId::from_bytes(id(50)),
         ("db", Slot::Number(1)),
         "lost",
         &worker,
@@ -128,10 +128,8 @@ async fn a_share_is_created_on_all_nodes_and_a_node_that_is_down_is_an_error() {
 #[tokio::test]
 async fn the_policy_and_the_callers_role_limit_the_volume() {
     let (api, requests) = manager_with_engine().await;
-    let spec = ClusterSpec {
-        policy: Some(crate::domain::SpecPolicy::default()),
-        ..ClusterSpec::default()
-    };
+    let spec =
+        ClusterSpec { policy: Some(swarm_domain::SpecPolicy::default()), ..ClusterSpec::default() };
     put(&api.store(), vec![Object::Cluster(Arc::new(cluster(spec)))]).await;
     let bind = |path| json!({"DriverOpts": {"type": "none", "o": "bind", "device": path}});
     let refused = create(&api, "etc", bind("/etc")).await.message();

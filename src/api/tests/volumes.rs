@@ -1,10 +1,10 @@
 //! Tests of the volumes of all nodes.
 
 use serde_json::json;
+use swarm_domain::volume::ReportedVolume;
+use swarm_domain::{ClaimId, VolumeClaim};
 
 use super::*;
-use crate::domain::volume::ReportedVolume;
-use crate::domain::{ClaimId, VolumeClaim};
 
 /// Node 1 has the data of `db.1`, and node 2 a copy.
 async fn with_data(api: &TestApi) {

@@ -4,26 +4,27 @@ use axum::extract::{Path, State};
 use axum::response::Response;
 use bytes::Bytes;
 use http::HeaderMap;
-
-use super::steps;
-use crate::api::context::HandlerContext;
-use crate::api::error::Error;
-use crate::api::extract::ApiRequest;
-use crate::api_types::cluster_backups::PASSPHRASE_HEADER;
-use crate::api_types::volumes::{ListedBackup, VolumeBackupList};
-use crate::app::volumes::backups::{self, RestoreVolumeRequest};
-use crate::app::volumes::dumps;
-use crate::app::volumes::stored_backups::{
+use swarm_api_types::cluster_backups::PASSPHRASE_HEADER;
+use swarm_api_types::volumes::{ListedBackup, VolumeBackupList};
+use swarm_app::volumes::backups::{self, RestoreVolumeRequest};
+use swarm_app::volumes::dumps;
+use swarm_app::volumes::stored_backups::{
     self, BackupSource, StoredBackup, StoredBackups, reading_node,
 };
-use crate::dispatcher::{BackupOptions, DatabaseRestoreCommand};
-use crate::domain::NodeId;
-use crate::domain::backup::plan::timeout_seconds;
-use crate::domain::text::base64;
-use crate::state::View;
+use swarm_dispatcher::{BackupOptions, DatabaseRestoreCommand};
+use swarm_domain::NodeId;
+use swarm_domain::backup::plan::timeout_seconds;
+use swarm_domain::text::base64;
+use swarm_state::View;
+
+use super::steps;
+use crate::context::HandlerContext;
+use crate::error::Error;
+use crate::extract::ApiRequest;
+use crate::json_response::SnapshotResponse as _;
 
 /// `POST /x/v1/volumes/{name}/backup`: backs up a volume and streams the progress.
-pub(in crate::api) async fn back_up(
+pub(crate) async fn back_up(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -52,7 +53,7 @@ pub(in crate::api) async fn back_up(
 }
 
 /// `POST /x/v1/volumes/{name}/snapshot`: copies a volume into a new volume on the same node and streams the progress.
-pub(in crate::api) async fn snapshot(
+pub(crate) async fn snapshot(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -64,7 +65,7 @@ pub(in crate::api) async fn snapshot(
 }
 
 /// `POST /x/v1/volumes/{name}/restore`: restores a volume from a backup or snapshot and streams the progress.
-pub(in crate::api) async fn restore(
+pub(crate) async fn restore(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -79,7 +80,7 @@ pub(in crate::api) async fn restore(
 /// `POST /x/v1/volumes/{name}/load`: restores a database dump by piping it into a command in the container of the service
 /// that uses the volume. This is a separate route rather than a parameter of `restore`, because a daemon of an earlier
 /// release would ignore the parameter and replace the volume's files.
-pub(in crate::api) async fn load(
+pub(crate) async fn load(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -96,7 +97,7 @@ pub(in crate::api) async fn load(
 }
 
 /// `POST /x/v1/volumes/{name}/download`: streams the content of a backup as progress events.
-pub(in crate::api) async fn download(
+pub(crate) async fn download(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -109,7 +110,7 @@ pub(in crate::api) async fn download(
 }
 
 /// `GET /x/v1/volumes/{name}/backups`: lists the stored backups of a volume.
-pub(in crate::api) async fn list(
+pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,

@@ -2,23 +2,24 @@
 
 use std::collections::BTreeMap;
 
-use crate::api::context::HandlerContext;
-use crate::api::{alarms, status};
-use crate::api_types::volumes::{
+use swarm_api_types::volumes::{
     ApiVolume, FailoverStatus, LastFailover, StandbyCopyStatus, VolumeBackupSchedule,
     VolumeBackupStatus,
 };
-use crate::app::Caller;
-use crate::app::volumes::space::VolumeUsageByNode;
-use crate::domain::Timestamp;
-use crate::domain::backup::name::BackupKind;
-use crate::domain::backup::plan::BackupPlan;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::volume::BackupState;
-use crate::health::volumes::{VolumeCopyStatus, VolumeRow, backup_schedules};
-use crate::health::{RaisedAlarm, name_of};
-use crate::state::View;
-use crate::state::data::failover::FailoverGroup;
+use swarm_app::Caller;
+use swarm_app::volumes::space::VolumeUsageByNode;
+use swarm_domain::Timestamp;
+use swarm_domain::backup::name::BackupKind;
+use swarm_domain::backup::plan::BackupPlan;
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::volume::BackupState;
+use swarm_health::volumes::{VolumeCopyStatus, VolumeRow, backup_schedules};
+use swarm_health::{RaisedAlarm, name_of};
+use swarm_state::View;
+use swarm_state::data::failover::FailoverGroup;
+
+use crate::context::HandlerContext;
+use crate::{alarms, status};
 
 /// Converts volumes to JSON, using the data that all volumes in a response share.
 pub(super) struct VolumeConverter<'a> {

@@ -6,21 +6,20 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::StatusCode;
 use serde_json::{Value, json};
-
-use crate::api::context::{HandlerContext, json as answer};
-use crate::api::engines::{AllNodesEngineClient, pass_through};
-use crate::api::error::Error;
-use crate::api::extract::{self, ApiRequest};
-use crate::api::schemas;
-use crate::api_types::volumes::{VolumeCreateRequest, VolumeCreationResponse};
-use crate::app;
-use crate::app::volumes::creation::{
+use swarm_api_types::volumes::{VolumeCreateRequest, VolumeCreationResponse};
+use swarm_app::volumes::creation::{
     self, CreateVolumeRequest, CreatedVolume, NodeVolumeCreator, VolumeSettings,
 };
-use crate::domain::NodeId;
+use swarm_domain::NodeId;
+
+use crate::context::{HandlerContext, json as answer};
+use crate::engines::{AllNodesEngineClient, pass_through};
+use crate::error::Error;
+use crate::extract::{self, ApiRequest};
+use crate::schemas;
 
 /// `POST /x/v1/volumes/{name}/create`: creates a volume on one node or on all nodes.
-pub(in crate::api) async fn create(
+pub(crate) async fn create(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -41,7 +40,7 @@ impl NodeVolumeCreator for AllNodesEngineClient {
         node: NodeId,
         name: &'a str,
         settings: &'a VolumeSettings,
-    ) -> BoxFuture<'a, Result<VolumeSettings, app::Error>> {
+    ) -> BoxFuture<'a, Result<VolumeSettings, swarm_app::Error>> {
         Box::pin(async move {
             let VolumeSettings { driver, options, labels } = settings;
             let body =

@@ -12,25 +12,26 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::StatusCode;
 use serde_json::json;
+use swarm_api_types::volumes::{
+    UnusedVolume, VolumeDetachOrUseRequest, VolumeDetachResponse, VolumeDetailsResponse,
+    VolumeMountingService, VolumeRemoval,
+};
+use swarm_app::Caller;
+use swarm_app::cluster_volumes::refuse_local_operation;
+use swarm_app::volumes::backups::manual_destinations;
+use swarm_app::volumes::choices::{self, named};
+use swarm_app::volumes::space::{self, RemoveVolumeRequest, disk_usage};
+use swarm_health::name_of;
+use swarm_health::volumes::{VolumeCopyStatus, VolumeRow, volumes};
+use swarm_state::View;
 
 use self::converter::VolumeConverter;
 use super::context::{HandlerContext, json as answer};
 use super::error::Error;
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
+use super::json_response::SnapshotResponse as _;
 use super::schemas;
-use crate::api_types::volumes::{
-    UnusedVolume, VolumeDetachOrUseRequest, VolumeDetachResponse, VolumeDetailsResponse,
-    VolumeMountingService, VolumeRemoval,
-};
-use crate::app::cluster_volumes::refuse_local_operation;
-use crate::app::volumes::backups::manual_destinations;
-use crate::app::volumes::choices::{self, named};
-use crate::app::volumes::space::{self, RemoveVolumeRequest, disk_usage};
-use crate::app::{self, Caller};
-use crate::health::name_of;
-use crate::health::volumes::{VolumeCopyStatus, VolumeRow, volumes};
-use crate::state::View;
 
 /// `GET /x/v1/volumes`: lists volumes. `size` adds their sizes; `volume=NODE/NAME` selects one volume.
 pub(super) async fn list(
@@ -78,7 +79,7 @@ pub(super) async fn details(
     rows.retain(|row| row.name == name);
     let current = rows.iter().find(|row| row.standing == Some(VolumeCopyStatus::Current));
     let node = current.or_else(|| rows.first()).map(|row| row.node);
-    let node = node.ok_or_else(|| app::Error::not_found("volume", &name))?;
+    let node = node.ok_or_else(|| swarm_app::Error::not_found("volume", &name))?;
     let destinations = manual_destinations(caller, view, node, &name);
     let nodes: Vec<_> = rows.iter().map(|row| row.node).collect();
     let spaces = match req.params.flag("size") {

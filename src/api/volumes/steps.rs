@@ -5,13 +5,13 @@ use axum::response::{IntoResponse, Response};
 use futures::StreamExt as _;
 use http::header;
 use serde_json::json;
+use swarm_api_types::volumes::{MovePlan, TransferProgress, VolumeProgressEvent};
+use swarm_app::volumes::steps::{ProgressEvent, ProgressReceiver};
+use swarm_dispatcher::{DumpOutputChunk, VolumeCopyPassKind};
+use swarm_domain::text::base64;
 use tokio_stream::wrappers::ReceiverStream;
 
-use crate::api::error::Error;
-use crate::api_types::volumes::{MovePlan, TransferProgress, VolumeProgressEvent};
-use crate::app::volumes::steps::{ProgressEvent, ProgressReceiver};
-use crate::dispatcher::{DumpOutputChunk, VolumeCopyPassKind};
-use crate::domain::text::base64;
+use crate::error::Error;
 
 /// Streams progress events to the client as they occur.
 pub(super) fn stream_progress(events: ProgressReceiver) -> Response {

@@ -2,15 +2,15 @@
 
 use axum::extract::{Path, State};
 use axum::response::Response;
+use swarm_app::volumes::transfers::{self, VolumeTransferMode, VolumeTransferRequest};
 
 use super::steps;
-use crate::api::context::HandlerContext;
-use crate::api::error::Error;
-use crate::api::extract::ApiRequest;
-use crate::app::volumes::transfers::{self, VolumeTransferMode, VolumeTransferRequest};
+use crate::context::HandlerContext;
+use crate::error::Error;
+use crate::extract::ApiRequest;
 
 /// `POST /x/v1/volumes/{name}/copy`: copies a volume to another node and streams the progress.
-pub(in crate::api) async fn copy(
+pub(crate) async fn copy(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
@@ -20,7 +20,7 @@ pub(in crate::api) async fn copy(
 
 /// `POST /x/v1/volumes/{name}/move`: moves a volume to another node. With `to=*` the manager chooses the node; `dry-run`
 /// only checks whether the move is possible.
-pub(in crate::api) async fn relocate(
+pub(crate) async fn relocate(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,

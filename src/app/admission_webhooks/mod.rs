@@ -6,27 +6,24 @@ mod review;
 
 use std::sync::Arc;
 
-pub(crate) use self::protocol::{
+pub use self::protocol::{
     AdmissionReview, AdmissionVerdict, AdmissionWebhookClient, WebhookCallError,
 };
 pub(super) use self::review::{DryRunWebhookResults, SpecAdmission};
+use swarm_domain::cluster::ClusterSpec;
+use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
+use swarm_domain::{Cluster, Format, Service, ServiceId, ServiceSpec};
+use swarm_state::{Change, Object, Precondition, State};
+
 use super::{App, ChangeOrigin, Error, RequestStateSnapshot, admit};
-use crate::domain::cluster::ClusterSpec;
-use crate::domain::cluster::admission_webhook::AdmissionWebhook;
-use crate::domain::{Cluster, Format, Service, ServiceId, ServiceSpec};
-use crate::state::{Change, Object, Precondition, State};
 
 /// Returns the admission webhooks of the cluster, sorted by name.
-pub(crate) fn list(state: &State) -> &[AdmissionWebhook] {
+pub fn list(state: &State) -> &[AdmissionWebhook] {
     state.cluster.as_ref().map_or(&[], |cluster| cluster.spec.admission_webhooks.as_slice())
 }
 
 /// Adds an admission webhook, or replaces the one with the same name.
-pub(crate) async fn set(
-    app: &App,
-    by: &ChangeOrigin,
-    webhook: &AdmissionWebhook,
-) -> Result<(), Error> {
+pub async fn set(app: &App, by: &ChangeOrigin, webhook: &AdmissionWebhook) -> Result<(), Error> {
     let decide = |read: &RequestStateSnapshot| {
         admit::require_format(&read.view, Format::ADMISSION_WEBHOOKS, "admission webhooks")?;
         edit_cluster(&read.view, |spec| {
@@ -37,7 +34,7 @@ pub(crate) async fn set(
 }
 
 /// Removes an admission webhook.
-pub(crate) async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
+pub async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
     let decide = |read: &RequestStateSnapshot| {
         edit_cluster(&read.view, |spec| {
             let index = spec.admission_webhooks.iter().position(|it| it.name == name);
@@ -65,7 +62,7 @@ pub(super) fn edit_cluster(
 }
 
 /// Returns a spec as the mutating webhooks would change it, or `None` if they would keep it. `app` is that of a dry run.
-pub(crate) async fn preview_mutation(
+pub async fn preview_mutation(
     app: &App,
     by: &ChangeOrigin,
     mut spec: ServiceSpec,

@@ -3,12 +3,11 @@
 use std::fmt::Debug;
 
 use futures::future::BoxFuture;
-
-use crate::domain::ServiceSpec;
-use crate::domain::cluster::admission_webhook::AdmissionWebhook;
+use swarm_domain::ServiceSpec;
+use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
 
 /// The calls that use cases make to admission webhooks.
-pub(crate) trait AdmissionWebhookClient: Send + Sync + Debug {
+pub trait AdmissionWebhookClient: Send + Sync + Debug {
     /// Asks a webhook for its verdict on a spec, within the webhook's timeout.
     fn review<'a>(
         &'a self,
@@ -19,7 +18,7 @@ pub(crate) trait AdmissionWebhookClient: Send + Sync + Debug {
 
 /// The kind of request that leads to a new spec of a service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum AdmissionOperation {
+pub enum AdmissionOperation {
     Create,
     Update,
     Rollback,
@@ -29,7 +28,7 @@ pub(crate) enum AdmissionOperation {
 
 impl AdmissionOperation {
     /// Returns the word for the operation in requests to webhooks.
-    pub(crate) const fn as_str(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Create => "create",
             Self::Update => "update",
@@ -41,22 +40,22 @@ impl AdmissionOperation {
 
 /// A request to an admission webhook. Its specs contain no registry credentials.
 #[derive(Clone, Debug)]
-pub(crate) struct AdmissionReview {
-    pub(crate) operation: AdmissionOperation,
+pub struct AdmissionReview {
+    pub operation: AdmissionOperation,
     /// The name of the account that has submitted the spec; empty for a user on a manager's socket.
-    pub(crate) account: String,
+    pub account: String,
     /// Whether the spec is only checked for a plan, and will not be stored.
-    pub(crate) is_dry_run: bool,
+    pub is_dry_run: bool,
     /// Whether the cluster will apply a changed spec from the webhook's response.
-    pub(crate) is_mutable: bool,
-    pub(crate) spec: ServiceSpec,
+    pub is_mutable: bool,
+    pub spec: ServiceSpec,
     /// The spec that the service has now; `None` for a new service.
-    pub(crate) old_spec: Option<ServiceSpec>,
+    pub old_spec: Option<ServiceSpec>,
 }
 
 /// The valid response of an admission webhook.
 #[derive(Clone, Debug)]
-pub(crate) enum AdmissionVerdict {
+pub enum AdmissionVerdict {
     /// The webhook accepts the spec.
     Allowed {
         /// The validated spec that replaces the submitted one; `None` unless the review was mutable.
@@ -70,7 +69,7 @@ pub(crate) enum AdmissionVerdict {
 
 /// The reason why the call of an admission webhook gave no verdict.
 #[derive(Clone, Debug, thiserror::Error)]
-pub(crate) enum WebhookCallError {
+pub enum WebhookCallError {
     /// No complete response has arrived in time.
     #[error("{0}")]
     NoResponse(String),

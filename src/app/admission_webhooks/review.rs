@@ -7,17 +7,17 @@
 use std::collections::BTreeMap;
 
 use futures::future::join_all;
+use swarm_domain::access::audit::AuditEvent;
+use swarm_domain::access::{Permission, stack_of};
+use swarm_domain::cluster::admission_webhook::{
+    AdmissionWebhook, AdmissionWebhookKind, WebhookFailurePolicy, check_mutation,
+};
+use swarm_domain::{ServiceSpec, SpecVersion};
+use swarm_state::{Change, Object, State, changed_spec_fields};
 
 use super::list;
 use super::protocol::{AdmissionOperation, AdmissionReview, AdmissionVerdict, WebhookCallError};
-use crate::app::{App, ChangeOrigin, Error, ErrorKind, GrpcStatusCode, admit};
-use crate::domain::access::audit::AuditEvent;
-use crate::domain::access::{Permission, stack_of};
-use crate::domain::cluster::admission_webhook::{
-    AdmissionWebhook, AdmissionWebhookKind, WebhookFailurePolicy, check_mutation,
-};
-use crate::domain::{ServiceSpec, SpecVersion};
-use crate::state::{Change, Object, State, changed_spec_fields};
+use crate::{App, ChangeOrigin, Error, ErrorKind, GrpcStatusCode, admit};
 
 /// The maximum length of a webhook's message or warning, in characters. The rest is cut off.
 const MAX_MESSAGE_CHARS: usize = 500;

@@ -6,18 +6,18 @@ use std::sync::Arc;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use swarm_domain::cluster_image::blob_store::{BlobStoreError, BlobUploadProgress};
+use swarm_domain::cluster_image::limits::{MAX_IMAGES_PER_NAMESPACE, MAX_TAGS};
+use swarm_domain::cluster_image::reference::check_tag;
+use swarm_domain::cluster_image::{ClusterImage, ImageContent};
+use swarm_domain::labels::IMAGE_STORE;
+use swarm_domain::{Meta, NodeId};
+use swarm_state::image_replication::ImageHolderPolicy;
+use swarm_state::{Change, Object, Precondition, State};
 
 use super::uploads::{ImagePush, receipts_of};
 use super::{update, without_tag};
-use crate::app::{ChangeOrigin, Error, RequestStateSnapshot};
-use crate::domain::cluster_image::blob_store::{BlobStoreError, BlobUploadProgress};
-use crate::domain::cluster_image::limits::{MAX_IMAGES_PER_NAMESPACE, MAX_TAGS};
-use crate::domain::cluster_image::reference::check_tag;
-use crate::domain::cluster_image::{ClusterImage, ImageContent};
-use crate::domain::labels::IMAGE_STORE;
-use crate::domain::{Meta, NodeId};
-use crate::state::image_replication::ImageHolderPolicy;
-use crate::state::{Change, Object, Precondition, State};
+use crate::{ChangeOrigin, Error, RequestStateSnapshot};
 
 /// The number of nodes that must have synced an image before its push succeeds, if as many are reachable.
 const COMMIT_COPIES: usize = 2;
@@ -27,7 +27,7 @@ const MAX_TARGETS: usize = 5;
 impl ImagePush<'_> {
     /// Stores an image whose blobs the namespace has, and points the tag to it. Returns the image with the nodes that
     /// have just confirmed their copy. A failure records nothing, and leaves the uploads for the next attempt.
-    pub(crate) async fn commit(
+    pub async fn commit(
         &self,
         by: &ChangeOrigin,
         tag: Option<String>,

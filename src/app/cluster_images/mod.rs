@@ -2,38 +2,41 @@
 //!
 //! `uploads` and `commit` serve a push. On the leader, `replication` keeps enough copies of each image, and `retention`
 //! removes what nothing needs. This file looks images up, lists them and removes them.
+//!
+//! Blobs never enter the Raft log: they are streamed to the blob store of the serving manager's node, and from there to other
+//! nodes. Nodes spare blobs that were written or looked up within an hour, so a sweep cannot break a push.
 
 pub(crate) mod commit;
-pub(crate) mod replication;
-pub(crate) mod retention;
-pub(crate) mod uploads;
+pub mod replication;
+pub mod retention;
+pub mod uploads;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use futures::{StreamExt as _, stream};
+use swarm_dispatcher::NodeTunnels;
+use swarm_domain::NodeId;
+use swarm_domain::access::{Permission, STACK};
+use swarm_domain::cluster_image::blob_store::BlobStoreError;
+use swarm_domain::cluster_image::{ClusterImage, ClusterImageReference, ImageRepository};
+use swarm_state::image_replication::{BlobInventories, ImageHolderPolicy};
+use swarm_state::image_retention::ClusterImageUser;
+use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
 use super::{App, Caller, ChangeOrigin, Error, ErrorKind, RequestStateSnapshot};
-use crate::dispatcher::NodeTunnels;
-use crate::domain::NodeId;
-use crate::domain::access::{Permission, STACK};
-use crate::domain::cluster_image::blob_store::BlobStoreError;
-use crate::domain::cluster_image::{ClusterImage, ClusterImageReference, ImageRepository};
-use crate::state::image_replication::{BlobInventories, ImageHolderPolicy};
-use crate::state::image_retention::ClusterImageUser;
-use crate::state::{Change, Object, ObjectKey, Precondition, State};
 
 /// The maximum number of blob stores that are queried concurrently.
 const MAX_CONCURRENT_QUERIES: usize = 32;
 
 /// A cluster image with the facts that its listing shows.
 #[derive(Debug)]
-pub(crate) struct ClusterImageStatus<'a> {
-    pub(crate) image: &'a ClusterImage,
+pub struct ClusterImageStatus<'a> {
+    pub image: &'a ClusterImage,
     /// The holders that are reachable.
-    pub(crate) holders: Vec<NodeId>,
+    pub holders: Vec<NodeId>,
     /// The users of the image that the caller may see.
-    pub(crate) users: Vec<ClusterImageUser>,
+    pub users: Vec<ClusterImageUser>,
 }
 
 impl Caller {
@@ -58,7 +61,7 @@ impl Caller {
 }
 
 /// Looks up the cluster image that a reference names.
-pub(crate) fn find<'a>(
+pub fn find<'a>(
     state: &'a State,
     caller: &Caller,
     reference: &ClusterImageReference,
@@ -70,7 +73,7 @@ pub(crate) fn find<'a>(
 }
 
 /// Lists the cluster images that the caller may see, by repository and with the latest push first.
-pub(crate) fn list<'a>(state: &'a State, caller: &Caller) -> Vec<ClusterImageStatus<'a>> {
+pub fn list<'a>(state: &'a State, caller: &Caller) -> Vec<ClusterImageStatus<'a>> {
     let (policy, mut users) = (ImageHolderPolicy::new(state), state.cluster_image_users());
     let mut listed = Vec::new();
     for image in state.cluster_images.values() {
@@ -91,7 +94,7 @@ pub(crate) fn list<'a>(state: &'a State, caller: &Caller) -> Vec<ClusterImageSta
 }
 
 /// Removes a cluster image that nothing uses. If the reference names one of several tags, removes only that tag.
-pub(crate) async fn remove(
+pub async fn remove(
     app: &App,
     by: &ChangeOrigin,
     reference: &ClusterImageReference,

@@ -4,22 +4,22 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures::future::join_all;
+use swarm_domain::cluster_image::ClusterImage;
+use swarm_domain::cluster_image::blob_store::BlobStoreError;
+use swarm_domain::{Format, Node, NodeId};
+use swarm_raft::Store;
+use swarm_state::image_replication::{ImageHolderPolicy, ImageReplicationStep};
+use swarm_state::{Event, Object};
 use tokio::sync::broadcast::error::RecvError;
 
 use super::{inventories, update};
-use crate::app::{App, ChangeOrigin, Error, RequestStateSnapshot};
-use crate::domain::cluster_image::ClusterImage;
-use crate::domain::cluster_image::blob_store::BlobStoreError;
-use crate::domain::{Format, Node, NodeId};
-use crate::raft::Store;
-use crate::state::image_replication::{ImageHolderPolicy, ImageReplicationStep};
-use crate::state::{Event, Object};
+use crate::{App, ChangeOrigin, Error, RequestStateSnapshot};
 
 /// How often the holders are asked whether they still have their blobs, and failed copies are retried.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Keeps the copies of cluster images while this manager is the leader.
-pub(crate) async fn run(app: App) {
+pub async fn run(app: App) {
     app.run_while_leading(|store| replicate_on_changes(&app, store)).await;
 }
 

@@ -7,16 +7,16 @@
 use std::time::Duration;
 
 use futures::future::join_all;
+use swarm_state::image_retention::{BlobSweepSchedule, UnusedImageTracker};
 
 use super::{MAX_CONCURRENT_QUERIES, inventories};
-use crate::app::{App, ChangeOrigin, Error};
-use crate::state::image_retention::{BlobSweepSchedule, UnusedImageTracker};
+use crate::{App, ChangeOrigin, Error};
 
 /// How often the leader looks for unused images.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// Removes unused cluster images while this manager is the leader.
-pub(crate) async fn run(app: App) {
+pub async fn run(app: App) {
     app.run_while_leading(|_| remove_periodically(&app)).await;
 }
 

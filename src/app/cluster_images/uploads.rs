@@ -8,23 +8,23 @@ use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use futures::Stream;
-
-use crate::app::{App, Caller, Error, admit};
-use crate::dispatcher::NodeTunnels;
-use crate::domain::access::Permission;
-use crate::domain::cluster_image::blob_store::{BlobReceipt, BlobUpload, BlobUploadProgress};
-use crate::domain::cluster_image::limits::MAX_IMAGE_BYTES;
-use crate::domain::cluster_image::{
+use swarm_dispatcher::NodeTunnels;
+use swarm_domain::access::Permission;
+use swarm_domain::cluster_image::blob_store::{BlobReceipt, BlobUpload, BlobUploadProgress};
+use swarm_domain::cluster_image::limits::MAX_IMAGE_BYTES;
+use swarm_domain::cluster_image::{
     BlobDescriptor, ContentDigest, ImageContent, ImageLayer, ImageRepository,
 };
-use crate::domain::{Format, NodeId};
-use crate::state::View;
-use crate::state::image_replication::ImageHolderPolicy;
-use crate::state::image_retention::is_expiring;
+use swarm_domain::{Format, NodeId};
+use swarm_state::View;
+use swarm_state::image_replication::ImageHolderPolicy;
+use swarm_state::image_retention::is_expiring;
+
+use crate::{App, Caller, Error, admit};
 
 /// An authorized request of a push to one repository.
 #[derive(Debug)]
-pub(crate) struct ImagePush<'a> {
+pub struct ImagePush<'a> {
     pub(super) app: &'a App,
     pub(super) view: View,
     pub(super) repository: ImageRepository,
@@ -35,9 +35,9 @@ pub(crate) struct ImagePush<'a> {
 
 /// The layers and configs of an image that need no upload.
 #[derive(Debug, Default)]
-pub(crate) struct PresentBlobs {
-    pub(crate) layers: Vec<ImageLayer>,
-    pub(crate) configs: Vec<BlobDescriptor>,
+pub struct PresentBlobs {
+    pub layers: Vec<ImageLayer>,
+    pub configs: Vec<BlobDescriptor>,
 }
 
 /// Returns the configs and layers of an image, as the receipts that their uploads would have.
@@ -51,7 +51,7 @@ pub(super) fn receipts_of(content: &ImageContent) -> impl Iterator<Item = BlobRe
 
 impl<'a> ImagePush<'a> {
     /// Checks that the caller may push to a repository.
-    pub(crate) async fn authorize(
+    pub async fn authorize(
         app: &'a App,
         caller: &Caller,
         repository: ImageRepository,
@@ -68,15 +68,12 @@ impl<'a> ImagePush<'a> {
     }
 
     /// Returns how much of a blob has been uploaded.
-    pub(crate) async fn upload_status(
-        &self,
-        digest: ContentDigest,
-    ) -> Result<BlobUploadProgress, Error> {
+    pub async fn upload_status(&self, digest: ContentDigest) -> Result<BlobUploadProgress, Error> {
         Ok(self.tunnels.blob_upload_status(self.node, self.namespace(), digest).await?)
     }
 
     /// Stores the bytes of a blob from `offset` on. `expected` has the digests that the complete blob must match.
-    pub(crate) async fn upload(
+    pub async fn upload(
         &self,
         expected: BlobReceipt,
         offset: u64,
@@ -101,7 +98,7 @@ impl<'a> ImagePush<'a> {
 
     /// Returns those of the layers and configs that the namespace has on a reachable node. The nodes keep these blobs
     /// for an hour, whatever a sweep says.
-    pub(crate) async fn lookup(
+    pub async fn lookup(
         &self,
         diff_ids: &[ContentDigest],
         configs: &[ContentDigest],

@@ -1,16 +1,17 @@
 //! Refuses a service spec whose tasks could never get their cluster volumes.
 
-use crate::app::Error;
-use crate::app::admit::require_format;
-use crate::app::error::GrpcStatusCode;
-use crate::domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
-use crate::domain::cluster_volume::spec::{VolumeSharing, VolumeUsage};
-use crate::domain::task::Slot;
-use crate::domain::{Format, ServiceSpec};
-use crate::state::State;
+use swarm_domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
+use swarm_domain::cluster_volume::spec::{VolumeSharing, VolumeUsage};
+use swarm_domain::task::Slot;
+use swarm_domain::{Format, ServiceSpec};
+use swarm_state::State;
+
+use crate::Error;
+use crate::admit::require_format;
+use crate::error::GrpcStatusCode;
 
 /// Checks the mounts of a service spec against the cluster volumes. Mounts that the service already has are not checked.
-pub(in crate::app) fn check(
+pub(crate) fn check(
     state: &State,
     spec: &ServiceSpec,
     current: Option<&ServiceSpec>,

@@ -1,27 +1,28 @@
 //! The use cases for cluster volumes. They change only the records; `reconciler` calls the CSI plugins.
 
 pub(super) mod admission;
-pub(crate) mod reconciler;
-pub(crate) mod snapshots;
-pub(crate) mod storage_classes;
+pub mod reconciler;
+pub mod snapshots;
+pub mod storage_classes;
 
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability, VolumeSecret};
+use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus};
+use swarm_domain::secret::masking::HIDDEN;
+use swarm_domain::{ClusterVolumeId, Format, Meta, Revision};
+use swarm_state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
+
 use super::admit::require_format;
 use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, lookup};
-use crate::domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability, VolumeSecret};
-use crate::domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus};
-use crate::domain::secret::masking::HIDDEN;
-use crate::domain::{ClusterVolumeId, Format, Meta, Revision};
-use crate::state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
 
 /// How long a request waits for a plugin to delete a volume or a snapshot.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// What a request to remove a cluster volume does if an earlier one could not finish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum StuckRemovalPolicy {
+pub enum StuckRemovalPolicy {
     /// The request waits for the plugin again.
     Wait,
     /// The cluster forgets the volume, which may remain in the storage system.
@@ -29,17 +30,13 @@ pub(crate) enum StuckRemovalPolicy {
 }
 
 /// Looks up a cluster volume that the caller may see, by its name or ID.
-pub(crate) fn find<'a>(
-    state: &'a State,
-    caller: &Caller,
-    text: &str,
-) -> Result<&'a ClusterVolume, Error> {
+pub fn find<'a>(state: &'a State, caller: &Caller, text: &str) -> Result<&'a ClusterVolume, Error> {
     let volume = state.find_cluster_volume(text).filter(|it| caller.sees(&it.spec.labels));
     volume.map(Arc::as_ref).ok_or_else(|| Error::not_found("cluster volume", text))
 }
 
 /// Lists the cluster volumes that the caller may see, by name.
-pub(crate) fn list<'a>(state: &'a State, caller: &Caller) -> Vec<&'a ClusterVolume> {
+pub fn list<'a>(state: &'a State, caller: &Caller) -> Vec<&'a ClusterVolume> {
     let all = state.cluster_volumes.values().map(Arc::as_ref);
     let mut visible: Vec<_> = all.filter(|it| caller.sees(&it.spec.labels)).collect();
     visible.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
@@ -47,7 +44,7 @@ pub(crate) fn list<'a>(state: &'a State, caller: &Caller) -> Vec<&'a ClusterVolu
 }
 
 /// Returns a volume as the caller may see it. Only admins see the values of plugin settings, which may hold credentials.
-pub(crate) fn redacted(caller: &Caller, volume: &ClusterVolume) -> ClusterVolume {
+pub fn redacted(caller: &Caller, volume: &ClusterVolume) -> ClusterVolume {
     let mut volume = volume.clone();
     if !caller.is_admin() {
         let ClusterVolume { spec, status, .. } = &mut volume;
@@ -65,7 +62,7 @@ fn hide<'a>(values: impl Iterator<Item = &'a mut String>) {
 }
 
 /// Refuses an operation for local volumes if its volume is a cluster volume.
-pub(crate) fn refuse_local_operation(state: &State, volume: &str) -> Result<(), Error> {
+pub fn refuse_local_operation(state: &State, volume: &str) -> Result<(), Error> {
     let name = volume.split_once('/').map_or(volume, |(_, name)| name);
     let is_local = || state.nodes.values().flat_map(|it| it.volumes()).any(|it| it.name == name);
     if state.cluster_volume_named(name).is_none() || is_local() {
@@ -78,11 +75,7 @@ pub(crate) fn refuse_local_operation(state: &State, volume: &str) -> Result<(), 
 }
 
 /// Records a new cluster volume, which the leader then provisions. Repeating the request changes nothing.
-pub(crate) async fn create(
-    app: &App,
-    by: &ChangeOrigin,
-    spec: &ClusterVolumeSpec,
-) -> Result<(), Error> {
+pub async fn create(app: &App, by: &ChangeOrigin, spec: &ClusterVolumeSpec) -> Result<(), Error> {
     spec.validate().map_err(Error::invalid)?;
     let id = ClusterVolumeId::from_bytes(app.env.entropy.id());
     let decide = |read: &RequestStateSnapshot| {
@@ -161,7 +154,7 @@ fn check_driver(state: &State, driver: &str) -> Result<(), Error> {
 }
 
 /// Sets whether tasks may use a cluster volume. With a `version`, fails if the volume's settings have changed since.
-pub(crate) async fn set_availability(
+pub async fn set_availability(
     app: &App,
     by: &ChangeOrigin,
     (name, version): (&str, Option<Revision>),
@@ -174,13 +167,13 @@ pub(crate) async fn set_availability(
             return Err(Rejection::Stale { expected, actual }.into());
         }
         volume.spec.options.availability = availability;
-        Ok(vec![volume.into_update()])
+        Ok(vec![Change::update_cluster_volume(volume)])
     };
     app.change(by, decide).await
 }
 
 /// Deletes a cluster volume with its data, unless a service needs it, and waits for the plugin.
-pub(crate) async fn remove(
+pub async fn remove(
     app: &App,
     by: &ChangeOrigin,
     name: &str,
@@ -198,7 +191,7 @@ pub(crate) async fn remove(
         check_unused(&read.view, &by.caller, volume)?;
         let mut volume = ClusterVolume::clone(volume);
         volume.status.removing = true;
-        Ok(vec![volume.into_update()])
+        Ok(vec![Change::update_cluster_volume(volume)])
     };
     app.change(by, decide).await?;
     let Some(reason) = wait_for_removal(app, id, |_| true).await? else { return Ok(()) };

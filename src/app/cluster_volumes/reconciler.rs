@@ -1,20 +1,22 @@
 //! The leader's duty to make the CSI calls that cluster volumes are waiting for. `state::cluster_volumes::operations`
 //! makes the decisions.
+//!
+//! The calls go through tunnels to the nodes' plugins (`agent/csi`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use swarm_domain::cluster_volume::ClusterVolumeOperation;
+use swarm_domain::cluster_volume::csi::{CsiError, CsiErrorKind, CsiResponse};
+use swarm_domain::node::Reachability;
+use swarm_domain::{ClusterVolumeId, NodeId};
+use swarm_env::{ExponentialBackoff, Instant};
+use swarm_raft::Store;
+use swarm_state::View;
 
-use crate::app::{App, ChangeOrigin, Error, RequestStateSnapshot};
-use crate::domain::cluster_volume::ClusterVolumeOperation;
-use crate::domain::cluster_volume::csi::{CsiError, CsiErrorKind, CsiResponse};
-use crate::domain::node::Reachability;
-use crate::domain::{ClusterVolumeId, NodeId};
-use crate::env::{ExponentialBackoff, Instant};
-use crate::raft::Store;
-use crate::state::View;
+use crate::{App, ChangeOrigin, Error, RequestStateSnapshot};
 
 /// The backoff before an operation is repeated.
 const BACK_OFF: ExponentialBackoff =
@@ -34,7 +36,7 @@ struct Retry {
 }
 
 /// Reconciles the cluster volumes while this manager is the leader.
-pub(crate) async fn run(app: App) {
+pub async fn run(app: App) {
     app.run_while_leading(|store| reconcile(&app, store)).await;
 }
 

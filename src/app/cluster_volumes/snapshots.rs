@@ -1,10 +1,12 @@
 //! The use cases for the snapshots of cluster volumes.
 
+use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, check_name};
+use swarm_domain::cluster_volume::{ClusterVolume, SnapshotReference, VolumeSnapshot};
+use swarm_state::Change;
+use swarm_state::State;
+
 use super::{find, wait_for_removal};
-use crate::app::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot};
-use crate::domain::cluster_volume::spec::{ClusterVolumeSpec, check_name};
-use crate::domain::cluster_volume::{ClusterVolume, SnapshotReference, VolumeSnapshot};
-use crate::state::State;
+use crate::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot};
 
 /// The maximum number of snapshots of one volume, which are all stored in its record.
 const MAX_SNAPSHOTS: usize = 100;
@@ -20,7 +22,7 @@ fn find_snapshot<'a>(
 }
 
 /// Records a new snapshot, which the leader then has the plugin take.
-pub(crate) async fn create(
+pub async fn create(
     app: &App,
     by: &ChangeOrigin,
     reference: &SnapshotReference,
@@ -40,7 +42,7 @@ pub(crate) async fn create(
         } else {
             let new = VolumeSnapshot { created_at, ..VolumeSnapshot::default() };
             status.snapshots.insert(snapshot.clone(), new);
-            return Ok(vec![volume.into_update()]);
+            return Ok(vec![Change::update_cluster_volume(volume)]);
         };
         Err(Error::conflict(format!("cannot take the snapshot {reference}: {problem}")))
     };
@@ -48,7 +50,7 @@ pub(crate) async fn create(
 }
 
 /// Deletes a snapshot, and waits for the plugin.
-pub(crate) async fn remove(
+pub async fn remove(
     app: &App,
     by: &ChangeOrigin,
     reference: &SnapshotReference,
@@ -71,7 +73,7 @@ pub(crate) async fn remove(
             .snapshots
             .entry(reference.snapshot.clone())
             .and_modify(|it| it.removing = true);
-        Ok(vec![volume.into_update()])
+        Ok(vec![Change::update_cluster_volume(volume)])
     };
     app.change(by, decide).await?;
     let remains = |it: &ClusterVolume| it.status.snapshots.contains_key(&reference.snapshot);

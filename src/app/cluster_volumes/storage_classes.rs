@@ -1,19 +1,20 @@
 //! The use cases for storage classes. Changing or removing a class does not affect the volumes that were created with it.
 
+use swarm_domain::Format;
+use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
+use swarm_domain::cluster_volume::storage_class::StorageClass;
+use swarm_state::State;
+
 use super::{check_driver, hide, resolve_secrets};
-use crate::app::admission_webhooks::edit_cluster;
-use crate::app::admit::require_format;
-use crate::app::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot};
-use crate::domain::Format;
-use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
-use crate::domain::cluster_volume::storage_class::StorageClass;
-use crate::state::State;
+use crate::admission_webhooks::edit_cluster;
+use crate::admit::require_format;
+use crate::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot};
 
 /// The maximum number of storage classes, which are all stored in the cluster object.
 const MAX_STORAGE_CLASSES: usize = 32;
 
 /// Lists the storage classes. Only admins see the values of their plugin settings.
-pub(crate) fn list(state: &State, caller: &Caller) -> Vec<StorageClass> {
+pub fn list(state: &State, caller: &Caller) -> Vec<StorageClass> {
     let mut classes = state.storage_classes().to_vec();
     for class in classes.iter_mut().filter(|_| !caller.is_admin()) {
         hide(class.driver_opts.values_mut().chain(&mut class.mount_volume.mount_flags));
@@ -22,7 +23,7 @@ pub(crate) fn list(state: &State, caller: &Caller) -> Vec<StorageClass> {
 }
 
 /// Defines a storage class, or replaces the one with the same name.
-pub(crate) async fn set(app: &App, by: &ChangeOrigin, class: &StorageClass) -> Result<(), Error> {
+pub async fn set(app: &App, by: &ChangeOrigin, class: &StorageClass) -> Result<(), Error> {
     class.validate().map_err(Error::invalid)?;
     let decide = |read: &RequestStateSnapshot| {
         require_format(&read.view, Format::CLUSTER_VOLUMES, "storage classes")?;
@@ -46,7 +47,7 @@ pub(crate) async fn set(app: &App, by: &ChangeOrigin, class: &StorageClass) -> R
 }
 
 /// Removes a storage class.
-pub(crate) async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
+pub async fn remove(app: &App, by: &ChangeOrigin, name: &str) -> Result<(), Error> {
     let decide = |read: &RequestStateSnapshot| {
         read.view.storage_class(name).ok_or_else(|| Error::not_found("storage class", name))?;
         edit_cluster(&read.view, |spec| {

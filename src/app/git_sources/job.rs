@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use futures::future::BoxFuture;
+use swarm_domain::access::Account;
+use swarm_domain::git_source::{GitCommit, GitSource, GitSourceSpec, RunningGitDeploy};
+use swarm_domain::secret::Sensitive;
+use swarm_state::State;
 
 use super::super::Error;
-use crate::domain::access::Account;
-use crate::domain::git_source::{GitCommit, GitSource, GitSourceSpec, RunningGitDeploy};
-use crate::domain::secret::Sensitive;
-use crate::state::State;
 
 /// Reads git repositories and deploys their commits. Dropping a future cancels its work.
-pub(crate) trait GitJobRunner: Send + Sync {
+pub trait GitJobRunner: Send + Sync {
     /// Returns the commit at the tip of the followed branch, or the reason why the repository cannot be read.
     fn resolve_tip<'a>(&'a self, remote: &'a GitRemote)
     -> BoxFuture<'a, Result<GitCommit, String>>;
@@ -26,30 +26,30 @@ pub(crate) trait GitJobRunner: Send + Sync {
 
 /// A repository together with the credentials for reading it.
 #[derive(Clone, Debug)]
-pub(crate) struct GitRemote {
-    pub(crate) spec: GitSourceSpec,
+pub struct GitRemote {
+    pub spec: GitSourceSpec,
     /// The access token or the SSH private key.
-    pub(crate) credentials: Option<Sensitive>,
+    pub credentials: Option<Sensitive>,
 }
 
 /// One attempt at the running deployment of a git source.
 #[derive(Clone, Debug)]
-pub(crate) struct GitDeployJob {
-    pub(crate) stack: String,
-    pub(crate) deploy: RunningGitDeploy,
+pub struct GitDeployJob {
+    pub stack: String,
+    pub deploy: RunningGitDeploy,
     /// The services that an earlier attempt at the same deployment has changed.
-    pub(crate) changed_services: BTreeSet<String>,
+    pub changed_services: BTreeSet<String>,
 }
 
 /// The outcome of deploying a commit that could be fetched.
 #[derive(Clone, Debug)]
-pub(crate) struct GitDeployOutcome {
+pub struct GitDeployOutcome {
     /// The commit that was deployed. It is a newer one if the server no longer offers the requested commit.
-    pub(crate) commit: GitCommit,
+    pub commit: GitCommit,
     /// The reason why the deployment failed; absent if it succeeded.
-    pub(crate) error: Option<String>,
+    pub error: Option<String>,
     /// The last lines that the deployment printed.
-    pub(crate) output: String,
+    pub output: String,
 }
 
 /// Returns the message for a secret with credentials that does not exist.
@@ -85,7 +85,7 @@ impl GitDeployJob {
     ///
     /// # Errors
     /// Fails once the deployment has been cancelled, or the owner of the git source has lost the right to it.
-    pub(crate) fn account(&self, state: &State) -> Result<Account, Error> {
+    pub fn account(&self, state: &State) -> Result<Account, Error> {
         let is_current = |source: &&std::sync::Arc<GitSource>| {
             source.status.running.as_ref() == Some(&self.deploy)
                 && state.authorize_git_source_owner(source).is_ok()

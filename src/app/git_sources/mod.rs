@@ -1,24 +1,25 @@
 //! The use cases of stacks that follow a git repository. `poller` is the leader's part.
 
-pub(crate) mod job;
-pub(crate) mod poller;
-pub(crate) mod webhook;
+pub mod job;
+pub mod poller;
+pub mod webhook;
 
 use std::sync::Arc;
 
-use super::admit::require_format;
-use super::{App, Caller, ChangeOrigin, Error};
-use crate::domain::access::{AccountOrigin, check_name};
-use crate::domain::git_source::{
+use swarm_domain::access::{AccountOrigin, check_name};
+use swarm_domain::git_source::{
     GIT_SOURCES_MAX, GitPauseReason, GitSource, GitSourceSpec, GitSourceStatus,
 };
-use crate::domain::{Format, GitSourceId, Meta};
-use crate::env::crypto;
-use crate::state::{Change, Object, ObjectKey, Precondition, State};
+use swarm_domain::{Format, GitSourceId, Meta};
+use swarm_env::crypto;
+use swarm_state::{Change, Object, ObjectKey, Precondition, State};
+
+use super::admit::require_format;
+use super::{App, Caller, ChangeOrigin, Error};
 
 /// Whether a requested check deploys a commit that was tried before.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum GitCheckKind {
+pub enum GitCheckKind {
     /// Only a new commit is deployed.
     NewCommit,
     /// The branch's commit is deployed in any case.
@@ -26,7 +27,7 @@ pub(crate) enum GitCheckKind {
 }
 
 /// Returns the git source of a stack.
-pub(crate) fn find<'a>(state: &'a State, stack: &str) -> Result<&'a Arc<GitSource>, Error> {
+pub fn find<'a>(state: &'a State, stack: &str) -> Result<&'a Arc<GitSource>, Error> {
     state.git_source(stack).ok_or_else(|| {
         Error::missing(format!(
             "stack {stack} follows no git repository: see `swarm stack git ls`, or run `swarm stack follow {stack} URL`"
@@ -35,7 +36,7 @@ pub(crate) fn find<'a>(state: &'a State, stack: &str) -> Result<&'a Arc<GitSourc
 }
 
 /// Makes a stack follow a repository, or replaces its settings. Returns the number of the check that deploys the branch.
-pub(crate) async fn follow(
+pub async fn follow(
     app: &App,
     by: &ChangeOrigin,
     stack: &str,
@@ -87,7 +88,7 @@ pub(crate) async fn follow(
 }
 
 /// Stops following the repository, and cancels a running deployment. The stack's services stay.
-pub(crate) async fn unfollow(app: &App, by: &ChangeOrigin, stack: &str) -> Result<(), Error> {
+pub async fn unfollow(app: &App, by: &ChangeOrigin, stack: &str) -> Result<(), Error> {
     app.change(by, |read| {
         let key = ObjectKey::GitSource(find(&read.view, stack)?.id);
         Ok(vec![Change::Delete { key, expect: Precondition::Any }])
@@ -96,7 +97,7 @@ pub(crate) async fn unfollow(app: &App, by: &ChangeOrigin, stack: &str) -> Resul
 }
 
 /// Stops deploying new commits until the git source is resumed.
-pub(crate) async fn pause(
+pub async fn pause(
     app: &App,
     by: &ChangeOrigin,
     stack: &str,
@@ -111,7 +112,7 @@ pub(crate) async fn pause(
 }
 
 /// Ends a pause. Returns the number of the check that deploys the branch's commit.
-pub(crate) async fn resume(app: &App, by: &ChangeOrigin, stack: &str) -> Result<u64, Error> {
+pub async fn resume(app: &App, by: &ChangeOrigin, stack: &str) -> Result<u64, Error> {
     let resumed = edit(app, by, stack, |state, source| {
         require_owner(state, source)?;
         match source.status.paused.take() {
@@ -127,7 +128,7 @@ pub(crate) async fn resume(app: &App, by: &ChangeOrigin, stack: &str) -> Result<
 }
 
 /// Makes the leader check the repository at once. Returns the number of that check.
-pub(crate) async fn check(
+pub async fn check(
     app: &App,
     by: &ChangeOrigin,
     stack: &str,

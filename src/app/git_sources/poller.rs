@@ -2,21 +2,24 @@
 //!
 //! A deployment is recorded before it begins and after it ends, so a new leader repeats one that has no outcome. Only the
 //! times of the next polls are kept in memory.
+//!
+//! `stack_job` runs the command line's deployment on a socket with a deployer's rights, and `api/git_builds` runs its builds.
+//! A repeated deployment includes the services that the first attempt has changed in its wait and its rollback.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use swarm_domain::git_source::{FinishedGitDeploy, GitSource, GitSourceStatus, RunningGitDeploy};
+use swarm_domain::{GitSourceId, Revision};
+use swarm_env::ExponentialBackoff;
+use swarm_raft::Store;
+use swarm_state::State;
 use tokio::sync::Semaphore;
 
 use super::job::{GitDeployJob, GitJobRunner, GitRemote};
 use super::{App, ChangeOrigin, edit};
-use crate::domain::git_source::{FinishedGitDeploy, GitSource, GitSourceStatus, RunningGitDeploy};
-use crate::domain::{GitSourceId, Revision};
-use crate::env::ExponentialBackoff;
-use crate::raft::Store;
-use crate::state::State;
 
 /// The maximum number of repositories that are polled at a time.
 const MAX_CONCURRENT_POLLS: usize = 8;
@@ -73,7 +76,7 @@ fn stored_error(source: &GitSource, error: &str) -> String {
 }
 
 /// Polls and deploys all git sources whenever this node is the leader.
-pub(crate) async fn run(app: App, runner: Arc<dyn GitJobRunner>) {
+pub async fn run(app: App, runner: Arc<dyn GitJobRunner>) {
     let (app, runner) = (&app, &*runner);
     app.run_while_leading(|store| async move {
         let polls = Semaphore::new(MAX_CONCURRENT_POLLS);

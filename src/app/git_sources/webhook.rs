@@ -2,16 +2,17 @@
 
 use std::net::IpAddr;
 
+use swarm_domain::secret::Sensitive;
+use swarm_domain::text::hex;
+use swarm_env::crypto;
+use swarm_state::State;
+
 use super::super::accounts;
 use super::{App, ChangeOrigin, Error, edit};
-use crate::domain::secret::Sensitive;
-use crate::domain::text::hex;
-use crate::env::crypto;
-use crate::state::State;
 
 /// The proof with which a forge shows that it knows a webhook's secret.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum GitWebhookProof<'a> {
+pub enum GitWebhookProof<'a> {
     /// The HMAC-SHA256 of the request's body, in hexadecimal.
     Signature(&'a [u8]),
     /// The secret itself.
@@ -19,12 +20,7 @@ pub(crate) enum GitWebhookProof<'a> {
 }
 
 /// Whether a request proves that it knows the webhook secret of a stack. Secrets are compared in constant time.
-pub(crate) fn is_authentic(
-    state: &State,
-    stack: &str,
-    proof: GitWebhookProof<'_>,
-    body: &[u8],
-) -> bool {
+pub fn is_authentic(state: &State, stack: &str, proof: GitWebhookProof<'_>, body: &[u8]) -> bool {
     let secret = state.git_source(stack).and_then(|it| it.webhook_secret.as_ref());
     secret.is_some_and(|secret| match proof {
         GitWebhookProof::Token(token) => crypto::constant_time_eq(token, secret.expose()),
@@ -36,7 +32,7 @@ pub(crate) fn is_authentic(
 }
 
 /// Makes the leader poll the repository, unless the git source is paused.
-pub(crate) async fn wake(app: &App, stack: &str) -> Result<(), Error> {
+pub async fn wake(app: &App, stack: &str) -> Result<(), Error> {
     edit(app, &ChangeOrigin::daemon(), stack, |_, source| {
         if source.status.paused.is_none() {
             source.status.request_check();
@@ -48,7 +44,7 @@ pub(crate) async fn wake(app: &App, stack: &str) -> Result<(), Error> {
 }
 
 /// Enables the webhook with a new secret. Returns the secret, and the addresses of the managers.
-pub(crate) async fn enable(
+pub async fn enable(
     app: &App,
     by: &ChangeOrigin,
     stack: &str,
@@ -59,7 +55,7 @@ pub(crate) async fn enable(
 }
 
 /// Replaces the webhook's secret. Without a secret, the webhook is disabled.
-pub(crate) async fn set_secret(
+pub async fn set_secret(
     app: &App,
     by: &ChangeOrigin,
     stack: &str,

@@ -5,32 +5,33 @@
 
 use std::time::Duration;
 
+use swarm_domain::Timestamp;
+use swarm_domain::access::{AccessSpec, BrowserSession, Credential, KeyKind};
+use swarm_domain::text::base64;
+use swarm_env::Entropy;
+
 use super::{audit_failed_login, current_access, decrypt, encrypt, key_id, random_string};
-use crate::app::accounts::digest;
-use crate::app::audit::AuditActor;
-use crate::app::{App, Error, ErrorKind};
-use crate::domain::Timestamp;
-use crate::domain::access::{AccessSpec, BrowserSession, Credential, KeyKind};
-use crate::domain::text::base64;
-use crate::env::Entropy;
+use crate::accounts::digest;
+use crate::audit::AuditActor;
+use crate::{App, Error, ErrorKind};
 
 /// How long a browser session lasts.
-pub(crate) const SESSION_TTL: Duration = Duration::from_secs(12 * 3_600);
+pub const SESSION_TTL: Duration = Duration::from_secs(12 * 3_600);
 
 /// The two credentials of a browser session: the session cookie and a CSRF token (the "page secret").
 #[derive(Debug)]
-pub(crate) struct SessionCredentials {
-    pub(crate) cookie: String,
+pub struct SessionCredentials {
+    pub cookie: String,
     /// The CSRF token ("page secret") that the dashboard page stores and sends with each request, in addition to the
     /// cookie.
-    pub(crate) page_secret: String,
+    pub page_secret: String,
 }
 
 /// Logs in with an API token. Returns the account name and the session credentials.
 ///
 /// # Errors
 /// [`ErrorKind::Unauthorised`] if the token is not valid.
-pub(crate) async fn log_in(
+pub async fn log_in(
     app: &App,
     mut actor: AuditActor,
     token: &str,
@@ -71,7 +72,7 @@ pub(super) fn start_session(
 
 /// Returns the credential that the browser logged in with, if the session cookie and the CSRF token (the "page secret")
 /// match and the session has not expired.
-pub(crate) fn verify_session(
+pub fn verify_session(
     access: &AccessSpec,
     cookie: &str,
     page_secret: &[u8],
@@ -91,9 +92,10 @@ const fn seconds(time: Timestamp) -> u64 {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::secret::Sensitive;
+    use swarm_env::OsEntropy;
+
     use super::*;
-    use crate::domain::secret::Sensitive;
-    use crate::env::OsEntropy;
 
     #[test]
     fn session_needs_cookie_and_page_secret_and_expires() {

@@ -5,40 +5,41 @@
 
 use std::time::Duration;
 
-use super::browser::{self, SessionCredentials};
-use super::{audit_failed_login, current_access, decrypt, encrypt, key_id, random_string};
-use crate::app::audit::AuditActor;
-use crate::app::{App, Error, accounts};
-use crate::domain::Timestamp;
-use crate::domain::access::{
+use swarm_domain::Timestamp;
+use swarm_domain::access::{
     AccessSpec, Credential, DiscoveryDocument, FederatedIdentity, IdentityProvider, Jwt, JwtClaims,
     JwtValidation, PendingLogin,
 };
-use crate::domain::text::base64;
-use crate::env::crypto;
+use swarm_domain::text::base64;
+use swarm_env::crypto;
+
+use super::browser::{self, SessionCredentials};
+use super::{audit_failed_login, current_access, decrypt, encrypt, key_id, random_string};
+use crate::audit::AuditActor;
+use crate::{App, Error, accounts};
 
 /// How long a user may take to log in at the identity provider.
-pub(crate) const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
+pub const LOGIN_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Returns the names of the identity providers that support browser login.
-pub(crate) fn provider_names(app: &App) -> Result<Vec<String>, Error> {
+pub fn provider_names(app: &App) -> Result<Vec<String>, Error> {
     let providers = accounts::access(&app.store()?.view()).providers.into_iter();
     Ok(providers.filter(|it| !it.client.is_empty()).map(|it| it.name).collect())
 }
 
 /// The parameters of the redirect that sends a browser to an identity provider.
 #[derive(Debug)]
-pub(crate) struct AuthorizationRequest {
-    pub(crate) document: DiscoveryDocument,
+pub struct AuthorizationRequest {
+    pub document: DiscoveryDocument,
     /// This cluster's OAuth client ID at the provider.
-    pub(crate) client: String,
-    pub(crate) begun: PendingLogin,
+    pub client: String,
+    pub begun: PendingLogin,
     /// The encrypted login state, which the browser sends back with the callback.
-    pub(crate) cookie: String,
+    pub cookie: String,
 }
 
 /// Starts a login. `redirect_uri` is the callback URL, if it can be derived from the request.
-pub(crate) async fn begin(
+pub async fn begin(
     app: &App,
     name: &str,
     redirect_uri: Option<String>,
@@ -48,7 +49,7 @@ pub(crate) async fn begin(
 
 /// Starts a login again with fewer scopes, after the identity provider has responded with `invalid_scope`. Returns `None` if
 /// the login cannot do without any of its scopes.
-pub(crate) async fn retry_with_fewer_scopes(
+pub async fn retry_with_fewer_scopes(
     app: &App,
     reply: &AuthorizationResponse<'_>,
 ) -> Option<AuthorizationRequest> {
@@ -99,20 +100,21 @@ async fn begin_with_scopes(
 }
 
 /// The parameters of the callback with which a browser returns from an identity provider.
-pub(crate) struct AuthorizationResponse<'a> {
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct AuthorizationResponse<'a> {
     /// The provider's name.
-    pub(crate) provider: &'a str,
+    pub provider: &'a str,
     /// The login state cookie that [`begin`] set.
-    pub(crate) cookie: Option<&'a str>,
-    pub(crate) state: &'a str,
+    pub cookie: Option<&'a str>,
+    pub state: &'a str,
     /// The OIDC issuer that sent the authorization response, if the response names it (the `iss` parameter).
-    pub(crate) issuer: Option<&'a str>,
+    pub issuer: Option<&'a str>,
     /// The authorization code, or the provider's error message.
-    pub(crate) code: Result<&'a str, String>,
+    pub code: Result<&'a str, String>,
 }
 
 /// Completes a login and records the outcome in the audit log.
-pub(crate) async fn complete(
+pub async fn complete(
     app: &App,
     mut actor: AuditActor,
     reply: &AuthorizationResponse<'_>,

@@ -3,18 +3,19 @@
 
 use std::time::Duration;
 
+use swarm_domain::Timestamp;
+use swarm_domain::access::{AccessSpec, AuthenticationError, Credential};
+use swarm_domain::text::base64;
+
 use super::{current_access, decrypt, encrypt};
-use crate::app::{App, Error, ErrorKind};
-use crate::domain::Timestamp;
-use crate::domain::access::{AccessSpec, AuthenticationError, Credential};
-use crate::domain::text::base64;
+use crate::{App, Error, ErrorKind};
 
 /// The prefix of the short-lived API tokens that are issued in exchange for an OIDC identity provider's token.
-pub(crate) const TOKEN_PREFIX: &str = "sws_";
+pub const TOKEN_PREFIX: &str = "sws_";
 const TOKEN_TTL: Duration = Duration::from_secs(3_600);
 
 /// Exchanges an OIDC identity provider's token for a short-lived API token. Returns the new token and its expiry time.
-pub(crate) async fn exchange(app: &App, token: &str) -> Result<(String, Timestamp), Error> {
+pub async fn exchange(app: &App, token: &str) -> Result<(String, Timestamp), Error> {
     let (access, now) = current_access(app).await?;
     let login = app.identify(&access, token, now).await;
     let login = login.map_err(|error| Error::new(ErrorKind::Unauthorised, error.to_string()))?;
@@ -27,7 +28,7 @@ pub(crate) async fn exchange(app: &App, token: &str) -> Result<(String, Timestam
 
 /// Decrypts an API token that was issued in exchange for an OIDC identity provider's token, and returns the identity in
 /// it.
-pub(crate) fn decode(access: &AccessSpec, text: &str) -> Result<Credential, AuthenticationError> {
+pub fn decode(access: &AccessSpec, text: &str) -> Result<Credential, AuthenticationError> {
     let login = || decrypt(access, &base64::decode_url(text.strip_prefix(TOKEN_PREFIX)?)?);
     login().map(Credential::Provided).ok_or(AuthenticationError::Unknown("token"))
 }

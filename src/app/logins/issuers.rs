@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
-
-use crate::app::App;
-use crate::domain::Timestamp;
-use crate::domain::access::{
+use swarm_domain::Timestamp;
+use swarm_domain::access::{
     AccessSpec, AuthenticationError, DiscoveryDocument, FederatedIdentity, IdentityProvider,
     IssuerKey, Jwt, JwtClaims, JwtValidation, PendingLogin, issuer_keys,
 };
-use crate::env::{Instant, crypto};
+use swarm_env::{Instant, crypto};
+
+use crate::App;
 
 /// The minimum interval between two fetches of an OIDC issuer's discovery document and signing keys, no matter how many
 /// tokens need verification.
@@ -26,7 +26,7 @@ const KEYS_TTL: Duration = Duration::from_secs(3_600);
 const STALE_KEYS_TTL: Duration = Duration::from_secs(24 * 3_600);
 
 /// An HTTP client for OIDC identity providers. Errors are messages for users.
-pub(crate) trait OidcClient: Send + Sync + Debug {
+pub trait OidcClient: Send + Sync + Debug {
     /// Fetches an issuer's discovery document.
     fn discover<'a>(&'a self, issuer: &'a str) -> BoxFuture<'a, Result<DiscoveryDocument, String>>;
 
@@ -51,11 +51,12 @@ pub(crate) trait OidcClient: Send + Sync + Debug {
 }
 
 /// The tokens that an identity provider returns for an authorization code.
-pub(crate) struct TokenResponse {
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct TokenResponse {
     /// The ID token, not yet verified.
-    pub(crate) id_token: String,
+    pub id_token: String,
     /// The access token; empty if there is none.
-    pub(crate) access_token: String,
+    pub access_token: String,
 }
 
 /// The cached discovery document and signing keys of an issuer, with the outcome of the last fetch.
@@ -85,7 +86,7 @@ impl IssuerCacheEntry {
 
 /// The metadata cache for all issuers that this manager has contacted. Cheap to clone.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct IssuerCache(Arc<Mutex<BTreeMap<String, Arc<IssuerCacheEntry>>>>);
+pub struct IssuerCache(Arc<Mutex<BTreeMap<String, Arc<IssuerCacheEntry>>>>);
 
 impl IssuerCache {
     fn entry(&self, issuer: &str) -> Arc<IssuerCacheEntry> {
@@ -99,7 +100,7 @@ impl App {
     ///
     /// # Errors
     /// A message for users that says why the fetch failed.
-    pub(in crate::app) async fn refresh_issuer(
+    pub(crate) async fn refresh_issuer(
         &self,
         issuer: &str,
         min_interval: Duration,
@@ -196,7 +197,7 @@ impl App {
     ///
     /// # Errors
     /// The reason why the token is not valid.
-    pub(crate) async fn identify(
+    pub async fn identify(
         &self,
         access: &AccessSpec,
         text: &str,

@@ -3,23 +3,24 @@
 //! Sessions are stateless. Session data is encrypted with a key that all managers share, so any manager can continue a
 //! session that another started. Permissions are evaluated on every request.
 
-pub(crate) mod browser;
-pub(crate) mod code_flow;
-pub(crate) mod exchange;
-pub(crate) mod issuers;
+pub mod browser;
+pub mod code_flow;
+pub mod exchange;
+pub mod issuers;
+
+use swarm_domain::Timestamp;
+use swarm_domain::access::audit::AuditEvent;
+use swarm_domain::access::{AccessSpec, Credential, EncryptedSessionState};
+use swarm_domain::text::base64;
+use swarm_env::Entropy;
+use swarm_env::crypto::{self, EncryptionKey};
 
 use super::accounts::{self, digest};
 use super::audit::AuditActor;
 use super::{App, Error};
-use crate::domain::Timestamp;
-use crate::domain::access::audit::AuditEvent;
-use crate::domain::access::{AccessSpec, Credential, EncryptedSessionState};
-use crate::domain::text::base64;
-use crate::env::Entropy;
-use crate::env::crypto::{self, EncryptionKey};
 
 /// Returns a short ID of a credential for the audit log.
-pub(crate) fn key_id(credential: &Credential) -> String {
+pub fn key_id(credential: &Credential) -> String {
     let whole = match credential {
         Credential::Key(_, digest) => digest.clone(),
         Credential::Provided(login) => digest(login.name().as_bytes()),

@@ -2,12 +2,13 @@
 
 use std::time::Duration;
 
-use crate::app::services::{self, PullCredentials, ServiceBeforeUpdate, ServiceUpdate};
-use crate::app::{App, ChangeOrigin, Error};
-use crate::domain::route::canary::percent;
-use crate::domain::{Service, ServiceId, ServiceSpec};
-use crate::health::canary_promotion::CanaryPromotion;
-use crate::state::State;
+use swarm_domain::route::canary::percent;
+use swarm_domain::{Service, ServiceId, ServiceSpec};
+use swarm_health::canary_promotion::CanaryPromotion;
+use swarm_state::State;
+
+use crate::services::{self, PullCredentials, ServiceBeforeUpdate, ServiceUpdate};
+use crate::{App, ChangeOrigin, Error};
 
 /// How long a manager waits for a service to run its promoted canary's version. After that, the canary stays.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(6 * 60 * 60);

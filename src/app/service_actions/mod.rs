@@ -6,29 +6,30 @@ mod plan;
 
 use std::collections::BTreeSet;
 
-pub(crate) use self::plan::ServiceActionPlan;
+pub use self::plan::ServiceActionPlan;
+use swarm_domain::secret::masking::HIDDEN;
+use swarm_domain::service::action::{ContainerEdit, ServiceAction, variable_name};
+use swarm_domain::service::image::{self, DistributionInspect};
+use swarm_domain::{Revision, ServiceSpec};
+
 use super::error::Error;
 use super::services::{self, PullCredentials, ServiceBeforeUpdate, ServiceUpdate};
 use super::{App, ChangeOrigin, lookup, scaling};
-use crate::domain::secret::masking::HIDDEN;
-use crate::domain::service::action::{ContainerEdit, ServiceAction, variable_name};
-use crate::domain::service::image::{self, DistributionInspect};
-use crate::domain::{Revision, ServiceSpec};
 
 /// A request for an action on a service.
 #[derive(Clone, Debug)]
-pub(crate) struct ServiceActionRequest {
+pub struct ServiceActionRequest {
     /// The name or ID of the service.
-    pub(crate) service: String,
+    pub service: String,
     /// The revision of the spec on which the user has based the action; the current one if absent.
-    pub(crate) revision: Option<Revision>,
-    pub(crate) action: ServiceAction,
+    pub revision: Option<Revision>,
+    pub action: ServiceAction,
     /// The registry's description of the image that the action sets, if the registry has answered.
-    pub(crate) distribution: Option<DistributionInspect>,
+    pub distribution: Option<DistributionInspect>,
 }
 
 /// Describes what an action would do, without changing anything.
-pub(crate) async fn plan(
+pub async fn plan(
     app: &App,
     by: &ChangeOrigin,
     request: &ServiceActionRequest,
@@ -54,7 +55,7 @@ pub(crate) async fn plan(
 
 /// Carries out an action, unless the service's spec has changed since the request's revision. Returns warnings for the
 /// user.
-pub(crate) async fn apply(
+pub async fn apply(
     app: &App,
     by: &ChangeOrigin,
     request: &ServiceActionRequest,

@@ -2,31 +2,31 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::domain::access::stack_of;
-use crate::domain::service::action::ServiceAction;
-use crate::domain::service::changes::{FieldChange, changes};
-use crate::domain::service::policy::UpdateOrder;
-use crate::domain::service::scale_risk::ScaleRisk;
-use crate::domain::service::versions::TaskSpecDifference;
-use crate::domain::task::Slot;
-use crate::domain::{Revision, Service, ServiceSpec};
-use crate::state::State;
-use crate::state::fit::ServiceCapacity;
+use swarm_domain::access::stack_of;
+use swarm_domain::service::action::ServiceAction;
+use swarm_domain::service::changes::{FieldChange, changes};
+use swarm_domain::service::policy::UpdateOrder;
+use swarm_domain::service::scale_risk::ScaleRisk;
+use swarm_domain::service::versions::TaskSpecDifference;
+use swarm_domain::task::Slot;
+use swarm_domain::{Revision, Service, ServiceSpec};
+use swarm_state::State;
+use swarm_state::fit::ServiceCapacity;
 
 /// The maximum number of volumes or routes that one sentence of a plan names.
 const MAX_LISTED_NAMES: usize = 5;
 
 /// What an action on a service would do.
 #[derive(Clone, Debug)]
-pub(crate) struct ServiceActionPlan {
+pub struct ServiceActionPlan {
     /// The revision of the service's spec from which the plan was made.
-    pub(crate) revision: Revision,
+    pub revision: Revision,
     /// The consequences of the action, as sentences.
-    pub(crate) effects: Vec<String>,
+    pub effects: Vec<String>,
     /// The consequences that the user may not expect, as sentences.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
     /// The fields of the service's spec that change.
-    pub(crate) changes: Vec<FieldChange>,
+    pub changes: Vec<FieldChange>,
 }
 
 /// A service and the cluster state before an action.

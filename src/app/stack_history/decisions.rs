@@ -1,25 +1,26 @@
 //! The rules of a stack's history, as pure functions: when a deployment may begin, what it records, and how it ends.
 
-use crate::app::Error;
-use crate::domain::Timestamp;
-use crate::domain::stack::{
+use swarm_domain::Timestamp;
+use swarm_domain::stack::{
     DEPLOY_LEASE, DeployFile, DeployNumber, DeployOutcome, DeployProgress, DeployRecord,
     DeploySource, RecordedFiles, RecordedSnapshot, StackSnapshot,
 };
-use crate::health::{DeployConvergence, deploy_convergence};
-use crate::state::{StackHistoryEdit, State};
+use swarm_health::{DeployConvergence, deploy_convergence};
+use swarm_state::{StackHistoryEdit, State};
+
+use crate::Error;
 
 /// The maximum length of the reason for a deployment's failure, in characters.
 const MAX_REASON_CHARS: usize = 2_000;
 
 /// A deployment that a client is about to make.
 #[derive(Clone, Debug)]
-pub(crate) struct NewDeploy {
-    pub(crate) source: DeploySource,
+pub struct NewDeploy {
+    pub source: DeploySource,
     /// The stack files of the deployment; `None` if they are too large to be stored.
-    pub(crate) files: Option<Vec<DeployFile>>,
+    pub files: Option<Vec<DeployFile>>,
     /// The number of the stack's newest deployment when this one was planned; 0 if there was none.
-    pub(crate) planned_after: DeployNumber,
+    pub planned_after: DeployNumber,
 }
 
 /// Adds a running deployment to the history, after an entry for the present state if no entry has it. Returns the number
@@ -141,7 +142,7 @@ pub(super) fn take_over(edit: &mut StackHistoryEdit<'_>) {
 }
 
 /// Returns the deployment whose stored files describe the stack after these deployments. Rollbacks lead to earlier files.
-pub(crate) fn files_in_effect(deploys: &[DeployRecord]) -> Option<DeployNumber> {
+pub fn files_in_effect(deploys: &[DeployRecord]) -> Option<DeployNumber> {
     let last_in_effect = |deploys: &[DeployRecord]| {
         deploys.iter().rposition(|it| it.outcome != DeployOutcome::RolledBack && !it.is_applying())
     };

@@ -4,13 +4,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swarm_domain::access::stack_of;
+use swarm_domain::stack::DeployOutcome;
+use swarm_domain::{Format, Timestamp};
+use swarm_raft::Store;
+use swarm_state::{StackHistoryEdit, State, View};
+
 use super::{decisions, edit_history};
-use crate::app::App;
-use crate::domain::access::stack_of;
-use crate::domain::stack::DeployOutcome;
-use crate::domain::{Format, Timestamp};
-use crate::raft::Store;
-use crate::state::{StackHistoryEdit, State, View};
+use crate::App;
 
 /// The minimum time between two looks at the cluster state.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -36,7 +37,7 @@ impl ChangedStack {
 }
 
 /// Maintains the history of all stacks while this node is the leader.
-pub(crate) async fn run(app: App) {
+pub async fn run(app: App) {
     app.repeat_while_leading(POLL_INTERVAL, |store| watch_stacks(&app, store)).await;
 }
 

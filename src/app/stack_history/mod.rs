@@ -2,27 +2,31 @@
 //!
 //! A client makes a deployment with the ordinary requests, and reports its beginning and its progress here. The managers
 //! take the author from the request's authentication and the service specs from the cluster state.
+//!
+//! The specs are stored as content-addressed objects (`state/stack_history`). The client renews a lease while it deploys;
+//! without a lease, the leader decides the outcome (`duty`, `health/deploy_outcome`).
 
 mod decisions;
-pub(crate) mod duty;
+pub mod duty;
 
-pub(crate) use decisions::{NewDeploy, files_in_effect};
+pub use decisions::{NewDeploy, files_in_effect};
 
-use super::{App, ChangeOrigin, Error, MAX_ATTEMPTS, admit};
-use crate::domain::access::Permission;
-use crate::domain::secret::masking::mask_url_passwords;
-use crate::domain::stack::{
+use swarm_domain::access::Permission;
+use swarm_domain::secret::masking::mask_url_passwords;
+use swarm_domain::stack::{
     DeployFile, DeployNumber, DeployProgress, DeployRecord, DeploySource, MAX_DEPLOY_FILES_BYTES,
     RecordedFiles, StackSnapshot,
 };
-use crate::domain::{Format, Timestamp};
-use crate::state::{StackHistoryEdit, State};
+use swarm_domain::{Format, Timestamp};
+use swarm_state::{StackHistoryEdit, State};
+
+use super::{App, ChangeOrigin, Error, MAX_ATTEMPTS, admit};
 
 /// The maximum length of a stack's name, and of the URL and the commit of a deployment's source, in bytes.
 const MAX_TEXT_BYTES: usize = 1_024;
 
 /// Adds a running deployment to the history of a stack, and returns its number.
-pub(crate) async fn begin_deploy(
+pub async fn begin_deploy(
     app: &App,
     by: &ChangeOrigin,
     stack: &str,
@@ -47,7 +51,7 @@ pub(crate) async fn begin_deploy(
 }
 
 /// Records what the client of a running deployment reports.
-pub(crate) async fn report_progress(
+pub async fn report_progress(
     app: &App,
     by: &ChangeOrigin,
     (stack, number): (&str, DeployNumber),
@@ -69,7 +73,7 @@ pub(crate) async fn report_progress(
 }
 
 /// Removes the history of a stack whose services have been removed.
-pub(crate) async fn remove_history(app: &App, by: &ChangeOrigin, stack: &str) -> Result<(), Error> {
+pub async fn remove_history(app: &App, by: &ChangeOrigin, stack: &str) -> Result<(), Error> {
     authorize(by, stack)?;
     edit_history(app, stack, |edit, _| {
         if edit.state.stack_services(stack).next().is_some() {
@@ -86,16 +90,12 @@ pub(crate) async fn remove_history(app: &App, by: &ChangeOrigin, stack: &str) ->
 }
 
 /// Returns the recorded deployments of a stack, oldest first.
-pub(crate) fn deploys(state: &State, stack: &str) -> Result<Vec<DeployRecord>, Error> {
+pub fn deploys(state: &State, stack: &str) -> Result<Vec<DeployRecord>, Error> {
     Ok(read_history(state, stack)?.stack.deploys)
 }
 
 /// Returns the services and networks of a stack as a deployment has specified them.
-pub(crate) fn snapshot(
-    state: &State,
-    stack: &str,
-    number: DeployNumber,
-) -> Result<StackSnapshot, Error> {
+pub fn snapshot(state: &State, stack: &str, number: DeployNumber) -> Result<StackSnapshot, Error> {
     let history = read_history(state, stack)?;
     let record = find(&history, number)?;
     history.snapshot(record).ok_or_else(|| {
@@ -110,11 +110,7 @@ pub(crate) fn snapshot(
 }
 
 /// Returns the files of a deployment.
-pub(crate) fn files(
-    state: &State,
-    stack: &str,
-    number: DeployNumber,
-) -> Result<Vec<DeployFile>, Error> {
+pub fn files(state: &State, stack: &str, number: DeployNumber) -> Result<Vec<DeployFile>, Error> {
     let history = read_history(state, stack)?;
     let record = find(&history, number)?;
     match record.files {

@@ -1,15 +1,16 @@
 //! Validates the volumes of a service spec when the service is created or updated, and produces warnings about them.
 
-use crate::app::Error;
-use crate::app::error::GrpcStatusCode;
-use crate::domain::ServiceSpec;
-use crate::domain::task::Slot;
-use crate::domain::volume::LABEL_DATA;
-use crate::domain::volume::mount::VolumeAffinity;
-use crate::health::data::waiting_reasons;
-use crate::state::State;
-use crate::state::data::failover::FailoverGroup;
-use crate::state::data::placer::VolumePlacementResolver;
+use swarm_domain::ServiceSpec;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::LABEL_DATA;
+use swarm_domain::volume::mount::VolumeAffinity;
+use swarm_health::data::waiting_reasons;
+use swarm_state::State;
+use swarm_state::data::failover::FailoverGroup;
+use swarm_state::data::placer::VolumePlacementResolver;
+
+use crate::Error;
+use crate::error::GrpcStatusCode;
 
 /// The maximum number of a service's replica slots whose volumes are examined for warnings.
 const MAX_SLOTS_CHECKED_FOR_WARNINGS: u32 = 16;
@@ -18,7 +19,7 @@ const MAX_SLOTS_CHECKED_FOR_WARNINGS: u32 = 16;
 /// run at the same time as its canary service in two cases: if two tasks of one of its replicas must never run
 /// concurrently (at-most-once semantics), or if both services would write to a volume that allows only one writer.
 /// Problems that the service's current spec already has do not block an update.
-pub(in crate::app) fn check(
+pub(crate) fn check(
     state: &State,
     spec: &ServiceSpec,
     current: Option<&ServiceSpec>,
@@ -78,7 +79,7 @@ fn write_conflict(original: &ServiceSpec, canary: &ServiceSpec) -> Option<String
 }
 
 /// Warnings about the volumes of a spec. `state` must already contain the spec.
-pub(in crate::app) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
+pub(crate) fn warnings(state: &State, spec: &ServiceSpec) -> Vec<String> {
     let sources = spec.tied_sources(&spec.labels);
     if sources.is_empty() {
         return Vec::new();

@@ -1,26 +1,26 @@
 //! Backups, snapshots and restores of volumes. Nodes perform them, at locations that the policy permits.
 
 use bytes::Bytes;
+use swarm_dispatcher::BackupOptions;
+use swarm_domain::NodeId;
+use swarm_domain::admission::MountAccess;
+use swarm_domain::backup::name::BackupKind;
+use swarm_domain::backup::plan::is_bucket;
+use swarm_domain::backup::retention::RetentionPolicy;
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_domain::volume::is_valid_name;
+use swarm_state::{View, VolumeOperation};
 
 use super::steps::{self, ProgressEvent, ProgressReceiver};
 use super::stored_backups::{BackupSource, backup_labels, choose, labelled_location};
 use super::users::node_with_volume;
 use super::{permissions, replacement};
-use crate::app::admit::policy;
-use crate::app::cluster_volumes::refuse_local_operation;
-use crate::app::{App, Caller, Error, lookup};
-use crate::dispatcher::BackupOptions;
-use crate::domain::NodeId;
-use crate::domain::admission::MountAccess;
-use crate::domain::backup::name::BackupKind;
-use crate::domain::backup::plan::is_bucket;
-use crate::domain::backup::retention::RetentionPolicy;
-use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::domain::volume::is_valid_name;
-use crate::state::{View, VolumeOperation};
+use crate::admit::policy;
+use crate::cluster_volumes::refuse_local_operation;
+use crate::{App, Caller, Error, lookup};
 
 /// Returns the node on which a volume operation runs: the node that the user named, or else the node that has the volume.
-pub(crate) fn resolve_node(view: &View, volume: &str, node: Option<&str>) -> Result<NodeId, Error> {
+pub fn resolve_node(view: &View, volume: &str, node: Option<&str>) -> Result<NodeId, Error> {
     refuse_local_operation(view, volume)?;
     match node {
         Some(text) => Ok(lookup::node(view, text)?.id),
@@ -30,7 +30,7 @@ pub(crate) fn resolve_node(view: &View, volume: &str, node: Option<&str>) -> Res
 
 /// Returns the content of the secret that holds the credentials of an object store. The result is empty if no secret is
 /// named.
-pub(crate) fn credentials(
+pub fn credentials(
     caller: &Caller,
     view: &View,
     volume: &str,
@@ -94,7 +94,7 @@ fn apply_backup_labels(
 }
 
 /// Starts a backup of a volume on a node, and returns the channel with its progress events.
-pub(crate) fn back_up(
+pub fn back_up(
     app: &App,
     caller: &Caller,
     view: &View,
@@ -113,17 +113,17 @@ pub(crate) fn back_up(
 
 /// Where a caller can back up a volume on demand.
 #[derive(Debug)]
-pub(crate) struct ManualBackupDestinations {
+pub struct ManualBackupDestinations {
     /// The location in the volume's labels, which is used if the request names none.
-    pub(crate) labelled: Option<String>,
+    pub labelled: Option<String>,
     /// The backup locations that an admin has set for the volume's stack.
-    pub(crate) of_stack: Vec<String>,
+    pub of_stack: Vec<String>,
     /// The reason why a backup to the first of these locations would be refused.
-    pub(crate) refusal: Option<String>,
+    pub refusal: Option<String>,
 }
 
 /// Returns the locations to which the caller can back up a node's volume.
-pub(crate) fn manual_destinations(
+pub fn manual_destinations(
     caller: &Caller,
     view: &View,
     node: NodeId,
@@ -194,7 +194,7 @@ fn checked_backup(
 }
 
 /// Starts to copy a volume into a new volume on the same node, and returns the channel with the progress events.
-pub(crate) fn snapshot(
+pub fn snapshot(
     app: &App,
     caller: &Caller,
     node: NodeId,
@@ -219,16 +219,16 @@ pub(crate) fn snapshot(
 
 /// A request to restore a volume on a node from a backup or a snapshot.
 #[derive(Debug)]
-pub(crate) struct RestoreVolumeRequest {
-    pub(crate) volume: String,
-    pub(crate) node: NodeId,
-    pub(crate) source: BackupSource,
+pub struct RestoreVolumeRequest {
+    pub volume: String,
+    pub node: NodeId,
+    pub source: BackupSource,
     /// The backup's passphrase; empty if there is none.
-    pub(crate) passphrase: Bytes,
+    pub passphrase: Bytes,
 }
 
 /// Starts to restore a volume. Its services stop once the backup is unpacked, and restart on the restored data.
-pub(crate) fn restore(
+pub fn restore(
     app: &App,
     caller: &Caller,
     request: RestoreVolumeRequest,

@@ -3,24 +3,25 @@
 
 use std::sync::Arc;
 
+use swarm_dispatcher::VolumeCopyRole;
+use swarm_domain::access::Permission;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::claim::VolumeExistenceCertainty;
+use swarm_domain::volume::copy::InactiveVolumeCopyKind;
+use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
+use swarm_domain::{Format, Node, NodeId, VolumeClaim};
+use swarm_health::data::waiting_reasons;
+use swarm_health::volumes::{VolumeRow, VolumeState, find, volumes};
+use swarm_state::State;
+
 use super::relocation::{self, VolumeGroupSplitPolicy, claims_to_replace, with_new_data};
 use super::users::{node_with_volume, qualified_name};
 use super::{failover, put_claims};
-use crate::app::cluster_volumes::refuse_local_operation;
-use crate::app::{App, ChangeOrigin, Error, lookup};
-use crate::dispatcher::VolumeCopyRole;
-use crate::domain::access::Permission;
-use crate::domain::task::Slot;
-use crate::domain::volume::claim::VolumeExistenceCertainty;
-use crate::domain::volume::copy::InactiveVolumeCopyKind;
-use crate::domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
-use crate::domain::{Format, Node, NodeId, VolumeClaim};
-use crate::health::data::waiting_reasons;
-use crate::health::volumes::{VolumeRow, VolumeState, find, volumes};
-use crate::state::State;
+use crate::cluster_volumes::refuse_local_operation;
+use crate::{App, ChangeOrigin, Error, lookup};
 
 /// Finds the volume that a user refers to as `NAME` or `NODE/NAME`.
-pub(crate) fn named<'a>(rows: &'a [VolumeRow], text: &str) -> Result<&'a VolumeRow, Error> {
+pub fn named<'a>(rows: &'a [VolumeRow], text: &str) -> Result<&'a VolumeRow, Error> {
     find(rows, text).map_err(Error::missing)
 }
 
@@ -35,11 +36,7 @@ fn row(state: &State, text: &str) -> Result<VolumeRow, Error> {
 
 /// Detaches a volume from its services, so that they start with an empty volume. Returns the reasons, if any, why the
 /// services still cannot start.
-pub(crate) async fn detach(
-    app: &App,
-    by: &ChangeOrigin,
-    volume: &str,
-) -> Result<Vec<String>, Error> {
+pub async fn detach(app: &App, by: &ChangeOrigin, volume: &str) -> Result<Vec<String>, Error> {
     let mut slots = Vec::new();
     app.change(by, |read| {
         let (state, data) = (&read.view, read.view.data());
@@ -70,7 +67,7 @@ pub(crate) async fn detach(
 }
 
 /// Makes the given volume copies, which are all on one node, the authoritative copies that services use from now on.
-pub(crate) async fn adopt(app: &App, by: &ChangeOrigin, copies: &[String]) -> Result<(), Error> {
+pub async fn adopt(app: &App, by: &ChangeOrigin, copies: &[String]) -> Result<(), Error> {
     by.caller.authorize(Permission::Admin)?;
     let view = app.read_to_change().await?.view;
     let rows = copies.iter().map(|text| row(&view, text)).collect::<Result<Vec<_>, _>>()?;

@@ -10,18 +10,18 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
+use swarm_domain::admission::{MountAccess, volume_path};
+use swarm_domain::labels::{LabelFamily, LabelTarget, deployer_may_set};
+use swarm_domain::node::Reachability;
+use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
+use swarm_domain::volume::{is_anonymous_name, is_valid_name, options_digest};
+use swarm_domain::{ClaimId, Format, Labels, NodeId, VolumeClaim};
+use swarm_state::{Change, Object, Precondition, State, View, VolumeOperation};
 
 use super::backups::check_host_path;
 use super::space::{disk_usage, wait_until};
-use crate::app::cluster_volumes::refuse_local_operation;
-use crate::app::{App, Caller, ChangeOrigin, Error, lookup};
-use crate::domain::admission::{MountAccess, volume_path};
-use crate::domain::labels::{LabelFamily, LabelTarget, deployer_may_set};
-use crate::domain::node::Reachability;
-use crate::domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
-use crate::domain::volume::{is_anonymous_name, is_valid_name, options_digest};
-use crate::domain::{ClaimId, Format, Labels, NodeId, VolumeClaim};
-use crate::state::{Change, Object, Precondition, State, View, VolumeOperation};
+use crate::cluster_volumes::refuse_local_operation;
+use crate::{App, Caller, ChangeOrigin, Error, lookup};
 
 /// The maximum number of engines that create a volume concurrently.
 const MAX_CONCURRENT_REQUESTS: usize = 32;
@@ -29,7 +29,7 @@ const MAX_CONCURRENT_REQUESTS: usize = 32;
 const REPORT_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Access to the volumes on the engine of any node.
-pub(crate) trait NodeVolumeCreator: Send + Sync + Debug {
+pub trait NodeVolumeCreator: Send + Sync + Debug {
     /// Creates a volume unless the engine has one of this name, and returns the settings of the engine's volume.
     fn create<'a>(
         &'a self,
@@ -41,13 +41,13 @@ pub(crate) trait NodeVolumeCreator: Send + Sync + Debug {
 
 /// The settings that an engine stores with a volume and never changes.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct VolumeSettings {
+pub struct VolumeSettings {
     /// The volume driver; empty for `local`.
-    pub(crate) driver: String,
+    pub driver: String,
     /// The options of the volume driver.
-    pub(crate) options: Labels,
+    pub options: Labels,
     /// The labels of the volume.
-    pub(crate) labels: Labels,
+    pub labels: Labels,
 }
 
 impl VolumeSettings {
@@ -69,22 +69,22 @@ impl VolumeSettings {
 
 /// A request to create a volume.
 #[derive(Clone, Debug)]
-pub(crate) struct CreateVolumeRequest {
+pub struct CreateVolumeRequest {
     /// The name of the volume.
-    pub(crate) name: String,
+    pub name: String,
     /// The name or ID of the node that the user has chosen for the volume.
-    pub(crate) node: Option<String>,
+    pub node: Option<String>,
     /// The driver, options and labels of the volume.
-    pub(crate) settings: VolumeSettings,
+    pub settings: VolumeSettings,
 }
 
 /// The result of a request to create a volume.
 #[derive(Debug)]
-pub(crate) struct CreatedVolume {
+pub struct CreatedVolume {
     /// The names of the nodes that have the volume now.
-    pub(crate) nodes: Vec<String>,
+    pub nodes: Vec<String>,
     /// Warnings for the user.
-    pub(crate) warnings: Vec<String>,
+    pub warnings: Vec<String>,
 }
 
 /// The plan for creating a volume: the nodes that must create it, and the nodes that are recorded as holding its data.
@@ -101,7 +101,7 @@ struct VolumeCreationPlan {
 }
 
 /// Creates a volume. Repeating the request changes nothing.
-pub(crate) async fn create(
+pub async fn create(
     app: &App,
     by: &ChangeOrigin,
     request: &CreateVolumeRequest,

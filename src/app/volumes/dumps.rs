@@ -1,16 +1,17 @@
 //! Restores a dump. This changes no files directly: the dump is streamed to a command in the service's container, or to the
 //! client.
 
+use swarm_dispatcher::DatabaseRestoreCommand;
+use swarm_domain::backup::name::BackupKind;
+use swarm_state::{View, VolumeOperation};
+
 use super::backups::{RestoreVolumeRequest, command_service};
 use super::steps::{self, ProgressEvent, ProgressReceiver};
 use super::stored_backups::choose;
-use crate::app::{App, Caller, Error};
-use crate::dispatcher::DatabaseRestoreCommand;
-use crate::domain::backup::name::BackupKind;
-use crate::state::{View, VolumeOperation};
+use crate::{App, Caller, Error};
 
 /// Starts to stream a database dump from a backup into a restore command, or to the client if no command is given.
-pub(crate) fn restore(
+pub fn restore(
     app: &App,
     caller: &Caller,
     view: &View,

@@ -11,19 +11,20 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_dispatcher::StandbyVersion;
+use swarm_domain::access::audit::AuditEvent;
+use swarm_domain::volume::claim::{StandbyCopy, VolumeCutover};
+use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
+use swarm_domain::volume::failover::FailoverRecord;
+use swarm_domain::{NodeId, Timestamp, VolumeClaim};
+use swarm_env::AsyncTaskScope;
+use swarm_raft::Store;
+use swarm_state::data::failover::{FailoverGroup, FailoverPlan, FailoverStep, standby_on};
+use swarm_state::{Change, Object, Precondition, State, View};
+
 use super::put_claims;
-use crate::app::audit::AuditActor;
-use crate::app::{App, ChangeOrigin, Error};
-use crate::dispatcher::StandbyVersion;
-use crate::domain::access::audit::AuditEvent;
-use crate::domain::volume::claim::{StandbyCopy, VolumeCutover};
-use crate::domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
-use crate::domain::volume::failover::FailoverRecord;
-use crate::domain::{NodeId, Timestamp, VolumeClaim};
-use crate::env::AsyncTaskScope;
-use crate::raft::Store;
-use crate::state::data::failover::{FailoverGroup, FailoverPlan, FailoverStep, standby_on};
-use crate::state::{Change, Object, Precondition, State, View};
+use crate::audit::AuditActor;
+use crate::{App, ChangeOrigin, Error};
 
 /// How often the leader decides the next step of each group of volumes.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -57,7 +58,7 @@ impl Drop for TermScope {
 }
 
 /// Keeps standby copies up to date and fails volumes over, while this manager is the leader.
-pub(crate) async fn run(app: App) {
+pub async fn run(app: App) {
     app.run_while_leading(|store| reconcile(&app, store)).await;
 }
 

@@ -8,14 +8,15 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use swarm_domain::node::{Reachability, Role};
+use swarm_domain::volume::claim::{MaintenanceOperation, SupersededCopy, VolumeMaintenance};
+use swarm_domain::volume::mount::VolumeAffinity;
+use swarm_domain::{NodeId, VolumeClaim};
+use swarm_state::{State, View};
+
 use super::users::{tasks_using, tie_of, yields_to_maintenance};
 use super::{moves, put_claims};
-use crate::app::{App, ChangeOrigin, Error};
-use crate::domain::node::{Reachability, Role};
-use crate::domain::volume::claim::{MaintenanceOperation, SupersededCopy, VolumeMaintenance};
-use crate::domain::volume::mount::VolumeAffinity;
-use crate::domain::{NodeId, VolumeClaim};
-use crate::state::{State, View};
+use crate::{App, ChangeOrigin, Error};
 
 /// How long a volume move or restore waits for the volume's tasks to stop. It is longer than any usual stop grace period.
 const STOP_TIMEOUT: Duration = Duration::from_secs(15 * 60);
@@ -31,7 +32,7 @@ const MARK_RETRY_DELAY: Duration = Duration::from_secs(60);
 
 /// The volume copies that this manager has locked for an operation.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct VolumeLocks(Arc<Mutex<BTreeSet<(NodeId, String)>>>);
+pub struct VolumeLocks(Arc<Mutex<BTreeSet<(NodeId, String)>>>);
 
 /// A lock on volume copies; dropping it releases the lock.
 #[derive(Debug)]
@@ -197,7 +198,7 @@ fn is_responsible_for(state: &State, by: NodeId, (own, leads): (NodeId, bool)) -
 
 /// Periodically finishes interrupted volume moves and restores. On the leader, also instructs nodes to mark their
 /// outdated copies of volumes.
-pub(crate) async fn run(app: App) {
+pub async fn run(app: App) {
     loop {
         app.env.clock.sleep(POLL_INTERVAL).await;
         let (Some(store), Some(own)) = (app.store.borrow().clone(), app.control.state().node)
@@ -285,9 +286,10 @@ pub(super) async fn mark_superseded(app: &App, volume: &str, copy: SupersededCop
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::Node;
+    use swarm_state::fixtures::{commit, create, node, node_id};
+
     use super::*;
-    use crate::domain::Node;
-    use crate::state::fixtures::{commit, create, node, node_id};
 
     #[test]
     fn leader_takes_over_maintenance_only_from_a_lost_manager() {

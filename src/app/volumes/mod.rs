@@ -4,29 +4,34 @@
 //! and never a service spec; the planner then moves the tasks. The changes are proposed with the daemon's own
 //! permissions, since the request may have ended by then, so the use cases check the caller's permission before they
 //! start.
+//!
+//! A move and a failover both end with one commit that gives all claims of a group (`state/data/group`) to the new node. For
+//! failover, a standby copy is updated in staging directories (`agent/volume/staging`): one commit records the update's time
+//! for all volumes of the group, and only then does the node exchange the directories. The claims move after the fencing
+//! delay.
 
 pub(crate) mod admission;
-pub(crate) mod backups;
-pub(crate) mod choices;
-pub(crate) mod creation;
-pub(crate) mod dumps;
-pub(crate) mod failover;
-pub(crate) mod maintenance;
+pub mod backups;
+pub mod choices;
+pub mod creation;
+pub mod dumps;
+pub mod failover;
+pub mod maintenance;
 mod moves;
 mod permissions;
 mod relocation;
 mod replacement;
-pub(crate) mod space;
-pub(crate) mod standby;
-pub(crate) mod steps;
-pub(crate) mod stored_backups;
-pub(crate) mod transfers;
+pub mod space;
+pub mod standby;
+pub mod steps;
+pub mod stored_backups;
+pub mod transfers;
 mod users;
 
 use std::sync::Arc;
 
-use crate::domain::VolumeClaim;
-use crate::state::{Change, Object, Precondition, State};
+use swarm_domain::VolumeClaim;
+use swarm_state::{Change, Object, Precondition, State};
 
 /// Returns the changes that store volume claims (the records of which node holds a service's data), on the condition that
 /// they have not changed since they were read.

@@ -13,6 +13,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use swarm_dispatcher::{TunnelError, VolumeCopyPassKind, VolumeCopyRole, VolumeTransfer};
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::volume::claim::{
+    MaintenanceOperation, SupersededCopy, VolumeCutover, VolumeMaintenance,
+};
+use swarm_domain::{Format, Node, NodeId, TaskState, VolumeClaim};
+use swarm_state::data::group::{VolumeGroup, VolumeGroupMember};
+use swarm_state::{Change, State};
 
 use super::maintenance::{self, busy, check_jobs, check_users, has_tasks};
 use super::put_claims;
@@ -20,16 +28,8 @@ use super::relocation::{self, VolumeGroupSplitPolicy};
 use super::steps::{ProgressEvent, ProgressSender};
 use super::transfers::{NodeToNodeVolumeTransfer, check_route, is_transient};
 use super::users::tasks_using;
-use crate::app::admit::require_format;
-use crate::app::{App, ChangeOrigin, Error};
-use crate::dispatcher::{TunnelError, VolumeCopyPassKind, VolumeCopyRole, VolumeTransfer};
-use crate::domain::container::RegistryAuth;
-use crate::domain::volume::claim::{
-    MaintenanceOperation, SupersededCopy, VolumeCutover, VolumeMaintenance,
-};
-use crate::domain::{Format, Node, NodeId, TaskState, VolumeClaim};
-use crate::state::data::group::{VolumeGroup, VolumeGroupMember};
-use crate::state::{Change, State};
+use crate::admit::require_format;
+use crate::{App, ChangeOrigin, Error};
 
 /// How long a request waits for a volume move that another manager performs.
 const MOVE_COMPLETION_TIMEOUT: Duration = Duration::from_secs(15 * 60);

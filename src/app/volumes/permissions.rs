@@ -1,11 +1,12 @@
 //! The checks of snapshots, backups and restores that accounts other than admins request. Such accounts may only use
 //! their own volumes, and the locations and credentials that an admin has named.
 
+use swarm_dispatcher::BackupOptions;
+use swarm_domain::backup::name::BackupName;
+use swarm_state::{State, View, VolumeOperation};
+
 use super::stored_backups::backup_labels;
-use crate::app::{Caller, Error};
-use crate::dispatcher::BackupOptions;
-use crate::domain::backup::name::BackupName;
-use crate::state::{State, View, VolumeOperation};
+use crate::{Caller, Error};
 
 impl Caller {
     /// Checks that the caller may perform an operation on a volume.

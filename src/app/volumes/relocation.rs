@@ -4,20 +4,21 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use swarm_domain::service::UpdateState;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::claim::VolumeClaimRole;
+use swarm_domain::volume::copy::InactiveVolumeCopyKind;
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
+use swarm_domain::{Node, NodeId, Task, VolumeClaim};
+use swarm_state::State;
+use swarm_state::data::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
+use swarm_state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
+use swarm_state::data::placement::{VolumePlacement, VolumePlacementError};
+use swarm_state::data::placer::VolumePlacementResolver;
+
 use super::users::qualified_name;
-use crate::app::Error;
-use crate::domain::service::UpdateState;
-use crate::domain::task::Slot;
-use crate::domain::volume::claim::VolumeClaimRole;
-use crate::domain::volume::copy::InactiveVolumeCopyKind;
-use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
-use crate::domain::{Node, NodeId, Task, VolumeClaim};
-use crate::state::State;
-use crate::state::data::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
-use crate::state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
-use crate::state::data::placement::{VolumePlacement, VolumePlacementError};
-use crate::state::data::placer::VolumePlacementResolver;
+use crate::Error;
 
 /// A predicate that selects volume claims (the records of which node holds a service's data).
 type VolumeClaimFilter<'a> = &'a dyn Fn(&Arc<VolumeClaim>) -> bool;

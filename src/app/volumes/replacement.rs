@@ -3,19 +3,20 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_dispatcher::StagedRestore;
+use swarm_domain::volume::claim::{MaintenanceOperation, VolumeExistenceCertainty};
+use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
+use swarm_domain::{Format, NodeId, VolumeClaim};
+use swarm_health::data::waiting_reasons;
+use swarm_state::State;
+use swarm_state::data::group::VolumeGroup;
+
 use super::maintenance::{self, busy, check_jobs, check_users, has_tasks, is_lost};
 use super::put_claims;
 use super::relocation::{self, VolumeGroupSplitPolicy, claims_to_replace, with_new_data};
 use super::steps::{ProgressEvent, ProgressSender};
-use crate::app::admit::require_format;
-use crate::app::{App, ChangeOrigin, Error};
-use crate::dispatcher::StagedRestore;
-use crate::domain::volume::claim::{MaintenanceOperation, VolumeExistenceCertainty};
-use crate::domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
-use crate::domain::{Format, NodeId, VolumeClaim};
-use crate::health::data::waiting_reasons;
-use crate::state::State;
-use crate::state::data::group::VolumeGroup;
+use crate::admit::require_format;
+use crate::{App, ChangeOrigin, Error};
 
 /// How long a restore waits for the volume to be released by containers that are not stopped automatically, such as
 /// standalone containers.

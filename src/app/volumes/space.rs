@@ -5,21 +5,21 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use swarm_dispatcher::VolumeDiskUsage;
+use swarm_domain::node::Reachability;
+use swarm_domain::volume::claim::{MaintenanceOperation, VolumeExistenceCertainty};
+use swarm_domain::volume::is_anonymous_name;
+use swarm_domain::{NodeId, TaskState, VolumeClaim};
+use swarm_health::name_of;
+use swarm_health::volumes::{VolumeRow, find, volumes};
+use swarm_state::VolumeOperation;
+use swarm_state::{Change, ObjectKey, Precondition, View};
 
 use super::maintenance::busy;
 use super::put_claims;
 use super::users::tasks_using;
-use crate::app::cluster_volumes::refuse_local_operation;
-use crate::app::{App, Caller, ChangeOrigin, Error, ErrorKind, RequestStateSnapshot, lookup};
-use crate::dispatcher::VolumeDiskUsage;
-use crate::domain::node::Reachability;
-use crate::domain::volume::claim::{MaintenanceOperation, VolumeExistenceCertainty};
-use crate::domain::volume::is_anonymous_name;
-use crate::domain::{NodeId, TaskState, VolumeClaim};
-use crate::health::name_of;
-use crate::health::volumes::{VolumeRow, find, volumes};
-use crate::state::VolumeOperation;
-use crate::state::{Change, ObjectKey, Precondition, View};
+use crate::cluster_volumes::refuse_local_operation;
+use crate::{App, Caller, ChangeOrigin, Error, ErrorKind, RequestStateSnapshot, lookup};
 
 /// How long the removal of a volume waits for tasks that are stopping, as after `stack rm`.
 const TASK_STOP_TIMEOUT: Duration = Duration::from_secs(30);
@@ -43,10 +43,10 @@ pub(super) async fn wait_until(
 }
 
 /// The disk usage of volumes by node and volume name. Unreachable nodes have no entries.
-pub(crate) type VolumeUsageByNode = BTreeMap<(NodeId, String), VolumeDiskUsage>;
+pub type VolumeUsageByNode = BTreeMap<(NodeId, String), VolumeDiskUsage>;
 
 /// Queries nodes for the disk usage of all their volumes, or of one volume.
-pub(crate) async fn disk_usage(
+pub async fn disk_usage(
     app: &App,
     view: &View,
     nodes: &[NodeId],
@@ -108,18 +108,18 @@ fn is_last_resort(view: &View, node: NodeId, name: &str) -> bool {
 
 /// A volume that no container refers to and no service would use again.
 #[derive(Debug)]
-pub(crate) struct UnusedVolume {
-    pub(crate) node: NodeId,
-    pub(crate) name: String,
+pub struct UnusedVolume {
+    pub node: NodeId,
+    pub name: String,
     /// Whether the engine generated the volume's name.
-    pub(crate) is_anonymous: bool,
+    pub is_anonymous: bool,
     /// The service slots whose data the volume held, such as `db.1`.
-    pub(crate) owners: Vec<String>,
-    pub(crate) bytes: Option<u64>,
+    pub owners: Vec<String>,
+    pub bytes: Option<u64>,
 }
 
 /// Lists the unused volumes of one node or of all nodes.
-pub(crate) async fn unused(
+pub async fn unused(
     app: &App,
     view: &View,
     node: Option<&str>,
@@ -138,15 +138,15 @@ pub(crate) async fn unused(
 
 /// A request to remove a volume.
 #[derive(Debug)]
-pub(crate) struct RemoveVolumeRequest {
+pub struct RemoveVolumeRequest {
     /// The volume to remove, as `NAME` or `NODE/NAME`.
-    pub(crate) volume: String,
+    pub volume: String,
     /// Whether a volume that does not exist is ignored.
-    pub(crate) force: bool,
+    pub force: bool,
 }
 
 /// Removes a volume from its node, unless a service needs it.
-pub(crate) async fn remove(
+pub async fn remove(
     app: &App,
     by: &ChangeOrigin,
     read: &RequestStateSnapshot,

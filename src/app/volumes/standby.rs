@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_domain::volume::claim::StandbyCopy;
+use swarm_domain::{NodeId, Timestamp, VolumeClaim};
+use swarm_state::{Change, State};
+
 use super::put_claims;
 use super::steps::ProgressSender;
 use super::transfers::NodeToNodeVolumeTransfer;
-use crate::app::{App, ChangeOrigin, Error, RequestStateSnapshot};
-use crate::domain::volume::claim::StandbyCopy;
-use crate::domain::{NodeId, Timestamp, VolumeClaim};
-use crate::state::{Change, State};
+use crate::{App, ChangeOrigin, Error, RequestStateSnapshot};
 
 /// How often the leader checks which standby copies of volumes are due for an update.
 const POLL_INTERVAL: Duration = Duration::from_secs(20);
@@ -70,7 +71,7 @@ fn standby_changes(
 
 /// Updates standby copies of volumes when they are due, while this manager is the leader.
 /// A copy that has begun is not cancelled when the leadership ends, so that its outcome is recorded.
-pub(crate) async fn run(app: App) {
+pub async fn run(app: App) {
     let clock = &app.env.clock;
     let mut failed: BTreeMap<(String, NodeId), Timestamp> = BTreeMap::new();
     loop {

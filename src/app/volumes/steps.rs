@@ -2,17 +2,17 @@
 
 use std::time::Duration;
 
+use swarm_dispatcher::{DumpOutputChunk, TransferProgress, VolumeCopyPassKind};
 use tokio::sync::mpsc;
 
-use crate::app::{App, Error};
-use crate::dispatcher::{DumpOutputChunk, TransferProgress, VolumeCopyPassKind};
+use crate::{App, Error};
 
 /// The number of progress events that are buffered for a slow reader.
 const CHANNEL_CAPACITY: usize = 64;
 
 /// A progress event of a volume operation.
 #[derive(Debug)]
-pub(crate) enum ProgressEvent {
+pub enum ProgressEvent {
     /// A move has been validated: these volumes and services move to this node.
     Planned { host: String, volumes: Vec<String>, services: Vec<String> },
     /// A warning for the user; the operation continues.
@@ -46,7 +46,7 @@ pub(crate) enum ProgressEvent {
 }
 
 /// The channel on which a client receives the progress events of a volume operation.
-pub(crate) type ProgressReceiver = mpsc::Receiver<ProgressEvent>;
+pub type ProgressReceiver = mpsc::Receiver<ProgressEvent>;
 
 /// The channel on which a volume operation reports its progress.
 #[derive(Clone, Debug)]

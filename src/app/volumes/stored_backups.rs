@@ -4,24 +4,24 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_dispatcher::{BackupLocationListing, RestoreOptions};
+use swarm_domain::NodeId;
+use swarm_domain::admission::MountAccess;
+use swarm_domain::backup::choice::backup_to_restore;
+use swarm_domain::backup::name::{BackupKind, BackupName};
+use swarm_domain::backup::plan::{BackupPlan, is_bucket};
+use swarm_domain::node::Reachability;
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_domain::volume::volume_name;
+use swarm_health::name_of;
+use swarm_state::{View, VolumeOperation};
 
 use super::backups::{
     RestoreVolumeRequest, check_host_path, credentials, data_set_of, resolve_node,
 };
 use super::permissions::authorize_source;
 use super::steps::{ProgressEvent, ProgressSender};
-use crate::app::{App, Caller, Error};
-use crate::dispatcher::{BackupLocationListing, RestoreOptions};
-use crate::domain::NodeId;
-use crate::domain::admission::MountAccess;
-use crate::domain::backup::choice::backup_to_restore;
-use crate::domain::backup::name::{BackupKind, BackupName};
-use crate::domain::backup::plan::{BackupPlan, is_bucket};
-use crate::domain::node::Reachability;
-use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::domain::volume::volume_name;
-use crate::health::name_of;
-use crate::state::{View, VolumeOperation};
+use crate::{App, Caller, Error};
 
 /// How long a node may take to list backups; shorter than the command line's timeout.
 const LIST_TIMEOUT: Duration = Duration::from_secs(50);
@@ -29,7 +29,7 @@ const LIST_TIMEOUT: Duration = Duration::from_secs(50);
 /// The source of a volume restore: a backup, a snapshot, or a location that contains backups. The cluster's security
 /// policy must allow the node to read it. Settings that the user omits come from the volume's labels.
 #[derive(Debug)]
-pub(crate) struct BackupSource {
+pub struct BackupSource {
     location: String,
     credentials: Bytes,
     /// The name of the secret with the object store's credentials, if the user gave one. It is repeated in the commands
@@ -43,7 +43,7 @@ pub(crate) struct BackupSource {
 impl BackupSource {
     /// Builds the source of a restore from the location and the secret name that a user has given. Omitted settings come
     /// from the volume's backup labels.
-    pub(crate) fn new(
+    pub fn new(
         caller: &Caller,
         view: &View,
         volume: &str,
@@ -152,7 +152,7 @@ pub(super) fn labelled_location<'a>(
 /// Returns the node that reads a volume's backups for an operation that does not change the volume: the named node, or
 /// else the volume's node if it is up, or else this manager. The fallback exists because backups are needed most when the
 /// volume's node is lost.
-pub(crate) fn reading_node(
+pub fn reading_node(
     app: &App,
     view: &View,
     volume: &str,
@@ -169,29 +169,29 @@ pub(crate) fn reading_node(
 
 /// The backups of a volume in a directory or under an S3 prefix.
 #[derive(Debug)]
-pub(crate) struct StoredBackups {
-    pub(crate) location: String,
+pub struct StoredBackups {
+    pub location: String,
     /// The name of the node that read the list of backups from the backup directory or S3 bucket.
-    pub(crate) listed_by: String,
+    pub listed_by: String,
     /// The verified backups, newest first.
-    pub(crate) backups: Vec<StoredBackup>,
+    pub backups: Vec<StoredBackup>,
 }
 
 /// A verified backup.
 #[derive(Debug)]
-pub(crate) struct StoredBackup {
-    pub(crate) name: BackupName,
+pub struct StoredBackup {
+    pub name: BackupName,
     /// The backup's path or URL, in the form that a restore request accepts.
-    pub(crate) path: String,
+    pub path: String,
     /// The size of the backup in bytes.
-    pub(crate) size: u64,
+    pub size: u64,
     /// Whether the backup was taken from the volume's current data, rather than from data that has since been replaced or
     /// abandoned.
-    pub(crate) is_current: bool,
+    pub is_current: bool,
 }
 
 /// Lists the backups of a volume.
-pub(crate) async fn list(
+pub async fn list(
     app: &App,
     view: &View,
     (node, volume): (NodeId, &str),

@@ -1,9 +1,19 @@
-//! Transfers a volume to another node, as a copy or [together with its services](super::moves).
+//! Transfers a volume to another node, as a copy or together with its services.
 //!
 //! A client that disconnects cancels a copy, but not a move whose tasks are already stopping: such a move is completed or
 //! rolled back.
 
 use std::time::Duration;
+
+use swarm_dispatcher::{
+    TransferProgress, TransferRequest, TunnelError, VolumeCopyPassKind, VolumeCopyRole,
+    VolumeTransfer,
+};
+use swarm_domain::access::Permission;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::volume::claim::StandbyCopy;
+use swarm_domain::{Node, NodeId, Timestamp};
+use swarm_state::{State, View};
 
 use super::choices::source_node;
 use super::maintenance::{busy, is_lost};
@@ -11,16 +21,7 @@ use super::moves::{self, MovePlan, await_end, is_under_way};
 use super::steps::{self, ProgressEvent, ProgressReceiver, ProgressSender};
 use super::users::{qualified_name, tasks_using};
 use super::{failover, standby};
-use crate::app::{App, Caller, Error, lookup};
-use crate::dispatcher::{
-    TransferProgress, TransferRequest, TunnelError, VolumeCopyPassKind, VolumeCopyRole,
-    VolumeTransfer,
-};
-use crate::domain::access::Permission;
-use crate::domain::container::RegistryAuth;
-use crate::domain::volume::claim::StandbyCopy;
-use crate::domain::{Node, NodeId, Timestamp};
-use crate::state::{State, View};
+use crate::{App, Caller, Error, lookup};
 
 /// The maximum number of incremental copy rounds that a volume transfer runs while containers still write to the volume.
 const MAX_LIVE_COPY_ROUNDS: u32 = 5;
@@ -34,7 +35,7 @@ const RETRY_DELAY: Duration = Duration::from_secs(3);
 
 /// The purpose of a volume transfer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum VolumeTransferMode {
+pub enum VolumeTransferMode {
     /// The volume is copied, and services continue to use the original.
     Copy,
     /// The new copy becomes the current one, and the services move with it.
@@ -49,20 +50,20 @@ const BEST_NODE: &str = "*";
 
 /// A request to copy or move a volume, with its parameters as the user wrote them.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct VolumeTransferRequest<'a> {
-    pub(crate) volume: &'a str,
-    pub(crate) purpose: VolumeTransferMode,
+pub struct VolumeTransferRequest<'a> {
+    pub volume: &'a str,
+    pub purpose: VolumeTransferMode,
     /// The source node of the volume transfer, which the user must name if several nodes have a volume of that name.
-    pub(crate) from: Option<&'a str>,
-    pub(crate) to: Option<&'a str>,
+    pub from: Option<&'a str>,
+    pub to: Option<&'a str>,
     /// The bandwidth limit in bytes per second.
-    pub(crate) limit: Option<&'a str>,
+    pub limit: Option<&'a str>,
     /// The interval in seconds at which a standby copy is updated.
-    pub(crate) every: Option<&'a str>,
+    pub every: Option<&'a str>,
     /// Whether the services fail over to the standby copy automatically.
-    pub(crate) failover: bool,
+    pub failover: bool,
     /// The maximum age in seconds of a standby copy for an automatic failover.
-    pub(crate) max_age: Option<&'a str>,
+    pub max_age: Option<&'a str>,
 }
 
 /// The transfer of one volume from one node to another.
@@ -82,7 +83,7 @@ pub(super) struct NodeToNodeVolumeTransfer {
 }
 
 /// Starts to copy or move a volume to another node.
-pub(crate) fn begin(
+pub fn begin(
     app: &App,
     caller: &Caller,
     view: &View,

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
-use crate::app::Error;
-use crate::domain::container::MountKind;
-use crate::domain::volume::mount::VolumeAffinity;
-use crate::domain::volume::volume_name;
-use crate::domain::{Node, NodeId, ServiceSpec, Task};
-use crate::state::State;
+use swarm_domain::container::MountKind;
+use swarm_domain::volume::mount::VolumeAffinity;
+use swarm_domain::volume::volume_name;
+use swarm_domain::{Node, NodeId, ServiceSpec, Task};
+use swarm_state::State;
+
+use crate::Error;
 
 /// The tasks on a node that mount a volume and may still run, each with its spec.
 pub(super) fn tasks_using<'a>(

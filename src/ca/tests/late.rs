@@ -1,8 +1,9 @@
 //! Nodes whose certificate expired while they were off.
 
+use swarm_domain::node::Reachability;
+use swarm_identity::authority::IssuedCertificate;
+
 use super::*;
-use crate::domain::node::Reachability;
-use crate::identity::authority::IssuedCertificate;
 
 const DAY: Duration = Duration::from_secs(86_400);
 

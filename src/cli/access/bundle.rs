@@ -4,9 +4,8 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 
 use anyhow::Context as _;
-
-use crate::api_types::accounts::IssuedCredential;
-use crate::client::docker_config::{
+use swarm_api_types::accounts::IssuedCredential;
+use swarm_client::docker_config::{
     DockerContextEndpoint, DockerContextMeta, DockerContextMetadata, TCP_SCHEME,
 };
 
@@ -15,15 +14,15 @@ const TLS_DIRECTORY: &str = "tls/docker/";
 const TLS_FILES: [&str; 3] = ["ca.pem", "cert.pem", "key.pem"];
 
 /// The content of a Docker context archive (a `.dockercontext` file): its metadata and TLS files.
-pub(in crate::cli) struct ContextArchive {
-    pub(in crate::cli) meta: DockerContextMeta,
+pub(crate) struct ContextArchive {
+    pub(crate) meta: DockerContextMeta,
     /// The contents of the archive's TLS files (CA certificate, client certificate and key), by file name.
-    pub(in crate::cli) tls_files: BTreeMap<&'static str, Vec<u8>>,
+    pub(crate) tls_files: BTreeMap<&'static str, Vec<u8>>,
 }
 
 impl ContextArchive {
     /// Parses a Docker context archive, and ignores all files except its metadata and TLS files.
-    pub(in crate::cli) fn parse(bytes: &[u8]) -> anyhow::Result<Self> {
+    pub(crate) fn parse(bytes: &[u8]) -> anyhow::Result<Self> {
         let (mut meta, mut tls_files) = (None, BTreeMap::new());
         for entry in tar::Archive::new(bytes).entries()? {
             let (mut entry, mut content) = (entry?, Vec::new());

@@ -2,10 +2,10 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_values::UsageError;
 
-use crate::cli::shell::CommandContext;
-use crate::cli::text::report::ReportArgs;
-use crate::values::UsageError;
+use crate::shell::CommandContext;
+use crate::text::report::ReportArgs;
 
 /// The arguments of `swarm can`, which checks whether an account is authorized to run a command.
 #[derive(Args, Clone, Debug)]

@@ -2,11 +2,11 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_api_types::accounts::AccountResponse;
 
-use crate::api_types::accounts::AccountResponse;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
 
 /// The arguments of `swarm user ls`, which lists the accounts and their roles.
 #[derive(Args, Clone, Debug)]

@@ -15,15 +15,16 @@ pub(super) use bundle::ContextArchive;
 pub(crate) use can::CheckPermissionArgs;
 pub(crate) use provider::IdentityProviderCommand;
 
-use self::list::{ListAccountCredentialsArgs, ListUsersArgs};
-use super::os;
-use super::shell::CommandContext;
-use crate::api_types::accounts::{
+use swarm_api_types::accounts::{
     CreateAccountRequest, IssueKeyRequest, RemoteApiAccessDetails, RemoteApiPortStatus,
     UpdateAccountRequest,
 };
-use crate::domain::access::{AccessRole, Entitlement, KeyKind, RoleGrant};
-use crate::domain::text::duration::DurationSyntax;
+use swarm_domain::access::{AccessRole, Entitlement, KeyKind, RoleGrant};
+use swarm_domain::text::duration::DurationSyntax;
+
+use self::list::{ListAccountCredentialsArgs, ListUsersArgs};
+use super::os;
+use super::shell::CommandContext;
 
 /// The subcommands of `swarm user`, which manage user and service accounts.
 #[derive(Debug, Subcommand)]

@@ -5,14 +5,14 @@ use std::path::PathBuf;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use swarm_api_types::accounts::{CreateIdentityProviderRequest, UpdateIdentityProviderRequest};
+use swarm_domain::access::{ClaimGrant, Entitlement};
 
 use super::{RoleGrantAction, dashboard_url, warn_if_remote_api_closed, warn_of_port_error};
-use crate::api_types::accounts::{CreateIdentityProviderRequest, UpdateIdentityProviderRequest};
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::domain::access::{ClaimGrant, Entitlement};
+use crate::os;
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
 
 /// The maximum size of an OIDC client secret, in bytes.
 const MAX_CLIENT_SECRET_BYTES: usize = 4_096;

@@ -5,16 +5,16 @@ use std::convert::Infallible;
 use anyhow::{Context as _, bail};
 use clap::{ArgAction, Args};
 use serde::Deserialize;
+use swarm_client::Client;
+use swarm_client::engine_api::containers::RemoteTerminal;
 
 use super::RemoteExitStatus;
 use super::detach_keys::DetachKeys;
 use super::streams::{StreamSession, StreamSessionOutcome};
 use super::target::TargetContainer;
 use super::terminal;
-use crate::cli::os::{self, TerminationListener};
-use crate::cli::shell::CommandContext;
-use crate::client::Client;
-use crate::client::engine_api::containers::RemoteTerminal;
+use crate::os::{self, TerminationListener};
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm attach`.
 #[derive(Args, Clone, Debug)]

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::client::docker_config::DockerConfig;
+use swarm_client::docker_config::DockerConfig;
 
 /// The key sequence that detaches from a container's terminal, unless the user has configured another sequence.
 const DEFAULT_KEYS: &str = "ctrl-p,ctrl-q";

@@ -1,14 +1,14 @@
 //! `swarm exec`: runs a command in a running container.
 
 use clap::Args;
+use swarm_client::engine_api::containers::{ApiContainerStreams, ExecOptions, RemoteTerminal};
+use swarm_values::env;
 
 use super::detach_keys::DetachKeys;
 use super::streams::{StreamSession, StreamSessionOutcome};
 use super::target::TargetContainer;
 use super::{RemoteExitStatus, terminal};
-use crate::cli::shell::CommandContext;
-use crate::client::engine_api::containers::{ApiContainerStreams, ExecOptions, RemoteTerminal};
-use crate::values::env;
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm exec`.
 #[expect(clippy::struct_excessive_bools, reason = "the flags of `docker exec`")]
@@ -120,7 +120,7 @@ mod tests {
     fn flags_end_at_the_command_or_at_two_dashes() {
         let parsed = |line: &str| {
             let words = line.split(' ').map(OsString::from).collect();
-            format!("{:?}", crate::cli::parse(words).unwrap())
+            format!("{:?}", crate::parse(words).unwrap())
         };
         let expected = parsed("swarm exec -it web ls -t -- -x");
         assert!(

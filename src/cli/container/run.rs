@@ -7,17 +7,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
+use swarm_api_types::one_off::{CONTROL_STREAM, OneOffEvent, RunOneOffRequest, STDIN_STREAM};
+use swarm_client::ApiError;
+use swarm_values::UsageError;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::Mutex;
 
 use super::exec::ProcessArgs;
 use super::streams::{BUFFER_BYTES, write_output};
 use super::{RemoteExitStatus, terminal};
-use crate::api_types::one_off::{CONTROL_STREAM, OneOffEvent, RunOneOffRequest, STDIN_STREAM};
-use crate::cli::os;
-use crate::cli::shell::{CommandContext, OutputStreams};
-use crate::client::ApiError;
-use crate::values::UsageError;
+use crate::os;
+use crate::shell::{CommandContext, OutputStreams};
 
 /// How long the daemon, which sends heartbeats, may be silent before the connection counts as lost.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(120);

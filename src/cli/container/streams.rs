@@ -3,14 +3,14 @@
 use std::io;
 
 use anyhow::Context as _;
+use swarm_client::engine_api::containers::{ApiContainerStreams, RemoteTerminal};
+use swarm_client::log_frames::FrameDecoder;
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 
 use super::detach_keys::DetachKeys;
 use super::{RemoteExitStatus, terminal};
-use crate::cli::os;
-use crate::cli::shell::{CommandContext, OutputStreams};
-use crate::client::engine_api::containers::{ApiContainerStreams, RemoteTerminal};
-use crate::client::log_frames::FrameDecoder;
+use crate::os;
+use crate::shell::{CommandContext, OutputStreams};
 
 /// The size of the copy buffers, in bytes.
 pub(super) const BUFFER_BYTES: usize = 32 << 10;
@@ -102,7 +102,7 @@ async fn copy_output(
             continue;
         }
         frames.add(&chunk[..length]);
-        while let Some(frame) = frames.next()? {
+        while let Some(frame) = frames.next_frame()? {
             write_output(out, frame.stream, &frame.payload)?;
         }
     }

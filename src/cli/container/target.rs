@@ -3,11 +3,11 @@
 use std::io::{self, IsTerminal as _};
 
 use anyhow::Context as _;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply::ApiTask;
+use swarm_client::{ApiError, Client};
 
-use crate::cli::shell::CommandContext;
-use crate::client::filters::FilterArgs;
-use crate::client::reply::ApiTask;
-use crate::client::{ApiError, Client};
+use crate::shell::CommandContext;
 
 /// The container that a command operates on.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ fn choose(tasks: &[ApiTask]) -> Option<&ApiTask> {
     running.min_by_key(|&task| {
         let status = &task.status;
         let is_ready = status.state == "running" && status.err.is_empty();
-        let is_paused = status.message == crate::domain::TaskStatus::PAUSED;
+        let is_paused = status.message == swarm_domain::TaskStatus::PAUSED;
         (task.desired_state != "running", is_paused, !is_ready, task.slot(), &task.node_id)
     })
 }

@@ -4,10 +4,10 @@ use std::convert::Infallible;
 use std::io::{self, IsTerminal as _};
 
 use anyhow::{Context as _, bail};
+use swarm_api_types::one_off::TerminalSize;
 
 use super::RemoteExitStatus;
-use crate::api_types::one_off::TerminalSize;
-use crate::cli::os::{ResizeListener, TerminalMode, TerminalModeGuard, TerminationListener};
+use crate::os::{ResizeListener, TerminalMode, TerminalModeGuard, TerminationListener};
 
 /// Runs a session with the terminal in raw mode. The terminal is restored however the session ends, also by a signal.
 pub(super) async fn in_raw_mode<T>(

@@ -4,13 +4,13 @@ use std::path::Path;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use swarm_client::context::{ContextStore, StoredContext};
+use swarm_client::tls::TlsEndpoint;
 
 use super::parse_context_name;
-use crate::cli::access::ContextArchive;
-use crate::cli::os;
-use crate::cli::shell::OutputStreams;
-use crate::client::context::{ContextStore, StoredContext};
-use crate::client::tls::TlsEndpoint;
+use crate::access::ContextArchive;
+use crate::os;
+use crate::shell::OutputStreams;
 
 /// The maximum size of a context file, in bytes.
 const ARCHIVE_BYTES_MAX: usize = 1 << 20;

@@ -13,11 +13,11 @@ use std::sync::Arc;
 use anyhow::{Context, bail};
 use clap::Args;
 use hyper_util::rt::TokioIo;
+use swarm_api_types::status::StatusResponse;
 use tokio::net::TcpListener;
 
-use crate::api_types::status::StatusResponse;
-use crate::cli::os;
-use crate::cli::shell::{CommandContext, StdoutKind};
+use crate::os;
+use crate::shell::{CommandContext, StdoutKind};
 use proxy::DashboardProxy;
 use publish::DashboardRouteCommand;
 use session::DashboardSession;

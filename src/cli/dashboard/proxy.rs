@@ -8,13 +8,13 @@ use http_body_util::{BodyExt as _, Either, Full, Limited};
 use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use swarm_api_types::browser::{self, WEBSOCKET_SUBPROTOCOL};
+use swarm_api_types::stacks::MAX_CHECK_BYTES;
+use swarm_client::Client;
+use swarm_client::forward::ForwardedResponseBody;
 
 use super::session::{DashboardSession, RequestDecision};
-use crate::api_types::browser::{self, WEBSOCKET_SUBPROTOCOL};
-use crate::api_types::stacks::MAX_CHECK_BYTES;
-use crate::cli::os;
-use crate::client::Client;
-use crate::client::forward::ForwardedResponseBody;
+use crate::os;
 
 /// The maximum size of a request body, in bytes. The daemon applies each route's own limit.
 const MAX_REQUEST_BODY_BYTES: usize = MAX_CHECK_BYTES;

@@ -4,11 +4,11 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Subcommand;
+use swarm_api_types::routes::RouteCertificate;
+use swarm_domain::route::dashboard::DASHBOARD_SERVICE;
 
-use crate::api_types::routes::RouteCertificate;
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::domain::route::dashboard::DASHBOARD_SERVICE;
+use crate::os;
+use crate::shell::CommandContext;
 
 /// The interval between two checks of the dashboard's route and certificate.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

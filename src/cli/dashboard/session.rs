@@ -4,9 +4,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 
 use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, header};
+use swarm_api_types::browser;
 
-use crate::api_types::browser;
-use crate::cli::os;
+use crate::os;
 
 const NO_SESSION: &str = "invalid or already used token: open the full URL that `swarm dashboard` \
      printed, or run the command again for a new one";

@@ -3,15 +3,15 @@
 use std::collections::BTreeSet;
 
 use anyhow::bail;
+use swarm_api_types::services::ApiDisruptionBudget;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply::ApiTask;
+use swarm_domain::Nanos;
+use swarm_domain::service::disruption::unsatisfiable_budget_message;
 
 use super::{POLL_INTERVAL, is_desired_running};
-use crate::api_types::services::ApiDisruptionBudget;
-use crate::cli::os::{self, MonotonicInstant};
-use crate::cli::shell::CommandContext;
-use crate::client::filters::FilterArgs;
-use crate::client::reply::ApiTask;
-use crate::domain::Nanos;
-use crate::domain::service::disruption::unsatisfiable_budget_message;
+use crate::os::{self, MonotonicInstant};
+use crate::shell::CommandContext;
 
 /// A service whose disruption budget keeps a drain from stopping its tasks on a node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -34,7 +34,7 @@ impl BlockingDisruptionBudget {
             let response = match shell.client.explain_service(service).await {
                 Ok(response) => response,
                 // The service was removed since its tasks were listed, or the daemon is too old to have budgets.
-                Err(error) if crate::client::is_not_found(&error) => continue,
+                Err(error) if swarm_client::is_not_found(&error) => continue,
                 Err(error) => return Err(error),
             };
             let found = response.disruption_budget;

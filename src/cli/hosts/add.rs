@@ -4,6 +4,13 @@ use std::net::{IpAddr, SocketAddr};
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use swarm_client::Client;
+use swarm_client::address::{Address, SshTarget};
+use swarm_client::context::ContextStore;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply::{ApiCluster, ApiNode, SwarmInfo};
+use swarm_domain::cluster::MANAGERS_MAX;
+use swarm_domain::node::{NodeSpec, Role};
 
 use super::install::{self, PlannedHost};
 use super::plan::{HostMembership, InstallPlan, NodeGoal};
@@ -15,15 +22,8 @@ use super::{
     READY_TIMEOUT, advertise, check_node_ready, contexts, not_ready_reason, parse_host,
     record_address, recorded_address, refuse_obstacles, retry_until,
 };
-use crate::cli::shell::{CommandContext, OutputStreams};
-use crate::cli::swarm::membership::{NODE_PORT, NodeAddressFlags};
-use crate::client::Client;
-use crate::client::address::{Address, SshTarget};
-use crate::client::context::ContextStore;
-use crate::client::filters::FilterArgs;
-use crate::client::reply::{ApiCluster, ApiNode, SwarmInfo};
-use crate::domain::cluster::MANAGERS_MAX;
-use crate::domain::node::{NodeSpec, Role};
+use crate::shell::{CommandContext, OutputStreams};
+use crate::swarm::membership::{NODE_PORT, NodeAddressFlags};
 
 /// The maximum number of hosts of one command, all pairs of which are tested.
 const MAX_HOSTS: usize = 50;

@@ -1,7 +1,7 @@
 //! Keeps the user's context in step with the managers that were installed over SSH.
 
-use crate::client::address::{Address, SshTarget};
-use crate::client::context::{DEFAULT_CONTEXT, StoredContext, StoredContexts};
+use swarm_client::address::{Address, SshTarget};
+use swarm_client::context::{DEFAULT_CONTEXT, StoredContext, StoredContexts};
 
 fn targets_of(context: &StoredContext) -> Vec<SshTarget> {
     match context.host.parse() {

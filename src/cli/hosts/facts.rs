@@ -5,9 +5,8 @@ use std::fmt;
 use std::net::IpAddr;
 
 use ipnet::IpNet;
-
-use crate::domain::Format;
-use crate::domain::cluster_image::ContentDigest;
+use swarm_domain::Format;
+use swarm_domain::cluster_image::ContentDigest;
 
 /// The output of an observing function of `host.sh`.
 #[derive(Clone, Copy, Debug)]

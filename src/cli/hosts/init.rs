@@ -1,6 +1,11 @@
 //! `swarm init ssh://HOST`: installs swarm on a host, creates a cluster there, and makes it the current context.
 
 use anyhow::Context as _;
+use swarm_client::Client;
+use swarm_client::address::{Address, SshTarget};
+use swarm_client::context::ContextStore;
+use swarm_domain::node::Role;
+use swarm_values::UsageError;
 
 use super::install::{self, PlannedHost};
 use super::plan::{HostMembership, InstallPlan, NodeGoal};
@@ -9,13 +14,8 @@ use super::{
     READY_TIMEOUT, advertise, check_node_ready, contexts, record_address, refuse_obstacles,
     retry_until, survey,
 };
-use crate::cli::shell::{CommandContext, OutputStreams};
-use crate::cli::swarm::membership::{InitArgs, NODE_PORT};
-use crate::client::Client;
-use crate::client::address::{Address, SshTarget};
-use crate::client::context::ContextStore;
-use crate::domain::node::Role;
-use crate::values::UsageError;
+use crate::shell::{CommandContext, OutputStreams};
+use crate::swarm::membership::{InitArgs, NODE_PORT};
 
 /// The environment variables that override the current context.
 const CONTEXT_OVERRIDES: [&str; 3] = ["SWARM_HOST", "SWARM_SOCKET", "SWARM_CONTEXT"];

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use futures::{StreamExt as _, stream};
+use swarm_client::combine_failures;
 
 use super::advertise::{self, AdvertisedAddress};
 use super::facts::EngineFacts;
@@ -10,8 +11,7 @@ use super::program::NodePrograms;
 use super::survey::SurveyedHost;
 use super::upload::{ProgramUpload, upload_all};
 use super::{MAX_CONCURRENT_HOSTS, READY_TIMEOUT, retry_until};
-use crate::cli::shell::OutputStreams;
-use crate::client::combine_failures;
+use crate::shell::OutputStreams;
 
 /// The systemd unit of the Debian package.
 const PACKAGE_UNIT: &str = include_str!("../../../scripts/package/swarm.service");

@@ -6,6 +6,8 @@
 //!
 //! Nothing that runs on any host changes before all hosts have passed their checks and hold a verified program. `host.sh`
 //! contains everything that is executed on a host, and `session` calls its functions.
+//!
+//! `init` and `join` are ordinary API requests over SSH.
 
 mod add;
 mod advertise;
@@ -32,12 +34,13 @@ pub(crate) use self::add::NodeAddArgs;
 pub(crate) use self::init::init_over_ssh;
 pub(crate) use self::program::HostSetupFlags;
 pub(crate) use self::upgrade::UpgradeArgs;
+use swarm_client::Client;
+use swarm_client::address::SshTarget;
+use swarm_client::reply::ApiNode;
+use swarm_domain::labels::SSH;
+use swarm_domain::node::{NodeSpec, Role};
+
 use super::os::{self, MonotonicInstant};
-use crate::client::Client;
-use crate::client::address::SshTarget;
-use crate::client::reply::ApiNode;
-use crate::domain::labels::SSH;
-use crate::domain::node::{NodeSpec, Role};
 
 /// The maximum number of hosts on which one step runs at a time.
 const MAX_CONCURRENT_HOSTS: usize = 16;

@@ -2,13 +2,14 @@
 
 use std::fmt;
 
+use swarm_client::reply::SwarmInfo;
+use swarm_domain::node::Role;
+
 use super::facts::{
     DaemonSupervisor, EngineFacts, HostFacts, LoginPrivilege, ProgramOrigin, version_numbers,
 };
 use super::program::NodeProgram;
-use crate::cli::text::units::human_size;
-use crate::client::reply::SwarmInfo;
-use crate::domain::node::Role;
+use crate::text::units::human_size;
 
 const OLDEST_KERNEL: [u32; 3] = [5, 2, 0];
 const OLDEST_ENGINE: [u32; 3] = [20, 10, 0];

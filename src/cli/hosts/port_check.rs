@@ -6,14 +6,14 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::join_all;
+use swarm_domain::node::Role;
+use swarm_domain::node::connectivity::{OverlayTransport, abbreviated_list};
+use swarm_domain::node::port_check::{PortCheckRequest, PortProbe, PortProtocol};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
 use tokio::process::{Child, ChildStdin, ChildStdout};
 
 use super::session::{HostSession, OUTPUT_MARKER};
-use crate::cli::os;
-use crate::domain::node::Role;
-use crate::domain::node::connectivity::{OverlayTransport, abbreviated_list};
-use crate::domain::node::port_check::{PortCheckRequest, PortProbe, PortProtocol};
+use crate::os;
 
 /// How long a host may take for one step of the check.
 const STEP_TIMEOUT: Duration = Duration::from_secs(30);

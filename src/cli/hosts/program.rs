@@ -8,11 +8,11 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
+use swarm_domain::cluster_image::{ContentDigest, ContentHasher};
 use tokio::process::Command;
 
-use crate::cli::os;
-use crate::cli::shell::OutputStreams;
-use crate::domain::cluster_image::{ContentDigest, ContentHasher};
+use crate::os;
+use crate::shell::OutputStreams;
 
 /// The address of this version's release files, if the release build has set it.
 const OWN_RELEASE_URL: Option<&str> = option_env!("SWARM_RELEASE_URL");

@@ -5,13 +5,13 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
+use swarm_client::Client;
+use swarm_client::address::{Address, SshTarget};
+use swarm_client::ssh_endpoint::{SshEndpoint, SshInvocation};
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, ChildStdin, Command};
 
-use crate::cli::os;
-use crate::client::Client;
-use crate::client::address::{Address, SshTarget};
-use crate::client::ssh_endpoint::{SshEndpoint, SshInvocation};
+use crate::os;
 
 const HOST_SCRIPT: &str = include_str!("host.sh");
 /// The command that the host's login shell runs. It reads the script from one line of standard input, and skips a password

@@ -4,15 +4,15 @@ use std::net::{IpAddr, Ipv4Addr};
 
 use anyhow::Context as _;
 use futures::{StreamExt as _, stream};
+use swarm_client::Client;
+use swarm_client::address::SshTarget;
+use swarm_client::reply::SwarmInfo;
 
 use super::MAX_CONCURRENT_HOSTS;
 use super::facts::{DaemonSupervisor, FactLines, HostFacts, LoginPrivilege};
 use super::session::{HostSession, PrivilegeEscalation, SshLoginError, SshPrompts};
-use crate::cli::os;
-use crate::cli::shell::OutputStreams;
-use crate::client::Client;
-use crate::client::address::SshTarget;
-use crate::client::reply::SwarmInfo;
+use crate::os;
+use crate::shell::OutputStreams;
 
 /// An address that is reserved for documentation (RFC 5737), so that only a default route leads to it.
 const UNROUTED_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1));

@@ -1,5 +1,10 @@
 //! Tests of the decisions about hosts: obstacles, steps, addresses, ports, contexts and the order of an upgrade.
 
+use swarm_client::context::StoredContexts;
+use swarm_client::reply::SwarmInfo;
+use swarm_domain::cluster_image::ContentDigest;
+use swarm_domain::node::Role;
+
 use super::facts::{DaemonSupervisor, FactLines, HostFacts, LoginPrivilege, ProgramRelease};
 use super::plan::{HostMembership, InstallPlan, InstallStep, NodeGoal};
 use super::port_check::{PortCheck, PortCheckHost, PortCheckStage, PortCheckStanding};
@@ -7,10 +12,6 @@ use super::program::NodeProgram;
 use super::session::SshLoginError;
 use super::upgrade_plan::{UpgradeRank, batch_sizes, check_host};
 use super::{advertise, contexts, parse_host};
-use crate::client::context::StoredContexts;
-use crate::client::reply::SwarmInfo;
-use crate::domain::cluster_image::ContentDigest;
-use crate::domain::node::Role;
 
 const READY_HOST: &str = "user=ops\ntime=1000\nsystem=Linux\narchitecture=x86_64\nkernel=6.1.0-9-amd64\nhostname=a\n\
     tool=apt-get\ntool=nft\ntool=git\nsystemd=yes\nfree_state_kib=9000000\ndns_port=10053\nengine=28.5.2\n\

@@ -6,6 +6,13 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use futures::future::join_all;
+use swarm_api_types::status::StatusResponse;
+use swarm_client::address::SshTarget;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply::ApiNode;
+use swarm_client::{Client, combine_failures};
+use swarm_domain::Nanos;
+use swarm_values::{UsageError, number};
 
 use super::facts::DaemonSupervisor;
 use super::program::{HostSetupFlags, NodePrograms};
@@ -16,15 +23,8 @@ use super::{
     check_node_ready, not_ready_reason, parse_host, record_address, recorded_address,
     refuse_obstacles, retry_until,
 };
-use crate::api_types::status::StatusResponse;
-use crate::cli::os;
-use crate::cli::shell::{CommandContext, OutputStreams};
-use crate::client::address::SshTarget;
-use crate::client::filters::FilterArgs;
-use crate::client::reply::ApiNode;
-use crate::client::{Client, combine_failures};
-use crate::domain::Nanos;
-use crate::values::{UsageError, number};
+use crate::os;
+use crate::shell::{CommandContext, OutputStreams};
 
 /// The name under which a host keeps the program that it ran before the upgrade, beside the new one.
 const PREVIOUS_PROGRAM_NAME: &str = ".swarm-previous";

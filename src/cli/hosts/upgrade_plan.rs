@@ -1,11 +1,12 @@
 //! Decides which nodes `swarm upgrade` changes, and in which order.
 
+use swarm_api_types::status::StatusResponse;
+use swarm_client::reply::{ApiNode, SwarmInfo};
+use swarm_domain::node::Role;
+
 use super::facts::{DaemonSupervisor, HostFacts, ProgramOrigin};
 use super::plan::{UNKNOWN_SUPERVISOR, missing_space_reason};
 use super::program::NodeProgram;
-use crate::api_types::status::StatusResponse;
-use crate::client::reply::{ApiNode, SwarmInfo};
-use crate::domain::node::Role;
 
 /// A node's place in the order of an upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

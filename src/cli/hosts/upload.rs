@@ -6,15 +6,15 @@ use std::sync::atomic::{AtomicU64, Ordering};
 
 use anyhow::Context as _;
 use futures::{StreamExt as _, stream};
+use swarm_client::observer::{ByteProgress, Observer as _};
 use tokio::io::{AsyncReadExt as _, AsyncSeekExt as _, AsyncWriteExt as _};
 
 use super::facts::ProgramRelease;
 use super::program::NodeProgram;
 use super::survey::SurveyedHost;
 use super::{MAX_CONCURRENT_HOSTS, POLL_INTERVAL, refuse_obstacles};
-use crate::cli::os;
-use crate::cli::shell::OutputStreams;
-use crate::client::observer::{ByteProgress, Observer as _};
+use crate::os;
+use crate::shell::OutputStreams;
 
 /// The size of the pieces in which the program is read and sent.
 const CHUNK_BYTES: usize = 256 << 10;

@@ -4,17 +4,17 @@ use std::path::PathBuf;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use swarm_client::filters::FilterArgs;
+use swarm_client::observer::ClientWithOutputObserver;
+use swarm_client::push::local_docker::LocalDocker;
+use swarm_client::push::{self, ImageArchive, ImagePush, SourceImage};
+use swarm_client::stack::build::platforms;
+use swarm_domain::cluster_image::reference::CLUSTER_REGISTRY;
+use swarm_domain::cluster_image::{ClusterImageReference, ImagePlatform, ImageRepository};
+use swarm_values::UsageError;
 
-use crate::cli::service::follow::ConsoleObserver;
-use crate::cli::shell::CommandContext;
-use crate::client::filters::FilterArgs;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::push::local_docker::LocalDocker;
-use crate::client::push::{self, ImageArchive, ImagePush, SourceImage};
-use crate::client::stack::build::platforms;
-use crate::domain::cluster_image::reference::CLUSTER_REGISTRY;
-use crate::domain::cluster_image::{ClusterImageReference, ImagePlatform, ImageRepository};
-use crate::values::UsageError;
+use crate::service::follow::ConsoleObserver;
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm image push`.
 #[derive(Args, Clone, Debug)]

@@ -2,15 +2,15 @@
 
 use anyhow::bail;
 use clap::Args;
-
-use crate::api_types::network_rules::ApiNetworkPolicyRule;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::report::ReportArgs;
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::domain::network::rule::{
+use swarm_api_types::network_rules::ApiNetworkPolicyRule;
+use swarm_domain::network::rule::{
     NetworkRule, RulePeer, RulePort, RuleVerdict, parse_destination,
 };
+
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::report::ReportArgs;
+use crate::text::rows::{OutputRow, TableLayout};
 
 const RULE_HELP: &str = "Examples:
   swarm network allow web --to db:5432         db now accepts only allowed connections

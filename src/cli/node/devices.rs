@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use crate::client::reply::ApiNode;
-use crate::domain::node::device::Device;
+use swarm_client::reply::ApiNode;
+use swarm_domain::node::device::Device;
 
 /// Returns a line for each device name of a node, with the tasks that hold the device under any of its names.
 pub(super) fn lines(node: &ApiNode) -> Vec<String> {
@@ -22,8 +22,9 @@ pub(super) fn lines(node: &ApiNode) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::node::device::HeldDevice;
+
     use super::*;
-    use crate::domain::node::device::HeldDevice;
 
     #[test]
     fn a_held_device_is_in_use_under_every_name() {

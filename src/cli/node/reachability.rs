@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::client::reply::ApiNode;
+use swarm_client::reply::ApiNode;
 
 /// Describes how tasks on other nodes reach a node: directly, by NAT hole punching, or through relays.
 pub(super) fn reached(node: &ApiNode, nodes: &[ApiNode]) -> String {
@@ -42,9 +42,10 @@ pub(super) fn lines(node: &ApiNode, nodes: &[ApiNode]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::NodeId;
+    use swarm_domain::network::tunnel::{TunnelEndpoint, TunnelKey};
+
     use super::*;
-    use crate::domain::NodeId;
-    use crate::domain::network::tunnel::{TunnelEndpoint, TunnelKey};
 
     fn node(number: u8) -> ApiNode {
         let mut node =

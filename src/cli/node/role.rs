@@ -4,15 +4,15 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::bail;
+use swarm_client::Client;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply;
+use swarm_domain::node::Role;
 
 use super::{change, resolve};
-use crate::cli::os::{self, MonotonicInstant};
-use crate::cli::shell::CommandContext;
-use crate::cli::swarm::admin::{JoinRole, print_join_command};
-use crate::client::Client;
-use crate::client::filters::FilterArgs;
-use crate::client::reply;
-use crate::domain::node::Role;
+use crate::os::{self, MonotonicInstant};
+use crate::shell::CommandContext;
+use crate::swarm::admin::{JoinRole, print_join_command};
 
 /// Promotes nodes to managers.
 pub(super) async fn promote(shell: &mut CommandContext, names: &[String]) -> anyhow::Result<()> {

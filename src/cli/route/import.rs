@@ -6,15 +6,15 @@ use anyhow::{Context, bail};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::{Value, json};
+use swarm_client::engine_api::payloads::SecretOrConfigKind;
+use swarm_client::filters::FilterArgs;
+use swarm_domain::Timestamp;
+use swarm_domain::certificate::{BY_ACME, CERTIFICATE, check_pem};
+use swarm_domain::text::base64;
+use swarm_manifest::text_of_any_size;
 
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::client::engine_api::payloads::SecretOrConfigKind;
-use crate::client::filters::FilterArgs;
-use crate::domain::Timestamp;
-use crate::domain::certificate::{BY_ACME, CERTIFICATE, check_pem};
-use crate::domain::text::base64;
-use crate::manifest::text_of_any_size;
+use crate::os;
+use crate::shell::CommandContext;
 
 /// The maximum size of the Traefik `acme.json` file that `swarm route import` reads, in bytes.
 const MAX_FILE_BYTES: usize = 64 << 20;

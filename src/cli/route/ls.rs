@@ -1,13 +1,11 @@
 //! `swarm route ls`: lists the reverse proxy's routes with their traffic and certificates.
 
 use clap::Args;
+use swarm_api_types::routes::{ListedRoute, RequestMetrics, RouteBackendService, RouteCertificate};
 
-use crate::api_types::routes::{
-    ListedRoute, RequestMetrics, RouteBackendService, RouteCertificate,
-};
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
 
 const ROUTES: TableLayout = TableLayout {
     template: "{{.Address}}\t{{.Service}}\t{{.Tasks}}\t{{.Requests}}\t{{.Errors}}\t{{.Latency}}\t{{.Certificate}}",

@@ -2,23 +2,23 @@
 
 use anyhow::bail;
 use clap::Args;
-
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition, ListQuery};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::cli::text::units;
-use crate::cli::usage::total_usage;
-use crate::client::extensions::services::ReplicasAfterAutoscaling;
-use crate::client::filters::FilterArgs;
-use crate::client::reply;
-use crate::domain::Nanos;
-use crate::domain::service::autoscale::{
+use swarm_client::extensions::services::ReplicasAfterAutoscaling;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply;
+use swarm_domain::Nanos;
+use swarm_domain::service::autoscale::{
     Autoscale as Policy, ScaleRecommendation, UtilizationBasis,
 };
-use crate::domain::service::scaling_schedule::ScalingSchedule;
-use crate::domain::text::duration;
-use crate::values::UsageError;
-use crate::values::number;
+use swarm_domain::service::scaling_schedule::ScalingSchedule;
+use swarm_domain::text::duration;
+use swarm_values::UsageError;
+use swarm_values::number;
+
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition, ListQuery};
+use crate::text::rows::{OutputRow, TableLayout};
+use crate::text::units;
+use crate::usage::total_usage;
 
 /// The arguments of `swarm service autoscale`, which sets, shows or removes a service's autoscaling policy.
 #[derive(Args, Clone, Debug)]
@@ -250,7 +250,7 @@ fn row(service: &reply::ApiService, policy: &Policy, verdict: &ScaleRecommendati
     });
     let last = service.autoscaled.as_ref().filter(|it| !it.message.is_empty());
     let last = last.map(|it| {
-        let ago = units::ago(&it.at, crate::cli::os::now()).to_lowercase();
+        let ago = units::ago(&it.at, crate::os::now()).to_lowercase();
         format!("{} to {}, {ago} ({})", it.before, it.replicas, it.message)
     });
     OutputRow::default()

@@ -2,18 +2,18 @@
 //! and the reverse proxy sends it a percentage of the old service's clients.
 
 use anyhow::bail;
+use swarm_client::engine_api::services::ServiceUpdateOptions;
+use swarm_client::follow::AwaitedServiceChange;
+use swarm_client::is_not_found;
+use swarm_client::reply::ApiService;
+use swarm_domain::ServiceSpec;
+use swarm_domain::network::traffic::TrafficSettings;
+use swarm_domain::route::canary::percent;
+use swarm_domain::route::has_routing_labels;
+use swarm_values::UsageError;
 
 use super::follow::{self, SubmitAndWaitFlags};
-use crate::cli::shell::CommandContext;
-use crate::client::engine_api::services::ServiceUpdateOptions;
-use crate::client::follow::AwaitedServiceChange;
-use crate::client::is_not_found;
-use crate::client::reply::ApiService;
-use crate::domain::ServiceSpec;
-use crate::domain::network::traffic::TrafficSettings;
-use crate::domain::route::canary::percent;
-use crate::domain::route::has_routing_labels;
-use crate::values::UsageError;
+use crate::shell::CommandContext;
 
 /// The step of a canary deployment that `--canary` requests: set the canary's share of clients, promote the canary, or
 /// remove it.

@@ -5,11 +5,11 @@ use std::io::IsTerminal;
 
 use anyhow::bail;
 use clap::Args;
+use swarm_api_types::services::ServiceCapacityResponse;
+use swarm_domain::service::scale_risk::{MAX_UNCONFIRMED_REPLICAS, ScaleRisk};
 
-use crate::api_types::services::ServiceCapacityResponse;
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::domain::service::scale_risk::{MAX_UNCONFIRMED_REPLICAS, ScaleRisk};
+use crate::os;
+use crate::shell::CommandContext;
 
 /// The `--yes` flag, which skips the confirmation prompt when the requested replicas exceed the cluster's capacity.
 #[derive(Args, Clone, Debug, Default)]

@@ -2,27 +2,27 @@
 
 use anyhow::{Context, bail};
 use clap::Args;
+use swarm_client::Client;
+use swarm_client::follow::AwaitedServiceChange;
+use swarm_client::image::{self, tagged};
+use swarm_client::reply;
+use swarm_domain::ServiceSpec;
+use swarm_domain::container::resources::GenericResource;
+use swarm_domain::container::{DnsConfig, Mount, Ulimit};
+use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::service::placement::{Placement, Preference};
+use swarm_domain::service::{EndpointMode, EndpointSpec, Mode};
+use swarm_values::UsageError;
+use swarm_values::device::{DeviceArg, GpuRequests};
+use swarm_values::files::SecretOrConfigRef;
+use swarm_values::port::Ports;
+use swarm_values::{device, env, files, mount, number, placement, port};
 
 use super::flags::CreateAndUpdateFlags;
 use super::follow::{self, SubmitAndWaitFlags};
 use super::references;
 use super::route::RouteFlags;
-use crate::cli::shell::CommandContext;
-use crate::client::Client;
-use crate::client::follow::AwaitedServiceChange;
-use crate::client::image::{self, tagged};
-use crate::client::reply;
-use crate::domain::ServiceSpec;
-use crate::domain::container::resources::GenericResource;
-use crate::domain::container::{DnsConfig, Mount, Ulimit};
-use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::service::placement::{Placement, Preference};
-use crate::domain::service::{EndpointMode, EndpointSpec, Mode};
-use crate::values::UsageError;
-use crate::values::device::{DeviceArg, GpuRequests};
-use crate::values::files::SecretOrConfigRef;
-use crate::values::port::Ports;
-use crate::values::{device, env, files, mount, number, placement, port};
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm service create`, which creates a service.
 #[derive(Args, Clone, Debug)]

@@ -1,13 +1,13 @@
 //! `swarm service explain`: shows on which nodes a service's tasks run or could run, and why other nodes are unsuitable.
 
 use clap::Args;
+use swarm_api_types::services::{EvictedTaskRow, PendingTaskRow, PlacementExplanationResponse};
 
-use crate::api_types::services::{EvictedTaskRow, PendingTaskRow, PlacementExplanationResponse};
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::report::ReportArgs;
-use crate::cli::text::table::align;
-use crate::cli::text::units;
+use crate::os;
+use crate::shell::CommandContext;
+use crate::text::report::ReportArgs;
+use crate::text::table::align;
+use crate::text::units;
 
 /// The arguments of `swarm service explain`, which shows on which nodes a service's tasks can be scheduled, and why not
 /// on others.

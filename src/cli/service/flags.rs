@@ -3,18 +3,18 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_domain::container::{ContainerSpec, Healthcheck};
+use swarm_domain::service::policy::{
+    FailureAction, RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy,
+};
+use swarm_domain::service::{EndpointMode, LogDriver, Mode, TaskTemplate};
+use swarm_domain::{Nanos, ServiceSpec};
+use swarm_values::UsageError;
+use swarm_values::{env, number};
 
 use super::once::ExclusiveReplicaFlag;
 use super::probes::ProbeFlags;
 use super::schedule::CronJobFlags;
-use crate::domain::container::{ContainerSpec, Healthcheck};
-use crate::domain::service::policy::{
-    FailureAction, RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy,
-};
-use crate::domain::service::{EndpointMode, LogDriver, Mode, TaskTemplate};
-use crate::domain::{Nanos, ServiceSpec};
-use crate::values::UsageError;
-use crate::values::{env, number};
 
 /// The flags that `service create` and `service update` have in common.
 #[derive(Args, Clone, Debug, Default)]
@@ -226,7 +226,7 @@ pub(crate) struct ContainerCommandLine(pub(crate) Vec<String>);
 /// # Errors
 /// Fails if a quote is not closed.
 pub(crate) fn command_line(text: &str) -> Result<ContainerCommandLine, String> {
-    crate::values::words::split(text).map(ContainerCommandLine)
+    swarm_values::words::split(text).map(ContainerCommandLine)
 }
 
 /// Parses the name of an enum variant of a spec type.

@@ -11,20 +11,20 @@ use std::time::Duration;
 use anyhow::bail;
 use clap::Args;
 use futures::future::BoxFuture;
-
-use super::schedule;
-use crate::cli::os::{self, MonotonicInstant};
-use crate::cli::shell::{CommandContext, OutputStreams, StdoutKind};
-use crate::cli::text::units;
-use crate::client::auth;
-use crate::client::follow::{
+use swarm_client::auth;
+use swarm_client::follow::{
     self, AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
 };
-use crate::client::observer::{ByteProgress, Observer};
-use crate::client::progress::{self, ServiceProgress};
-use crate::domain::service::Mode;
-use crate::domain::text::duration;
-use crate::domain::{Nanos, ServiceSpec};
+use swarm_client::observer::{ByteProgress, Observer};
+use swarm_client::progress::{self, ServiceProgress};
+use swarm_domain::service::Mode;
+use swarm_domain::text::duration;
+use swarm_domain::{Nanos, ServiceSpec};
+
+use super::schedule;
+use crate::os::{self, MonotonicInstant};
+use crate::shell::{CommandContext, OutputStreams, StdoutKind};
+use crate::text::units;
 
 /// The update status message that the daemon reports for a rolling update when it has no further details.
 const GENERIC_UPDATE_MESSAGE: &str = "update in progress";
@@ -108,7 +108,7 @@ pub(super) async fn wait_for_convergence(
         }
         let done = follower.step(&step);
         // The last state is drawn even after a failure, so that the user sees the tasks' errors.
-        display.draw(&mut shell.out, &follower.lines(&step))?;
+        display.draw(&mut shell.out, &progress_lines(&follower, &step))?;
         if done? {
             display.finish(&mut shell.out)?;
             return Ok(step.service.warnings.iter().try_for_each(|it| shell.out.warn(it))?);
@@ -120,72 +120,71 @@ pub(super) async fn wait_for_convergence(
     }
 }
 
-impl ServiceConvergenceTracker {
-    /// Returns the lines that show a service's progress while a command waits for the service to converge. Each line has
-    /// a key that identifies the line from one poll of the service to the next.
-    fn lines(&self, snapshot: &ObservedServiceState) -> Vec<(String, ProgressLine)> {
-        let ServiceProgress { running, wanted, slots, .. } = &snapshot.progress;
-        let rollback = if self.rolled_back.is_some() { "rolling back update: " } else { "" };
-        let mut lines = Vec::new();
-        if let Some(message) = self.rolled_back.as_ref().filter(|words| !words.is_empty()) {
-            lines.push(("rollback".to_owned(), ProgressLine::Text(format!("rollback: {message}"))));
-        }
-        let news = snapshot.service.update_status.as_ref().filter(|it| it.state == "updating");
-        if let Some(status) = news.filter(|it| it.message != GENERIC_UPDATE_MESSAGE) {
-            lines.push((
-                "update".to_owned(),
-                ProgressLine::Text(format!("update: {}", status.message)),
-            ));
-        }
-        let overall = match snapshot.service.spec.mode {
-            Mode::GlobalJob {} if *wanted == 0 => "job progress: no eligible node".to_owned(),
-            Mode::ReplicatedJob { .. } | Mode::GlobalJob {} => {
-                format!("job progress: {running} out of {wanted} complete")
-            }
-            Mode::Global {} if *wanted == 0 => {
-                "overall progress: no eligible node; a task starts on each node that becomes \
-                 eligible"
-                    .to_owned()
-            }
-            Mode::Replicated { .. } | Mode::Global {} => {
-                format!("overall progress: {rollback}{running} out of {wanted} tasks")
-            }
-        };
-        lines.push(("overall".to_owned(), ProgressLine::Text(overall)));
-        for slot in slots {
-            lines.push((slot.label.clone(), ProgressLine::Slot(slot.clone())));
-        }
-        if let Some(since) = self.converged {
-            let left = snapshot.monitor_period().saturating_sub(since.elapsed());
-            let left = if *wanted == 0 { Duration::ZERO } else { left };
-            let text = if snapshot.service.spec.mode.is_job() {
-                "job complete".to_owned()
-            } else if snapshot.is_updating() {
-                "verify: Waiting for the managers to finish the update...".to_owned()
-            } else if let Some(failure) =
-                snapshot.service.route_failure.as_ref().filter(|_| left.is_zero())
-            {
-                format!("verify: Waiting for the route: {}", failure.message)
-            } else if left.is_zero() {
-                format!("verify: Service {} converged", snapshot.service.spec.name)
-            } else {
-                let seconds = left.as_millis().div_ceil(1_000);
-                format!("verify: Waiting {seconds} seconds to verify that tasks are stable...")
-            };
-            lines.push(("verify".to_owned(), ProgressLine::Text(text)));
-        }
-        lines
+/// Returns the lines that show a service's progress while a command waits for the service to converge. Each line has
+/// a key that identifies the line from one poll of the service to the next.
+fn progress_lines(
+    tracker: &ServiceConvergenceTracker,
+    snapshot: &ObservedServiceState,
+) -> Vec<(String, ProgressLine)> {
+    let ServiceProgress { running, wanted, slots, .. } = &snapshot.progress;
+    let rollback = if tracker.rolled_back.is_some() { "rolling back update: " } else { "" };
+    let mut lines = Vec::new();
+    if let Some(message) = tracker.rolled_back.as_ref().filter(|words| !words.is_empty()) {
+        lines.push(("rollback".to_owned(), ProgressLine::Text(format!("rollback: {message}"))));
     }
+    let news = snapshot.service.update_status.as_ref().filter(|it| it.state == "updating");
+    if let Some(status) = news.filter(|it| it.message != GENERIC_UPDATE_MESSAGE) {
+        lines
+            .push(("update".to_owned(), ProgressLine::Text(format!("update: {}", status.message))));
+    }
+    let overall = match snapshot.service.spec.mode {
+        Mode::GlobalJob {} if *wanted == 0 => "job progress: no eligible node".to_owned(),
+        Mode::ReplicatedJob { .. } | Mode::GlobalJob {} => {
+            format!("job progress: {running} out of {wanted} complete")
+        }
+        Mode::Global {} if *wanted == 0 => {
+            "overall progress: no eligible node; a task starts on each node that becomes \
+             eligible"
+                .to_owned()
+        }
+        Mode::Replicated { .. } | Mode::Global {} => {
+            format!("overall progress: {rollback}{running} out of {wanted} tasks")
+        }
+    };
+    lines.push(("overall".to_owned(), ProgressLine::Text(overall)));
+    for slot in slots {
+        lines.push((slot.label.clone(), ProgressLine::Slot(slot.clone())));
+    }
+    if let Some(since) = tracker.converged {
+        let left = snapshot.monitor_period().saturating_sub(since.elapsed());
+        let left = if *wanted == 0 { Duration::ZERO } else { left };
+        let text = if snapshot.service.spec.mode.is_job() {
+            "job complete".to_owned()
+        } else if snapshot.is_updating() {
+            "verify: Waiting for the managers to finish the update...".to_owned()
+        } else if let Some(failure) =
+            snapshot.service.route_failure.as_ref().filter(|_| left.is_zero())
+        {
+            format!("verify: Waiting for the route: {}", failure.message)
+        } else if left.is_zero() {
+            format!("verify: Service {} converged", snapshot.service.spec.name)
+        } else {
+            let seconds = left.as_millis().div_ceil(1_000);
+            format!("verify: Waiting {seconds} seconds to verify that tasks are stable...")
+        };
+        lines.push(("verify".to_owned(), ProgressLine::Text(text)));
+    }
+    lines
 }
 
 /// A line of the progress display that is shown while a command waits for services to converge.
-pub(in crate::cli) enum ProgressLine {
+pub(crate) enum ProgressLine {
     Text(String),
     Slot(progress::SlotProgress),
 }
 
 /// The progress display: lines that are overwritten on a terminal and appended elsewhere.
-pub(in crate::cli) struct ProgressDisplay {
+pub(crate) struct ProgressDisplay {
     screen: Option<StdoutKind>,
     /// The number of terminal lines that the progress display last printed, which the next redraw overwrites.
     drawn: usize,
@@ -195,11 +194,11 @@ pub(in crate::cli) struct ProgressDisplay {
 }
 
 impl ProgressDisplay {
-    pub(in crate::cli) const fn new(screen: Option<StdoutKind>) -> Self {
+    pub(crate) const fn new(screen: Option<StdoutKind>) -> Self {
         Self { screen, drawn: 0, printed: BTreeMap::new() }
     }
 
-    pub(in crate::cli) fn draw(
+    pub(crate) fn draw(
         &mut self,
         out: &mut OutputStreams,
         lines: &[(String, ProgressLine)],
@@ -257,14 +256,14 @@ impl ProgressDisplay {
         Ok(())
     }
 
-    pub(in crate::cli) fn finish(&mut self, out: &mut OutputStreams) -> io::Result<()> {
+    pub(crate) fn finish(&mut self, out: &mut OutputStreams) -> io::Result<()> {
         self.drawn = 0;
         out.text("")
     }
 }
 
 /// An [`Observer`] that prints a stack operation's output and progress.
-pub(in crate::cli) struct ConsoleObserver<'a> {
+pub(crate) struct ConsoleObserver<'a> {
     out: &'a mut OutputStreams,
     screen: Option<StdoutKind>,
     display: ProgressDisplay,
@@ -273,10 +272,7 @@ pub(in crate::cli) struct ConsoleObserver<'a> {
 impl<'a> ConsoleObserver<'a> {
     /// Creates an observer that prints a stack operation's output to the console. If `screen` is `None`, progress is not
     /// shown.
-    pub(in crate::cli) const fn new(
-        out: &'a mut OutputStreams,
-        screen: Option<StdoutKind>,
-    ) -> Self {
+    pub(crate) const fn new(out: &'a mut OutputStreams, screen: Option<StdoutKind>) -> Self {
         Self { out, screen, display: ProgressDisplay::new(screen) }
     }
 }

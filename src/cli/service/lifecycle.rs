@@ -3,7 +3,7 @@
 
 use clap::Args;
 
-use crate::cli::shell::CommandContext;
+use crate::shell::CommandContext;
 
 /// The services or tasks that `swarm service stop`, `start`, `restart`, `pause` or `unpause` acts on.
 #[derive(Args, Clone, Debug)]
@@ -23,6 +23,6 @@ impl TaskLifecycleArgs {
                 Err(error) => failures.push(format!("{name}: {error:#}")),
             }
         }
-        crate::client::combine_failures(&failures)
+        swarm_client::combine_failures(&failures)
     }
 }

@@ -2,19 +2,19 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply;
+use swarm_domain::Timestamp;
+use swarm_domain::service::progress::ReplicaCounts;
+use swarm_domain::service::{PortConfig, PublishMode};
 
 use super::{pretty, schedule};
-use crate::cli::inspect::InspectResults;
-use crate::cli::shell::CommandContext;
-use crate::cli::tasks::{self, PsArgs, without_digest};
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::cli::text::units;
-use crate::client::filters::FilterArgs;
-use crate::client::reply;
-use crate::domain::Timestamp;
-use crate::domain::service::progress::ReplicaCounts;
-use crate::domain::service::{PortConfig, PublishMode};
+use crate::inspect::InspectResults;
+use crate::shell::CommandContext;
+use crate::tasks::{self, PsArgs, without_digest};
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
+use crate::text::units;
 
 /// The arguments of `swarm service inspect`, which displays detailed information on services.
 #[derive(Args, Clone, Debug)]
@@ -61,14 +61,11 @@ const SERVICE_LIST: ListDefinition = ListDefinition {
 };
 
 /// Lists services.
-pub(in crate::cli) async fn list(
-    shell: &mut CommandContext,
-    args: &ListArgs,
-) -> anyhow::Result<()> {
+pub(crate) async fn list(shell: &mut CommandContext, args: &ListArgs) -> anyhow::Result<()> {
     let query = args.preferring_format().query(SERVICE_LIST)?;
     let mut services = shell.client.list_services_with_status(&query.daemon_filters()).await?;
     services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-    let now = crate::cli::os::now();
+    let now = crate::os::now();
     query.print(&mut shell.out, services.iter().map(|service| row(service, now)))
 }
 
@@ -144,7 +141,7 @@ pub(super) async fn ps(
                 let tasks = shell.client.list_tasks(&filters).await?;
                 found.extend(tasks);
             }
-            Err(error) if crate::client::is_not_found(&error) => {
+            Err(error) if swarm_client::is_not_found(&error) => {
                 missing.push(format!("no such service: {name}"));
             }
             Err(error) => return Err(error),
@@ -170,7 +167,7 @@ impl ServiceInspectArgs {
         for object in &found.objects {
             let mut service: reply::ApiService = serde_json::from_str(object)?;
             resolve_network_names(shell, &mut service).await?;
-            shell.out.text(pretty::service(&service, crate::cli::os::now()))?;
+            shell.out.text(pretty::service(&service, crate::os::now()))?;
         }
         found.end()
     }

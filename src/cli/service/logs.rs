@@ -10,21 +10,21 @@ use std::collections::BTreeMap;
 use anyhow::{Context, bail};
 use clap::Args;
 use futures::future::select_all;
+#[cfg(any(test, feature = "test-util"))]
+use swarm_client::log_frames::FrameDecoder;
+use swarm_client::log_frames::{LogFrame, TaskLogLine, Timestamps};
+use swarm_client::{combine_failures, is_not_found};
+use swarm_domain::container::auxiliary::LABEL_CONTAINER;
+use swarm_domain::task::log_filter::ContainerLogLine;
+use swarm_domain::text::pattern::SearchPattern;
+use swarm_values::UsageError;
 
 use self::request::{LogRequest, OpenLogSource};
 use self::search::LogAttributes;
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::cli::tasks::ServiceAndNodeNameCache;
-use crate::cli::text::units;
-#[cfg(test)]
-use crate::client::log_frames::FrameDecoder;
-use crate::client::log_frames::{LogFrame, TaskLogLine, Timestamps};
-use crate::client::{combine_failures, is_not_found};
-use crate::domain::container::auxiliary::LABEL_CONTAINER;
-use crate::domain::task::log_filter::ContainerLogLine;
-use crate::domain::text::pattern::SearchPattern;
-use crate::values::UsageError;
+use crate::os;
+use crate::shell::CommandContext;
+use crate::tasks::ServiceAndNodeNameCache;
+use crate::text::units;
 
 /// The arguments of `swarm service logs`, which prints the logs of a service or task.
 #[derive(Args, Clone, Debug)]
@@ -46,7 +46,7 @@ pub(crate) struct ServiceLogsArgs {
 /// The flags that select and format log lines.
 #[derive(Args, Clone, Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "one per flag")]
-pub(in crate::cli) struct LogFlags {
+pub(crate) struct LogFlags {
     /// Follow log output
     #[arg(short, long)]
     follow: bool,
@@ -110,7 +110,7 @@ impl ServiceLogsArgs {
 
 impl LogFlags {
     /// Prints log lines of services or tasks until all streams end or the user presses Ctrl-C.
-    pub(in crate::cli) async fn print(
+    pub(crate) async fn print(
         &self,
         shell: &mut CommandContext,
         targets: &[String],
@@ -179,8 +179,11 @@ impl LogFlags {
         log: &mut OpenLogSource,
     ) -> anyhow::Result<Option<String>> {
         loop {
-            let next =
-                if log.source.terminal { Ok(log.frames.next_line()) } else { log.frames.next() };
+            let next = if log.source.terminal {
+                Ok(log.frames.next_line())
+            } else {
+                log.frames.next_frame()
+            };
             match (next, &mut log.search) {
                 (Ok(Some(frame)), None) => self.print_frame(shell, prefixes, &frame).await?,
                 (Ok(Some(frame)), Some(search)) => {
@@ -256,12 +259,12 @@ impl LogFlags {
 }
 
 /// Parses a log stream with timestamps and attributes in small chunks, and returns its messages. Used by the fuzz tests.
-#[cfg(test)]
-pub(in crate::cli) fn messages(stream: &[u8]) -> Vec<Vec<u8>> {
+#[cfg(any(test, feature = "test-util"))]
+pub(crate) fn messages(stream: &[u8]) -> Vec<Vec<u8>> {
     let (mut frames, mut found) = (FrameDecoder::default(), Vec::new());
     for piece in stream.chunks(7) {
         frames.add(piece);
-        while let Ok(Some(frame)) = frames.next() {
+        while let Ok(Some(frame)) = frames.next_frame() {
             if let Ok(line) = TaskLogLine::parse(&frame.payload, Timestamps::Present) {
                 line.details();
                 found.push(line.message.to_vec());

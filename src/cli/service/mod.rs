@@ -21,7 +21,7 @@ mod schedule;
 mod update;
 
 use clap::Subcommand;
-#[cfg(test)]
+#[cfg(any(test, feature = "test-util"))]
 pub(super) use logs::messages;
 
 pub(super) use list::list;

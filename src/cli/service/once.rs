@@ -1,9 +1,8 @@
 //! The flag `--once` of `service create` and `service update`, which sets the label `swarm.once`.
 
 use clap::Args;
-
-use crate::domain::ServiceSpec;
-use crate::values::UsageError;
+use swarm_domain::ServiceSpec;
+use swarm_values::UsageError;
 
 /// The `--once` flag, which requests that two containers of the same replica never run at the same time, even during a
 /// network partition.

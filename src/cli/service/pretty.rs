@@ -1,15 +1,16 @@
 //! `swarm service inspect --pretty`: the layout of Docker's client.
 
+use swarm_client::reply;
+use swarm_domain::container::probe::Probes;
+use swarm_domain::container::resources::ResourceRequirements;
+use swarm_domain::container::{ContainerSpec, MountKind};
+use swarm_domain::service::job::JobSchedule;
+use swarm_domain::service::policy::{RestartPolicy, UpdatePolicy};
+use swarm_domain::service::{EndpointMode, Mode, PublishMode};
+use swarm_domain::{Labels, Nanos, ServiceSpec, Timestamp};
+
 use super::schedule;
-use crate::cli::text::units;
-use crate::client::reply;
-use crate::domain::container::probe::Probes;
-use crate::domain::container::resources::ResourceRequirements;
-use crate::domain::container::{ContainerSpec, MountKind};
-use crate::domain::service::job::JobSchedule;
-use crate::domain::service::policy::{RestartPolicy, UpdatePolicy};
-use crate::domain::service::{EndpointMode, Mode, PublishMode};
-use crate::domain::{Labels, Nanos, ServiceSpec, Timestamp};
+use crate::text::units;
 
 /// A builder for the human-readable output of `swarm service inspect --pretty`.
 #[derive(Default)]
@@ -234,7 +235,7 @@ fn container(page: &mut PrettyInspectBuilder, container: &ContainerSpec) {
         }
     }
     mounts(page, container);
-    let files = |name: &str, file: Option<&crate::domain::container::FileTarget>| {
+    let files = |name: &str, file: Option<&swarm_domain::container::FileTarget>| {
         format!(" Target:\t{}\n  Source:\t{name}", file.map_or("", |file| &file.name))
     };
     if !container.secrets.is_empty() {
@@ -286,7 +287,7 @@ fn restart_policy(page: &mut PrettyInspectBuilder, policy: &RestartPolicy) {
     let window = policy.window.filter(|window| window.0 > 0);
     // Docker's client shows this section only where the policy differs from the default.
     let plain = policy.condition.unwrap_or_default()
-        == crate::domain::service::policy::RestartCondition::Any
+        == swarm_domain::service::policy::RestartCondition::Any
         && policy.delay.is_none_or(|delay| delay == RestartPolicy::DEFAULT_DELAY)
         && attempts == 0
         && window.is_none();

@@ -1,12 +1,11 @@
 //! The flags `--startup`, `--readiness` and `--liveness`, which write the labels that configure a service's probes.
 
 use clap::Args;
-
-use crate::domain::Labels;
-use crate::domain::container::probe::{
+use swarm_domain::Labels;
+use swarm_domain::container::probe::{
     HEADER, ProbeHandler, ProbeHandlerSpec, ProbeKind, ProbeLabelSetting, SETTINGS,
 };
-use crate::domain::text::spelling::is_misspelling;
+use swarm_domain::text::spelling::is_misspelling;
 
 /// The probe flags of `service create` and `service update`.
 #[derive(Args, Clone, Debug, Default)]

@@ -1,14 +1,14 @@
 //! Resolves the names of secrets and configs to the IDs that specs refer to.
 
 use anyhow::bail;
+use swarm_client::Client;
+use swarm_client::engine_api::payloads::SecretOrConfigKind;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply;
+use swarm_domain::container::{ConfigReference, SecretReference};
+use swarm_values::files::SecretOrConfigRef;
 
 use super::create::{check_unique_targets, parse_id};
-use crate::client::Client;
-use crate::client::engine_api::payloads::SecretOrConfigKind;
-use crate::client::filters::FilterArgs;
-use crate::client::reply;
-use crate::domain::container::{ConfigReference, SecretReference};
-use crate::values::files::SecretOrConfigRef;
 
 /// Resolves the secret names in a service's flags to secret references with IDs.
 ///

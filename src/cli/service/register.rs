@@ -2,14 +2,14 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_domain::Nanos;
+use swarm_domain::container::Healthcheck;
+use swarm_domain::service::instance::Registration;
+use swarm_domain::text::duration;
+use swarm_values::UsageError;
+use swarm_values::env;
 
-use crate::cli::shell::CommandContext;
-use crate::domain::Nanos;
-use crate::domain::container::Healthcheck;
-use crate::domain::service::instance::Registration;
-use crate::domain::text::duration;
-use crate::values::UsageError;
-use crate::values::env;
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm service register`, which registers an instance of a service that runs outside the swarm.
 #[derive(Args, Clone, Debug)]

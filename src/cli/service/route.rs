@@ -2,11 +2,10 @@
 //! service, and the `--traffic-http` flags for the requests of other services.
 
 use clap::Args;
-
-use crate::domain::Labels;
-use crate::domain::network::traffic::{edit_http_ports, has_http_port};
-use crate::domain::route::RouteAddress;
-use crate::domain::route::writer::{edit_routes, has_route, write_route_port};
+use swarm_domain::Labels;
+use swarm_domain::network::traffic::{edit_http_ports, has_http_port};
+use swarm_domain::route::RouteAddress;
+use swarm_domain::route::writer::{edit_routes, has_route, write_route_port};
 
 /// The route flags of `service create`.
 #[derive(Args, Clone, Debug, Default)]

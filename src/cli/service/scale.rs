@@ -2,13 +2,13 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_client::follow::AwaitedServiceChange;
+use swarm_client::service_actions;
+use swarm_values::UsageError;
 
 use super::capacity::CapacityConfirmationFlags;
 use super::follow::{self, SubmitAndWaitFlags};
-use crate::cli::shell::CommandContext;
-use crate::client::follow::AwaitedServiceChange;
-use crate::client::service_actions;
-use crate::values::UsageError;
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm service scale`, which sets the replica counts of services.
 #[derive(Args, Clone, Debug)]
@@ -80,7 +80,7 @@ impl ScaleArgs {
             follow::wait_for_convergence(shell, &id, &self.follow, AwaitedServiceChange::Update)
                 .await?;
         }
-        crate::client::combine_failures(&failures)
+        swarm_client::combine_failures(&failures)
     }
 }
 

@@ -2,23 +2,23 @@
 
 use anyhow::bail;
 use clap::Args;
-
-use super::follow::{self, SubmitAndWaitFlags};
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::cli::text::units;
-use crate::client::follow::AwaitedServiceChange;
-use crate::client::reply::{ApiCronJobRun, ApiService};
-use crate::client::service_actions;
-use crate::domain::service::job::{
+use swarm_client::follow::AwaitedServiceChange;
+use swarm_client::reply::{ApiCronJobRun, ApiService};
+use swarm_client::service_actions;
+use swarm_domain::service::job::{
     JobLabelSetting, JobSchedule, LABEL_DEADLINE, LABEL_OVERLAP, LABEL_SCHEDULE, LABEL_TIMEOUT,
     LABEL_TIMEZONE, remove_schedule,
 };
-use crate::domain::service::mode::Mode;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::{Labels, Timestamp};
+use swarm_domain::service::mode::Mode;
+use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::{Labels, Timestamp};
+
+use super::follow::{self, SubmitAndWaitFlags};
+use crate::os;
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
+use crate::text::units;
 
 /// The cron job flags of `service create` and `service update`.
 #[derive(Args, Clone, Debug, Default)]
@@ -213,8 +213,9 @@ pub(super) fn run_summary(service: &ApiService, now: Timestamp) -> Option<String
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::service::job::LABEL_SUSPENDED;
+
     use super::*;
-    use crate::domain::service::job::LABEL_SUSPENDED;
 
     #[test]
     fn summary_shows_last_and_next_run() {

@@ -7,6 +7,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
 use clap::Args;
+use swarm_client::engine_api::services::ServiceUpdateOptions;
+use swarm_client::follow::AwaitedServiceChange;
+use swarm_client::image;
+use swarm_client::is_not_found;
+use swarm_domain::ServiceSpec;
+use swarm_domain::container::device_request::{DeviceKind, DeviceRequest};
+use swarm_domain::container::resources::GenericResource;
+use swarm_domain::container::{
+    ConfigReference, ContainerSpec, FileTarget, Mount, SecretReference, Ulimit,
+};
+use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::service::placement::Preference;
+use swarm_domain::service::{PortConfig, Protocol, TaskTemplate};
+use swarm_values::UsageError;
+use swarm_values::device::{DeviceArg, GpuRequests};
+use swarm_values::files::SecretOrConfigRef;
+use swarm_values::port::Ports;
+use swarm_values::{device, env, files, mount, number, placement, port};
 
 use self::lists::{ListEditFlags, edit_list};
 use super::canary::{self, CanaryAction};
@@ -15,25 +33,7 @@ use super::flags::{ContainerCommandLine, CreateAndUpdateFlags, command_line};
 use super::follow::{self, SubmitAndWaitFlags};
 use super::references;
 use super::route::RouteEditFlags;
-use crate::cli::shell::CommandContext;
-use crate::client::engine_api::services::ServiceUpdateOptions;
-use crate::client::follow::AwaitedServiceChange;
-use crate::client::image;
-use crate::client::is_not_found;
-use crate::domain::ServiceSpec;
-use crate::domain::container::device_request::{DeviceKind, DeviceRequest};
-use crate::domain::container::resources::GenericResource;
-use crate::domain::container::{
-    ConfigReference, ContainerSpec, FileTarget, Mount, SecretReference, Ulimit,
-};
-use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::service::placement::Preference;
-use crate::domain::service::{PortConfig, Protocol, TaskTemplate};
-use crate::values::UsageError;
-use crate::values::device::{DeviceArg, GpuRequests};
-use crate::values::files::SecretOrConfigRef;
-use crate::values::port::Ports;
-use crate::values::{device, env, files, mount, number, placement, port};
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm service update`, which changes a service's spec.
 #[derive(Args, Clone, Debug)]

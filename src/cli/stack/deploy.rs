@@ -1,21 +1,21 @@
 //! `swarm stack deploy` and `plan`.
 
 use clap::{Args, ValueEnum};
+use swarm_client::Client;
+use swarm_client::observer::ClientWithOutputObserver;
+use swarm_client::stack::build::{self, BuildOutput, BuildPolicy, DockerBuilder};
+use swarm_client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use swarm_client::stack::plan::OrphanedServicePolicy;
+use swarm_client::stack::relative_paths::{self, RelativePathMode, RelativePathOptions};
+use swarm_client::stack::show;
+use swarm_domain::Nanos;
+use swarm_domain::text::duration;
+use swarm_manifest::Stack;
 
 use super::files::StackFileFlags;
-use crate::cli::service::follow::ConsoleObserver;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::report::ReportArgs;
-use crate::client::Client;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::stack::build::{self, BuildOutput, BuildPolicy, DockerBuilder};
-use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
-use crate::client::stack::plan::OrphanedServicePolicy;
-use crate::client::stack::relative_paths::{self, RelativePathMode, RelativePathOptions};
-use crate::client::stack::show;
-use crate::domain::Nanos;
-use crate::domain::text::duration;
-use crate::manifest::Stack;
+use crate::service::follow::ConsoleObserver;
+use crate::shell::CommandContext;
+use crate::text::report::ReportArgs;
 
 /// The arguments that `swarm stack deploy` and `swarm stack plan` share: the stack's files, its name, and the options for
 /// pruning services and resolving images.

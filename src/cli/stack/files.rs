@@ -3,12 +3,12 @@
 use std::path::PathBuf;
 
 use clap::Args;
+use swarm_client::stack::default_files;
+use swarm_client::stack::files::{MergedStackFiles, StackFiles};
+use swarm_manifest::{Stack, StackLoadOptions};
 
-use crate::cli::shell::CommandContext;
-use crate::cli::text::report::ReportArgs;
-use crate::client::stack::default_files;
-use crate::client::stack::files::{MergedStackFiles, StackFiles};
-use crate::manifest::{Stack, StackLoadOptions};
+use crate::shell::CommandContext;
+use crate::text::report::ReportArgs;
 
 /// The flags that select a stack's files and control how they are loaded.
 #[derive(Args, Clone, Debug, Default)]

@@ -2,18 +2,18 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_api_types::stack_history::{DeploySummary, last_in_effect};
+use swarm_client::stack::plan::PlanAction;
+use swarm_client::stack::{diff, show};
+use swarm_client::{Client, is_not_found, os};
+use swarm_domain::stack::{DeployNumber, DeploySource, ServiceChanges, StackSnapshot};
+use swarm_values::units;
 
 use super::PlanHasChangesError;
-use crate::api_types::stack_history::{DeploySummary, last_in_effect};
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::report::ReportArgs;
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::client::stack::plan::PlanAction;
-use crate::client::stack::{diff, show};
-use crate::client::{Client, is_not_found, os};
-use crate::domain::stack::{DeployNumber, DeploySource, ServiceChanges, StackSnapshot};
-use crate::values::units;
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::report::ReportArgs;
+use crate::text::rows::{OutputRow, TableLayout};
 
 /// The maximum width of the column CHANGES in the default table, in characters.
 const CHANGES_WIDTH: usize = 50;

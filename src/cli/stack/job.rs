@@ -3,10 +3,10 @@
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::api_types::stack_jobs::StackJob;
-use crate::client::Client;
-use crate::client::address::Address;
-use crate::client::stack::job;
+use swarm_api_types::stack_jobs::StackJob;
+use swarm_client::Client;
+use swarm_client::address::Address;
+use swarm_client::stack::job;
 
 /// Runs a stack job on an API socket, and writes its events to `out` as lines of JSON.
 ///

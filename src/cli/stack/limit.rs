@@ -1,14 +1,14 @@
 //! `swarm stack limit`: shows and sets the quota, the domains, the backup locations and the git repositories of stacks.
 
 use clap::Args;
+use swarm_domain::Format;
+use swarm_domain::cluster::stack_limits::StackLimits;
+use swarm_domain::container::device_request::DeviceKind;
+use swarm_values::{UsageError, number, units};
 
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::domain::Format;
-use crate::domain::cluster::stack_limits::StackLimits;
-use crate::domain::container::device_request::DeviceKind;
-use crate::values::{UsageError, number, units};
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
 
 /// The arguments of `swarm stack limit`, which shows or sets a stack's resource quota, allowed domains and allowed backup
 /// locations.

@@ -4,17 +4,17 @@ use std::collections::BTreeMap;
 
 use anyhow::bail;
 use clap::Args;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply;
+use swarm_client::stack::list_with_canaries;
+use swarm_manifest::NAMESPACE;
 
-use crate::cli::service;
-use crate::cli::service::logs::LogFlags;
-use crate::cli::shell::CommandContext;
-use crate::cli::tasks::{self, PsArgs};
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::client::filters::FilterArgs;
-use crate::client::reply;
-use crate::client::stack::list_with_canaries;
-use crate::manifest::NAMESPACE;
+use crate::service;
+use crate::service::logs::LogFlags;
+use crate::shell::CommandContext;
+use crate::tasks::{self, PsArgs};
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
 
 const STACKS: TableLayout = TableLayout {
     template: "{{.Name}}\t{{.Services}}",

@@ -1,9 +1,9 @@
 //! `swarm stack rm`: removes the objects of stacks.
 
 use clap::Args;
+use swarm_client::stack::remove::{self, ServiceRemovalOrder};
 
-use crate::cli::shell::CommandContext;
-use crate::client::stack::remove::{self, ServiceRemovalOrder};
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm stack rm`, which removes stacks.
 #[derive(Args, Clone, Debug)]
@@ -35,6 +35,6 @@ impl StackRemoveArgs {
             failures
                 .extend(found.unwrap_or_else(|| vec![format!("nothing found in stack: {stack}")]));
         }
-        crate::client::combine_failures(&failures)
+        swarm_client::combine_failures(&failures)
     }
 }

@@ -4,22 +4,22 @@ use std::io::IsTerminal;
 
 use anyhow::bail;
 use clap::Args;
+use swarm_client::filters::FilterArgs;
+use swarm_client::observer::ClientWithOutputObserver;
+use swarm_client::reply;
+use swarm_client::stack::deploy::DeployOptions;
+use swarm_client::stack::follow::{self, WaitCondition};
+use swarm_client::stack::history::{DeployRecorder, HistoryHead};
+use swarm_client::stack::plan::{PlanAction, StackPlan};
+use swarm_client::stack::restore::plan_restore;
+use swarm_client::stack::rollback::{plan_rollback, roll_back_services};
+use swarm_client::stack::{scaling, show};
+use swarm_domain::stack::{DeployNumber, DeployOutcome, DeployProgress, DeploySource};
 
 use super::{history, list};
-use crate::cli::os;
-use crate::cli::service::follow::ConsoleObserver;
-use crate::cli::shell::CommandContext;
-use crate::client::filters::FilterArgs;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::reply;
-use crate::client::stack::deploy::DeployOptions;
-use crate::client::stack::follow::{self, WaitCondition};
-use crate::client::stack::history::{DeployRecorder, HistoryHead};
-use crate::client::stack::plan::{PlanAction, StackPlan};
-use crate::client::stack::restore::plan_restore;
-use crate::client::stack::rollback::{plan_rollback, roll_back_services};
-use crate::client::stack::{scaling, show};
-use crate::domain::stack::{DeployNumber, DeployOutcome, DeployProgress, DeploySource};
+use crate::os;
+use crate::service::follow::ConsoleObserver;
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm stack rollback`, which rolls back the last deployment of a stack.
 #[derive(Args, Clone, Debug)]

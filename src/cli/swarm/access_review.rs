@@ -1,7 +1,8 @@
 //! Tells the admin which accounts and identity providers to review after a restore or recovery.
 
-use crate::api_types::accounts::{AccountResponse, IdentityProviderResponse};
-use crate::cli::shell::CommandContext;
+use swarm_api_types::accounts::{AccountResponse, IdentityProviderResponse};
+
+use crate::shell::CommandContext;
 
 /// Prints the accounts and identity providers that an admin must review after a restore or recovery, because recent
 /// revocations of their access may have been lost.

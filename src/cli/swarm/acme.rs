@@ -1,9 +1,8 @@
 //! The ACME flags of `swarm init` and `swarm update`, which configure automatic HTTPS certificates.
 
 use clap::Args;
-
-use crate::domain::certificate::AcmeSpec;
-use crate::domain::cluster::ClusterSpec;
+use swarm_domain::certificate::AcmeSpec;
+use swarm_domain::cluster::ClusterSpec;
 
 /// The flags that configure the swarm's ACME client.
 #[derive(Args, Clone, Debug, Default)]

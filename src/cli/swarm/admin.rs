@@ -5,20 +5,20 @@ use std::io::IsTerminal as _;
 use anyhow::{Context, bail};
 use clap::{Args, ValueEnum};
 use serde_json::json;
+use swarm_client::engine_api::payloads::SecretOrConfigKind;
+use swarm_client::reply;
+use swarm_domain::Nanos;
+use swarm_domain::access::swarm_api::{ENGINE, LABEL_API};
+use swarm_domain::cluster::ClusterSpec;
+use swarm_domain::route::ProxySpec;
+use swarm_domain::service::placement::labels::PLACEMENT;
+use swarm_values::UsageError;
+use swarm_values::number;
 
 use super::acme::AcmeFlags;
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::report::ReportArgs;
-use crate::client::engine_api::payloads::SecretOrConfigKind;
-use crate::client::reply;
-use crate::domain::Nanos;
-use crate::domain::access::swarm_api::{ENGINE, LABEL_API};
-use crate::domain::cluster::ClusterSpec;
-use crate::domain::route::ProxySpec;
-use crate::domain::service::placement::labels::PLACEMENT;
-use crate::values::UsageError;
-use crate::values::number;
+use crate::os;
+use crate::shell::CommandContext;
+use crate::text::report::ReportArgs;
 
 /// The role of the nodes that join with a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]

@@ -2,12 +2,12 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_api_types::cluster_backups::{BackupFileResponse, BackupsResponse};
 
-use crate::api_types::cluster_backups::{BackupFileResponse, BackupsResponse};
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::cli::text::units;
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
+use crate::text::units;
 
 /// The arguments of `swarm backup ls`, which lists the scheduled backups of the cluster state that this manager has
 /// written.

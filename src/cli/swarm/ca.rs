@@ -5,17 +5,17 @@ use std::time::Duration;
 
 use anyhow::bail;
 use clap::Args;
+use swarm_client::filters::FilterArgs;
+use swarm_client::reply;
+use swarm_domain::Nanos;
+use swarm_values::UsageError;
+use swarm_values::number;
 
 use super::admin;
-use crate::cli::os;
-use crate::cli::shell::{CommandContext, OutputStreams, StdoutKind};
-use crate::cli::text::report::ReportArgs;
-use crate::cli::text::units;
-use crate::client::filters::FilterArgs;
-use crate::client::reply;
-use crate::domain::Nanos;
-use crate::values::UsageError;
-use crate::values::number;
+use crate::os;
+use crate::shell::{CommandContext, OutputStreams, StdoutKind};
+use crate::text::report::ReportArgs;
+use crate::text::units;
 
 /// The interval at which the progress of a root CA rotation is polled, as in Docker's client.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

@@ -3,16 +3,16 @@
 use anyhow::bail;
 use clap::{Args, ValueEnum};
 use serde_json::json;
+use swarm_client::address::SshTarget;
+use swarm_domain::SpecPolicy;
+use swarm_domain::cluster::ClusterSpec;
+use swarm_domain::node::Availability;
+use swarm_values::UsageError;
 
 use super::admin::{self, ClusterSpecFlags};
 use super::start;
-use crate::cli::hosts::{self, HostSetupFlags};
-use crate::cli::shell::CommandContext;
-use crate::client::address::SshTarget;
-use crate::domain::SpecPolicy;
-use crate::domain::cluster::ClusterSpec;
-use crate::domain::node::Availability;
-use crate::values::UsageError;
+use crate::hosts::{self, HostSetupFlags};
+use crate::shell::CommandContext;
 
 /// The TCP port on which nodes reach each other.
 pub(crate) const NODE_PORT: u16 = 2377;

@@ -2,14 +2,14 @@
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
+use swarm_client::filters::FilterArgs;
+use swarm_domain::SpecPolicy;
+use swarm_domain::admission::Grant;
 
 use super::admin;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::report::ReportArgs;
-use crate::cli::text::table;
-use crate::client::filters::FilterArgs;
-use crate::domain::SpecPolicy;
-use crate::domain::admission::Grant;
+use crate::shell::CommandContext;
+use crate::text::report::ReportArgs;
+use crate::text::table;
 
 const GRANTS_HELP: &str = "WHAT is one of
 

@@ -5,20 +5,20 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
+use swarm_api_types::cluster_backups::ClusterRecoveryResponse;
+use swarm_client::extensions::cluster_backups::ManagerAddresses;
+use swarm_domain::access::AccountSuspensionAfterRestore;
+use swarm_domain::node::Availability;
+use swarm_values::UsageError;
 
 use super::access_review::print_access_review;
 use super::admin::{self, JoinRole};
 use super::backups::BackupListArgs;
 use super::membership::availability;
 use super::start;
-use crate::api_types::cluster_backups::ClusterRecoveryResponse;
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::report::ReportArgs;
-use crate::client::extensions::cluster_backups::ManagerAddresses;
-use crate::domain::access::AccountSuspensionAfterRestore;
-use crate::domain::node::Availability;
-use crate::values::UsageError;
+use crate::os;
+use crate::shell::CommandContext;
+use crate::text::report::ReportArgs;
 
 /// The maximum size of a backup file, in bytes.
 const MAX_BACKUP_BYTES: usize = 256 << 20;

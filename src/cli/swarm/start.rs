@@ -7,14 +7,14 @@ use std::process::Stdio;
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use swarm_client::address::{Address, DEFAULT_SOCKET};
+use swarm_client::context::DEFAULT_STATE_DIR;
+use swarm_client::os::SUPPORTS_DAEMON;
 use tokio::process::Command;
 
-use crate::cli::DaemonPaths;
-use crate::cli::os::{self, MonotonicInstant};
-use crate::cli::shell::CommandContext;
-use crate::client::address::{Address, DEFAULT_SOCKET};
-use crate::client::context::DEFAULT_STATE_DIR;
-use crate::client::os::SUPPORTS_DAEMON;
+use crate::DaemonPaths;
+use crate::os::{self, MonotonicInstant};
+use crate::shell::CommandContext;
 
 /// How long to wait for a newly started daemon to respond.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);

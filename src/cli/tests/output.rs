@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::node::NodeSpec;
+
 use super::*;
-use crate::domain::node::NodeSpec;
 
 /// Returns every command that can be run, by its words after `swarm`.
 fn runnable_commands() -> BTreeMap<String, clap::Command> {

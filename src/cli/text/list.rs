@@ -4,11 +4,11 @@
 //! flags against that definition before the first request, and the resulting [`ListQuery`] filters and prints the rows.
 
 use clap::Args;
+use swarm_client::filters::FilterArgs;
+use swarm_values::UsageError;
 
 use super::rows::{OutputRow, TableLayout, explicit_format};
-use crate::cli::shell::OutputStreams;
-use crate::client::filters::FilterArgs;
-use crate::values::UsageError;
+use crate::shell::OutputStreams;
 
 /// The flags that all list commands share.
 #[derive(Args, Clone, Debug, Default)]

@@ -7,4 +7,4 @@ pub(crate) mod rows;
 pub(crate) mod table;
 pub(crate) mod transfer_progress;
 
-pub(crate) use crate::values::units;
+pub(crate) use swarm_values::units;

@@ -2,11 +2,11 @@
 
 use clap::Args;
 use serde::Serialize;
+use swarm_template::{Template, TemplateError};
 
 use super::rows::explicit_format;
-use crate::cli::inspect;
-use crate::cli::shell::OutputStreams;
-use crate::template::{Template, TemplateError};
+use crate::inspect;
+use crate::shell::OutputStreams;
 
 /// The `--format` flag, shared by all commands that print a single report rather than a list.
 #[derive(Args, Clone, Debug, Default)]

@@ -1,9 +1,9 @@
 //! The output of list commands: rows of named fields, printed as a table, as JSON lines or with a template.
 
 use serde_json::{Map, Value};
+use swarm_template::{MissingFieldBehavior, Template};
 
 use super::table;
-use crate::template::{MissingFieldBehavior, Template};
 
 /// The columns and the default table template of a list command.
 #[derive(Clone, Copy, Debug)]
@@ -39,7 +39,7 @@ impl OutputRow {
     /// Returns the row with an object's labels added, both as the text field `Labels` and for the template function
     /// `.Label "key"`.
     #[must_use]
-    pub(crate) fn with_labels(self, labels: &crate::domain::Labels) -> Self {
+    pub(crate) fn with_labels(self, labels: &swarm_domain::Labels) -> Self {
         let text: Vec<String> =
             labels.iter().map(|(key, value)| format!("{key}={value}")).collect();
         let map: Map<String, Value> =

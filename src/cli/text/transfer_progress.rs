@@ -6,9 +6,10 @@
 use std::collections::VecDeque;
 use std::time::Duration;
 
+use swarm_client::observer::ByteProgress;
+
 use super::units::{ellipsis, human_size};
-use crate::cli::shell::StdoutKind;
-use crate::client::observer::ByteProgress;
+use crate::shell::StdoutKind;
 
 /// The period over which the rate of a transfer is averaged.
 const RATE_WINDOW: Duration = Duration::from_secs(5);

@@ -1,10 +1,10 @@
 //! `swarm volume use`: makes another copy of a volume the current one.
 
 use clap::Args;
+use swarm_api_types::volumes::VolumeDetachOrUseRequest;
 
 use super::ls;
-use crate::api_types::volumes::VolumeDetachOrUseRequest;
-use crate::cli::shell::CommandContext;
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm volume use`, which switches a service to a copy of its volumes on another node.
 #[derive(Args, Clone, Debug)]

@@ -2,15 +2,15 @@
 
 use anyhow::{Context as _, ensure};
 use clap::Args;
+use swarm_api_types::volumes::VolumeProgressEvent;
+use swarm_client::extensions::volumes::{
+    RestoreSource, RestoreTarget, VolumeBackupOptions, VolumeOnNode, VolumeProgressStream,
+};
 
 use super::dump::copy_output;
 use super::steps::follow;
-use crate::api_types::volumes::VolumeProgressEvent;
-use crate::cli::shell::CommandContext;
-use crate::cli::swarm::recovery::PassphraseSource;
-use crate::client::extensions::volumes::{
-    RestoreSource, RestoreTarget, VolumeBackupOptions, VolumeOnNode, VolumeProgressStream,
-};
+use crate::shell::CommandContext;
+use crate::swarm::recovery::PassphraseSource;
 
 /// The arguments of `swarm volume backup`, which backs up a volume while its service keeps running.
 #[derive(Args, Clone, Debug)]

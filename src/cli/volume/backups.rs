@@ -1,13 +1,13 @@
 //! `swarm volume backups`: lists the backups of a volume.
 
 use clap::Args;
+use swarm_api_types::volumes::{ListedBackup, VolumeBackupList};
 
 use super::backup::parse_volume;
-use crate::api_types::volumes::{ListedBackup, VolumeBackupList};
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::cli::text::units;
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
+use crate::text::units;
 
 const BACKUPS: TableLayout = TableLayout {
     template: "{{.Time}}\t{{.Size}}\t{{.Kind}}\t{{.Node}}\t{{.DataSet}}\t{{.Current}}\t{{.Path}}",

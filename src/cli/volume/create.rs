@@ -2,15 +2,15 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_api_types::volumes::VolumeCreateRequest;
+use swarm_client::extensions::volumes::VolumeOnNode;
+use swarm_client::is_not_found;
+use swarm_values::UsageError;
+use swarm_values::env::pairs;
 
 use super::cluster::{self, flags::ClusterVolumeFlags};
-use crate::api_types::volumes::VolumeCreateRequest;
-use crate::cli::shell::CommandContext;
-use crate::cli::{node, os};
-use crate::client::extensions::volumes::VolumeOnNode;
-use crate::client::is_not_found;
-use crate::values::UsageError;
-use crate::values::env::pairs;
+use crate::shell::CommandContext;
+use crate::{node, os};
 
 /// The arguments of `swarm volume create`.
 #[derive(Args, Clone, Debug)]

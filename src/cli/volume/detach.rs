@@ -2,10 +2,10 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_api_types::volumes::VolumeDetachOrUseRequest;
 
-use crate::api_types::volumes::VolumeDetachOrUseRequest;
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
+use crate::os;
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm volume detach`, which abandons the data of a lost volume so that its services start with an
 /// empty one.

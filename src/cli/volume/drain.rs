@@ -1,13 +1,13 @@
 //! Handles the volumes of a node that is about to be drained. Their services stop unless the volumes are moved first.
 
 use anyhow::{Context as _, bail};
+use swarm_api_types::volumes::ApiVolume;
+use swarm_client::filters::FilterArgs;
 
 use super::transfer::{plan_move, relocate};
-use crate::api_types::volumes::ApiVolume;
-use crate::cli::drain::budget::{DisruptionBudgetWaitDeadline, until_stop_is_allowed};
-use crate::cli::os;
-use crate::cli::shell::{CommandContext, StdoutKind};
-use crate::client::filters::FilterArgs;
+use crate::drain::budget::{DisruptionBudgetWaitDeadline, until_stop_is_allowed};
+use crate::os;
+use crate::shell::{CommandContext, StdoutKind};
 
 /// Returns the volumes that pin services to a node.
 async fn pinning_volumes(shell: &CommandContext, node: &str) -> anyhow::Result<Vec<ApiVolume>> {

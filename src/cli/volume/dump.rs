@@ -2,11 +2,11 @@
 //! dump is complete.
 
 use anyhow::{Context as _, anyhow, bail};
+use swarm_api_types::volumes::VolumeProgressEvent;
+use swarm_client::extensions::volumes::VolumeProgressStream;
+use swarm_domain::text::base64;
 
-use crate::api_types::volumes::VolumeProgressEvent;
-use crate::cli::shell::OutputStreams;
-use crate::client::extensions::volumes::VolumeProgressStream;
-use crate::domain::text::base64;
+use crate::shell::OutputStreams;
 
 const CONNECTION_LOST: &str = "the connection to the daemon was lost before the end of the dump";
 

@@ -2,8 +2,8 @@
 
 use clap::Args;
 
-use crate::cli::inspect::InspectResults;
-use crate::cli::shell::CommandContext;
+use crate::inspect::InspectResults;
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm volume inspect`.
 #[derive(Args, Clone, Debug)]

@@ -3,14 +3,14 @@
 use std::time::Duration;
 
 use clap::Args;
+use swarm_api_types::volumes::ApiVolume;
+use swarm_domain::Timestamp;
 
-use crate::api_types::volumes::ApiVolume;
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::cli::text::units;
-use crate::domain::Timestamp;
+use crate::os;
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
+use crate::text::units;
 
 const HOUR: Duration = Duration::from_secs(3600);
 const HEADINGS: &[(&str, &str)] = &[

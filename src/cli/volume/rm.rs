@@ -4,13 +4,13 @@ use std::collections::BTreeMap;
 
 use anyhow::bail;
 use clap::Args;
+use swarm_api_types::volumes::{UnusedVolume, VolumeRemoval};
+use swarm_client::is_not_found;
+use swarm_domain::cluster_volume::SnapshotReference;
 
-use crate::api_types::volumes::{UnusedVolume, VolumeRemoval};
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::units::human_size;
-use crate::client::is_not_found;
-use crate::domain::cluster_volume::SnapshotReference;
+use crate::os;
+use crate::shell::CommandContext;
+use crate::text::units::human_size;
 
 /// The arguments of `swarm volume rm`.
 #[derive(Args, Clone, Debug)]

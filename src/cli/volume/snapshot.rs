@@ -2,12 +2,12 @@
 
 use anyhow::Context as _;
 use clap::Args;
+use swarm_client::extensions::volumes::VolumeOnNode;
+use swarm_domain::cluster_volume::SnapshotReference;
 
 use super::steps::follow;
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::client::extensions::volumes::VolumeOnNode;
-use crate::domain::cluster_volume::SnapshotReference;
+use crate::os;
+use crate::shell::CommandContext;
 
 /// The arguments of `swarm volume snapshot`.
 #[derive(Args, Clone, Debug)]

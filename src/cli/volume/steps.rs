@@ -4,11 +4,11 @@ use std::fmt;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
+use swarm_api_types::volumes::{MovePlan, TransferProgress, VolumeProgressEvent};
+use swarm_client::extensions::volumes::VolumeProgressStream;
 
-use crate::api_types::volumes::{MovePlan, TransferProgress, VolumeProgressEvent};
-use crate::cli::shell::{CommandContext, StdoutKind};
-use crate::cli::text::units::{human_duration, human_size};
-use crate::client::extensions::volumes::VolumeProgressStream;
+use crate::shell::{CommandContext, StdoutKind};
+use crate::text::units::{human_duration, human_size};
 
 /// The error for a connection to the daemon that was lost during an operation, or cannot be reestablished yet.
 #[derive(Clone, Copy, Debug)]

@@ -4,17 +4,17 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use clap::Args;
+use swarm_api_types::volumes::MovePlan;
+use swarm_client::ApiError;
+use swarm_client::extensions::volumes::{VolumeOnNode, VolumeTransferKind};
+use swarm_domain::Nanos;
+use swarm_domain::text::duration;
+use swarm_domain::volume::short_duration;
+use swarm_values::number;
 
 use super::steps::{ConnectionLost, follow, planned};
-use crate::api_types::volumes::MovePlan;
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::client::ApiError;
-use crate::client::extensions::volumes::{VolumeOnNode, VolumeTransferKind};
-use crate::domain::Nanos;
-use crate::domain::text::duration;
-use crate::domain::volume::short_duration;
-use crate::values::number;
+use crate::os;
+use crate::shell::CommandContext;
 
 /// The maximum number of times that a volume transfer is retried after the connection to the daemon is lost. Retries are
 /// `RETRY_DELAY` apart, since a daemon restarts within seconds.

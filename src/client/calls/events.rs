@@ -1,10 +1,10 @@
 //! The stream of cluster events.
 
 use futures::stream::{BoxStream, StreamExt as _, try_unfold};
+use swarm_domain::{Labels, Timestamp};
 
-use crate::client::filters::FilterArgs;
-use crate::client::{Client, Error, reply};
-use crate::domain::{Labels, Timestamp};
+use crate::filters::FilterArgs;
+use crate::{Client, Error, reply};
 
 /// An event in the cluster, such as the creation of a service.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -42,7 +42,7 @@ impl Client {
     /// Fails if the daemon is unreachable or rejects the request.
     pub async fn events(&self) -> Result<BoxStream<'static, Result<ClusterEvent, Error>>, Error> {
         let stream = self.stream_events(&FilterArgs::default(), None, None).await?;
-        let next = |mut stream: crate::client::ResponseStream| async move {
+        let next = |mut stream: crate::ResponseStream| async move {
             let event: Option<reply::ApiEvent> = stream.next_object().await?;
             Ok(event.map(|event| (event.into(), stream)))
         };

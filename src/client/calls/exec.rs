@@ -3,9 +3,9 @@
 use anyhow::Context as _;
 use tokio::io::AsyncReadExt as _;
 
-use crate::client::engine_api::containers::ExecOptions;
-use crate::client::log_frames::FrameDecoder;
-use crate::client::{Client, Error};
+use crate::engine_api::containers::ExecOptions;
+use crate::log_frames::FrameDecoder;
+use crate::{Client, Error};
 
 /// The output and exit status of a command that ran in a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Client {
                 break;
             }
             frames.add(&bytes[..read]);
-            while let Some(frame) = frames.next()? {
+            while let Some(frame) = frames.next_frame()? {
                 let printed =
                     if frame.stream == 2 { &mut output.stderr } else { &mut output.stdout };
                 printed.extend_from_slice(&frame.payload);

@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use serde::Deserialize;
 
-use crate::client::filters::FilterArgs;
-use crate::client::{ApiPath, Client, Error};
+use crate::filters::FilterArgs;
+use crate::{ApiPath, Client, Error};
 
 /// The health of a container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Deserialize)]

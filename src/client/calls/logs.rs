@@ -2,9 +2,9 @@
 
 use futures::stream::{BoxStream, StreamExt as _, try_unfold};
 
-use crate::client::engine_api::logs::{LogQuery, LogSourceKind};
-use crate::client::log_frames::{FrameDecoder, TaskLogLine, Timestamps};
-use crate::client::{Client, Error, ResponseStream};
+use crate::engine_api::logs::{LogQuery, LogSourceKind};
+use crate::log_frames::{FrameDecoder, TaskLogLine, Timestamps};
+use crate::{Client, Error, ResponseStream};
 
 /// The options of [`Client::logs`].
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -52,7 +52,7 @@ impl LogBuffer {
     fn next(&mut self) -> anyhow::Result<Option<LogLine>> {
         match self {
             Self::Framed(frames) => {
-                let Some(frame) = frames.next()? else { return Ok(None) };
+                let Some(frame) = frames.next_frame()? else { return Ok(None) };
                 let line = TaskLogLine::parse(&frame.payload, Timestamps::Present)?;
                 Ok(Some(LogLine {
                     task: line.attributes.get(TASK_ID_ATTRIBUTE).cloned().unwrap_or_default(),

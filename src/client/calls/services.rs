@@ -1,10 +1,11 @@
 //! Manages services, including external services that run outside the swarm.
 
-use crate::client::engine_api::services::ServiceUpdateOptions;
-use crate::client::filters::FilterArgs;
-use crate::client::{Client, Error, follow, reply, service_actions};
-use crate::domain::ServiceSpec;
-use crate::domain::service::instance::Registration;
+use swarm_domain::ServiceSpec;
+use swarm_domain::service::instance::Registration;
+
+use crate::engine_api::services::ServiceUpdateOptions;
+use crate::filters::FilterArgs;
+use crate::{Client, Error, follow, reply, service_actions};
 
 /// A service with its spec and its current status.
 #[derive(Clone, Debug, Default)]
@@ -118,7 +119,7 @@ impl Client {
 
     /// Changes the spec of a service like [`update`](Self::update), but the closure `change`, which edits the spec, may
     /// return an error.
-    pub(crate) async fn try_update(
+    pub async fn try_update(
         &self,
         name: &str,
         change: impl FnOnce(&mut ServiceSpec) -> Result<(), Error>,

@@ -4,17 +4,18 @@ use std::fmt::Arguments;
 use std::io;
 use std::path::{Path, PathBuf};
 
-use crate::client::engine_api::payloads::SecretOrConfigKind;
-use crate::client::observer::{ClientWithOutputObserver, Observer};
-use crate::client::stack::build::{self, BuildOutput, BuildPolicy, DockerBuilder};
-use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
-use crate::client::stack::files::StackFiles;
-use crate::client::stack::plan::OrphanedServicePolicy;
-use crate::client::stack::relative_paths::RelativePathOptions;
-use crate::client::stack::remove::{self, ServiceRemovalOrder};
-use crate::client::stack::{rollback, stack_filter};
-use crate::client::{Client, Error, ServiceInfo};
-use crate::manifest::StackLoadOptions;
+use swarm_manifest::StackLoadOptions;
+
+use crate::engine_api::payloads::SecretOrConfigKind;
+use crate::observer::{ClientWithOutputObserver, Observer};
+use crate::stack::build::{self, BuildOutput, BuildPolicy, DockerBuilder};
+use crate::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use crate::stack::files::StackFiles;
+use crate::stack::plan::OrphanedServicePolicy;
+use crate::stack::relative_paths::RelativePathOptions;
+use crate::stack::remove::{self, ServiceRemovalOrder};
+use crate::stack::{rollback, stack_filter};
+use crate::{Client, Error, ServiceInfo};
 
 /// The files and options of a deployment, equivalent to the arguments of `swarm stack deploy`.
 #[derive(Clone, Debug, Default)]
@@ -147,7 +148,7 @@ impl Client {
         let mut session = ClientWithOutputObserver { client: self, out: &mut report };
         let removed =
             remove::remove_stack(&mut session, name, ServiceRemovalOrder::DependentsFirst).await?;
-        Ok(crate::client::combine_failures(&removed.ok_or_else(|| stack_not_found(name))?)?)
+        Ok(crate::combine_failures(&removed.ok_or_else(|| stack_not_found(name))?)?)
     }
 }
 

@@ -9,14 +9,14 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use serde::{Deserialize, Serialize};
 use serde_json::json;
+use swarm_api_types::one_off::TerminalSize;
+use swarm_domain::text::base64;
 use tokio::sync::mpsc;
 
-use crate::api_types::one_off::TerminalSize;
-use crate::client::{
+use crate::{
     API_VERSION_PREFIX, ApiPath, Client, REQUEST_TIMEOUT, ResponseStream, os, parse_error_response,
     timeout_error,
 };
-use crate::domain::text::base64;
 
 /// The response header that describes a path in a container, as JSON in Base64.
 const PATH_STAT_HEADER: &str = "x-docker-container-path-stat";
@@ -25,20 +25,20 @@ const PATH_STAT_HEADER: &str = "x-docker-container-path-stat";
 #[expect(clippy::struct_excessive_bools, reason = "the form of the Docker Engine API")]
 #[derive(Clone, Debug, Default, Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct ExecOptions {
-    pub(crate) attach_stdin: bool,
-    pub(crate) attach_stdout: bool,
-    pub(crate) attach_stderr: bool,
-    pub(crate) tty: bool,
+pub struct ExecOptions {
+    pub attach_stdin: bool,
+    pub attach_stdout: bool,
+    pub attach_stderr: bool,
+    pub tty: bool,
     /// The initial height and width of the terminal.
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub(crate) console_size: Option<[u16; 2]>,
-    pub(crate) detach_keys: String,
-    pub(crate) env: Vec<String>,
-    pub(crate) cmd: Vec<String>,
-    pub(crate) user: String,
-    pub(crate) working_dir: String,
-    pub(crate) privileged: bool,
+    pub console_size: Option<[u16; 2]>,
+    pub detach_keys: String,
+    pub env: Vec<String>,
+    pub cmd: Vec<String>,
+    pub user: String,
+    pub working_dir: String,
+    pub privileged: bool,
 }
 
 #[derive(Deserialize)]
@@ -58,41 +58,41 @@ struct ExecInspectResponse {
 /// The fields of a container's inspect response that determine how a client attaches to the container.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ApiContainer {
-    pub(crate) state: ApiContainerState,
-    pub(crate) config: ApiContainerStreams,
+pub struct ApiContainer {
+    pub state: ApiContainerState,
+    pub config: ApiContainerStreams,
 }
 
 /// Whether a container runs, and whether it is paused.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ApiContainerState {
-    pub(crate) running: bool,
-    pub(crate) paused: bool,
+pub struct ApiContainerState {
+    pub running: bool,
+    pub paused: bool,
 }
 
 /// The settings of a container's standard streams.
 #[derive(Clone, Copy, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
-pub(crate) struct ApiContainerStreams {
-    pub(crate) tty: bool,
-    pub(crate) open_stdin: bool,
+pub struct ApiContainerStreams {
+    pub tty: bool,
+    pub open_stdin: bool,
     /// Whether the end of a client's input closes the container's standard input.
-    pub(crate) stdin_once: bool,
+    pub stdin_once: bool,
 }
 
 /// The type of a file in a container.
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "camelCase")]
-pub(crate) struct ContainerPathStat {
+pub struct ContainerPathStat {
     /// The type and permission bits, as in Go's `fs.FileMode`.
     mode: u32,
     /// The absolute path to which a symbolic link resolves; empty for other files.
-    pub(crate) link_target: String,
+    pub link_target: String,
 }
 
 impl ContainerPathStat {
-    pub(crate) const fn is_directory(&self) -> bool {
+    pub const fn is_directory(&self) -> bool {
         self.mode & (1 << 31) != 0
     }
 }
@@ -100,14 +100,14 @@ impl ContainerPathStat {
 /// Identifies a pseudo-terminal in a container: by exec session ID for an exec session, or by container name for the main
 /// process.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum RemoteTerminal<'a> {
+pub enum RemoteTerminal<'a> {
     Exec(&'a str),
     Container(&'a str),
 }
 
 /// The owner that files get when they are copied into a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum CopiedFileOwner {
+pub enum CopiedFileOwner {
     /// Files copied into the container keep the user and group IDs that the tar archive records.
     AsInArchive,
     /// Files copied into the container are owned by the user that the container runs as.
@@ -120,12 +120,12 @@ fn archive_route(container: &str, path: &str) -> ApiPath {
 
 impl Client {
     /// Describes a container.
-    pub(crate) async fn inspect_container(&self, container: &str) -> anyhow::Result<ApiContainer> {
+    pub async fn inspect_container(&self, container: &str) -> anyhow::Result<ApiContainer> {
         self.get(&ApiPath::new(["containers", container, "json"])).await
     }
 
     /// Creates an exec session and returns its ID.
-    pub(crate) async fn create_exec(
+    pub async fn create_exec(
         &self,
         container: &str,
         options: &ExecOptions,
@@ -135,7 +135,7 @@ impl Client {
     }
 
     /// Starts the command of an exec session, and returns the connection to its standard streams.
-    pub(crate) async fn start_exec(
+    pub async fn start_exec(
         &self,
         id: &str,
         options: &ExecOptions,
@@ -145,24 +145,20 @@ impl Client {
     }
 
     /// Starts the command of an exec session in the background.
-    pub(crate) async fn start_detached_exec(
-        &self,
-        id: &str,
-        options: &ExecOptions,
-    ) -> anyhow::Result<()> {
+    pub async fn start_detached_exec(&self, id: &str, options: &ExecOptions) -> anyhow::Result<()> {
         let body = json!({ "Detach": true, "Tty": options.tty });
         self.post(&ApiPath::new(["exec", id, "start"]), &body).await
     }
 
     /// Returns the exit status of an exec session whose output has ended.
-    pub(crate) async fn exec_exit_status(&self, id: &str) -> anyhow::Result<i64> {
+    pub async fn exec_exit_status(&self, id: &str) -> anyhow::Result<i64> {
         let session: ExecInspectResponse = self.get(&ApiPath::new(["exec", id, "json"])).await?;
         let status = session.exit_code.filter(|_| !session.running);
         status.context("the output is incomplete: the command is still running")
     }
 
     /// Sets the size of a terminal in a container.
-    pub(crate) async fn resize_terminal(
+    pub async fn resize_terminal(
         &self,
         terminal: RemoteTerminal<'_>,
         size: TerminalSize,
@@ -177,7 +173,7 @@ impl Client {
 
     /// Attaches to the output of a container's main process, and also to its standard input if `open_stdin` is set in the
     /// given stream settings.
-    pub(crate) async fn attach_container(
+    pub async fn attach_container(
         &self,
         container: &str,
         streams: ApiContainerStreams,
@@ -190,25 +186,18 @@ impl Client {
     }
 
     /// Begins to wait for a container to exit. The stream yields one JSON object with its `StatusCode`.
-    pub(crate) async fn wait_for_container(
-        &self,
-        container: &str,
-    ) -> anyhow::Result<ResponseStream> {
+    pub async fn wait_for_container(&self, container: &str) -> anyhow::Result<ResponseStream> {
         self.post_stream(&ApiPath::new(["containers", container, "wait"]), None).await
     }
 
     /// Sends a signal, such as `SIGINT`, to the main process of a container.
-    pub(crate) async fn signal_container(
-        &self,
-        container: &str,
-        signal: &str,
-    ) -> anyhow::Result<()> {
+    pub async fn signal_container(&self, container: &str, signal: &str) -> anyhow::Result<()> {
         self.post_empty(&ApiPath::new(["containers", container, "kill"]).query("signal", signal))
             .await
     }
 
     /// Describes a path in a container; `None` if it does not exist.
-    pub(crate) async fn stat_container_path(
+    pub async fn stat_container_path(
         &self,
         container: &str,
         path: &str,
@@ -233,7 +222,7 @@ impl Client {
     }
 
     /// Downloads a file or directory of a container as a tar archive.
-    pub(crate) async fn download_archive(
+    pub async fn download_archive(
         &self,
         container: &str,
         path: &str,
@@ -243,7 +232,7 @@ impl Client {
 
     /// Uploads a tar archive and extracts it into a directory of a container. If the stream of archive chunks yields an
     /// error, the request is aborted.
-    pub(crate) async fn upload_archive(
+    pub async fn upload_archive(
         &self,
         (container, directory): (&str, &str),
         owner: CopiedFileOwner,

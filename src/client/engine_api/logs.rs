@@ -1,10 +1,10 @@
 //! The routes that stream the logs of a service or a task.
 
-use crate::client::{ApiPath, Client, ResponseStream};
+use crate::{ApiPath, Client, ResponseStream};
 
 /// The kind of object whose logs are read.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum LogSourceKind {
+pub enum LogSourceKind {
     Service,
     Task,
 }
@@ -12,33 +12,33 @@ pub(crate) enum LogSourceKind {
 /// The query parameters of a request for logs.
 #[derive(Clone, Debug, Default)]
 #[expect(clippy::struct_excessive_bools, reason = "one per query parameter")]
-pub(crate) struct LogQuery {
+pub struct LogQuery {
     /// The number of lines to read from the end of the log, or `all`.
-    pub(crate) tail: String,
+    pub tail: String,
     /// Whether each line carries its attributes, such as the ID of its task.
-    pub(crate) details: bool,
-    pub(crate) follow: bool,
-    pub(crate) timestamps: bool,
+    pub details: bool,
+    pub follow: bool,
+    pub timestamps: bool,
     /// Only log lines written at or after this Unix time are returned.
-    pub(crate) since: Option<String>,
+    pub since: Option<String>,
     /// Only log lines written up to this Unix time are returned. Managers of earlier releases ignore this query
     /// parameter, and also `grep`, `container`, `last` and `previous`.
-    pub(crate) until: Option<String>,
+    pub until: Option<String>,
     /// Only log lines that match this regular expression are returned.
-    pub(crate) grep: Option<String>,
+    pub grep: Option<String>,
     /// Only the logs of the task's container with this name, such as a sidecar, are returned.
-    pub(crate) container: Option<String>,
+    pub container: Option<String>,
     /// The number of lines to return from the end of the log, counted after filters such as `grep` and `until` are
     /// applied.
-    pub(crate) last: Option<u64>,
+    pub last: Option<u64>,
     /// Whether to read the logs of each replica's previous task instead of its current one, like `kubectl logs
     /// --previous`.
-    pub(crate) previous: bool,
+    pub previous: bool,
 }
 
 impl Client {
     /// Opens the stream of a service's or a task's standard output and standard error.
-    pub(crate) async fn stream_logs(
+    pub async fn stream_logs(
         &self,
         kind: LogSourceKind,
         id: &str,

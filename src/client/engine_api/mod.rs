@@ -2,13 +2,13 @@
 //!
 //! A method whose name ends in `_raw` returns the JSON text, for output that must show every field.
 
-pub(crate) mod containers;
-pub(crate) mod logs;
+pub mod containers;
+pub mod logs;
 mod networks;
 mod nodes;
 pub(crate) mod objects;
-pub(crate) mod payloads;
-pub(crate) mod services;
+pub mod payloads;
+pub mod services;
 mod swarm;
 mod system;
 mod tasks;

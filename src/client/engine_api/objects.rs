@@ -5,13 +5,13 @@ use anyhow::Context as _;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
-use crate::client::filters::FilterArgs;
-use crate::client::{ApiPath, Client, reply};
+use crate::filters::FilterArgs;
+use crate::{ApiPath, Client, reply};
 
 /// The kinds of objects in a stack (networks, secrets, configs and services), in the order in which a deployment creates
 /// them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum ObjectKind {
+pub enum ObjectKind {
     Network,
     Secret,
     Config,

@@ -3,12 +3,12 @@
 use bytes::Bytes;
 use serde::Serialize;
 
-use crate::client::filters::FilterArgs;
-use crate::client::{ApiPath, Client, reply};
+use crate::filters::FilterArgs;
+use crate::{ApiPath, Client, reply};
 
 /// Selects whether a request is about secrets or about configs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum SecretOrConfigKind {
+pub enum SecretOrConfigKind {
     /// A secret, whose data cannot be read back after creation.
     Secret,
     /// A config, whose data can be read back.
@@ -24,7 +24,7 @@ impl SecretOrConfigKind {
     }
 
     /// Returns the singular noun, `secret` or `config`, for use in messages.
-    pub(crate) const fn singular(self) -> &'static str {
+    pub const fn singular(self) -> &'static str {
         match self {
             Self::Secret => "secret",
             Self::Config => "config",
@@ -34,7 +34,7 @@ impl SecretOrConfigKind {
 
 impl Client {
     /// Lists the secrets or configs that match the filters.
-    pub(crate) async fn list_payloads(
+    pub async fn list_payloads(
         &self,
         kind: SecretOrConfigKind,
         filters: &FilterArgs,
@@ -43,7 +43,7 @@ impl Client {
     }
 
     /// Returns a secret or config as JSON text.
-    pub(crate) async fn inspect_payload_raw(
+    pub async fn inspect_payload_raw(
         &self,
         kind: SecretOrConfigKind,
         name: &str,
@@ -52,7 +52,7 @@ impl Client {
     }
 
     /// Creates a secret or config.
-    pub(crate) async fn create_payload(
+    pub async fn create_payload(
         &self,
         kind: SecretOrConfigKind,
         spec: &impl Serialize,
@@ -62,7 +62,7 @@ impl Client {
 
     /// Removes a secret or config.
     #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
-    pub(crate) async fn remove_payload(
+    pub async fn remove_payload(
         &self,
         kind: SecretOrConfigKind,
         name: &str,

@@ -1,19 +1,20 @@
 //! The routes below `/services`, `/api/services` and `/api/containers`.
 
 use bytes::Bytes;
+use swarm_domain::service::instance::Registration;
+use swarm_domain::{Format, ServiceSpec};
 
-use crate::client::filters::FilterArgs;
-use crate::client::{ApiPath, Client, reply};
-use crate::domain::service::instance::Registration;
-use crate::domain::{Format, ServiceSpec};
+use crate::filters::FilterArgs;
+use crate::{ApiPath, Client, reply};
 
 /// The options of a service update.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct ServiceUpdateOptions<'a> {
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct ServiceUpdateOptions<'a> {
     /// Whether the service returns to its previous spec.
-    pub(crate) rollback: bool,
+    pub rollback: bool,
     /// New registry credentials for pulling the service's images; `None` keeps the current ones.
-    pub(crate) registry_auth: Option<&'a str>,
+    pub registry_auth: Option<&'a str>,
 }
 
 impl ServiceUpdateOptions<'_> {
@@ -23,7 +24,7 @@ impl ServiceUpdateOptions<'_> {
 
 impl Client {
     /// Lists the services that match the filters.
-    pub(crate) async fn list_services(
+    pub async fn list_services(
         &self,
         filters: &FilterArgs,
     ) -> anyhow::Result<Vec<reply::ApiService>> {
@@ -31,7 +32,7 @@ impl Client {
     }
 
     /// Lists the services that match the filters, with their task counts.
-    pub(crate) async fn list_services_with_status(
+    pub async fn list_services_with_status(
         &self,
         filters: &FilterArgs,
     ) -> anyhow::Result<Vec<reply::ApiService>> {
@@ -39,17 +40,17 @@ impl Client {
     }
 
     /// Returns a service by name or ID.
-    pub(crate) async fn inspect_service(&self, service: &str) -> anyhow::Result<reply::ApiService> {
+    pub async fn inspect_service(&self, service: &str) -> anyhow::Result<reply::ApiService> {
         self.get(&ApiPath::new(["services", service])).await
     }
 
     /// Returns a service as JSON text, with default values filled in.
-    pub(crate) async fn inspect_service_raw(&self, service: &str) -> anyhow::Result<Bytes> {
+    pub async fn inspect_service_raw(&self, service: &str) -> anyhow::Result<Bytes> {
         self.get_raw(&ApiPath::new(["services", service]).query("insertDefaults", "true")).await
     }
 
     /// Creates a service.
-    pub(crate) async fn create_service(
+    pub async fn create_service(
         &self,
         spec: &ServiceSpec,
         registry_auth: Option<&str>,
@@ -59,7 +60,7 @@ impl Client {
     }
 
     /// Replaces the spec of a service, unless the service has changed since it was read.
-    pub(crate) async fn update_service(
+    pub async fn update_service(
         &self,
         service: &reply::ApiService,
         spec: &ServiceSpec,
@@ -100,12 +101,12 @@ impl Client {
     }
 
     /// Removes a service.
-    pub(crate) async fn remove_service(&self, service: &str) -> anyhow::Result<()> {
+    pub async fn remove_service(&self, service: &str) -> anyhow::Result<()> {
         self.delete(&ApiPath::new(["services", service])).await
     }
 
     /// Registers an instance of an external service, or renews its registration.
-    pub(crate) async fn register_instance(
+    pub async fn register_instance(
         &self,
         registration: &Registration,
     ) -> anyhow::Result<reply::CreateResponse> {
@@ -114,7 +115,7 @@ impl Client {
 
     /// Deregisters the instance with the given address from an external service (one that runs outside the cluster).
     /// Without an address, removes the whole external service.
-    pub(crate) async fn deregister_instances(
+    pub async fn deregister_instances(
         &self,
         service: &str,
         address: Option<&str>,
@@ -124,11 +125,7 @@ impl Client {
     }
 
     /// Applies an action, such as `stop` or `pause`, to a task or to all tasks of a service.
-    pub(crate) async fn apply_lifecycle_action(
-        &self,
-        name: &str,
-        action: &str,
-    ) -> anyhow::Result<()> {
+    pub async fn apply_lifecycle_action(&self, name: &str, action: &str) -> anyhow::Result<()> {
         self.post_empty(&ApiPath::new(["api", "containers", name, action])).await
     }
 }

@@ -1,19 +1,19 @@
 //! The routes below `/swarm`.
 
 use serde::Serialize;
+use swarm_domain::cluster::ClusterSpec;
 
-use crate::client::{ApiPath, Client, reply};
-use crate::domain::cluster::ClusterSpec;
+use crate::{ApiPath, Client, reply};
 
 impl Client {
     /// Returns the cluster's spec, join tokens and root certificate.
-    pub(crate) async fn inspect_swarm(&self) -> anyhow::Result<reply::ApiCluster> {
+    pub async fn inspect_swarm(&self) -> anyhow::Result<reply::ApiCluster> {
         self.get(&ApiPath::new(["swarm"])).await
     }
 
     /// Replaces the cluster's spec. To rotate a join token or the unlock key as well, pass the name of Docker's query
     /// parameter for that, such as `rotateWorkerToken`, as `rotate`.
-    pub(crate) async fn update_swarm(
+    pub async fn update_swarm(
         &self,
         version: reply::ObjectVersion,
         spec: &ClusterSpec,
@@ -28,28 +28,28 @@ impl Client {
     }
 
     /// Creates a swarm and returns the ID of this node.
-    pub(crate) async fn init_swarm(&self, request: &impl Serialize) -> anyhow::Result<String> {
+    pub async fn init_swarm(&self, request: &impl Serialize) -> anyhow::Result<String> {
         self.post_for(&ApiPath::new(["swarm", "init"]), request, None).await
     }
 
     /// Joins this node to a swarm.
-    pub(crate) async fn join_swarm(&self, request: &impl Serialize) -> anyhow::Result<()> {
+    pub async fn join_swarm(&self, request: &impl Serialize) -> anyhow::Result<()> {
         self.post(&ApiPath::new(["swarm", "join"]), request).await
     }
 
     /// Makes this node leave its swarm. A manager needs `force`.
     #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
-    pub(crate) async fn leave_swarm(&self, force: bool) -> anyhow::Result<()> {
+    pub async fn leave_swarm(&self, force: bool) -> anyhow::Result<()> {
         self.post_empty(&ApiPath::new(["swarm", "leave"]).flag("force", "1", force)).await
     }
 
     /// Returns the key that unlocks the managers.
-    pub(crate) async fn swarm_unlock_key(&self) -> anyhow::Result<reply::ApiUnlockKey> {
+    pub async fn swarm_unlock_key(&self) -> anyhow::Result<reply::ApiUnlockKey> {
         self.get(&ApiPath::new(["swarm", "unlockkey"])).await
     }
 
     /// Unlocks this manager.
-    pub(crate) async fn unlock_swarm(&self, key: &str) -> anyhow::Result<()> {
+    pub async fn unlock_swarm(&self, key: &str) -> anyhow::Result<()> {
         self.post(&ApiPath::new(["swarm", "unlock"]), &serde_json::json!({ "UnlockKey": key }))
             .await
     }

@@ -3,27 +3,27 @@
 use bytes::Bytes;
 use serde_json::Value;
 
-use crate::client::filters::FilterArgs;
-use crate::client::{ApiPath, Client, ResponseStream, reply};
+use crate::filters::FilterArgs;
+use crate::{ApiPath, Client, ResponseStream, reply};
 
 impl Client {
     /// Returns the node's view of itself and its cluster.
-    pub(crate) async fn system_info(&self) -> anyhow::Result<reply::SystemInfo> {
+    pub async fn system_info(&self) -> anyhow::Result<reply::SystemInfo> {
         self.get(&ApiPath::new(["info"])).await
     }
 
     /// Returns the response of [`Self::system_info`] as JSON text.
-    pub(crate) async fn system_info_raw(&self) -> anyhow::Result<Bytes> {
+    pub async fn system_info_raw(&self) -> anyhow::Result<Bytes> {
         self.get_raw(&ApiPath::new(["info"])).await
     }
 
     /// Returns the versions of the daemon and its components.
-    pub(crate) async fn server_version(&self) -> anyhow::Result<Value> {
+    pub async fn server_version(&self) -> anyhow::Result<Value> {
         self.get(&ApiPath::new(["version"])).await
     }
 
     /// Opens the stream of events that match the filters, optionally between two Unix times.
-    pub(crate) async fn stream_events(
+    pub async fn stream_events(
         &self,
         filters: &FilterArgs,
         since: Option<&str>,
@@ -34,10 +34,7 @@ impl Client {
     }
 
     /// Asks the container engine to validate registry credentials against their registry.
-    pub(crate) async fn check_registry_credentials(
-        &self,
-        credentials: &Value,
-    ) -> anyhow::Result<()> {
+    pub async fn check_registry_credentials(&self, credentials: &Value) -> anyhow::Result<()> {
         self.post(&ApiPath::new(["auth"]), credentials).await
     }
 }

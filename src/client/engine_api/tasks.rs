@@ -2,25 +2,22 @@
 
 use bytes::Bytes;
 
-use crate::client::filters::FilterArgs;
-use crate::client::{ApiPath, Client, reply};
+use crate::filters::FilterArgs;
+use crate::{ApiPath, Client, reply};
 
 impl Client {
     /// Lists the tasks that match the filters.
-    pub(crate) async fn list_tasks(
-        &self,
-        filters: &FilterArgs,
-    ) -> anyhow::Result<Vec<reply::ApiTask>> {
+    pub async fn list_tasks(&self, filters: &FilterArgs) -> anyhow::Result<Vec<reply::ApiTask>> {
         self.get(&ApiPath::new(["tasks"]).filters(filters)).await
     }
 
     /// Returns a task as JSON text.
-    pub(crate) async fn inspect_task_raw(&self, task: &str) -> anyhow::Result<Bytes> {
+    pub async fn inspect_task_raw(&self, task: &str) -> anyhow::Result<Bytes> {
         self.get_raw(&ApiPath::new(["tasks", task])).await
     }
 
     /// Returns a task by name or ID.
-    pub(crate) async fn inspect_task(&self, task: &str) -> anyhow::Result<reply::ApiTask> {
+    pub async fn inspect_task(&self, task: &str) -> anyhow::Result<reply::ApiTask> {
         self.get(&ApiPath::new(["tasks", task])).await
     }
 }

@@ -1,15 +1,15 @@
 //! The routes below `/x/v1/users` and `/x/v1/providers`.
 
 use anyhow::Context as _;
-
-use crate::api_types::accounts::{
+use swarm_api_types::accounts::{
     AccountResponse, AuthorizationResponse, CreateAccountRequest, CreateIdentityProviderRequest,
     CreatedIdentityProvider, IdentityProviderResponse, IssueKeyRequest, IssuedCredential,
     RemoteApiPortStatus, UpdateAccountRequest, UpdateIdentityProviderRequest,
 };
-use crate::api_types::login::CallerResponse;
-use crate::client::{ApiPath, Client, is_not_found};
-use crate::domain::access::AccessRole;
+use swarm_api_types::login::CallerResponse;
+use swarm_domain::access::AccessRole;
+
+use crate::{ApiPath, Client, is_not_found};
 
 fn users_path() -> ApiPath {
     ApiPath::new(["x", "v1", "users"])
@@ -46,7 +46,7 @@ impl Client {
 
     /// Fails unless the caller is an admin. Commands call this first if the daemon would send redacted data to a caller
     /// who is not an admin.
-    pub(crate) async fn require_admin(&self, command: &str) -> anyhow::Result<()> {
+    pub async fn require_admin(&self, command: &str) -> anyhow::Result<()> {
         if let Some(name) = self.non_admin_caller().await? {
             anyhow::bail!("{name} may not run `swarm {command}`: it requires the admin role");
         }
@@ -54,20 +54,17 @@ impl Client {
     }
 
     /// Lists the accounts with their granted roles, API tokens and client certificates.
-    pub(crate) async fn list_accounts(&self) -> anyhow::Result<Vec<AccountResponse>> {
+    pub async fn list_accounts(&self) -> anyhow::Result<Vec<AccountResponse>> {
         self.get(&users_path()).await
     }
 
     /// Creates an account without any permissions.
-    pub(crate) async fn create_account(
-        &self,
-        request: &CreateAccountRequest,
-    ) -> anyhow::Result<()> {
+    pub async fn create_account(&self, request: &CreateAccountRequest) -> anyhow::Result<()> {
         self.post(&users_path(), request).await
     }
 
     /// Enables or disables an account, or changes the roles granted to it.
-    pub(crate) async fn update_account(
+    pub async fn update_account(
         &self,
         name: &str,
         request: &UpdateAccountRequest,
@@ -76,12 +73,12 @@ impl Client {
     }
 
     /// Removes an account with its API tokens and client certificates.
-    pub(crate) async fn remove_account(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn remove_account(&self, name: &str) -> anyhow::Result<()> {
         self.delete(&users_path().join([name])).await
     }
 
     /// Issues a token or a client certificate for an account.
-    pub(crate) async fn issue_key(
+    pub async fn issue_key(
         &self,
         account: &str,
         request: &IssueKeyRequest,
@@ -90,12 +87,12 @@ impl Client {
     }
 
     /// Revokes one token or client certificate of an account.
-    pub(crate) async fn remove_key(&self, account: &str, key: &str) -> anyhow::Result<()> {
+    pub async fn remove_key(&self, account: &str, key: &str) -> anyhow::Result<()> {
         self.delete(&users_path().join([account, "keys", key])).await
     }
 
     /// Checks whether an account may call a route, such as `/services/{id}`, for the object `id`.
-    pub(crate) async fn check_access(
+    pub async fn check_access(
         &self,
         account: &str,
         (method, route): (&str, &str),
@@ -106,12 +103,12 @@ impl Client {
     }
 
     /// Lists the OIDC identity providers with the roles granted to their logins.
-    pub(crate) async fn list_providers(&self) -> anyhow::Result<Vec<IdentityProviderResponse>> {
+    pub async fn list_providers(&self) -> anyhow::Result<Vec<IdentityProviderResponse>> {
         self.get(&providers_path()).await
     }
 
     /// Adds an OIDC identity provider, without granting any role to its logins.
-    pub(crate) async fn create_provider(
+    pub async fn create_provider(
         &self,
         request: &CreateIdentityProviderRequest,
     ) -> anyhow::Result<CreatedIdentityProvider> {
@@ -119,7 +116,7 @@ impl Client {
     }
 
     /// Changes the settings of an OIDC identity provider, or the roles granted to its logins.
-    pub(crate) async fn update_provider(
+    pub async fn update_provider(
         &self,
         name: &str,
         request: &UpdateIdentityProviderRequest,
@@ -128,7 +125,7 @@ impl Client {
     }
 
     /// Removes an identity provider and ends its sessions.
-    pub(crate) async fn remove_provider(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn remove_provider(&self, name: &str) -> anyhow::Result<()> {
         self.delete(&providers_path().join([name])).await
     }
 }

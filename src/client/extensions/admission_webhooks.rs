@@ -1,10 +1,11 @@
 //! The API routes that manage admission webhooks and preview their changes.
 
-use crate::api_types::admission_webhooks::{
+use swarm_api_types::admission_webhooks::{
     AdmissionWebhookResponse, MutationPreviewRequest, MutationPreviewResponse,
     SetAdmissionWebhookRequest,
 };
-use crate::client::{ApiPath, Client};
+
+use crate::{ApiPath, Client};
 
 fn webhooks_path() -> ApiPath {
     ApiPath::new(["x", "v1", "admission", "webhooks"])
@@ -12,14 +13,12 @@ fn webhooks_path() -> ApiPath {
 
 impl Client {
     /// Lists the admission webhooks.
-    pub(crate) async fn list_admission_webhooks(
-        &self,
-    ) -> anyhow::Result<Vec<AdmissionWebhookResponse>> {
+    pub async fn list_admission_webhooks(&self) -> anyhow::Result<Vec<AdmissionWebhookResponse>> {
         self.get(&webhooks_path()).await
     }
 
     /// Adds an admission webhook, or replaces the one with the same name.
-    pub(crate) async fn set_admission_webhook(
+    pub async fn set_admission_webhook(
         &self,
         request: &SetAdmissionWebhookRequest,
     ) -> anyhow::Result<()> {
@@ -27,7 +26,7 @@ impl Client {
     }
 
     /// Removes an admission webhook.
-    pub(crate) async fn remove_admission_webhook(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn remove_admission_webhook(&self, name: &str) -> anyhow::Result<()> {
         self.delete(&ApiPath::new(["x", "v1", "admission", "webhooks", name])).await
     }
 

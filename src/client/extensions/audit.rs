@@ -1,26 +1,27 @@
 //! The routes below `/x/v1/audit`.
 
-use crate::api_types::audit::{AuditLogVerificationResponse, AuditRecordResponse};
-use crate::client::{ApiPath, Client};
-use crate::domain::access::audit::AuditLimits;
+use swarm_api_types::audit::{AuditLogVerificationResponse, AuditRecordResponse};
+use swarm_domain::access::audit::AuditLimits;
+
+use crate::{ApiPath, Client};
 
 /// A search of the audit log. A record must match every filter that is set.
 #[derive(Clone, Debug)]
-pub(crate) struct AuditQuery {
-    pub(crate) who: Option<String>,
-    pub(crate) what: Option<String>,
-    pub(crate) name: Option<String>,
-    pub(crate) stack: Option<String>,
-    pub(crate) action: Option<String>,
-    pub(crate) result: Option<String>,
+pub struct AuditQuery {
+    pub who: Option<String>,
+    pub what: Option<String>,
+    pub name: Option<String>,
+    pub stack: Option<String>,
+    pub action: Option<String>,
+    pub result: Option<String>,
     /// Only audit records from this time onwards match. The time is in Unix seconds.
-    pub(crate) since: Option<String>,
+    pub since: Option<String>,
     /// Only audit records up to this time match. The time is in Unix seconds.
-    pub(crate) until: Option<String>,
+    pub until: Option<String>,
     /// Only audit records whose sequence number is higher than this value match.
-    pub(crate) after: Option<u64>,
+    pub after: Option<u64>,
     /// The maximum number of records; the newest are returned.
-    pub(crate) limit: u32,
+    pub limit: u32,
 }
 
 fn audit_path() -> ApiPath {
@@ -29,7 +30,7 @@ fn audit_path() -> ApiPath {
 
 impl Client {
     /// Returns the newest matching audit records, oldest first.
-    pub(crate) async fn search_audit_log(
+    pub async fn search_audit_log(
         &self,
         query: &AuditQuery,
     ) -> anyhow::Result<Vec<AuditRecordResponse>> {
@@ -50,19 +51,17 @@ impl Client {
     }
 
     /// Checks the integrity of each manager's copy of the audit log.
-    pub(crate) async fn verify_audit_log(
-        &self,
-    ) -> anyhow::Result<Vec<AuditLogVerificationResponse>> {
+    pub async fn verify_audit_log(&self) -> anyhow::Result<Vec<AuditLogVerificationResponse>> {
         self.get(&audit_path().join(["verify"])).await
     }
 
     /// Returns the retention limits of the audit log.
-    pub(crate) async fn audit_limits(&self) -> anyhow::Result<AuditLimits> {
+    pub async fn audit_limits(&self) -> anyhow::Result<AuditLimits> {
         self.get(&audit_path().join(["limits"])).await
     }
 
     /// Sets the retention limits of the audit log.
-    pub(crate) async fn set_audit_limits(&self, limits: AuditLimits) -> anyhow::Result<()> {
+    pub async fn set_audit_limits(&self, limits: AuditLimits) -> anyhow::Result<()> {
         self.post(&audit_path().join(["limits"]), &limits).await
     }
 }

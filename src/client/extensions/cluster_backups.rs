@@ -2,20 +2,20 @@
 
 use anyhow::Context as _;
 use bytes::Bytes;
-
-use crate::api_types::cluster_backups::{
+use swarm_api_types::cluster_backups::{
     BackupsResponse, ClusterRecoveryResponse, PASSPHRASE_HEADER,
 };
-use crate::client::{ApiPath, Client};
-use crate::domain::access::AccountSuspensionAfterRestore;
-use crate::domain::node::Availability;
-use crate::domain::text::base64;
+use swarm_domain::access::AccountSuspensionAfterRestore;
+use swarm_domain::node::Availability;
+use swarm_domain::text::base64;
+
+use crate::{ApiPath, Client};
 
 /// The advertise and listen addresses of a manager after a restore or recovery. An empty address selects the default.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ManagerAddresses<'a> {
-    pub(crate) advertise: &'a str,
-    pub(crate) listen: &'a str,
+pub struct ManagerAddresses<'a> {
+    pub advertise: &'a str,
+    pub listen: &'a str,
 }
 
 impl ManagerAddresses<'_> {
@@ -35,7 +35,7 @@ impl Client {
     /// Returns a backup of the cluster's state as one encrypted file. If stale data is allowed, the backup works without
     /// a Raft leader.
     #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
-    pub(crate) async fn back_up_cluster(
+    pub async fn back_up_cluster(
         &self,
         passphrase: &[u8],
         allow_stale: bool,
@@ -46,12 +46,12 @@ impl Client {
     }
 
     /// Returns the state and the files of the manager's scheduled backups.
-    pub(crate) async fn scheduled_backups(&self) -> anyhow::Result<BackupsResponse> {
+    pub async fn scheduled_backups(&self) -> anyhow::Result<BackupsResponse> {
         self.get(&ApiPath::new(["x", "v1", "backups"])).await
     }
 
     /// Creates a cluster from a backup, and returns the ID of this node, its only manager.
-    pub(crate) async fn restore_cluster(
+    pub async fn restore_cluster(
         &self,
         (backup, passphrase): (Vec<u8>, &[u8]),
         addresses: ManagerAddresses<'_>,
@@ -69,7 +69,7 @@ impl Client {
 
     /// Makes this manager the only one of its cluster. A dry run only returns the effects.
     #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
-    pub(crate) async fn recover_cluster(
+    pub async fn recover_cluster(
         &self,
         addresses: ManagerAddresses<'_>,
         access: AccountSuspensionAfterRestore,
@@ -81,7 +81,7 @@ impl Client {
     }
 
     /// Tells a node the new addresses of the managers, when it can no longer reach them at their old addresses.
-    pub(crate) async fn set_manager_addresses(&self, managers: &[String]) -> anyhow::Result<()> {
+    pub async fn set_manager_addresses(&self, managers: &[String]) -> anyhow::Result<()> {
         self.post_empty(&ApiPath::new(["x", "v1", "meet"]).query("manager", &managers.join(",")))
             .await
     }

@@ -9,13 +9,13 @@ use http::header::{CONTENT_LENGTH, CONTENT_TYPE};
 use http::{Method, Request, Response};
 use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
-
-use crate::api_types::cluster_images::{
+use swarm_api_types::cluster_images::{
     BlobLookupRequest, BlobLookupResponse, BlobUploadStatus, CommitImageRequest,
     CommitImageResponse,
 };
-use crate::client::{API_VERSION_PREFIX, ApiPath, Client, parse, parse_error_response};
-use crate::domain::cluster_image::{BlobDescriptor, ContentDigest, ImageRepository};
+use swarm_domain::cluster_image::{BlobDescriptor, ContentDigest, ImageRepository};
+
+use crate::{API_VERSION_PREFIX, ApiPath, Client, parse, parse_error_response};
 
 /// The parameters of a request that uploads a blob from an offset to its end.
 #[derive(Clone, Copy, Debug)]

@@ -1,14 +1,14 @@
 //! The routes below `/x/v1/cluster-volumes` and `/x/v1/storage-classes`.
 
 use serde::{Deserialize, Serialize};
+use swarm_api_types::cluster_volumes::{ApiClusterVolume, ClusterVolumeUpdateRequest};
+use swarm_domain::cluster_volume::SnapshotReference;
+use swarm_domain::cluster_volume::spec::VolumeAvailability;
+use swarm_domain::cluster_volume::storage_class::StorageClass;
+use swarm_domain::node::Description;
+use swarm_domain::volume::is_valid_name;
 
-use crate::api_types::cluster_volumes::{ApiClusterVolume, ClusterVolumeUpdateRequest};
-use crate::client::{ApiError, ApiPath, Client};
-use crate::domain::cluster_volume::SnapshotReference;
-use crate::domain::cluster_volume::spec::VolumeAvailability;
-use crate::domain::cluster_volume::storage_class::StorageClass;
-use crate::domain::node::Description;
-use crate::domain::volume::is_valid_name;
+use crate::{ApiError, ApiPath, Client};
 
 #[derive(Deserialize)]
 struct NodeWithDescription {
@@ -35,7 +35,7 @@ fn is_unknown(error: &anyhow::Error) -> bool {
 
 impl Client {
     /// Lists the cluster volumes that the caller may see. A daemon of an earlier release has none.
-    pub(crate) async fn list_cluster_volumes(&self) -> anyhow::Result<Vec<ApiClusterVolume>> {
+    pub async fn list_cluster_volumes(&self) -> anyhow::Result<Vec<ApiClusterVolume>> {
         match self.get(&all()).await {
             Err(error) if is_unknown(&error) => Ok(Vec::new()),
             response => response,
@@ -43,7 +43,7 @@ impl Client {
     }
 
     /// Returns the cluster volume with this name or ID; `None` if the caller sees no such volume.
-    pub(crate) async fn find_cluster_volume(
+    pub async fn find_cluster_volume(
         &self,
         name: &str,
     ) -> anyhow::Result<Option<ApiClusterVolume>> {
@@ -57,14 +57,14 @@ impl Client {
     }
 
     /// Returns the names of the CSI plugins of all nodes.
-    pub(crate) async fn csi_plugin_names(&self) -> anyhow::Result<Vec<String>> {
+    pub async fn csi_plugin_names(&self) -> anyhow::Result<Vec<String>> {
         let nodes: Vec<NodeWithDescription> = self.get(&ApiPath::new(["nodes"])).await?;
         let plugins = nodes.into_iter().flat_map(|it| it.description.csi_plugins);
         Ok(plugins.map(|it| it.plugin_name).collect())
     }
 
     /// Lists the storage classes. A daemon of an earlier release has none.
-    pub(crate) async fn list_storage_classes(&self) -> anyhow::Result<Vec<StorageClass>> {
+    pub async fn list_storage_classes(&self) -> anyhow::Result<Vec<StorageClass>> {
         match self.get(&classes()).await {
             Err(error) if is_unknown(&error) => Ok(Vec::new()),
             response => response,
@@ -72,22 +72,22 @@ impl Client {
     }
 
     /// Defines or replaces a storage class.
-    pub(crate) async fn set_storage_class(&self, class: &StorageClass) -> anyhow::Result<()> {
+    pub async fn set_storage_class(&self, class: &StorageClass) -> anyhow::Result<()> {
         self.post(&classes(), class).await
     }
 
     /// Removes a storage class.
-    pub(crate) async fn remove_storage_class(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn remove_storage_class(&self, name: &str) -> anyhow::Result<()> {
         self.delete(&classes().join([name])).await
     }
 
     /// Records a cluster volume. The plugin creates it afterwards.
-    pub(crate) async fn create_cluster_volume(&self, spec: &impl Serialize) -> anyhow::Result<()> {
+    pub async fn create_cluster_volume(&self, spec: &impl Serialize) -> anyhow::Result<()> {
         self.post(&all(), spec).await
     }
 
     /// Sets whether tasks may use a cluster volume.
-    pub(crate) async fn set_cluster_volume_availability(
+    pub async fn set_cluster_volume_availability(
         &self,
         name: &str,
         availability: VolumeAvailability,
@@ -96,17 +96,17 @@ impl Client {
     }
 
     /// Deletes a cluster volume with its data.
-    pub(crate) async fn remove_cluster_volume(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn remove_cluster_volume(&self, name: &str) -> anyhow::Result<()> {
         self.delete(&all().join([name])).await
     }
 
     /// Deletes a cluster volume, or makes the cluster forget it if an earlier deletion is stuck.
-    pub(crate) async fn force_remove_cluster_volume(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn force_remove_cluster_volume(&self, name: &str) -> anyhow::Result<()> {
         self.delete(&all().join([name]).query("force", "true")).await
     }
 
     /// Records a snapshot of a cluster volume. The plugin takes it afterwards.
-    pub(crate) async fn create_volume_snapshot(
+    pub async fn create_volume_snapshot(
         &self,
         reference: &SnapshotReference,
     ) -> anyhow::Result<()> {
@@ -114,7 +114,7 @@ impl Client {
     }
 
     /// Deletes a snapshot of a cluster volume.
-    pub(crate) async fn remove_volume_snapshot(
+    pub async fn remove_volume_snapshot(
         &self,
         reference: &SnapshotReference,
     ) -> anyhow::Result<()> {

@@ -7,13 +7,13 @@ use anyhow::Context as _;
 use bytes::Bytes;
 use http_body_util::{BodyExt as _, StreamBody};
 use hyper::body::{Frame, Incoming};
-
-use crate::api_types::git_sources::{
+use swarm_api_types::git_sources::{
     ApiGitSource, GitCheckResponse, GitPauseRequest, GitSourcesResponse, GitWebhookSecretResponse,
 };
-use crate::client::{API_VERSION_PREFIX, ApiError, ApiPath, Client, parse_error_response};
-use crate::domain::git_source::{GitPauseReason, GitSourceSpec};
-use crate::manifest::BuildSpec;
+use swarm_domain::git_source::{GitPauseReason, GitSourceSpec};
+use swarm_manifest::BuildSpec;
+
+use crate::{API_VERSION_PREFIX, ApiError, ApiPath, Client, parse_error_response};
 
 /// The number of bytes of a build context that are sent at a time.
 const CONTEXT_CHUNK_BYTES: u64 = 256 << 10;
@@ -36,7 +36,7 @@ fn path(stack: &str) -> ApiPath {
 impl Client {
     /// Lists the git sources that the caller may see. A daemon of an earlier release has none: it does not know the route,
     /// or refuses unknown routes to accounts.
-    pub(crate) async fn list_git_sources(&self) -> anyhow::Result<Vec<ApiGitSource>> {
+    pub async fn list_git_sources(&self) -> anyhow::Result<Vec<ApiGitSource>> {
         let is_unknown = |it: &ApiError| matches!(it.status, 403 | 404);
         match self.get::<GitSourcesResponse>(&ApiPath::new(["x", "v1", "git-sources"])).await {
             Err(error) if error.downcast_ref().is_some_and(is_unknown) => Ok(Vec::new()),
@@ -45,17 +45,17 @@ impl Client {
     }
 
     /// Whether a stack follows a git repository.
-    pub(crate) async fn has_git_source(&self, stack: &str) -> anyhow::Result<bool> {
+    pub async fn has_git_source(&self, stack: &str) -> anyhow::Result<bool> {
         Ok(self.list_git_sources().await?.iter().any(|it| it.stack == stack))
     }
 
     /// Returns the git source of a stack.
-    pub(crate) async fn inspect_git_source(&self, stack: &str) -> anyhow::Result<ApiGitSource> {
+    pub async fn inspect_git_source(&self, stack: &str) -> anyhow::Result<ApiGitSource> {
         self.get(&path(stack)).await
     }
 
     /// Makes a stack follow a repository.
-    pub(crate) async fn follow_git_source(
+    pub async fn follow_git_source(
         &self,
         stack: &str,
         spec: &GitSourceSpec,
@@ -64,12 +64,12 @@ impl Client {
     }
 
     /// Makes a stack stop following its repository.
-    pub(crate) async fn remove_git_source(&self, stack: &str) -> anyhow::Result<()> {
+    pub async fn remove_git_source(&self, stack: &str) -> anyhow::Result<()> {
         self.delete(&path(stack)).await
     }
 
     /// Stops deploying the new commits of a stack's repository.
-    pub(crate) async fn pause_git_source(
+    pub async fn pause_git_source(
         &self,
         stack: &str,
         reason: GitPauseReason,
@@ -78,20 +78,17 @@ impl Client {
     }
 
     /// Ends the pause of a stack's git source.
-    pub(crate) async fn resume_git_source(&self, stack: &str) -> anyhow::Result<GitCheckResponse> {
+    pub async fn resume_git_source(&self, stack: &str) -> anyhow::Result<GitCheckResponse> {
         self.post_empty_for(&path(stack).join(["resume"])).await
     }
 
     /// Makes the leader look for a new commit at once.
-    pub(crate) async fn check_git_source(&self, stack: &str) -> anyhow::Result<GitCheckResponse> {
+    pub async fn check_git_source(&self, stack: &str) -> anyhow::Result<GitCheckResponse> {
         self.post_empty_for(&path(stack).join(["check"])).await
     }
 
     /// Makes the leader deploy the branch's commit at once, even if that commit was tried before.
-    pub(crate) async fn redeploy_git_source(
-        &self,
-        stack: &str,
-    ) -> anyhow::Result<GitCheckResponse> {
+    pub async fn redeploy_git_source(&self, stack: &str) -> anyhow::Result<GitCheckResponse> {
         self.post_empty_for(&path(stack).join(["check"]).query("force", "1")).await
     }
 
@@ -128,7 +125,7 @@ impl Client {
     }
 
     /// Enables the webhook of a stack's git source with a new secret.
-    pub(crate) async fn enable_git_webhook(
+    pub async fn enable_git_webhook(
         &self,
         stack: &str,
     ) -> anyhow::Result<GitWebhookSecretResponse> {
@@ -136,7 +133,7 @@ impl Client {
     }
 
     /// Disables the webhook of a stack's git source.
-    pub(crate) async fn disable_git_webhook(&self, stack: &str) -> anyhow::Result<()> {
+    pub async fn disable_git_webhook(&self, stack: &str) -> anyhow::Result<()> {
         self.delete(&path(stack).join(["webhook-secret"])).await
     }
 }

@@ -1,27 +1,28 @@
 //! The routes that list and remove the images on nodes and in the cluster.
 
-use crate::api_types::cluster_images::ListedClusterImage;
-use crate::api_types::images::{ImageList, RemoveImageRequest};
-use crate::client::{ApiPath, Client};
+use swarm_api_types::cluster_images::ListedClusterImage;
+use swarm_api_types::images::{ImageList, RemoveImageRequest};
+
+use crate::{ApiPath, Client};
 
 impl Client {
     /// Lists the images on all nodes, or on a single one.
-    pub(crate) async fn list_images(&self, node: Option<&str>) -> anyhow::Result<ImageList> {
+    pub async fn list_images(&self, node: Option<&str>) -> anyhow::Result<ImageList> {
         self.get(&ApiPath::new(["x", "v1", "images"]).query("node", node.unwrap_or_default())).await
     }
 
     /// Removes an image from a node.
-    pub(crate) async fn remove_image(&self, request: &RemoveImageRequest) -> anyhow::Result<()> {
+    pub async fn remove_image(&self, request: &RemoveImageRequest) -> anyhow::Result<()> {
         self.post(&ApiPath::new(["x", "v1", "images", "remove"]), request).await
     }
 
     /// Lists the images that the cluster stores.
-    pub(crate) async fn list_cluster_images(&self) -> anyhow::Result<Vec<ListedClusterImage>> {
+    pub async fn list_cluster_images(&self) -> anyhow::Result<Vec<ListedClusterImage>> {
         self.get(&ApiPath::new(["x", "v1", "repositories", "images"])).await
     }
 
     /// Removes a cluster image, or one of its several tags.
-    pub(crate) async fn remove_cluster_image(&self, name: &str) -> anyhow::Result<()> {
+    pub async fn remove_cluster_image(&self, name: &str) -> anyhow::Result<()> {
         self.delete(&ApiPath::new(["x", "v1", "repositories", "images"]).query("name", name)).await
     }
 }

@@ -1,11 +1,11 @@
 //! The route that streams the cluster map.
 
-use crate::client::{ApiPath, Client, ResponseStream};
+use crate::{ApiPath, Client, ResponseStream};
 
 impl Client {
     /// Opens the stream of the live cluster overview, with one
-    /// [`ClusterOverviewUpdate`](crate::api_types::map::ClusterOverviewUpdate) per line.
-    pub(crate) async fn stream_map(&self) -> anyhow::Result<ResponseStream> {
+    /// [`ClusterOverviewUpdate`](swarm_api_types::map::ClusterOverviewUpdate) per line.
+    pub async fn stream_map(&self) -> anyhow::Result<ResponseStream> {
         self.stream(&ApiPath::new(["x", "v1", "map"])).await
     }
 }

@@ -2,8 +2,8 @@
 
 mod accounts;
 mod admission_webhooks;
-pub(crate) mod audit;
-pub(crate) mod cluster_backups;
+pub mod audit;
+pub mod cluster_backups;
 pub(crate) mod cluster_images;
 mod cluster_volumes;
 pub(crate) mod git_sources;
@@ -11,9 +11,9 @@ mod images;
 mod map;
 mod network_rules;
 mod routes;
-pub(crate) mod services;
+pub mod services;
 mod stack_history;
 mod stacks;
 mod status;
 mod usage;
-pub(crate) mod volumes;
+pub mod volumes;

@@ -1,7 +1,8 @@
 //! The API routes that list the reverse proxy's routes and publish the dashboard at one.
 
-use crate::api_types::routes::{PublishDashboardRequest, RoutesResponse};
-use crate::client::{ApiPath, Client};
+use swarm_api_types::routes::{PublishDashboardRequest, RoutesResponse};
+
+use crate::{ApiPath, Client};
 
 fn dashboard_path() -> ApiPath {
     ApiPath::new(["x", "v1", "dashboard"])
@@ -9,17 +10,17 @@ fn dashboard_path() -> ApiPath {
 
 impl Client {
     /// Publishes the dashboard at a host name of the reverse proxy. Returns when the nodes have its route.
-    pub(crate) async fn publish_dashboard(&self, host: &str) -> anyhow::Result<()> {
+    pub async fn publish_dashboard(&self, host: &str) -> anyhow::Result<()> {
         self.post(&dashboard_path(), &PublishDashboardRequest { host: host.to_owned() }).await
     }
 
     /// Removes the dashboard's route from the reverse proxy.
-    pub(crate) async fn unpublish_dashboard(&self) -> anyhow::Result<()> {
+    pub async fn unpublish_dashboard(&self) -> anyhow::Result<()> {
         self.delete(&dashboard_path()).await
     }
 
     /// Lists the routes of the reverse proxy.
-    pub(crate) async fn list_routes(&self) -> anyhow::Result<RoutesResponse> {
+    pub async fn list_routes(&self) -> anyhow::Result<RoutesResponse> {
         self.get(&ApiPath::new(["x", "v1", "routes"])).await
     }
 }

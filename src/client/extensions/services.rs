@@ -2,19 +2,19 @@
 
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
-
-use crate::api_types::one_off::RunOneOffRequest;
-use crate::api_types::services::{
+use swarm_api_types::one_off::RunOneOffRequest;
+use swarm_api_types::services::{
     ForwardTarget, PlacementExplanationResponse, RebalanceResponse, RegistryAuthResponse,
     ServiceCapacityResponse,
 };
-use crate::client::{ApiPath, Client};
-use crate::domain::container::RegistryAuth;
-use crate::domain::service::autoscale::Autoscale;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::service::autoscale::Autoscale;
+
+use crate::{ApiPath, Client};
 
 /// The replica count that a service runs after autoscaling is disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReplicasAfterAutoscaling {
+pub enum ReplicasAfterAutoscaling {
     /// After autoscaling is disabled, the service keeps the replica count that the autoscaler set last.
     Current,
     /// After autoscaling is disabled, the service returns to the replica count in its spec.
@@ -23,15 +23,12 @@ pub(crate) enum ReplicasAfterAutoscaling {
 
 impl Client {
     /// Returns the number of a service's tasks that the cluster has capacity for.
-    pub(crate) async fn service_capacity(
-        &self,
-        service: &str,
-    ) -> anyhow::Result<ServiceCapacityResponse> {
+    pub async fn service_capacity(&self, service: &str) -> anyhow::Result<ServiceCapacityResponse> {
         self.get(&ApiPath::new(["x", "v1", "services", service, "room"])).await
     }
 
     /// Explains the placement of a service's tasks.
-    pub(crate) async fn explain_service(
+    pub async fn explain_service(
         &self,
         service: &str,
     ) -> anyhow::Result<PlacementExplanationResponse> {
@@ -39,7 +36,7 @@ impl Client {
     }
 
     /// Replaces the autoscaling policy of a service.
-    pub(crate) async fn enable_autoscaling(
+    pub async fn enable_autoscaling(
         &self,
         service: &str,
         policy: &Autoscale,
@@ -48,7 +45,7 @@ impl Client {
     }
 
     /// Removes the autoscaling policy of a service.
-    pub(crate) async fn disable_autoscaling(
+    pub async fn disable_autoscaling(
         &self,
         service: &str,
         replicas: ReplicasAfterAutoscaling,
@@ -59,17 +56,17 @@ impl Client {
     }
 
     /// Returns the task moves between nodes that rebalancing would make.
-    pub(crate) async fn plan_rebalance(&self) -> anyhow::Result<RebalanceResponse> {
+    pub async fn plan_rebalance(&self) -> anyhow::Result<RebalanceResponse> {
         self.get(&ApiPath::new(["x", "v1", "rebalance"])).await
     }
 
     /// Starts rebalancing the tasks across the nodes, and returns the planned task moves.
-    pub(crate) async fn start_rebalance(&self) -> anyhow::Result<RebalanceResponse> {
+    pub async fn start_rebalance(&self) -> anyhow::Result<RebalanceResponse> {
         self.post_empty_for(&ApiPath::new(["x", "v1", "rebalance"])).await
     }
 
     /// Resolves the name of a service or task to the task that connections would be forwarded to.
-    pub(crate) async fn find_forward_target(
+    pub async fn find_forward_target(
         &self,
         name: &str,
         port: u16,
@@ -79,7 +76,7 @@ impl Client {
 
     /// Opens a port forwarding connection to a task's port. The content type in the returned headers shows whether the
     /// task's data arrives in frames or as a raw stream.
-    pub(crate) async fn connect_to_port(
+    pub async fn connect_to_port(
         &self,
         name: &str,
         port: u16,
@@ -89,7 +86,7 @@ impl Client {
     }
 
     /// Creates a one-off task, which lasts as long as the returned connection. `api_types::one_off` describes the frames.
-    pub(crate) async fn run_one_off(
+    pub async fn run_one_off(
         &self,
         service: &str,
         request: &RunOneOffRequest,
@@ -99,7 +96,7 @@ impl Client {
     }
 
     /// Stores new registry credentials in all services that use images from that registry.
-    pub(crate) async fn renew_registry_auth(
+    pub async fn renew_registry_auth(
         &self,
         auth: &RegistryAuth,
     ) -> anyhow::Result<RegistryAuthResponse> {

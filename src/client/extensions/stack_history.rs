@@ -1,11 +1,12 @@
 //! The routes below `/x/v1/stacks/{name}` that record and read the history of a stack.
 
-use crate::api_types::stack_history::{
+use swarm_api_types::stack_history::{
     BeginDeployRequest, BeginDeployResponse, DeployFilesResponse, DeploySummary,
     StackHistoryResponse, StackSnapshotResponse,
 };
-use crate::client::{ApiPath, Client};
-use crate::domain::stack::{DeployFile, DeployNumber, DeployProgress, StackSnapshot};
+use swarm_domain::stack::{DeployFile, DeployNumber, DeployProgress, StackSnapshot};
+
+use crate::{ApiPath, Client};
 
 fn stack_path(stack: &str, name: &str) -> ApiPath {
     ApiPath::new(["x", "v1", "stacks", stack, name])
@@ -17,7 +18,7 @@ fn deploy_path(stack: &str, number: DeployNumber) -> ApiPath {
 
 impl Client {
     /// Lists the recorded deployments of a stack, oldest first.
-    pub(crate) async fn stack_history(&self, stack: &str) -> anyhow::Result<Vec<DeploySummary>> {
+    pub async fn stack_history(&self, stack: &str) -> anyhow::Result<Vec<DeploySummary>> {
         Ok(self.stack_history_with_files(stack).await?.deploys)
     }
 
@@ -30,7 +31,7 @@ impl Client {
     }
 
     /// Returns the services and networks that a deployment has specified.
-    pub(crate) async fn recorded_snapshot(
+    pub async fn recorded_snapshot(
         &self,
         stack: &str,
         number: DeployNumber,
@@ -39,13 +40,13 @@ impl Client {
     }
 
     /// Returns the services and networks of a stack as they are now.
-    pub(crate) async fn current_snapshot(&self, stack: &str) -> anyhow::Result<StackSnapshot> {
+    pub async fn current_snapshot(&self, stack: &str) -> anyhow::Result<StackSnapshot> {
         let response: StackSnapshotResponse = self.get(&stack_path(stack, "current")).await?;
         Ok(response.snapshot)
     }
 
     /// Returns the files of a deployment.
-    pub(crate) async fn deploy_files(
+    pub async fn deploy_files(
         &self,
         stack: &str,
         number: DeployNumber,

@@ -1,7 +1,8 @@
 //! The routes that a deployment reads before its first change.
 
-use crate::api_types::stacks::{DeployCheckRequest, DeployCheckResponse, MAX_CHECK_BYTES};
-use crate::client::{ApiError, ApiPath, Client};
+use swarm_api_types::stacks::{DeployCheckRequest, DeployCheckResponse, MAX_CHECK_BYTES};
+
+use crate::{ApiError, ApiPath, Client};
 
 impl Client {
     /// Asks the daemon which steps of a deployment it would reject. Returns `None` if the daemon cannot tell: it

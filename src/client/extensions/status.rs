@@ -1,21 +1,21 @@
 //! The route that reports the health of a node and its cluster.
 
 use bytes::Bytes;
+use swarm_api_types::status::StatusResponse;
+use swarm_domain::Format;
 
-use crate::api_types::status::StatusResponse;
-use crate::client::{ApiPath, Client};
-use crate::domain::Format;
+use crate::{ApiPath, Client};
 
 impl Client {
     /// Returns the cluster status ([`StatusResponse`]) as unparsed JSON text, which preserves fields that a newer daemon
     /// has added.
-    pub(crate) async fn status_raw(&self) -> anyhow::Result<Bytes> {
+    pub async fn status_raw(&self) -> anyhow::Result<Bytes> {
         self.get_raw(&ApiPath::new(["x", "v1", "status"])).await
     }
 
     /// Returns the cluster's data format version (the schema version of the replicated state), or `None` if the daemon
     /// does not report it to this caller.
-    pub(crate) async fn cluster_format(&self) -> anyhow::Result<Option<Format>> {
+    pub async fn cluster_format(&self) -> anyhow::Result<Option<Format>> {
         let status: StatusResponse = serde_json::from_slice(&self.status_raw().await?)?;
         Ok(status.raft.map(|raft| Format::said(raft.format)))
     }

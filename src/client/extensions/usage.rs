@@ -1,7 +1,8 @@
 //! The routes that report resource usage.
 
-use crate::api_types::usage::{CumulativeUsageResponse, UsageResponse};
-use crate::client::{ApiPath, Client};
+use swarm_api_types::usage::{CumulativeUsageResponse, UsageResponse};
+
+use crate::{ApiPath, Client};
 
 fn usage_path() -> ApiPath {
     ApiPath::new(["x", "v1", "usage"])
@@ -9,12 +10,12 @@ fn usage_path() -> ApiPath {
 
 impl Client {
     /// Returns the current resource usage of all services, or of a single one.
-    pub(crate) async fn usage(&self, service: Option<&str>) -> anyhow::Result<UsageResponse> {
+    pub async fn usage(&self, service: Option<&str>) -> anyhow::Result<UsageResponse> {
         self.get(&usage_path().optional_query("service", service)).await
     }
 
     /// Returns the resources that services have used since a Unix time.
-    pub(crate) async fn usage_bills(&self, since: &str) -> anyhow::Result<CumulativeUsageResponse> {
+    pub async fn usage_bills(&self, since: &str) -> anyhow::Result<CumulativeUsageResponse> {
         self.get(&usage_path().join(["bills"]).query("since", since)).await
     }
 }

@@ -1,27 +1,27 @@
 //! The routes below `/x/v1/volumes`.
 
 use bytes::Bytes;
-
-use crate::api_types::cluster_backups::PASSPHRASE_HEADER;
-use crate::api_types::volumes::{
+use swarm_api_types::cluster_backups::PASSPHRASE_HEADER;
+use swarm_api_types::volumes::{
     ApiVolume, UnusedVolume, VolumeBackupList, VolumeCreateRequest, VolumeCreationResponse,
     VolumeDetachOrUseRequest, VolumeDetachResponse, VolumeProgressEvent, VolumeRemoval,
 };
-use crate::client::filters::FilterArgs;
-use crate::client::{ApiPath, Client, ResponseStream};
-use crate::domain::text::base64;
+use swarm_domain::text::base64;
+
+use crate::filters::FilterArgs;
+use crate::{ApiPath, Client, ResponseStream};
 
 /// A volume's name and the node that has it.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct VolumeOnNode<'a> {
+pub struct VolumeOnNode<'a> {
     /// The name or ID of the node that has the volume; empty to let the manager find that node.
-    pub(crate) node: &'a str,
-    pub(crate) name: &'a str,
+    pub node: &'a str,
+    pub name: &'a str,
 }
 
 impl<'a> VolumeOnNode<'a> {
     /// Parses a volume reference of the form `NAME` or `NODE/NAME`.
-    pub(crate) fn parse(text: &'a str) -> Self {
+    pub fn parse(text: &'a str) -> Self {
         let (node, name) = text.split_once('/').unwrap_or(("", text));
         Self { node, name }
     }
@@ -37,7 +37,7 @@ impl<'a> VolumeOnNode<'a> {
 
 /// Whether a transfer moves a volume to another node, or creates a standby copy there that a service can later switch to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum VolumeTransferKind {
+pub enum VolumeTransferKind {
     /// Creates a standby copy of the volume on another node, which a service can later switch to. `every` is the interval
     /// in seconds at which changes are synced to the copy; 0 stops syncing.
     Copy { every: Option<u64> },
@@ -49,32 +49,34 @@ pub(crate) enum VolumeTransferKind {
 
 /// The options of a volume backup, as `swarm volume backup` documents them.
 #[derive(Clone, Copy)]
-pub(crate) struct VolumeBackupOptions<'a> {
-    pub(crate) directory: Option<&'a str>,
-    pub(crate) command: Option<&'a str>,
-    pub(crate) dump: Option<&'a str>,
-    pub(crate) pre: Option<&'a str>,
-    pub(crate) post: Option<&'a str>,
-    pub(crate) keep: Option<&'a str>,
-    pub(crate) credentials: Option<&'a str>,
-    pub(crate) service: Option<&'a str>,
-    pub(crate) timeout: Option<&'a str>,
-    pub(crate) passphrase: Option<&'a [u8]>,
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct VolumeBackupOptions<'a> {
+    pub directory: Option<&'a str>,
+    pub command: Option<&'a str>,
+    pub dump: Option<&'a str>,
+    pub pre: Option<&'a str>,
+    pub post: Option<&'a str>,
+    pub keep: Option<&'a str>,
+    pub credentials: Option<&'a str>,
+    pub service: Option<&'a str>,
+    pub timeout: Option<&'a str>,
+    pub passphrase: Option<&'a [u8]>,
 }
 
 /// The location of the backup from which a volume is restored. Settings that are not given come from the volume's labels.
 #[derive(Clone, Copy)]
-pub(crate) struct RestoreSource<'a> {
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct RestoreSource<'a> {
     /// What to restore from: a backup file, a directory or S3 prefix with backups, or a volume snapshot.
-    pub(crate) file: Option<&'a str>,
+    pub file: Option<&'a str>,
     /// The name of the secret with the object store's credentials.
-    pub(crate) credentials: Option<&'a str>,
-    pub(crate) passphrase: Option<&'a [u8]>,
+    pub credentials: Option<&'a str>,
+    pub passphrase: Option<&'a [u8]>,
 }
 
 /// Where a restore writes the backup.
 #[derive(Clone, Copy, Debug)]
-pub(crate) enum RestoreTarget<'a> {
+pub enum RestoreTarget<'a> {
     /// The backup replaces the volume's files.
     Volume,
     /// The backup is piped into a command in the service's container.
@@ -85,11 +87,11 @@ pub(crate) enum RestoreTarget<'a> {
 
 /// The streamed response to a long-running volume operation.
 #[derive(Debug)]
-pub(crate) struct VolumeProgressStream(ResponseStream);
+pub struct VolumeProgressStream(ResponseStream);
 
 impl VolumeProgressStream {
     /// Returns the next progress event of the volume operation, or `None` at the end of the stream.
-    pub(crate) async fn next(&mut self) -> anyhow::Result<Option<VolumeProgressEvent>> {
+    pub async fn next(&mut self) -> anyhow::Result<Option<VolumeProgressEvent>> {
         self.0.next_object().await
     }
 }
@@ -101,7 +103,7 @@ fn volumes_path() -> ApiPath {
 impl Client {
     /// Lists the volumes of all nodes. Measuring their sizes can be slow.
     #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
-    pub(crate) async fn list_volumes(
+    pub async fn list_volumes(
         &self,
         filters: &FilterArgs,
         with_sizes: bool,
@@ -111,18 +113,18 @@ impl Client {
     }
 
     /// Looks up a volume by `NAME` or `NODE/NAME`.
-    pub(crate) async fn volume(&self, name: &str) -> anyhow::Result<ApiVolume> {
+    pub async fn volume(&self, name: &str) -> anyhow::Result<ApiVolume> {
         self.get(&volumes_path().query("volume", name)).await
     }
 
     /// Returns a volume as the daemon's JSON, including fields that this release does not know.
-    pub(crate) async fn volume_json(&self, name: &str) -> anyhow::Result<Bytes> {
+    pub async fn volume_json(&self, name: &str) -> anyhow::Result<Bytes> {
         self.get_raw(&volumes_path().query("volume", name)).await
     }
 
     /// Lists the unused volumes of one node or of all nodes.
     #[expect(clippy::fn_params_excessive_bools, reason = "a boolean parameter of the route")]
-    pub(crate) async fn unused_volumes(
+    pub async fn unused_volumes(
         &self,
         node: Option<&str>,
         include_named: bool,
@@ -133,7 +135,7 @@ impl Client {
     }
 
     /// Creates a volume, unless it exists.
-    pub(crate) async fn create_volume(
+    pub async fn create_volume(
         &self,
         name: &str,
         request: &VolumeCreateRequest,
@@ -142,12 +144,12 @@ impl Client {
     }
 
     /// Removes a volume and its data.
-    pub(crate) async fn remove_volume(&self, request: &VolumeRemoval) -> anyhow::Result<()> {
+    pub async fn remove_volume(&self, request: &VolumeRemoval) -> anyhow::Result<()> {
         self.post(&volumes_path().join(["remove"]), request).await
     }
 
     /// Abandons a volume's data, so that its services start with an empty volume.
-    pub(crate) async fn detach_volume(
+    pub async fn detach_volume(
         &self,
         request: &VolumeDetachOrUseRequest,
     ) -> anyhow::Result<VolumeDetachResponse> {
@@ -156,16 +158,13 @@ impl Client {
 
     /// Switches services to the given copies of their volumes on other nodes, by making each of them the volume's current
     /// copy.
-    pub(crate) async fn use_volumes(
-        &self,
-        request: &VolumeDetachOrUseRequest,
-    ) -> anyhow::Result<()> {
+    pub async fn use_volumes(&self, request: &VolumeDetachOrUseRequest) -> anyhow::Result<()> {
         self.post(&volumes_path().join(["use"]), request).await
     }
 
     /// Checks the move of a volume to another node without changing anything. The first event of the returned stream
     /// holds the plan.
-    pub(crate) async fn plan_volume_move(
+    pub async fn plan_volume_move(
         &self,
         volume: VolumeOnNode<'_>,
         to: &str,
@@ -174,7 +173,7 @@ impl Client {
     }
 
     /// Copies or moves a volume to a node. `limit` is in bytes per second; 0 means no limit.
-    pub(crate) async fn transfer_volume(
+    pub async fn transfer_volume(
         &self,
         volume: VolumeOnNode<'_>,
         to: &str,
@@ -197,7 +196,7 @@ impl Client {
     }
 
     /// Copies a volume to the new volume `name` on the same node.
-    pub(crate) async fn snapshot_volume(
+    pub async fn snapshot_volume(
         &self,
         volume: VolumeOnNode<'_>,
         name: &str,
@@ -206,7 +205,7 @@ impl Client {
     }
 
     /// Backs up a volume.
-    pub(crate) async fn back_up_volume(
+    pub async fn back_up_volume(
         &self,
         volume: VolumeOnNode<'_>,
         options: &VolumeBackupOptions<'_>,
@@ -228,7 +227,7 @@ impl Client {
 
     /// Reads a backup of a volume, and either restores the volume's files from it, pipes it into a command in the
     /// service's container, or streams it to the client.
-    pub(crate) async fn restore_volume(
+    pub async fn restore_volume(
         &self,
         volume: VolumeOnNode<'_>,
         source: &RestoreSource<'_>,
@@ -251,7 +250,7 @@ impl Client {
 
     /// Lists the backups of a volume. If the backup location or the credentials are not given, they come from the
     /// volume's labels.
-    pub(crate) async fn volume_backups(
+    pub async fn volume_backups(
         &self,
         volume: VolumeOnNode<'_>,
         location: Option<&str>,

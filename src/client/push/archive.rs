@@ -10,6 +10,7 @@ use std::sync::Arc;
 use anyhow::{Context as _, bail, ensure};
 use flate2::read::MultiGzDecoder;
 use serde::Deserialize;
+use swarm_domain::cluster_image::ContentDigest;
 
 use super::documents::{ArchiveDocuments, OciDocument, read_document};
 use super::extract::{
@@ -18,15 +19,14 @@ use super::extract::{
 };
 use super::spool::{FileRange, SpoolFile, on_thread};
 use super::{AvailableBlobs, ImageOrigin, SourceImage};
-use crate::client::image::tagged;
-use crate::domain::cluster_image::ContentDigest;
+use crate::image::tagged;
 
 /// The annotation in `index.json` that holds an image's full name.
 const NAME_ANNOTATION: &str = "io.containerd.image.name";
 
 /// An open image archive whose list of images has been read. Clones share the file.
 #[derive(Clone, Debug)]
-pub(crate) struct ImageArchive {
+pub struct ImageArchive {
     file: FileRange,
     contents: Arc<ArchiveContents>,
 }
@@ -55,7 +55,7 @@ impl ImageArchive {
     ///
     /// # Errors
     /// Fails if the file cannot be read or contains no image.
-    pub(crate) async fn open(path: PathBuf) -> anyhow::Result<Self> {
+    pub async fn open(path: PathBuf) -> anyhow::Result<Self> {
         if path.as_os_str() == "-" {
             return Self::from_stream(io::stdin()).await;
         }
@@ -89,7 +89,7 @@ impl ImageArchive {
     }
 
     /// Returns the first name of the archive's image, if the archive has exactly one image.
-    pub(crate) fn only_name(&self) -> Option<&str> {
+    pub fn only_name(&self) -> Option<&str> {
         let names = self.contents.names.values().next().filter(|_| self.contents.names.len() == 1);
         names?.first().map(String::as_str)
     }
@@ -98,7 +98,7 @@ impl ImageArchive {
     ///
     /// # Errors
     /// Fails if there are several images, and none has the name.
-    pub(crate) fn image(&self, name: Option<&str>) -> anyhow::Result<Vec<SourceImage>> {
+    pub fn image(&self, name: Option<&str>) -> anyhow::Result<Vec<SourceImage>> {
         let ArchiveContents { documents, names, blobs } = &*self.contents;
         let name = name.map(familiar_name);
         let is_wanted = |known: &[String]| name.as_ref().is_some_and(|name| known.contains(name));

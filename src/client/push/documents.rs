@@ -5,8 +5,7 @@ use std::io::Read;
 
 use anyhow::ensure;
 use serde::Deserialize;
-
-use crate::domain::cluster_image::{ContentDigest, ImagePlatform};
+use swarm_domain::cluster_image::{ContentDigest, ImagePlatform};
 
 /// The maximum size of a document in bytes, as registries have it for manifests. Larger ones are skipped.
 const MAX_DOCUMENT_BYTES: u64 = 4 << 20;

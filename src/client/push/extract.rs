@@ -9,13 +9,13 @@ use std::io::{self, BufReader, BufWriter, Cursor, Read, Write};
 
 use anyhow::{Context as _, anyhow};
 use flate2::read::MultiGzDecoder;
+use swarm_domain::cluster_image::{ContentDigest, ContentHasher, ImageLayer};
 use tokio::sync::mpsc;
 
 use super::documents::{ArchiveDocuments, ArchivedImage, read_document};
 use super::gzip::{GZIP_MAGIC, LayerCompressor};
 use super::spool::{SpoolFile, SpooledBlob};
 use super::{AvailableBlobs, SourceImage, legacy_layers};
-use crate::domain::cluster_image::{ContentDigest, ContentHasher, ImageLayer};
 
 /// The size of the buffers through which archives and layers are copied.
 pub(super) const COPY_BUFFER_BYTES: usize = 256 << 10;

@@ -4,16 +4,16 @@ use std::io::{self, Write};
 
 use anyhow::Context as _;
 use serde_json::json;
+use swarm_api_types::cluster_images::{BlobLookupRequest, CommitImageRequest};
+use swarm_domain::cluster_image::{
+    ClusterImageReference, ImageContent, ImageLayer, ImagePlatform, ImageRepository, PlatformImage,
+};
 
 use super::gzip::LayerCompressor;
 use super::spool::{SpoolFile, SpooledBlob, on_thread};
 use super::upload::BlobUploader;
-use crate::api_types::cluster_images::{BlobLookupRequest, CommitImageRequest};
-use crate::client::Client;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::domain::cluster_image::{
-    ClusterImageReference, ImageContent, ImageLayer, ImagePlatform, ImageRepository, PlatformImage,
-};
+use crate::Client;
+use crate::observer::ClientWithOutputObserver;
 
 /// The operating system and architecture of an image that holds only data, as BuildKit names them for its attestations.
 const NO_PLATFORM: &str = "unknown";

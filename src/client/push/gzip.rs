@@ -6,9 +6,9 @@
 use std::io::{self, Write};
 
 use flate2::{Compress, Compression, FlushCompress};
+use swarm_domain::cluster_image::{ContentHasher, ImageLayer};
 
 use super::spool::{SpoolWriter, SpooledBlob};
-use crate::domain::cluster_image::{ContentHasher, ImageLayer};
 
 /// The first bytes of every gzip file.
 pub(super) const GZIP_MAGIC: [u8; 2] = [0x1f, 0x8b];

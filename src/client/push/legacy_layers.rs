@@ -5,8 +5,7 @@
 //! images therefore identifies the layer. A layer that is not recognised is hashed instead.
 
 use serde::Deserialize;
-
-use crate::domain::cluster_image::ContentDigest;
+use swarm_domain::cluster_image::ContentDigest;
 
 /// The fields of the file `ID/json` that the ID is computed from, apart from `container_config`.
 #[derive(Deserialize)]

@@ -11,14 +11,14 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
+use swarm_domain::cluster_image::{ContentDigest, ImagePlatform};
+use swarm_values::env;
 use tokio::process::Command;
 
 use super::extract::BlobExtractor;
 use super::spool::on_thread;
 use super::{AvailableBlobs, ImageOrigin, SourceImage};
-use crate::client::os;
-use crate::domain::cluster_image::{ContentDigest, ImagePlatform};
-use crate::values::env;
+use crate::os;
 
 /// The environment variable that names the Docker context for builds and pushes.
 const CONTEXT_VARIABLE: &str = "SWARM_DOCKER_CONTEXT";
@@ -34,7 +34,7 @@ const EXIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The user's `docker` program, directed at an engine that is not a swarm.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct LocalDocker {
+pub struct LocalDocker {
     /// The Docker context to use; `None` leaves the choice to `docker`.
     context: Option<String>,
     /// The version of the `docker` program, such as `28.2.2`.
@@ -92,7 +92,7 @@ impl LocalDocker {
     ///
     /// # Errors
     /// Fails if `docker` is not installed, or reaches no engine other than a swarm.
-    pub(crate) async fn find() -> anyhow::Result<Self> {
+    pub async fn find() -> anyhow::Result<Self> {
         let chosen = env::caller(CONTEXT_VARIABLE).filter(|name| !name.is_empty());
         let found = Self::probe(chosen.clone()).await.with_context(|| {
             format!(
@@ -168,12 +168,12 @@ impl LocalDocker {
     ///
     /// # Errors
     /// Fails if the engine has no such image.
-    pub(crate) async fn image(&self, name: &str) -> anyhow::Result<SourceImage> {
+    pub async fn image(&self, name: &str) -> anyhow::Result<SourceImage> {
         self.inspect(&["image", "inspect", "--", name]).await
     }
 
     /// Returns another platform of an image; `None` if the engine lacks it, or cannot hold several platforms under one name.
-    pub(crate) async fn other_platform(
+    pub async fn other_platform(
         &self,
         image: &SourceImage,
         platform: &ImagePlatform,

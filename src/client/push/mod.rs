@@ -13,7 +13,7 @@ mod extract;
 mod generated;
 mod gzip;
 mod legacy_layers;
-pub(crate) mod local_docker;
+pub mod local_docker;
 mod spool;
 #[cfg(test)]
 mod tests;
@@ -25,42 +25,43 @@ use anyhow::Context as _;
 use futures::future::try_join;
 use tokio::sync::mpsc;
 
-pub(crate) use self::archive::ImageArchive;
+pub use self::archive::ImageArchive;
 use self::extract::BlobExtractor;
 pub(crate) use self::generated::GeneratedImage;
+use swarm_api_types::cluster_images::{BlobLookupRequest, CommitImageRequest};
+use swarm_domain::Format;
+use swarm_domain::cluster_image::{
+    BlobDescriptor, ClusterImageReference, ContentDigest, ImageContent, ImageLayer, ImagePlatform,
+    ImageRepository, PlatformImage,
+};
+
 use self::local_docker::LocalDocker;
 use self::spool::SpooledBlob;
 use self::upload::BlobUploader;
 use super::Client;
 use super::observer::ClientWithOutputObserver;
-use crate::api_types::cluster_images::{BlobLookupRequest, CommitImageRequest};
-use crate::domain::Format;
-use crate::domain::cluster_image::{
-    BlobDescriptor, ClusterImageReference, ContentDigest, ImageContent, ImageLayer, ImagePlatform,
-    ImageRepository, PlatformImage,
-};
 
 /// The capacity of the queue from the reading thread to the uploads, which take each blob from it at once.
 const BLOB_QUEUE_CAPACITY: usize = 4;
 
 /// An image that is to be stored in the cluster under a name.
 #[derive(Clone, Debug)]
-pub(crate) struct ImagePush {
-    pub(crate) repository: ImageRepository,
-    pub(crate) tag: Option<String>,
+pub struct ImagePush {
+    pub repository: ImageRepository,
+    pub tag: Option<String>,
     /// One image for each platform.
-    pub(crate) platforms: Vec<SourceImage>,
+    pub platforms: Vec<SourceImage>,
 }
 
 /// An image for one platform that is outside the cluster.
 #[derive(Clone, Debug)]
-pub(crate) struct SourceImage {
+pub struct SourceImage {
     origin: ImageOrigin,
     /// The image's ID: the digest of its config, its manifest or its index, depending on the engine's image store.
     id: ContentDigest,
     /// The digest that the image's config probably has. The config is read from the origin if the cluster lacks that blob.
     config_digest: ContentDigest,
-    pub(crate) platform: ImagePlatform,
+    pub platform: ImagePlatform,
     /// The digests of the uncompressed layers, from the base upwards.
     diff_ids: Vec<ContentDigest>,
 }
@@ -105,7 +106,7 @@ impl AvailableBlobs {
 ///
 /// # Errors
 /// Fails if the daemon is unreachable or the cluster's data format is too old.
-pub(crate) async fn check_cluster_stores_images(client: &Client) -> anyhow::Result<()> {
+pub async fn check_cluster_stores_images(client: &Client) -> anyhow::Result<()> {
     anyhow::ensure!(
         client.cluster_format().await?.is_none_or(|format| format.has(Format::CLUSTER_IMAGES)),
         "this cluster's release cannot store images: upgrade all nodes and wait ten minutes, or \
@@ -119,7 +120,7 @@ pub(crate) async fn check_cluster_stores_images(client: &Client) -> anyhow::Resu
 ///
 /// # Errors
 /// Fails if an image cannot be read, the cluster refuses it, or the daemon stays unreachable.
-pub(crate) async fn push_images(
+pub async fn push_images(
     session: &mut ClientWithOutputObserver<'_>,
     pushes: &[ImagePush],
 ) -> anyhow::Result<Vec<ClusterImageReference>> {
@@ -152,7 +153,7 @@ pub(crate) async fn push_images(
         "Pushed {}: {} of {layers} layers uploaded, {}",
         names.join(", "),
         layers - known_layers,
-        crate::values::units::human_size(uploader.sent_bytes())
+        swarm_values::units::human_size(uploader.sent_bytes())
     ))?;
     Ok(references)
 }

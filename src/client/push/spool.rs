@@ -7,9 +7,9 @@ use std::io::{self, Read, Seek as _, SeekFrom, Write};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use anyhow::Context as _;
+use swarm_domain::cluster_image::{BlobDescriptor, ContentDigest, ContentHasher};
 
-use crate::client::os;
-use crate::domain::cluster_image::{BlobDescriptor, ContentDigest, ContentHasher};
+use crate::os;
 
 /// The number of names that are tried for a temporary file.
 const MAX_NAME_ATTEMPTS: u32 = 100;

@@ -13,15 +13,15 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use swarm_api_types::cluster_images::{BlobUploadStatus, CommitImageRequest};
+use swarm_domain::cluster_image::{ClusterImageReference, ContentDigest, ImageRepository};
 use tokio::sync::{Semaphore, mpsc};
 
 use super::spool::{FileRange, SpooledBlob};
-use crate::api_types::cluster_images::{BlobUploadStatus, CommitImageRequest};
-use crate::client::connection::ConnectError;
-use crate::client::extensions::cluster_images::BlobUploadRequest;
-use crate::client::observer::{ByteProgress, Observer};
-use crate::client::{ApiError, Client, os};
-use crate::domain::cluster_image::{ClusterImageReference, ContentDigest, ImageRepository};
+use crate::connection::ConnectError;
+use crate::extensions::cluster_images::BlobUploadRequest;
+use crate::observer::{ByteProgress, Observer};
+use crate::{ApiError, Client, os};
 
 /// The size up to which a blob is sent on a pooled connection, which saves an SSH login or a TLS handshake.
 const MAX_SMALL_BLOB_BYTES: u64 = 1 << 20;

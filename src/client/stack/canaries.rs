@@ -1,7 +1,7 @@
 //! Managed canaries in a stack's plans. They are in no file, and stay or go with their primary services.
 
 use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep};
-use crate::client::reply::ApiService;
+use crate::reply::ApiService;
 
 /// Separates a stack's own services from the canary services that the daemon manages for them.
 pub(super) fn partition(services: &[ApiService]) -> (Vec<&ApiService>, Vec<&ApiService>) {

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::route::check_route_labels;
+use swarm_domain::{ServiceSpec, SpecPolicy};
+use swarm_manifest::Stack;
+
 use super::plan::{DeployedStackState, DesiredStackObject, ObjectKind, PlanAction, StackPlan};
 use super::wildcard;
-use crate::domain::route::check_route_labels;
-use crate::domain::{ServiceSpec, SpecPolicy};
-use crate::manifest::Stack;
 
 /// Rejects a stack that refers to objects declared as `external` in its files, if those objects do not exist in the
 /// cluster.

@@ -2,12 +2,12 @@
 //! them, because they hold data.
 
 use serde_json::json;
+use swarm_api_types::cluster_volumes::ApiClusterVolume;
+use swarm_domain::cluster_volume::spec::{ClusterVolumeOptions, ClusterVolumeSpec};
+use swarm_domain::secret::masking::HIDDEN;
+use swarm_manifest::Stack;
 
 use super::plan::{DeployedStackState, DesiredStackObject, ObjectKind, PlanAction, PlanStep};
-use crate::api_types::cluster_volumes::ApiClusterVolume;
-use crate::domain::cluster_volume::spec::{ClusterVolumeOptions, ClusterVolumeSpec};
-use crate::domain::secret::masking::HIDDEN;
-use crate::manifest::Stack;
 
 /// Returns a step for each cluster volume that the stack's files define.
 pub(super) fn steps(stack: &Stack, present: &DeployedStackState) -> Vec<PlanStep> {

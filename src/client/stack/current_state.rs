@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
+use swarm_domain::text::base64;
+use swarm_manifest::{NAMESPACE, Stack, StackSecretOrConfig};
 
 use super::plan::{self, DeployedStackState, LABEL_VERSION_OF, ObjectKind};
 use super::{follow, list_with_canaries, wildcard};
-use crate::client::filters::FilterArgs;
-use crate::client::follow::ObservedServiceState;
-use crate::client::{ApiError, Client, reply};
-use crate::domain::text::base64;
-use crate::manifest::{NAMESPACE, Stack, StackSecretOrConfig};
+use crate::filters::FilterArgs;
+use crate::follow::ObservedServiceState;
+use crate::{ApiError, Client, reply};
 
 /// Reads the existing services, networks, secrets and configs that the stack's deployment plan is computed against.
 pub(super) async fn read_current_state(

@@ -3,8 +3,7 @@
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail};
-
-use crate::values::{UsageError, env};
+use swarm_values::{UsageError, env};
 
 /// The names of a project's main file, in order of preference.
 const MAIN_FILES: [&str; 4] =
@@ -21,7 +20,7 @@ const OVERRIDE_FILES: [&str; 4] = [
 ///
 /// # Errors
 /// Fails if there is no such file.
-pub(crate) fn find() -> anyhow::Result<Vec<PathBuf>> {
+pub fn find() -> anyhow::Result<Vec<PathBuf>> {
     if let Some(paths) = env::caller("COMPOSE_FILE").filter(|paths| !paths.is_empty()) {
         return Ok(std::env::split_paths(&paths).collect());
     }
@@ -38,7 +37,7 @@ pub(crate) fn find() -> anyhow::Result<Vec<PathBuf>> {
 }
 
 /// Returns the main Compose file of a directory, followed by its override file if there is one.
-pub(crate) fn in_directory(directory: &Path) -> Option<Vec<PathBuf>> {
+pub fn in_directory(directory: &Path) -> Option<Vec<PathBuf>> {
     let first = |names: [&str; 4]| {
         names.into_iter().map(|name| directory.join(name)).find(|file| file.is_file())
     };

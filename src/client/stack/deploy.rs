@@ -5,6 +5,10 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use serde_json::Value;
+use swarm_domain::ServiceSpec;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::stack::{DeployProgress, DeploySource};
+use swarm_manifest::{DependencyCondition, DeployHookPhase, IMAGE, Stack};
 
 use super::current_state::read_current_state;
 use super::follow::{self, WaitCondition};
@@ -19,14 +23,10 @@ use super::{
     checks, dry_run, list_with_canaries, mutations, preserve, rollback, routes, scaling,
     stack_filter, storage_classes,
 };
-use crate::client::engine_api::services::ServiceUpdateOptions;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::push::GeneratedImage;
-use crate::client::{Client, auth, image, reply};
-use crate::domain::ServiceSpec;
-use crate::domain::container::RegistryAuth;
-use crate::domain::stack::{DeployProgress, DeploySource};
-use crate::manifest::{DependencyCondition, DeployHookPhase, IMAGE, Stack};
+use crate::engine_api::services::ServiceUpdateOptions;
+use crate::observer::ClientWithOutputObserver;
+use crate::push::GeneratedImage;
+use crate::{Client, auth, image, reply};
 
 /// The minimum time for which the client waits for the rollback of a failed stack deployment, if the user has set a
 /// timeout for the deployment.
@@ -37,7 +37,7 @@ const POST_HOOK_READINESS_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// When image tags are resolved to digests in the registry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum ImageResolution {
+pub enum ImageResolution {
     /// Resolves every image's digest again, so that a tag that was pushed again is deployed.
     #[default]
     Always,
@@ -48,30 +48,30 @@ pub(crate) enum ImageResolution {
 
 /// The options for applying a stack's deployment plan.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct DeployOptions {
+pub struct DeployOptions {
     /// Whether to return without waiting for the services to converge.
-    pub(crate) detach: bool,
+    pub detach: bool,
     /// Whether to roll back the whole deployment if a service fails to converge.
-    pub(crate) atomic: bool,
+    pub atomic: bool,
     /// Whether to send the caller's registry credentials.
-    pub(crate) with_registry_auth: bool,
+    pub with_registry_auth: bool,
     /// The total time for which the deployment waits for its services; `None` for as long as they make progress.
-    pub(crate) timeout: Option<Duration>,
+    pub timeout: Option<Duration>,
 }
 
 /// A stack together with the plan that deploys it.
 #[derive(Debug)]
-pub(crate) struct PlannedDeploy {
-    pub(crate) name: String,
+pub struct PlannedDeploy {
+    pub name: String,
     stack: Stack,
-    pub(crate) plan: StackPlan,
+    pub plan: StackPlan,
     /// What has started the deployment, for the stack's history.
-    pub(crate) source: DeploySource,
+    pub source: DeploySource,
     /// Whether the deployment is recorded even if it changes nothing, so that the history stores its files.
     pub(super) has_new_files: bool,
     history_head: HistoryHead,
     /// The services that an interrupted attempt at this deployment has changed, and that are awaited and rolled back with it.
-    pub(crate) unfinished: BTreeSet<String>,
+    pub unfinished: BTreeSet<String>,
     /// The images with the files of relative paths, which are pushed before the plan is applied.
     images: Vec<GeneratedImage>,
 }
@@ -81,7 +81,7 @@ impl PlannedDeploy {
     ///
     /// # Errors
     /// Fails if an external object does not exist, or the daemon would reject a step.
-    pub(crate) async fn new(
+    pub async fn new(
         session: &mut ClientWithOutputObserver<'_>,
         (name, mut stack): (String, Stack),
         lookup: ImageResolution,
@@ -164,7 +164,7 @@ impl PlannedDeploy {
     ///
     /// # Errors
     /// Fails if a step fails or a service does not converge.
-    pub(crate) async fn apply(
+    pub async fn apply(
         &mut self,
         session: &mut ClientWithOutputObserver<'_>,
         options: DeployOptions,

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::stack::{RecordedService, StackSnapshot};
+
 use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan};
 use super::scaling::AutoscalePolicyChange;
-use crate::domain::stack::{RecordedService, StackSnapshot};
 
 /// Returns the steps that create, change and remove services to lead from one snapshot of a stack to another.
-pub(crate) fn between(from: &StackSnapshot, to: &StackSnapshot) -> StackPlan {
+pub fn between(from: &StackSnapshot, to: &StackSnapshot) -> StackPlan {
     let wanted = to
         .services
         .iter()

@@ -2,11 +2,11 @@
 //! before the first change is made.
 
 use serde_json::json;
+use swarm_api_types::stacks::{DeployChange, DeployCheckRequest, DeployStep, DeployStepRejection};
+use swarm_domain::Format;
 
 use super::plan::{DesiredStackObject, ObjectKind, PlanStep, StackPlan};
-use crate::api_types::stacks::{DeployChange, DeployCheckRequest, DeployStep, DeployStepRejection};
-use crate::client::Client;
-use crate::domain::Format;
+use crate::Client;
 
 /// Sends the requests of a stack's deployment plan to the daemon as a dry run, to check whether the daemon would reject
 /// any. The warnings of admission webhooks become notes of the plan's steps.

@@ -6,38 +6,38 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail};
 use serde_json::{Value, json};
-
-use crate::client::observer::Observer;
-use crate::client::os;
-use crate::domain::ServiceSpec;
-use crate::domain::route::unrouted_auth_services;
-use crate::domain::route::writer::write_route_port;
-use crate::manifest::{
-    self, ClientEnvironment, Diagnostics, KUSTOMIZATIONS, Project, Stack, StackLoadOptions,
+use swarm_domain::ServiceSpec;
+use swarm_domain::route::unrouted_auth_services;
+use swarm_domain::route::writer::write_route_port;
+use swarm_manifest::{
+    ClientEnvironment, Diagnostics, KUSTOMIZATIONS, Project, Stack, StackLoadOptions,
 };
-use crate::values::{UsageError, env};
+use swarm_values::{UsageError, env};
+
+use crate::observer::Observer;
+use crate::os;
 
 /// The files of a stack, and the options for loading them.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StackFiles {
-    pub(crate) request: StackLoadOptions,
+pub struct StackFiles {
+    pub request: StackLoadOptions,
     /// Traefik dynamic configuration files that labels refer to, or directories of them.
-    pub(crate) traefik_files: Vec<PathBuf>,
+    pub traefik_files: Vec<PathBuf>,
     /// Whether to reject files with unsupported options instead of ignoring those options.
-    pub(crate) strict: bool,
+    pub strict: bool,
     /// The stack's name if neither the caller nor the files give one.
-    pub(crate) fallback: Option<String>,
+    pub fallback: Option<String>,
     /// The variables that take precedence over this process's environment.
-    pub(crate) variables: BTreeMap<String, String>,
+    pub variables: BTreeMap<String, String>,
 }
 
 /// The files of a stack after merges and interpolation.
 #[derive(Debug)]
-pub(crate) struct MergedStackFiles {
+pub struct MergedStackFiles {
     /// The merged files as YAML text.
-    pub(crate) yaml: String,
+    pub yaml: String,
     /// The same content as JSON.
-    pub(crate) json: serde_json::Value,
+    pub json: serde_json::Value,
 }
 
 impl StackFiles {
@@ -45,7 +45,7 @@ impl StackFiles {
         let StackLoadOptions { files, env_files, profiles } = self.request.clone();
         let files = files.into_iter().map(manifests);
         let files = files.collect::<anyhow::Result<Vec<_>>>()?.concat();
-        Ok(manifest::load(&StackLoadOptions { files, env_files, profiles }, outside, log))
+        Ok(swarm_manifest::load(&StackLoadOptions { files, env_files, profiles }, outside, log))
     }
 
     fn report_diagnostics(&self, out: &mut dyn Observer, log: &Diagnostics) -> anyhow::Result<()> {
@@ -61,7 +61,7 @@ impl StackFiles {
     ///
     /// # Errors
     /// Returns all errors found in the files.
-    pub(crate) fn stack(
+    pub fn stack(
         &self,
         out: &mut dyn Observer,
         given: Option<&str>,
@@ -80,7 +80,7 @@ impl StackFiles {
             let mut stack = project.stack(&name, outside, &log);
             for file in &self.traefik_files {
                 for file in manifests(file.clone())? {
-                    manifest::traefik_file::define(&mut stack, &file, outside, &log);
+                    swarm_manifest::traefik_file::define(&mut stack, &file, outside, &log);
                 }
             }
             label_forward_auth_services(&mut stack);
@@ -88,7 +88,7 @@ impl StackFiles {
                 project.report_settings_without_effect(&stack, &log);
             }
             self.report_diagnostics(out, &log)?;
-            stack.source_files = manifest::source_files(&log, outside.dir);
+            stack.source_files = swarm_manifest::source_files(&log, outside.dir);
             Ok((name, stack))
         })
     }
@@ -97,7 +97,7 @@ impl StackFiles {
     ///
     /// # Errors
     /// Returns all errors found in the files.
-    pub(crate) fn merged(&self, out: &mut dyn Observer) -> anyhow::Result<MergedStackFiles> {
+    pub fn merged(&self, out: &mut dyn Observer) -> anyhow::Result<MergedStackFiles> {
         with_outside(&self.variables, |outside| {
             let log = Diagnostics::default();
             let project = self.load(outside, &log)?;
@@ -177,7 +177,7 @@ fn with_outside<T>(
 ///
 /// # Errors
 /// Returns all errors found in the definition.
-pub(crate) fn service_spec_from_compose(
+pub fn service_spec_from_compose(
     stack: &str,
     name: &str,
     members: &Value,
@@ -190,7 +190,7 @@ pub(crate) fn service_spec_from_compose(
     let outside = ClientEnvironment { read: &read, variable: &|_| None, dir: Path::new("/") };
     let log = Diagnostics::default();
     let request = StackLoadOptions { files: vec!["-".into()], ..StackLoadOptions::default() };
-    let made = manifest::load(&request, &outside, &log).stack(stack, &outside, &log);
+    let made = swarm_manifest::load(&request, &outside, &log).stack(stack, &outside, &log);
     log.finish()?;
     log.deny_warnings()?;
     let service = made.services.into_values().next();

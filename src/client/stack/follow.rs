@@ -8,16 +8,16 @@ use anyhow::bail;
 
 use super::timeout::{DeployTimeout, unready_reason};
 use super::{hooks, stack_filter};
-use crate::client::filters::FilterArgs;
-use crate::client::follow::{
+use crate::filters::FilterArgs;
+use crate::follow::{
     AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
 };
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::{Client, os, reply};
+use crate::observer::ClientWithOutputObserver;
+use crate::{Client, os, reply};
 
 /// The services to wait for, and the condition that ends the wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum WaitCondition {
+pub enum WaitCondition {
     /// Wait until the named services, and all other services of the stack that had not converged, have converged and
     /// stayed running for their monitoring period.
     Stable(BTreeSet<String>),
@@ -93,7 +93,7 @@ struct AwaitedServiceState {
 ///
 /// # Errors
 /// Fails if a service does not converge, after the wait for the other services has finished, or if the timeout expires.
-pub(crate) async fn wait_for_stack(
+pub async fn wait_for_stack(
     session: &mut ClientWithOutputObserver<'_>,
     name: &str,
     until: &WaitCondition,
@@ -147,7 +147,7 @@ pub(crate) async fn wait_for_stack(
             session.out.wait_finished()?;
             let mut failures = failures(&snapshots, &awaited);
             failures.splice(..0, expired.map(|it| it.message(name)));
-            return crate::client::combine_failures(&failures);
+            return crate::combine_failures(&failures);
         }
         pause = POLL_INTERVAL;
     }

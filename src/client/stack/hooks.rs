@@ -5,16 +5,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::stack::labels::LABEL_HOOK;
+use swarm_manifest::{DeployHook, DeployHookPhase, Stack};
+
 use super::jobs::force_run;
 use super::plan::{
     self, DeployedStackState, DesiredStackObject, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY,
     ObjectKind, PlanAction, PlanStep, StackPlan,
 };
 use super::rollback::deploy_number;
-use crate::client::reply::ApiService;
-use crate::domain::ServiceSpec;
-use crate::domain::stack::labels::LABEL_HOOK;
-use crate::manifest::{DeployHook, DeployHookPhase, Stack};
+use crate::reply::ApiService;
 
 /// The event that triggers a Helm-style hook job: the stack's first installation, or a later upgrade.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

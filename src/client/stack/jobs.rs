@@ -1,11 +1,12 @@
 //! Jobs and one-shot services in a stack's plans: which of them run again, and the notes that announce each run.
 
+use swarm_domain::{Format, ServiceSpec};
+use swarm_manifest::Stack;
+
 use super::plan::{
     DeployedStackState, DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan,
 };
-use crate::client::reply::ApiService;
-use crate::domain::{Format, ServiceSpec};
-use crate::manifest::Stack;
+use crate::reply::ApiService;
 
 /// The note that a stack's deployment or rollback plan shows for a job that the plan runs again.
 const RUNS_NOW: &str = "the job runs again now";

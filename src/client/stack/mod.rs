@@ -8,41 +8,42 @@
 //! Every object of a stack has the stack's name in a label, as with Docker's client, so either
 //! client can continue the other's work.
 
-pub(crate) mod build;
+pub mod build;
 mod canaries;
 mod checks;
 mod cluster_volumes;
 mod current_state;
-pub(crate) mod default_files;
-pub(crate) mod deploy;
-pub(crate) mod diff;
+pub mod default_files;
+pub mod deploy;
+pub mod diff;
 mod dry_run;
-pub(crate) mod files;
-pub(crate) mod follow;
-pub(crate) mod history;
+pub mod files;
+pub mod follow;
+pub mod history;
 mod hooks;
-pub(crate) mod job;
+pub mod job;
 mod jobs;
 mod mount_notes;
 mod mutations;
-pub(crate) mod plan;
+pub mod plan;
 mod preserve;
-pub(crate) mod relative_paths;
-pub(crate) mod remove;
-pub(crate) mod restore;
-pub(crate) mod rollback;
+pub mod relative_paths;
+pub mod remove;
+pub mod restore;
+pub mod rollback;
 mod routes;
-pub(crate) mod scaling;
-pub(crate) mod show;
+pub mod scaling;
+pub mod show;
 pub(crate) mod storage_classes;
 #[cfg(test)]
 mod tests;
 mod timeout;
 mod wildcard;
 
+use swarm_manifest::NAMESPACE;
+
 use super::filters::FilterArgs;
 use super::{Client, reply};
-use crate::manifest::NAMESPACE;
 
 /// Returns the filters that select the objects of a stack.
 pub(crate) fn stack_filter(stack: &str) -> FilterArgs {
@@ -51,7 +52,7 @@ pub(crate) fn stack_filter(stack: &str) -> FilterArgs {
 
 /// Lists the services of a stack, including the canary services that the daemon manages for them. The daemon includes
 /// canaries only if task counts are requested.
-pub(crate) async fn list_with_canaries(
+pub async fn list_with_canaries(
     client: &Client,
     stack: &str,
 ) -> anyhow::Result<Vec<reply::ApiService>> {

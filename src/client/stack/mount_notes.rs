@@ -1,10 +1,11 @@
 //! The notes of a plan about mounts that will show other data than before.
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::admission::mounted_path;
+use swarm_domain::container::{ContainerSpec, Mount, MountKind};
+use swarm_domain::volume::subpath::MissingSubpathPolicy;
+
 use super::relative_paths::is_path_volume;
-use crate::domain::ServiceSpec;
-use crate::domain::admission::mounted_path;
-use crate::domain::container::{ContainerSpec, Mount, MountKind};
-use crate::domain::volume::subpath::MissingSubpathPolicy;
 
 /// Returns a warning for the deployment plan for each persistent mount whose existing data the containers will no longer
 /// see after a service update.

@@ -6,18 +6,18 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use swarm_api_types::admission_webhooks::MutationPreviewRequest;
+use swarm_domain::ServiceSpec;
+use swarm_domain::cluster::admission_webhook::AdmissionWebhookKind;
+use swarm_domain::service::changes::changes;
+use swarm_manifest::Stack;
 
 use super::dry_run::ensure_no_rejections;
 use super::plan::{
     self, DeployedStackState, DesiredStackObject, OrphanedServicePolicy, PlanStep, StackPlan,
 };
 use super::{mount_notes, preserve};
-use crate::api_types::admission_webhooks::MutationPreviewRequest;
-use crate::client::{ApiError, Client};
-use crate::domain::ServiceSpec;
-use crate::domain::cluster::admission_webhook::AdmissionWebhookKind;
-use crate::domain::service::changes::changes;
-use crate::manifest::Stack;
+use crate::{ApiError, Client};
 
 /// Computes the steps that bring the existing objects of a stack to the state that its files and the webhooks describe.
 ///

@@ -6,57 +6,59 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::json;
 
-pub(crate) use self::step::{DesiredStackObject, ObjectKind, PlanAction, PlanStep};
+pub use self::step::PlanAction;
+pub(crate) use self::step::{DesiredStackObject, ObjectKind, PlanStep};
+use swarm_api_types::cluster_volumes::ApiClusterVolume;
+use swarm_domain::container::ConfigReference;
+use swarm_domain::secret::reference::SecretOrConfigReference;
+use swarm_domain::service::DEPENDS_ON;
+
 use super::preserve::preserve_external_changes;
 use super::relative_paths::RelativePathOutcome;
 use super::scaling::{self, AutoscalePolicyChange};
 use super::{canaries, checks, cluster_volumes, hooks, jobs, mount_notes, wildcard};
-use crate::api_types::cluster_volumes::ApiClusterVolume;
-use crate::client::image::tagged;
-use crate::client::reply;
-use crate::domain::container::ConfigReference;
-use crate::domain::secret::reference::SecretOrConfigReference;
-use crate::domain::service::DEPENDS_ON;
-pub(super) use crate::domain::stack::labels::{
+use crate::image::tagged;
+use crate::reply;
+pub(super) use swarm_domain::stack::labels::{
     LABEL_FILE_REPLICAS, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_VERSION_OF,
 };
-use crate::domain::{ConfigId, Labels, SecretId, ServiceSpec};
-use crate::manifest::{self, DeployHookPhase, NAMESPACE, Stack, StackSecretOrConfig};
-use crate::values::files::SecretOrConfigRef;
+use swarm_domain::{ConfigId, Labels, SecretId, ServiceSpec};
+use swarm_manifest::{DeployHookPhase, NAMESPACE, Stack, StackSecretOrConfig};
+use swarm_values::files::SecretOrConfigRef;
 
 /// The existing cluster objects that a stack's plan is computed against.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct DeployedStackState {
+pub struct DeployedStackState {
     /// The services of the stack.
-    pub(crate) services: Vec<reply::ApiService>,
+    pub services: Vec<reply::ApiService>,
     /// All networks of the cluster.
-    pub(crate) networks: Vec<reply::ApiNetwork>,
-    pub(crate) secrets: Vec<reply::ApiSecretOrConfig>,
-    pub(crate) configs: Vec<reply::ApiSecretOrConfig>,
-    pub(crate) cluster_volumes: Vec<ApiClusterVolume>,
+    pub networks: Vec<reply::ApiNetwork>,
+    pub secrets: Vec<reply::ApiSecretOrConfig>,
+    pub configs: Vec<reply::ApiSecretOrConfig>,
+    pub cluster_volumes: Vec<ApiClusterVolume>,
     /// The IDs of the existing secrets and configs whose content equals the content that the stack's files specify.
-    pub(crate) current: BTreeSet<String>,
+    pub current: BTreeSet<String>,
     /// The IDs of outdated versions of secrets and configs that the daemon reports as still in use, inside or outside the
     /// stack.
-    pub(crate) in_use: BTreeSet<String>,
+    pub in_use: BTreeSet<String>,
     /// The names of the services whose tasks have failed and are not restarted.
-    pub(crate) failed_services: BTreeSet<String>,
+    pub failed_services: BTreeSet<String>,
 }
 
 /// The ordered steps of a stack's deployment.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct StackPlan {
-    pub(crate) steps: Vec<PlanStep>,
+pub struct StackPlan {
+    pub steps: Vec<PlanStep>,
     /// The sequence number of this deployment within the stack. Changed services get it as a label.
-    pub(crate) deploy: u64,
+    pub deploy: u64,
     /// The Helm-style hook jobs whose completion the deployment waits for, by service name, each with the deployment
     /// phase in which it runs.
-    pub(crate) hooks: BTreeMap<String, DeployHookPhase>,
+    pub hooks: BTreeMap<String, DeployHookPhase>,
     /// What the relative paths of the stack's bind mounts become.
-    pub(crate) paths: Vec<RelativePathOutcome>,
+    pub paths: Vec<RelativePathOutcome>,
     /// The specs that the cluster will store in place of those in the steps, because admission webhooks change them, by
     /// service name.
-    pub(crate) mutated_specs: BTreeMap<String, ServiceSpec>,
+    pub mutated_specs: BTreeMap<String, ServiceSpec>,
 }
 
 impl StackPlan {
@@ -67,7 +69,7 @@ impl StackPlan {
     }
 
     /// Returns the steps that change the cluster.
-    pub(crate) fn changing_steps(&self) -> impl Iterator<Item = &PlanStep> {
+    pub fn changing_steps(&self) -> impl Iterator<Item = &PlanStep> {
         self.steps.iter().filter(|step| step.action != PlanAction::Keep)
     }
 
@@ -92,7 +94,7 @@ impl StackPlan {
 
 /// Whether services that are no longer in the files are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OrphanedServicePolicy {
+pub enum OrphanedServicePolicy {
     Kept,
     Pruned,
 }
@@ -145,7 +147,7 @@ pub(super) fn plan_objects(
         deploy,
     };
     // An order always exists, because validation of the files rejects circular dependencies.
-    for key in manifest::order(&stack.services).unwrap_or_default() {
+    for key in swarm_manifest::order(&stack.services).unwrap_or_default() {
         let Some(service) = stack.services.get(&key) else { continue };
         let needed = service.depends_on.keys().filter_map(|other| stack.services.get(other));
         let needed: Vec<&str> = needed.map(|other| other.spec.name.as_str()).collect();
@@ -227,7 +229,7 @@ fn payloads(
         let mut body = json!({
             "Name": version,
             "Labels": labels,
-            "Data": crate::domain::text::base64::encode(&payload.data),
+            "Data": swarm_domain::text::base64::encode(&payload.data),
         });
         if let Some(driver) = &payload.template_driver {
             body["Templating"] = json!({ "Name": driver });
@@ -293,7 +295,7 @@ struct ExistingObjectIndex<'a> {
 }
 
 impl ExistingObjectIndex<'_> {
-    fn service(&self, service: &manifest::StackService, needed: &str) -> PlanStep {
+    fn service(&self, service: &swarm_manifest::StackService, needed: &str) -> PlanStep {
         let mut spec = service.spec.clone();
         let present = self.services.get(spec.name.as_str()).copied();
         self.resolve_references(&mut spec, service);
@@ -329,7 +331,7 @@ impl ExistingObjectIndex<'_> {
     }
 
     /// Writes the IDs of the existing objects that a service spec refers to into that spec.
-    fn resolve_references(&self, spec: &mut ServiceSpec, service: &manifest::StackService) {
+    fn resolve_references(&self, spec: &mut ServiceSpec, service: &swarm_manifest::StackService) {
         for network in &mut spec.task_template.networks {
             if let Some(id) = self.networks.get(network.target.as_str()) {
                 (*id).clone_into(&mut network.target);

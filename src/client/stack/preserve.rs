@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::service::Mode;
+use swarm_domain::{Format, ServiceSpec};
+
 use super::plan::LABEL_FILE_REPLICAS;
 use super::scaling::AutoscalePolicyChange;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::reply;
-use crate::domain::service::Mode;
-use crate::domain::{Format, ServiceSpec};
+use crate::observer::ClientWithOutputObserver;
+use crate::reply;
 
 /// Copies settings that the stack file does not change from a service's current spec into its new spec. These are a
 /// replica count set outside the file, such as by `swarm service scale`, as long as the file's count is unchanged; the

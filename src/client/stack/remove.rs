@@ -4,16 +4,16 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde_json::Value;
+use swarm_domain::ServiceSpec;
+use swarm_domain::service::DEPENDS_ON;
 
 use super::history::is_history_unavailable;
 use super::plan::{ObjectKind, PlanAction, PlanStep, StackPlan};
 use super::{list_with_canaries, stack_filter};
-use crate::client::filters::FilterArgs;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::os::{self, MonotonicInstant};
-use crate::client::{Client, is_not_found, reply};
-use crate::domain::ServiceSpec;
-use crate::domain::service::DEPENDS_ON;
+use crate::filters::FilterArgs;
+use crate::observer::ClientWithOutputObserver;
+use crate::os::{self, MonotonicInstant};
+use crate::{Client, is_not_found, reply};
 
 /// The stop grace period of a container whose service sets none.
 const DEFAULT_STOP_GRACE_PERIOD: Duration = Duration::from_secs(10);
@@ -25,7 +25,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The order in which the services of a stack are removed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ServiceRemovalOrder {
+pub enum ServiceRemovalOrder {
     /// A service is removed after the services that depend on it have stopped.
     DependentsFirst,
     AllAtOnce,
@@ -36,7 +36,7 @@ pub(crate) enum ServiceRemovalOrder {
 ///
 /// # Errors
 /// Fails if the daemon is unreachable.
-pub(crate) async fn remove_stack(
+pub async fn remove_stack(
     session: &mut ClientWithOutputObserver<'_>,
     stack: &str,
     removal: ServiceRemovalOrder,

@@ -7,6 +7,15 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use serde_json::json;
+use swarm_api_types::stack_history::StackSnapshotResponse;
+use swarm_domain::ServiceSpec;
+use swarm_domain::service::DEPENDS_ON;
+use swarm_domain::stack::labels::{
+    LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_PREVIOUS_AUTOSCALE,
+};
+use swarm_domain::stack::{
+    DeployNumber, DeploySource, RecordedNetwork, RecordedService, StackSnapshot,
+};
 
 use super::deploy::PlannedDeploy;
 use super::history::HistoryHead;
@@ -14,24 +23,15 @@ use super::plan::{
     self, DeployedStackState, DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan,
 };
 use super::{canaries, checks, diff, dry_run, list_with_canaries, mount_notes, preserve, scaling};
-use crate::api_types::stack_history::StackSnapshotResponse;
-use crate::client::filters::FilterArgs;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::{Client, image, reply};
-use crate::domain::ServiceSpec;
-use crate::domain::service::DEPENDS_ON;
-use crate::domain::stack::labels::{
-    LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_PREVIOUS_AUTOSCALE,
-};
-use crate::domain::stack::{
-    DeployNumber, DeploySource, RecordedNetwork, RecordedService, StackSnapshot,
-};
+use crate::filters::FilterArgs;
+use crate::observer::ClientWithOutputObserver;
+use crate::{Client, image, reply};
 
 /// Plans the rollback of a stack to a recorded deployment, and checks the plan.
 ///
 /// # Errors
 /// Fails if the deployment is not recorded, if something that it needs is gone, or if the daemon would reject a step.
-pub(crate) async fn plan_restore(
+pub async fn plan_restore(
     session: &mut ClientWithOutputObserver<'_>,
     stack: &str,
     number: DeployNumber,
@@ -92,7 +92,7 @@ async fn missing_images(
 }
 
 /// Computes the steps that lead from the stack as it is now to a recorded snapshot.
-pub(crate) fn restore_plan(
+pub fn restore_plan(
     target: &StackSnapshot,
     current: &StackSnapshot,
     present: &DeployedStackState,

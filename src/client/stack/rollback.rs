@@ -3,6 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
+use swarm_domain::ServiceSpec;
+use swarm_domain::service::changes;
+use swarm_domain::service::versions::TaskSpecDifference;
 
 use super::plan::{
     DesiredStackObject, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, ObjectKind, PlanAction, PlanStep,
@@ -10,12 +13,9 @@ use super::plan::{
 };
 use super::scaling::AutoscalePolicyChange;
 use super::{canaries, hooks, jobs, show};
-use crate::client::engine_api::services::ServiceUpdateOptions;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::reply;
-use crate::domain::ServiceSpec;
-use crate::domain::service::changes;
-use crate::domain::service::versions::TaskSpecDifference;
+use crate::engine_api::services::ServiceUpdateOptions;
+use crate::observer::ClientWithOutputObserver;
+use crate::reply;
 
 /// Returns the sequence number of the stack deployment that last changed a service spec, which is stored in a label.
 pub(crate) fn deploy_number(spec: &ServiceSpec) -> u64 {
@@ -26,7 +26,7 @@ pub(crate) fn deploy_number(spec: &ServiceSpec) -> u64 {
 ///
 /// # Errors
 /// Fails if there is no record of the state before the last deployment.
-pub(crate) fn plan_rollback(
+pub fn plan_rollback(
     stack: &str,
     all: &[reply::ApiService],
     networks: &BTreeMap<&str, &str>,
@@ -126,7 +126,7 @@ fn step(
 /// Rolls services back to their previous specs, and removes the services that have no previous spec. The services of
 /// Helm-style hook jobs are removed too, since rolling them back would run the jobs again. Returns the names of the
 /// services that were rolled back.
-pub(crate) async fn roll_back_services(
+pub async fn roll_back_services(
     session: &mut ClientWithOutputObserver<'_>,
     services: &[&reply::ApiService],
 ) -> anyhow::Result<BTreeSet<String>> {
@@ -154,10 +154,10 @@ pub(crate) async fn roll_back_services(
 /// The error of an atomic deployment that has failed and was rolled back.
 #[derive(Debug, thiserror::Error)]
 #[error("the deployment failed, and stack {stack} was rolled back")]
-pub(crate) struct DeployRolledBack {
+pub struct DeployRolledBack {
     stack: String,
     /// The reason why the deployment has failed, which was printed before the rollback.
-    pub(crate) reason: String,
+    pub reason: String,
 }
 
 impl DeployRolledBack {

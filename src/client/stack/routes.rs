@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::route::{RouteTable, TraefikLabelOwner, has_routing_labels};
+use swarm_domain::service::Protocol;
+
 use super::plan::{DesiredStackObject, ObjectKind, StackPlan};
-use crate::client::Client;
-use crate::client::filters::FilterArgs;
-use crate::client::reply::ApiService;
-use crate::domain::ServiceSpec;
-use crate::domain::route::{RouteTable, TraefikLabelOwner, has_routing_labels};
-use crate::domain::service::Protocol;
+use crate::Client;
+use crate::filters::FilterArgs;
+use crate::reply::ApiService;
 
 /// Adds warnings about reverse proxy routes to the service steps of a deployment plan. All services of the cluster are
 /// read, since the routing labels of one service can refer to definitions, such as middlewares, in the labels of another.

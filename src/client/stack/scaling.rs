@@ -2,22 +2,22 @@
 //! previous ones.
 
 use anyhow::Context;
+use swarm_domain::ServiceSpec;
+use swarm_domain::service::autoscale::Autoscale;
+use swarm_domain::service::changes::FieldChange;
+use swarm_domain::stack::labels::{LABEL_AUTOSCALE, LABEL_PREVIOUS_AUTOSCALE};
+use swarm_manifest::StackService;
 
 use super::rollback::deploy_number;
-use crate::client::Client;
-use crate::client::extensions::services::ReplicasAfterAutoscaling;
-use crate::client::reply;
-use crate::domain::ServiceSpec;
-use crate::domain::service::autoscale::Autoscale;
-use crate::domain::service::changes::FieldChange;
-use crate::domain::stack::labels::{LABEL_AUTOSCALE, LABEL_PREVIOUS_AUTOSCALE};
-use crate::manifest::StackService;
+use crate::Client;
+use crate::extensions::services::ReplicasAfterAutoscaling;
+use crate::reply;
 
 /// A change of a service's autoscaling policy. `None` stands for no policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct AutoscalePolicyChange {
-    pub(crate) from: Option<Autoscale>,
-    pub(crate) to: Option<Autoscale>,
+pub struct AutoscalePolicyChange {
+    pub from: Option<Autoscale>,
+    pub to: Option<Autoscale>,
 }
 
 impl AutoscalePolicyChange {
@@ -84,11 +84,7 @@ fn text(policy: &Autoscale) -> String {
 }
 
 /// Sets or removes a service's autoscaling policy. Without a policy, the service runs the replica count in its spec.
-pub(crate) async fn set(
-    client: &Client,
-    service: &str,
-    policy: Option<&Autoscale>,
-) -> anyhow::Result<()> {
+pub async fn set(client: &Client, service: &str, policy: Option<&Autoscale>) -> anyhow::Result<()> {
     match policy {
         Some(policy) => client.enable_autoscaling(service, policy).await,
         None => client.disable_autoscaling(service, ReplicasAfterAutoscaling::FromSpec).await,

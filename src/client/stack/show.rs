@@ -6,14 +6,14 @@ use super::plan::{PlanAction, PlanStep, StackPlan};
 
 /// Formats a stack's deployment plan as text: the objects that are created, changed and removed, and any notes on
 /// unchanged objects.
-pub(crate) fn text(plan: &StackPlan) -> String {
+pub fn text(plan: &StackPlan) -> String {
     let mut lines = step_lines(plan);
     lines.push(summary(plan));
     lines.join("\n")
 }
 
 /// Formats the steps of a plan that change something or have notes, as lines of text.
-pub(crate) fn step_lines(plan: &StackPlan) -> Vec<String> {
+pub fn step_lines(plan: &StackPlan) -> Vec<String> {
     let mut lines = Vec::new();
     for path in &plan.paths {
         lines.push(format!("  {:<8}{}", "path", path.summary()));
@@ -62,7 +62,7 @@ pub(super) fn summary(plan: &StackPlan) -> String {
 }
 
 /// Formats the plan as one JSON object.
-pub(crate) fn json(plan: &StackPlan) -> Value {
+pub fn json(plan: &StackPlan) -> Value {
     let object = |step: &PlanStep| {
         let changes = step
             .changes

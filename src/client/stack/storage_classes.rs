@@ -5,15 +5,15 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
+use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
+use swarm_domain::container::MountKind;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::{LABEL_WRITABLE, volume_name};
+use swarm_manifest::{Stack, StackService};
 
 use super::list_with_canaries;
-use crate::client::Client;
-use crate::client::filters::FilterArgs;
-use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
-use crate::domain::container::MountKind;
-use crate::domain::task::Slot;
-use crate::domain::volume::{LABEL_WRITABLE, volume_name};
-use crate::manifest::{Stack, StackService};
+use crate::Client;
+use crate::filters::FilterArgs;
 
 /// The names of what the cluster has already.
 #[derive(Debug, Default)]

@@ -7,6 +7,9 @@ use std::io;
 use std::path::Path;
 
 use serde_json::json;
+use swarm_domain::SpecPolicy;
+use swarm_domain::text::base64;
+use swarm_manifest::{ClientEnvironment, Diagnostics, Stack, StackLoadOptions};
 
 use super::checks::check_policy;
 use super::plan::{
@@ -15,10 +18,7 @@ use super::plan::{
 };
 use super::scaling::AutoscalePolicyChange;
 use super::{routes, show};
-use crate::client::reply;
-use crate::domain::SpecPolicy;
-use crate::domain::text::base64;
-use crate::manifest::{self, ClientEnvironment, Diagnostics, Stack, StackLoadOptions};
+use crate::reply;
 
 pub(super) fn stack(text: &str) -> Stack {
     let read = |path: &Path, _: usize| -> io::Result<Vec<u8>> {
@@ -28,7 +28,7 @@ pub(super) fn stack(text: &str) -> Stack {
     let outside = ClientEnvironment { read: &read, variable: &|_| None, dir: Path::new("/app") };
     let log = Diagnostics::default();
     let request = StackLoadOptions { files: vec!["-".into()], ..StackLoadOptions::default() };
-    let stack = manifest::load(&request, &outside, &log).stack("t", &outside, &log);
+    let stack = swarm_manifest::load(&request, &outside, &log).stack("t", &outside, &log);
     log.finish().unwrap();
     stack
 }
@@ -38,7 +38,7 @@ fn plan_for(stack: &Stack, present: &DeployedStackState) -> StackPlan {
 }
 
 fn id(number: usize) -> String {
-    crate::domain::ServiceId::from_bytes([u8::try_from(number).unwrap(); 16]).to_string()
+    swarm_domain::ServiceId::from_bytes([u8::try_from(number).unwrap(); 16]).to_string()
 }
 
 /// The state of the cluster after a plan was executed.
@@ -187,7 +187,7 @@ fn changed_config_gets_a_new_version_and_restarts_only_its_users() {
 fn manual_replica_count_is_kept_until_the_file_changes_it() {
     let mut present = deployed(SHOP);
     let web = present.services.iter_mut().find(|it| it.spec.name == "t_web").unwrap();
-    web.spec.mode = crate::domain::service::Mode::Replicated { replicas: Some(7) };
+    web.spec.mode = swarm_domain::service::Mode::Replicated { replicas: Some(7) };
     let plan = plan_for(&stack(SHOP), &present);
     assert_eq!(plan.changing_steps().count(), 0);
     assert!(
@@ -304,7 +304,7 @@ fn autoscaling_policy_is_applied_only_when_it_changes() {
     let mut present = deployed(&text);
     let web = present.services.iter_mut().find(|it| it.spec.name == "t_web").unwrap();
     web.autoscale = stack(&text).services["web"].autoscale.clone();
-    web.spec.mode = crate::domain::service::Mode::Replicated { replicas: Some(7) };
+    web.spec.mode = swarm_domain::service::Mode::Replicated { replicas: Some(7) };
     let plan = show::text(&plan_for(&stack(SHOP), &present));
     assert!(plan.contains("→ (none)") && plan.contains("Replicas: 7 → 3"), "{plan}");
 }
@@ -335,7 +335,7 @@ fn stack_deployed_by_docker_client_has_an_empty_plan() {
     let mut present = deployed(&text);
     for service in &mut present.services {
         // Docker's client does not send this client's labels.
-        let known = [manifest::NAMESPACE, manifest::IMAGE];
+        let known = [swarm_manifest::NAMESPACE, swarm_manifest::IMAGE];
         service.spec.labels.retain(|label, _| known.contains(&label.as_str()));
     }
     assert_eq!(show::text(&plan_for(&stack(&text), &present)), "nothing to do");
@@ -404,9 +404,9 @@ fn labels_refer_to_the_new_version_and_the_old_one_is_kept_while_in_use() {
 services: {db: {image: postgres, volumes: ['data:/data']}}
 volumes: {data: {labels: {swarm.backup.schedule: '0 3 * * *', swarm.backup.to: 's3://b', swarm.backup.credentials: t_keys}}}";
     let mut files = stack(text);
-    let payload = manifest::StackSecretOrConfig {
+    let payload = swarm_manifest::StackSecretOrConfig {
         data: b"new".to_vec(),
-        labels: [(manifest::NAMESPACE.to_owned(), "t".to_owned())].into(),
+        labels: [(swarm_manifest::NAMESPACE.to_owned(), "t".to_owned())].into(),
         template_driver: None,
     };
     let old = json!({"ID": id(9), "Spec": {"Name": "t_keys", "Labels": payload.labels}});

@@ -3,13 +3,14 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use crate::client::follow::ObservedServiceState;
-use crate::client::os::MonotonicInstant;
-use crate::values::units;
+use swarm_values::units;
+
+use crate::follow::ObservedServiceState;
+use crate::os::MonotonicInstant;
 
 /// A limit on the total time for which a deployment waits for its services.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct DeployTimeout {
+pub struct DeployTimeout {
     started: MonotonicInstant,
     limit: Duration,
 }

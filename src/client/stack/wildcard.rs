@@ -1,7 +1,7 @@
 //! Wildcard references to all keys of a Kubernetes Secret that is not in the files: `db.*` matches every secret `db.KEY`
 //! of the swarm.
 
-use crate::values::files::SecretOrConfigRef;
+use swarm_values::files::SecretOrConfigRef;
 
 /// Returns the part of a secret name pattern, such as `db.*`, before the trailing `*`, or `None` if the name has no
 /// wildcard.

@@ -8,12 +8,12 @@ use std::io;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::Timestamp;
+use swarm_domain::access::audit::AuditEvent;
+use swarm_env::Env;
+use swarm_state::Change;
 
 use super::AuditStorage;
-use crate::domain::Timestamp;
-use crate::domain::access::audit::AuditEvent;
-use crate::env::Env;
-use crate::state::Change;
 
 /// The maximum number of uncommitted audit records that are queued, and that are sent in one Raft proposal.
 const CAPACITY: usize = 1_000;
@@ -128,8 +128,9 @@ impl AuditBacklogFiles {
 
 #[cfg(test)]
 mod tests {
+    use swarm_env::crypto::EncryptionKey;
+
     use super::*;
-    use crate::env::crypto::EncryptionKey;
 
     fn commit_all(backlog: &mut AuditBacklog) -> Vec<AuditEvent> {
         let mut events = Vec::new();

@@ -12,12 +12,11 @@ use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use prost::Message as _;
-
-use crate::domain::Timestamp;
-use crate::domain::access::audit::{AuditLimits, AuditRecord};
-use crate::env::crypto::EncryptionKey;
-use crate::env::{AppendOnlyFile, Env};
-use crate::wire::manager::AuditReply;
+use swarm_domain::Timestamp;
+use swarm_domain::access::audit::{AuditLimits, AuditRecord};
+use swarm_env::crypto::EncryptionKey;
+use swarm_env::{AppendOnlyFile, Env};
+use swarm_wire::manager::AuditReply;
 
 /// Size in bytes at which an audit log file is rotated; a file is also rotated at the age `MAX_FILE_AGE`. Only whole
 /// files are removed when the log is too old or too large.
@@ -326,7 +325,7 @@ mod tests {
         let middle = bytes.len() / 2;
         bytes[middle] ^= 1;
         std::fs::write(&path, bytes).unwrap();
-        let view = crate::state::View::default();
+        let view = swarm_state::View::default();
         let found = super::super::check(&files, &view).unwrap();
         assert!(found.last == 1 && found.flaws[0].starts_with("records 2 to 3 cannot be read"));
         assert_eq!(files.last().unwrap().unwrap().number, 1);

@@ -2,22 +2,18 @@
 
 use std::collections::BTreeSet;
 
-use crate::dispatcher::tunnels::NodeTunnels;
-use crate::domain::NodeId;
-use crate::domain::cluster_image::blob_store::BlobStoreError;
-use crate::domain::cluster_image::{ClusterImage, ClusterImageReference};
-use crate::state::View;
-use crate::transport::{Tunnel, send_blob_response};
-use crate::wire::node::ImageRequest;
+use swarm_domain::NodeId;
+use swarm_domain::cluster_image::blob_store::BlobStoreError;
+use swarm_domain::cluster_image::{ClusterImage, ClusterImageReference};
+use swarm_state::View;
+use swarm_transport::{Tunnel, send_blob_response};
+use swarm_wire::node::ImageRequest;
+
+use crate::tunnels::NodeTunnels;
 
 impl NodeTunnels {
     /// Responds to a node's request for the content of an image, or transfers one of the image's blobs to the node.
-    pub(in crate::dispatcher) async fn serve_image(
-        self,
-        node: NodeId,
-        request: ImageRequest,
-        mut tunnel: Tunnel,
-    ) {
+    pub(crate) async fn serve_image(self, node: NodeId, request: ImageRequest, mut tunnel: Tunnel) {
         let image = image_of_task(&self.store.view(), node, &request.image);
         if request.blob.is_empty() {
             return send_blob_response(&tunnel.to, image.map(|image| image.content)).await;
@@ -71,9 +67,10 @@ fn image_of_task(view: &View, node: NodeId, image: &str) -> Result<ClusterImage,
 mod tests {
     use std::sync::Arc;
 
+    use swarm_domain::{ServiceSpec, Task, TaskState};
+    use swarm_state::fixtures::{cluster_image, commit, create, node_id, placed, small, version};
+
     use super::*;
-    use crate::domain::{ServiceSpec, Task, TaskState};
-    use crate::state::fixtures::{cluster_image, commit, create, node_id, placed, small, version};
 
     #[test]
     fn node_gets_only_the_images_of_its_unfinished_tasks() {

@@ -6,12 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use swarm_domain::NodeId;
+use swarm_domain::cluster_image::blob_store::{BLOB_CACHE_LIFETIME, SMALL_BLOB_BYTES};
+use swarm_domain::cluster_image::{BlobDescriptor, ContentDigest};
+use swarm_env::Instant;
 use tokio::sync::Notify;
-
-use crate::domain::NodeId;
-use crate::domain::cluster_image::blob_store::{BLOB_CACHE_LIFETIME, SMALL_BLOB_BYTES};
-use crate::domain::cluster_image::{BlobDescriptor, ContentDigest};
-use crate::env::Instant;
 
 /// The number of large blobs that one source sends concurrently for this manager.
 const MAX_TRANSFERS_PER_SOURCE: usize = 4;
@@ -20,7 +19,7 @@ const MAX_CACHED_COPIES: usize = 64;
 
 /// This manager's record of cached copies and running transfers. Losing the record only slows pulls down.
 #[derive(Debug, Default)]
-pub(in crate::dispatcher) struct BlobSources {
+pub(crate) struct BlobSources {
     table: Mutex<SourceTable>,
     transfer_ended: Notify,
 }

@@ -12,16 +12,16 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
 use bytes::Bytes;
-
-use crate::dispatcher::tunnels::NodeTunnels;
-use crate::domain::NodeId;
-use crate::domain::cluster_image::BlobDescriptor;
-use crate::domain::cluster_image::blob_store::{
+use swarm_domain::NodeId;
+use swarm_domain::cluster_image::BlobDescriptor;
+use swarm_domain::cluster_image::blob_store::{
     BlobStoreError, BlobStoreRequest, SMALL_BLOB_BYTES, blob_transfer_timeout,
 };
-use crate::transport::{Tunnel, TunnelSender, send_blob_frame};
-use crate::wire::node::BlobWanted;
-use crate::wire::node::blob_frame::Kind as Frame;
+use swarm_transport::{Tunnel, TunnelSender, send_blob_frame};
+use swarm_wire::node::BlobWanted;
+use swarm_wire::node::blob_frame::Kind as Frame;
+
+use crate::tunnels::NodeTunnels;
 
 /// The maximum number of failed attempts for one blob.
 const MAX_ATTEMPTS: usize = 100;

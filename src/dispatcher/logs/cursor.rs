@@ -6,10 +6,11 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_domain::TaskId;
+use swarm_env::{Env, ExponentialBackoff, Instant};
+use swarm_wire::node::{LogMessage, LogOptions};
+
 use super::TaskLogSelection;
-use crate::domain::TaskId;
-use crate::env::{Env, ExponentialBackoff, Instant};
-use crate::wire::node::{LogMessage, LogOptions};
 
 /// Maximum number of times that missing logs are requested again, after 1, 2, 4 and 8 s. Within that time an agent finds
 /// another manager or restarts, or its tasks are replaced.

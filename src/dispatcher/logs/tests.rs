@@ -1,11 +1,12 @@
 //! Tests of what a reader gets, and that a reader never waits for output that does not come.
 
+use swarm_domain::{Task, TaskState};
+use swarm_state::fixtures::{node, node_id, placed, service, task_id, version};
+use swarm_state::{Change, Object, Precondition};
+use swarm_wire::node::ManagerMessage;
+
 use super::*;
-use crate::dispatcher::fuzz::{agent, alone};
-use crate::domain::{Task, TaskState};
-use crate::state::fixtures::{node, node_id, placed, service, task_id, version};
-use crate::state::{Change, Object, Precondition};
-use crate::wire::node::ManagerMessage;
+use crate::fuzz::{agent, alone};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -16,7 +17,7 @@ async fn broker(env: &Env, scope: &AsyncTaskScope) -> LogBroker {
     let objects = [
         Object::Node(Arc::new(node(1))),
         Object::Service(Arc::new(service(1, 1))),
-        Object::SpecVersion(Arc::new(version(1, 1, crate::domain::ServiceSpec::default()))),
+        Object::SpecVersion(Arc::new(version(1, 1, swarm_domain::ServiceSpec::default()))),
         Object::Task(Arc::new(task)),
     ];
     let put = |object| Change::Put { object, expect: Precondition::Absent };

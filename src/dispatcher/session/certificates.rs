@@ -1,15 +1,15 @@
 //! Tells an agent which root certificates to trust, and when to renew its own.
 
+use swarm_domain::node::{Membership, Role};
+use swarm_env::InjectedBug;
+use swarm_state::{Change, State};
+use swarm_wire::node::RoleChange;
+use swarm_wire::node::manager_message::Kind as ToAgent;
 use tonic::Status;
 
 use super::AgentSession;
-use crate::dispatcher::status::StatusBatch;
-use crate::dispatcher::trust::TrustBundleSyncStep;
-use crate::domain::node::{Membership, Role};
-use crate::env::InjectedBug;
-use crate::state::{Change, State};
-use crate::wire::node::RoleChange;
-use crate::wire::node::manager_message::Kind as ToAgent;
+use crate::status::StatusBatch;
+use crate::trust::TrustBundleSyncStep;
 
 impl AgentSession {
     /// Tells the agent which root certificates to trust, and records the agent's confirmation.

@@ -1,9 +1,9 @@
 //! Handles an agent's heartbeats, and acknowledges them.
 
+use swarm_wire::node::{Heard, Heartbeat};
 use tonic::Status;
 
 use super::{AgentSession, ToAgent};
-use crate::wire::node::{Heard, Heartbeat};
 
 impl AgentSession {
     /// Handles an agent's heartbeat by renewing its node's liveness lease. If the agent requests it, also acknowledges

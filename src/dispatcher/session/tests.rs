@@ -1,16 +1,16 @@
 //! Tests of what a session sends to the node and reports to the leader.
 
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::node::Description;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_raft::Store;
+use swarm_state::fixtures::{cluster, node, node_id};
+use swarm_state::{Object, ObjectKey, Precondition};
+use swarm_wire::node::{Heartbeat, RoleChange};
 use tokio_stream::wrappers::ReceiverStream;
 
 use super::*;
-use crate::dispatcher::fuzz::{alone, leaderless_after, with_authority, worker};
-use crate::domain::cluster::timing::Timing;
-use crate::domain::node::Description;
-use crate::env::{AsyncTaskScope, Env};
-use crate::raft::Store;
-use crate::state::fixtures::{cluster, node, node_id};
-use crate::state::{Object, ObjectKey, Precondition};
-use crate::wire::node::{Heartbeat, RoleChange};
+use crate::fuzz::{alone, leaderless_after, with_authority, worker};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -115,7 +115,7 @@ async fn late_stale_description_is_overwritten() {
     agent.send(Ok(AgentMessage { kind: Some(hello) })).await.unwrap();
     let mut views = store.watch();
     let mut until = async |wanted: Description| {
-        let is_told = |view: &crate::state::View| {
+        let is_told = |view: &swarm_state::View| {
             view.node(node_id(1)).unwrap().description.as_ref() == Some(&wanted)
         };
         let told = env.clock.timeout(TIMEOUT, views.wait_for(is_told)).await;

@@ -2,13 +2,13 @@
 
 use std::net::IpAddr;
 
+use swarm_domain::NodeId;
+use swarm_domain::access::AccessRole;
+use swarm_wire::node::LineHead;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
 
 use super::NodeTunnels;
-use crate::domain::NodeId;
-use crate::domain::access::AccessRole;
-use crate::wire::node::LineHead;
 
 /// The client of an API connection that a node has forwarded to this manager.
 #[derive(Clone, Debug)]

@@ -1,12 +1,12 @@
 //! Fake agents for tests, behind the real tunnels of a dispatcher.
 
 use super::*;
-use crate::dispatcher::fuzz::{agent, alone};
-use crate::dispatcher::{Dispatcher, SessionContext};
+use crate::fuzz::{agent, alone};
+use crate::{Dispatcher, SessionContext};
 
 impl Dispatcher {
     /// Creates a dispatcher for tests that supports only tunnels to nodes.
-    pub(crate) fn simulated(env: &Env, store: &Store, scope: &AsyncTaskScope) -> Self {
+    pub fn simulated(env: &Env, store: &Store, scope: &AsyncTaskScope) -> Self {
         let ended = AsyncTaskScope::root("ended");
         ended.cancel();
         let shared = SessionContext::clone(&alone(env, store, &ended).shared);
@@ -17,7 +17,7 @@ impl Dispatcher {
 
 /// The session of a fake agent, which receives the managers' tunnel requests.
 #[derive(Debug)]
-pub(crate) struct SimulatedSession {
+pub struct SimulatedSession {
     tunnels: NodeTunnels,
     node: NodeId,
     messages: mpsc::Receiver<Result<ManagerMessage, Status>>,
@@ -25,14 +25,14 @@ pub(crate) struct SimulatedSession {
 
 impl SimulatedSession {
     /// Connects a fake agent to the dispatcher, until the returned session is dropped.
-    pub(crate) fn connect(tunnels: &NodeTunnels, node: NodeId) -> Self {
+    pub fn connect(tunnels: &NodeTunnels, node: NodeId) -> Self {
         let (outbox, messages) = mpsc::channel(16);
         tunnels.attach(node, agent(1, outbox));
         Self { tunnels: tunnels.clone(), node, messages }
     }
 
     /// Waits for a manager's next tunnel request, and returns it with the tunnel on which to respond.
-    pub(crate) async fn next(&mut self) -> Option<(LineRequest, Tunnel)> {
+    pub async fn next(&mut self) -> Option<(LineRequest, Tunnel)> {
         loop {
             let Some(ToAgent::Line(call)) = self.messages.recv().await?.ok()?.kind else {
                 continue;

@@ -1,11 +1,12 @@
 //! Tests of tunnel requests to agents that respond, are unreachable, or are too old.
 
+use swarm_domain::Node;
+use swarm_domain::node::NodeSpec;
+use swarm_state::fixtures::{node, node_id};
+use swarm_state::{Change, Object, Precondition};
+
 use super::*;
-use crate::dispatcher::fuzz::{agent, alone};
-use crate::domain::Node;
-use crate::domain::node::NodeSpec;
-use crate::state::fixtures::{node, node_id};
-use crate::state::{Change, Object, Precondition};
+use crate::fuzz::{agent, alone};
 
 const TIMEOUT: Duration = Duration::from_secs(10);
 

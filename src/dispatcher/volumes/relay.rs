@@ -1,11 +1,10 @@
 //! Relays the frames of a volume transfer between the source node and the target node.
 
 use prost::Message as _;
+use swarm_transport::{TunnelError, TunnelReceiver, TunnelSender};
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{VolumeEnd, VolumeFrame};
 use tokio::sync::mpsc;
-
-use crate::transport::{TunnelError, TunnelReceiver, TunnelSender};
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{VolumeEnd, VolumeFrame};
 
 /// Relays the frames of a volume transfer from one node to the other, except control frames, which go to this manager.
 /// When the node's stream ends, the end of the transfer is reported.

@@ -1,13 +1,14 @@
 //! Requests for standby copies that are updated in a staging directory, so that their last complete version stays intact.
 
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_domain::{NodeId, Timestamp};
+use swarm_transport::TunnelError;
+use swarm_wire::node::line_request::Kind as Request;
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{LineRequest, VolumeAdoption, VolumeEnd, VolumePass};
+
 use super::{VolumeTransfer, encoded};
-use crate::dispatcher::tunnels::NodeTunnels;
-use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::domain::{NodeId, Timestamp};
-use crate::transport::TunnelError;
-use crate::wire::node::line_request::Kind as Request;
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{LineRequest, VolumeAdoption, VolumeEnd, VolumePass};
+use crate::tunnels::NodeTunnels;
 
 /// One complete version of a standby copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,10 @@
 //! The passes and the end of a running volume transfer.
 
+use swarm_transport::TunnelError;
+use swarm_wire::node::volume_frame::Kind as Frame;
+use swarm_wire::node::{VolumeEnd, VolumePass, VolumeProgress};
+
 use super::{TransferProgress, VolumeCopyPassKind, VolumeCopyRole, VolumeTransfer, encoded};
-use crate::transport::TunnelError;
-use crate::wire::node::volume_frame::Kind as Frame;
-use crate::wire::node::{VolumeEnd, VolumePass, VolumeProgress};
 
 impl VolumeTransfer {
     /// If the target node of a volume transfer already had an unrelated volume of the same name, it has moved that data

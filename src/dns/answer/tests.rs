@@ -1,10 +1,11 @@
 //! Tests of the replies to queries, byte for byte where clients depend on it.
 
-use super::super::zone::tests::{ME, ip, set, task};
+use swarm_domain::network::endpoint::Endpoint;
+use swarm_domain::node::assignment::AssignmentItem;
+use swarm_domain::task::Slot;
+
+use super::super::zone::fixtures::{ME, ip, set, task};
 use super::*;
-use crate::domain::network::endpoint::Endpoint;
-use crate::domain::node::assignment::AssignmentItem;
-use crate::domain::task::Slot;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -25,7 +26,7 @@ fn big(tasks: u16) -> Zone {
             Endpoint {
                 unconfirmed: false,
                 started: false,
-                task: crate::domain::TaskId::from_bytes(id),
+                task: swarm_domain::TaskId::from_bytes(id),
                 slot: Slot::Number(u32::from(number) + 1),
                 node: ME,
                 addr: IpAddr::V4([10, 1, high + 1, low].into()),

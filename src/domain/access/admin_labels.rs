@@ -6,9 +6,9 @@ use std::collections::BTreeMap;
 
 use serde_json::{Map, Value, json};
 
-use crate::domain::ServiceSpec;
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::labels::LabelFamily;
+use crate::ServiceSpec;
+use crate::container::{Mount, MountKind};
+use crate::labels::LabelFamily;
 
 /// Identifies an admin-only label in a service spec: the label's key, and the volume that has it, if any.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use crate::domain::Timestamp;
+use crate::Timestamp;
 
 /// The maximum length of a record's text, in bytes.
 const MAX_AUDIT_TEXT_BYTES: usize = 4_000;

@@ -3,20 +3,20 @@
 
 use serde_json::Value;
 
-use crate::domain::container::{ContainerSpec, Mount, MountKind};
-use crate::domain::labels::{LabelTarget, deployer_may_set, suggestion};
-use crate::domain::route::ROUTE_PAGE;
-use crate::domain::route::canary::CANARY;
-use crate::domain::service::PortConfig;
-use crate::domain::service::image::RESOLVED_DIGEST_FIELD;
-use crate::domain::task::Slot;
-use crate::domain::volume::volume_name;
-use crate::domain::{Extra, Labels, ServiceSpec, SpecPolicy};
+use crate::container::{ContainerSpec, Mount, MountKind};
+use crate::labels::{LabelTarget, deployer_may_set, suggestion};
+use crate::route::ROUTE_PAGE;
+use crate::route::canary::CANARY;
+use crate::service::PortConfig;
+use crate::service::image::RESOLVED_DIGEST_FIELD;
+use crate::task::Slot;
+use crate::volume::volume_name;
+use crate::{Extra, Labels, ServiceSpec, SpecPolicy};
 
 /// The label that names the stack of an object.
 pub const STACK: &str = "com.docker.stack.namespace";
 /// The label that makes a network, secret or config available to the services of all stacks.
-pub const SHARED: &str = crate::domain::labels::SHARED;
+pub const SHARED: &str = crate::labels::SHARED;
 /// An empty label set, used for objects that no longer exist.
 pub const NO_LABELS: &Labels = &Labels::new();
 

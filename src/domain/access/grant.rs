@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::{
     AccessRole, Account, AccountOrigin, Permission, PermissionDenied, STACK, check_name, stack_of,
 };
-use crate::domain::Labels;
+use crate::Labels;
 
 /// The maximum length of a grant's label, in bytes.
 const LABEL_MAX: usize = 256;

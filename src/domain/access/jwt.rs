@@ -7,8 +7,8 @@ use serde::Deserialize;
 use serde_json::{Map, Value};
 
 use super::key::CLOCK_SKEW_TOLERANCE;
-use crate::domain::Timestamp;
-use crate::domain::text::base64;
+use crate::Timestamp;
+use crate::text::base64;
 
 /// The maximum length of a token, in bytes.
 const TOKEN_MAX: usize = 8 << 10;

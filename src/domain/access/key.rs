@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{AccessSpec, Account};
-use crate::domain::Timestamp;
+use crate::Timestamp;
 
 /// The period before a client certificate or token expires during which its user is warned.
 const EXPIRY_WARNING_PERIOD: Duration = Duration::from_secs(14 * 24 * 3600);

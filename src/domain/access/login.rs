@@ -4,7 +4,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 
 use super::FederatedIdentity;
-use crate::domain::Timestamp;
+use crate::Timestamp;
 
 /// Session state that managers encrypt and hand to the client to keep.
 pub trait EncryptedSessionState: Serialize + DeserializeOwned {

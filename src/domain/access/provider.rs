@@ -10,9 +10,9 @@ use serde_json::{Map, Value};
 use super::jwt::Jwt;
 use super::key::{AuthenticationError, CLOCK_SKEW_TOLERANCE, KeyKind};
 use super::{AccessSpec, Account, AccountOrigin, RoleGrant, check_name, hidden};
-use crate::domain::container::null_default;
-use crate::domain::secret::Sensitive;
-use crate::domain::{Extra, Timestamp};
+use crate::container::null_default;
+use crate::secret::Sensitive;
+use crate::{Extra, Timestamp};
 
 /// The maximum number of providers per cluster, and of grants per provider. All are stored in one replicated object.
 const PROVIDERS_MAX: usize = 20;

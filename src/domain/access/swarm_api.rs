@@ -6,13 +6,13 @@
 use std::path::{Path, PathBuf};
 
 use super::AccessRole;
-use crate::domain::cluster::ClusterSpec;
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::{Labels, ServiceSpec};
+use crate::cluster::ClusterSpec;
+use crate::container::{Mount, MountKind};
+use crate::{Labels, ServiceSpec};
 
 /// The service label that sets the role with which the service's containers may call the cluster API. On the cluster, the
 /// label sets the default for all services that mount the engine's socket.
-pub const LABEL_API: &str = crate::domain::labels::API;
+pub const LABEL_API: &str = crate::labels::API;
 /// The value of the `swarm.api` label that keeps a service's mount of the Docker Engine socket, instead of replacing it
 /// with the cluster API socket.
 pub const ENGINE: &str = "engine";

@@ -3,7 +3,7 @@
 use serde_json::json;
 
 use super::*;
-use crate::domain::ServiceSpec;
+use crate::ServiceSpec;
 
 const DAY: u64 = 24 * 3_600 * 1_000_000_000;
 
@@ -264,7 +264,7 @@ fn provider_urls_must_be_secure() {
 #[test]
 fn tokens_are_parsed_or_rejected() {
     let part = |value: serde_json::Value| {
-        let text = crate::domain::text::base64::encode_url(value.to_string().as_bytes());
+        let text = crate::text::base64::encode_url(value.to_string().as_bytes());
         text.trim_end_matches('=').to_owned()
     };
     let of = |header, claims| format!("{}.{}.c2ln", part(header), part(claims));

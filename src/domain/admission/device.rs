@@ -3,9 +3,9 @@
 
 use super::paths::is_at_or_below;
 use super::{Grant, SpecPolicy, Violation, normalise};
-use crate::domain::container::ContainerSpec;
-use crate::domain::container::device_request::DeviceKind;
-use crate::domain::service::TaskTemplate;
+use crate::container::ContainerSpec;
+use crate::container::device_request::DeviceKind;
+use crate::service::TaskTemplate;
 
 impl SpecPolicy {
     /// The devices that services may use. Policies of earlier releases do not list devices; if such a policy permits the

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{CAPABILITIES_DEFAULT, SpecPolicy, normalise};
-use crate::domain::container::device_request::DeviceKind;
+use crate::container::device_request::DeviceKind;
 
 /// Capabilities of Linux that are not in [`CAPABILITIES_DEFAULT`] (capabilities(7); Linux 5.9 added
 /// the last one).

@@ -3,7 +3,7 @@
 use super::device::includes_kind;
 use super::paths::{covers, is_at_or_below};
 use super::{Grant, MountAccess, SpecPolicy};
-use crate::domain::ServiceSpec;
+use crate::ServiceSpec;
 
 impl SpecPolicy {
     /// Lists the permissions that the service policy lacks to accept the given services. Settings that no permission can

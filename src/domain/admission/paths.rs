@@ -1,6 +1,6 @@
 //! Normalises host paths and classifies them by how sensitive they are to mount.
 
-use crate::domain::container::Mount;
+use crate::container::Mount;
 
 /// Sockets that give control over the host to every process that may write to them.
 const SOCKETS: [&str; 6] = [
@@ -109,7 +109,8 @@ impl HostPathSensitivity {
     }
 
     /// Whether the path that a mount actually resolves to (`real`) is more sensitive than the path that the policy
-    /// checked (`self`). Permission for a system directory does not include a socket or a directory that contains one.
+    /// checked (`self`). That is so if an ordinary path resolves to any sensitive one, or if a system directory resolves to a
+    /// protected socket or to a parent directory of such a socket.
     #[must_use]
     pub const fn is_exceeded_by(self, real: Self) -> bool {
         match (self, real) {

@@ -3,7 +3,7 @@
 
 use serde_json::Value;
 
-use crate::domain::container::Mount;
+use crate::container::Mount;
 
 /// Mount types that reach no path of the host, unless the options make a bind mount.
 const NON_HOST_MOUNT_TYPES: [&str; 6] = ["", "none", "tmpfs", "nfs", "nfs4", "cifs"];

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{AllowedMountPaths, MountAccess, SpecPolicy, mounted_path};
-use crate::domain::access::ChangeAuthorRole;
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::{ServiceSpec, SpecVersion};
+use crate::access::ChangeAuthorRole;
+use crate::container::{Mount, MountKind};
+use crate::{ServiceSpec, SpecVersion};
 
 /// The host paths that each named volume of a service may expose, keyed by the volume's name in the spec. Volumes that
 /// are not listed have no limit.
@@ -132,10 +132,10 @@ fn named_volumes(spec: &ServiceSpec) -> impl Iterator<Item = &Mount> {
 
 #[cfg(test)]
 mod tests {
+    use crate::fixtures::version;
     use serde_json::json;
 
     use super::*;
-    use crate::state::fixtures::version;
 
     #[test]
     fn a_deployer_who_widens_a_subpath_or_creates_one_in_a_read_only_volume_loses_the_host_path() {

@@ -2,7 +2,7 @@
 //! different data than the user intends.
 
 use super::name::{BackupKind, BackupName};
-use crate::domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
+use crate::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 
 /// The error when no backup can be selected automatically, with the candidates that the user can choose from.
 #[derive(Clone, Debug, PartialEq, Eq)]

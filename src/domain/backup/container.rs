@@ -7,11 +7,11 @@
 use std::collections::BTreeSet;
 
 use super::plan::BackupPlan;
-use crate::domain::access::STACK;
-use crate::domain::container::auxiliary::AuxiliaryRole;
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::volume::volume_name;
-use crate::domain::{ServiceSpec, Task, TaskId};
+use crate::access::STACK;
+use crate::container::auxiliary::AuxiliaryRole;
+use crate::container::{Mount, MountKind};
+use crate::volume::volume_name;
+use crate::{ServiceSpec, Task, TaskId};
 
 /// Selects the service in which a backup command runs, among the services that mount the volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -138,11 +138,11 @@ fn services<'a>(mounts: &[VolumeMount<'a>]) -> Vec<&'a str> {
 
 #[cfg(test)]
 mod tests {
+    use crate::fixtures;
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::domain::route::canary::CANARY;
-    use crate::state::fixtures;
+    use crate::route::canary::CANARY;
 
     fn container(mount: &Value) -> Value {
         let mut all = json!({"Type": "volume", "Source": "data", "Target": "/data"});

@@ -14,8 +14,8 @@ use serde::{Deserialize, Serialize};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
 
-use crate::domain::Timestamp;
-use crate::domain::volume::data_set::VolumeDataSetId;
+use crate::Timestamp;
+use crate::volume::data_set::VolumeDataSetId;
 
 /// The suffix of a backup that is not verified yet.
 pub const UNVERIFIED: &str = ".unverified";

@@ -4,16 +4,16 @@
 use std::time::Duration;
 
 use super::retention::RetentionPolicy;
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::service::cron::CronSchedule;
-use crate::domain::service::time_zone::TimeZoneDatabase;
-use crate::domain::text::duration::DurationSyntax;
-use crate::domain::{ServiceSpec, Timestamp};
+use crate::container::{Mount, MountKind};
+use crate::service::cron::CronSchedule;
+use crate::service::time_zone::TimeZoneDatabase;
+use crate::text::duration::DurationSyntax;
+use crate::{ServiceSpec, Timestamp};
 
 /// The prefix of the backup labels.
-const LABEL: &str = crate::domain::labels::BACKUP_PREFIX;
+const LABEL: &str = crate::labels::BACKUP_PREFIX;
 /// The label that names the secret with the object store's credentials.
-pub(crate) const BACKUP_CREDENTIALS: &str = crate::domain::labels::BACKUP_CREDENTIALS;
+pub(crate) const BACKUP_CREDENTIALS: &str = crate::labels::BACKUP_CREDENTIALS;
 /// The URL prefix of backup destinations in an object store.
 const S3_URL_PREFIX: &str = "s3://";
 /// How late a backup may be before it counts as overdue. Large volumes take a long time.

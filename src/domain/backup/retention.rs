@@ -107,8 +107,8 @@ fn week(stamp: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::Timestamp;
-    use crate::domain::backup::name::BackupKind;
+    use crate::Timestamp;
+    use crate::backup::name::BackupKind;
 
     const DAY: u64 = 86_400 * 1_000_000_000;
     /// Monday, 2026-12-21, at midnight.

@@ -3,8 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::TsigKey;
-use crate::domain::Extra;
-use crate::domain::text::base64;
+use crate::Extra;
+use crate::text::base64;
 
 /// Domain suffixes for which public CAs issue no certificates.
 const PRIVATE_SUFFIXES: [&str; 13] = [

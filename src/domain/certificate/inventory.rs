@@ -7,7 +7,7 @@ use super::{
     ACME_CHALLENGE_SETTINGS, ACME_ERROR, ACME_FAILURES, ACME_NAMES, ACME_SERVER, ACME_URL,
     AcmeSpec, ProxyCertificateInfo, StoredAcmeRecordKind,
 };
-use crate::domain::{Secret, SecretId, Timestamp};
+use crate::{Secret, SecretId, Timestamp};
 
 /// The retry delays after the first failures of an order, in minutes. Later retries wait a day.
 const RETRY_DELAY_MINUTES: [u64; 3] = [1, 10, 100];

@@ -6,7 +6,7 @@ use x509_parser::extensions::GeneralName;
 use x509_parser::pem::Pem;
 
 use super::{ACME_SERVER, BY_ACME, CERTIFICATE};
-use crate::domain::{Secret, SecretId, Timestamp};
+use crate::{Secret, SecretId, Timestamp};
 
 /// The metadata of a TLS certificate that the reverse proxy serves. It does not include the key.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The TSIG key that signs dynamic DNS updates (RFC 8945).
 
-use crate::domain::secret::Sensitive;
-use crate::domain::text::base64;
+use crate::secret::Sensitive;
+use crate::text::base64;
 
 /// The supported HMAC algorithms.
 const ALGORITHMS: [&str; 4] = ["hmac-sha1", "hmac-sha256", "hmac-sha384", "hmac-sha512"];

@@ -3,23 +3,23 @@
 use serde::{Deserialize, Serialize};
 
 use super::ClusterSpec;
-use crate::domain::access::{check_name, hidden, stack_of};
-use crate::domain::certificate::check_ca_bundle;
-use crate::domain::secret::Sensitive;
-use crate::domain::stack::labels::BOOKKEEPING_LABELS;
-use crate::domain::text::units;
-use crate::domain::{Extra, Nanos, ServiceSpec};
+use crate::access::{check_name, hidden, stack_of};
+use crate::certificate::check_ca_bundle;
+use crate::secret::Sensitive;
+use crate::stack::labels::BOOKKEEPING_LABELS;
+use crate::text::units;
+use crate::{Extra, Nanos, ServiceSpec};
 
 /// The maximum number of admission webhooks in a cluster.
 const MAX_WEBHOOKS: usize = 10;
 /// The maximum length of an admission webhook's URL, in bytes.
 const MAX_URL_BYTES: usize = 2_048;
 /// The maximum size of an admission webhook's CA bundle, in bytes.
-pub(crate) const MAX_CA_BYTES: usize = 16 << 10;
+pub const MAX_CA_BYTES: usize = 16 << 10;
 /// The minimum length of the key with which requests to an admission webhook are signed, in bytes.
 const MIN_SECRET_BYTES: usize = 16;
 /// The maximum length of the key with which requests to an admission webhook are signed, in bytes.
-pub(crate) const MAX_SECRET_BYTES: usize = 1_024;
+pub const MAX_SECRET_BYTES: usize = 1_024;
 
 /// An HTTPS endpoint that reviews each new spec of a service.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]
@@ -112,7 +112,7 @@ impl Default for AdmissionWebhook {
 
 impl AdmissionWebhook {
     /// The timeout of a webhook for which the admin has set none.
-    pub(crate) const DEFAULT_TIMEOUT: Nanos = Nanos::from_secs(10);
+    pub const DEFAULT_TIMEOUT: Nanos = Nanos::from_secs(10);
 
     /// Validates the settings of the webhook.
     fn check(&self) -> Result<(), String> {
@@ -143,7 +143,7 @@ impl AdmissionWebhook {
     }
 
     /// Whether a spec belongs to the stack that admins may change without a review by this webhook.
-    pub(crate) fn exempts(&self, spec: &ServiceSpec) -> bool {
+    pub fn exempts(&self, spec: &ServiceSpec) -> bool {
         !self.exempt_stack.is_empty() && stack_of(&spec.labels) == self.exempt_stack
     }
 }
@@ -170,7 +170,7 @@ fn check_url(url: &str) -> Result<(), &'static str> {
 ///
 /// # Errors
 /// Names the first field that the webhook must not change.
-pub(crate) fn check_mutation(sent: &ServiceSpec, returned: &ServiceSpec) -> Result<(), String> {
+pub fn check_mutation(sent: &ServiceSpec, returned: &ServiceSpec) -> Result<(), String> {
     let fields = [
         ("the name", sent.name == returned.name),
         ("the stack", stack_of(&sent.labels) == stack_of(&returned.labels)),
@@ -191,10 +191,7 @@ impl ClusterSpec {
     ///
     /// # Errors
     /// Names the invalid setting, or the limit on the number of webhooks.
-    pub(crate) fn set_admission_webhook(
-        &mut self,
-        webhook: AdmissionWebhook,
-    ) -> Result<(), String> {
+    pub fn set_admission_webhook(&mut self, webhook: AdmissionWebhook) -> Result<(), String> {
         webhook.check()?;
         let all = &mut self.admission_webhooks;
         all.retain(|it| it.name != webhook.name);
@@ -212,9 +209,9 @@ impl ClusterSpec {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::access::STACK;
-    use crate::domain::service::Mode;
-    use crate::domain::stack::labels::LABEL_LAST_DEPLOY;
+    use crate::access::STACK;
+    use crate::service::Mode;
+    use crate::stack::labels::LABEL_LAST_DEPLOY;
 
     fn webhook(name: &str) -> AdmissionWebhook {
         let (name, url) = (name.to_owned(), "https://policy.example.com/review".to_owned());

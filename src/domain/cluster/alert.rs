@@ -4,8 +4,8 @@
 use serde::{Deserialize, Serialize};
 
 use super::ClusterSpec;
-use crate::domain::service::ServiceSpec;
-use crate::domain::{Extra, Nanos, Timestamp};
+use crate::service::ServiceSpec;
+use crate::{Extra, Nanos, Timestamp};
 
 /// Highest number of alerts in a cluster.
 const MAX_ALERTS: usize = 100;
@@ -187,8 +187,7 @@ impl Alert {
     /// # Errors
     /// Returns the problem and how to correct it.
     pub fn check_service(&self, spec: &ServiceSpec) -> Result<(), String> {
-        if self.memory.is_some() && crate::domain::service::autoscale::memory_basis(spec).is_none()
-        {
+        if self.memory.is_some() && crate::service::autoscale::memory_basis(spec).is_none() {
             return Err(format!(
                 "{}: the memory threshold is a percentage of the limit or reservation, but \
                  service {} has neither",

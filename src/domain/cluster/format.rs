@@ -2,7 +2,7 @@
 //!
 //! While a cluster is upgraded, managers of two releases take part at once. Protobuf drops unknown fields, so the older
 //! manager would store less than the newer one, and their states would differ. Therefore the state has one data format
-//! version, [`Cluster::format`](crate::domain::Cluster). The leader increases it when every manager supports the next
+//! version, [`Cluster::format`](crate::Cluster). The leader increases it when every manager supports the next
 //! version (`planner/format`), and a field or object is written only from the version that introduced it.
 
 use std::fmt;

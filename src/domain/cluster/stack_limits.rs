@@ -6,10 +6,10 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::ClusterSpec;
-use crate::domain::ServiceSpec;
-use crate::domain::access::stack_of;
-use crate::domain::container::device_request::DeviceKind;
-use crate::domain::git_source::GitUrl;
+use crate::ServiceSpec;
+use crate::access::stack_of;
+use crate::container::device_request::DeviceKind;
+use crate::git_source::GitUrl;
 
 /// The limits of one stack. An absent quota or an empty list of domains means no limit.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -108,7 +108,7 @@ impl ClusterSpec {
     }
 
     /// Validates the limits of all stacks.
-    pub(crate) fn check_stack_limits(&self) -> Result<(), String> {
+    pub fn check_stack_limits(&self) -> Result<(), String> {
         let mut names = std::collections::BTreeSet::new();
         for limits in self.stacks.iter().flatten() {
             limits.check()?;

@@ -5,7 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::EncryptionSpec;
-use crate::domain::text::base64;
+use crate::text::base64;
 
 const PREFIX: &str = "SWMKEY-1-";
 

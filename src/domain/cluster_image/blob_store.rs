@@ -6,7 +6,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::{BlobDescriptor, ContentDigest};
-use crate::domain::NodeId;
+use crate::NodeId;
 
 /// How long a node keeps a blob that it has fetched for its own tasks, and serves it to other nodes.
 pub const BLOB_CACHE_LIFETIME: Duration = Duration::from_secs(10 * 60);
@@ -132,6 +132,15 @@ pub enum BlobStoreError {
     /// The node is unreachable, or the connection was lost. A retry continues where the transfer stopped.
     #[error("{0}")]
     Interrupted(String),
+}
+
+impl From<std::io::Error> for BlobStoreError {
+    fn from(error: std::io::Error) -> Self {
+        if error.kind() == std::io::ErrorKind::StorageFull {
+            return Self::DiskFull("the disk of the blob store is full: free up space".to_owned());
+        }
+        Self::Failed(format!("cannot read or write the blob store: {error}"))
+    }
 }
 
 impl BlobStoreError {

@@ -9,8 +9,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::ContentDigest;
-use crate::domain::node::{Node, Platform};
-use crate::domain::service::placement::{normal_arch, platform_matches};
+use crate::node::{Node, Platform};
+use crate::service::placement::{normal_arch, platform_matches};
 
 /// The media type of an OCI image index.
 pub const INDEX_MEDIA_TYPE: &str = "application/vnd.oci.image.index.v1+json";

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::text::hex;
+use crate::text::hex;
 
 const PREFIX: &str = "sha256:";
 

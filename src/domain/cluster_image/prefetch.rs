@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::ClusterImageReference;
-use crate::domain::service::VersionNumber;
-use crate::domain::{Node, ServiceId, ServiceSpec};
+use crate::service::VersionNumber;
+use crate::{Node, ServiceId, ServiceSpec};
 
 /// A node's finished prefetches, by service.
 pub type ImagePrefetches = BTreeMap<ServiceId, ImagePrefetch>;

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 
 use super::AttachmentGeneration;
 use super::spec::{CapacityRange, Topology, TopologyRequirement, VolumeAccessMode};
-use crate::domain::{ClusterVolumeId, Labels, Node};
+use crate::{ClusterVolumeId, Labels, Node};
 
 /// The time within which a node answers a request. A plugin that needs longer is asked again.
 pub const CSI_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);

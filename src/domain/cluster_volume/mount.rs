@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 
 use super::AttachmentGeneration;
 use super::spec::{ClusterVolumeSpec, VolumeUsage};
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::service::TaskTemplate;
-use crate::domain::task::Slot;
-use crate::domain::volume::{is_valid_name, volume_name};
-use crate::domain::{ClusterVolumeId, ServiceSpec, Task};
+use crate::container::{Mount, MountKind};
+use crate::service::TaskTemplate;
+use crate::task::Slot;
+use crate::volume::{is_valid_name, volume_name};
+use crate::{ClusterVolumeId, ServiceSpec, Task};
 
 /// The prefix of a mount source that means any volume of a group.
 pub const GROUP_PREFIX: &str = "group:";

@@ -5,9 +5,9 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::SnapshotReference;
-use crate::domain::Labels;
-use crate::domain::container::null_default;
-use crate::domain::volume::is_valid_name;
+use crate::Labels;
+use crate::container::null_default;
+use crate::volume::is_valid_name;
 
 /// The maximum length of the name of a volume, a group or a snapshot.
 const MAX_NAME_BYTES: usize = 128;

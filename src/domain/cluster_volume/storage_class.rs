@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::spec::{ClusterVolumeSpec, FileSystemOptions, VolumeSecret, check_name};
-use crate::domain::Labels;
+use crate::Labels;
 
 /// The plugin and the plugin settings for new cluster volumes. A volume copies them when it is created.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]

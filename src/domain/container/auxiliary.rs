@@ -8,11 +8,11 @@ use serde::{Deserialize, Serialize};
 
 use super::ContainerSpec;
 use super::resources::ResourceRequirements;
-use crate::domain::service::{ServiceSpec, TaskTemplate};
+use crate::service::{ServiceSpec, TaskTemplate};
 
 /// The container label that holds the name of an init container or sidecar. The task's main container does not have this
 /// label.
-pub const LABEL_CONTAINER: &str = crate::domain::labels::CONTAINER;
+pub const LABEL_CONTAINER: &str = crate::labels::CONTAINER;
 
 /// An init container or sidecar of a task.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]

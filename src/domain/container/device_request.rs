@@ -6,7 +6,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Serialize};
 
 use super::resources::ResourceRequirements;
-use crate::domain::service::TaskTemplate;
+use crate::service::TaskTemplate;
 
 /// The CDI device name that stands for every device of its kind on a node.
 pub const ALL_DEVICES: &str = "all";

@@ -10,10 +10,10 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::probe::{Probe, ProbeHandler};
-use crate::domain::{Labels, ServiceSpec};
+use crate::{Labels, ServiceSpec};
 
 /// The prefix of all hook labels.
-pub const PREFIX: &str = crate::domain::labels::HOOK_PREFIX;
+pub const PREFIX: &str = crate::labels::HOOK_PREFIX;
 /// The maximum duration of a sleep action, in seconds.
 const MAX_SLEEP_SECONDS: u64 = 3600;
 
@@ -46,7 +46,7 @@ impl HookKind {
     }
 
     /// Sets the service label that lists the actions of this kind of lifecycle hook.
-    pub(crate) fn write(self, labels: &mut Labels, actions: &[HookActionSpec]) {
+    pub fn write(self, labels: &mut Labels, actions: &[HookActionSpec]) {
         labels.insert(self.label(), to_label_value(actions));
     }
 }

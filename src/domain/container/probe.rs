@@ -4,17 +4,20 @@
 //! (`swarm.probe.readiness.interval=5s`). The three kinds and their settings follow Kubernetes. The node's agent runs the
 //! probes; this module only parses and writes the labels.
 
+mod writer;
+
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
-use crate::domain::text::duration::DurationSyntax;
-use crate::domain::text::spelling::is_misspelling;
-use crate::domain::validate::ENGINE_NETWORKS;
-use crate::domain::{Labels, ServiceSpec};
+pub use self::writer::{ProbeHandlerSpec, ProbeLabelSetting};
+use crate::text::duration::DurationSyntax;
+use crate::text::spelling::is_misspelling;
+use crate::validate::ENGINE_NETWORKS;
+use crate::{Labels, ServiceSpec};
 
 /// The prefix of all probe labels.
-pub const PREFIX: &str = crate::domain::labels::PROBE_PREFIX;
+pub const PREFIX: &str = crate::labels::PROBE_PREFIX;
 /// The names of the timing and threshold settings that a probe's labels can have, in addition to the probe's handler and
 /// HTTP headers.
 pub const SETTINGS: [&str; 6] =
@@ -22,7 +25,7 @@ pub const SETTINGS: [&str; 6] =
 /// The prefix of the setting for an HTTP header; the header's name follows it.
 pub const HEADER: &str = "header.";
 /// The maximum value of a duration setting.
-pub(crate) const MAX_SETTING_DURATION: Duration = Duration::from_secs(3600);
+pub const MAX_SETTING_DURATION: Duration = Duration::from_secs(3600);
 /// The default time for which a task may be unready before an update counts it as failed.
 const DEFAULT_READINESS_DEADLINE: Duration = Duration::from_secs(600);
 const COUNT_MAX: u32 = 10_000;
@@ -370,86 +373,6 @@ impl fmt::Display for ProbeHandler {
     }
 }
 
-/// A probe's handler in the form in which it is written to the label.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeHandlerSpec {
-    /// An HTTP request. The path's leading slash is optional.
-    Http { tls: bool, port: u16, path: String },
-    /// A TCP connection to a port.
-    Tcp(u16),
-    /// A gRPC health check. An absent gRPC service name and an empty one both check the whole server, but each is written
-    /// differently in the probe's label.
-    Grpc { port: u16, service: Option<String> },
-    /// A program with its arguments.
-    Command(Vec<String>),
-    /// A probe handler exactly as the user wrote it.
-    Verbatim(String),
-}
-
-impl fmt::Display for ProbeHandlerSpec {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::Http { tls, port, path } => {
-                let path = format!("/{}", path.trim_start_matches('/'));
-                ProbeHandler::Http { tls: *tls, port: *port, path }.fmt(f)
-            }
-            Self::Tcp(port) => ProbeHandler::Tcp(*port).fmt(f),
-            Self::Grpc { port, service: None } => write!(f, "grpc://:{port}"),
-            Self::Grpc { port, service: Some(service) } => write!(f, "grpc://:{port}/{service}"),
-            Self::Command(words) => write!(f, "{}", serde_json::json!(words)),
-            Self::Verbatim(text) => f.write_str(text),
-        }
-    }
-}
-
-/// A setting of a probe that is written to a label. [`Probe`] describes their meaning.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum ProbeLabelSetting {
-    DelaySeconds(u64),
-    IntervalSeconds(u64),
-    TimeoutSeconds(u64),
-    DeadlineSeconds(u64),
-    Failures(u32),
-    Successes(u32),
-    Header {
-        name: String,
-        value: String,
-    },
-    /// A probe setting whose name and value are exactly as the user wrote them.
-    Verbatim {
-        name: String,
-        value: String,
-    },
-}
-
-impl ProbeKind {
-    /// Writes the label with the probe's handler.
-    pub(crate) fn write_handler(self, labels: &mut Labels, handler: &ProbeHandlerSpec) {
-        labels.insert(self.label(), handler.to_string());
-    }
-
-    /// Writes the label of one setting of the probe.
-    pub(crate) fn write_setting(self, labels: &mut Labels, setting: ProbeLabelSetting) {
-        let (name, value) = match setting {
-            ProbeLabelSetting::DelaySeconds(time) => ("delay".to_owned(), format!("{time}s")),
-            ProbeLabelSetting::IntervalSeconds(time) => ("interval".to_owned(), format!("{time}s")),
-            ProbeLabelSetting::TimeoutSeconds(time) => ("timeout".to_owned(), format!("{time}s")),
-            ProbeLabelSetting::DeadlineSeconds(time) => ("deadline".to_owned(), format!("{time}s")),
-            ProbeLabelSetting::Failures(count) => ("failures".to_owned(), count.to_string()),
-            ProbeLabelSetting::Successes(count) => ("successes".to_owned(), count.to_string()),
-            ProbeLabelSetting::Header { name, value } => (format!("{HEADER}{name}"), value),
-            ProbeLabelSetting::Verbatim { name, value } => (name, value),
-        };
-        labels.insert(format!("{}.{name}", self.label()), value);
-    }
-
-    /// Removes the labels of the probe's handler and of all its settings.
-    pub(crate) fn remove_labels(self, labels: &mut Labels) {
-        let (label, below) = (self.label(), format!("{}.", self.label()));
-        labels.retain(|name, _| *name != label && !name.starts_with(&below));
-    }
-}
-
 /// Formats the probe as `http://:8080/healthz every 10s, timeout 1s, failure threshold 3`.
 impl fmt::Display for Probe {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -493,7 +416,7 @@ impl ConsecutiveProbeResults {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::network::NetworkAttachmentSpec;
+    use crate::network::NetworkAttachmentSpec;
 
     fn of(labels: &[(&str, &str)]) -> Result<Probes, String> {
         let labels =

@@ -6,7 +6,7 @@
 use serde_json::{Value, json};
 
 use super::RegistryAuth;
-use crate::domain::text::base64;
+use crate::text::base64;
 
 /// Docker Hub's key in Docker's `config.json`. Docker Hub is the registry of images whose names have no registry part.
 pub const HUB: &str = "https://index.docker.io/v1/";

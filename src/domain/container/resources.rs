@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::device_request::DeviceRequest;
-use crate::domain::Extra;
+use crate::Extra;
 
 /// Billionths of one CPU (Docker: `NanoCPUs`).
 pub type NanoCpus = i64;

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::{GitBranch, GitTransport, GitUrl};
-use crate::domain::Nanos;
+use crate::Nanos;
 
 /// The interval between two polls of a git repository, unless the user chooses another.
 pub const DEFAULT_POLL_INTERVAL: Nanos = Nanos::from_secs(60);

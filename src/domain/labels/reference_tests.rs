@@ -5,7 +5,7 @@ use super::{LabelFamily, LabelPermission, LabelTarget, TaskReplacementOnLabelCha
 const INTRODUCTION: &str = "\
 # Labels and stack file extensions
 
-<!-- Generated from src/domain/labels. To update: UPDATE_EXPECT=1 cargo test --lib reference_page -->
+<!-- Generated from src/domain/labels. To update: UPDATE_EXPECT=1 cargo test -p swarm-domain reference_page -->
 
 Labels that begin with `swarm.` configure features that Docker's API has no field for, so every Docker client can set them.
 Set a service's labels with `--label`, or below `deploy.labels` in a stack file. An unknown `swarm.*` label on a service, its
@@ -82,6 +82,6 @@ fn the_reference_page_is_current() {
     for label in LabelFamily::all().flat_map(LabelFamily::labels) {
         assert!(page.contains(&format!("| `{}` |", label.key)), "{} is in no section", label.key);
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/labels.md");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/labels.md");
     expect_test::expect_file![path].assert_eq(&page);
 }

@@ -9,29 +9,29 @@ use proptest::prelude::*;
 use proptest::sample::select;
 use proptest::test_runner::RngSeed;
 
-use crate::domain::cluster::ClusterSpec;
-use crate::domain::container::hook::{HookAction, HookActionSpec, HookCommand, HookKind, Hooks};
-use crate::domain::container::probe::{
+use crate::cluster::ClusterSpec;
+use crate::container::hook::{HookAction, HookActionSpec, HookCommand, HookKind, Hooks};
+use crate::container::probe::{
     Probe, ProbeHandler, ProbeHandlerSpec, ProbeKind, ProbeLabelSetting, Probes,
 };
-use crate::domain::network::endpoint::{
+use crate::network::endpoint::{
     BalanceAlgorithm, VipPortMapping, add_vip_port_mappings, vip_port_mappings,
 };
-use crate::domain::network::rule::{
+use crate::network::rule::{
     NetworkRule, RulePeer, RuleVerdict, add_rules_to_labels, rules_from_labels,
 };
-use crate::domain::node::NodeSpec;
-use crate::domain::route::canary::Canary;
-use crate::domain::route::writer::{
+use crate::node::NodeSpec;
+use crate::route::canary::Canary;
+use crate::route::writer::{
     RouteSettingValue, RouteSettings, append_route, edit_routes, has_route, write_route_port,
 };
-use crate::domain::route::{BackendScheme, Middleware, RouteAddress, RouteTable};
-use crate::domain::service::Protocol;
-use crate::domain::service::job::{JobLabelSetting, JobSchedule, OverlapPolicy, remove_schedule};
-use crate::domain::service::mode::Mode;
-use crate::domain::task::{format_secret_variables, parse_secret_variables};
-use crate::domain::volume::mount::VolumeAffinity;
-use crate::domain::{Labels, Nanos, ServiceSpec};
+use crate::route::{BackendScheme, Middleware, RouteAddress, RouteTable};
+use crate::service::Protocol;
+use crate::service::job::{JobLabelSetting, JobSchedule, OverlapPolicy, remove_schedule};
+use crate::service::mode::Mode;
+use crate::task::{format_secret_variables, parse_secret_variables};
+use crate::volume::mount::VolumeAffinity;
+use crate::{Labels, Nanos, ServiceSpec};
 
 /// The pattern of names of services, volumes and hosts. It matches no keyword of a network rule.
 const NAME: &str = "s[a-z0-9]{1,8}";

@@ -4,22 +4,22 @@ use super::{
     FAILOVER_EVERY, FAILOVER_MAX_AGE, LabelFamily, LabelTarget, SCHEDULE_DEADLINE, TIMEOUT,
     TRAFFIC_EJECTION_TIME, TRAFFIC_TIMEOUT,
 };
-use crate::domain::access::swarm_api;
-use crate::domain::backup::plan::BackupPlan;
-use crate::domain::cluster::ClusterSpec;
-use crate::domain::container::hook::Hooks;
-use crate::domain::container::probe::Probes;
-use crate::domain::network::endpoint::{BalanceAlgorithm, vip_port_mappings};
-use crate::domain::network::not_ready_names;
-use crate::domain::network::rule::rules_from_labels;
-use crate::domain::network::traffic::TrafficSettings;
-use crate::domain::service::disruption::DisruptionBudget;
-use crate::domain::service::job::JobSchedule;
-use crate::domain::service::placement::labels::{PlacementLabels, PlacementStrategy};
-use crate::domain::service::placement::spread::SpreadConstraint;
-use crate::domain::service::stateful::ReplicaOrderingPolicy;
-use crate::domain::volume::failover::FailoverPolicy;
-use crate::domain::{Format, ServiceSpec};
+use crate::access::swarm_api;
+use crate::backup::plan::BackupPlan;
+use crate::cluster::ClusterSpec;
+use crate::container::hook::Hooks;
+use crate::container::probe::Probes;
+use crate::network::endpoint::{BalanceAlgorithm, vip_port_mappings};
+use crate::network::not_ready_names;
+use crate::network::rule::rules_from_labels;
+use crate::network::traffic::TrafficSettings;
+use crate::service::disruption::DisruptionBudget;
+use crate::service::job::JobSchedule;
+use crate::service::placement::labels::{PlacementLabels, PlacementStrategy};
+use crate::service::placement::spread::SpreadConstraint;
+use crate::service::stateful::ReplicaOrderingPolicy;
+use crate::volume::failover::FailoverPolicy;
+use crate::{Format, ServiceSpec};
 
 /// The role that is required to set a label.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

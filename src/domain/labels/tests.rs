@@ -3,9 +3,9 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::domain::service::mode::Mode;
-use crate::domain::service::versions::TaskSpecDifference;
-use crate::domain::{Service, ServiceId, Timestamp};
+use crate::service::mode::Mode;
+use crate::service::versions::TaskSpecDifference;
+use crate::{Service, ServiceId, Timestamp};
 
 fn service(labels: &Value) -> ServiceSpec {
     serde_json::from_value(json!({"Name": "web", "Labels": labels})).unwrap()

@@ -4,9 +4,9 @@
 use std::collections::BTreeSet;
 
 use super::{LabelFamily, LabelTarget, NAMESPACE_PREFIX, reserved_keys};
-use crate::domain::ServiceSpec;
-use crate::domain::container::probe::ProbeKind;
-use crate::domain::text::spelling::nearest;
+use crate::ServiceSpec;
+use crate::container::probe::ProbeKind;
+use crate::text::spelling::nearest;
 
 /// The placeholder for a kind of probe in a key of the table.
 const KIND_PLACEHOLDER: &str = "KIND";

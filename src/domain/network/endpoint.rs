@@ -6,9 +6,9 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use super::rule::NetworkRule;
 use super::traffic::ServiceTraffic;
-use crate::domain::service::{EndpointMode, PortConfig, Protocol};
-use crate::domain::task::Slot;
-use crate::domain::{Labels, NetworkId, NodeId, ServiceId, TaskId};
+use crate::service::{EndpointMode, PortConfig, Protocol};
+use crate::task::Slot;
+use crate::{Labels, NetworkId, NodeId, ServiceId, TaskId};
 
 /// The endpoints (tasks) of a service on one network. Sets are shared and compared by pointer.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,7 +50,7 @@ pub struct EndpointSet {
 pub type VipPortMappings = BTreeMap<(Protocol, u16), u16>;
 
 /// The label with the virtual IP's port mappings: `80:8080 53:5353/udp`.
-pub const LABEL_PORTS: &str = crate::domain::labels::PORTS;
+pub const LABEL_PORTS: &str = crate::labels::PORTS;
 
 /// Parses the virtual IP's port mappings from a service's labels.
 ///
@@ -84,10 +84,13 @@ pub fn vip_port_mappings(labels: &Labels) -> Result<VipPortMappings, String> {
 
 /// One entry of [`LABEL_PORTS`]: a port of the virtual IP and the container port that it maps to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct VipPortMapping {
-    pub(crate) protocol: Protocol,
-    pub(crate) port: u16,
-    pub(crate) target_port: u16,
+pub struct VipPortMapping {
+    /// The transport protocol of both ports.
+    pub protocol: Protocol,
+    /// The port of the virtual IP.
+    pub port: u16,
+    /// The container's port.
+    pub target_port: u16,
 }
 
 impl fmt::Display for VipPortMapping {
@@ -102,7 +105,7 @@ impl fmt::Display for VipPortMapping {
 
 /// Appends virtual IP port mappings to a service's `swarm.ports` label. A mapping is skipped if the label already maps
 /// its port differently. Returns the skipped mappings, each with the text of the existing entry.
-pub(crate) fn add_vip_port_mappings(
+pub fn add_vip_port_mappings(
     labels: &mut Labels,
     mappings: &[VipPortMapping],
 ) -> Vec<(VipPortMapping, String)> {
@@ -142,7 +145,7 @@ pub enum BalanceAlgorithm {
 
 impl BalanceAlgorithm {
     /// The label that selects a service's load-balancing algorithm.
-    pub const LABEL: &str = crate::domain::labels::BALANCE;
+    pub const LABEL: &str = crate::labels::BALANCE;
 
     /// Parses a value of the service label that selects the load-balancing algorithm.
     #[must_use]
@@ -156,7 +159,7 @@ impl BalanceAlgorithm {
     }
 
     /// The algorithm's value in the label.
-    pub(crate) const fn as_str(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::RoundRobin => "round-robin",
             Self::SourceAddress => "source",
@@ -165,7 +168,7 @@ impl BalanceAlgorithm {
     }
 
     /// The algorithm for the connections that nftables balances. Agents of all releases know it.
-    pub(crate) const fn in_kernel(self) -> Self {
+    pub const fn in_kernel(self) -> Self {
         match self {
             Self::RoundRobin | Self::LeastConnections => Self::RoundRobin,
             Self::SourceAddress => Self::SourceAddress,
@@ -173,7 +176,7 @@ impl BalanceAlgorithm {
     }
 
     /// Sets the service label that selects this load-balancing algorithm.
-    pub(crate) fn write(self, labels: &mut Labels) {
+    pub fn write(self, labels: &mut Labels) {
         labels.insert(Self::LABEL.to_owned(), self.as_str().to_owned());
     }
 
@@ -237,7 +240,7 @@ pub struct Endpoint {
 
 impl Endpoint {
     /// The key by which the endpoints of a set are ordered.
-    pub(crate) const fn sort_key(&self) -> (Slot, TaskId) {
+    pub const fn sort_key(&self) -> (Slot, TaskId) {
         (self.slot, self.task)
     }
 }

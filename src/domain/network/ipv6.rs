@@ -4,7 +4,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use super::Subnet;
-use crate::domain::ClusterId;
+use crate::ClusterId;
 
 /// The shortest prefix of a network's IPv6 subnet.
 const PREFIX_MIN: u8 = 16;

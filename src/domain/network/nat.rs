@@ -10,11 +10,11 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::node::{Description, Reachability};
-use crate::domain::{Node, NodeId};
+use crate::node::{Description, Reachability};
+use crate::{Node, NodeId};
 
 /// The node label that selects the nodes which relay traffic for nodes behind NAT, instead of the managers.
-pub const RELAY_LABEL: &str = crate::domain::labels::RELAY;
+pub const RELAY_LABEL: &str = crate::labels::RELAY;
 /// The keepalive interval of nodes behind NAT, in seconds. Routers may drop an idle mapping after 30.
 pub const KEEPALIVE_SECONDS: u16 = 10;
 /// How long a working endpoint of a peer may send nothing before the next candidate endpoint is tried.

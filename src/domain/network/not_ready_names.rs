@@ -1,17 +1,17 @@
 //! The DNS names of a service that also resolve to tasks that are not ready (Kubernetes: `publishNotReadyAddresses`).
 //! The members of a clustered database need them, because they must find each other in order to become ready.
 
-use crate::domain::labels::DNS_PUBLISH_NOT_READY;
-use crate::domain::{Labels, ServiceSpec};
+use crate::labels::DNS_PUBLISH_NOT_READY;
+use crate::{Labels, ServiceSpec};
 
 /// Returns the DNS names that a service's labels publish for tasks that are not ready, in lower case.
-pub(crate) fn read(labels: &Labels) -> Vec<String> {
+pub fn read(labels: &Labels) -> Vec<String> {
     let text = labels.get(DNS_PUBLISH_NOT_READY).map_or("", String::as_str);
     text.split([',', ' ']).filter(|name| !name.is_empty()).map(str::to_ascii_lowercase).collect()
 }
 
 /// Adds DNS names to those that a service's labels publish for tasks that are not ready.
-pub(crate) fn add(labels: &mut Labels, names: &[String]) {
+pub fn add(labels: &mut Labels, names: &[String]) {
     let all = [&read(labels), names].concat();
     labels.insert(DNS_PUBLISH_NOT_READY.to_owned(), all.join(","));
 }

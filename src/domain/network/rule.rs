@@ -11,11 +11,11 @@ use std::net::Ipv4Addr;
 use std::str::FromStr;
 
 use super::{Subnet, Subnet6};
-use crate::domain::Labels;
-use crate::domain::service::Protocol;
+use crate::Labels;
+use crate::service::Protocol;
 
 /// The label with the comma-separated rules that a stack file sets for a service.
-pub const LABEL_RULES: &str = crate::domain::labels::NETWORK_RULES;
+pub const LABEL_RULES: &str = crate::labels::NETWORK_RULES;
 
 /// The maximum number of rules per service.
 pub const RULES_MAX: usize = 1_000;
@@ -336,7 +336,7 @@ pub fn rules_from_labels(labels: &Labels) -> Result<Vec<NetworkRule>, String> {
 }
 
 /// Prepends network policy rules to a service's rules label, without duplicates.
-pub(crate) fn add_rules_to_labels(labels: &mut Labels, rules: &[NetworkRule]) {
+pub fn add_rules_to_labels(labels: &mut Labels, rules: &[NetworkRule]) {
     let mut texts = Vec::new();
     for text in rules.iter().map(ToString::to_string) {
         if !texts.contains(&text) {

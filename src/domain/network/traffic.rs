@@ -10,17 +10,17 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-pub(crate) use split::TrafficSplit;
+pub use split::TrafficSplit;
 
 use super::endpoint::BalanceAlgorithm;
-use crate::domain::labels::{
+use crate::labels::{
     BALANCE, LabelFamily, TRAFFIC_EJECTION_TIME, TRAFFIC_HTTP, TRAFFIC_MAX_FAILURES,
     TRAFFIC_MAX_REQUESTS, TRAFFIC_RETRIES, TRAFFIC_TIMEOUT,
 };
-use crate::domain::route::DEFAULT_RESPONSE_TIMEOUT;
-use crate::domain::service::EndpointMode;
-use crate::domain::text::duration::DurationSyntax;
-use crate::domain::{Labels, ServiceId, ServiceSpec};
+use crate::route::DEFAULT_RESPONSE_TIMEOUT;
+use crate::service::EndpointMode;
+use crate::text::duration::DurationSyntax;
+use crate::{Labels, ServiceId, ServiceSpec};
 
 const RETRIES_RANGE: RangeInclusive<u32> = 0..=RequestPolicy::MAX_RETRIES;
 const MAX_FAILURES_RANGE: RangeInclusive<u32> = 0..=1_000_000;
@@ -78,7 +78,7 @@ impl TrafficSettings {
     ///
     /// # Errors
     /// Returns a message that names the invalid label and the expected value.
-    pub(crate) fn of(labels: &Labels) -> Result<Option<Self>, String> {
+    pub fn of(labels: &Labels) -> Result<Option<Self>, String> {
         let http_ports = read_http_ports(labels)?;
         let uses_least_connections =
             BalanceAlgorithm::of(labels) == BalanceAlgorithm::LeastConnections;
@@ -118,10 +118,10 @@ impl TrafficSettings {
 
 impl RequestPolicy {
     /// The valid values of the timeout and of the ejection time.
-    pub(crate) const DURATIONS: RangeInclusive<Duration> =
+    pub const DURATIONS: RangeInclusive<Duration> =
         Duration::from_millis(1)..=Duration::from_secs(24 * 3600);
     /// The highest valid number of retries.
-    pub(crate) const MAX_RETRIES: u32 = 10;
+    pub const MAX_RETRIES: u32 = 10;
 
     fn of(labels: &Labels) -> Result<Self, String> {
         let default = Self::default();
@@ -139,7 +139,7 @@ impl RequestPolicy {
     }
 
     /// Writes a label for each setting that differs from its default.
-    pub(crate) fn write(&self, labels: &mut Labels) {
+    pub fn write(&self, labels: &mut Labels) {
         let pairs = self.label_values().into_iter().zip(Self::default().label_values());
         let changed = pairs.filter(|(own, default)| own != default);
         labels.extend(changed.map(|((key, value), _)| (key.to_owned(), value)));
@@ -161,7 +161,7 @@ impl RequestPolicy {
 }
 
 /// Adds HTTP ports to a service's labels and removes others. The label is removed with its last port.
-pub(crate) fn edit_http_ports(labels: &mut Labels, add: &[u16], remove: &[u16]) {
+pub fn edit_http_ports(labels: &mut Labels, add: &[u16], remove: &[u16]) {
     if add.is_empty() && remove.is_empty() {
         return;
     }
@@ -177,7 +177,7 @@ pub(crate) fn edit_http_ports(labels: &mut Labels, add: &[u16], remove: &[u16]) 
 }
 
 /// Whether a service's labels name a port as an HTTP port.
-pub(crate) fn has_http_port(labels: &Labels, port: u16) -> bool {
+pub fn has_http_port(labels: &Labels, port: u16) -> bool {
     read_http_ports(labels).is_ok_and(|ports| ports.contains(&port))
 }
 
@@ -220,7 +220,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::domain::labels::TRAFFIC_SPLIT;
+    use crate::labels::TRAFFIC_SPLIT;
 
     fn service(labels: &Value) -> ServiceSpec {
         serde_json::from_value(json!({"Name": "api", "Labels": labels})).unwrap()

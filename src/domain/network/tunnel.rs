@@ -6,8 +6,8 @@ use std::net::SocketAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::NodeId;
-use crate::domain::text::base64;
+use crate::NodeId;
+use crate::text::base64;
 
 /// The public key of a node's tunnel.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

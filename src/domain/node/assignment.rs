@@ -7,11 +7,11 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::domain::network::endpoint::{EndpointSet, EndpointsChange};
-use crate::domain::network::nat::NatEndpoint;
-use crate::domain::network::tunnel::TunnelKey;
-use crate::domain::service::VersionNumber;
-use crate::domain::{
+use crate::network::endpoint::{EndpointSet, EndpointsChange};
+use crate::network::nat::NatEndpoint;
+use crate::network::tunnel::TunnelKey;
+use crate::service::VersionNumber;
+use crate::{
     Config, ConfigId, Network, NetworkId, NetworkNode, NodeId, Position, Secret, SecretId,
     ServiceId, SpecVersion, Table, Task, TaskId,
 };

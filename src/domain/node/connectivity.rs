@@ -7,8 +7,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::route::RouteTable;
-use crate::domain::{NodeId, TaskId};
+use crate::route::RouteTable;
+use crate::{NodeId, TaskId};
 
 /// The failures that a node's connectivity checks currently find. The node reports them in its description.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -5,8 +5,8 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::container::device_request::ALL_DEVICES;
-use crate::domain::container::resources::{GenericResource, Reservations, Resources};
+use crate::container::device_request::ALL_DEVICES;
+use crate::container::resources::{GenericResource, Reservations, Resources};
 
 /// The maximum number of device names that a node reports.
 pub const MAX_NODE_DEVICES: usize = 512;
@@ -127,27 +127,6 @@ pub fn granted_generic_resources<'a>(
         |it| matches!(it, GenericResource::Discrete { kind, value } if *value > 0 && is_counted(kind)),
     );
     named.chain(counted.cloned()).collect()
-}
-
-#[cfg(test)]
-impl Device {
-    /// Creates a CDI device from its qualified name and its device nodes.
-    pub(crate) fn cdi(qualified_name: &str, host_paths: &[&str]) -> Self {
-        let (kind, name) = qualified_name.split_once('=').unwrap();
-        let host_paths = host_paths.iter().map(|it| (*it).to_owned()).collect();
-        Self { source: DeviceSource::Cdi, kind: kind.to_owned(), name: name.to_owned(), host_paths }
-    }
-
-    /// Creates the names that NVIDIA's toolkit gives to a number of GPUs: an index and a UUID for each, and `all`.
-    pub(crate) fn nvidia_gpus(count: usize) -> Vec<Self> {
-        let paths: Vec<_> = (0..count).map(|index| format!("/dev/nvidia{index}")).collect();
-        let paths: Vec<_> = paths.iter().map(String::as_str).collect();
-        let names = paths.iter().enumerate().flat_map(|(index, path)| {
-            ["", "GPU-f"]
-                .map(|prefix| Self::cdi(&format!("nvidia.com/gpu={prefix}{index}"), &[*path]))
-        });
-        names.chain([Self::cdi("nvidia.com/gpu=all", &paths)]).collect()
-    }
 }
 
 #[cfg(test)]

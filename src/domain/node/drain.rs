@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::TaskState;
+use crate::TaskState;
 
 /// A replacement counts as failing after this many failed attempts, even while another attempt is running. Otherwise a
 /// drain would wait for a crash loop forever.

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use serde::Deserialize;
 
 use super::pulled_images::PulledImages;
-use crate::domain::cluster_image::reference::{digest_of_engine_name, engine_image_name};
+use crate::cluster_image::reference::{digest_of_engine_name, engine_image_name};
 
 /// The Docker Hub prefixes that engines omit from listed image names.
 const HUB: [&str; 3] = ["docker.io/library/", "index.docker.io/", "docker.io/"];
@@ -130,8 +130,8 @@ pub(super) fn familiar(image: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::cluster_image::ContentDigest;
-    use crate::domain::cluster_image::reference::CLUSTER_REGISTRY;
+    use crate::cluster_image::ContentDigest;
+    use crate::cluster_image::reference::CLUSTER_REGISTRY;
 
     #[test]
     fn an_image_is_pruned_only_if_unused_and_pullable() {

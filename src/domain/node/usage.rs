@@ -5,8 +5,8 @@ pub mod series;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::domain::service::VersionNumber;
-use crate::domain::{Labels, NodeId, ServiceId, TaskId, Timestamp};
+use crate::service::VersionNumber;
+use crate::{Labels, NodeId, ServiceId, TaskId, Timestamp};
 use series::{RequestCounts, UsagePoint};
 
 /// The resource usage of a machine or task. `memory` and `pids` are current values, `nano_cpus` is

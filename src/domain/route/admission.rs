@@ -10,7 +10,7 @@ use super::host_owners::{
 use super::services::{RoutedService, RoutedServices};
 use super::traefik::{TraefikNames, TraefikObjectKind};
 use super::{RouteConflictKind, RouteDiagnostic, RouteTable, TraefikLabelOwner};
-use crate::domain::Labels;
+use crate::Labels;
 
 /// A deployer's change to the routing labels of one service. Each label set includes the [`RouteOwnershipMetadata`] that
 /// managers add.

@@ -39,7 +39,7 @@ fn may_only_redirect(route: &Route) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::Labels;
+    use crate::Labels;
 
     #[test]
     fn placeholder_port_of_a_redirect_needs_no_listener() {

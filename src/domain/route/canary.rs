@@ -4,10 +4,10 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{PoolMember, RouteTable};
-use crate::domain::Labels;
+use crate::Labels;
 
 /// The label of a canary: the primary service and the percentage of its traffic (`api 10%`).
-pub const CANARY: &str = crate::domain::labels::ROUTE_CANARY;
+pub const CANARY: &str = crate::labels::ROUTE_CANARY;
 
 /// A parsed canary label: the primary service and the canary's share of its traffic.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -20,12 +20,12 @@ pub struct Canary {
 
 impl Canary {
     /// Reads the canary label of a service; `None` if it is absent or invalid.
-    pub(crate) fn from_labels(labels: &Labels) -> Option<Self> {
+    pub fn from_labels(labels: &Labels) -> Option<Self> {
         labels.get(CANARY)?.parse().ok()
     }
 
     /// Writes the canary label.
-    pub(crate) fn write(&self, labels: &mut Labels) {
+    pub fn write(&self, labels: &mut Labels) {
         labels.insert(CANARY.to_owned(), self.to_string());
     }
 }

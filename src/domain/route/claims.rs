@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::access::{Account, stack_of};
-use crate::domain::labels::FRONT_ORIGIN;
-use crate::domain::{Labels, ServiceSpec};
+use crate::access::{Account, stack_of};
+use crate::labels::FRONT_ORIGIN;
+use crate::{Labels, ServiceSpec};
 
 /// The role that last changed a service's routing labels. The variants are ordered from most to least trusted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -98,7 +98,7 @@ impl RouteOwnershipMetadata {
     }
 
     /// Adds the ownership metadata to a service's routing labels.
-    pub(crate) fn write(&self, labels: &mut Labels) {
+    pub fn write(&self, labels: &mut Labels) {
         if *self != Self::default()
             && let Ok(text) = serde_json::to_string(self)
         {

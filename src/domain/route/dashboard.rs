@@ -9,7 +9,7 @@ use super::{
     BackendScheme, Middleware, PoolMember, ProxyProtocolVersion, Route, RouteAddress,
     RouteBackendPool, RouteRule, RouteTable, host_owners,
 };
-use crate::domain::Labels;
+use crate::Labels;
 
 /// The name that stands for the dashboard wherever a route names a service. No real service can have this name.
 pub const DASHBOARD_SERVICE: &str = "(dashboard)";

@@ -12,8 +12,8 @@ use super::{
     BackendScheme, ForwardAuth, Middleware, PoolMember, ROUTE, ROUTE_PORT, RouteBackendPool,
     RouteDiagnostic, RouteTable, has_routing_labels,
 };
-use crate::domain::Labels;
-use crate::domain::labels::SHARED;
+use crate::Labels;
+use crate::labels::SHARED;
 
 /// Parses the settings of Traefik's `forwardauth` middleware and removes them from the unparsed label settings.
 ///

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::rule::is_range;
-use crate::domain::Extra;
+use crate::Extra;
 
 /// The cluster-wide settings of the reverse proxy.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]
@@ -29,10 +29,10 @@ pub struct ProxySpec {
 impl ProxySpec {
     /// The internal label in which managers send the cluster-wide reverse proxy settings to nodes, together with the
     /// services' routing labels.
-    pub const LABEL: &str = crate::domain::labels::FRONT;
+    pub const LABEL: &str = crate::labels::FRONT;
 
     /// The label that marks a service as scaled to zero, so that the reverse proxy does not wait for a task.
-    pub const OFF: &str = crate::domain::labels::FRONT_OFF;
+    pub const OFF: &str = crate::labels::FRONT_OFF;
 
     /// Validates the settings.
     ///

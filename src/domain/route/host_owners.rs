@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::native::{self, ROUTE};
 use super::services::{RoutedService, RoutedServices};
 use super::{Route, RouteConflict, RouteConflictKind, RouteRule, RouteTable, rule, traefik};
-use crate::domain::Labels;
-use crate::domain::labels::ROUTE_SHARE;
+use crate::Labels;
+use crate::labels::ROUTE_SHARE;
 
 /// The name that stands for all hosts that a rule can match without naming them, such as by a regular expression.
 pub(super) const ANY_HOST: &str = "*";

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::RouteDiagnostic;
-use crate::domain::text::duration::DurationSyntax;
+use crate::text::duration::DurationSyntax;
 
 /// The settings of one router, pool or middleware, keyed by lowercase name: `tls.certresolver` for
 /// `traefik.http.routers.web.tls.certresolver`. Parsers remove the settings that they handle; the rest is reported to the

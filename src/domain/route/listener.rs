@@ -6,7 +6,7 @@
 
 /// A listening socket of the reverse proxy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ProxyListener {
+pub enum ProxyListener {
     /// The listener to which port 80 of the node is redirected.
     Http,
     /// The listener to which port 443 of the node is redirected.
@@ -15,7 +15,7 @@ pub(crate) enum ProxyListener {
 
 impl ProxyListener {
     /// The port of the node at which clients of routes reach the listener.
-    pub(crate) const fn public_port(self) -> u16 {
+    pub const fn public_port(self) -> u16 {
         match self {
             Self::Http => 80,
             Self::Https => 443,
@@ -23,7 +23,7 @@ impl ProxyListener {
     }
 
     /// Returns the listener that receives the calls to this port of a virtual IP.
-    pub(crate) const fn for_service_port(port: u16) -> Self {
+    pub const fn for_service_port(port: u16) -> Self {
         if port == Self::Http.public_port() { Self::Https } else { Self::Http }
     }
 }

@@ -9,16 +9,16 @@ use super::{
     BackendScheme, Middleware, PoolMember, Route, RouteBackendPool, RouteRule, RouteTable,
     StickyCookie, extras, response_timeout,
 };
-use crate::domain::Labels;
+use crate::Labels;
 
 /// The label with a service's routes.
-pub const ROUTE: &str = crate::domain::labels::ROUTE;
+pub const ROUTE: &str = crate::labels::ROUTE;
 /// The label with the container port that receives the requests.
-pub const ROUTE_PORT: &str = crate::domain::labels::ROUTE_PORT;
+pub const ROUTE_PORT: &str = crate::labels::ROUTE_PORT;
 /// The label with the URL of the forward auth service.
-pub(super) const ROUTE_AUTH: &str = crate::domain::labels::ROUTE_AUTH;
+pub(super) const ROUTE_AUTH: &str = crate::labels::ROUTE_AUTH;
 /// The label that names the config with the error page shown while no task is serving.
-pub const ROUTE_PAGE: &str = crate::domain::labels::ROUTE_PAGE;
+pub const ROUTE_PAGE: &str = crate::labels::ROUTE_PAGE;
 
 const KNOWN_SETTINGS: &str = "use port, strip, redirect, password, auth, auth.headers, allow, limit, header.NAME, \
      request-header.NAME, page, share, sticky, scheme, timeout or proxy-protocol";
@@ -73,7 +73,7 @@ pub(super) fn addresses(text: &str) -> impl Iterator<Item = &str> {
 /// The rules of the valid addresses in a service's labels, including those that are redirected.
 pub(super) fn rules(labels: &Labels) -> Vec<RouteRule> {
     let Some(own) = labels.get(ROUTE) else { return Vec::new() };
-    let redirected = labels.get(crate::domain::labels::ROUTE_REDIRECT);
+    let redirected = labels.get(crate::labels::ROUTE_REDIRECT);
     let texts = std::iter::once(own).chain(redirected).flat_map(|text| addresses(text));
     texts.filter_map(|text| RouteAddress::parse(text).ok()).map(|it| it.rule()).collect()
 }
@@ -86,7 +86,7 @@ pub(super) fn add<'a>(
     labels: &Labels,
     port: Option<u16>,
 ) {
-    let below = crate::domain::labels::ROUTE_PREFIX;
+    let below = crate::labels::ROUTE_PREFIX;
     let settings = labels
         .iter()
         .filter_map(|(key, value)| Some((key.strip_prefix(below)?.to_owned(), value.clone())));

@@ -1,8 +1,8 @@
 //! Decides whether Traefik labels are served by the built-in reverse proxy or by a Traefik service in the cluster.
 
 use super::{ROUTE, has_routing_labels};
-use crate::domain::container::ContainerSpec;
-use crate::domain::{Labels, ServiceSpec};
+use crate::container::ContainerSpec;
+use crate::{Labels, ServiceSpec};
 
 /// The proxy that serves Traefik labels: the built-in one, or a Traefik service in the cluster.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

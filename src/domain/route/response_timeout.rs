@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::RouteTable;
-use crate::domain::Labels;
-use crate::domain::labels::ROUTE_TIMEOUT;
-use crate::domain::text::duration::DurationSyntax;
+use crate::Labels;
+use crate::labels::ROUTE_TIMEOUT;
+use crate::text::duration::DurationSyntax;
 
 /// How long a task may take to send the response head after it has received the request, unless its pool has a timeout.
-pub(crate) const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
+pub const DEFAULT_RESPONSE_TIMEOUT: Duration = Duration::from_secs(300);
 const MIN_TIMEOUT: Duration = Duration::from_secs(1);
 const MAX_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
@@ -27,7 +27,7 @@ pub(super) fn parse(text: &str) -> Result<Duration, String> {
 
 /// Writes the label with the valid timeout that is closest to `timeout`, and returns that timeout. The default needs no
 /// label.
-pub(crate) fn write_response_timeout(labels: &mut Labels, timeout: Duration) -> Duration {
+pub fn write_response_timeout(labels: &mut Labels, timeout: Duration) -> Duration {
     let timeout = timeout.clamp(MIN_TIMEOUT, MAX_TIMEOUT);
     if timeout != DEFAULT_RESPONSE_TIMEOUT {
         labels.insert(ROUTE_TIMEOUT.to_owned(), format!("{}s", timeout.as_secs()));
@@ -51,8 +51,8 @@ pub(super) fn add_to_pools(table: &mut RouteTable, timeouts: &BTreeMap<&str, Dur
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::labels::ROUTE;
-    use crate::domain::route::check_route_labels;
+    use crate::labels::ROUTE;
+    use crate::route::check_route_labels;
 
     #[test]
     fn the_timeout_applies_to_native_and_traefik_routes() {

@@ -46,7 +46,7 @@ pub(super) fn is_range(text: &str) -> bool {
 ///
 /// # Errors
 /// Fails if the syntax is invalid or uses features that Go lacks, such as `(?=…)`.
-pub(crate) fn pattern(text: String) -> Result<String, String> {
+pub fn pattern(text: String) -> Result<String, String> {
     match regex_automata::util::syntax::parse(&text) {
         Ok(_) => Ok(text),
         Err(_) => Err(format!(

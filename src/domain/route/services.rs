@@ -7,8 +7,8 @@ use super::claims::{RouteLabelAuthorRole, RouteOwnershipMetadata};
 use super::dashboard::DASHBOARD_SERVICE;
 use super::native::addresses;
 use super::short_names::resolve_service_name;
-use crate::domain::Labels;
-use crate::domain::labels::ROUTE_SHARE;
+use crate::Labels;
+use crate::labels::ROUTE_SHARE;
 
 /// The isolation scope of routing labels, usually a stack. It owns host names, and the names of routers, pools and
 /// middlewares resolve within it.

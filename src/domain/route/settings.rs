@@ -131,7 +131,7 @@ fn requires_no_client_certificate(options: &str, known: &BTreeMap<String, bool>)
 }
 
 /// Whether the name of a set of Traefik TLS options refers only to TLS versions and ciphers, such as `modern`.
-pub(crate) fn names_only_versions_and_ciphers(name: &str) -> bool {
+pub fn names_only_versions_and_ciphers(name: &str) -> bool {
     let words = [
         "default",
         "modern",
@@ -159,7 +159,7 @@ pub(crate) fn names_only_versions_and_ciphers(name: &str) -> bool {
 
 /// A Traefik entry point that the built-in reverse proxy supports: HTTP on port 80 or HTTPS on port 443.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum TraefikEntryPoint {
+pub enum TraefikEntryPoint {
     /// The Traefik entry point for HTTP, on port 80.
     Http,
     /// The Traefik entry point for HTTPS, on port 443.
@@ -169,7 +169,7 @@ pub(crate) enum TraefikEntryPoint {
 impl TraefikEntryPoint {
     /// Recognizes the conventional names of Traefik's HTTP and HTTPS entry points. Other names are not mapped to port 80
     /// or 443, because they may stand for ports that only a private network reaches.
-    pub(crate) fn named(name: &str) -> Option<Self> {
+    pub fn named(name: &str) -> Option<Self> {
         let plain: String = name.chars().filter(char::is_ascii_alphanumeric).collect();
         match plain.to_ascii_lowercase().as_str() {
             "web" | "http" | "insecure" | "80" | "web80" | "http80" => Some(Self::Http),

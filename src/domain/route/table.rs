@@ -10,7 +10,7 @@ use super::traefik::{self, TraefikDefinitions};
 use super::{
     RouteDiagnostic, RouteRule, RouteTable, dashboard, forward_auth, native, response_timeout,
 };
-use crate::domain::Labels;
+use crate::Labels;
 
 /// Whether a service has labels that configure the reverse proxy. This is fast, since it runs for every changed service.
 #[must_use]

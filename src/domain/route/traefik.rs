@@ -17,7 +17,7 @@ use super::settings::{RouterTls, entry_points, member, sticky};
 use super::{
     Middleware, Route, RouteBackendPool, RouteDiagnostic, RouteTable, middleware, rule, traefik_v1,
 };
-use crate::domain::Labels;
+use crate::Labels;
 
 /// The suffix of the names of Traefik routers and backend pools in the route table.
 const SUFFIX: &str = "@traefik";

@@ -6,8 +6,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::native::{self, ROUTE, ROUTE_AUTH, RouteAddressOwners};
 use super::services::RoutedServices;
 use super::{RouteDiagnostic, RouteTable, forward_auth};
-use crate::domain::Labels;
-use crate::domain::access::NO_LABELS;
+use crate::Labels;
+use crate::access::NO_LABELS;
 
 /// Validates the `swarm.route` labels that a service will have. Errors that the service already had are accepted, so that
 /// it can still be scaled and updated. References to other services are accepted too, because those may be created later.

@@ -4,19 +4,21 @@ use std::collections::BTreeMap;
 
 use super::native::{ROUTE, ROUTE_PORT, addresses};
 use super::{BackendScheme, RouteAddress};
-use crate::domain::Labels;
-use crate::domain::labels::ROUTE_PREFIX;
+use crate::Labels;
+use crate::labels::ROUTE_PREFIX;
 
 /// The value of a route setting: a typed value, or the user's own text.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum RouteSettingValue<T> {
+pub enum RouteSettingValue<T> {
+    /// A value that the writer formats.
     Typed(T),
+    /// Text that is written exactly as the user gave it.
     Verbatim(String),
 }
 
 impl RouteSettingValue<BackendScheme> {
     /// The scheme's text in a label.
-    pub(crate) fn text(&self) -> &str {
+    pub fn text(&self) -> &str {
         match self {
             Self::Typed(BackendScheme::Http | BackendScheme::ManagerApi) => "http",
             Self::Typed(BackendScheme::Https) => "https",
@@ -28,19 +30,19 @@ impl RouteSettingValue<BackendScheme> {
 
 /// The settings that apply to all routes of a service.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct RouteSettings {
+pub struct RouteSettings {
     /// The client addresses and subnets that have access.
-    pub(crate) allow: Option<Vec<String>>,
+    pub allow: Option<Vec<String>>,
     /// The `name:hash` entries for basic authentication, separated by commas.
-    pub(crate) password: Option<String>,
+    pub password: Option<String>,
     /// A host name whose requests are redirected to the service's first route address.
-    pub(crate) redirect: Option<String>,
+    pub redirect: Option<String>,
     /// The headers that are set in requests, by name.
-    pub(crate) request_headers: BTreeMap<String, String>,
+    pub request_headers: BTreeMap<String, String>,
     /// The protocol that the reverse proxy uses to connect to the service's tasks.
-    pub(crate) scheme: Option<RouteSettingValue<BackendScheme>>,
+    pub scheme: Option<RouteSettingValue<BackendScheme>>,
     /// Whether sessions are sticky.
-    pub(crate) sticky: Option<RouteSettingValue<bool>>,
+    pub sticky: Option<RouteSettingValue<bool>>,
 }
 
 impl RouteSettings {
@@ -67,7 +69,7 @@ impl RouteSettings {
     }
 
     /// Writes the labels of the settings. Labels that are already set keep their values.
-    pub(crate) fn write_missing(&self, labels: &mut Labels) {
+    pub fn write_missing(&self, labels: &mut Labels) {
         for (name, value) in self.to_labels() {
             labels.entry(name).or_insert(value);
         }
@@ -75,7 +77,7 @@ impl RouteSettings {
 
     /// Whether a route with these settings and this container port can be added to a service's labels. It can if the
     /// labels have no route port yet, or have the same port and the same settings.
-    pub(crate) fn fits(&self, labels: &Labels, port: u16) -> bool {
+    pub fn fits(&self, labels: &Labels, port: u16) -> bool {
         let Some(known_port) = labels.get(ROUTE_PORT) else { return true };
         let known = labels
             .iter()
@@ -85,13 +87,13 @@ impl RouteSettings {
 }
 
 /// Writes the label with the container port that receives the requests.
-pub(crate) fn write_route_port(labels: &mut Labels, port: u16) {
+pub fn write_route_port(labels: &mut Labels, port: u16) {
     labels.insert(ROUTE_PORT.to_owned(), port.to_string());
 }
 
 /// Appends a route address to a service's `swarm.route` label, unless the label already lists exactly this text. The
 /// other addresses in the label keep their spelling and their separators.
-pub(crate) fn append_route(labels: &mut Labels, route: &RouteAddress) {
+pub fn append_route(labels: &mut Labels, route: &RouteAddress) {
     let text = route.to_string();
     let routes = labels.entry(ROUTE.to_owned()).or_default();
     if !routes.split(' ').any(|known| known == text) {
@@ -100,13 +102,13 @@ pub(crate) fn append_route(labels: &mut Labels, route: &RouteAddress) {
 }
 
 /// Whether a service's labels contain the given route address, even if it is spelled differently.
-pub(crate) fn has_route(labels: &Labels, route: &RouteAddress) -> bool {
+pub fn has_route(labels: &Labels, route: &RouteAddress) -> bool {
     route_texts(labels).any(|text| is_same_route(text, route))
 }
 
 /// Removes and adds route addresses in a service's labels; equivalent spellings count as the same address. The port label
 /// is removed with the last route.
-pub(crate) fn edit_routes(labels: &mut Labels, add: &[RouteAddress], remove: &[RouteAddress]) {
+pub fn edit_routes(labels: &mut Labels, add: &[RouteAddress], remove: &[RouteAddress]) {
     if add.is_empty() && remove.is_empty() {
         return;
     }

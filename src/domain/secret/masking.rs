@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::domain::container::hook::{HookActionSpec, HookKind};
-use crate::domain::labels::{HOOK_PREFIX, PROBE_PREFIX, ROUTE_PASSWORD, ROUTE_PREFIX};
-use crate::domain::{ServiceSpec, TaskCondition, TaskStatus};
+use crate::container::hook::{HookActionSpec, HookKind};
+use crate::labels::{HOOK_PREFIX, PROBE_PREFIX, ROUTE_PASSWORD, ROUTE_PREFIX};
+use crate::{ServiceSpec, TaskCondition, TaskStatus};
 
 /// The placeholder for a masked value.
 pub const HIDDEN: &str = "(hidden)";
@@ -65,7 +65,7 @@ fn mask_mount_options(text: &str) -> String {
 }
 
 /// Masks the user and password of each URL in a text.
-pub(crate) fn mask_url_passwords(text: &str) -> String {
+pub fn mask_url_passwords(text: &str) -> String {
     let mut parts = text.split("://");
     let mut masked = parts.next().unwrap_or_default().to_owned();
     for part in parts {

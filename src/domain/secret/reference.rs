@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-use crate::domain::backup::plan::{BACKUP_CREDENTIALS, BackupPlan};
-use crate::domain::route::{ROUTE_PAGE, candidate_names};
-use crate::domain::{ConfigId, SecretId, ServiceSpec};
+use crate::backup::plan::{BACKUP_CREDENTIALS, BackupPlan};
+use crate::route::{ROUTE_PAGE, candidate_names};
+use crate::{ConfigId, SecretId, ServiceSpec};
 
 /// A reference from a service spec to a secret or config.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,9 +10,12 @@ use super::ServiceSpec;
 /// An action on a whole service.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(tag = "Kind", rename_all = "kebab-case", rename_all_fields = "PascalCase")]
-pub(crate) enum ServiceAction {
+pub enum ServiceAction {
     /// Sets the number of replicas, or the number of completions of a job.
-    Scale { replicas: u64 },
+    Scale {
+        /// The new number of replicas or completions.
+        replicas: u64,
+    },
     /// Replaces all tasks according to the update policy.
     Restart,
     /// Returns to the previous spec.
@@ -26,7 +29,10 @@ pub(crate) enum ServiceAction {
     /// Starts a run of a job.
     Run,
     /// Sets the percentage of clients that the service's canary gets.
-    SetCanaryShare { percent: u32 },
+    SetCanaryShare {
+        /// The canary's new share.
+        percent: u32,
+    },
     /// Updates the service to its canary's version, and removes the canary once the update has completed.
     PromoteCanary,
     /// Removes the service's canary.
@@ -38,13 +44,13 @@ pub(crate) enum ServiceAction {
 /// A change of the image or the environment variables of a service's main container.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
-pub(crate) struct ContainerEdit {
+pub struct ContainerEdit {
     /// The new image; the current one is kept if this is absent.
-    pub(crate) image: Option<String>,
+    pub image: Option<String>,
     /// The variables to add or replace, each as `NAME=value`.
-    pub(crate) set_env: Vec<String>,
+    pub set_env: Vec<String>,
     /// The names of the variables to remove.
-    pub(crate) remove_env: Vec<String>,
+    pub remove_env: Vec<String>,
 }
 
 impl ServiceSpec {
@@ -52,7 +58,7 @@ impl ServiceSpec {
     ///
     /// # Errors
     /// Fails for global services and global jobs.
-    pub(crate) fn set_replicas(&mut self, count: u64) -> Result<(), &'static str> {
+    pub fn set_replicas(&mut self, count: u64) -> Result<(), &'static str> {
         let scaled = self.mode.scaled(count);
         self.mode =
             scaled.ok_or("scale can only be used with replicated or replicated-job mode")?;
@@ -63,7 +69,7 @@ impl ServiceSpec {
     ///
     /// # Errors
     /// Fails if the service is not a job.
-    pub(crate) fn request_job_run(&mut self) -> Result<(), String> {
+    pub fn request_job_run(&mut self) -> Result<(), String> {
         if !self.mode.is_job() {
             let name = &self.name;
             return Err(format!(
@@ -76,7 +82,7 @@ impl ServiceSpec {
 
     /// Removes the environment variables with the names in `remove` from the main container, and then adds or replaces
     /// those in `set`, which are written as `NAME=value`. A replaced variable keeps its position.
-    pub(crate) fn edit_environment(&mut self, set: &[String], remove: &[String]) {
+    pub fn edit_environment(&mut self, set: &[String], remove: &[String]) {
         let variables = &mut self.task_template.container_spec.env;
         variables.retain(|known| !remove.iter().any(|name| name == variable_name(known)));
         for variable in set {
@@ -90,6 +96,6 @@ impl ServiceSpec {
 }
 
 /// Returns the name of an environment variable that is written as `NAME=value`.
-pub(crate) fn variable_name(variable: &str) -> &str {
+pub fn variable_name(variable: &str) -> &str {
     variable.split('=').next().unwrap_or_default()
 }

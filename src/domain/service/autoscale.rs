@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::scaling_schedule::ScalingSchedule;
 use super::time_zone::TimeZoneDatabase;
 use super::{EndpointMode, PortConfig, PublishMode};
-use crate::domain::container::Healthcheck;
-use crate::domain::{Nanos, ServiceSpec, Timestamp};
+use crate::container::Healthcheck;
+use crate::{Nanos, ServiceSpec, Timestamp};
 
 /// The upper limit for the replica counts and the targets of an autoscaling policy.
 pub const MAX: u64 = 10_000;
@@ -354,8 +354,8 @@ pub(crate) fn memory_basis(spec: &ServiceSpec) -> Option<(u64, UtilizationBasis)
 
 fn resource_basis(
     spec: &ServiceSpec,
-    limit: fn(&crate::domain::container::resources::Limits) -> i64,
-    reserved: fn(&crate::domain::container::resources::Reservations) -> i64,
+    limit: fn(&crate::container::resources::Limits) -> i64,
+    reserved: fn(&crate::container::resources::Reservations) -> i64,
 ) -> Option<(u64, UtilizationBasis)> {
     let template = &spec.task_template;
     let there = |value: i64| u64::try_from(value).ok().filter(|value| *value > 0);
@@ -369,8 +369,8 @@ fn resource_basis(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::container::resources::{Limits, Reservations};
-    use crate::domain::service::Mode;
+    use crate::container::resources::{Limits, Reservations};
+    use crate::service::Mode;
 
     fn policy() -> Autoscale {
         Autoscale { min: 2, cpu: Some(70), ..Autoscale::up_to(10) }

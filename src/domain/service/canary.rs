@@ -6,25 +6,25 @@
 
 use super::autoscale::Autoscale;
 use super::{Mode, ServiceSpec};
-use crate::domain::access::stack_of;
-use crate::domain::labels::TRAFFIC_SPLIT;
-use crate::domain::route::ROUTE;
-use crate::domain::route::canary::Canary;
+use crate::access::stack_of;
+use crate::labels::TRAFFIC_SPLIT;
+use crate::route::ROUTE;
+use crate::route::canary::Canary;
 
 impl ServiceSpec {
     /// The primary service and the share of its traffic that this spec asks for, if it is the spec of a canary.
     #[must_use]
-    pub(crate) fn canary(&self) -> Option<Canary> {
+    pub fn canary(&self) -> Option<Canary> {
         Canary::from_labels(&self.labels)
     }
 
     /// The name of the canary service that the cluster manages for this service.
-    pub(crate) fn managed_canary_name(&self) -> String {
+    pub fn managed_canary_name(&self) -> String {
         managed_name(&self.name)
     }
 
     /// The name of the primary service, if this is the spec of a canary service that the cluster manages for it.
-    pub(crate) fn managed_canary_of(&self) -> Option<String> {
+    pub fn managed_canary_of(&self) -> Option<String> {
         let of = self.canary()?.of;
         (self.name == managed_name(&of) && !self.is_from_stack_file()).then_some(of)
     }
@@ -40,13 +40,13 @@ impl ServiceSpec {
     }
 
     /// Returns this spec with the version of another one: its task template, but not its name, labels, mode or ports.
-    pub(crate) fn with_version_of(&self, other: &Self) -> Self {
+    pub fn with_version_of(&self, other: &Self) -> Self {
         Self { task_template: other.task_template.clone(), ..self.clone() }
     }
 
     /// Turns the spec of a service's new version into that of its managed canary, which gets `percent` of the traffic and
     /// of the service's `replicas`. The canary publishes no ports and has no routes or traffic split of its own.
-    pub(crate) fn into_managed_canary(mut self, percent: u32, replicas: u64) -> Self {
+    pub fn into_managed_canary(mut self, percent: u32, replicas: u64) -> Self {
         let name = self.managed_canary_name();
         let canary = Canary { of: std::mem::replace(&mut self.name, name), percent };
         self.labels.retain(|label, _| {
@@ -68,14 +68,14 @@ fn managed_name(primary: &str) -> String {
 
 impl Canary {
     /// The canary's share of a number of replicas: rounded up, and at least one.
-    pub(crate) fn share_of(&self, replicas: u64) -> u64 {
+    pub fn share_of(&self, replicas: u64) -> u64 {
         replicas.saturating_mul(u64::from(self.percent)).div_ceil(100).max(1)
     }
 
     /// The autoscaling policy that a canary inherits from its primary service. The targets are the same, and each minimum
     /// replica count is scaled to the canary's share of the traffic. The maximum is not scaled, because a new version may
     /// need more tasks for the same traffic.
-    pub(crate) fn inherited_policy(&self, primary: &Autoscale) -> Autoscale {
+    pub fn inherited_policy(&self, primary: &Autoscale) -> Autoscale {
         let mut policy = Autoscale { min: self.share_of(primary.min), ..primary.clone() };
         for schedule in &mut policy.schedules {
             schedule.min = schedule.min.map(|min| self.share_of(min));

@@ -6,21 +6,24 @@ use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
 use super::image::RESOLVED_DIGEST_FIELD;
-use crate::domain::ServiceSpec;
-use crate::domain::secret::masking::is_credential_name;
-use crate::domain::service::DEPENDS_ON;
-use crate::domain::service::policy::UpdatePolicy;
-use crate::domain::stack::labels::{BOOKKEEPING_LABELS, LABEL_LAST_DEPLOY};
-use crate::domain::text::units;
+use crate::ServiceSpec;
+use crate::secret::masking::is_credential_name;
+use crate::service::DEPENDS_ON;
+use crate::service::policy::UpdatePolicy;
+use crate::stack::labels::{BOOKKEEPING_LABELS, LABEL_LAST_DEPLOY};
+use crate::text::units;
 
 /// A field of a service spec that a deployment changes, with its old and new value. A value is `None` where the field is
 /// absent.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct FieldChange {
-    pub(crate) field: String,
-    pub(crate) from: Option<String>,
-    pub(crate) to: Option<String>,
+pub struct FieldChange {
+    /// The field's path in the spec, as a plan shows it.
+    pub field: String,
+    /// The value before the deployment.
+    pub from: Option<String>,
+    /// The value after the deployment.
+    pub to: Option<String>,
 }
 
 /// The names of the fields that identify an item of a list in a service spec, such as a mount's `Target`. The item's key
@@ -32,7 +35,7 @@ const ITEM_KEY_FIELDS: [&str; 6] =
 const OMITTED_PATH_PREFIXES: [&str; 2] = ["TaskTemplate.ContainerSpec.", "TaskTemplate."];
 
 /// Returns the fields that differ between two service specs; `networks` maps network IDs to names.
-pub(crate) fn changes(
+pub fn changes(
     from: &ServiceSpec,
     to: &ServiceSpec,
     networks: &BTreeMap<&str, &str>,
@@ -67,7 +70,7 @@ pub(crate) fn changes(
 
 /// Returns the fields of a service spec that have a value, by the paths that [`changes`] uses; `networks` maps network
 /// IDs to names.
-pub(crate) fn spec_fields(
+pub fn spec_fields(
     spec: &ServiceSpec,
     networks: &BTreeMap<&str, &str>,
 ) -> BTreeMap<String, String> {

@@ -11,7 +11,7 @@ use chrono::{
 };
 
 use super::time_zone::{LocalTimeMapping, TimeZoneDatabase, TimeZoneName, TimeZoneRules};
-use crate::domain::Timestamp;
+use crate::Timestamp;
 
 /// How many days back the previous occurrence is searched: one leap year.
 const DAYS_BACK: u64 = 366;

@@ -7,38 +7,42 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
-use crate::domain::labels::{
-    DISRUPTION_MAX_UNAVAILABLE, DISRUPTION_MIN_AVAILABLE, DISRUPTION_UNREADY,
-};
-use crate::domain::node::Reachability;
-use crate::domain::task::Slot;
-use crate::domain::{Labels, Node, Service, ServiceSpec, Task, TaskState};
+use crate::labels::{DISRUPTION_MAX_UNAVAILABLE, DISRUPTION_MIN_AVAILABLE, DISRUPTION_UNREADY};
+use crate::node::Reachability;
+use crate::task::Slot;
+use crate::{Labels, Node, Service, ServiceSpec, Task, TaskState};
 
 /// The limit on how many replicas of a service a drain may stop.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct DisruptionBudget {
-    pub(crate) limit: DisruptionLimit,
-    pub(crate) unready: UnreadyTaskEvictionPolicy,
+pub struct DisruptionBudget {
+    /// How many replicas must stay available, or may be unavailable.
+    pub limit: DisruptionLimit,
+    /// When a task that is not ready may be stopped.
+    pub unready: UnreadyTaskEvictionPolicy,
 }
 
 /// The limit of a disruption budget: either the minimum number of available replicas or the maximum number of unavailable
 /// replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum DisruptionLimit {
+pub enum DisruptionLimit {
+    /// At least this many replicas must stay available.
     MinAvailable(ReplicaCountOrPercent),
+    /// At most this many replicas may be unavailable.
     MaxUnavailable(ReplicaCountOrPercent),
 }
 
 /// A number of replicas, or a percentage of a service's desired replicas.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ReplicaCountOrPercent {
+pub enum ReplicaCountOrPercent {
+    /// A fixed number of replicas.
     Count(u64),
+    /// A percentage of the desired replicas, rounded up to whole replicas.
     Percent(u64),
 }
 
 /// When a drain may stop a task whose container is starting or not ready (Kubernetes: `unhealthyPodEvictionPolicy`).
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
-pub(crate) enum UnreadyTaskEvictionPolicy {
+pub enum UnreadyTaskEvictionPolicy {
     /// A drain may stop a task that is not ready only while enough other replicas are available, so that a disrupted
     /// service has the best chance to recover.
     #[default]
@@ -116,12 +120,12 @@ impl DisruptionBudget {
 
     /// Returns the disruption budget that applies to a service. A canary service that the cluster manages has none: its
     /// labels are copied from its primary service, so the budget in them refers to the primary service's replicas.
-    pub(crate) fn in_effect(spec: &ServiceSpec) -> Option<Self> {
+    pub fn in_effect(spec: &ServiceSpec) -> Option<Self> {
         Self::of(spec).ok().flatten().filter(|_| spec.managed_canary_of().is_none())
     }
 
     /// Writes the budget to the labels of a service that has none.
-    pub(crate) fn write(self, labels: &mut Labels) {
+    pub fn write(self, labels: &mut Labels) {
         let (key, amount) = match self.limit {
             DisruptionLimit::MinAvailable(amount) => (DISRUPTION_MIN_AVAILABLE, amount),
             DisruptionLimit::MaxUnavailable(amount) => (DISRUPTION_MAX_UNAVAILABLE, amount),
@@ -143,11 +147,11 @@ impl DisruptionBudget {
 
 /// A service's available replicas, compared with the number that its disruption budget requires.
 #[derive(Clone, Debug)]
-pub(crate) struct DisruptionStatus {
+pub struct DisruptionStatus {
     /// The desired number of replicas.
-    pub(crate) replicas: u64,
+    pub replicas: u64,
     /// The number of replicas that must stay available.
-    pub(crate) required: u64,
+    pub required: u64,
     unready: UnreadyTaskEvictionPolicy,
     /// The number of available tasks in each replica slot that has at least one. A task is available if it is ready and
     /// its node is reachable.
@@ -157,7 +161,7 @@ pub(crate) struct DisruptionStatus {
 impl DisruptionStatus {
     /// Counts the available replicas among a service's tasks, each given with its node. Returns `None` if no budget
     /// applies to the service.
-    pub(crate) fn new<'t>(
+    pub fn new<'t>(
         service: &Service,
         spec: &ServiceSpec,
         tasks: impl Iterator<Item = (&'t Task, &'t Node)>,
@@ -172,13 +176,13 @@ impl DisruptionStatus {
     }
 
     /// The number of replicas that have a ready task on a reachable node.
-    pub(crate) fn available(&self) -> u64 {
+    pub fn available(&self) -> u64 {
         u64::try_from(self.available.len()).unwrap_or(u64::MAX)
     }
 
     /// Whether the budget forbids stopping a task on this node now. A task whose container has not started is never
     /// protected.
-    pub(crate) fn protects(&self, task: &Task, node: &Node) -> bool {
+    pub fn protects(&self, task: &Task, node: &Node) -> bool {
         if !task.is_live() || task.status.state < TaskState::Starting {
             return false;
         }
@@ -191,7 +195,7 @@ impl DisruptionStatus {
     }
 
     /// Subtracts a task that is about to be stopped from the available replicas.
-    pub(crate) fn remove(&mut self, task: &Task, node: &Node) {
+    pub fn remove(&mut self, task: &Task, node: &Node) {
         if is_available(task, node)
             && let Some(count) = self.available.remove(&task.slot).filter(|count| *count > 1)
         {
@@ -206,12 +210,12 @@ fn is_available(task: &Task, node: &Node) -> bool {
 }
 
 /// Describes the state of a disruption budget for messages.
-pub(crate) fn describe_availability(available: u64, replicas: u64, required: u64) -> String {
+pub fn describe_availability(available: u64, replicas: u64, required: u64) -> String {
     format!("{available} of {replicas} replicas available, {required} required")
 }
 
 /// Returns an error message if a service's disruption budget would allow no task to stop even with all replicas available.
-pub(crate) fn unsatisfiable_budget_message(
+pub fn unsatisfiable_budget_message(
     service: &str,
     available: u64,
     replicas: u64,
@@ -231,7 +235,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::domain::service::Mode;
+    use crate::service::Mode;
 
     const MIN: &str = DISRUPTION_MIN_AVAILABLE;
     const MAX: &str = DISRUPTION_MAX_UNAVAILABLE;

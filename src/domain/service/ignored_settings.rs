@@ -2,8 +2,8 @@
 //! not an error.
 
 use super::placement::spread_key;
-use crate::domain::ServiceSpec;
-use crate::domain::cluster::{ClusterSpec, DispatcherSpec, RAFT_DEFAULTS};
+use crate::ServiceSpec;
+use crate::cluster::{ClusterSpec, DispatcherSpec, RAFT_DEFAULTS};
 
 impl ClusterSpec {
     /// A warning for each cluster setting that has no effect.

@@ -4,7 +4,7 @@ use serde::Deserialize;
 use serde_json::Value;
 
 use super::ServiceSpec;
-use crate::domain::node::Platform;
+use crate::node::Platform;
 
 /// The service spec field that records that the image's digest was resolved from its tag, as opposed to the user
 /// specifying the digest. Docker's clients drop this field when they change a service; the digest then counts as
@@ -16,7 +16,7 @@ const STACK_IMAGE: &str = "com.docker.stack.image";
 /// The response to `GET /distribution/NAME/json`: an image's digest and platforms from its registry.
 #[derive(Clone, Debug, Deserialize)]
 #[serde(rename_all = "PascalCase")]
-pub(crate) struct DistributionInspect {
+pub struct DistributionInspect {
     descriptor: OciDescriptor,
     #[serde(default)]
     platforms: Option<Vec<ImagePlatform>>,
@@ -24,7 +24,7 @@ pub(crate) struct DistributionInspect {
 
 impl DistributionInspect {
     /// Returns the digest that the image's tag refers to.
-    pub(crate) fn digest(&self) -> &str {
+    pub fn digest(&self) -> &str {
         &self.descriptor.digest
     }
 }
@@ -45,7 +45,7 @@ struct ImagePlatform {
 
 /// Whether a service spec uses the named image with a digest that was resolved from the tag, rather than one that
 /// the user specified.
-pub(crate) fn has_resolved_image(spec: &ServiceSpec, tagged: &str) -> bool {
+pub fn has_resolved_image(spec: &ServiceSpec, tagged: &str) -> bool {
     let image = &spec.task_template.container_spec.image;
     image
         .split_once('@')
@@ -54,7 +54,7 @@ pub(crate) fn has_resolved_image(spec: &ServiceSpec, tagged: &str) -> bool {
 
 /// Replaces the image in a spec. Also removes the field `ResolvedDigest` and the placement platforms, which described the
 /// previous image.
-pub(crate) fn replace(spec: &mut ServiceSpec, image: String) {
+pub fn replace(spec: &mut ServiceSpec, image: String) {
     spec.task_template.container_spec.image = image;
     spec.extra.remove(RESOLVED_DIGEST_FIELD);
     if let Some(placement) = &mut spec.task_template.placement {
@@ -63,7 +63,7 @@ pub(crate) fn replace(spec: &mut ServiceSpec, image: String) {
 }
 
 /// Pins the image of a spec to the digest that its registry has reported, and restricts the tasks to the image's platforms.
-pub(crate) fn pin_digest(spec: &mut ServiceSpec, tagged: &str, found: DistributionInspect) {
+pub fn pin_digest(spec: &mut ServiceSpec, tagged: &str, found: DistributionInspect) {
     let digest = found.descriptor.digest;
     replace(spec, format!("{tagged}@{digest}"));
     spec.extra.insert(RESOLVED_DIGEST_FIELD.to_owned(), Value::String(digest));
@@ -82,13 +82,13 @@ fn platform(of: ImagePlatform) -> Platform {
 }
 
 /// Whether the digest of a spec's image was resolved from the tag `name`, rather than specified by the user.
-pub(crate) fn is_resolved_digest(spec: &ServiceSpec, name: &str, digest: &str) -> bool {
+pub fn is_resolved_digest(spec: &ServiceSpec, name: &str, digest: &str) -> bool {
     spec.extra.get(RESOLVED_DIGEST_FIELD).is_some_and(|known| known == digest)
         || spec.labels.get(STACK_IMAGE).is_some_and(|image| tagged(image) == name)
 }
 
 /// Returns the image reference as Docker's client sends it: with the tag `latest` if it has neither a tag nor a digest.
-pub(crate) fn tagged(image: &str) -> String {
+pub fn tagged(image: &str) -> String {
     let name = image.rsplit_once('/').map_or(image, |(_, name)| name);
     if image.is_empty() || name.contains([':', '@']) {
         image.to_owned()
@@ -127,7 +127,7 @@ mod tests {
         replace(&mut spec, "other:1".to_owned());
         assert_eq!(
             spec.task_template.placement,
-            Some(crate::domain::service::placement::Placement::default())
+            Some(crate::service::placement::Placement::default())
         );
         assert!(spec.extra.is_empty());
     }

@@ -10,10 +10,10 @@ use serde::{Deserialize, Serialize};
 
 use super::mode::Mode;
 use super::versions::ServiceVersionHealth;
-use crate::domain::container::{Healthcheck, null_default};
-use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::validate::InvalidField;
-use crate::domain::{
+use crate::container::{Healthcheck, null_default};
+use crate::network::NetworkAttachmentSpec;
+use crate::validate::InvalidField;
+use crate::{
     Extra, Format, Labels, Nanos, Service, ServiceId, ServiceSpec, SpecVersion, Timestamp,
 };
 
@@ -279,7 +279,7 @@ impl ExternalInstance {
     }
 
     /// The time from a stored renewal to the expiry: the TTL and a grace period. `None` if the instance does not expire.
-    pub(crate) fn lifetime(&self) -> Option<Duration> {
+    pub fn lifetime(&self) -> Option<Duration> {
         let ttl = self.registration.ttl?.duration();
         Some(ttl.saturating_add(ttl / TTL_GRACE_DIVISOR))
     }

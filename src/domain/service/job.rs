@@ -8,22 +8,22 @@ use super::job_times::CronJobTimes;
 use super::policy::{RestartCondition, RestartPolicy};
 use super::time_zone::TimeZoneDatabase;
 use super::versions::TaskSpecDifference;
-use crate::domain::text::duration::DurationSyntax;
-use crate::domain::volume::mount::VolumeAffinity;
-use crate::domain::{Format, Labels, Nanos, Service, ServiceSpec, Task, Timestamp};
+use crate::text::duration::DurationSyntax;
+use crate::volume::mount::VolumeAffinity;
+use crate::{Format, Labels, Nanos, Service, ServiceSpec, Task, Timestamp};
 
 /// The label with the times at which a job runs: a cron expression.
-pub const LABEL_SCHEDULE: &str = crate::domain::labels::SCHEDULE;
+pub const LABEL_SCHEDULE: &str = crate::labels::SCHEDULE;
 /// The label with the time zone of the schedule.
-pub const LABEL_TIMEZONE: &str = crate::domain::labels::SCHEDULE_TIMEZONE;
+pub const LABEL_TIMEZONE: &str = crate::labels::SCHEDULE_TIMEZONE;
 /// The label with the concurrency policy for a run that is due while another is in progress.
-pub const LABEL_OVERLAP: &str = crate::domain::labels::SCHEDULE_OVERLAP;
+pub const LABEL_OVERLAP: &str = crate::labels::SCHEDULE_OVERLAP;
 /// The label with the starting deadline, after which a run that could not start is skipped.
-pub const LABEL_DEADLINE: &str = crate::domain::labels::SCHEDULE_DEADLINE;
+pub const LABEL_DEADLINE: &str = crate::labels::SCHEDULE_DEADLINE;
 /// The label that suspends the schedule.
-pub const LABEL_SUSPENDED: &str = crate::domain::labels::SCHEDULE_SUSPENDED;
+pub const LABEL_SUSPENDED: &str = crate::labels::SCHEDULE_SUSPENDED;
 /// The label with the maximum run time of a job's task.
-pub const LABEL_TIMEOUT: &str = crate::domain::labels::TIMEOUT;
+pub const LABEL_TIMEOUT: &str = crate::labels::TIMEOUT;
 /// All schedule labels, starting with the cron expression.
 const LABELS: [&str; 5] =
     [LABEL_SCHEDULE, LABEL_TIMEZONE, LABEL_OVERLAP, LABEL_DEADLINE, LABEL_SUSPENDED];
@@ -209,7 +209,7 @@ fn duration_label(labels: &Labels, name: &str) -> Result<Option<Nanos>, String> 
 
 /// A setting of a job that is written to a label.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum JobLabelSetting {
+pub enum JobLabelSetting {
     /// The cron expression, as the user wrote it.
     Schedule(String),
     /// The name of the schedule's time zone.
@@ -226,7 +226,7 @@ pub(crate) enum JobLabelSetting {
 
 impl JobLabelSetting {
     /// Writes the setting's label.
-    pub(crate) fn write(self, labels: &mut Labels) {
+    pub fn write(self, labels: &mut Labels) {
         let (name, value) = match self {
             Self::Schedule(cron) => (LABEL_SCHEDULE, cron),
             Self::Timezone(zone) => (LABEL_TIMEZONE, zone),
@@ -241,7 +241,7 @@ impl JobLabelSetting {
 }
 
 /// Removes the labels of a job's schedule and of all its settings.
-pub(crate) fn remove_schedule(labels: &mut Labels) {
+pub fn remove_schedule(labels: &mut Labels) {
     labels.retain(|label, _| !label.starts_with(LABEL_SCHEDULE));
 }
 
@@ -309,11 +309,7 @@ impl JobRun {
 
 impl Service {
     /// The time at which the next run of a cron job is due; `None` if the job is suspended or has no schedule.
-    pub(crate) fn next_cron_run(
-        &self,
-        spec: &ServiceSpec,
-        zones: &TimeZoneDatabase,
-    ) -> Option<Timestamp> {
+    pub fn next_cron_run(&self, spec: &ServiceSpec, zones: &TimeZoneDatabase) -> Option<Timestamp> {
         let decided = self.cron_history.last_scheduled;
         JobSchedule::of(spec).ok().flatten().filter(|_| decided.0 > 0)?.next(decided, zones)
     }
@@ -354,7 +350,7 @@ impl Service {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::service::mode::Mode;
+    use crate::service::mode::Mode;
 
     fn job(labels: &[(&str, &str)]) -> ServiceSpec {
         let labels = labels.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -385,7 +381,7 @@ mod tests {
         let mut spec = job(&[(LABEL_SCHEDULE, "@daily"), (LABEL_OVERLAP, "allow")]);
         assert_eq!(JobSchedule::validate(&spec), Ok(()));
         let mount = serde_json::json!({"Type": "volume", "Source": "data", "Target": "/data"});
-        let mut sidecar = crate::domain::container::auxiliary::Companion::default();
+        let mut sidecar = crate::container::auxiliary::Companion::default();
         sidecar.container_spec.mounts.push(serde_json::from_value(mount).unwrap());
         spec.task_template.companions.push(sidecar);
         assert!(JobSchedule::validate(&spec).unwrap_err().contains("use skip or queue"));

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::cron::CronSchedule;
 use super::time_zone::TimeZoneDatabase;
-use crate::domain::Timestamp;
-use crate::domain::text::duration::DurationSyntax;
+use crate::Timestamp;
+use crate::text::duration::DurationSyntax;
 
 /// The prefix of a schedule with a fixed interval.
 const INTERVAL_PREFIX: &str = "@every";

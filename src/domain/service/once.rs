@@ -5,10 +5,10 @@
 //! certain to have happened.
 
 use super::mode::Mode;
-use crate::domain::{Labels, ServiceSpec};
+use crate::{Labels, ServiceSpec};
 
 /// The label (`true` or `false`) of a service that must never run two containers of one replica at the same time.
-pub const LABEL_ONCE: &str = crate::domain::labels::ONCE;
+pub const LABEL_ONCE: &str = crate::labels::ONCE;
 
 /// Whether a service's labels set `swarm.once`, which forbids two containers of one replica at the same time.
 pub(crate) fn is_declared(labels: &Labels) -> bool {
@@ -22,8 +22,8 @@ impl ServiceSpec {
         is_declared(&self.labels)
     }
 
-    /// Whether the service has `swarm.once=false`. Its tasks then keep running on a node that is cut off, even if their
-    /// cluster volumes cannot move meanwhile.
+    /// Whether the service has `swarm.once=false`. A partitioned node then does not stop the service's tasks, so the
+    /// cluster volumes that these tasks use exclusively cannot be attached to another node during the partition.
     #[must_use]
     pub fn declines_self_fencing(&self) -> bool {
         self.labels.get(LABEL_ONCE).is_some_and(|value| value == "false")
@@ -39,7 +39,7 @@ impl ServiceSpec {
     }
 
     /// Removes the `swarm.once` label, which forbids two containers of one replica at the same time.
-    pub(crate) fn unset_once(&mut self) {
+    pub fn unset_once(&mut self) {
         self.labels.remove(LABEL_ONCE);
     }
 

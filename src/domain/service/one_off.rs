@@ -11,13 +11,11 @@ use serde_json::Value;
 use super::placement::Constraint;
 use super::policy::{RestartCondition, RestartPolicy};
 use super::{EndpointMode, EndpointSpec, LogDriver, Mode, ServiceSpec, TaskTemplate};
-use crate::domain::container::{ContainerSpec, Healthcheck, Mount, MountKind};
-use crate::domain::labels::{
-    LabelFamily, NAMESPACE_PREFIX, ONE_OFF, ONE_OFF_MANAGER, PLACEMENT_PREFER,
-};
-use crate::domain::task::Slot;
-use crate::domain::volume::volume_name;
-use crate::domain::{Labels, NodeId, ServiceId};
+use crate::container::{ContainerSpec, Healthcheck, Mount, MountKind};
+use crate::labels::{LabelFamily, NAMESPACE_PREFIX, ONE_OFF, ONE_OFF_MANAGER, PLACEMENT_PREFER};
+use crate::task::Slot;
+use crate::volume::volume_name;
+use crate::{Labels, NodeId, ServiceId};
 
 /// The maximum number of characters of the original service's name that are used in the name of a one-off task's internal
 /// service.
@@ -27,11 +25,11 @@ const NAME_SUFFIX_LENGTH: usize = 8;
 
 /// The replica of a service whose settings, network policy identity and volumes a one-off task uses.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct OneOffTemplate {
+pub struct OneOffTemplate {
     /// The name of the service whose settings the one-off task uses.
-    pub(crate) service: String,
+    pub service: String,
     /// The slot of the replica whose settings and volumes the one-off task uses.
-    pub(crate) slot: Slot,
+    pub slot: Slot,
 }
 
 impl fmt::Display for OneOffTemplate {
@@ -42,26 +40,26 @@ impl fmt::Display for OneOffTemplate {
 
 /// The command of a one-off task, and the container settings that the user overrides for it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct OneOffCommand {
+pub struct OneOffCommand {
     /// The command and its arguments.
-    pub(crate) arguments: Vec<String>,
+    pub arguments: Vec<String>,
     /// The program that replaces the image's entrypoint. An empty text runs the command without an entrypoint.
-    pub(crate) entrypoint: Option<String>,
+    pub entrypoint: Option<String>,
     /// Additional environment variables, as `NAME=VALUE`.
-    pub(crate) env: Vec<String>,
+    pub env: Vec<String>,
     /// The user to run as, if not the service's.
-    pub(crate) user: Option<String>,
+    pub user: Option<String>,
     /// The working directory, if not the service's.
-    pub(crate) working_dir: Option<String>,
+    pub working_dir: Option<String>,
     /// Whether the command gets a terminal.
-    pub(crate) tty: bool,
+    pub tty: bool,
     /// Whether the service's init containers and sidecars are left out.
-    pub(crate) omits_auxiliary_containers: bool,
+    pub omits_auxiliary_containers: bool,
 }
 
 /// The node that the scheduler must or should choose for a one-off task.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OneOffTaskNodeAffinity {
+pub enum OneOffTaskNodeAffinity {
     /// The one-off task must run on this node, because the node holds its volume data or runs the global service's
     /// replica that the task is based on.
     Required(NodeId),
@@ -103,7 +101,7 @@ impl OneOffCommand {
 impl OneOffTemplate {
     /// Maps a volume name in the original service's spec to the name that the volume has in the spec of a one-off task
     /// based on that service.
-    pub(crate) fn volume_source(&self, source: &str) -> String {
+    pub fn volume_source(&self, source: &str) -> String {
         volume_name(source, &self.service, self.slot).unwrap_or_else(|| source.to_owned())
     }
 
@@ -170,14 +168,14 @@ impl ServiceSpec {
     }
 
     /// The replica whose settings a one-off task uses; `None` for all other services.
-    pub(crate) fn one_off_template(&self) -> Option<OneOffTemplate> {
+    pub fn one_off_template(&self) -> Option<OneOffTemplate> {
         let (service, slot) = self.labels.get(ONE_OFF)?.rsplit_once('.')?;
         let slot = slot.parse().map(Slot::Number).or_else(|_| slot.parse().map(Slot::Node)).ok()?;
         Some(OneOffTemplate { service: service.to_owned(), slot })
     }
 
     /// The manager that serves the client of a one-off task.
-    pub(crate) fn one_off_manager(&self) -> Option<NodeId> {
+    pub fn one_off_manager(&self) -> Option<NodeId> {
         self.labels.get(ONE_OFF_MANAGER)?.parse().ok()
     }
 
@@ -195,7 +193,7 @@ impl ServiceSpec {
     /// Derives the spec of a one-off task, which runs a command with the settings of a replica of this service but
     /// receives none of the service's traffic. The result can be validated like a user's spec; `into_one_off` then turns
     /// it into the spec of the task's internal service.
-    pub(crate) fn with_one_off_command(
+    pub fn with_one_off_command(
         &self,
         slot: Slot,
         command: &OneOffCommand,
@@ -230,7 +228,7 @@ impl ServiceSpec {
 
     /// Completes a spec that `with_one_off_command` derived for a one-off task, turning it into the spec of the internal
     /// service (with the given ID) that runs the task.
-    pub(crate) fn into_one_off(mut self, slot: Slot, id: ServiceId, manager: NodeId) -> Self {
+    pub fn into_one_off(mut self, slot: Slot, id: ServiceId, manager: NodeId) -> Self {
         let prefix: String = self.name.chars().take(NAME_PREFIX_MAX).collect();
         let suffix: String = id.to_string().chars().take(NAME_SUFFIX_LENGTH).collect();
         let service = std::mem::replace(&mut self.name, format!("{prefix}-run-{suffix}"));

@@ -9,9 +9,9 @@ use std::net::IpAddr;
 use ipnet::IpNet;
 use serde::{Deserialize, Serialize};
 
-use crate::domain::container::null_default;
-use crate::domain::node::{Description, Node, Platform};
-use crate::domain::{Extra, Labels, NodeId};
+use crate::container::null_default;
+use crate::node::{Description, Node, Platform};
+use crate::{Extra, Labels, NodeId};
 
 /// The placement constraints and preferences of a service's tasks.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]

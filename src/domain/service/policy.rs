@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{Extra, Nanos, TaskState, Timestamp};
+use crate::{Extra, Nanos, TaskState, Timestamp};
 
 /// When and how often a task that ended is replaced.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]

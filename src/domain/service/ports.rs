@@ -4,8 +4,8 @@ use std::net::IpAddr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::Extra;
-use crate::domain::container::null_default;
+use crate::Extra;
+use crate::container::null_default;
 
 /// How clients reach the service.
 #[derive(Clone, Debug, PartialEq, Default, Serialize, Deserialize)]

@@ -9,8 +9,8 @@ use std::fmt;
 
 use super::mode::Mode;
 use super::policy::RestartPolicy;
-use crate::domain::task::condition::is_listed_as_not_ready;
-use crate::domain::{Node, ServiceSpec, TaskState, Timestamp};
+use crate::task::condition::is_listed_as_not_ready;
+use crate::{Node, ServiceSpec, TaskState, Timestamp};
 
 /// The number of a service's replicas (task slots) that are running, desired, completed and stopped.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -223,7 +223,7 @@ fn number(count: usize) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::service::policy::RestartCondition;
+    use crate::service::policy::RestartCondition;
 
     const RUNNING: TaskState = TaskState::Running;
     const DONE: TaskState = TaskState::Complete;

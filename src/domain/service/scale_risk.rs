@@ -2,13 +2,13 @@
 //! cluster.
 
 /// The highest replica count that never counts as a typo, and for which the command line asks no question.
-pub(crate) const MAX_UNCONFIRMED_REPLICAS: u64 = 20;
+pub const MAX_UNCONFIRMED_REPLICAS: u64 = 20;
 /// A count above [`MAX_UNCONFIRMED_REPLICAS`] is a likely typo if it is at least this many times the current count.
 const TYPO_FACTOR: u64 = 10;
 
 /// The reason why a change of a service's replica count should be confirmed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum ScaleRisk {
+pub enum ScaleRisk {
     /// More than half of the service's tasks would stop.
     StopsMostTasks,
     /// Some of the new tasks would stay pending, because the nodes have no capacity for them.
@@ -20,7 +20,7 @@ pub(crate) enum ScaleRisk {
 impl ScaleRisk {
     /// Returns the risk of scaling a service from `current` to `requested` replicas. `capacity` is the number of its
     /// tasks that the nodes can run, including the current ones.
-    pub(crate) fn of(current: u64, requested: u64, capacity: u64) -> Option<Self> {
+    pub fn of(current: u64, requested: u64, capacity: u64) -> Option<Self> {
         if requested < current {
             return (current - requested > current / 2).then_some(Self::StopsMostTasks);
         }

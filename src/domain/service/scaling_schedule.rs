@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::cron::CronSchedule;
 use super::time_zone::TimeZoneDatabase;
-use crate::domain::Timestamp;
+use crate::Timestamp;
 
 /// A recurring time window in which an autoscaled service has different replica bounds.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,7 +1,7 @@
 //! User commands for individual slots of a service: stop, start, restart, remove and move.
 
-use crate::domain::task::Slot;
-use crate::domain::{NodeId, Service};
+use crate::task::Slot;
+use crate::{NodeId, Service};
 
 /// A user's command for one replica (task slot) of a service, such as stop, restart or move. The planner carries it out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::domain::labels::STATEFUL;
-use crate::domain::task::Slot;
-use crate::domain::{Labels, Service, ServiceSpec, Task};
+use crate::labels::STATEFUL;
+use crate::task::Slot;
+use crate::{Labels, Service, ServiceSpec, Task};
 
 /// How the replicas of a stateful service are added and removed (Kubernetes: `podManagementPolicy`). With either policy,
 /// updates and scaling down begin with the highest replica number.
@@ -41,21 +41,21 @@ impl ReplicaOrderingPolicy {
     }
 
     /// Writes the policy to a service's labels.
-    pub(crate) fn write(self, labels: &mut Labels) {
+    pub fn write(self, labels: &mut Labels) {
         labels.insert(STATEFUL.to_owned(), self.as_str().to_owned());
     }
 }
 
 impl ServiceSpec {
     /// How the service's replicas are added and removed; `None` if the service is not stateful.
-    pub(crate) fn replica_management(&self) -> Option<ReplicaOrderingPolicy> {
+    pub fn replica_management(&self) -> Option<ReplicaOrderingPolicy> {
         ReplicaOrderingPolicy::of(self).ok().flatten()
     }
 }
 
 /// Returns the first replica that must become ready before an ordered service may add the replica `number`. Replicas
 /// that a user has stopped are not waited for.
-pub(crate) fn unready_predecessor<'t>(
+pub fn unready_predecessor<'t>(
     service: &Service,
     tasks: impl Iterator<Item = &'t Task>,
     number: u32,
@@ -68,7 +68,7 @@ pub(crate) fn unready_predecessor<'t>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::service::Mode;
+    use crate::service::Mode;
 
     #[test]
     fn the_label_has_two_values_and_is_for_replicated_services() {

@@ -162,8 +162,8 @@ impl TimeZoneRules<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::Timestamp;
-    use crate::domain::service::cron::CronSchedule;
+    use crate::Timestamp;
+    use crate::service::cron::CronSchedule;
 
     const DECEMBER_2026: Timestamp = Timestamp(1_796_083_200_000_000_000);
 

@@ -10,12 +10,10 @@ use std::sync::Arc;
 
 use super::policy::UpdatePolicy;
 use super::{JobRun, UpdateState, UpdateStatus, VersionNumber};
-use crate::domain::admission::{AllowedMountPaths, VolumeLimits};
-use crate::domain::labels::{LabelFamily, TaskReplacementOnLabelChange};
-use crate::domain::route::RouteHostOwnership;
-use crate::domain::{
-    Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState, Timestamp,
-};
+use crate::admission::{AllowedMountPaths, VolumeLimits};
+use crate::labels::{LabelFamily, TaskReplacementOnLabelChange};
+use crate::route::RouteHostOwnership;
+use crate::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState, Timestamp};
 
 /// The message of a rollback that a user asked for.
 pub const MANUAL_ROLLBACK_MESSAGE: &str = "manually requested rollback";
@@ -305,7 +303,7 @@ fn initial_health(format: Format) -> ServiceVersionHealth {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::service::mode::Mode;
+    use crate::service::mode::Mode;
 
     const FORMAT: Format = Format::LASTING_UPDATES;
 

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use serde::{Deserialize, Serialize};
 
 use super::{RecordedService, SnapshotIndex};
-use crate::domain::cluster_image::ContentDigest;
-use crate::domain::{StackContentId, StackId};
+use crate::cluster_image::ContentDigest;
+use crate::{StackContentId, StackId};
 
 /// The maximum total size of the files that are stored with one deployment, in bytes.
 pub const MAX_DEPLOY_FILES_BYTES: usize = 256 << 10;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use crate::domain::{StackContentId, Timestamp};
+use crate::{StackContentId, Timestamp};
 
 /// The number of a deployment in the history of its stack: 1, 2, 3, …
 pub type DeployNumber = u64;

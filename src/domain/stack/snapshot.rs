@@ -7,9 +7,9 @@ use serde::{Deserialize, Serialize};
 
 use super::ServiceChanges;
 use super::labels::{BOOKKEEPING_LABELS, LABEL_HOOK};
-use crate::domain::service::autoscale::Autoscale;
-use crate::domain::service::versions::is_one_version;
-use crate::domain::{Labels, ServiceSpec, StackContentId};
+use crate::service::autoscale::Autoscale;
+use crate::service::versions::is_one_version;
+use crate::{Labels, ServiceSpec, StackContentId};
 
 /// The maximum number of service names in the record of what a deployment changed.
 const MAX_CHANGED_NAMES: usize = 200;

@@ -7,11 +7,11 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::service::placement::Placement;
-use crate::domain::service::policy::{RestartCondition, RestartPolicy};
-use crate::domain::service::{EndpointMode, EndpointSpec};
-use crate::domain::{NodeId, ServiceId, ServiceSpec};
+use crate::network::NetworkAttachmentSpec;
+use crate::service::placement::Placement;
+use crate::service::policy::{RestartCondition, RestartPolicy};
+use crate::service::{EndpointMode, EndpointSpec};
+use crate::{NodeId, ServiceId, ServiceSpec};
 
 /// The runtime of a task that represents a standalone container, as in Docker.
 pub const RUNTIME: &str = "attachment";

@@ -5,7 +5,7 @@
 
 use std::fmt;
 
-use crate::domain::TaskStatus;
+use crate::TaskStatus;
 
 /// The error text of a task whose health check has failed, in Docker's wording.
 const UNHEALTHY: &str = "dockerexec: unhealthy container";
@@ -87,7 +87,7 @@ impl TaskStatus {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::TaskState;
+    use crate::TaskState;
 
     #[test]
     fn stored_texts_keep_their_meaning() {

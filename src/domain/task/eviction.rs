@@ -1,6 +1,6 @@
 //! The reasons for which the cluster stops a task although no user has changed or stopped the task's service.
 
-use crate::domain::ServiceId;
+use crate::ServiceId;
 
 /// The reason why the cluster has taken a task off its node.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

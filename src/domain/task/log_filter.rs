@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
-use crate::domain::Timestamp;
-use crate::domain::container::auxiliary::Companion;
-use crate::domain::text::pattern::SearchPattern;
+use crate::Timestamp;
+use crate::container::auxiliary::Companion;
+use crate::text::pattern::SearchPattern;
 
 /// The response header with which a manager states that it has applied the request's [`LogFilter`].
 pub const FILTER_APPLIED_HEADER: &str = "x-swarm-log-filter";

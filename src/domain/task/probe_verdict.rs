@@ -2,7 +2,7 @@
 //! single attempts.
 
 use super::{Task, TaskState};
-use crate::domain::container::probe::ProbeKind;
+use crate::container::probe::ProbeKind;
 
 /// What a task's status says about one of the task's probes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

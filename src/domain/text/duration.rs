@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use crate::domain::Nanos;
+use crate::Nanos;
 
 const NANOS_PER_SECOND: u128 = 1_000_000_000;
 
@@ -102,7 +102,7 @@ pub(crate) fn is_unreadable_before_format_5(text: &str) -> bool {
 }
 
 /// Multiplies a decimal number by a factor, and rounds down.
-pub(crate) fn multiply_decimal(number: &str, factor: u128) -> Option<u128> {
+pub fn multiply_decimal(number: &str, factor: u128) -> Option<u128> {
     let (whole, fraction) = number.split_once('.').unwrap_or((number, ""));
     if whole.is_empty() && fraction.is_empty() {
         return None;

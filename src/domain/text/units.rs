@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use crate::domain::Timestamp;
+use crate::Timestamp;
 
 /// A duration such as `About a minute` or `3 hours`, as go-units' `HumanDuration`.
-pub(crate) fn human_duration(duration: Duration) -> String {
+pub fn human_duration(duration: Duration) -> String {
     let seconds = duration.as_secs();
     let minutes = seconds / 60;
     let hours = (seconds + 1_800) / 3_600;
@@ -25,20 +25,20 @@ pub(crate) fn human_duration(duration: Duration) -> String {
 }
 
 /// The time since an RFC 3339 time, such as `5 seconds ago`; empty if the time cannot be parsed.
-pub(crate) fn ago(time: &str, now: Timestamp) -> String {
+pub fn ago(time: &str, now: Timestamp) -> String {
     parse_time(time)
         .map_or_else(String::new, |then| format!("{} ago", human_duration(now.since(then))))
 }
 
 /// Parses an RFC 3339 time.
-pub(crate) fn parse_time(text: &str) -> Option<Timestamp> {
+pub fn parse_time(text: &str) -> Option<Timestamp> {
     let format = &time::format_description::well_known::Rfc3339;
     let time = time::OffsetDateTime::parse(text, format).ok()?;
     u64::try_from(time.unix_timestamp_nanos()).ok().map(Timestamp)
 }
 
 /// A size such as `64MiB` or `23.54GiB`, with four significant digits, as go-units' `BytesSize`.
-pub(crate) fn bytes_size(bytes: i64) -> String {
+pub fn bytes_size(bytes: i64) -> String {
     const UNITS: [&str; 7] = ["B", "KiB", "MiB", "GiB", "TiB", "PiB", "EiB"];
     #[expect(clippy::cast_precision_loss, reason = "four digits are shown")]
     let size = bytes as f64;
@@ -46,7 +46,7 @@ pub(crate) fn bytes_size(bytes: i64) -> String {
 }
 
 /// A size such as `1.5kB` or `23.5GB`, with three significant digits, as go-units' `HumanSizeWithPrecision`.
-pub(crate) fn human_size(bytes: u64) -> String {
+pub fn human_size(bytes: u64) -> String {
     const UNITS: [&str; 7] = ["B", "kB", "MB", "GB", "TB", "PB", "EB"];
     #[expect(clippy::cast_precision_loss, reason = "three digits are shown")]
     let size = bytes as f64;
@@ -84,12 +84,12 @@ fn significant(size: f64, digits: usize) -> String {
 
 /// A number of CPUs, given in billionths, such as `2` or `0.25`.
 #[expect(clippy::cast_precision_loss, reason = "for people")]
-pub(crate) fn cpus(nano: i64) -> String {
+pub fn cpus(nano: i64) -> String {
     format!("{}", nano as f64 / 1e9)
 }
 
 /// A duration as Go prints it: `1h30m0s`, `1.5s`, `250ms`.
-pub(crate) fn go_duration(nanos: u64) -> String {
+pub fn go_duration(nanos: u64) -> String {
     if nanos == 0 {
         return "0s".to_owned();
     }
@@ -119,12 +119,12 @@ pub(crate) fn go_duration(nanos: u64) -> String {
 }
 
 /// The first 12 characters of an id.
-pub(crate) fn short_id(id: &str) -> &str {
+pub fn short_id(id: &str) -> &str {
     id.get(..12).unwrap_or(id)
 }
 
 /// Shortens a text to at most `most` characters; `…` marks the omitted end.
-pub(crate) fn ellipsis(text: &str, most: usize) -> String {
+pub fn ellipsis(text: &str, most: usize) -> String {
     if text.chars().count() <= most {
         return text.to_owned();
     }

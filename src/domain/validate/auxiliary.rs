@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use super::{InvalidField, ValidationResult, container, ensure, resources, wrong};
-use crate::domain::container::auxiliary::Companion;
+use crate::container::auxiliary::Companion;
 
 /// The maximum length of an auxiliary container's name. The engine's container name prefixes it with the service and
 /// task.

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use super::{ValidationResult, ensure, image, is_set, wrong};
-use crate::domain::Nanos;
-use crate::domain::admission::normalise;
-use crate::domain::backup::plan::BackupPlan;
-use crate::domain::container::{
+use crate::Nanos;
+use crate::admission::normalise;
+use crate::backup::plan::BackupPlan;
+use crate::container::{
     ConfigReference, ContainerSpec, FileTarget, Healthcheck, HostDevice, Mount, MountKind,
     SecretReference, Ulimit,
 };
-use crate::domain::volume::subpath;
+use crate::volume::subpath;
 
 /// Names of signals, without `SIG`.
 const SIGNALS: [&str; 33] = [

@@ -1,14 +1,14 @@
 //! Tests of which specs are accepted, and of the error messages for those that are not.
 
 use super::*;
-use crate::domain::container::resources::{Limits, Reservations};
-use crate::domain::container::{
+use crate::container::resources::{Limits, Reservations};
+use crate::container::{
     ConfigReference, ContainerSpec, FileTarget, Healthcheck, HostDevice, Mount, MountKind,
     SecretReference, Ulimit,
 };
-use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::service::{PortConfig, Protocol};
-use crate::domain::{ConfigId, SecretId};
+use crate::network::NetworkAttachmentSpec;
+use crate::service::{PortConfig, Protocol};
+use crate::{ConfigId, SecretId};
 
 fn spec() -> ServiceSpec {
     let mut spec = ServiceSpec { name: "web".into(), ..ServiceSpec::default() };

@@ -5,8 +5,8 @@
 
 use super::data_set::VolumeDataSetId;
 use super::failover::{FailoverPolicy, FailoverRecord};
-use crate::domain::task::Slot;
-use crate::domain::{ClaimId, Format, Meta, Node, NodeId, Timestamp};
+use crate::task::Slot;
+use crate::{ClaimId, Format, Meta, Node, NodeId, Timestamp};
 
 /// The time in seconds that is allowed for updating a volume's standby copy (a replica on another node) before the copy
 /// counts as stale.

@@ -6,7 +6,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::data_set::{VolumeDataOrigin, VolumeDataSetId};
-use crate::domain::Timestamp;
+use crate::Timestamp;
 
 /// The content of the marker file that flags a copy of a volume as standby, incomplete or outdated, so that no container
 /// starts on it.

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use super::short_duration;
-use crate::domain::labels::{FAILOVER_EVERY, FAILOVER_MAX_AGE, ONCE};
-use crate::domain::text::duration::DurationSyntax;
-use crate::domain::{ServiceSpec, Timestamp};
+use crate::labels::{FAILOVER_EVERY, FAILOVER_MAX_AGE, ONCE};
+use crate::text::duration::DurationSyntax;
+use crate::{ServiceSpec, Timestamp};
 
 /// The minimum interval between two updates of a standby copy. Each update briefly pauses the volume's containers.
 const MIN_INTERVAL: Duration = Duration::from_secs(5);

@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::subpath;
-use crate::domain::container::{Mount, MountKind};
+use crate::container::{Mount, MountKind};
 
 /// The field of a mount that holds its [`HostPathOptions`]. Docker has no such field.
 const HOST_PATH_OPTIONS: &str = "HostPathOptions";
@@ -68,7 +68,7 @@ impl Mount {
     }
 
     /// Sets the requirements on the source of a bind mount. The default adds nothing to the spec.
-    pub(crate) fn set_host_path_options(&mut self, options: &HostPathOptions) {
+    pub fn set_host_path_options(&mut self, options: &HostPathOptions) {
         if *options != HostPathOptions::default() {
             self.extra.insert(HOST_PATH_OPTIONS.to_owned(), serde_json::json!(options));
         }

@@ -7,9 +7,9 @@
 use serde_json::json;
 
 use super::subpath;
-use crate::domain::cluster_image::{ClusterImageReference, ImageContent, ImageLayer};
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::service::TaskTemplate;
+use crate::cluster_image::{ClusterImageReference, ImageContent, ImageLayer};
+use crate::container::{Mount, MountKind};
+use crate::service::TaskTemplate;
 
 /// The field of a mount with the options of an image mount.
 pub const IMAGE_OPTIONS: &str = "ImageOptions";
@@ -22,7 +22,7 @@ pub const MAX_IMAGE_MOUNT_DEPTH: usize = 64;
 
 impl Mount {
     /// Creates an image mount. `subpath` is the file or directory of the image to mount; empty for the whole image.
-    pub(crate) fn of_image(source: String, subpath: &str, target: String) -> Self {
+    pub fn of_image(source: String, subpath: &str, target: String) -> Self {
         let options = if subpath.is_empty() { json!({}) } else { json!({"Subpath": subpath}) };
         let extra = [(IMAGE_OPTIONS.to_owned(), options)].into_iter().collect();
         Self { kind: MountKind::Cluster, source, target, read_only: true, extra }

@@ -8,8 +8,8 @@ use std::path::Path;
 
 use serde_json::Value;
 
-use crate::domain::ServiceSpec;
-use crate::domain::container::{ContainerSpec, Mount, MountKind};
+use crate::ServiceSpec;
+use crate::container::{ContainerSpec, Mount, MountKind};
 
 /// The paths that images declare as `VOLUME`s, by the image as specs name it.
 pub type ImageVolumes = BTreeMap<String, BTreeSet<String>>;
@@ -69,7 +69,7 @@ mod tests {
     use serde_json::json;
 
     use super::*;
-    use crate::domain::container::auxiliary::Companion;
+    use crate::container::auxiliary::Companion;
 
     fn container(mounts: &Value) -> ContainerSpec {
         serde_json::from_value(json!({"Image": "db:1@sha256:0", "Mounts": mounts})).unwrap()

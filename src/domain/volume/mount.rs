@@ -5,15 +5,15 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 
 use super::{LABEL_DATA, volume_name};
-use crate::domain::backup::plan::BackupPlan;
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::task::Slot;
-use crate::domain::{Labels, ServiceSpec};
+use crate::backup::plan::BackupPlan;
+use crate::container::{Mount, MountKind};
+use crate::task::Slot;
+use crate::{Labels, ServiceSpec};
 
 /// The service label with a comma-separated list of volumes: those that the service shares with other services, and those
 /// that must be on the same node as the service's own volumes. With it, the scheduler can take into account services that
 /// the same deploy has not created yet.
-pub const LABEL_DATA_GROUP: &str = crate::domain::labels::DATA_GROUP;
+pub const LABEL_DATA_GROUP: &str = crate::labels::DATA_GROUP;
 
 /// The prefix of the name of a volume that the containers of one task share, such as an `emptyDir`.
 pub const TASK_VOLUME_PREFIX: &str = "{{.Task.ID}}-";
@@ -57,9 +57,8 @@ impl VolumeAffinity {
         let name = driver.and_then(|it| it.get("Name")?.as_str()).unwrap_or_default();
         let device = driver.and_then(|it| it.get("Options")?.get("device").and_then(Value::as_str));
         // A backup schedule or the at-most-once label shows that the data matters.
-        let is_valued = || {
-            BackupPlan::of(mount).is_some() || crate::domain::service::once::is_declared(service)
-        };
+        let is_valued =
+            || BackupPlan::of(mount).is_some() || crate::service::once::is_declared(service);
         if !matches!(name, "" | "local") || device.is_some_and(|device| !device.is_empty()) {
             Self::Free
         } else if mount.read_only {
@@ -84,7 +83,7 @@ impl VolumeAffinity {
     }
 
     /// The value of the `swarm.data` label; `None` for an affinity that is only inferred.
-    pub(crate) const fn label_value(self) -> Option<&'static str> {
+    pub const fn label_value(self) -> Option<&'static str> {
         match self {
             Self::Binds => Some("bind"),
             Self::Prefers => Some("prefer"),
@@ -214,7 +213,7 @@ impl ServiceSpec {
 
     /// Sets the service label that lists the volumes which are shared with other services or must be on the same node,
     /// unless the service already has that label.
-    pub(crate) fn set_default_volume_group(&mut self, volumes: &BTreeSet<String>) {
+    pub fn set_default_volume_group(&mut self, volumes: &BTreeSet<String>) {
         let names: Vec<&str> = volumes.iter().map(String::as_str).collect();
         self.labels.entry(LABEL_DATA_GROUP.to_owned()).or_insert_with(|| names.join(","));
     }

@@ -4,7 +4,7 @@
 
 use serde_json::{Value, json};
 
-use crate::domain::container::{Mount, MountKind};
+use crate::container::{Mount, MountKind};
 
 /// The field of `VolumeOptions` with the path inside the volume.
 const SUBPATH: &str = "Subpath";
@@ -80,7 +80,7 @@ impl Mount {
     }
 
     /// Restricts a volume mount to a subpath that is created if it does not exist.
-    pub(crate) fn set_created_subpath(&mut self, subpath: &str) {
+    pub fn set_created_subpath(&mut self, subpath: &str) {
         let options = self.extra.entry("VolumeOptions".to_owned()).or_insert_with(|| json!({}));
         if let Value::Object(options) = options {
             options.insert(SUBPATH.to_owned(), subpath.into());
@@ -89,7 +89,7 @@ impl Mount {
     }
 
     /// Makes a volume mount show the whole volume.
-    pub(crate) fn remove_subpath(&mut self) {
+    pub fn remove_subpath(&mut self) {
         self.extra.remove(CREATE_SUBPATH);
         if let Some(Value::Object(options)) = self.extra.get_mut("VolumeOptions") {
             options.remove(SUBPATH);

@@ -4,9 +4,9 @@ use serde_json::{Value, json};
 
 use super::LABEL_DATA;
 use super::mount::{TASK_VOLUME_PREFIX, VolumeAffinity};
-use crate::domain::container::auxiliary::AuxiliaryRole;
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::service::TaskTemplate;
+use crate::container::auxiliary::AuxiliaryRole;
+use crate::container::{Mount, MountKind};
+use crate::service::TaskTemplate;
 
 /// The tmpfs options that a task volume in memory may have. Each takes a number.
 const TMPFS_OPTIONS: [&str; 3] = ["mode", "gid", "size"];
@@ -14,7 +14,7 @@ const TMPFS_OPTIONS: [&str; 3] = ["mode", "gid", "size"];
 impl Mount {
     /// Creates a mount of a task volume in memory, to which all users may write. `size` is its limit in bytes, and `group`
     /// is the ID of the group that owns new files.
-    pub(crate) fn task_memory_volume(
+    pub fn task_memory_volume(
         name: &str,
         target: &str,
         size: Option<i64>,
@@ -88,7 +88,7 @@ impl TaskTemplate {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::ServiceSpec;
+    use crate::ServiceSpec;
 
     #[test]
     fn deployers_may_use_task_memory_volumes_but_no_other_driver_options() {

@@ -4,8 +4,7 @@ use ring::signature::{
     ECDSA_P256_SHA256_FIXED, ED25519, RSA_PKCS1_2048_8192_SHA256, RsaPublicKeyComponents,
     UnparsedPublicKey,
 };
-
-use crate::domain::access::SignatureKey;
+use swarm_domain::access::SignatureKey;
 
 /// Whether a signature of a message is valid for a public key.
 #[must_use]

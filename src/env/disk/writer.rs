@@ -5,7 +5,7 @@ use std::io;
 
 use tokio::sync::{mpsc, oneshot};
 
-use crate::env::AsyncTaskScope;
+use crate::AsyncTaskScope;
 
 /// A thread that processes all queued jobs in order, in batches. In a simulation, an async task with simulated delays
 /// replaces the thread.

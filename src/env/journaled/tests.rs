@@ -1,6 +1,6 @@
 //! Tests that the journal and the database are rebuilt from each other.
 
-use super::super::disk::tests::open_with_retries;
+use super::super::disk::open_with_retries;
 use super::*;
 
 fn record(index: u64) -> RaftLogRecord {

@@ -132,7 +132,7 @@ macro_rules! label {
         #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
         pub enum $name { $($(#[$case_doc])* $case),+ }
 
-        impl $crate::env::MetricLabel for $name {
+        impl $crate::MetricLabel for $name {
             const KEY: &'static str = $key;
             const ALL: &'static [Self] = &[$(Self::$case),+];
             fn as_str(self) -> &'static str {

@@ -1,14 +1,14 @@
 //! Tests the texts of volume alarms. The model-based test checks that the commands in them work.
 
 use serde_json::json;
+use swarm_domain::node::Reachability;
+use swarm_domain::volume::ReportedVolume;
+use swarm_domain::volume::copy::NonCurrentCopyMarker;
+use swarm_domain::{ClaimId, VolumeClaim};
+use swarm_state::fixtures::{commit, create, node, placed, put, service_id, small, version};
+use swarm_state::{Change, Object, Precondition};
 
 use super::*;
-use crate::domain::node::Reachability;
-use crate::domain::volume::ReportedVolume;
-use crate::domain::volume::copy::NonCurrentCopyMarker;
-use crate::domain::{ClaimId, VolumeClaim};
-use crate::state::fixtures::{commit, create, node, placed, put, service_id, small, version};
-use crate::state::{Change, Object, Precondition};
 
 /// `web1` runs on n1 with the volume `db`, as a cluster of format 4 has recorded it.
 fn database(constraints: &[&str]) -> State {

@@ -6,12 +6,11 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use http::{Request, header};
+use swarm_domain::service::instance::{CheckAction, CheckResult, ExternalInstanceHealthCheck};
+use swarm_env::{Env, ProgramError, SubprocessLimits, run_program};
+use swarm_transport::{HttpProbeError, http_probe};
 use tokio::net::TcpStream;
 use tokio::process::Command;
-
-use crate::domain::service::instance::{CheckAction, CheckResult, ExternalInstanceHealthCheck};
-use crate::env::{Env, ProgramError, SubprocessLimits, run_program};
-use crate::transport::{HttpProbeError, http_probe};
 
 /// The maximum number of bytes that are read from a command's stderr; its first line is reported.
 const MAX_OUTPUT_BYTES: u64 = 4096;

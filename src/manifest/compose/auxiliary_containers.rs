@@ -3,14 +3,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::container::auxiliary::{AuxiliaryRole, Companion};
+use swarm_domain::labels::extensions;
+use swarm_values::files::SecretOrConfigRef;
+use swarm_values::number;
+
 use super::shared_memory;
-use crate::domain::container::auxiliary::{AuxiliaryRole, Companion};
-use crate::domain::labels::extensions;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::{MappingEntry, YamlNode};
-use crate::manifest::{DependencyCondition, RelativeMount, StackService, order};
-use crate::values::files::SecretOrConfigRef;
-use crate::values::number;
+use crate::fields::YamlMappingReader;
+use crate::tree::{MappingEntry, YamlNode};
+use crate::{DependencyCondition, RelativeMount, StackService, order};
 
 /// The Compose service keys that apply to a whole task. They are taken from the main service only, and are ignored on a
 /// sidecar or init container.

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::cluster_image::ImagePlatform;
+
 use super::objects::DeclaredObjects;
 use super::{merge, service};
-use crate::domain::cluster_image::ImagePlatform;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::{Map, MappingEntry, YamlNode, YamlValue};
-use crate::manifest::unconverted::compose as unconverted;
-use crate::manifest::{BuildContext, BuildSecret, BuildSpec, Diagnostics, DockerfileSource};
+use crate::fields::YamlMappingReader;
+use crate::tree::{Map, MappingEntry, YamlNode, YamlValue};
+use crate::unconverted::compose as unconverted;
+use crate::{BuildContext, BuildSecret, BuildSpec, Diagnostics, DockerfileSource};
 
 /// The keys of `build` whose value is either a mapping or a list of `key=value`.
 const KEY_VALUE_KEYS: [&str; 4] = ["additional_contexts", "args", "labels", "ssh"];

@@ -1,14 +1,15 @@
 //! The volumes of a file that have Docker's `x-cluster-spec`, and the mounts of cluster volumes.
 
-use super::objects::{DeclaredObjects, with_stack_label};
-use crate::domain::cluster_volume::mount::GROUP_PREFIX;
-use crate::domain::cluster_volume::spec::{
+use swarm_domain::cluster_volume::mount::GROUP_PREFIX;
+use swarm_domain::cluster_volume::spec::{
     CapacityRange, ClusterVolumeOptions, ClusterVolumeSpec, FileSystemOptions, Topology,
     TopologyRequirement, VolumeAccessMode, VolumeSecret,
 };
-use crate::domain::container::{Mount, MountKind};
-use crate::manifest::fields::YamlMappingReader;
-use crate::values::number;
+use swarm_domain::container::{Mount, MountKind};
+use swarm_values::number;
+
+use super::objects::{DeclaredObjects, with_stack_label};
+use crate::fields::YamlMappingReader;
 
 /// Reads a volume as a cluster volume, without its name; `None` if it has no `x-cluster-spec`.
 pub(super) fn read(volume: &YamlMappingReader<'_>, stack: &str) -> Option<ClusterVolumeSpec> {

@@ -1,20 +1,20 @@
 //! The `deploy` section of a service, and the older service-level keys with the same purpose.
 
 use serde_json::{Value, json};
-
-use crate::domain::container::resources::{
+use swarm_domain::container::resources::{
     GenericResource, Limits, Reservations, ResourceRequirements,
 };
-use crate::domain::labels::extensions;
-use crate::domain::service::autoscale::Autoscale;
-use crate::domain::service::placement::{Placement, Preference, SpreadOver};
-use crate::domain::service::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
-use crate::domain::service::{EndpointSpec, Mode};
-use crate::domain::text::duration::parse_extended;
-use crate::domain::{Nanos, ServiceSpec};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::compose as unconverted;
-use crate::values::{number, placement};
+use swarm_domain::labels::extensions;
+use swarm_domain::service::autoscale::Autoscale;
+use swarm_domain::service::placement::{Placement, Preference, SpreadOver};
+use swarm_domain::service::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
+use swarm_domain::service::{EndpointSpec, Mode};
+use swarm_domain::text::duration::parse_extended;
+use swarm_domain::{Nanos, ServiceSpec};
+use swarm_values::{number, placement};
+
+use crate::fields::YamlMappingReader;
+use crate::unconverted::compose as unconverted;
 
 /// Writes the service's deployment settings into a spec.
 pub(super) fn read(service: &YamlMappingReader<'_>, spec: &mut ServiceSpec) {

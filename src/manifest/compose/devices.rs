@@ -1,11 +1,12 @@
 //! The devices of a Compose service: `devices`, `gpus`, and `deploy.resources.reservations.devices`.
 
-use crate::domain::container::device_request::{ALL_DEVICES, DeviceKind, DeviceRequest};
-use crate::domain::service::TaskTemplate;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::YamlNode;
-use crate::manifest::unconverted::compose as unconverted;
-use crate::values::device::{self, DeviceArg};
+use swarm_domain::container::device_request::{ALL_DEVICES, DeviceKind, DeviceRequest};
+use swarm_domain::service::TaskTemplate;
+use swarm_values::device::{self, DeviceArg};
+
+use crate::fields::YamlMappingReader;
+use crate::tree::YamlNode;
+use crate::unconverted::compose as unconverted;
 
 /// The capabilities of NVIDIA's driver. A CDI device comes with all of them.
 const NVIDIA_CAPABILITIES: [&str; 7] =

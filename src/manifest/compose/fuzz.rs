@@ -4,11 +4,11 @@ use std::io;
 use std::path::Path;
 
 use super::dotenv;
-use crate::manifest::{ClientEnvironment, Diagnostics, Project, StackLoadOptions, load};
+use crate::{ClientEnvironment, Diagnostics, Project, StackLoadOptions, load};
 
 /// Reads a text as a stack file and as each file that it names. A stack must stay the same after it
 /// is written and read again.
-pub(crate) fn stack_file(text: &str) {
+pub fn stack_file(text: &str) {
     drop(dotenv::parse(text, &|_| None));
     let files = StackLoadOptions { files: vec!["stack.yml".into()], ..StackLoadOptions::default() };
     let read = |text: &str| {

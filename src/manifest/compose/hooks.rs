@@ -1,10 +1,11 @@
 //! Lifecycle hooks (`post_start` and `pre_stop`): commands that run in the container after it starts and before it stops.
 
+use swarm_domain::Labels;
+use swarm_domain::container::hook::{HookActionSpec, HookKind};
+use swarm_domain::labels::extensions;
+
 use super::service::command;
-use crate::domain::Labels;
-use crate::domain::container::hook::{HookActionSpec, HookKind};
-use crate::domain::labels::extensions;
-use crate::manifest::fields::YamlMappingReader;
+use crate::fields::YamlMappingReader;
 
 /// The Compose keys of each container lifecycle hook: the key in the Compose specification, and an `x-` alias that the
 /// Docker CLI ignores.

@@ -6,9 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use crate::manifest::diagnostics::Diagnostics;
-use crate::manifest::tree::{Map, MappingEntry, YamlMergeMode, YamlNode, YamlValue};
-use crate::values::local_path::PathSyntax;
+use swarm_values::local_path::PathSyntax;
+
+use crate::diagnostics::Diagnostics;
+use crate::tree::{Map, MappingEntry, YamlMergeMode, YamlNode, YamlValue};
 
 /// Top-level sections whose objects have labels.
 const LABELLED_SECTIONS: [&str; 4] = ["networks", "volumes", "secrets", "configs"];

@@ -10,8 +10,8 @@ mod cluster_volumes;
 mod deploy;
 mod devices;
 mod dotenv;
-#[cfg(test)]
-pub(crate) mod fuzz;
+#[cfg(any(test, feature = "test-util"))]
+pub mod fuzz;
 mod hooks;
 mod interpolate;
 mod merge;
@@ -30,8 +30,10 @@ mod tests;
 use std::collections::BTreeMap;
 
 pub(crate) use interpolate::VariableLookup;
-pub(crate) use objects::StackSecretOrConfig;
+pub use objects::StackSecretOrConfig;
 pub(super) use project::{load, normalize_path};
+
+use swarm_domain::service::policy::{RestartCondition, RestartPolicy};
 
 use super::fields::YamlMappingReader;
 use super::tree::YamlNode;
@@ -39,7 +41,6 @@ use super::unconverted::compose as unconverted;
 use super::{
     ClientEnvironment, DependencyCondition, Diagnostics, Stack, StackService, network_policy,
 };
-use crate::domain::service::policy::{RestartCondition, RestartPolicy};
 
 /// Returns the merged files in a form that Docker's client also accepts.
 pub(super) fn portable(root: &YamlNode, outside: &ClientEnvironment<'_>) -> YamlNode {

@@ -1,18 +1,18 @@
 //! The `volumes` and `tmpfs` of a service.
 
 use serde_json::{Map, Value, json};
+use swarm_domain::admission::MountAccess;
+use swarm_domain::container::{Mount, MountKind};
+use swarm_domain::volume::subpath;
+use swarm_values::local_path::PathSyntax;
+use swarm_values::number;
 
 use super::objects::{DeclaredObjects, default_volume};
 use super::{cluster_volumes, shared_memory};
-use crate::domain::admission::MountAccess;
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::volume::subpath;
-use crate::manifest::RelativeMount;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::YamlNode;
-use crate::manifest::unconverted::{UnconvertedField, compose as unconverted};
-use crate::values::local_path::PathSyntax;
-use crate::values::number;
+use crate::RelativeMount;
+use crate::fields::YamlMappingReader;
+use crate::tree::YamlNode;
+use crate::unconverted::{UnconvertedField, compose as unconverted};
 
 /// Reads all mounts of a service. Also returns the bind mounts among them whose sources were relative paths.
 pub(super) fn read(

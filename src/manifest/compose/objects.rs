@@ -6,24 +6,24 @@ use std::io;
 use std::path::Path;
 
 use serde_json::{Map, Value, json};
+use swarm_domain::Labels;
+use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
+use swarm_domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
 
 use super::{cluster_volumes, portable};
-use crate::domain::Labels;
-use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
-use crate::domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::compose as unconverted;
-use crate::manifest::{ClientEnvironment, NAMESPACE};
+use crate::fields::YamlMappingReader;
+use crate::unconverted::compose as unconverted;
+use crate::{ClientEnvironment, NAMESPACE};
 
 /// A secret or config that the stack creates.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct StackSecretOrConfig {
+pub struct StackSecretOrConfig {
     /// The labels, including the stack's namespace label.
-    pub(crate) labels: Labels,
+    pub labels: Labels,
     /// The content of the secret or config.
-    pub(crate) data: Vec<u8>,
+    pub data: Vec<u8>,
     /// The template driver that expands templates in the content of the secret or config.
-    pub(crate) template_driver: Option<String>,
+    pub template_driver: Option<String>,
 }
 
 /// A network, volume, secret or config that the file declares, with its name in the swarm.

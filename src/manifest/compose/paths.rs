@@ -3,12 +3,13 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf, is_separator};
 
+use swarm_values::local_path::{HOME_VARIABLE, PathSyntax};
+
 use super::mounts::short_source;
 use super::project::normalize_path;
-use crate::manifest::diagnostics::SourcePosition;
-use crate::manifest::tree::{YamlMergeMode, YamlNode, YamlValue};
-use crate::manifest::{ClientEnvironment, RelativePath};
-use crate::values::local_path::{HOME_VARIABLE, PathSyntax};
+use crate::diagnostics::SourcePosition;
+use crate::tree::{YamlMergeMode, YamlNode, YamlValue};
+use crate::{ClientEnvironment, RelativePath};
 
 /// Resolves the relative paths of one Compose file.
 pub(super) struct PathResolver<'a> {

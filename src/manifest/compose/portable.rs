@@ -7,15 +7,16 @@
 
 use std::path::Path;
 
+use swarm_domain::labels::extensions;
+use swarm_values::device::short_syntax;
+use swarm_values::local_path::PathSyntax;
+use swarm_values::number;
+
 use super::{hooks, mounts};
-use crate::domain::labels::extensions;
-use crate::manifest::diagnostics::SourcePosition;
-use crate::manifest::tree::{Map, MappingEntry, YamlNode, YamlValue};
-use crate::manifest::unconverted::compose as unconverted;
-use crate::manifest::{ClientEnvironment, decode};
-use crate::values::device::short_syntax;
-use crate::values::local_path::PathSyntax;
-use crate::values::number;
+use crate::diagnostics::SourcePosition;
+use crate::tree::{Map, MappingEntry, YamlNode, YamlValue};
+use crate::unconverted::compose as unconverted;
+use crate::{ClientEnvironment, decode};
 
 /// The `x-` key that holds the stack's name in the output of `swarm stack config`.
 pub(super) const NAME: &str = extensions::NAME;
@@ -208,9 +209,7 @@ fn unquote(node: &mut YamlNode, kind: ScalarKind) {
         ScalarKind::Number => {
             whole().or_else(|| Some(text.trim().parse::<f64>().ok()?.to_string()))
         }
-        ScalarKind::Flag => {
-            crate::manifest::fields::flag(text).map(|is_set| is_set.to_string()).ok()
-        }
+        ScalarKind::Flag => crate::fields::flag(text).map(|is_set| is_set.to_string()).ok(),
         ScalarKind::Mode => mounts::mode(text).map(|mode| mode.to_string()).ok(),
         ScalarKind::Size => number::bytes(text).map(|size| size.to_string()).ok(),
     };
@@ -254,8 +253,7 @@ fn rewrite_object(object: &mut YamlNode) {
     if external.map().is_some() {
         put(map, "external", text("true"));
     }
-    let is_external =
-        external.text().is_none_or(|text| crate::manifest::fields::flag(text) == Ok(true));
+    let is_external = external.text().is_none_or(|text| crate::fields::flag(text) == Ok(true));
     if is_external {
         map.retain(|name, _| matches!(name.as_str(), "external" | "name"));
     }
@@ -279,8 +277,7 @@ fn rewrite_service(service: &mut YamlNode, outside: &ClientEnvironment<'_>) {
         rewrite_hosts(&mut hosts.node);
     }
     if let Some(check) = map.get_mut("healthcheck").map(|member| &mut member.node) {
-        let is_off =
-            check.get("disable").and_then(YamlNode::text).map(crate::manifest::fields::flag);
+        let is_off = check.get("disable").and_then(YamlNode::text).map(crate::fields::flag);
         if is_off == Some(Ok(true)) {
             remove_keys(check, &["test"]);
         }

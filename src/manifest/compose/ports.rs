@@ -2,8 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use crate::manifest::tree::{Map, YamlNode, YamlValue};
-use crate::values::port::{self, Ports};
+use swarm_values::port::{self, Ports};
+
+use crate::tree::{Map, YamlNode, YamlValue};
 
 /// Replaces each published port range with the first port of the range that no other service in the Compose files
 /// publishes.

@@ -8,10 +8,10 @@ use std::sync::Arc;
 use super::interpolate::{self, InterpolationError, UnsetVariablePolicy};
 use super::paths::PathResolver;
 use super::{build, dotenv, merge, portable, ports};
-use crate::manifest::diagnostics::{Diagnostics, SourcePosition, VariableUse};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::{Map, YamlNode, YamlValue};
-use crate::manifest::{ClientEnvironment, StackLoadOptions, decode, network_policy, yaml};
+use crate::diagnostics::{Diagnostics, SourcePosition, VariableUse};
+use crate::fields::YamlMappingReader;
+use crate::tree::{Map, YamlNode, YamlValue};
+use crate::{ClientEnvironment, StackLoadOptions, decode, network_policy, yaml};
 
 /// The maximum number of files that `include` and `extends` may add.
 const MAX_FILES: usize = 200;
@@ -39,7 +39,7 @@ struct ComposeProjectReader<'a> {
 }
 
 /// Reads all Compose files of a stack and merges them.
-pub(in crate::manifest) fn load(
+pub(crate) fn load(
     request: &StackLoadOptions,
     outside: &ClientEnvironment<'_>,
     log: &Diagnostics,
@@ -112,7 +112,7 @@ fn parent_dir(path: &Path) -> &Path {
 }
 
 /// Makes a path absolute and removes `.` and `..`.
-pub(in crate::manifest) fn normalize_path(dir: &Path, path: &Path) -> PathBuf {
+pub(crate) fn normalize_path(dir: &Path, path: &Path) -> PathBuf {
     let mut cleaned = PathBuf::new();
     for part in dir.join(path).components() {
         match part {

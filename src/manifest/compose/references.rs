@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::container::FileTarget;
+use swarm_domain::labels::extensions;
+use swarm_values::files::SecretOrConfigRef;
+
 use super::mounts;
 use super::objects::{DeclaredObject, StackSecretOrConfig};
-use crate::domain::container::FileTarget;
-use crate::domain::labels::extensions;
-use crate::manifest::fields::YamlMappingReader;
-use crate::values::files::SecretOrConfigRef;
+use crate::fields::YamlMappingReader;
 
 /// The `x-` key with which a Compose service exposes a secret as an environment variable. The Docker CLI ignores this key
 /// and mounts the secret as a file.

@@ -3,23 +3,22 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::access::swarm_api::{LABEL_API, SOCKET, is_socket};
+use swarm_domain::container::{ContainerSpec, DnsConfig, Healthcheck, Ulimit};
+use swarm_domain::labels::extensions;
+use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::service::{EndpointMode, EndpointSpec, LogDriver, PortConfig, PublishMode};
+use swarm_values::port::Ports;
+use swarm_values::{env, number, port, words};
+
 use super::objects::{DeclaredObjects, with_stack_label};
 use super::references::references;
 use super::{auxiliary_containers, build, deploy, devices, hooks, mounts, portable};
-use crate::domain::ServiceSpec;
-use crate::domain::access::swarm_api::{LABEL_API, SOCKET, is_socket};
-use crate::domain::container::{ContainerSpec, DnsConfig, Healthcheck, Ulimit};
-use crate::domain::labels::extensions;
-use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::service::{EndpointMode, EndpointSpec, LogDriver, PortConfig, PublishMode};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::{YamlNode, YamlValue};
-use crate::manifest::unconverted::compose as unconverted;
-use crate::manifest::{
-    ClientEnvironment, Dependency, DependencyCondition, IMAGE, StackService, decode,
-};
-use crate::values::port::Ports;
-use crate::values::{env, number, port, words};
+use crate::fields::YamlMappingReader;
+use crate::tree::{YamlNode, YamlValue};
+use crate::unconverted::compose as unconverted;
+use crate::{ClientEnvironment, Dependency, DependencyCondition, IMAGE, StackService, decode};
 
 /// Converts one service of a Compose file to a swarm service.
 pub(super) fn read(
@@ -396,7 +395,7 @@ fn ports(fields: &YamlMappingReader<'_>) -> Vec<PortConfig> {
 /// Reads the services that a service depends on. The output of `swarm stack config` keeps the conditions in
 /// `x-depends-on`, since Docker's client accepts only a list of names in `depends_on`.
 fn dependencies(fields: &YamlMappingReader<'_>) -> BTreeMap<String, Dependency> {
-    let read = |(name, member): (&String, &crate::manifest::tree::MappingEntry)| {
+    let read = |(name, member): (&String, &crate::tree::MappingEntry)| {
         let path = format!("{}.{name}", fields.path_of("depends_on"));
         let one = YamlMappingReader::new(&member.node, path, fields.log);
         let condition = one.parsed("condition", |text| match text {

@@ -1,12 +1,12 @@
 //! `shm_size`: the size of a container's `/dev/shm`. A service spec has no such field, so it becomes a mount.
 
 use serde_json::json;
+use swarm_domain::container::auxiliary::AuxiliaryRole;
+use swarm_domain::container::{ContainerSpec, Mount, MountKind};
+use swarm_domain::service::TaskTemplate;
+use swarm_values::number;
 
-use crate::domain::container::auxiliary::AuxiliaryRole;
-use crate::domain::container::{ContainerSpec, Mount, MountKind};
-use crate::domain::service::TaskTemplate;
-use crate::manifest::fields::YamlMappingReader;
-use crate::values::number;
+use crate::fields::YamlMappingReader;
 
 /// The directory of POSIX shared memory.
 const TARGET: &str = "/dev/shm";

@@ -12,7 +12,7 @@ use std::path::Path;
 use proptest::prelude::*;
 use serde_json::{Value as Json, json};
 
-use crate::manifest::{ClientEnvironment, Diagnostics, Stack, StackLoadOptions, load, order};
+use crate::{ClientEnvironment, Diagnostics, Stack, StackLoadOptions, load, order};
 
 /// The files and variables of a test.
 struct World {
@@ -526,7 +526,7 @@ fn x_autoscale_sets_an_autoscaling_policy() {
     let (stack, _) = world([("/app/stack.yml", text)]).stack(&["stack.yml"]).unwrap();
     let policy = stack.services["web"].autoscale.clone().unwrap();
     assert_eq!((policy.min, policy.max, policy.cpu), (2, 9, Some(70)));
-    assert_eq!(policy.up_cooldown, crate::domain::Nanos::from_secs(10));
+    assert_eq!(policy.up_cooldown, swarm_domain::Nanos::from_secs(10));
     let error_message = world([("/app/stack.yml", &text.replace("max", "maxx"))]).error_message();
     for message in ["did you mean `max`?", "services.web.x-autoscale: min 2, max 0"] {
         assert!(error_message.contains(message), "{error_message}");

@@ -2,17 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::Labels;
+use swarm_domain::cluster_volume::spec::{
+    CapacityRange, ClusterVolumeSpec, VolumeScope, VolumeSharing,
+};
+
 use super::object::KubeObject;
 use super::selector::LabelSelector;
 use super::volume::{self, PodVolume};
 use super::{placement, quantity, unused_fields};
-use crate::domain::Labels;
-use crate::domain::cluster_volume::spec::{
-    CapacityRange, ClusterVolumeSpec, VolumeScope, VolumeSharing,
-};
-use crate::manifest::diagnostics::SourcePosition;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
+use crate::diagnostics::SourcePosition;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// A PersistentVolume in the manifests that is not yet bound to a PersistentVolumeClaim.
 struct UnboundPersistentVolume {

@@ -2,22 +2,23 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::Labels;
+use swarm_domain::container::ContainerSpec;
+use swarm_domain::container::auxiliary::AuxiliaryRole;
+use swarm_domain::container::resources::ResourceRequirements;
+use swarm_domain::labels::NON_ROOT;
+use swarm_domain::service::{PortConfig, Protocol, PublishMode};
+use swarm_values::env::capabilities;
+use swarm_values::files::SecretOrConfigRef;
+
 use super::env::{self, EnvVariablesByName};
 use super::pod::PodContext;
 use super::{lifecycle, load, probe, resource, sysctl, unused_fields, volume_mount};
 use serde_json::json;
 
-use crate::domain::Labels;
-use crate::domain::container::ContainerSpec;
-use crate::domain::container::auxiliary::AuxiliaryRole;
-use crate::domain::container::resources::ResourceRequirements;
-use crate::domain::labels::NON_ROOT;
-use crate::domain::service::{PortConfig, Protocol, PublishMode};
-use crate::manifest::NAMESPACE;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
-use crate::values::env::capabilities;
-use crate::values::files::SecretOrConfigRef;
+use crate::NAMESPACE;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// The parts of a service spec that are derived from one Kubernetes container.
 pub(super) struct ConvertedContainer {

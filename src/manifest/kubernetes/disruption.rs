@@ -1,13 +1,14 @@
 //! Converts `PodDisruptionBudget` objects to the disruption budgets of services.
 
+use swarm_domain::service::disruption::{
+    DisruptionBudget, DisruptionLimit, ReplicaCountOrPercent, UnreadyTaskEvictionPolicy,
+};
+
 use super::object::KubeObject;
 use super::selector::LabelSelector;
 use super::unused_fields;
 use super::workload::Workload;
-use crate::domain::service::disruption::{
-    DisruptionBudget, DisruptionLimit, ReplicaCountOrPercent, UnreadyTaskEvictionPolicy,
-};
-use crate::manifest::fields::YamlMappingReader;
+use crate::fields::YamlMappingReader;
 
 /// Applies each PodDisruptionBudget to the replicated workloads whose pods it selects, and warns about budgets that
 /// behave differently in a swarm than in Kubernetes.

@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::Labels;
+use swarm_values::files::SecretOrConfigRef;
+
 use super::object::{ALL_KEYS, DataEntries, ObjectStore};
 use super::pod::PodContext;
 use super::resource::{self, ResourceFieldValue};
 use super::{indexed_job, statefulset, unused_fields};
-use crate::domain::Labels;
-use crate::manifest::diagnostics::SourcePosition;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
-use crate::values::files::SecretOrConfigRef;
+use crate::diagnostics::SourcePosition;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// A segment of an environment variable's value: literal text, a downward API value or a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]

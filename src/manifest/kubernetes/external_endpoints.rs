@@ -1,11 +1,12 @@
 //! Services without a selector: DNS names for the external addresses in their Endpoints or `EndpointSlice`s.
 
+use swarm_values::env::host_entry;
+
 use super::object::KubeObject;
 use super::service::qualified_names;
 use super::workload::Workload;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
-use crate::values::env::host_entry;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// The label of an `EndpointSlice` with the name of its Service.
 const SERVICE_NAME: &str = "kubernetes.io/service-name";

@@ -5,12 +5,13 @@
 
 use std::collections::BTreeSet;
 
+use swarm_domain::service::policy::RestartCondition;
+use swarm_domain::{Nanos, ServiceSpec};
+
 use super::object::{KubeObject, ObjectStore};
-use crate::domain::service::policy::RestartCondition;
-use crate::domain::{Nanos, ServiceSpec};
-use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
-use crate::manifest::tree::{YamlNode, YamlValue};
-use crate::manifest::{DeployHook, DeployHookPhase};
+use crate::diagnostics::{Diagnostics, SourcePosition};
+use crate::tree::{YamlNode, YamlValue};
+use crate::{DeployHook, DeployHookPhase};
 
 /// The annotations that mark a deployment hook in Argo CD and in Helm, each paired with the annotation for the hook's
 /// order. As in Argo CD, the Argo CD annotations take precedence over Helm's.
@@ -162,7 +163,7 @@ pub(super) fn install_only_payloads(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::manifest::kubernetes::tests::{convert, deployment};
+    use crate::kubernetes::tests::{convert, deployment};
 
     fn object(kind: &str, metadata: &str, spec: &str) -> String {
         format!("\n---\napiVersion: v1\nkind: {kind}\nmetadata: {metadata}\nspec: {spec}\n")

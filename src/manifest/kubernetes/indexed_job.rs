@@ -3,7 +3,7 @@
 use super::object::{ObjectStore, metadata};
 use super::pod::{self, Pod};
 use super::unused_fields;
-use crate::manifest::fields::YamlMappingReader;
+use crate::fields::YamlMappingReader;
 
 /// The key of the annotation and of the label with a pod's completion index.
 const INDEX_KEY: &str = "batch.kubernetes.io/job-completion-index";
@@ -51,7 +51,7 @@ pub(super) fn is_index_path(path: &str) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use crate::manifest::kubernetes::tests::convert;
+    use crate::kubernetes::tests::convert;
 
     const JOB: &str = r#"
 apiVersion: batch/v1

@@ -4,14 +4,13 @@ use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 
 use super::load::InputFile;
-use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
-use crate::manifest::{ClientEnvironment, decode, yaml};
+use crate::diagnostics::{Diagnostics, SourcePosition};
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
+use crate::{ClientEnvironment, decode, yaml};
 
 /// The file names of a kustomization.
-pub(crate) const FILE_NAMES: [&str; 3] =
-    ["kustomization.yaml", "kustomization.yml", "Kustomization"];
+pub const FILE_NAMES: [&str; 3] = ["kustomization.yaml", "kustomization.yml", "Kustomization"];
 /// The maximum nesting depth of kustomizations.
 const MAX_DEPTH: usize = 16;
 /// The command that is suggested for a kustomization with unsupported features.

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::Labels;
+use swarm_domain::container::hook::{HookActionSpec, HookKind};
+
 use super::{probe, unused_fields};
-use crate::domain::Labels;
-use crate::domain::container::hook::{HookActionSpec, HookKind};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// Reads `postStart` and `preStop`.
 pub(super) fn read(lifecycle: &YamlMappingReader<'_>, ports: &BTreeMap<String, u16>) -> Labels {

@@ -3,17 +3,17 @@
 use std::io;
 use std::path::PathBuf;
 
-use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
-use crate::manifest::tree::{YamlNode, YamlValue};
-use crate::manifest::{ClientEnvironment, decode, yaml};
+use crate::diagnostics::{Diagnostics, SourcePosition};
+use crate::tree::{YamlNode, YamlValue};
+use crate::{ClientEnvironment, decode, yaml};
 
 use super::kustomize;
 
 /// A file that the user named, and its content.
-pub(in crate::manifest) type InputFile = (PathBuf, io::Result<Vec<u8>>);
+pub(crate) type InputFile = (PathBuf, io::Result<Vec<u8>>);
 
 /// Whether the files are Kubernetes manifests rather than Compose files: their documents have `apiVersion` or `kind`.
-pub(in crate::manifest) fn are_manifests(files: &[InputFile]) -> bool {
+pub(crate) fn are_manifests(files: &[InputFile]) -> bool {
     let is_list = files.iter().any(|(path, _)| kustomize::is_kustomization(path));
     let mut texts = files.iter().filter_map(|(_, read)| decode::text(read.as_ref().ok()?).ok());
     is_list || texts.any(|text| is_manifest(&text))
@@ -40,7 +40,7 @@ fn is_manifest(text: &str) -> bool {
 }
 
 /// Reads the documents of all files, and flattens lists into their items.
-pub(in crate::manifest) fn load(
+pub(crate) fn load(
     files: Vec<InputFile>,
     outside: &ClientEnvironment<'_>,
     log: &Diagnostics,

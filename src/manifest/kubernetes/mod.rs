@@ -43,7 +43,7 @@ mod workload;
 
 use std::collections::BTreeMap;
 
-pub(crate) use kustomize::FILE_NAMES as KUSTOMIZATIONS;
+pub use kustomize::FILE_NAMES as KUSTOMIZATIONS;
 pub(super) use load::{InputFile, are_manifests, load};
 use object::{KubeObject, ObjectStore};
 use serde_json::json;

@@ -4,18 +4,19 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::Labels;
+use swarm_domain::certificate::{BY_USER, CERTIFICATE};
+use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
+use swarm_domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
+use swarm_domain::text::base64;
+
 use super::volume::PodVolume;
 use super::{claim, unused_fields, workload};
-use crate::domain::Labels;
-use crate::domain::certificate::{BY_USER, CERTIFICATE};
-use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
-use crate::domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
-use crate::domain::text::base64;
-use crate::manifest::diagnostics::{Diagnostics, SourcePosition};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::{YamlNode, YamlValue};
-use crate::manifest::unconverted::kubernetes as unconverted;
-use crate::manifest::{NAMESPACE, StackSecretOrConfig};
+use crate::diagnostics::{Diagnostics, SourcePosition};
+use crate::fields::YamlMappingReader;
+use crate::tree::{YamlNode, YamlValue};
+use crate::unconverted::kubernetes as unconverted;
+use crate::{NAMESPACE, StackSecretOrConfig};
 
 /// The namespace of objects that do not specify one.
 pub(super) const DEFAULT_NAMESPACE: &str = "default";

@@ -1,10 +1,11 @@
 //! Converts a pod's node selector, affinity and topology spread constraints to a placement.
 
+use swarm_domain::service::placement::{Placement, Preference, SpreadOver};
+
 use super::topology::{self, TopologyRule};
 use super::unused_fields;
-use crate::domain::service::placement::{Placement, Preference, SpreadOver};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// The well-known Kubernetes label that holds a node's hostname.
 pub(super) const HOSTNAME: &str = "kubernetes.io/hostname";

@@ -2,23 +2,24 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::container::auxiliary::{AuxiliaryRole, Companion};
+use swarm_domain::container::registry::{DockerConfig, registry_of};
+use swarm_domain::container::{DnsConfig, RegistryAuth};
+use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::service::TaskTemplate;
+use swarm_domain::{Labels, Nanos};
+use swarm_values::env;
+use swarm_values::files::SecretOrConfigRef;
+
 use super::container::{self, ConvertedContainer};
 use super::object::{Metadata, ObjectStore, metadata};
 use super::statefulset::StatefulSetPodSettings;
 use super::topology::TopologyRule;
 use super::volume::{self, PodVolume};
 use super::{placement, unused_fields};
-use crate::domain::container::auxiliary::{AuxiliaryRole, Companion};
-use crate::domain::container::registry::{DockerConfig, registry_of};
-use crate::domain::container::{DnsConfig, RegistryAuth};
-use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::service::TaskTemplate;
-use crate::domain::{Labels, Nanos};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::YamlNode;
-use crate::manifest::unconverted::kubernetes as unconverted;
-use crate::values::env;
-use crate::values::files::SecretOrConfigRef;
+use crate::fields::YamlMappingReader;
+use crate::tree::YamlNode;
+use crate::unconverted::kubernetes as unconverted;
 
 /// The pod-level context that is needed to read a pod's containers and volumes.
 #[derive(Debug)]
@@ -68,7 +69,7 @@ pub(super) struct Pod {
     /// The named ports of all containers.
     pub(super) ports: BTreeMap<String, u16>,
     /// The ports that the pod publishes on its host (`hostPort`).
-    pub(super) host_ports: Vec<crate::domain::service::PortConfig>,
+    pub(super) host_ports: Vec<swarm_domain::service::PortConfig>,
     /// Whether the pod uses a persistent volume that other pods may not use at the same time.
     pub(super) has_claim: bool,
     /// The credentials in `imagePullSecrets` for the registry of the main container's image.

@@ -5,14 +5,15 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::Labels;
+use swarm_domain::network::rule::{NetworkRule, RulePeer, RulePort, RuleVerdict};
+use swarm_domain::service::Protocol;
+
 use super::object::KubeObject;
 use super::selector::LabelSelector;
 use super::unused_fields;
 use super::workload::Workload;
-use crate::domain::Labels;
-use crate::domain::network::rule::{NetworkRule, RulePeer, RulePort, RuleVerdict};
-use crate::domain::service::Protocol;
-use crate::manifest::fields::YamlMappingReader;
+use crate::fields::YamlMappingReader;
 
 /// The well-known label that holds a namespace's name.
 const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";

@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::Labels;
+use swarm_domain::container::probe::{ProbeHandlerSpec, ProbeKind, ProbeLabelSetting};
+
 use super::unused_fields;
-use crate::domain::Labels;
-use crate::domain::container::probe::{ProbeHandlerSpec, ProbeKind, ProbeLabelSetting};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// Reads the startup, readiness and liveness probes of a container.
 pub(super) fn read_all(container: &YamlMappingReader<'_>, ports: &BTreeMap<String, u16>) -> Labels {

@@ -2,14 +2,15 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::container::device_request::{DeviceKind, DeviceRequest};
+use swarm_domain::container::resources::{Limits, Reservations, ResourceRequirements};
+use swarm_domain::validate::{MEMORY_MIN, NANO_CPUS_MIN};
+
 use super::pod::PodContext;
 use super::{quantity, unused_fields};
-use crate::domain::container::device_request::{DeviceKind, DeviceRequest};
-use crate::domain::container::resources::{Limits, Reservations, ResourceRequirements};
-use crate::domain::validate::{MEMORY_MIN, NANO_CPUS_MIN};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::YamlNode;
-use crate::manifest::unconverted::kubernetes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::tree::YamlNode;
+use crate::unconverted::kubernetes as unconverted;
 
 /// Reads `resources`. A limit without a request also serves as the reservation.
 pub(super) fn read(container: &YamlMappingReader<'_>) -> Option<ResourceRequirements> {

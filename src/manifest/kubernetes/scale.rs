@@ -1,13 +1,14 @@
 //! Converts a `HorizontalPodAutoscaler` to an autoscaling policy.
 
+use swarm_domain::Nanos;
+use swarm_domain::container::resources::ResourceRequirements;
+use swarm_domain::service::autoscale::Autoscale;
+
 use super::object::KubeObject;
 use super::workload::Workload;
 use super::{quantity, unused_fields};
-use crate::domain::Nanos;
-use crate::domain::container::resources::ResourceRequirements;
-use crate::domain::service::autoscale::Autoscale;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// Sets the autoscaling policy of the workload that an autoscaler targets.
 pub(super) fn apply(object: &KubeObject<'_>, workloads: &mut [Workload<'_>]) {
@@ -120,8 +121,8 @@ struct AutoscaleUtilizationBaseline {
 impl AutoscaleUtilizationBaseline {
     fn of(
         resources: Option<&ResourceRequirements>,
-        limit: fn(&crate::domain::container::resources::Limits) -> i64,
-        reserved: fn(&crate::domain::container::resources::Reservations) -> i64,
+        limit: fn(&swarm_domain::container::resources::Limits) -> i64,
+        reserved: fn(&swarm_domain::container::resources::Reservations) -> i64,
     ) -> Self {
         let limit = resources.and_then(|it| it.limits.as_ref()).map_or(0, limit);
         let reserved = resources.and_then(|it| it.reservations.as_ref()).map_or(0, reserved);

@@ -1,8 +1,9 @@
 //! Label selectors with `matchLabels` and `matchExpressions`.
 
+use swarm_domain::Labels;
+
 use super::unused_fields;
-use crate::domain::Labels;
-use crate::manifest::fields::YamlMappingReader;
+use crate::fields::YamlMappingReader;
 
 /// A Kubernetes label selector. One without requirements matches all objects.
 #[derive(Debug, Default)]

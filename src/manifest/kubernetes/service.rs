@@ -2,18 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::Labels;
+use swarm_domain::network::endpoint::{
+    BalanceAlgorithm, LABEL_PORTS, VipPortMapping, add_vip_port_mappings,
+};
+use swarm_domain::network::not_ready_names;
+use swarm_domain::service::{EndpointMode, PortConfig, Protocol, PublishMode};
+
 use super::container::protocol;
 use super::object::{KubeObject, ObjectStore};
 use super::workload::Workload;
 use super::{external_endpoints, unused_fields};
-use crate::domain::Labels;
-use crate::domain::network::endpoint::{
-    BalanceAlgorithm, LABEL_PORTS, VipPortMapping, add_vip_port_mappings,
-};
-use crate::domain::network::not_ready_names;
-use crate::domain::service::{EndpointMode, PortConfig, Protocol, PublishMode};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// A Kubernetes Service, as routes and middlewares refer to it.
 #[derive(Debug)]

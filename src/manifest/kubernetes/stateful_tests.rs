@@ -1,11 +1,12 @@
 //! Tests of StatefulSets, disruption budgets and the scheduling rules that refer to other pods.
 
-use super::tests::{convert, deployment};
-use crate::domain::ServiceSpec;
-use crate::domain::labels::{
+use swarm_domain::ServiceSpec;
+use swarm_domain::labels::{
     DISRUPTION_MAX_UNAVAILABLE, DISRUPTION_MIN_AVAILABLE, DISRUPTION_UNREADY,
     DNS_PUBLISH_NOT_READY, SPREAD, STATEFUL,
 };
+
+use super::tests::{convert, deployment};
 
 const DATABASE: &str = r#"
 ---

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::service::stateful::ReplicaOrderingPolicy;
+
 use super::volume::PodVolume;
-use crate::domain::service::stateful::ReplicaOrderingPolicy;
-use crate::manifest::fields::YamlMappingReader;
+use crate::fields::YamlMappingReader;
 
 /// The template for the ordinal of a StatefulSet's pod, which the task's node expands.
 const ORDINAL_TEMPLATE: &str = "{{.Task.Ordinal}}";

@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
+use swarm_domain::container::Mount;
+use swarm_domain::volume::subpath;
+
 use super::workload::Workload;
-use crate::domain::cluster_volume::spec::ClusterVolumeSpec;
-use crate::domain::container::Mount;
-use crate::domain::volume::subpath;
 
 /// Replaces each `subPath` mount of a PersistentVolumeClaim with a mount of a separate volume. A mount is left unchanged
 /// if another mount exposes the same files or would get the same volume name. A separate volume has the storage class of its

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use serde_json::{Value as Json, json};
 
-use crate::manifest::{ClientEnvironment, Diagnostics, Stack, StackLoadOptions, load};
+use crate::{ClientEnvironment, Diagnostics, Stack, StackLoadOptions, load};
 
 /// The stack `t` of a manifest, and the warnings about it.
 pub(super) fn convert(text: &str) -> anyhow::Result<(Stack, Vec<String>)> {

@@ -1,16 +1,17 @@
 //! Converts the scheduling rules that refer to other pods: topology spread constraints, pod affinity and pod
 //! anti-affinity. They are read with their pod, and converted once the labels of all workloads are known.
 
+use swarm_domain::Labels;
+use swarm_domain::service::placement::spread::{HOSTNAME_KEY, SpreadConstraint, SpreadLimit};
+
 use super::placement::{HOSTNAME, label};
 use super::selector::LabelSelector;
 use super::unused_fields;
 use super::workload::Workload;
-use crate::domain::Labels;
-use crate::domain::service::placement::spread::{HOSTNAME_KEY, SpreadConstraint, SpreadLimit};
-use crate::manifest::Diagnostics;
-use crate::manifest::diagnostics::SourcePosition;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
+use crate::Diagnostics;
+use crate::diagnostics::SourcePosition;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// The well-known label that holds a namespace's name.
 const NAMESPACE_NAME: &str = "kubernetes.io/metadata.name";

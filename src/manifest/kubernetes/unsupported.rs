@@ -1,9 +1,10 @@
 //! Reports objects that have no equivalent in a swarm.
 
+use swarm_domain::text::spelling::is_misspelling;
+
 use super::object::KubeObject;
 use super::workload::{self, Workload};
-use crate::domain::text::spelling::is_misspelling;
-use crate::manifest::unconverted::kubernetes as unconverted;
+use crate::unconverted::kubernetes as unconverted;
 
 /// Kinds other than workloads that the conversion reads.
 const SUPPORTED_KINDS: [&str; 16] = [

@@ -1,6 +1,6 @@
-//! Refuses the fields of manifests that are neither converted nor declared in [`crate::manifest::unconverted`].
+//! Refuses the fields of manifests that are neither converted nor declared in [`crate::unconverted`].
 
-use crate::manifest::fields::YamlMappingReader;
+use crate::fields::YamlMappingReader;
 
 /// Reports an error for each field of a manifest that Kubernetes does not define, as `kubectl` does. These are the fields
 /// that the conversion has not read.

@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use swarm_domain::container::{FileTarget, Mount, MountKind};
+use swarm_domain::service::TaskTemplate;
+use swarm_domain::volume::host_path::HostPathType;
+use swarm_values::files::SecretOrConfigRef;
 
 use super::object::{ALL_KEYS, DataEntries, with_hash_suffix};
 use super::pod::PodContext;
 use super::volume_mount::{MountedVolumes, VolumeMount};
 use super::{quantity, unused_fields};
-use crate::domain::container::{FileTarget, Mount, MountKind};
-use crate::domain::service::TaskTemplate;
-use crate::domain::volume::host_path::HostPathType;
-use crate::manifest::NAMESPACE;
-use crate::manifest::diagnostics::SourcePosition;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
-use crate::values::files::SecretOrConfigRef;
+use crate::NAMESPACE;
+use crate::diagnostics::SourcePosition;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// A volume of a pod.
 #[derive(Clone, Debug)]

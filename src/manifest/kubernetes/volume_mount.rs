@@ -1,19 +1,19 @@
 //! The `volumeMounts` of a container.
 
 use serde_json::json;
+use swarm_domain::container::{Mount, MountKind};
+use swarm_domain::volume::host_path::{HostPathOptions, HostPathType};
+use swarm_domain::volume::mount::{TASK_VOLUME_PREFIX, VolumeAffinity, is_replaceable_path};
+use swarm_domain::volume::{LABEL_DATA, LABEL_WRITABLE, subpath};
+use swarm_values::files::SecretOrConfigRef;
 
 use super::env::EnvVariablesByName;
 use super::pod::PodContext;
 use super::unused_fields;
 use super::volume::{self, PodVolume, PodVolumeSource};
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::volume::host_path::{HostPathOptions, HostPathType};
-use crate::domain::volume::mount::{TASK_VOLUME_PREFIX, VolumeAffinity, is_replaceable_path};
-use crate::domain::volume::{LABEL_DATA, LABEL_WRITABLE, subpath};
-use crate::manifest::NAMESPACE;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::kubernetes as unconverted;
-use crate::values::files::SecretOrConfigRef;
+use crate::NAMESPACE;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::kubernetes as unconverted;
 
 /// The mounts, secrets and configs that a container's `volumeMounts` convert to.
 #[derive(Debug, Default)]

@@ -2,23 +2,24 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::container::probe::{MAX_SETTING_DURATION, ProbeKind, ProbeLabelSetting};
+use swarm_domain::labels::PROBE_READINESS;
+use swarm_domain::service::job::{JobLabelSetting, OverlapPolicy};
+use swarm_domain::service::policy::{RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy};
+use swarm_domain::service::{EndpointMode, EndpointSpec, Mode};
+use swarm_domain::{Labels, Nanos, ServiceSpec};
+
 use super::object::{KubeObject, ObjectStore, with_hash_suffix};
 use super::pod::{self, Pod};
 use super::statefulset::{self, StatefulSetPodSettings};
 use super::topology::TopologyRule;
 use super::volume::PodVolume;
 use super::{claim, indexed_job, schedule, unused_fields};
-use crate::domain::container::probe::{MAX_SETTING_DURATION, ProbeKind, ProbeLabelSetting};
-use crate::domain::labels::PROBE_READINESS;
-use crate::domain::service::job::{JobLabelSetting, OverlapPolicy};
-use crate::domain::service::policy::{RestartCondition, RestartPolicy, UpdateOrder, UpdatePolicy};
-use crate::domain::service::{EndpointMode, EndpointSpec, Mode};
-use crate::domain::{Labels, Nanos, ServiceSpec};
-use crate::manifest::diagnostics::SourcePosition;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::tree::YamlNode;
-use crate::manifest::unconverted::kubernetes as unconverted;
-use crate::manifest::{IMAGE, NAMESPACE, StackService};
+use crate::diagnostics::SourcePosition;
+use crate::fields::YamlMappingReader;
+use crate::tree::YamlNode;
+use crate::unconverted::kubernetes as unconverted;
+use crate::{IMAGE, NAMESPACE, StackService};
 
 /// The kinds of workloads.
 pub(super) const KINDS: [&str; 8] = [

@@ -8,7 +8,7 @@ const COOKIE_NAME: &str = "only the reverse proxy reads its cookie";
 const AUTOMATIC_RETRIES: &str =
     "the reverse proxy retries failed requests on other tasks by itself";
 
-pub(in crate::manifest) const NGINX: &[UnconvertedField] = &[
+pub(crate) const NGINX: &[UnconvertedField] = &[
     ignored_unless("affinity-mode", &["balanced", "persistent"]),
     ignored_unless("auth-always-set-cookie", &["false"]),
     ignored_unless("auth-method", &["GET"]),
@@ -40,7 +40,7 @@ pub(in crate::manifest) const NGINX: &[UnconvertedField] = &[
     ignored_unless("ssl-passthrough", &["false"]),
 ];
 
-pub(in crate::manifest) const TRAEFIK: &[UnconvertedField] = &[
+pub(crate) const TRAEFIK: &[UnconvertedField] = &[
     ignored_unless("redirect-entry-point", &["https", "websecure"]),
     ignored_unless("router.pathmatcher", &["PathPrefix"]),
     ignored_unless("router.tls", &["false"]),

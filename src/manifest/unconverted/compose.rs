@@ -6,14 +6,14 @@ use super::{UnconvertedField, harmless, ignored, ignored_unless};
 /// applied them while loading the files.
 const APPLIED_WHILE_LOADING: &str = "it is applied while the files are loaded";
 
-pub(in crate::manifest) const FILE: &[UnconvertedField] = &[
+pub(crate) const FILE: &[UnconvertedField] = &[
     harmless("include", APPLIED_WHILE_LOADING),
     ignored("models"),
     harmless("name", APPLIED_WHILE_LOADING),
     harmless("version", "the Compose specification declares it obsolete"),
 ];
 
-pub(in crate::manifest) const SERVICE: &[UnconvertedField] = &[
+pub(crate) const SERVICE: &[UnconvertedField] = &[
     ignored("annotations"),
     harmless("attach", "it only selects the logs that `docker compose up` shows"),
     ignored("blkio_config"),
@@ -61,7 +61,7 @@ pub(in crate::manifest) const SERVICE: &[UnconvertedField] = &[
     ignored("volumes_from"),
 ];
 
-pub(in crate::manifest) const BUILD: &[UnconvertedField] = &[
+pub(crate) const BUILD: &[UnconvertedField] = &[
     ignored("build.cache_to"),
     ignored("build.entitlements"),
     ignored_unless("build.isolation", &["default"]),
@@ -74,25 +74,24 @@ pub(in crate::manifest) const BUILD: &[UnconvertedField] = &[
 
 /// The service-level Compose keys for resources that are ignored if the service has `deploy.resources`, which replaces
 /// all of them.
-pub(in crate::manifest) const REPLACED_RESOURCES: &[UnconvertedField] = &[
+pub(crate) const REPLACED_RESOURCES: &[UnconvertedField] = &[
     ignored_unless("cpus", &["0"]),
     ignored_unless("mem_limit", &["0"]),
     ignored_unless("mem_reservation", &["0"]),
     ignored_unless("pids_limit", &["0"]),
 ];
 
-pub(in crate::manifest) const DEVICE_REQUEST: &[UnconvertedField] = &[ignored("devices.options")];
+pub(crate) const DEVICE_REQUEST: &[UnconvertedField] = &[ignored("devices.options")];
 
-pub(in crate::manifest) const DEPENDENCY: &[UnconvertedField] =
+pub(crate) const DEPENDENCY: &[UnconvertedField] =
     &[ignored_unless("depends_on.restart", &["false"])];
 
-pub(in crate::manifest) const ENV_FILE: &[UnconvertedField] =
-    &[ignored_unless("env_file.format", &["raw"])];
+pub(crate) const ENV_FILE: &[UnconvertedField] = &[ignored_unless("env_file.format", &["raw"])];
 
-pub(in crate::manifest) const PORT: &[UnconvertedField] =
+pub(crate) const PORT: &[UnconvertedField] =
     &[harmless("app_protocol", "it is only a hint, and ports forward any protocol")];
 
-pub(in crate::manifest) const NETWORK_ATTACHMENT: &[UnconvertedField] = &[
+pub(crate) const NETWORK_ATTACHMENT: &[UnconvertedField] = &[
     ignored_unless("gw_priority", &["0"]),
     ignored("interface_name"),
     ignored("ipv4_address"),
@@ -102,25 +101,24 @@ pub(in crate::manifest) const NETWORK_ATTACHMENT: &[UnconvertedField] = &[
     ignored_unless("networks.priority", &["0"]),
 ];
 
-pub(in crate::manifest) const NETWORK: &[UnconvertedField] =
-    &[ignored_unless("enable_ipv4", &["true"])];
+pub(crate) const NETWORK: &[UnconvertedField] = &[ignored_unless("enable_ipv4", &["true"])];
 
 /// The unconverted fields of a Compose network's `ipam` section. The IPAM `driver` is converted only if the section also
 /// has `config`.
-pub(in crate::manifest) const IPAM: &[UnconvertedField] =
+pub(crate) const IPAM: &[UnconvertedField] =
     &[ignored_unless("ipam.driver", &["default"]), ignored("ipam.options")];
 
-pub(in crate::manifest) const MOUNT: &[UnconvertedField] =
+pub(crate) const MOUNT: &[UnconvertedField] =
     &[harmless("consistency", "it only affects Docker Desktop")];
 
-pub(in crate::manifest) const BIND_OPTIONS: &[UnconvertedField] = &[ignored("selinux")];
+pub(crate) const BIND_OPTIONS: &[UnconvertedField] = &[ignored("selinux")];
 
 /// The entry for unconverted options in the short mount syntax, `SOURCE:TARGET:OPTIONS`. It determines which of them are
 /// ignored without a warning.
-pub(in crate::manifest) const SHORT_MOUNT_OPTION: UnconvertedField =
+pub(crate) const SHORT_MOUNT_OPTION: UnconvertedField =
     ignored_unless("the mount option", &["rw", "cached", "consistent", "delegated"]);
 
 /// The entry for unconverted options of a Compose `tmpfs` item. Options that equal the Docker Engine's defaults are
 /// ignored without a warning.
-pub(in crate::manifest) const TMPFS_OPTION: UnconvertedField =
+pub(crate) const TMPFS_OPTION: UnconvertedField =
     ignored_unless("the tmpfs option", &["rw", "nodev", "noexec", "nosuid"]);

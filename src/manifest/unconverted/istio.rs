@@ -3,16 +3,16 @@
 
 use super::{UnconvertedField, harmless, ignored_unless};
 
-pub(in crate::manifest) const SPEC: &[UnconvertedField] = &[ignored_unless("exportTo", &["*"])];
+pub(crate) const SPEC: &[UnconvertedField] = &[ignored_unless("exportTo", &["*"])];
 
-pub(in crate::manifest) const HTTP_ROUTE: &[UnconvertedField] =
+pub(crate) const HTTP_ROUTE: &[UnconvertedField] =
     &[harmless("name", "it only appears in Envoy's logs")];
 
-pub(in crate::manifest) const LOAD_BALANCER: &[UnconvertedField] =
+pub(crate) const LOAD_BALANCER: &[UnconvertedField] =
     &[ignored_unless("loadBalancer.simple", &["LEAST_REQUEST", "LEAST_CONN", "UNSPECIFIED"])];
 
-pub(in crate::manifest) const TLS: &[UnconvertedField] =
+pub(crate) const TLS: &[UnconvertedField] =
     &[ignored_unless("trafficPolicy.tls.mode", &["DISABLE"])];
 
 /// A section for mappings in which every unread field is named as without effect.
-pub(in crate::manifest) const NONE: &[UnconvertedField] = &[];
+pub(crate) const NONE: &[UnconvertedField] = &[];

@@ -18,7 +18,7 @@ const TERMINATION_MESSAGE: &str = "it only fills in the pod's status";
 const SET_BY_API_SERVER: &str = "the field is internal metadata of the Kubernetes API server";
 const SELECTS_READER: &str = "it only identifies the schema of the other fields";
 
-pub(in crate::manifest) const KUSTOMIZATION: &[UnconvertedField] = &[
+pub(crate) const KUSTOMIZATION: &[UnconvertedField] = &[
     harmless("apiVersion", SELECTS_READER),
     ignored("commonAnnotations"),
     ignored("commonLabels"),
@@ -27,13 +27,13 @@ pub(in crate::manifest) const KUSTOMIZATION: &[UnconvertedField] = &[
     harmless("metadata", "this field describes the kustomization, not its objects"),
 ];
 
-pub(in crate::manifest) const OBJECT: &[UnconvertedField] = &[
+pub(crate) const OBJECT: &[UnconvertedField] = &[
     harmless("apiVersion", SELECTS_READER),
     harmless("kind", SELECTS_READER),
     harmless("status", SET_BY_API_SERVER),
 ];
 
-pub(in crate::manifest) const METADATA: &[UnconvertedField] = &[
+pub(crate) const METADATA: &[UnconvertedField] = &[
     harmless("creationTimestamp", SET_BY_API_SERVER),
     harmless("deletionGracePeriodSeconds", SET_BY_API_SERVER),
     harmless("deletionTimestamp", SET_BY_API_SERVER),
@@ -50,64 +50,62 @@ pub(in crate::manifest) const METADATA: &[UnconvertedField] = &[
     harmless("uid", SET_BY_API_SERVER),
 ];
 
-pub(in crate::manifest) const CONFIG_MAP: &[UnconvertedField] =
+pub(crate) const CONFIG_MAP: &[UnconvertedField] =
     &[harmless("immutable", "configs and secrets never change in place")];
 
-pub(in crate::manifest) const SECRET: &[UnconvertedField] = &[harmless(
+pub(crate) const SECRET: &[UnconvertedField] = &[harmless(
     "type",
     "certificates and registry credentials are recognized by the Secret's data keys, not \
          its type",
 )];
 
-pub(in crate::manifest) const PROBE: &[UnconvertedField] =
-    &[ignored("probe.terminationGracePeriodSeconds")];
+pub(crate) const PROBE: &[UnconvertedField] = &[ignored("probe.terminationGracePeriodSeconds")];
 
 /// The fields of a probe's `httpGet` and `tcpSocket` that are valid but not converted.
-pub(in crate::manifest) const PROBE_ACTION: &[UnconvertedField] = &[ignored("probe.host")];
+pub(crate) const PROBE_ACTION: &[UnconvertedField] = &[ignored("probe.host")];
 
-pub(in crate::manifest) const LIFECYCLE_HOOK: &[UnconvertedField] =
-    &[ignored("lifecycle.tcpSocket")];
+pub(crate) const LIFECYCLE_HOOK: &[UnconvertedField] = &[ignored("lifecycle.tcpSocket")];
 
 /// The fields of `scaleTargetRef` and `fieldRef` that are valid but not converted.
-pub(in crate::manifest) const REFERENCE: &[UnconvertedField] =
+pub(crate) const REFERENCE: &[UnconvertedField] =
     &[harmless("apiVersion", "the reference has the same target in every API version")];
 
-pub(in crate::manifest) const AUTOSCALER_RESOURCE: &[UnconvertedField] =
+pub(crate) const AUTOSCALER_RESOURCE: &[UnconvertedField] =
     &[ignored("containerResource.container")];
 
-pub(in crate::manifest) const AUTOSCALER_TARGET: &[UnconvertedField] =
+pub(crate) const AUTOSCALER_TARGET: &[UnconvertedField] =
     &[harmless("type", "`type` is redundant: the type follows from which other field is set")];
 
-pub(in crate::manifest) const AUTOSCALER_RULES: &[UnconvertedField] = &[
+pub(crate) const AUTOSCALER_RULES: &[UnconvertedField] = &[
     ignored("behavior.policies"),
     ignored_unless("selectPolicy", &["Max"]),
     ignored_unless("tolerance", &["0.1", "100m"]),
 ];
 
 /// The valid but unconverted fields of an `EndpointSlice`, and of a subset of an Endpoints object.
-pub(in crate::manifest) const ENDPOINT_GROUP: &[UnconvertedField] = &[
+pub(crate) const ENDPOINT_GROUP: &[UnconvertedField] = &[
     ignored_unless("addressType", &["IPv4", "IPv6"]),
     harmless("notReadyAddresses", "Kubernetes sends them no traffic either"),
 ];
 
-pub(in crate::manifest) const ENDPOINT: &[UnconvertedField] = &[
+pub(crate) const ENDPOINT: &[UnconvertedField] = &[
     ignored("endpoints.hostname"),
     harmless("nodeName", ENDPOINT_DESCRIPTION),
     harmless("targetRef", ENDPOINT_DESCRIPTION),
     harmless("zone", ENDPOINT_DESCRIPTION),
 ];
 
-pub(in crate::manifest) const ENDPOINT_CONDITIONS: &[UnconvertedField] =
+pub(crate) const ENDPOINT_CONDITIONS: &[UnconvertedField] =
     &[ignored_unless("serving", &["true"]), ignored_unless("terminating", &["false"])];
 
-pub(in crate::manifest) const ENDPOINT_PORT: &[UnconvertedField] = &[
+pub(crate) const ENDPOINT_PORT: &[UnconvertedField] = &[
     harmless("appProtocol", ENDPOINT_DESCRIPTION),
     harmless("name", ENDPOINT_DESCRIPTION),
     harmless("protocol", ENDPOINT_DESCRIPTION),
 ];
 
 /// The fields of a Deployment, StatefulSet, DaemonSet or ReplicaSet that are valid but not converted.
-pub(in crate::manifest) const WORKLOAD: &[UnconvertedField] = &[
+pub(crate) const WORKLOAD: &[UnconvertedField] = &[
     ignored_unless("ordinals", &["0"]),
     ignored_unless("paused", &["false"]),
     ignored_unless("persistentVolumeClaimRetentionPolicy", &["Retain"]),
@@ -119,10 +117,10 @@ pub(in crate::manifest) const WORKLOAD: &[UnconvertedField] = &[
 ];
 
 /// The fields in the `rollingUpdate` of a StatefulSet or DaemonSet that are valid but not converted.
-pub(in crate::manifest) const ROLLING_UPDATE: &[UnconvertedField] =
+pub(crate) const ROLLING_UPDATE: &[UnconvertedField] =
     &[ignored_unless("maxSurge", &["0", "0%"]), ignored_unless("partition", &["0"])];
 
-pub(in crate::manifest) const JOB: &[UnconvertedField] = &[
+pub(crate) const JOB: &[UnconvertedField] = &[
     ignored("backoffLimitPerIndex"),
     ignored_unless("managedBy", &["kubernetes.io/job-controller"]),
     harmless("manualSelector", OWNS_ITS_TASKS),
@@ -136,12 +134,12 @@ pub(in crate::manifest) const JOB: &[UnconvertedField] = &[
     ignored("ttlSecondsAfterFinished"),
 ];
 
-pub(in crate::manifest) const CRON_JOB: &[UnconvertedField] = &[
+pub(crate) const CRON_JOB: &[UnconvertedField] = &[
     harmless("failedJobsHistoryLimit", HISTORY_LIMIT),
     harmless("successfulJobsHistoryLimit", HISTORY_LIMIT),
 ];
 
-pub(in crate::manifest) const POD: &[UnconvertedField] = &[
+pub(crate) const POD: &[UnconvertedField] = &[
     harmless("automountServiceAccountToken", NO_KUBERNETES_API),
     ignored_unless("dnsPolicy", &["ClusterFirst"]),
     harmless(
@@ -170,19 +168,19 @@ pub(in crate::manifest) const POD: &[UnconvertedField] = &[
     harmless("tolerations", "swarm nodes have no taints"),
 ];
 
-pub(in crate::manifest) const NODE_AFFINITY: &[UnconvertedField] =
+pub(crate) const NODE_AFFINITY: &[UnconvertedField] =
     &[ignored("nodeAffinity.preferredDuringSchedulingIgnoredDuringExecution")];
 
-pub(in crate::manifest) const POD_AFFINITY_TERM: &[UnconvertedField] =
+pub(crate) const POD_AFFINITY_TERM: &[UnconvertedField] =
     &[ignored("matchLabelKeys"), ignored("mismatchLabelKeys")];
 
-pub(in crate::manifest) const WEIGHTED_POD_AFFINITY_TERM: &[UnconvertedField] = &[harmless(
+pub(crate) const WEIGHTED_POD_AFFINITY_TERM: &[UnconvertedField] = &[harmless(
     "weight",
     "Kubernetes requires a weight, but each term is either applied or reported, whatever \
          its weight",
 )];
 
-pub(in crate::manifest) const TOPOLOGY_SPREAD_CONSTRAINT: &[UnconvertedField] = &[
+pub(crate) const TOPOLOGY_SPREAD_CONSTRAINT: &[UnconvertedField] = &[
     // The scheduler counts the tasks of a start-first update separately, which is what these hashes are for.
     ignored_unless("matchLabelKeys", &["controller-revision-hash", "pod-template-hash"]),
     ignored_unless("minDomains", &["1"]),
@@ -191,23 +189,23 @@ pub(in crate::manifest) const TOPOLOGY_SPREAD_CONSTRAINT: &[UnconvertedField] = 
 ];
 
 /// The valid but unconverted fields that the `securityContext` of a pod and of a container have in common.
-pub(in crate::manifest) const SECURITY_CONTEXT: &[UnconvertedField] = &[
+pub(crate) const SECURITY_CONTEXT: &[UnconvertedField] = &[
     ignored_unless("appArmorProfile", &["RuntimeDefault"]),
     ignored("seLinuxOptions"),
     ignored_unless("seccompProfile", &["RuntimeDefault"]),
     harmless("windowsOptions", "Kubernetes, too, ignores it on Linux"),
 ];
 
-pub(in crate::manifest) const POD_SECURITY_CONTEXT: &[UnconvertedField] = &[
+pub(crate) const POD_SECURITY_CONTEXT: &[UnconvertedField] = &[
     harmless("fsGroupChangePolicy", "it only speeds up mounting"),
     harmless("seLinuxChangePolicy", "it only speeds up mounting"),
     ignored_unless("supplementalGroupsPolicy", &["Merge"]),
 ];
 
-pub(in crate::manifest) const CONTAINER_SECURITY_CONTEXT: &[UnconvertedField] =
+pub(crate) const CONTAINER_SECURITY_CONTEXT: &[UnconvertedField] =
     &[ignored_unless("procMount", &["Default"])];
 
-pub(in crate::manifest) const CONTAINER: &[UnconvertedField] = &[
+pub(crate) const CONTAINER: &[UnconvertedField] = &[
     // A deployment resolves each tag to a digest, which nodes pull if they lack it.
     ignored_unless("imagePullPolicy", &["Always", "IfNotPresent"]),
     harmless("resizePolicy", "a change of resources always replaces the task"),
@@ -220,23 +218,23 @@ pub(in crate::manifest) const CONTAINER: &[UnconvertedField] = &[
     ignored("volumeDevices"),
 ];
 
-pub(in crate::manifest) const CONTAINER_PORT: &[UnconvertedField] = &[harmless(
+pub(crate) const CONTAINER_PORT: &[UnconvertedField] = &[harmless(
     "hostIP",
     "it is converted together with hostPort, and has no effect without hostPort",
 )];
 
-pub(in crate::manifest) const RESOURCES: &[UnconvertedField] = &[ignored("resources.claims")];
+pub(crate) const RESOURCES: &[UnconvertedField] = &[ignored("resources.claims")];
 
 /// The fields of a container's resource `limits` and `requests` that are valid but not converted.
-pub(in crate::manifest) const RESOURCE_AMOUNTS: &[UnconvertedField] =
+pub(crate) const RESOURCE_AMOUNTS: &[UnconvertedField] =
     &[ignored_unless("ephemeral-storage", &["0"])];
 
-pub(in crate::manifest) const VOLUME_MOUNT: &[UnconvertedField] = &[ignored("bindMountOptions")];
+pub(crate) const VOLUME_MOUNT: &[UnconvertedField] = &[ignored("bindMountOptions")];
 
-pub(in crate::manifest) const PROJECTED_SOURCE: &[UnconvertedField] =
+pub(crate) const PROJECTED_SOURCE: &[UnconvertedField] =
     &[ignored("clusterTrustBundle"), ignored("podCertificate"), ignored("serviceAccountToken")];
 
-pub(in crate::manifest) const CLAIM: &[UnconvertedField] = &[
+pub(crate) const CLAIM: &[UnconvertedField] = &[
     ignored("dataSource"),
     ignored("dataSourceRef"),
     harmless("resources", NO_VOLUME_SIZE),
@@ -244,17 +242,17 @@ pub(in crate::manifest) const CLAIM: &[UnconvertedField] = &[
     ignored_unless("volumeMode", &["Filesystem"]),
 ];
 
-pub(in crate::manifest) const PERSISTENT_VOLUME: &[UnconvertedField] = &[
+pub(crate) const PERSISTENT_VOLUME: &[UnconvertedField] = &[
     harmless("accessModes", "Kubernetes, too, uses it only to match claims"),
     harmless("capacity", NO_VOLUME_SIZE),
     ignored_unless("persistentVolumeReclaimPolicy", &["Retain"]),
     ignored_unless("volumeMode", &["Filesystem"]),
 ];
 
-pub(in crate::manifest) const LOCAL_VOLUME: &[UnconvertedField] =
+pub(crate) const LOCAL_VOLUME: &[UnconvertedField] =
     &[harmless("fsType", "it applies only to block devices")];
 
-pub(in crate::manifest) const CLAIM_REF: &[UnconvertedField] = &[
+pub(crate) const CLAIM_REF: &[UnconvertedField] = &[
     harmless("apiVersion", SET_BY_API_SERVER),
     harmless("kind", SET_BY_API_SERVER),
     harmless(
@@ -266,7 +264,7 @@ pub(in crate::manifest) const CLAIM_REF: &[UnconvertedField] = &[
     harmless("uid", SET_BY_API_SERVER),
 ];
 
-pub(in crate::manifest) const SERVICE: &[UnconvertedField] = &[
+pub(crate) const SERVICE: &[UnconvertedField] = &[
     harmless(
         "allocateLoadBalancerNodePorts",
         "ports are published directly on the nodes, so no NodePort is needed",
@@ -285,14 +283,14 @@ pub(in crate::manifest) const SERVICE: &[UnconvertedField] = &[
     ignored("trafficDistribution"),
 ];
 
-pub(in crate::manifest) const SERVICE_PORT: &[UnconvertedField] = &[
+pub(crate) const SERVICE_PORT: &[UnconvertedField] = &[
     // This field is converted for the type NodePort.
     ignored_unless("nodePort", &["0"]),
 ];
 
 /// The unconverted fields of a RoleBinding and of its subjects. RoleBindings are read only to warn about workloads that
 /// probably call the Kubernetes API.
-pub(in crate::manifest) const ROLE_BINDING: &[UnconvertedField] = &[
+pub(crate) const ROLE_BINDING: &[UnconvertedField] = &[
     harmless("apiGroup", NO_KUBERNETES_API),
     harmless("kind", NO_KUBERNETES_API),
     harmless("roleRef", NO_KUBERNETES_API),
@@ -300,7 +298,7 @@ pub(in crate::manifest) const ROLE_BINDING: &[UnconvertedField] = &[
 
 /// The kinds of Kubernetes objects that are ignored without a warning. Any other kind that is not converted gets a
 /// warning that it has no effect.
-pub(in crate::manifest) const KINDS: &[UnconvertedField] = &[
+pub(crate) const KINDS: &[UnconvertedField] = &[
     harmless("Certificate", AUTOMATIC_CERTIFICATES),
     harmless("ClusterIssuer", AUTOMATIC_CERTIFICATES),
     harmless("ClusterRole", NO_KUBERNETES_API),

@@ -3,11 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::secret::masking::HIDDEN;
+
 use super::variables::{VariableResolver, VariableValue};
 use super::{ComposeTemplate, DeployedStack, refuse_masked};
-use crate::domain::secret::masking::HIDDEN;
-use crate::manifest::tree::{Map, MappingEntry, YamlNode, YamlValue};
-use crate::manifest::{Diagnostics, render};
+use crate::tree::{Map, MappingEntry, YamlNode, YamlValue};
+use crate::{Diagnostics, render};
 
 /// The advice at the end of each refusal.
 const DEPLOY_FROM_FOLDER: &str = "deploy from the stack's folder with `swarm stack deploy`";

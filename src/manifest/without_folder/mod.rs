@@ -3,6 +3,8 @@
 //! The stored files and the edited files are first read as templates, in which a marker stands for each variable. Matching
 //! the stored template against the running services recovers the values of variables (`recovery`). Whatever else came from
 //! the folder is kept if both templates agree on it, and refused if they do not (`inputs`).
+//!
+//! A variable whose value was not recovered stays unset only if the stored files then reproduce the services that use it.
 
 mod inputs;
 mod recovery;
@@ -14,16 +16,17 @@ use std::path::Path;
 
 use self::inputs::FolderInputs;
 use self::variables::VariableResolver;
-pub(crate) use self::variables::VariableValue;
+pub use self::variables::VariableValue;
+use swarm_domain::ServiceSpec;
+use swarm_domain::container::ContainerSpec;
+use swarm_domain::secret::masking::HIDDEN;
+use swarm_domain::stack::{DeployFile, StackSnapshot};
+
 use super::compose::normalize_path;
 use super::diagnostics::{LocatedMessage, SourcePosition, VariableUse};
 use super::tree::{Map, YamlNode};
 use super::{ClientEnvironment, Diagnostics, Project, Stack, StackLoadOptions, VariableLookup};
 use super::{source_files, traefik_file};
-use crate::domain::ServiceSpec;
-use crate::domain::container::ContainerSpec;
-use crate::domain::secret::masking::HIDDEN;
-use crate::domain::stack::{DeployFile, StackSnapshot};
 
 /// The directory that stands for the stack's folder. It is deep, so that paths with `..` keep their names.
 const FOLDER: &str = "/.stack-folder/-/-/-/-/-/-/-/-";
@@ -32,24 +35,28 @@ const FOLDER_ROOT: &str = "/.stack-folder";
 
 /// What the cluster has of a stack whose files are edited.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct DeployedStack<'a> {
-    pub(crate) name: &'a str,
+pub struct DeployedStack<'a> {
+    /// The stack's name.
+    pub name: &'a str,
     /// The files that describe the running services; empty for a new stack.
-    pub(crate) files: &'a [DeployFile],
-    pub(crate) snapshot: &'a StackSnapshot,
+    pub files: &'a [DeployFile],
+    /// The stack as it runs now.
+    pub snapshot: &'a StackSnapshot,
 }
 
 /// The result of converting stack files without their folder.
 #[derive(Debug, Default)]
-pub(crate) struct StackWithoutFolder {
+pub struct StackWithoutFolder {
     /// The stack, which must not be deployed if there are errors or missing variables.
-    pub(crate) stack: Stack,
+    pub stack: Stack,
     /// The variables that the files use, each with the place of a use.
-    pub(crate) variables: BTreeMap<String, (VariableValue, LocatedMessage)>,
+    pub variables: BTreeMap<String, (VariableValue, LocatedMessage)>,
     /// The services that keep the variables of their `env_file`, by their names in the files.
-    pub(crate) kept_env_files: BTreeSet<String>,
-    pub(crate) errors: Vec<LocatedMessage>,
-    pub(crate) warnings: Vec<LocatedMessage>,
+    pub kept_env_files: BTreeSet<String>,
+    /// The problems that prevent a deployment.
+    pub errors: Vec<LocatedMessage>,
+    /// The problems that do not prevent a deployment.
+    pub warnings: Vec<LocatedMessage>,
 }
 
 /// Merged Compose files with all their profiles, in which a marker stands for each variable.
@@ -63,7 +70,7 @@ struct ComposeTemplate {
 
 /// Converts `files`, which replace the files of a deployed stack. `given` has the variables that the user has set, or has
 /// chosen to leave unset.
-pub(crate) fn convert(
+pub fn convert(
     deployed: DeployedStack<'_>,
     files: &[DeployFile],
     given: &BTreeMap<String, Option<String>>,
@@ -236,7 +243,7 @@ fn refuse_folder_paths(stack: &Stack, log: &Diagnostics) {
 
 impl Stack {
     /// Marks the named secrets and configs as keeping their deployed content, if the stack creates them.
-    pub(crate) fn keep_deployed_content(&mut self, secrets: Vec<String>, configs: Vec<String>) {
+    pub fn keep_deployed_content(&mut self, secrets: Vec<String>, configs: Vec<String>) {
         for (names, declared, kept) in [
             (secrets, &mut self.secrets, &mut self.kept_secrets),
             (configs, &mut self.configs, &mut self.kept_configs),

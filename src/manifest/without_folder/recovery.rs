@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::container::{ContainerSpec, MountKind};
+use swarm_domain::stack::labels::LABEL_FILE_REPLICAS;
+use swarm_domain::{Labels, ServiceSpec};
+use swarm_values::words;
+
 use super::{ComposeTemplate, DeployedStack};
-use crate::domain::container::{ContainerSpec, MountKind};
-use crate::domain::stack::labels::LABEL_FILE_REPLICAS;
-use crate::domain::{Labels, ServiceSpec};
-use crate::manifest::IMAGE;
-use crate::manifest::tree::YamlNode;
-use crate::values::words;
+use crate::IMAGE;
+use crate::tree::YamlNode;
 
 /// The character that encloses the name of a variable in a template. It is for private use, so no stack file has it.
 const MARKER: char = '\u{e000}';

@@ -4,12 +4,12 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::recovery::{marker, recover_variables};
 use super::{ComposeTemplate, DeployedStack};
-use crate::manifest::diagnostics::{SourcePosition, VariableUse};
-use crate::manifest::tree::YamlNode;
+use crate::diagnostics::{SourcePosition, VariableUse};
+use crate::tree::YamlNode;
 
 /// What is known about the value of a variable in edited stack files.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum VariableValue {
+pub enum VariableValue {
     /// The user has set the variable, or has chosen to leave it unset.
     Given,
     /// The running services have this value.

@@ -9,9 +9,9 @@
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::api::BackupStatus;
-use crate::domain::{NodeId, Timestamp};
-use crate::env::ExponentialBackoff;
+use swarm_api::BackupStatus;
+use swarm_domain::{NodeId, Timestamp};
+use swarm_env::ExponentialBackoff;
 
 /// The longest wait before the wall clock is read again, since it may be adjusted.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(30);
@@ -74,7 +74,7 @@ impl BackupScheduleTimes {
 /// Returns the warning about missing backups, with advice; `None` if backups are up to date. The warning appears after
 /// two missed backups in a row, since a disk may be busy once. It appears at once if the very first backup fails, because
 /// the settings are then probably wrong.
-pub(in crate::node) fn overdue(backups: &BackupStatus, now: Timestamp) -> Option<String> {
+pub(crate) fn overdue(backups: &BackupStatus, now: Timestamp) -> Option<String> {
     let BackupStatus { directory, every, since, last, failure, .. } = backups;
     let is_late = now.since(last.unwrap_or(*since)) > *every * 2;
     let is_none = last.is_none() && failure.is_some();

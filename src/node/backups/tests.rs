@@ -1,9 +1,10 @@
 //! Scheduled backups on a real file system: verification, file modes, the number kept, and every
 //! failure.
 
+use swarm_domain::Position;
+use swarm_state::fixtures;
+
 use super::*;
-use crate::domain::Position;
-use crate::state::fixtures;
 
 fn schedule(dir: &Path) -> BackupSchedule {
     let passphrase_file = dir.join("key");

@@ -1,9 +1,10 @@
 //! The unlock key: unlocking, following the cluster's setting, and power failures at every step.
 
+use swarm_domain::node::Role;
+use swarm_domain::{ClusterId, Timestamp};
+use swarm_identity::{Credentials, bootstrap_cluster};
+
 use super::*;
-use crate::domain::node::Role;
-use crate::domain::{ClusterId, Timestamp};
-use crate::identity::{Credentials, bootstrap_cluster};
 
 fn key(byte: u8) -> UnlockKey {
     UnlockKey::new([byte; 32])

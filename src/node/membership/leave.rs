@@ -1,12 +1,13 @@
 //! A node leaves its cluster: it stops its tasks and removes the files of its membership.
 
+use swarm_api::{LeaveMode, NodeControlError};
+use swarm_domain::NodeId;
+use swarm_runtime::spec;
+
 use super::{NodeHandle, NodeMembershipState, RunningNode, internal};
-use crate::api::{LeaveMode, NodeControlError};
-use crate::domain::NodeId;
-use crate::node::manager;
-use crate::node::record::MembershipRecord;
-use crate::node::worker;
-use crate::runtime::spec;
+use crate::manager;
+use crate::record::MembershipRecord;
+use crate::worker;
 
 impl NodeHandle {
     /// Stops a node and removes its tasks. Returns an error message for each container that remains.
@@ -25,7 +26,7 @@ impl NodeHandle {
     }
 
     /// Leaves the cluster: stops the node and removes its tasks and files from this host.
-    pub(in crate::node) async fn leave_cluster(
+    pub(crate) async fn leave_cluster(
         &self,
         running: RunningNode,
         leave: LeaveMode,
@@ -39,9 +40,7 @@ impl NodeHandle {
 
     /// Leaves the cluster although no component of the node is running. The membership record (`node.json`) identifies
     /// the containers to remove.
-    pub(in crate::node) async fn leave_cluster_while_stopped(
-        &self,
-    ) -> Result<(), NodeControlError> {
+    pub(crate) async fn leave_cluster_while_stopped(&self) -> Result<(), NodeControlError> {
         let NodeMembershipState { env, settings, scope, keyring, .. } = &*self.inner;
         let record = MembershipRecord::load(&settings.state_dir).ok().flatten().map(|it| it.node);
         // If the record cannot be read, the certificate names the node that the containers belong to.
@@ -64,13 +63,13 @@ impl NodeHandle {
     }
 
     /// Removes the files of this node's membership.
-    pub(in crate::node) fn remove_membership_files(&self) {
+    pub(crate) fn remove_membership_files(&self) {
         let state_dir = &self.inner.settings.state_dir;
         let marked = match MembershipRecord::load(state_dir) {
             Ok(Some(record)) => MembershipRecord { is_remnant: true, ..record }.save(state_dir),
             Ok(None) | Err(_) => Ok(()),
         };
-        let agent = crate::agent::remove_data_except_held_blobs(&state_dir.join("agent"));
+        let agent = swarm_agent::remove_data_except_held_blobs(&state_dir.join("agent"));
         let removed = [
             marked.map_err(anyhow::Error::from),
             // The certificate goes first: after a crash, a manager's certificate without its log would let this node vote twice
@@ -91,7 +90,7 @@ impl NodeHandle {
 
 /// Returns the result of leaving a cluster: an error that lists any containers that could not be removed, since nothing
 /// manages them any more.
-pub(in crate::node) fn leave_result(node: NodeId, left: &[String]) -> Result<(), NodeControlError> {
+pub(crate) fn leave_result(node: NodeId, left: &[String]) -> Result<(), NodeControlError> {
     if left.is_empty() {
         return Ok(());
     }

@@ -8,7 +8,7 @@ use super::{FdbEntryTarget, LINK_GROUP, Mac, ReturnRoute, RoutingRule};
 /// One change to the kernel's network configuration. Interfaces are identified by name rather than index, so that a
 /// change can be planned before its interface exists.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::overlay) enum LinkOp {
+pub(crate) enum LinkOp {
     /// Remove an interface.
     DeleteLink { name: String },
     /// Set the hardware address of an interface.
@@ -57,7 +57,7 @@ pub(in crate::overlay) enum LinkOp {
 }
 
 /// Describes this kernel network operation for error messages.
-pub(in crate::overlay) fn describe(op: &LinkOp) -> String {
+pub(crate) fn describe(op: &LinkOp) -> String {
     match op {
         LinkOp::DeleteLink { name } => format!("remove interface {name}"),
         LinkOp::SetMac { name, .. } => format!("set the hardware address of {name}"),

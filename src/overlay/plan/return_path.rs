@@ -8,30 +8,30 @@ use super::{FIRST_ROUTING_TABLE, KernelNetworkState, LinkOp};
 /// A policy routing rule (`ip rule`): packets with an overlay network's firewall mark use the routing table of that
 /// network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::overlay) struct RoutingRule {
+pub(crate) struct RoutingRule {
     /// The number of the routing table.
-    pub(in crate::overlay) table: u32,
+    pub(crate) table: u32,
     /// The firewall mark that the routing rule matches under its mask: the overlay network's base address as a number.
     /// This works because a reply packet is marked with an address in that network, namely the gateway address of the
     /// node through which the client's connection entered the cluster.
-    pub(in crate::overlay) mark: u32,
+    pub(crate) mark: u32,
     /// The mask that selects which bits of the firewall mark the routing rule compares; it is the overlay network's
     /// subnet mask.
-    pub(in crate::overlay) mask: u32,
+    pub(crate) mask: u32,
     /// Whether the rule is for IPv6.
-    pub(in crate::overlay) is_ipv6: bool,
+    pub(crate) is_ipv6: bool,
 }
 
 /// The default route of a routing table, which sends replies into an overlay network towards the node that the client
 /// came through.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::overlay) struct ReturnRoute {
+pub(crate) struct ReturnRoute {
     /// The number of the routing table.
-    pub(in crate::overlay) table: u32,
+    pub(crate) table: u32,
     /// The name of the overlay network's bridge, through which the route sends replies.
-    pub(in crate::overlay) bridge: String,
+    pub(crate) bridge: String,
     /// Whether the route is for IPv6.
-    pub(in crate::overlay) is_ipv6: bool,
+    pub(crate) is_ipv6: bool,
 }
 
 impl DesiredOverlayNetwork {

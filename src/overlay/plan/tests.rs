@@ -1,20 +1,21 @@
 //! Plans for missing, correct and surplus links and entries.
 
+use swarm_domain::network::Subnet;
+use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
+use swarm_domain::network::rule::ProtectedDestinations;
+use swarm_domain::network::tunnel::TunnelKey;
+use swarm_domain::node::assignment::{AssignmentItem, AssignmentItemKey, OverlayPeer};
+use swarm_domain::service::{EndpointMode, VersionNumber};
+use swarm_domain::task::{CrashLoopState, Slot};
+use swarm_domain::{AssignmentSet, Network, NodeId, Task, TaskState, TaskStatus, Timestamp};
+use swarm_domain::{Labels, Meta};
+use swarm_domain::{NetworkId, NetworkNode, ServiceId, TaskId};
+
 use super::*;
-use crate::domain::network::Subnet;
-use crate::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
-use crate::domain::network::rule::ProtectedDestinations;
-use crate::domain::network::tunnel::TunnelKey;
-use crate::domain::node::assignment::{AssignmentItem, AssignmentItemKey, OverlayPeer};
-use crate::domain::service::{EndpointMode, VersionNumber};
-use crate::domain::task::{CrashLoopState, Slot};
-use crate::domain::{AssignmentSet, Network, NodeId, Task, TaskState, TaskStatus, Timestamp};
-use crate::domain::{Labels, Meta};
-use crate::domain::{NetworkId, NetworkNode, ServiceId, TaskId};
-use crate::overlay::desired::LocalNetworkInputs;
-use crate::overlay::port_proxy::PortProxyListenPorts;
-use crate::overlay::published::HostPort;
-use crate::overlay::rules::RulesetFragmentKey;
+use crate::desired::LocalNetworkInputs;
+use crate::port_proxy::PortProxyListenPorts;
+use crate::published::HostPort;
+use crate::rules::RulesetFragmentKey;
 use std::sync::{Arc, LazyLock};
 
 mod ipv6;
@@ -476,7 +477,7 @@ fn incremental_plan_equals_a_plan_from_kernel_state() {
         for addr in &next.gone {
             fragments.remove(&RulesetFragmentKey::RemovedTask(*addr));
         }
-        assert_eq!(crate::overlay::rules::transaction(&anew.fragments, &fragments), "");
+        assert_eq!(crate::rules::transaction(&anew.fragments, &fragments), "");
         before = next;
     }
 }

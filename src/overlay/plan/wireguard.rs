@@ -13,19 +13,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::network::nat::is_tunnel_address;
+use swarm_domain::network::tunnel::TunnelKey;
+use swarm_domain::node::assignment::OverlayPeer;
+use swarm_domain::node::connectivity::OverlayTransport;
+use swarm_domain::{AssignmentSet, NodeId};
 
 use super::{
     DesiredNetworkState, DesiredOverlayNetwork, KernelNetworkState, LINK_GROUP, LinkOp,
     NetworkInterfaceKind,
 };
-use crate::domain::network::nat::is_tunnel_address;
-use crate::domain::network::tunnel::TunnelKey;
-use crate::domain::node::assignment::OverlayPeer;
-use crate::domain::node::connectivity::OverlayTransport;
-use crate::domain::{AssignmentSet, NodeId};
 
 /// The name of the tunnel's interface.
-pub(in crate::overlay) const WIREGUARD_INTERFACE: &str = "swarm-wg";
+pub(crate) const WIREGUARD_INTERFACE: &str = "swarm-wg";
 /// The offset of the WireGuard port from the VXLAN port.
 const WIREGUARD_PORT_OFFSET: u16 = OverlayTransport::WireGuard.udp_port(0);
 /// The offset of the VXLAN port inside the WireGuard tunnel from the cluster's normal VXLAN port. Offset 2 is skipped,
@@ -36,62 +36,62 @@ const RELAY_PORT_OFFSET: u16 = 4;
 
 /// A routing rule that forces packets for one UDP port of other nodes through the WireGuard tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::overlay) struct WireGuardRoutingRule {
+pub(crate) struct WireGuardRoutingRule {
     /// The destination UDP port.
-    pub(in crate::overlay) port: u16,
+    pub(crate) port: u16,
     /// Whether the nodes have IPv4 addresses; IPv6 addresses otherwise.
-    pub(in crate::overlay) is_ipv4: bool,
+    pub(crate) is_ipv4: bool,
     /// Whether the rule applies only to packets for nodes behind NAT.
-    pub(in crate::overlay) is_for_nat: bool,
+    pub(crate) is_for_nat: bool,
 }
 
 /// The desired state of a node's WireGuard tunnel.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::overlay) struct DesiredWireGuardTunnel {
+pub(crate) struct DesiredWireGuardTunnel {
     /// The address on which the node receives encrypted packets.
-    pub(in crate::overlay) at: SocketAddr,
+    pub(crate) at: SocketAddr,
     /// The node's address on its physical network.
-    pub(in crate::overlay) outer: IpAddr,
+    pub(crate) outer: IpAddr,
     /// This node's IP address inside the WireGuard tunnel, if it differs from its address on the physical network
     /// (`outer`).
-    pub(in crate::overlay) inside: Option<IpAddr>,
+    pub(crate) inside: Option<IpAddr>,
     /// The WireGuard peers by public key. A node that is rotating its key has two entries.
-    pub(in crate::overlay) peers: BTreeMap<TunnelKey, DesiredWireGuardPeer>,
+    pub(crate) peers: BTreeMap<TunnelKey, DesiredWireGuardPeer>,
     /// The WireGuard public key that this node is rotating to, as the managers have announced it to the other nodes.
-    pub(in crate::overlay) announced: Option<TunnelKey>,
+    pub(crate) announced: Option<TunnelKey>,
     /// The configuration of the relay that forwards WireGuard packets for nodes behind NAT, if this node acts as such a
     /// relay.
-    pub(in crate::overlay) relay: Option<NatRelayConfig>,
+    pub(crate) relay: Option<NatRelayConfig>,
 }
 
 /// The desired state of one WireGuard peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(in crate::overlay) struct DesiredWireGuardPeer {
-    pub(in crate::overlay) node: NodeId,
+pub(crate) struct DesiredWireGuardPeer {
+    pub(crate) node: NodeId,
     /// The only source address that the WireGuard peer may use inside the tunnel (its allowed IP); `None` if the peer is
     /// a NAT relay.
-    pub(in crate::overlay) addr: Option<IpAddr>,
+    pub(crate) addr: Option<IpAddr>,
     /// The peer's candidate endpoints, the best first.
-    pub(in crate::overlay) endpoints: Vec<SocketAddr>,
+    pub(crate) endpoints: Vec<SocketAddr>,
     /// The ID of the node that relays traffic to this peer, if the peer's last candidate endpoint is a NAT relay.
-    pub(in crate::overlay) relay: Option<NodeId>,
+    pub(crate) relay: Option<NodeId>,
     /// Whether this WireGuard peer entry holds the next public key of a node that is rotating its key. That node does not
     /// use the new key yet.
-    pub(in crate::overlay) is_next: bool,
+    pub(crate) is_next: bool,
     /// Whether keepalives are needed, because one of the two nodes accepts no inbound connections.
-    pub(in crate::overlay) keeps_open: bool,
+    pub(crate) keeps_open: bool,
 }
 
 /// The configuration of a node that relays traffic for nodes behind NAT.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::overlay) struct NatRelayConfig {
-    pub(in crate::overlay) at: SocketAddr,
+pub(crate) struct NatRelayConfig {
+    pub(crate) at: SocketAddr,
     /// All nodes by public key, with the endpoints of those that are not behind NAT.
-    pub(in crate::overlay) nodes: BTreeMap<TunnelKey, Option<SocketAddr>>,
+    pub(crate) nodes: BTreeMap<TunnelKey, Option<SocketAddr>>,
 }
 
 /// Returns the VXLAN port of encrypted networks, given that of unencrypted ones.
-pub(in crate::overlay) const fn inner_port(port: u16) -> u16 {
+pub(crate) const fn inner_port(port: u16) -> u16 {
     port.saturating_add(INNER_VXLAN_PORT_OFFSET)
 }
 
@@ -103,7 +103,7 @@ pub fn encryption_overhead(local: IpAddr) -> u32 {
 }
 
 /// Returns the WireGuard tunnel that a node needs, if one of its networks is encrypted or a node is behind NAT.
-pub(in crate::overlay) fn tunnel(
+pub(crate) fn tunnel(
     set: &AssignmentSet,
     own: &OverlayPeer,
     segments: &BTreeMap<u32, DesiredOverlayNetwork>,

@@ -4,8 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 
-use crate::domain::network::rule::RulePort;
-use crate::domain::network::{DualStackSubnets, Subnet};
+use swarm_domain::network::rule::RulePort;
+use swarm_domain::network::{DualStackSubnets, Subnet};
 
 /// The size of the largest IP address range that a network policy filter expands into individual addresses.
 const MAX_EXPANDED_RANGE: usize = 4_096;

@@ -17,20 +17,21 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use std::sync::Arc;
 
+use swarm_domain::network::rule::{
+    ConnectionPeer, NetworkRule, PolicyDecision, ProtectedDestinations, RulePeer, RulePort,
+    RuleVerdict, decide,
+};
+use swarm_domain::network::{DualStackSubnets, Subnet, Subnet6};
+use swarm_domain::node::assignment::OverlayPeer;
+use swarm_domain::service::Protocol;
+use swarm_domain::{AssignmentSet, NetworkId, ServiceId};
+
 use address_filter::{AddressFilter, PortFilterRules};
 
 use super::desired::{DesiredNetworkState, ServiceChange, ServiceKey};
 use super::published::{PortDestination, host_port, ports};
 use super::rules::{RulesetFragment, RulesetFragmentKey, RulesetFragments};
 use super::service::OverlayService;
-use crate::domain::network::rule::{
-    ConnectionPeer, NetworkRule, PolicyDecision, ProtectedDestinations, RulePeer, RulePort,
-    RuleVerdict, decide,
-};
-use crate::domain::network::{DualStackSubnets, Subnet, Subnet6};
-use crate::domain::node::assignment::OverlayPeer;
-use crate::domain::service::Protocol;
-use crate::domain::{AssignmentSet, NetworkId, ServiceId};
 
 /// The nftables sets, maps and chains of the network policy that never change. The rules of the two enforcing chains,
 /// named `judge` and `guard`, are not included; they are added separately.

@@ -19,10 +19,10 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::service::Protocol;
+use swarm_env::{AsyncTaskScope, Env, files};
 
 use super::child::{self, NOBODY};
-use crate::domain::service::Protocol;
-use crate::env::{AsyncTaskScope, Env, files};
 pub use process::run;
 
 /// The loopback address on which the proxy connects to published ports. It is not 127.0.0.1, where a program of the host

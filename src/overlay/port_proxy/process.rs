@@ -12,13 +12,13 @@ use nix::sys::socket::{
     AddressFamily, Backlog, SockFlag, SockType, SockaddrIn6, bind, getsockname, listen, setsockopt,
     socket, sockopt,
 };
+use swarm_domain::service::Protocol;
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::Semaphore;
 
 use super::datagrams::UdpListener;
 use super::{PortProxyCommand, PortProxyReply, ProxiedPort, streams};
-use crate::domain::service::Protocol;
-use crate::env::{AsyncTaskScope, Env};
-use crate::overlay::child::{control_socket, receive_command, send_reply};
+use crate::child::{control_socket, receive_command, send_reply};
 
 /// The maximum number of concurrent TCP connections, and of UDP flows; lower if the host allows few open files.
 const MAX_CLIENTS: usize = 16_384;
@@ -49,7 +49,7 @@ struct PortListener {
 /// Runs the port proxy process until it is no longer needed.
 #[must_use]
 pub fn run() -> ExitCode {
-    crate::env::process::tune_for_proxy();
+    swarm_env::process::tune_for_proxy();
     let env = Env::system();
     let threads = env.machine.cores();
     let runtime =

@@ -3,11 +3,12 @@
 use std::collections::BTreeSet;
 use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4};
 
+use swarm_domain::ServiceId;
+use swarm_domain::network::DualStackSubnets;
+use swarm_domain::network::endpoint::{BalanceAlgorithm, VipPortMappings};
+use swarm_domain::service::Protocol;
+
 use super::{ChainRules, RulesetFragment};
-use crate::domain::ServiceId;
-use crate::domain::network::DualStackSubnets;
-use crate::domain::network::endpoint::{BalanceAlgorithm, VipPortMappings};
-use crate::domain::service::Protocol;
 
 /// The number of hash buckets for balancing by source address. When a task is added or removed, only its own buckets
 /// move.
@@ -22,29 +23,25 @@ const COUNTER_PREFIX: &str = "opened_";
 
 /// The data about a service on one network that its nftables load balancing rules are generated from.
 #[derive(Clone, Debug)]
-pub(in crate::overlay) struct LoadBalancedService {
-    pub(in crate::overlay) vni: u32,
-    pub(in crate::overlay) id: ServiceId,
-    pub(in crate::overlay) vip: Option<Ipv4Addr>,
-    pub(in crate::overlay) balance: BalanceAlgorithm,
+pub(crate) struct LoadBalancedService {
+    pub(crate) vni: u32,
+    pub(crate) id: ServiceId,
+    pub(crate) vip: Option<Ipv4Addr>,
+    pub(crate) balance: BalanceAlgorithm,
     /// The container ports that are published on every node.
-    pub(in crate::overlay) targets: BTreeSet<(Protocol, u16)>,
+    pub(crate) targets: BTreeSet<(Protocol, u16)>,
     /// The ports of the virtual IP that map to different container ports.
-    pub(in crate::overlay) port_mappings: VipPortMappings,
+    pub(crate) port_mappings: VipPortMappings,
     /// The load balancing backends: ready tasks and external endpoints. A task has port 0, which means that the
     /// connection keeps its destination port; an external endpoint has its own port.
-    pub(in crate::overlay) backends: BTreeSet<SocketAddrV4>,
+    pub(crate) backends: BTreeSet<SocketAddrV4>,
     /// Both subnets of the network, if its tasks have IPv6 addresses, too.
-    pub(in crate::overlay) dual: Option<DualStackSubnets>,
+    pub(crate) dual: Option<DualStackSubnets>,
 }
 
 impl LoadBalancedService {
     /// The name of the chain that forwards to one port of the service's tasks.
-    pub(in crate::overlay) fn port_chain(
-        vni: u32,
-        id: ServiceId,
-        target: (Protocol, u16),
-    ) -> String {
+    pub(crate) fn port_chain(vni: u32, id: ServiceId, target: (Protocol, u16)) -> String {
         format!("port_{vni}_{id}_{}_{}", target.0.as_str(), target.1)
     }
 
@@ -146,18 +143,18 @@ impl LoadBalancingRule {
 }
 
 /// Returns the name of a chain's IPv6 counterpart.
-pub(in crate::overlay) fn by_ipv6(chain: &str) -> String {
+pub(crate) fn by_ipv6(chain: &str) -> String {
     format!("ipv6_{chain}")
 }
 
 /// Parses the service ID from the name of an nftables connection counter.
-pub(in crate::overlay) fn counted(counter: &str) -> Option<ServiceId> {
+pub(crate) fn counted(counter: &str) -> Option<ServiceId> {
     counter.strip_prefix(COUNTER_PREFIX)?.split_once('_')?.1.parse().ok()
 }
 
 /// Builds the nftables ruleset fragment of a service. Connections to any port of its virtual IP go to the backends, on
 /// the same port unless a service label maps it to another. Connections to a published port go to its target port.
-pub(in crate::overlay) fn service(service: &LoadBalancedService) -> RulesetFragment {
+pub(crate) fn service(service: &LoadBalancedService) -> RulesetFragment {
     let mut fragment = RulesetFragment::default();
     fragment.counters.insert(service.counter());
     let vip6 = service.dual.zip(service.vip).and_then(|(net, vip)| net.ipv6_of(vip));

@@ -7,9 +7,12 @@
 //! ```
 //!
 //! Node N stores M's gateway as the connection's mark. Replies with this mark take the return route into the network
-//! (`plan`), and get M's hardware address on their way out (the chain `departure`).
+//! (`plan`), and get M's hardware address on their way out (the chain `departure`). Virtual IPs are translated on the
+//! client's node.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use swarm_domain::network::nat::TUNNEL_ADDRESS_RANGES;
 
 use super::super::desired::{DesiredNetworkState, DesiredOverlayNetwork, ServiceKey};
 use super::super::plan::{WIREGUARD_INTERFACE, bridge_name, hex, mac_of, vxlan_name};
@@ -19,7 +22,6 @@ use super::super::published::{PortDestination, proxied_of};
 use super::super::veth::VethPorts;
 use super::dual_stack::{self, ARRIVAL, BRIDGE_SETS, GUARD};
 use super::{ChainRules, RulesetFragment, ipv6};
-use crate::domain::network::nat::TUNNEL_ADDRESS_RANGES;
 
 /// The firewall mark of packets that arrived through a VXLAN tunnel. The overlay also uses nodes' gateway IP addresses as
 /// firewall marks; this value cannot collide with them, because no gateway has it as its address.
@@ -29,7 +31,7 @@ const FROM_TUNNEL_MARK: &str = "0x73770001";
 const DNAT_MARK: &str = "0x73770002";
 
 /// Returns the part of the overlay's nftables tables that does not depend on networks, services or tasks.
-pub(in crate::overlay) fn fixed(dns_port: u16) -> String {
+pub(crate) fn fixed(dns_port: u16) -> String {
     format!(
         "table inet swarm {{\n{SETS}{POLICY}{}{}{}{}}}\ntable bridge swarm {{\n{}}}\n",
         ipv6::FIXED,
@@ -249,7 +251,7 @@ fn bridge() -> String {
 }
 
 /// Builds the ruleset fragment of the node itself: its peers, its tasks and its open ports.
-pub(in crate::overlay) fn node(desired: &DesiredNetworkState) -> RulesetFragment {
+pub(crate) fn node(desired: &DesiredNetworkState) -> RulesetFragment {
     let mut fragment = RulesetFragment::default();
     for segment in desired.segments.values() {
         fragment.member("inet swarm tunnels", segment.port.to_string());
@@ -316,7 +318,7 @@ pub(in crate::overlay) fn node(desired: &DesiredNetworkState) -> RulesetFragment
 }
 
 /// Builds the nftables ruleset fragment that rejects traffic to the IP address of a removed task.
-pub(in crate::overlay) fn removed_task(addr: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> RulesetFragment {
+pub(crate) fn removed_task(addr: Ipv4Addr, ipv6: Option<Ipv6Addr>) -> RulesetFragment {
     let mut fragment = RulesetFragment::default();
     fragment.member("inet swarm gone", addr.to_string());
     ipv6.iter().for_each(|addr| fragment.member("inet swarm gone6", addr.to_string()));
@@ -324,7 +326,7 @@ pub(in crate::overlay) fn removed_task(addr: Ipv4Addr, ipv6: Option<Ipv6Addr>) -
 }
 
 /// Builds the anti-spoofing fragment: each container may send only from the addresses of its task.
-pub(in crate::overlay) fn anti_spoofing(
+pub(crate) fn anti_spoofing(
     anti_spoofing: &VethPorts,
     desired: &DesiredNetworkState,
 ) -> RulesetFragment {
@@ -342,7 +344,7 @@ pub(in crate::overlay) fn anti_spoofing(
 /// Builds the ruleset fragment of a network. Packets from its bridge must have a source address in the network, so that
 /// no task can pose as one of another network; clients that came through a tunnel are exempt. Packets to addresses of
 /// other networks are dropped.
-pub(in crate::overlay) fn network(segment: &DesiredOverlayNetwork) -> RulesetFragment {
+pub(crate) fn network(segment: &DesiredOverlayNetwork) -> RulesetFragment {
     let mut fragment = RulesetFragment::default();
     let (bridge, tunnel) = (bridge_name(segment.vni), vxlan_name(segment.vni));
     let (base, prefix) = segment.subnet;

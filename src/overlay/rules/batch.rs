@@ -6,11 +6,12 @@
 
 use std::net::IpAddr;
 
+use swarm_domain::network::endpoint::BalanceAlgorithm;
+use swarm_domain::service::Protocol;
+
 use super::super::nfnetlink::{encode, message};
 use super::balance::{LoadBalancingRule, SEED};
 use super::{ChainRules, RulesetTransaction, TABLE};
-use crate::domain::network::endpoint::BalanceAlgorithm;
-use crate::domain::service::Protocol;
 
 /// The size limit of a netlink batch. A smaller batch fits into the kernel's buffers, and the length of each attribute
 /// fits into its 16-bit field.
@@ -59,7 +60,7 @@ const AFTER_IPV6: u32 = 12;
 impl RulesetTransaction<'_> {
     /// Encodes the transaction as a netlink batch. The kernel applies all of its messages or none, and acknowledges the
     /// last one. Returns `None` if the transaction can only be applied with the `nft` program.
-    pub(in crate::overlay) fn batch(&self) -> Option<Vec<u8>> {
+    pub(crate) fn batch(&self) -> Option<Vec<u8>> {
         let Self { removed, written, added, dropped, counters: (new, old) } = self;
         if self.is_empty() || !(dropped.is_empty() && new.is_empty() && old.is_empty()) {
             return None;

@@ -9,7 +9,7 @@ use super::{ChainRules, RulesetFragment};
 
 /// The connection mark of IPv6 clients of published ports. `ip6tables` accepts them by this mark, because its `INPUT`
 /// chain sees the redirected port rather than the published one.
-pub(in crate::overlay) const IPV6_CLIENT_MARK: &str = "0x73770003";
+pub(crate) const IPV6_CLIENT_MARK: &str = "0x73770003";
 
 /// The static part of the nftables table `inet swarm` for IPv6 clients of published ports. The set `proxies` holds the
 /// internal ports that those clients are redirected to, which must not be reached directly.

@@ -8,10 +8,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
+use swarm_domain::network::traffic::proxied_ports::ProxiedVipPort;
+use swarm_domain::route::ProxyListener;
+
 use super::super::published::ReverseProxyPorts;
 use super::{ChainRules, RulesetFragment};
-use crate::domain::network::traffic::proxied_ports::ProxiedVipPort;
-use crate::domain::route::ProxyListener;
 
 /// The proxied virtual IPs of one address family that have the same port, and their admitted callers.
 #[derive(Debug, Default)]
@@ -22,7 +23,7 @@ struct PortAdmissions {
 }
 
 /// Builds the fragment for the proxied ports of a node; `None` if there are none.
-pub(in crate::overlay) fn service_traffic(
+pub(crate) fn service_traffic(
     ports: &[ProxiedVipPort<'_>],
     proxy: ReverseProxyPorts,
 ) -> Option<RulesetFragment> {

@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 use std::net::{IpAddr, SocketAddrV4};
 use std::sync::Arc;
 
+use swarm_domain::network::DualStackSubnets;
+use swarm_domain::network::endpoint::BalanceAlgorithm;
+use swarm_domain::service::Protocol;
+
 use super::*;
-use crate::domain::network::DualStackSubnets;
-use crate::domain::network::endpoint::BalanceAlgorithm;
-use crate::domain::service::Protocol;
-use crate::overlay::published::{PortDestination, PublishedPorts};
+use crate::published::{PortDestination, PublishedPorts};
 
 fn only(key: RulesetFragmentKey, fragment: RulesetFragment) -> RulesetFragments {
     let mut fragments = RulesetFragments::default();

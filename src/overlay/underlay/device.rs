@@ -20,6 +20,7 @@ use boringtun::device::tun::TunSocket;
 use boringtun::noise::errors::WireGuardError;
 use boringtun::noise::{Tunn, TunnResult};
 use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::UdpSocket;
@@ -29,7 +30,6 @@ use super::super::plan::WIREGUARD_INTERFACE;
 use super::datagrams::{self, MAX_BATCH, PacketBatch, receive};
 use super::peers::{TunnelPeer, TunnelPeers};
 use super::{PeerStatsByKey, TunnelConfig};
-use crate::env::{AsyncTaskScope, Env};
 
 /// The maximum packet size plus the encryption overhead.
 pub(super) const PACKET_BUFFER_BYTES: usize = 65_536 + 256;

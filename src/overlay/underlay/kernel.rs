@@ -18,12 +18,12 @@ use rtnetlink::packet_core::{
     ParseableParametrized,
 };
 use rtnetlink::sys::{self, Socket, protocols::NETLINK_GENERIC};
+use swarm_domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
+use swarm_domain::network::tunnel::TunnelKey;
 
 use super::super::netlink::{RouteSocket, code, failed as refused};
 use super::super::plan::{LINK_GROUP, WIREGUARD_INTERFACE};
 use super::{Error, PeerConfig, PeerStatsByKey, TunnelConfig, failed};
-use crate::domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
-use crate::domain::network::tunnel::TunnelKey;
 
 const EOPNOTSUPP: i32 = 95;
 /// The maximum number of WireGuard peers in one netlink message.

@@ -5,10 +5,9 @@ use std::time::Duration;
 
 use boringtun::x25519::{PublicKey, StaticSecret};
 use serde::{Deserialize, Serialize};
-
-use crate::domain::Timestamp;
-use crate::domain::network::tunnel::TunnelKey;
-use crate::env::{Env, files};
+use swarm_domain::Timestamp;
+use swarm_domain::network::tunnel::TunnelKey;
+use swarm_env::{Env, files};
 
 /// How long the managers must have announced this node's next WireGuard key before the node uses it. A node that is
 /// disconnected during that time receives the key when it reconnects.

@@ -24,13 +24,13 @@ use std::time::Duration;
 
 use nix::net::if_::if_nametoindex;
 use serde::{Deserialize, Serialize};
+use swarm_domain::network::nat::{PeerEndpointSelector, WireGuardPeerStats};
+use swarm_domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey, WireGuardBackend};
+use swarm_env::{AsyncTaskScope, Env, files};
 
 use super::Error;
 use super::netlink::RouteSocket;
 use super::plan::{DesiredWireGuardPeer, DesiredWireGuardTunnel, WIREGUARD_INTERFACE};
-use crate::domain::network::nat::{PeerEndpointSelector, WireGuardPeerStats};
-use crate::domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey, WireGuardBackend};
-use crate::env::{AsyncTaskScope, Env, files};
 pub use device::run;
 use keys::{TunnelKeys, WireGuardPrivateKey};
 use relay::TunnelRelay;

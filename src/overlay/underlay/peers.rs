@@ -9,10 +9,10 @@ use boringtun::noise::handshake::parse_handshake_anon;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
+use swarm_domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
+use swarm_domain::network::tunnel::TunnelKey;
 
 use super::{PeerStatsByKey, TunnelConfig};
-use crate::domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
-use crate::domain::network::tunnel::TunnelKey;
 
 /// The number of low bits of a 32-bit WireGuard index that identify the session; the others identify the peer.
 const SESSION_BITS: u32 = 8;

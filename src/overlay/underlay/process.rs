@@ -3,9 +3,10 @@
 use std::io;
 use std::path::Path;
 
+use swarm_env::{AsyncTaskScope, Env};
+
 use super::{Error, PeerStatsByKey, TunnelConfig, failed};
-use crate::env::{AsyncTaskScope, Env};
-use crate::overlay::child;
+use crate::child;
 
 const ACT: &str = "start the userspace WireGuard process";
 

@@ -15,6 +15,8 @@ use std::process::ExitCode;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::network::tunnel::TunnelKey;
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
@@ -24,8 +26,6 @@ use super::WireGuardPrivateKey;
 use super::datagrams::{self, PacketBatch, receive};
 use super::device::PACKET_BUFFER_BYTES;
 use super::relay_table::{RelayAction, RelayTable};
-use crate::domain::network::tunnel::TunnelKey;
-use crate::env::{AsyncTaskScope, Env};
 
 /// The file with the relay's private key, in the run directory, which is cleared on reboot.
 const KEY_FILE: &str = "relay.key";
@@ -105,7 +105,7 @@ impl TunnelRelay {
 /// Runs the NAT relay process until no node needs it.
 #[must_use]
 pub fn run() -> ExitCode {
-    crate::env::process::tune_for_proxy();
+    swarm_env::process::tune_for_proxy();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime.and_then(|runtime| runtime.block_on(serve())) {
         Ok(()) => ExitCode::SUCCESS,

@@ -8,9 +8,9 @@ use std::time::Duration;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Tunn, TunnResult};
 use boringtun::x25519::PublicKey;
+use swarm_domain::network::tunnel::TunnelKey;
 
 use super::peers::{LocalKeyPair, is_for, mac_verifier};
-use crate::domain::network::tunnel::TunnelKey;
 
 /// How long a session may be idle. WireGuard renews active sessions more often than this.
 const SESSION_IDLE_TIMEOUT: Duration = Duration::from_secs(300);

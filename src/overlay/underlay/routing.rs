@@ -7,6 +7,7 @@ use rtnetlink::packet_route::route::{RouteAttribute, RouteMessage};
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
 use rtnetlink::packet_route::{AddressFamily, IpProtocol};
 use rtnetlink::{IpVersion, RouteMessageBuilder};
+use swarm_domain::network::nat::TUNNEL_ADDRESS_RANGES;
 
 use super::super::netlink::{RouteSocket, next};
 use super::super::plan::{
@@ -14,7 +15,6 @@ use super::super::plan::{
     WireGuardRoutingRule,
 };
 use super::super::{Error, netlink};
-use crate::domain::network::nat::TUNNEL_ADDRESS_RANGES;
 
 /// The priority of the rule that routes into the tunnel. The `unreachable` fallback rule follows it.
 const TUNNEL_RULE_PRIORITY: u32 = RULE_PRIORITY - 2;
@@ -23,7 +23,7 @@ const UDP: u8 = 17;
 
 impl RouteSocket {
     /// Reads the routing rules for encrypted traffic, and whether they route into the tunnel.
-    pub(in crate::overlay) async fn observe_tunnel_rules(
+    pub(crate) async fn observe_tunnel_rules(
         &self,
         observed: &mut KernelNetworkState,
     ) -> Result<(), Error> {
@@ -49,7 +49,7 @@ impl RouteSocket {
     }
 
     /// Routes packets into the tunnel, and rejects them if the tunnel is missing.
-    pub(in crate::overlay) async fn add_tunnel_rule(
+    pub(crate) async fn add_tunnel_rule(
         &self,
         tunnel_rule: WireGuardRoutingRule,
         tunnel: u32,
@@ -77,7 +77,7 @@ impl RouteSocket {
     }
 
     /// Removes the routing rules; the route is deleted together with the tunnel interface.
-    pub(in crate::overlay) async fn delete_tunnel_rule(
+    pub(crate) async fn delete_tunnel_rule(
         &self,
         tunnel_rule: WireGuardRoutingRule,
     ) -> Result<(), rtnetlink::Error> {

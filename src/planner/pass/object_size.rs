@@ -1,9 +1,10 @@
 //! Estimates the encoded size of objects, by which a plan is cut into batches.
 
+use swarm_domain::Task;
+use swarm_domain::node::device::AssignedDevice;
+use swarm_state::Object;
+
 use super::MAX_BATCH_BYTES;
-use crate::domain::Task;
-use crate::domain::node::device::AssignedDevice;
-use crate::state::Object;
 
 /// Estimates the encoded size of a state object in bytes, erring on the high side.
 pub(super) fn size(object: &Object) -> usize {

@@ -1,13 +1,14 @@
 //! Carries out the scheduler's choice of a node: takes the node's resources and devices, and writes them into the task.
 
+use swarm_domain::TaskState;
+use swarm_domain::node::device::AssignedDevice;
+use swarm_domain::task::Slot;
+
 use super::{ReservedResources, ServiceTaskCounts, kind};
-use crate::domain::TaskState;
-use crate::domain::node::device::AssignedDevice;
-use crate::domain::task::Slot;
-use crate::planner::facts::SpecVersionSchedulingInfo;
-use crate::planner::pass::PlanningPass;
-use crate::planner::service_plan::ServicePlan;
-use crate::planner::{claims, cluster_volumes};
+use crate::facts::SpecVersionSchedulingInfo;
+use crate::pass::PlanningPass;
+use crate::service_plan::ServicePlan;
+use crate::{claims, cluster_volumes};
 
 /// The node and the devices that the scheduler has chosen for a task.
 pub(super) struct TaskPlacement {

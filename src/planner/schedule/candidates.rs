@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use crate::domain::service::placement::Constraint;
-use crate::planner::pass::PlanningPass;
-use crate::state::filter::NodeRequirements;
+use swarm_domain::service::placement::Constraint;
+use swarm_state::filter::NodeRequirements;
+
+use crate::pass::PlanningPass;
 
 /// Indexes of nodes by attribute value, for each constraint key that more than one service uses.
 #[derive(Debug, Default)]

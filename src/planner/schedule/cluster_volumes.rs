@@ -2,12 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::cluster_volume::ClusterVolume;
-use crate::domain::{NodeId, Task};
-use crate::planner::cluster_volumes::ClusterVolumeNeeds;
-use crate::planner::pass::PlanningPass;
-use crate::planner::service_plan::ServicePlan;
-use crate::state::cluster_volumes::placement::ClusterVolumeObstacle;
+use swarm_domain::cluster_volume::ClusterVolume;
+use swarm_domain::{NodeId, Task};
+use swarm_state::cluster_volumes::placement::ClusterVolumeObstacle;
+
+use crate::cluster_volumes::ClusterVolumeNeeds;
+use crate::pass::PlanningPass;
+use crate::service_plan::ServicePlan;
 
 /// The nodes on which a pending task can get its cluster volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -4,15 +4,16 @@ use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 
+use swarm_domain::service::placement::labels::PlacementStrategy;
+use swarm_domain::{NetworkId, NodeId, TaskState};
+use swarm_state::topology::TopologySpread;
+
 use super::candidates::{CandidateNodes, ConstraintIndex};
 use super::{FAILURES_WINDOW, PendingTaskGroup, PerNodeReplicaCountScope, kind};
-use crate::domain::service::placement::labels::PlacementStrategy;
-use crate::domain::{NetworkId, NodeId, TaskState};
-use crate::planner::facts::SpecVersionSchedulingInfo;
-use crate::planner::gateways;
-use crate::planner::pass::PlanningPass;
-use crate::planner::service_plan::ServicePlan;
-use crate::state::topology::TopologySpread;
+use crate::facts::SpecVersionSchedulingInfo;
+use crate::gateways;
+use crate::pass::PlanningPass;
+use crate::service_plan::ServicePlan;
 
 /// The number of tasks of one service on each node. The value is reused from one service to the next, and only the
 /// entries of the previous service's nodes are reset.

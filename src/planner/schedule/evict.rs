@@ -10,18 +10,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use swarm_domain::service::placement::labels::priority_of;
+use swarm_domain::service::policy::RestartCondition;
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::{NodeId, Service, ServiceSpec, Task, Timestamp};
+use swarm_state::filter::NodeRejectionCategory;
+use swarm_state::fit::ResourceRequests;
+
 use super::filter::rejection;
 use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts, count_task, kind, node_range};
-use crate::domain::service::placement::labels::priority_of;
-use crate::domain::service::policy::RestartCondition;
-use crate::domain::task::eviction::EvictionReason;
-use crate::domain::{NodeId, Service, ServiceSpec, Task, Timestamp};
-use crate::planner::facts::SpecVersionSchedulingInfo;
-use crate::planner::pass::PlanningPass;
-use crate::planner::service_plan::ServicePlan;
-use crate::planner::task_usage::ResourceNeedsCache;
-use crate::state::filter::NodeRejectionCategory;
-use crate::state::fit::ResourceRequests;
+use crate::facts::SpecVersionSchedulingInfo;
+use crate::pass::PlanningPass;
+use crate::service_plan::ServicePlan;
+use crate::task_usage::ResourceNeedsCache;
 
 /// A running task that could be evicted.
 struct EvictionCandidate {
@@ -319,15 +320,16 @@ fn victims_on_node(
 
 #[cfg(test)]
 mod tests {
-    use super::*;
-    use crate::domain::TaskState;
-    use crate::domain::container::resources::{Reservations, ResourceRequirements};
-    use crate::domain::service::placement::labels::PRIORITY;
-    use crate::planner::{LeaderObservations, ObjectsToReplan, PlannerCache, run};
-    use crate::state::fixtures::{
+    use swarm_domain::TaskState;
+    use swarm_domain::container::resources::{Reservations, ResourceRequirements};
+    use swarm_domain::service::placement::labels::PRIORITY;
+    use swarm_state::fixtures::{
         cluster, commit, create, network, node, part, placed, service, service_id, version,
     };
-    use crate::state::{ObjectKey, State, View};
+    use swarm_state::{ObjectKey, State, View};
+
+    use super::*;
+    use crate::{LeaderObservations, ObjectsToReplan, PlannerCache, run};
 
     /// Whether a pass requests all services when a task of priority 1 needs `cpus` on a node with four, of which a task
     /// of priority 0 has one and a task of priority 2 has two.

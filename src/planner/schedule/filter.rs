@@ -2,15 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::{Node, ServiceId};
+use swarm_state::filter::{CandidateNode, NodeRejectionCategory};
+use swarm_state::topology::SpreadLimitSource;
+
 use super::usage::NodeReservations;
 use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts, kind, node_range};
-use crate::domain::{Node, ServiceId};
-use crate::planner::facts::SpecVersionSchedulingInfo;
-use crate::planner::gateways;
-use crate::planner::pass::PlanningPass;
-use crate::planner::service_plan::ServicePlan;
-use crate::state::filter::{CandidateNode, NodeRejectionCategory};
-use crate::state::topology::SpreadLimitSource;
+use crate::facts::SpecVersionSchedulingInfo;
+use crate::gateways;
+use crate::pass::PlanningPass;
+use crate::service_plan::ServicePlan;
 
 /// Builds the description of a candidate node that the scheduler's filters check for one task. It includes the number of
 /// the service's tasks on the node, and the topology spread limit, if any, that one more task there would exceed.

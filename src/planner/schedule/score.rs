@@ -1,7 +1,7 @@
 //! Orders the nodes that can take a task. A score is a small function, smaller is better, and the
 //! first score in which two nodes differ decides.
 
-use crate::domain::service::placement::labels::PlacementStrategy;
+use swarm_domain::service::placement::labels::PlacementStrategy;
 
 /// The load at which a node counts as full, in percent of its CPUs or memory.
 const FULL_LOAD_PERCENT: u32 = 80;

@@ -4,10 +4,11 @@
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
 
+use swarm_domain::Node;
+use swarm_domain::service::placement::label_value;
+use swarm_state::topology::TopologySpread;
+
 use super::score::Scores;
-use crate::domain::Node;
-use crate::domain::service::placement::label_value;
-use crate::state::topology::TopologySpread;
 
 /// The rank of a node; smaller is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -3,12 +3,13 @@
 
 use std::sync::Arc;
 
+use swarm_domain::TaskState;
+
 use super::filter::filter_input;
 use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts};
-use crate::domain::TaskState;
-use crate::planner::pass::PlanningPass;
-use crate::planner::service_plan::ServicePlan;
-use crate::planner::update_slots::starts_first;
+use crate::pass::PlanningPass;
+use crate::service_plan::ServicePlan;
+use crate::update_slots::starts_first;
 
 /// The note in a rolling update's status message when old tasks stop first to free their host ports.
 const PORTS_MESSAGE: &str = "old tasks stop first, as new ones need their host ports";

@@ -5,25 +5,24 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use swarm_domain::node::device::AssignedDevice;
+use swarm_domain::node::usage::Usage;
+use swarm_domain::{Format, NetworkId, Node, ServiceId, Task, TaskId, Timestamp};
+use swarm_state::affinity::ServiceAffinity;
+use swarm_state::fit::{NodeAllocation, ResourceRequests};
+
 use super::score::room;
-use crate::domain::node::device::AssignedDevice;
-use crate::domain::node::usage::Usage;
-use crate::domain::{Format, NetworkId, Node, ServiceId, Task, TaskId, Timestamp};
-use crate::planner::pass::{PlannerNodeTable, PlanningPass};
-use crate::planner::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
-use crate::planner::sorted_cursor::SortedCursor;
-use crate::planner::task_usage::{
-    NodeUsage, ResourceNeedsCache, add_usage, is_unmeasured, remove_usage,
-};
-use crate::state::affinity::ServiceAffinity;
-use crate::state::fit::{NodeAllocation, ResourceRequests};
+use crate::pass::{PlannerNodeTable, PlanningPass};
+use crate::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
+use crate::sorted_cursor::SortedCursor;
+use crate::task_usage::{NodeUsage, ResourceNeedsCache, add_usage, is_unmeasured, remove_usage};
 
 /// The share of its node, in percent, that a task is assumed to use until the node's measurements include it.
 const UNMEASURED_TASK_PERCENT: u32 = 5;
 
 /// The resources in use on each node, and the addresses that may not be reused yet.
 #[derive(Debug, Default)]
-pub(in crate::planner) struct ReservedResources {
+pub(crate) struct ReservedResources {
     nodes: Vec<NodeReservations>,
     order: NodesByFreeCapacity,
     /// The affinity and anti-affinity rules between services.
@@ -32,7 +31,7 @@ pub(in crate::planner) struct ReservedResources {
     awaited: BTreeMap<TaskId, usize>,
     quarantined: BTreeSet<(NetworkId, IpAddr)>,
     /// The earliest time at which one of the IP addresses that are held back after their tasks ended may be reused.
-    pub(in crate::planner) quarantined_until: Option<Timestamp>,
+    pub(crate) quarantined_until: Option<Timestamp>,
 }
 
 /// The nodes that accept new tasks, those with the most room first. Updated lazily.
@@ -48,7 +47,7 @@ struct NodesByFreeCapacity {
 
 /// The resources in use on one node.
 #[derive(Clone, Debug, Default)]
-pub(in crate::planner) struct NodeReservations {
+pub(crate) struct NodeReservations {
     /// The resources that the tasks on the node use.
     pub(super) taken: NodeAllocation,
     /// The resources that will be freed when the stopping tasks have ended.
@@ -77,7 +76,7 @@ pub(in crate::planner) struct NodeReservations {
 impl ReservedResources {
     /// Sums the resource reservations of all tasks per node, including the changes of this run of the planner. The
     /// services' working copies (`ServicePlan`) must be sorted by service ID.
-    pub(in crate::planner) fn new(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) -> Self {
+    pub(crate) fn new(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) -> Self {
         pass.update_task_cache();
         let affinity_rules = pass.cache.services.affinity_rules(pass.view);
         let mut usage = Self { nodes: stored(pass), affinity_rules, ..Self::default() };
@@ -185,7 +184,7 @@ impl ReservedResources {
         self.order.nodes.iter().map(|(_, index)| *index)
     }
 
-    pub(in crate::planner) fn is_quarantined(&self, network: NetworkId, addr: IpAddr) -> bool {
+    pub(crate) fn is_quarantined(&self, network: NetworkId, addr: IpAddr) -> bool {
         !self.quarantined.is_empty() && self.quarantined.contains(&(network, addr))
     }
 
@@ -195,7 +194,7 @@ impl ReservedResources {
     }
 
     /// Returns the number of IP addresses that were released recently and may not be reused yet.
-    pub(in crate::planner) fn quarantined_count(&self) -> usize {
+    pub(crate) fn quarantined_count(&self) -> usize {
         self.quarantined.len()
     }
 

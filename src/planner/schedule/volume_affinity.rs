@@ -4,18 +4,19 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::access::stack_of;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::VolumeNodeUnavailableReason;
+use swarm_domain::{NodeId, Task};
+use swarm_state::cluster_volumes::placement::ClusterVolumeObstacle;
+use swarm_state::data::placement::{SlotPlacementRequest, VolumePlacement};
+use swarm_state::filter::NodeRejectionCategory;
+
 use super::cluster_volumes::ClusterVolumeAffinity;
-use crate::domain::access::stack_of;
-use crate::domain::task::Slot;
-use crate::domain::volume::VolumeNodeUnavailableReason;
-use crate::domain::{NodeId, Task};
-use crate::planner::data::tied_volumes;
-use crate::planner::fence;
-use crate::planner::pass::PlanningPass;
-use crate::planner::service_plan::ServicePlan;
-use crate::state::cluster_volumes::placement::ClusterVolumeObstacle;
-use crate::state::data::placement::{SlotPlacementRequest, VolumePlacement};
-use crate::state::filter::NodeRejectionCategory;
+use crate::data::tied_volumes;
+use crate::fence;
+use crate::pass::PlanningPass;
+use crate::service_plan::ServicePlan;
 
 /// How long the scheduler waits after a change to a stack before it chooses nodes for the stack's new volumes. Clients
 /// create and update one service after the other, and the node must suit all services that share the volume.

@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use expect_test::{Expect as Golden, expect};
 use openraft::Membership;
+use swarm_domain::TaskId;
 
 use super::*;
-use crate::domain::TaskId;
-use crate::raft::tests::node_change;
+use crate::tests::node_change;
 
 fn id(term: u64, leader: u64, index: u64) -> LogId {
     RaftLogEntryId { term, leader, index }.into()
@@ -82,10 +82,10 @@ fn entry_encoding_matches_golden_bytes() {
 /// release refuses newer entries.
 #[test]
 fn format_number_is_the_first_byte() {
-    let mut raised = crate::state::fixtures::cluster();
+    let mut raised = swarm_state::fixtures::cluster();
     raised.format = Format::NEWEST;
     let object = Object::Cluster(std::sync::Arc::new(raised));
-    let change = Change::Put { object, expect: crate::state::Precondition::Any };
+    let change = Change::Put { object, expect: swarm_state::Precondition::Any };
     let commands = vec![Command { changes: vec![change], ..Command::default() }];
     let batch = CommandBatch { format: Format::NEWEST, commands: commands.clone().into() };
     let entry = Entry::new(id(2, 1, 301), EntryPayload::Normal(batch));
@@ -97,7 +97,7 @@ fn format_number_is_the_first_byte() {
     let mut state = State::default();
     assert_eq!(encode_snapshot(&SnapshotMeta::default(), &state).unwrap()[0], 1);
     let position = Position { term: 2, index: 301 };
-    crate::state::apply(&mut state, &commands[0], position).0.unwrap();
+    swarm_state::apply(&mut state, &commands[0], position).0.unwrap();
     let snapshot = encode_snapshot(&SnapshotMeta::default(), &state).unwrap();
     assert_eq!(u32::from(snapshot[0]), Format::NEWEST.0);
     assert_eq!(decode_snapshot(&snapshot).unwrap().1.format(), Format::NEWEST);
@@ -129,7 +129,7 @@ fn snapshot_round_trips() {
         let command =
             Command { proposed_at: at, request: None, changes: vec![node_change(number)] };
         let position = Position { term: 3, index: u64::from(number) };
-        let (outcome, _) = crate::state::apply(&mut state, &command, position);
+        let (outcome, _) = swarm_state::apply(&mut state, &command, position);
         outcome.unwrap();
     }
     let meta = SnapshotMeta {

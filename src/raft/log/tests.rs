@@ -6,17 +6,17 @@ use openraft::EntryPayload;
 use openraft::StorageError;
 use openraft::testing::log::{StoreBuilder, Suite};
 use openraft::vote::leader_id_adv::LeaderId;
+use swarm_domain::Format;
+use swarm_env::disk::LogStorageFormat;
+use swarm_env::disk::open_with_retries;
+use swarm_env::{FileSystemStorage, StorageDevice};
+use swarm_state::Command;
 
 use super::*;
-use crate::domain::Format;
-use crate::env::disk::LogStorageFormat;
-use crate::env::disk::tests::open_with_retries;
-use crate::env::{FileSystemStorage, StorageDevice};
-use crate::raft::machine::StateMachine;
-use crate::raft::snapshots::SnapshotStore;
-use crate::raft::start::open_machine;
-use crate::raft::types::CommandBatch;
-use crate::state::Command;
+use crate::machine::StateMachine;
+use crate::snapshots::SnapshotStore;
+use crate::start::open_machine;
+use crate::types::CommandBatch;
 
 const KEY: [u8; 32] = [5; 32];
 
@@ -61,7 +61,7 @@ fn id(term: u64, index: u64) -> LogId {
 
 /// An entry with `size` bytes of content, which may take several records.
 fn entry(term: u64, index: u64, size: usize) -> Entry {
-    let change = crate::raft::tests::config_change(index, size);
+    let change = crate::tests::config_change(index, size);
     let command = Command { changes: vec![change], ..Command::default() };
     Entry::new(
         id(term, index),
@@ -139,7 +139,7 @@ async fn nothing_secret_is_readable_on_the_disk(kind: LogStorageFormat) {
         } else {
             let content = std::fs::read(&path).unwrap();
             read += content.len();
-            let mark = crate::raft::tests::CONTENT;
+            let mark = crate::tests::CONTENT;
             assert!(!content.windows(mark.len()).any(|part| part == mark), "{}", path.display());
         }
     }
@@ -211,7 +211,7 @@ async fn torn_tail_above_the_floor_is_dropped(kind: LogStorageFormat) {
     filled(kind, dir.path(), 10).await;
     {
         let disk = disk(kind, dir.path());
-        let torn = crate::env::disk::RaftLogRecord { index: 10, part: 0, bytes: vec![1; 100] };
+        let torn = swarm_env::disk::RaftLogRecord { index: 10, part: 0, bytes: vec![1; 100] };
         disk.append(vec![torn]).unwrap();
         disk.barrier().unwrap();
     }
@@ -246,7 +246,7 @@ async fn recovered_entries_are_synced_on_open(kind: LogStorageFormat) {
 async fn flipped_bits_never_change_what_is_read(kind: LogStorageFormat) {
     let origin = tempfile::tempdir().unwrap();
     filled(kind, origin.path(), 12).await;
-    let files = crate::env::files::list(&origin.path().join("log"), "").unwrap();
+    let files = swarm_env::files::list(&origin.path().join("log"), "").unwrap();
     let length = |path: &PathBuf| std::fs::metadata(path).map_or(0, |meta| meta.len());
     let files: Vec<PathBuf> = files.into_iter().filter(|path| path.is_file()).collect();
     let largest = files.iter().max_by_key(|path| length(path)).unwrap();
@@ -289,14 +289,14 @@ async fn flipped_bits_never_change_what_is_read(kind: LogStorageFormat) {
 async fn log_of_a_newer_release_is_refused_with_instructions(kind: LogStorageFormat) {
     let dir = tempfile::tempdir().unwrap();
     filled(kind, dir.path(), 5).await;
-    let settings = crate::raft::RaftSettings {
+    let settings = crate::RaftSettings {
         dir: dir.path().to_owned(),
-        raft_id: crate::domain::RaftId(1),
-        node: crate::domain::NodeId::default(),
+        raft_id: swarm_domain::RaftId(1),
+        node: swarm_domain::NodeId::default(),
         addr: ([10, 0, 0, 1], 2377).into(),
-        timing: crate::domain::cluster::timing::Timing::DEFAULT,
+        timing: swarm_domain::cluster::timing::Timing::DEFAULT,
         key: KEY,
-        compaction: crate::raft::CompactionPolicy::DEFAULT,
+        compaction: crate::CompactionPolicy::DEFAULT,
     };
     let begin =
         |log: &RaftLog| open_machine(&settings, &Env::system(), &AsyncTaskScope::root("test"), log);
@@ -328,14 +328,14 @@ async fn record_in_a_newer_format_is_refused_and_kept(kind: LogStorageFormat) {
     filled(kind, dir.path(), 5).await;
     let entry = |index: u64| {
         let mut found = Vec::new();
-        let take = &mut |record: crate::env::disk::RaftLogRecord| {
+        let take = &mut |record: swarm_env::disk::RaftLogRecord| {
             found.push(record);
             Ok(())
         };
         disk(kind, dir.path()).scan(index..=index, take).unwrap();
         found
     };
-    let newer = crate::raft::record::tests::in_newer_format(&entry(4), 5);
+    let newer = crate::record::tests::in_newer_format(&entry(4), 5);
     {
         let disk = disk(kind, dir.path());
         disk.append(newer.clone()).unwrap();
@@ -353,7 +353,7 @@ async fn record_in_a_newer_format_is_refused_and_kept(kind: LogStorageFormat) {
     assert_eq!(entry(5).len(), newer.len(), "it is still there");
 }
 
-crate::raft::tests::over_both! {
+crate::tests::over_both! {
     record_in_a_newer_format_is_refused_and_kept,
     log_of_a_newer_release_is_refused_with_instructions,
     openrafts_suite_passes,

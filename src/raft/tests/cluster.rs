@@ -8,18 +8,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::{ConfigId, Format, NodeId, RaftId, RequestId, Timestamp};
+use swarm_env::disk::LogStorageFormat;
+use swarm_env::{AsyncTaskScope, Env, FileSystemStorage};
+use swarm_state::{Change, ObjectKey, Precondition, Rejection, View};
 
 use super::net::Net;
 use super::{config_change, entry_of, node_change};
-use crate::domain::cluster::timing::Timing;
-use crate::domain::{ConfigId, Format, NodeId, RaftId, RequestId, Timestamp};
-use crate::env::disk::LogStorageFormat;
-use crate::env::{AsyncTaskScope, Env, FileSystemStorage};
-use crate::raft::{
+use crate::{
     CompactionPolicy, Error, Leadership, ProposeError, RaftMemberHandle, RaftSettings, ReadError,
     epoch, salvage, seed_new_group, start,
 };
-use crate::state::{Change, ObjectKey, Precondition, Rejection, View};
 
 const LONG: Duration = Duration::from_secs(10);
 const SHORT: Duration = Duration::from_millis(1_500);

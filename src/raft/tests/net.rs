@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
+use swarm_wire::manager::{ProposeReply, ProposeRequest};
 use tokio::sync::watch;
 
-use crate::raft::{InboundRpcHandler, PeerError, PeerTransport, RaftPeer};
-use crate::wire::manager::{ProposeReply, ProposeRequest};
+use crate::{InboundRpcHandler, PeerError, PeerTransport, RaftPeer};
 
 #[derive(Debug, Default)]
 pub(super) struct Net {
@@ -60,7 +60,7 @@ impl MemoryTransport {
             cut.contains(&to.addr) || cut.contains(&self.from)
         };
         if is_cut {
-            crate::env::Env::system().clock.sleep(limit).await;
+            swarm_env::Env::system().clock.sleep(limit).await;
             return Err(PeerError::Timeout);
         }
         let inbound = self.net.members.lock().unwrap().get(&to.addr).cloned();

@@ -2,9 +2,10 @@
 
 use std::time::Duration;
 
+use swarm_domain::Timestamp;
+
 use super::pools::Backend;
-use crate::domain::Timestamp;
-use crate::reverse_proxy::protocol::ProxyReport;
+use crate::protocol::ProxyReport;
 
 /// The fields of an access log entry that are collected before the response body is sent.
 #[derive(Debug)]

@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::BytesMut;
+use swarm_env::Clock;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 use tokio::net::unix::OwnedReadHalf;
@@ -14,8 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::state::ProxyState;
 use super::worker::CrossThreadProxyState;
-use crate::env::Clock;
-use crate::reverse_proxy::protocol::{ProxyCommand, ProxyReport};
+use crate::protocol::{ProxyCommand, ProxyReport};
 
 /// How often request metrics are reported to the agent.
 const METRICS_REPORT_INTERVAL: Duration = Duration::from_secs(1);

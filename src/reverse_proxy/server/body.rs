@@ -10,11 +10,11 @@ use std::task::{Context, Poll, ready};
 
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame as BodyFrame, Incoming, SizeHint};
+use swarm_env::{Clock, Instant};
 
 use super::client_connection::ClientConnection;
 use super::context::RequestContext;
 use super::middleware::compress::GzipBody;
-use crate::env::{Clock, Instant};
 
 /// An error while reading or writing a body.
 pub(super) type BodyError = Box<dyn Error + Send + Sync>;

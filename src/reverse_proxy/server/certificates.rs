@@ -13,7 +13,7 @@ use tokio_rustls::rustls::sign::CertifiedKey;
 use tokio_rustls::rustls::{ServerConfig, crypto};
 use x509_parser::extensions::GeneralName;
 
-use crate::reverse_proxy::protocol::CertificatePem;
+use crate::protocol::CertificatePem;
 
 /// All TLS certificates of the proxy. They can be replaced while it serves clients.
 #[derive(Debug)]

@@ -7,11 +7,11 @@ use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
 use std::task::{Context, Poll};
 use std::time::Duration;
 
+use swarm_env::{Clock, Instant};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 use super::headers::ForwardedHeaders;
 use super::service_index::ServiceCall;
-use crate::env::{Clock, Instant};
 
 /// How often a connection's timeouts are checked.
 const TIMEOUT_POLL_INTERVAL: Duration = Duration::from_secs(5);

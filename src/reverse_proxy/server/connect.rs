@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use hyper::client::conn::{http1, http2};
 use hyper_util::rt::TokioIo;
+use swarm_domain::route::BackendScheme;
+use swarm_env::Instant;
 use tokio::io::{AsyncRead, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
@@ -18,9 +20,7 @@ use super::lazy_futures::LazyTimer;
 use super::pools::Backend;
 use super::socket::PeerSocket;
 use super::worker::{WorkerExecutor, WorkerThreadState, spawn};
-use crate::domain::route::BackendScheme;
-use crate::env::Instant;
-use crate::reverse_proxy::dashboard_socket;
+use crate::dashboard_socket;
 
 /// The timeout for connecting to a task. It allows for one lost SYN packet, which is retransmitted after one second.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use http::HeaderValue;
+use swarm_env::Instant;
 
 use super::access_log::AccessLogEntry;
 use super::body::ReplayableBody;
@@ -15,7 +16,6 @@ use super::metrics::RouteMetrics;
 use super::middleware::ConcurrencyPermit;
 use super::pools::InFlightRequest;
 use super::worker::WorkerThreadState;
-use crate::env::Instant;
 
 /// The state of one request while the proxy handles it.
 #[derive(Debug)]

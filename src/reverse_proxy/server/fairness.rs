@@ -6,7 +6,7 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
-use crate::env::{Clock, Instant};
+use swarm_env::{Clock, Instant};
 
 /// How long a thread runs without being idle before it yields.
 const TIME_SLICE: Duration = Duration::from_micros(600);

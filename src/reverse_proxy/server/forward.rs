@@ -13,6 +13,10 @@ use http::{
     HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Uri, Version,
 };
 use hyper::body::Incoming;
+use swarm_domain::network::traffic::RequestPolicy;
+use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
+use swarm_domain::route::{BackendScheme, ProxyProtocolVersion, StickyCookie};
+use swarm_env::Instant;
 use tokio::sync::{Notify, watch};
 
 use super::body::{ReplayableBody, RequestBody};
@@ -29,10 +33,6 @@ use super::service_index::ServiceCall;
 use super::socket::PeerSocket;
 use super::state::PoolName;
 use super::worker::WorkerThreadState;
-use crate::domain::network::traffic::RequestPolicy;
-use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
-use crate::domain::route::{BackendScheme, ProxyProtocolVersion, StickyCookie};
-use crate::env::Instant;
 
 /// How long a request waits for an available task.
 const QUEUE_TIMEOUT: Duration = Duration::from_secs(30);

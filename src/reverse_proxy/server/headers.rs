@@ -178,9 +178,10 @@ pub(super) fn contains(value: &HeaderValue, word: &str) -> bool {
 mod tests {
     use std::net::{IpAddr, Ipv4Addr};
 
+    use swarm_env::Instant;
+
     use super::super::client_connection::HttpVersion;
     use super::*;
-    use crate::env::Instant;
 
     fn header_map(pairs: &[(&str, &str)]) -> HeaderMap {
         let parse = |(name, value): &(&str, &str)| {

@@ -8,14 +8,14 @@ use std::time::Duration;
 
 use http::Request;
 use http::header::HOST;
+use swarm_domain::route::{BackendScheme, PoolHealthCheck};
+use swarm_env::Instant;
 
 use super::body::RequestBody;
 use super::client_connection::HttpVersion;
 use super::connect::{self, BackendConnection, ConnectOptions};
 use super::pools::Backend;
 use super::worker::WorkerThreadState;
-use crate::domain::route::{BackendScheme, PoolHealthCheck};
-use crate::env::Instant;
 
 /// The interval between health checks of an unhealthy task. It is short because the task may still be starting.
 const UNHEALTHY_CHECK_INTERVAL: Duration = Duration::from_secs(1);

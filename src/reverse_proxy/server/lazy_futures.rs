@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
 
-use crate::env::{Clock, Instant};
+use swarm_env::{Clock, Instant};
 
 /// A timer that is reused for consecutive deadlines. It is reset only after it has expired, or for an earlier deadline.
 #[derive(Default)]
@@ -76,11 +76,11 @@ pub(super) async fn poll_when_woken<F: Future>(future: F) -> F::Output {
 mod tests {
     use std::time::Duration;
 
+    use swarm_env::Env;
     use tokio::sync::oneshot;
 
     use super::super::worker::spawn;
     use super::*;
-    use crate::env::Env;
 
     #[tokio::test(start_paused = true)]
     async fn a_timer_of_an_earlier_wait_ends_no_later_one() {

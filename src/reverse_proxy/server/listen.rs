@@ -11,6 +11,8 @@ use futures::future::join;
 use hyper::server::conn::{http1, http2};
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
+use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
+use swarm_domain::route::ProxyListener;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
@@ -29,8 +31,6 @@ use super::service_calls::{self, revocation, revocation_deadline};
 use super::service_index::ServiceCall;
 use super::socket::PeerSocket;
 use super::worker::{WorkerExecutor, WorkerThreadState, spawn};
-use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
-use crate::domain::route::ProxyListener;
 
 /// The maximum size of a request head. For HTTP/1.1, hyper also limits it to 100 headers.
 const MAX_HEADER_BYTES: u32 = 64 << 10;

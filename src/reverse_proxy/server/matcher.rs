@@ -8,14 +8,14 @@ use std::sync::Arc;
 use http::request::Parts;
 use ipnet::IpNet;
 use regex_automata::meta::Regex;
+use swarm_domain::route::{
+    Middleware, Route, RouteBackendPool, RouteRule, RouteTable, candidate_names,
+};
+use swarm_domain::text::url;
 
 use super::metrics::{MetricsRegistry, RouteMetrics};
 use super::middleware::CompiledMiddleware;
 use super::normalize;
-use crate::domain::route::{
-    Middleware, Route, RouteBackendPool, RouteRule, RouteTable, candidate_names,
-};
-use crate::domain::text::url;
 
 /// All compiled routes, indexed by host.
 #[derive(Debug, Default)]

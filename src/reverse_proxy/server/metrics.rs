@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
-use crate::reverse_proxy::protocol::{MetricsSubject, RouteMetricsReport};
+use crate::protocol::{MetricsSubject, RouteMetricsReport};
 
 /// The request metrics of one route or caller since the last report, sharded by worker thread.
 #[derive(Debug)]

@@ -19,6 +19,9 @@ use self::basic_auth::BasicAuthenticator;
 use self::cors::CorsHandler;
 use self::forward_auth::ForwardAuthClient;
 pub(super) use self::limits::ConcurrencyPermit;
+use swarm_domain::route::Middleware;
+use swarm_domain::text::url;
+
 use self::limits::{ConcurrencyLimiter, RateLimiter};
 use self::rewrite::RegexRewrite;
 use super::context::RequestContext;
@@ -26,8 +29,6 @@ use super::headers::FORWARDED_PREFIX;
 use super::matcher::{compile, parse_ip_range};
 use super::normalize;
 use super::pages::{self, ErrorPageFormat, LocalResponse, ProxyError, RedirectKind};
-use crate::domain::route::Middleware;
-use crate::domain::text::url;
 
 /// One middleware of a route, compiled and ready to run.
 #[derive(Debug)]

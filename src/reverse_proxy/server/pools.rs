@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use swarm_domain::network::traffic::RequestPolicy;
+use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
+use swarm_domain::route::RouteBackendPool;
+use swarm_env::Instant;
 use tokio::sync::Notify;
 
 use super::connect::ConnectionPool;
-use crate::domain::network::traffic::RequestPolicy;
-use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
-use crate::domain::route::RouteBackendPool;
-use crate::env::Instant;
 
 /// The latency estimate of a new task.
 const INITIAL_LATENCY: Duration = Duration::from_millis(30);

@@ -3,9 +3,8 @@
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use swarm_domain::route::ProxyProtocolVersion;
 use tokio::io::{AsyncRead, AsyncReadExt as _};
-
-use crate::domain::route::ProxyProtocolVersion;
 
 /// The signature that starts a version 2 header.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
@@ -14,9 +13,7 @@ const MAX_V1_HEADER_BYTES: usize = 107;
 
 /// Reads the mandatory PROXY protocol header and returns the client's address. Returns `None` if the header carries no
 /// client IP address, as in the load balancer's own health checks.
-pub(in crate::reverse_proxy) async fn read(
-    stream: &mut (impl AsyncRead + Unpin),
-) -> io::Result<Option<IpAddr>> {
+pub(crate) async fn read(stream: &mut (impl AsyncRead + Unpin)) -> io::Result<Option<IpAddr>> {
     let mut head = [0; 12];
     stream.read_exact(&mut head).await?;
     if &head == SIGNATURE {

@@ -15,6 +15,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Versio
 use hyper::body::{Body as _, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
+use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
 
 use super::access_log::AccessLogEntry;
 use super::body::{ReplayableBody, ResponseBody, ResponseBodySource};
@@ -31,7 +32,6 @@ use super::pages::{self, ErrorPageFormat, LocalResponse, ProxyError, RedirectKin
 use super::service_calls;
 use super::state::PoolName;
 use super::worker::{WorkerThreadState, spawn};
-use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
 
 /// The path prefix of ACME HTTP-01 challenges.
 const ACME_CHALLENGE_PREFIX: &str = "/.well-known/acme-challenge/";

@@ -10,6 +10,8 @@ use http::request::Parts;
 use http::{Method, Response, Version};
 use hyper::body::Incoming;
 use nix::sys::socket::{getsockopt, sockopt};
+use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
+use swarm_domain::route::ProxyListener;
 use tokio::net::TcpStream;
 
 use super::body::ResponseBodySource;
@@ -23,8 +25,6 @@ use super::socket::PeerSocket;
 use super::state::PoolName;
 use super::worker::WorkerThreadState;
 use super::{counted_copy, headers, normalize};
-use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
-use crate::domain::route::ProxyListener;
 
 /// How long a connection waits for the configuration that admits it. nftables may learn of a new caller first.
 const ADMISSION_TIMEOUT: Duration = Duration::from_secs(5);

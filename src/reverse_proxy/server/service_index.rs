@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
+
 use super::metrics::{MetricsRegistry, RouteMetrics};
-use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
-use crate::reverse_proxy::protocol::ServicePort;
+use crate::protocol::ServicePort;
 
 /// The proxied ports by virtual IP and port; `None` stands for all ports that have no entry of their own.
 #[derive(Clone, Debug, Default)]

@@ -5,11 +5,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_env::Clock;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio_util::sync::CancellationToken;
 
 use super::worker::CrossThreadProxyState;
-use crate::env::Clock;
 
 /// How long requests in flight may take to finish after SIGTERM.
 const STOP_TIMEOUT: Duration = Duration::from_secs(30);

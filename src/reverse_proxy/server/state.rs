@@ -6,16 +6,16 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ipnet::IpNet;
+use swarm_domain::network::traffic::RequestPolicy;
+use swarm_domain::route::{BackendScheme, DEFAULT_BACKEND_PORT, PoolMember, RouteBackendPool};
+use swarm_env::Instant;
 use tokio::sync::Notify;
 
 use super::matcher::{CompiledRoute, RouteIndex, parse_ip_range};
 use super::metrics::MetricsRegistry;
 use super::pools::{Backend, BackendOptions, BackendPool};
 use super::service_index::ServicePortIndex;
-use crate::domain::network::traffic::RequestPolicy;
-use crate::domain::route::{BackendScheme, DEFAULT_BACKEND_PORT, PoolMember, RouteBackendPool};
-use crate::env::Instant;
-use crate::reverse_proxy::protocol::{ProxySettings, ServicePort, TaskEndpoint};
+use crate::protocol::{ProxySettings, ServicePort, TaskEndpoint};
 
 /// An immutable snapshot of the reverse proxy's configuration, which request handlers read. It is replaced atomically as
 /// a whole.
@@ -153,7 +153,7 @@ impl ProxyState {
     /// Replaces the route table. Returns an error message for each invalid route.
     pub(super) fn set_routes(
         &mut self,
-        table: &crate::domain::route::RouteTable,
+        table: &swarm_domain::route::RouteTable,
         now: Instant,
     ) -> Vec<String> {
         let (routes, errors) = RouteIndex::new(table, &mut self.metrics_registry);

@@ -8,16 +8,16 @@ mod service_calls;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 
+use swarm_domain::route::{
+    ForwardAuth, Middleware, PoolMember, ProxyProtocolVersion, Route, RouteBackendPool, RouteRule,
+    RouteTable,
+};
+use swarm_env::Clock;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::domain::route::{
-    ForwardAuth, Middleware, PoolMember, ProxyProtocolVersion, Route, RouteBackendPool, RouteRule,
-    RouteTable,
-};
-use crate::env::Clock;
-use crate::reverse_proxy::protocol::{CertificatePem, ProxyCommand, ProxySettings, TaskEndpoint};
+use crate::protocol::{CertificatePem, ProxyCommand, ProxySettings, TaskEndpoint};
 
 /// The timeout of each step in these tests.
 const TEST_TIMEOUT: Duration = Duration::from_secs(20);

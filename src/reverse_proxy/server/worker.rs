@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI64, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwap;
+use swarm_env::{AsyncTaskScope, Clock};
 use tokio::sync::{mpsc, watch};
 use tokio_rustls::rustls::ClientConfig;
 use tokio_util::sync::CancellationToken;
@@ -15,8 +16,7 @@ use super::certificates::CertificateResolver;
 use super::metrics::RouteMetrics;
 use super::pools::mix_bits;
 use super::state::ConfigSnapshot;
-use crate::env::{AsyncTaskScope, Clock};
-use crate::reverse_proxy::protocol::ProxyReport;
+use crate::protocol::ProxyReport;
 
 /// The tokens that a retry takes from the retry budget. Each request deposits one token, so retries cannot amplify an
 /// overload.

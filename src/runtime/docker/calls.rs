@@ -11,6 +11,15 @@ use std::time::Duration;
 
 use bollard::models::{ContainerSummary, ExecConfig};
 use futures::future::BoxFuture;
+use swarm_domain::cluster_image::ContentDigest;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::container::hook::HookCommand;
+use swarm_domain::node::Description;
+use swarm_domain::node::device::named_generic_resources;
+use swarm_domain::node::pulled_images::PulledImages;
+use swarm_domain::service::instance::CheckResult;
+use swarm_domain::task::ContainerStatus;
+use swarm_domain::{Labels, Network, Task, TaskId};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
@@ -18,18 +27,9 @@ use super::exec::command;
 use super::{
     Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT, START_TIMEOUT, cgroups_of,
 };
-use crate::domain::cluster_image::ContentDigest;
-use crate::domain::container::RegistryAuth;
-use crate::domain::container::hook::HookCommand;
-use crate::domain::node::Description;
-use crate::domain::node::device::named_generic_resources;
-use crate::domain::node::pulled_images::PulledImages;
-use crate::domain::service::instance::CheckResult;
-use crate::domain::task::ContainerStatus;
-use crate::domain::{Labels, Network, Task, TaskId};
-use crate::runtime::command::{CommandEvent, StreamedCommand};
-use crate::runtime::platform::ImageContentAvailability;
-use crate::runtime::{
+use crate::command::{CommandEvent, StreamedCommand};
+use crate::platform::ImageContentAvailability;
+use crate::{
     ClusterImageSource, Container, ContainerChangeHint, ContainerCreationInput,
     ContainerLogOptions, ContainerPhase, DesiredBridgeNetwork, EngineImageIds, EngineVolume, Error,
     LogLine, NameServerChange, PauseAction, PauseState, RootUserMapping, Runtime, SwarmMode,

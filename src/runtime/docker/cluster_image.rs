@@ -5,12 +5,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bollard::query_parameters as query;
+use swarm_domain::cluster_image::ContentDigest;
+use swarm_domain::cluster_image::reference::digest_of_engine_name;
 
 use super::{Act, DockerRuntime, SLOW_REQUEST_TIMEOUT};
-use crate::domain::cluster_image::ContentDigest;
-use crate::domain::cluster_image::reference::digest_of_engine_name;
-use crate::runtime::loopback_registry::{LoopbackRegistry, is_loopback_name};
-use crate::runtime::{ClusterImageSource, Error};
+use crate::loopback_registry::{LoopbackRegistry, is_loopback_name};
+use crate::{ClusterImageSource, Error};
 
 impl DockerRuntime {
     /// Pulls an image from a loopback registry, tags it as `name`, and removes the registry's name from the engine.

@@ -8,14 +8,14 @@ use bollard::container::LogOutput;
 use bollard::exec::StartExecResults;
 use bollard::models::ExecConfig;
 use futures::{Stream, StreamExt as _};
+use swarm_env::Env;
 use tokio::io::{AsyncWrite, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use super::exec::{command, kill};
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, classify};
-use crate::env::Env;
-use crate::runtime::Error;
-use crate::runtime::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
+use crate::Error;
+use crate::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
 
 /// Capacity of the queue of a command's output and exit events; the command is blocked while the queue is full.
 const QUEUE_CAPACITY: usize = 16;

@@ -1,12 +1,12 @@
 //! Finds the devices that the engine can give to containers, and checks that a task's devices are not in use.
 
 use bollard::models::{ContainerSummary, SystemInfo};
+use swarm_domain::Task;
+use swarm_domain::labels::DEVICES;
+use swarm_domain::node::device::{Device, MAX_NODE_DEVICES};
 
 use super::DockerRuntime;
-use crate::domain::Task;
-use crate::domain::labels::DEVICES;
-use crate::domain::node::device::{Device, MAX_NODE_DEVICES};
-use crate::runtime::{Error, cdi, spec};
+use crate::{Error, cdi, spec};
 
 /// The API version of Docker Engine 28.2, the first that lists the CDI devices which it has accepted.
 const DISCOVERED_DEVICES_MIN_API_VERSION: (usize, usize) = (1, 50);

@@ -3,7 +3,7 @@
 use bollard::errors::Error as EngineError;
 
 use super::Act;
-use crate::runtime::Error;
+use crate::Error;
 
 /// The innermost cause of an error; the outer layers only say that something failed.
 pub(super) fn cause(error: &EngineError) -> String {
@@ -15,7 +15,7 @@ pub(super) fn cause(error: &EngineError) -> String {
 }
 
 /// Classifies an error from the Docker Engine API as a runtime error, such as permanent, transient or unreachable.
-pub(in crate::runtime) fn classify(error: &EngineError, operation: Act) -> Error {
+pub(crate) fn classify(error: &EngineError, operation: Act) -> Error {
     match error {
         EngineError::DockerResponseServerError { status_code, message } => {
             classify_response(*status_code, message, operation)
@@ -31,7 +31,7 @@ pub(in crate::runtime) fn classify(error: &EngineError, operation: Act) -> Error
     }
 }
 
-pub(in crate::runtime) fn classify_response(status: u16, message: &str, operation: Act) -> Error {
+pub(crate) fn classify_response(status: u16, message: &str, operation: Act) -> Error {
     let text = message.trim().to_owned();
     let has = |words: &[&str]| words.iter().any(|word| message.contains(word));
     match status {

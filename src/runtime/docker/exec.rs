@@ -8,12 +8,12 @@ use bollard::models::ExecConfig;
 use futures::StreamExt as _;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
+use swarm_domain::service::instance::CheckResult;
 
 use super::{
     Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT, is_process_of, process_tree,
 };
-use crate::domain::service::instance::CheckResult;
-use crate::runtime::Error;
+use crate::Error;
 
 /// Maximum number of output bytes of a probe or hook command that are included in its error message.
 const MAX_OUTPUT_BYTES: usize = 200;

@@ -5,13 +5,13 @@ use std::time::Duration;
 use bollard::query_parameters as query;
 use futures::StreamExt as _;
 use futures::future::join_all;
+use swarm_domain::TaskId;
+use swarm_domain::volume::LABEL_DATA;
+use swarm_domain::volume::mount::VolumeAffinity;
 use tokio::sync::mpsc;
 
 use super::{Act, DockerRuntime, MAX_GRACE_PERIOD, SLOW_REQUEST_TIMEOUT, START_TIMEOUT, classify};
-use crate::domain::TaskId;
-use crate::domain::volume::LABEL_DATA;
-use crate::domain::volume::mount::VolumeAffinity;
-use crate::runtime::{
+use crate::{
     AuxiliaryContainer, Container, ContainerCreationInput, ContainerLogOptions, ContainerPhase,
     Error, LogLine, group, pause, platform, spec, stream,
 };

@@ -6,17 +6,17 @@ use std::time::Duration;
 
 use http::{Request, header};
 use http_body_util::Empty;
+use swarm_domain::cluster_image::reference::engine_image_name;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::node::Platform;
+use swarm_domain::text::url;
+use swarm_domain::volume::image_volume::declared_volumes;
 
 use super::version::prefix;
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT};
-use crate::domain::cluster_image::reference::engine_image_name;
-use crate::domain::container::RegistryAuth;
-use crate::domain::node::Platform;
-use crate::domain::text::url;
-use crate::domain::volume::image_volume::declared_volumes;
-use crate::runtime::platform::{self, ImageContentAvailability, ImageInspect};
-use crate::runtime::rate_limit::ImagePullKey;
-use crate::runtime::{
+use crate::platform::{self, ImageContentAvailability, ImageInspect};
+use crate::rate_limit::ImagePullKey;
+use crate::{
     ContainerCreationInput, EngineImageIds, Error, credentials, group, pull, rate_limit, request,
     spec,
 };

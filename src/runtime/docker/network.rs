@@ -2,11 +2,11 @@
 
 use bollard::models::{NetworkConnectRequest, NetworkInspect};
 use bollard::query_parameters as query;
+use swarm_domain::Task;
+use swarm_domain::network::BRIDGE_LABEL;
 
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT};
-use crate::domain::Task;
-use crate::domain::network::BRIDGE_LABEL;
-use crate::runtime::{DesiredBridgeNetwork, Error, spec};
+use crate::{DesiredBridgeNetwork, Error, spec};
 
 impl DockerRuntime {
     pub(super) async fn inspect_network(&self, name: &str) -> Result<NetworkInspect, Error> {

@@ -1,9 +1,10 @@
 //! Enforces the container label `swarm.non-root`, which stands for `runAsNonRoot` of Kubernetes.
 
+use swarm_domain::container::ContainerSpec;
+use swarm_domain::labels::NON_ROOT;
+
 use super::DockerRuntime;
-use crate::domain::container::ContainerSpec;
-use crate::domain::labels::NON_ROOT;
-use crate::runtime::Error;
+use crate::Error;
 
 impl DockerRuntime {
     /// Enforces `runAsNonRoot`: fails if the container requires a non-root user, but its user is root or cannot be shown

@@ -9,8 +9,7 @@ use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-
-use crate::env::Clock;
+use swarm_env::Clock;
 
 /// How long to wait for a process to be suspended by SIGSTOP, or to reap a killed child, while a process tree is being
 /// killed.
@@ -125,8 +124,9 @@ fn wait_until(clock: &dyn Clock, condition: impl Fn() -> bool) -> bool {
 mod tests {
     use std::process::Command;
 
+    use swarm_env::Env;
+
     use super::*;
-    use crate::env::Env;
 
     #[test]
     fn descendants_are_reaped_by_their_parents_before_these_are_killed() {

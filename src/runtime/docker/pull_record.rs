@@ -3,10 +3,11 @@
 use std::io;
 use std::path::Path;
 
+use swarm_domain::node::pulled_images::PulledImages;
+use swarm_env::files;
+
 use super::DockerRuntime;
-use crate::domain::node::pulled_images::PulledImages;
-use crate::env::files;
-use crate::runtime::Error;
+use crate::Error;
 
 impl DockerRuntime {
     /// Records that an image has just been pulled. If that fails, the image is merely never pruned.

@@ -5,7 +5,7 @@ use tempfile::TempDir;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use super::*;
-use crate::runtime::Runtime as _;
+use crate::Runtime as _;
 
 const TIMEOUT: Duration = Duration::from_secs(30);
 

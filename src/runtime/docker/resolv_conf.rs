@@ -7,7 +7,7 @@
 use std::net::Ipv4Addr;
 
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT};
-use crate::runtime::{Error, NameServerChange};
+use crate::{Error, NameServerChange};
 
 /// The `resolv.conf` line for the engine's embedded DNS server.
 const ENGINE_NAMESERVER: &str = "nameserver 127.0.0.11";

@@ -8,7 +8,7 @@ use bollard::models::NetworkInspect;
 use bollard::query_parameters as query;
 
 use super::{Act, DockerRuntime, SLOW_REQUEST_TIMEOUT};
-use crate::runtime::{Error, spec};
+use crate::{Error, spec};
 
 impl DockerRuntime {
     /// Inspects an engine network, after removing from it the stale containers that were created when this host had

@@ -4,7 +4,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::runtime::{ContainerLogOptions, Runtime as _, stream};
+use crate::{ContainerLogOptions, Runtime as _, stream};
 
 fn classified(status: u16, message: &str, act: Act) -> Error {
     classify_response(status, message, act)

@@ -2,6 +2,7 @@
 
 use bollard::models::VolumeScopeEnum;
 use bollard::query_parameters as query;
+use swarm_domain::Labels;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
@@ -12,8 +13,7 @@ use std::path::{Path, PathBuf};
 use bollard::models::{ContainerSummary, Volume, VolumeCreateRequest};
 
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT};
-use crate::domain::Labels;
-use crate::runtime::{EngineVolume, Error, PauseAction, group, spec};
+use crate::{EngineVolume, Error, PauseAction, group, spec};
 
 impl DockerRuntime {
     /// The options of a volume, if it belongs to the `local` driver.

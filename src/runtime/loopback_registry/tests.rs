@@ -2,10 +2,10 @@
 
 use std::io::Write as _;
 
+use swarm_domain::cluster_image::{ImageLayer, ImagePlatform};
 use tokio::io::AsyncReadExt as _;
 
 use super::*;
-use crate::domain::cluster_image::{ImageLayer, ImagePlatform};
 
 const CONFIG: &str = "0123456789";
 

@@ -1,7 +1,8 @@
 //! The calls that the model engine records for tests.
 
-use crate::domain::TaskId;
-use crate::runtime::PauseState;
+use swarm_domain::TaskId;
+
+use crate::PauseState;
 
 /// A call that the fake engine has recorded.
 #[derive(Clone, Debug, PartialEq, Eq)]

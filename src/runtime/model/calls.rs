@@ -5,18 +5,18 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::container::resources::Resources;
+use swarm_domain::node::{Description, Platform};
+use swarm_domain::service::instance::CheckResult;
+use swarm_domain::task::ContainerStatus;
+use swarm_domain::{Labels, Network, Task, TaskId, Timestamp};
 use tokio::sync::mpsc;
 
 use super::{
     EngineAvailability, FakeRuntime, HINT_QUEUE_CAPACITY, RecordedEngineCall, scripted_exit,
 };
-use crate::domain::container::RegistryAuth;
-use crate::domain::container::resources::Resources;
-use crate::domain::node::{Description, Platform};
-use crate::domain::service::instance::CheckResult;
-use crate::domain::task::ContainerStatus;
-use crate::domain::{Labels, Network, Task, TaskId, Timestamp};
-use crate::runtime::{
+use crate::{
     Container, ContainerChangeHint, ContainerCreationInput, ContainerHealth, ContainerLogOptions,
     ContainerPhase, DesiredBridgeNetwork, EngineVolume, Error, LogLine, PauseState, Runtime,
     SwarmMode, group, spec,

@@ -2,12 +2,12 @@
 
 use std::sync::Arc;
 
+use swarm_domain::text::url;
+use swarm_env::Env;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixListener;
 
 use super::*;
-use crate::domain::text::url;
-use crate::env::Env;
 
 /// Pulls from an engine that gives a fixed response; returns the request that the engine received.
 async fn against(

@@ -3,10 +3,11 @@
 
 use std::path::{Path, PathBuf};
 
+use swarm_domain::ClusterVolumeId;
+use swarm_domain::container::Mount;
+
 use super::subpaths::run_directory;
 use super::{ContainerCreationInput, Error};
-use crate::domain::ClusterVolumeId;
-use crate::domain::container::Mount;
 
 /// The directory in which CSI plugins mount volumes. It lies next to the daemon's run directory, not in it, so that
 /// `rm -r` of the run directory cannot delete data in volumes.

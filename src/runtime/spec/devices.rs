@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bollard::models::{DeviceMapping, DeviceRequest};
+use swarm_domain::container::HostDevice;
+use swarm_domain::container::resources::GenericResource;
+use swarm_domain::labels::DEVICES;
+use swarm_domain::node::device::{Device, DeviceSource, granted_generic_resources};
 
 use super::{ContainerCreationInput, some};
-use crate::domain::container::HostDevice;
-use crate::domain::container::resources::GenericResource;
-use crate::domain::labels::DEVICES;
-use crate::domain::node::device::{Device, DeviceSource, granted_generic_resources};
 
 pub(super) fn mapping(device: &HostDevice) -> DeviceMapping {
     DeviceMapping {
@@ -49,7 +49,7 @@ pub(super) fn label(plan: &ContainerCreationInput) -> Option<(&'static str, Stri
 }
 
 /// Returns the devices that the value of a container's label `swarm.devices` lists.
-pub(in crate::runtime) fn devices_of_label(value: &str) -> Vec<Device> {
+pub(crate) fn devices_of_label(value: &str) -> Vec<Device> {
     serde_json::from_str(value).unwrap_or_default()
 }
 
@@ -58,11 +58,11 @@ mod tests {
     use std::sync::Arc;
 
     use serde_json::json;
+    use swarm_domain::node::device::AssignedDevice;
 
     use super::*;
-    use crate::domain::node::device::AssignedDevice;
-    use crate::runtime::spec::create_body;
-    use crate::runtime::spec::tests::plan_of;
+    use crate::spec::create_body;
+    use crate::spec::fixtures::plan_of;
 
     #[test]
     fn each_container_gets_only_its_own_devices_and_variables() {

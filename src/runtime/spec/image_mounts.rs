@@ -3,9 +3,10 @@
 
 use std::path::PathBuf;
 
+use swarm_domain::cluster_image::ClusterImageReference;
+
 use super::ContainerCreationInput;
 use super::subpaths::mount_point;
-use crate::domain::cluster_image::ClusterImageReference;
 
 /// A mount of the files of a cluster image in one container.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -38,7 +39,7 @@ mod tests {
     use serde_json::json;
 
     use super::super::create_body;
-    use super::super::tests::plan_of;
+    use super::super::fixtures::plan_of;
     use super::*;
 
     #[test]

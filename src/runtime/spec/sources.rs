@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use bollard::models::{ContainerCreateBody, MountVolumeOptions};
+use swarm_domain::admission::{MountAccess, mounted_path, volume_path};
+use swarm_domain::container::{Mount, MountKind};
+use swarm_domain::volume::host_path::{HostPathOptions, HostPathType};
+use swarm_domain::volume::{LABEL_WRITABLE, subpath};
 
 use super::{ContainerCreationInput, Error, expand, permanent, user_mount};
-use crate::domain::admission::{MountAccess, mounted_path, volume_path};
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::volume::host_path::{HostPathOptions, HostPathType};
-use crate::domain::volume::{LABEL_WRITABLE, subpath};
 
 /// A path of the host that a mount refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]

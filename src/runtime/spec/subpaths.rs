@@ -4,11 +4,11 @@
 use std::path::{Path, PathBuf};
 
 use bollard::models::{Mount as EngineMount, MountType};
+use swarm_domain::container::Mount;
+use swarm_domain::service::TaskTemplate;
+use swarm_domain::volume::subpath::{self, MissingSubpathPolicy};
 
 use super::{ContainerCreationInput, Error, cluster_volumes, expand, permanent, user_mount};
-use crate::domain::container::Mount;
-use crate::domain::service::TaskTemplate;
-use crate::domain::volume::subpath::{self, MissingSubpathPolicy};
 
 /// A mount of a file or directory inside a volume, with its templates expanded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -89,7 +89,7 @@ pub(super) fn engine_mounts(plan: &ContainerCreationInput) -> Result<Vec<EngineM
 /// Returns the mounts of a task's pause container: each of the task's volumes that has subpath mounts or is in memory.
 /// Because the pause container mounts them, the engine creates these volumes, keeps them mounted while it runs, and does
 /// not prune them.
-pub(in crate::runtime) fn pause_container_mounts(template: &TaskTemplate) -> Vec<Mount> {
+pub(crate) fn pause_container_mounts(template: &TaskTemplate) -> Vec<Mount> {
     let mut held: Vec<Mount> = Vec::new();
     for mount in template.containers().flat_map(|it| &it.mounts) {
         let is_needed = mount.subpath().is_some() || mount.is_task_memory_volume();
@@ -108,7 +108,7 @@ mod tests {
     use serde_json::json;
 
     use super::super::create_body;
-    use super::super::tests::plan_of;
+    use super::super::fixtures::plan_of;
     use super::*;
 
     fn plan(subpath: &str) -> ContainerCreationInput {

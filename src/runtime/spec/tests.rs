@@ -1,70 +1,16 @@
 //! Golden tests of the engine's request for a service's JSON.
 
-use std::net::Ipv4Addr;
-use std::path::PathBuf;
 use std::sync::Arc;
 
 use expect_test::{Expect, expect};
 use serde_json::{Value, json};
+use swarm_domain::Meta;
 
+use super::fixtures::plan_of;
 use super::*;
-use crate::domain::network::Subnet;
-use crate::domain::node::Platform;
-use crate::domain::task::{CrashLoopState, Slot, TaskAddress};
-use crate::domain::{Meta, NetworkId, NodeId, ServiceId, Task, TaskState, TaskStatus, Timestamp};
-use crate::runtime::{DesiredBridgeNetwork, NodeInfo};
 
 fn plan(spec: Value) -> ContainerCreationInput {
     plan_of(serde_json::from_value(spec).unwrap())
-}
-
-/// The plan of a task with the given spec, in one network.
-pub(in crate::runtime) fn plan_of(spec: crate::domain::ServiceSpec) -> ContainerCreationInput {
-    let task = Task {
-        id: TaskId::from_bytes([1; 16]),
-        meta: Meta::default(),
-        service: ServiceId::from_bytes([2; 16]),
-        spec: 1,
-        slot: Slot::Number(3),
-        node: Some(NodeId::from_bytes([4; 16])),
-        addresses: vec![TaskAddress {
-            network: NetworkId::from_bytes([5; 16]),
-            addr: Ipv4Addr::new(10, 0, 0, 7).into(),
-        }],
-        desired: TaskState::Running,
-        not_before: Timestamp(0),
-        paused: false,
-        eviction: None,
-        devices: Vec::new(),
-        cluster_volumes: Vec::new(),
-        run: 0,
-        volumes: Vec::new(),
-        restarts: CrashLoopState::default(),
-        status: TaskStatus::default(),
-    };
-    ContainerCreationInput {
-        task: Arc::new(task),
-        spec: Arc::new(spec),
-        node: NodeInfo {
-            id: NodeId::from_bytes([4; 16]),
-            hostname: "n1".to_owned(),
-            platform: Platform { architecture: "x86_64".to_owned(), os: "linux".to_owned() },
-            ..NodeInfo::default()
-        },
-        networks: vec![DesiredBridgeNetwork {
-            name: "swarm-default".to_owned(),
-            bridge: "ov4097".to_owned(),
-            subnet: Subnet { base: Ipv4Addr::new(10, 0, 0, 0), prefix: 16 },
-            gateway: Ipv4Addr::new(10, 0, 0, 2),
-            dual: None,
-            mtu: 1450,
-            is_internal: false,
-        }],
-        files_dir: PathBuf::from("/run/swarm/tasks/t"),
-        part: String::new(),
-        secrets: Vec::new(),
-        configs: Vec::new(),
-    }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "goldens are literals")]
@@ -388,7 +334,7 @@ fn service_on_the_network_of_the_host_keeps_its_resolver() {
 fn templates_support_dockers_fields() {
     let plan = plan(json!({"Name": "web", "Labels": {"a.b": "c"}}));
     let check = |text: &str, wanted: &str| {
-        assert_eq!(crate::runtime::template::expand(text, &plan).unwrap(), wanted, "{text}");
+        assert_eq!(crate::template::expand(text, &plan).unwrap(), wanted, "{text}");
     };
     check("plain", "plain");
     check("{{.Service.Name}}-{{ .Task.Slot }}", "web-3");
@@ -406,9 +352,10 @@ fn templates_support_dockers_fields() {
 
 #[test]
 fn secret_or_config_template_reads_other_files_and_variables() {
-    use crate::domain::secret::{PayloadSpec, Sensitive};
-    use crate::domain::{Config, ConfigId, Secret, SecretId};
-    use crate::runtime::template::{SecretsAndConfigs, content};
+    use swarm_domain::secret::{PayloadSpec, Sensitive};
+    use swarm_domain::{Config, ConfigId, Secret, SecretId};
+
+    use crate::template::{SecretsAndConfigs, content};
 
     let (secret, config) = (SecretId::from_bytes([7; 16]), ConfigId::from_bytes([8; 16]));
     let file = |name: &str| json!({"Name": name, "UID": "0", "GID": "0", "Mode": 292});

@@ -1,9 +1,10 @@
 //! Secrets in a container's environment.
 
+use swarm_domain::secret::env_value;
+use swarm_domain::task::{LABEL_SECRET_VARIABLES, format_secret_variables};
+
 use super::{ContainerCreationInput, Error};
-use crate::domain::secret::env_value;
-use crate::domain::task::{LABEL_SECRET_VARIABLES, format_secret_variables};
-use crate::runtime::template::{self, SecretsAndConfigs};
+use crate::template::{self, SecretsAndConfigs};
 
 /// Returns the `NAME=content` entries for the secrets that a container gets as environment variables.
 pub(super) fn of_secrets(plan: &ContainerCreationInput) -> Result<Vec<String>, Error> {

@@ -1,13 +1,14 @@
 //! Authorization for grants that are scoped to a label. Anyone can put a label on the objects they create, so such a
 //! grant gives no access to anything that belongs to others: no stack, no stack-prefixed name, and no volume data.
 
+use swarm_domain::access::{Permission, SHARED, stack_of, stack_owns_name};
+use swarm_domain::container::Mount;
+use swarm_domain::route::ROUTE_PAGE;
+use swarm_domain::route::canary::CANARY;
+use swarm_domain::service::placement::Constraint;
+use swarm_domain::{Labels, ServiceSpec};
+
 use super::{AuthorizationResult, Authorizer};
-use crate::domain::access::{Permission, SHARED, stack_of, stack_owns_name};
-use crate::domain::container::Mount;
-use crate::domain::route::ROUTE_PAGE;
-use crate::domain::route::canary::CANARY;
-use crate::domain::service::placement::Constraint;
-use crate::domain::{Labels, ServiceSpec};
 
 /// An object that a service uses: its kind, its name and its labels.
 type UsedObject<'a> = (&'static str, &'a str, &'a Labels);

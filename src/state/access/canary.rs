@@ -1,9 +1,10 @@
 //! Authorization of canaries. A canary has the identity of its primary service, so it requires the permission to change
 //! that service.
 
+use swarm_domain::access::stack_of;
+use swarm_domain::{Service, ServiceSpec};
+
 use super::{AuthorizationResult, Authorizer};
-use crate::domain::access::stack_of;
-use crate::domain::{Service, ServiceSpec};
 
 impl Authorizer<'_> {
     /// Authorizes the label that makes a service the canary of another. Removing that label grants no access, and is not

@@ -1,11 +1,12 @@
 //! Authorization of cluster volumes. A volume belongs to the stack in its label, and its name and group must begin with
 //! that stack's name, because services refer to it by these.
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::access::{Permission, stack_of};
+use swarm_domain::cluster_volume::ClusterVolume;
+use swarm_domain::task::Slot;
+
 use super::{AuthorizationResult, Authorizer};
-use crate::domain::ServiceSpec;
-use crate::domain::access::{Permission, stack_of};
-use crate::domain::cluster_volume::ClusterVolume;
-use crate::domain::task::Slot;
 
 impl Authorizer<'_> {
     /// Authorizes the creation of a cluster volume, or a change of its availability or its snapshots.

@@ -1,11 +1,12 @@
 //! Authorization of commands that an account runs inside the containers of tasks.
 
+use swarm_domain::access::Account;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::volume_name;
+use swarm_domain::{NodeId, ServiceSpec, SpecVersion, Task};
+
 use super::{AuthorizationResult, Authorizer};
-use crate::domain::access::Account;
-use crate::domain::task::Slot;
-use crate::domain::volume::volume_name;
-use crate::domain::{NodeId, ServiceSpec, SpecVersion, Task};
-use crate::state::State;
+use crate::State;
 
 impl State {
     /// Checks that an account may run commands in the containers of a task. It needs a grant with the exec option for
@@ -30,7 +31,7 @@ impl State {
     ///
     /// # Errors
     /// Returns the missing grant, or the setting that makes the service admin-only.
-    pub(crate) fn authorize_one_off(
+    pub fn authorize_one_off(
         &self,
         account: &Account,
         version: &SpecVersion,
@@ -45,7 +46,7 @@ impl State {
 
     /// Checks that the containers of a service replica (slot) give access neither to their host nor to the cluster's own
     /// secrets. If no node is given, the volumes of all nodes are checked.
-    pub(crate) fn check_no_host_access(
+    pub fn check_no_host_access(
         &self,
         account: &Account,
         version: &SpecVersion,

@@ -5,11 +5,12 @@
 
 use std::sync::Arc;
 
+use swarm_domain::GitSourceId;
+use swarm_domain::access::{Account, AccountOrigin, Permission, stack_of};
+use swarm_domain::git_source::GitSource;
+
 use super::{AuthorizationResult, Authorizer};
-use crate::domain::GitSourceId;
-use crate::domain::access::{Account, AccountOrigin, Permission, stack_of};
-use crate::domain::git_source::GitSource;
-use crate::state::State;
+use crate::State;
 
 impl State {
     /// Returns the git source of a stack, if the stack follows a repository.

@@ -1,10 +1,11 @@
 //! Authorizes changes of a service's network policy rules, whether they come by command, by label or by rollback. A
 //! deployer can neither remove nor override what an admin set, and cannot open a protected destination.
 
+use swarm_domain::network::rule::{NetworkRule, PolicyDecision, RuleVerdict};
+use swarm_domain::{Service, ServiceSpec};
+
 use super::{AuthorizationResult, Authorizer};
-use crate::domain::network::rule::{NetworkRule, PolicyDecision, RuleVerdict};
-use crate::domain::{Service, ServiceSpec};
-use crate::state::authorship::stored_rules;
+use crate::authorship::stored_rules;
 
 impl Authorizer<'_> {
     /// Authorizes the network policy rules that a service has after a change; `spec` is its spec after the change.

@@ -1,8 +1,9 @@
 //! Recognises the changes by which accounts lose access.
 
-use crate::domain::cluster::ClusterSpec;
-use crate::domain::{Cluster, Labels, ServiceId};
-use crate::state::{Change, Object, State};
+use swarm_domain::cluster::ClusterSpec;
+use swarm_domain::{Cluster, Labels, ServiceId};
+
+use crate::{Change, Object, State};
 
 impl State {
     /// Whether these changes only take access away from accounts or identity providers, and record that in the audit log.
@@ -38,10 +39,11 @@ impl State {
 mod tests {
     use std::sync::Arc;
 
+    use swarm_domain::access::{AccessSpec, Account};
+
     use super::*;
-    use crate::domain::access::{AccessSpec, Account};
-    use crate::state::Precondition;
-    use crate::state::fixtures::{cluster, node, put, small};
+    use crate::Precondition;
+    use crate::fixtures::{cluster, node, put, small};
 
     #[test]
     fn revocation_may_carry_audit_records_but_no_other_change() {

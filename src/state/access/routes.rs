@@ -1,8 +1,9 @@
 //! Authorization of routing labels: a deployer cannot take the host name of another stack, or leave the stack's domains.
 
+use swarm_domain::route::{RouteChangeByDeployer, RouteLabelAuthorRole, TraefikLabelOwner};
+use swarm_domain::{Format, SpecVersion};
+
 use super::{AuthorizationResult, Authorizer};
-use crate::domain::route::{RouteChangeByDeployer, RouteLabelAuthorRole, TraefikLabelOwner};
-use crate::domain::{Format, SpecVersion};
 
 impl Authorizer<'_> {
     /// Checks that the account may set the reverse proxy routes in a new version of a service spec.

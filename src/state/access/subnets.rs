@@ -1,9 +1,10 @@
 //! Authorizes the subnets of a new network. Every node routes them into the network, even if their addresses are in use
 //! elsewhere, so a deployer gets only subnets that the cluster could have allocated itself.
 
+use swarm_domain::Network;
+use swarm_domain::network::{Subnet, Subnet6};
+
 use super::{AuthorizationResult, Authorizer};
-use crate::domain::Network;
-use crate::domain::network::{Subnet, Subnet6};
 
 impl Authorizer<'_> {
     /// Checks that a non-admin account may use a network's subnets. The IPv4 subnet must be inside one of the cluster's

@@ -3,10 +3,11 @@
 
 use std::fmt;
 
+use swarm_domain::certificate::{ACME, CERTIFICATE};
+use swarm_domain::secret::reference::SecretOrConfigReference;
+use swarm_domain::{Secret, SecretId, ServiceSpec};
+
 use super::{AuthorizationResult, Authorizer};
-use crate::domain::certificate::{ACME, CERTIFICATE};
-use crate::domain::secret::reference::SecretOrConfigReference;
-use crate::domain::{Secret, SecretId, ServiceSpec};
 
 /// The purpose for which the cluster itself uses a secret.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use swarm_domain::access::{AccessRole, RoleGrant};
 
 use super::*;
-use crate::domain::access::{AccessRole, RoleGrant};
-use crate::state::Precondition;
-use crate::state::fixtures::{commit, create, network, secret, service, small, version};
+use crate::Precondition;
+use crate::fixtures::{commit, create, network, secret, service, small, version};
 
 fn deployer() -> Account {
     let mut account = Account { name: "ci".to_owned(), ..Account::default() };
@@ -86,8 +86,7 @@ fn updates_removals_and_other_objects_are_authorized_alike() {
     // Changing the image of the service with the socket would give root access.
     let text = judged(changes(5, spec("shop_proxy", "shop", &json!({"Image": "x"})), 2));
     assert!(text.contains("docker.sock"), "{text}");
-    let of =
-        |number: u8| (**state.service(crate::state::fixtures::service_id(number)).unwrap()).clone();
+    let of = |number: u8| (**state.service(crate::fixtures::service_id(number)).unwrap()).clone();
     let remove = |number| {
         let gone = Service { removing: true, ..of(number) };
         vec![Change::Put { object: Object::Service(Arc::new(gone)), expect: Precondition::Present }]
@@ -116,7 +115,7 @@ fn updates_removals_and_other_objects_are_authorized_alike() {
     assert_eq!(state.authorize(&deployer(), &[create(lan.clone())]), Ok(()));
     lan.subnet.base = [192, 168, 0, 0].into();
     assert!(judged(vec![create(lan)]).contains("IPAM"));
-    assert!(judged(vec![create(crate::state::fixtures::node(9))]).contains("admin"));
+    assert!(judged(vec![create(crate::fixtures::node(9))]).contains("admin"));
 }
 
 #[test]
@@ -160,7 +159,7 @@ fn a_self_assigned_label_gives_no_access_to_other_objects() {
         (new(ours("tool", "", uses(1, ""))), "secret secret1"),
         (new(ours("tool", "", uses(2, "data"))), "volume data"),
         (new(in_network), "network net2"),
-        (new(with(crate::domain::route::ROUTE_PAGE, "theirs")), "label swarm.route"),
+        (new(with(swarm_domain::route::ROUTE_PAGE, "theirs")), "label swarm.route"),
         (changed(ours("blog_db", "blog", uses(1, "shop_data"))), "volume shop_data"),
         (changed(ours("blog_db", "shop", json!({}))), "--stack shop"),
         (changed(spec("blog_db", "blog", &json!({}))), "must have the label team=a"),

@@ -4,13 +4,14 @@
 //! Volumes have no stack label. A volume belongs to the stack with whose name it begins, and to the services that write
 //! to it. A snapshot with a default name belongs to the owner of its original.
 
+use swarm_domain::access::{Account, Permission, stack_of, stack_owns_name};
+use swarm_domain::backup::name::original_of_snapshot;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::volume_name;
+use swarm_domain::{ServiceId, ServiceSpec};
+
 use super::AuthorizationResult;
-use crate::domain::access::{Account, Permission, stack_of, stack_owns_name};
-use crate::domain::backup::name::original_of_snapshot;
-use crate::domain::task::Slot;
-use crate::domain::volume::volume_name;
-use crate::domain::{ServiceId, ServiceSpec};
-use crate::state::State;
+use crate::State;
 
 /// An operation on a volume that accounts other than admins may request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,10 +1,11 @@
 //! Tests which changes of managers, networks and the cluster `apply` accepts and refuses.
 
+use swarm_domain::cluster::{CertificateAuthority, Cluster, RootRotation, TrustBundle};
+use swarm_domain::secret::Sensitive;
+
 use super::tests::{delete, done, refused};
 use super::*;
-use crate::domain::cluster::{CertificateAuthority, Cluster, RootRotation, TrustBundle};
-use crate::domain::secret::Sensitive;
-use crate::state::fixtures::*;
+use crate::fixtures::*;
 
 fn join(node: u8) -> Change {
     let addr = format!("192.0.2.{node}:2377").parse().unwrap();
@@ -69,11 +70,11 @@ fn networks_do_not_overlap_and_keep_their_subnet_and_vni() {
     let mut other = network(2);
     other.subnet = network(1).subnet;
     assert!(refused(&mut state, vec![create(other)]).to_string().contains("overlaps"));
-    let twin = crate::domain::Network { vni: network(1).vni, ..network(2) };
+    let twin = swarm_domain::Network { vni: network(1).vni, ..network(2) };
     assert!(refused(&mut state, vec![create(twin)]).to_string().contains("VNI"));
-    let moved = crate::domain::Network { cursor: 5, ..network(1) };
+    let moved = swarm_domain::Network { cursor: 5, ..network(1) };
     done(&mut state, vec![put(moved, Precondition::Present)]);
-    let bent = crate::domain::Network { vni: 1, ..network(1) };
+    let bent = swarm_domain::Network { vni: 1, ..network(1) };
     assert!(matches!(
         refused(&mut state, vec![put(bent, Precondition::Present)]),
         Rejection::Broken { .. }
@@ -89,15 +90,15 @@ fn the_cluster_object_cannot_be_deleted() {
         refused(&mut state, vec![delete(ObjectKey::Cluster)]),
         Rejection::Broken { .. }
     ));
-    let rotated = crate::domain::Cluster { worker_token: 2, ..cluster() };
+    let rotated = swarm_domain::Cluster { worker_token: 2, ..cluster() };
     done(&mut state, vec![put(rotated, Precondition::Present)]);
     let mut stale_read = cluster();
     stale_read.spec.labels.insert("a".into(), "b".into());
     done(&mut state, vec![put(stale_read, Precondition::SpecAt(Revision(1)))]);
     assert_eq!(state.cluster.as_ref().unwrap().worker_token, 2, "a rotation is never undone");
     let mut locked = state.cluster.clone().map(|it| (*it).clone()).unwrap();
-    let key = crate::domain::UnlockKey::new([7; 32]);
-    locked.autolock = crate::domain::Autolock { generation: 1, key: Some(key) };
+    let key = swarm_domain::UnlockKey::new([7; 32]);
+    locked.autolock = swarm_domain::Autolock { generation: 1, key: Some(key) };
     locked.spec.encryption_config.auto_lock_managers = true;
     done(&mut state, vec![put(locked.clone(), Precondition::Present)]);
     locked.autolock.key = None;

@@ -6,15 +6,15 @@ use std::fmt::Debug;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use swarm_domain::container::SecretReference;
+use swarm_domain::service::{EndpointSpec, PortConfig, PublishMode};
+use swarm_domain::task::Slot;
+use swarm_domain::{AssignmentSet, Service, ServiceSpec, Timestamp};
 
 use super::*;
-use crate::domain::container::SecretReference;
-use crate::domain::service::{EndpointSpec, PortConfig, PublishMode};
-use crate::domain::task::Slot;
-use crate::domain::{AssignmentSet, Service, ServiceSpec, Timestamp};
-use crate::state::assignment::{self, AssignmentIndex, Assignments};
-use crate::state::fixtures::*;
-use crate::state::{IpAddressOwner, Table, View};
+use crate::assignment::{self, AssignmentIndex, Assignments};
+use crate::fixtures::*;
+use crate::{IpAddressOwner, Table, View};
 
 fn spec(kind: u8) -> ServiceSpec {
     let mut spec = ServiceSpec::default();
@@ -53,7 +53,7 @@ fn any_object() -> impl Strategy<Value = Object> {
     });
     let part = (1..3u8, 1..4u8, 1..3u8).prop_map(|(network, node, addr)| {
         let gateway = std::net::Ipv4Addr::new(10, network, 0, addr);
-        Object::from(crate::domain::NetworkNode { gateway, ..part(network, node) })
+        Object::from(swarm_domain::NetworkNode { gateway, ..part(network, node) })
     });
     prop_oneof![
         4 => any_task().prop_map(Object::from),

@@ -2,12 +2,13 @@
 
 use std::sync::Arc;
 
+use swarm_domain::container::{ConfigReference, SecretReference};
+use swarm_domain::secret::PayloadSpec;
+use swarm_domain::service::{EndpointSpec, PortConfig, PublishMode, UpdateState, UpdateStatus};
+use swarm_domain::{Cluster, Format, ServiceSpec, Timestamp};
+
 use super::*;
-use crate::domain::container::{ConfigReference, SecretReference};
-use crate::domain::secret::PayloadSpec;
-use crate::domain::service::{EndpointSpec, PortConfig, PublishMode, UpdateState, UpdateStatus};
-use crate::domain::{Cluster, Format, ServiceSpec, Timestamp};
-use crate::state::fixtures::*;
+use crate::fixtures::*;
 
 pub(super) fn refused(state: &mut State, changes: Vec<Change>) -> Rejection {
     let before: Vec<_> = state.objects().collect();
@@ -73,7 +74,7 @@ fn create_sets_times_and_revisions() {
 
 #[test]
 fn only_credentials_of_a_spec_version_change_and_only_in_a_newer_format() {
-    use crate::domain::container::{PullOptions, RegistryAuth};
+    use swarm_domain::container::{PullOptions, RegistryAuth};
     let mut state = small();
     let renewed = |image: &str| {
         let mut spec = ServiceSpec::default();
@@ -123,7 +124,7 @@ fn time_never_goes_back() {
 fn a_rejected_command_changes_nothing_but_position_and_clock() {
     let mut state = small();
     let clock = state.clock;
-    let other = crate::domain::Node { certified: crate::domain::node::Role::Manager, ..node(1) };
+    let other = swarm_domain::Node { certified: swarm_domain::node::Role::Manager, ..node(1) };
     let rejection = refused(&mut state, vec![create(secret(1)), create(other)]);
     assert_eq!(rejection, Rejection::Exists { kind: "node", id: node_id(1).to_string() });
     assert_eq!(state.position.index, 2);
@@ -201,16 +202,16 @@ fn a_users_update_of_a_service_starts_its_update_afresh() {
         completed_at: None,
         message: String::new(),
     };
-    let running = crate::domain::Service { update: Some(status.clone()), ..read.clone() };
+    let running = swarm_domain::Service { update: Some(status.clone()), ..read.clone() };
     done(&mut state, vec![put(running, Precondition::At(Revision(1)))]);
     // The user removes the service, having read it before the progress was recorded: the progress
     // stays.
-    let gone = crate::domain::Service { removing: true, ..read.clone() };
+    let gone = swarm_domain::Service { removing: true, ..read.clone() };
     done(&mut state, vec![put(gone, Precondition::SpecAt(Revision(1)))]);
     let service = state.service(service_id(1)).unwrap();
     assert!(service.removing && service.update == Some(status));
     let spec_revision = service.meta.spec_revision;
-    let next = crate::domain::Service { current: 2, previous: Some(1), ..read };
+    let next = swarm_domain::Service { current: 2, previous: Some(1), ..read };
     let changes =
         vec![put(next, Precondition::SpecAt(spec_revision)), create(version(1, 2, with_port(80)))];
     done(&mut state, changes);
@@ -229,9 +230,9 @@ fn names_are_unique_whatever_their_case() {
     assert_eq!(text, "name conflicts with an existing object: service WEB1 already exists");
     let spec = |name: &str| PayloadSpec { name: name.into(), ..PayloadSpec::default() };
     let changes = vec![
-        create(crate::domain::Secret { spec: spec("Secret1"), ..secret(2) }),
-        create(crate::domain::Config { spec: spec("Config1"), ..config(2) }),
-        create(crate::domain::Network { name: "Net1".into(), ..network(2) }),
+        create(swarm_domain::Secret { spec: spec("Secret1"), ..secret(2) }),
+        create(swarm_domain::Config { spec: spec("Config1"), ..config(2) }),
+        create(swarm_domain::Network { name: "Net1".into(), ..network(2) }),
     ];
     for change in changes {
         let rejection = refused(&mut state, vec![change]);
@@ -240,7 +241,7 @@ fn names_are_unique_whatever_their_case() {
     // A name is free again in the same command that deletes its secret.
     let again = vec![
         delete(ObjectKey::Secret(secret_id(1))),
-        create(crate::domain::Secret { id: secret_id(5), ..secret(1) }),
+        create(swarm_domain::Secret { id: secret_id(5), ..secret(1) }),
     ];
     done(&mut state, again);
     assert_eq!(state.secrets_named("secret1").unwrap().id, secret_id(5));
@@ -284,8 +285,8 @@ fn what_a_service_uses_cannot_be_deleted() {
     let text = refused(&mut state, vec![delete(ObjectKey::Config(config_id(1)))]).to_string();
     assert_eq!(text, "config 'config1' is in use by the following service: web3");
     // An old spec version and a service that is being removed hold no ports.
-    let gone = crate::domain::Service { removing: true, ..service(4, 1) };
-    let next = crate::domain::Service { current: 2, previous: Some(1), ..service(2, 1) };
+    let gone = swarm_domain::Service { removing: true, ..service(4, 1) };
+    let next = swarm_domain::Service { current: 2, previous: Some(1), ..service(2, 1) };
     let changes = vec![
         put(gone, Precondition::Present),
         put(next, Precondition::Present),
@@ -299,7 +300,7 @@ fn what_a_service_uses_cannot_be_deleted() {
 fn payloads_never_change() {
     let mut state = small();
     done(&mut state, vec![create(config(1))]);
-    let other = crate::domain::Config { data: b"new".as_slice().into(), ..config(1) };
+    let other = swarm_domain::Config { data: b"new".as_slice().into(), ..config(1) };
     let text = refused(&mut state, vec![put(other, Precondition::Present)]).to_string();
     assert_eq!(text, "only updates to Labels are allowed");
     let mut labelled = config(1);
@@ -334,7 +335,7 @@ fn task_states_are_monotonic() {
         Task { addresses: vec![address(77)], ..now.clone() },
         Task { desired: TaskState::Ready, ..now.clone() },
         Task { spec: 2, ..now.clone() },
-        Task { slot: crate::domain::task::Slot::Number(9), ..now.clone() },
+        Task { slot: swarm_domain::task::Slot::Number(9), ..now.clone() },
         placed(1, 1, 1, TaskState::Remove),
     ];
     for task in wrong {
@@ -374,11 +375,11 @@ fn addresses_have_one_owner_until_the_task_ends() {
     let text = refused(&mut state, vec![create(rival())]).to_string();
     assert_eq!(text, "address 10.1.0.1 is taken");
     let gateway =
-        crate::domain::NetworkNode { gateway: std::net::Ipv4Addr::new(10, 1, 0, 1), ..part(1, 3) };
+        swarm_domain::NetworkNode { gateway: std::net::Ipv4Addr::new(10, 1, 0, 1), ..part(1, 3) };
     let again = vec![delete(ObjectKey::NetworkNode(network_id(1), node_id(3))), create(gateway)];
     assert!(matches!(refused(&mut state, again), Rejection::Broken { .. }));
     let outside = Task {
-        addresses: vec![crate::domain::task::TaskAddress {
+        addresses: vec![swarm_domain::task::TaskAddress {
             addr: "10.9.0.1".parse().unwrap(),
             ..address(1)
         }],
@@ -388,7 +389,7 @@ fn addresses_have_one_owner_until_the_task_ends() {
     let ended = report(1, 1, TaskState::Failed);
     done(&mut state, vec![ended, create(rival())]);
     let owner = state.address_owner(network_id(1), address(1).addr);
-    assert_eq!(owner, Some(crate::state::IpAddressOwner::Task(task_id(2))));
+    assert_eq!(owner, Some(crate::IpAddressOwner::Task(task_id(2))));
     // The record of the ended task is deleted; the address stays with its new owner.
     done(&mut state, vec![delete(ObjectKey::Task(task_id(1)))]);
     assert_eq!(state.address_owner(network_id(1), address(1).addr), owner);
@@ -404,7 +405,7 @@ fn host_ports_have_one_owner_per_node() {
     let mut state = small();
     done(&mut state, vec![create(service(2, 1)), create(version(2, 1, with_port(80)))]);
     let on = |number, node| Task {
-        slot: crate::domain::task::Slot::Node(node_id(node)),
+        slot: swarm_domain::task::Slot::Node(node_id(node)),
         ..placed(number, 2, node, TaskState::Assigned)
     };
     done(&mut state, vec![create(on(1, 1)), create(on(2, 2))]);

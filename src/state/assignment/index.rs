@@ -4,9 +4,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use crate::domain::{NetworkId, NodeId};
-use crate::state::endpoints::{self, EndpointIndex};
-use crate::state::{Table, View};
+use swarm_domain::{NetworkId, NodeId};
+
+use crate::endpoints::{self, EndpointIndex};
+use crate::{Table, View};
 
 /// Everything from which the assignments of all nodes are derived. It is updated once for each state snapshot, in time
 /// proportional to the changes. Cloning is O(1).

@@ -4,11 +4,12 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_domain::network::endpoint::EndpointsChange;
+use swarm_domain::node::assignment::{AssignmentItem, AssignmentItemKey};
+use swarm_domain::{NetworkId, Position};
+
 use super::index::NetworkMembership;
-use crate::domain::network::endpoint::EndpointsChange;
-use crate::domain::node::assignment::{AssignmentItem, AssignmentItemKey};
-use crate::domain::{NetworkId, Position};
-use crate::state::endpoints::EndpointIndex;
+use crate::endpoints::EndpointIndex;
 
 /// The assignment items that a node shares with the other nodes of its networks, such as endpoints and peers. They may
 /// come from a slightly older state snapshot than the node's own tasks.

@@ -2,21 +2,21 @@
 //! state.
 
 use proptest::prelude::*;
-
-use super::*;
-use crate::domain::container::{ConfigReference, SecretReference};
-use crate::domain::network::NetworkAttachmentSpec;
-use crate::domain::network::nat::{NatEndpoint, RELAY_LABEL, tunnel_address};
-use crate::domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey};
-use crate::domain::node::Reachability;
-use crate::domain::route::ROUTE_PAGE;
-use crate::domain::service::EndpointMode;
-use crate::domain::{
+use swarm_domain::container::{ConfigReference, SecretReference};
+use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::network::nat::{NatEndpoint, RELAY_LABEL, tunnel_address};
+use swarm_domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey};
+use swarm_domain::node::Reachability;
+use swarm_domain::route::ROUTE_PAGE;
+use swarm_domain::service::EndpointMode;
+use swarm_domain::{
     Cluster, Node, Position, Revision, Service, ServiceSpec, TaskStatus, Timestamp,
 };
-use crate::state::endpoints::{self, EndpointIndex};
-use crate::state::fixtures::*;
-use crate::state::{Change, Precondition, State};
+
+use super::*;
+use crate::endpoints::{self, EndpointIndex};
+use crate::fixtures::*;
+use crate::{Change, Precondition, State};
 
 fn done(state: &mut State, changes: Vec<Change>) {
     commit(state, changes).0.unwrap();
@@ -28,7 +28,7 @@ fn world(state: &State, node: u8) -> AssignmentSet {
     AssignmentSet::default().after(all.since(None, &all.shared().since(None))).unwrap()
 }
 
-fn tasks(set: &AssignmentSet) -> Vec<crate::domain::TaskId> {
+fn tasks(set: &AssignmentSet) -> Vec<swarm_domain::TaskId> {
     set.tasks().map(|task| task.id).collect()
 }
 
@@ -136,7 +136,7 @@ fn a_task_keeps_its_config_when_the_reverse_proxy_stops_using_it() {
 #[test]
 fn a_node_is_assigned_the_networks_it_takes_part_in() {
     let mut state = small();
-    let nowhere = Node { status: crate::domain::node::NodeStatus::default(), ..node(4) };
+    let nowhere = Node { status: swarm_domain::node::NodeStatus::default(), ..node(4) };
     done(&mut state, vec![create(network(2)), create(nowhere), create(part(1, 4))]);
     done(&mut state, vec![create(node(5)), create(part(2, 5))]);
     let set = world(&state, 1);
@@ -164,7 +164,7 @@ fn endpoints_serve_while_running_wanted_and_reachable() {
     done(
         &mut state,
         vec![
-            troubled(8, &crate::domain::TaskCondition::Unhealthy.to_string()),
+            troubled(8, &swarm_domain::TaskCondition::Unhealthy.to_string()),
             troubled(9, "the container engine has not answered for 10 s"),
             create(placed(2, 1, 1, TaskState::Running)),
             create(placed(1, 1, 2, TaskState::Running)),
@@ -215,7 +215,7 @@ fn unchanged_items_keep_their_pointer() {
     let mut state = small();
     done(&mut state, vec![create(service(2, 1)), create(version(2, 1, ServiceSpec::default()))]);
     let first = endpoints::all(&View::new(state.clone()), None);
-    let moved = crate::domain::Network { cursor: 9, ..network(1) };
+    let moved = swarm_domain::Network { cursor: 9, ..network(1) };
     done(
         &mut state,
         vec![create(placed(1, 1, 1, TaskState::Running)), put(moved, Precondition::Present)],
@@ -373,7 +373,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             it.spec.name = format!("c{variant}");
             AssignmentItem::Config(Arc::new(it))
         }
-        4 => AssignmentItem::Network(Arc::new(crate::domain::Network {
+        4 => AssignmentItem::Network(Arc::new(swarm_domain::Network {
             cursor: u64::from(variant),
             ..network(id)
         })),
@@ -382,7 +382,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             it.meta.revision = Revision(u64::from(variant));
             AssignmentItem::NetworkNode(Arc::new(it))
         }
-        6 => AssignmentItem::Peer(Arc::new(crate::domain::node::assignment::OverlayPeer {
+        6 => AssignmentItem::Peer(Arc::new(swarm_domain::node::assignment::OverlayPeer {
             node: node_id(id),
             hostname: format!("h{variant}"),
             addr: std::net::IpAddr::from([192, 0, 2, id]),
@@ -394,7 +394,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             relay: None,
             guards: variant % 2 == 0,
         })),
-        _ => AssignmentItem::Endpoints(Arc::new(crate::domain::network::endpoint::EndpointSet {
+        _ => AssignmentItem::Endpoints(Arc::new(swarm_domain::network::endpoint::EndpointSet {
             network: network_id(id),
             service: service_id(1),
             name: format!("e{variant}"),
@@ -403,9 +403,9 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             ports: Vec::new(),
             endpoints: Vec::new(),
             vip: None,
-            balance: crate::domain::network::endpoint::BalanceAlgorithm::default(),
+            balance: swarm_domain::network::endpoint::BalanceAlgorithm::default(),
             external_addrs: Vec::new(),
-            routes: crate::domain::Labels::new(),
+            routes: swarm_domain::Labels::new(),
             port_mappings: std::collections::BTreeMap::new(),
             not_ready_names: Vec::new(),
             traffic: None,

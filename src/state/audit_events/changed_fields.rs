@@ -4,8 +4,7 @@ use std::collections::BTreeSet;
 
 use serde::Serialize;
 use serde_json::Value;
-
-use crate::domain::ServiceSpec;
+use swarm_domain::ServiceSpec;
 
 /// The spec fields for which an audit event names each changed nested field. In all other fields, nested names could be
 /// arbitrary user data.

@@ -1,20 +1,20 @@
 //! Tests of what a canary inherits from its primary service.
 
 use serde_json::json;
+use swarm_domain::Cluster;
+use swarm_domain::access::{AccessRole, Account, RoleGrant, STACK};
+use swarm_domain::cluster::stack_limits::StackLimits;
+use swarm_domain::labels::{API, NETWORK_RULES, PRIORITY};
+use swarm_domain::network::endpoint::EndpointSet;
+use swarm_domain::network::rule::{ProtectedDestinations, parse_destination};
+use swarm_domain::route::canary::Canary;
+use swarm_domain::service::Mode;
 
 use super::*;
-use crate::domain::Cluster;
-use crate::domain::access::{AccessRole, Account, RoleGrant, STACK};
-use crate::domain::cluster::stack_limits::StackLimits;
-use crate::domain::labels::{API, NETWORK_RULES, PRIORITY};
-use crate::domain::network::endpoint::EndpointSet;
-use crate::domain::network::rule::{ProtectedDestinations, parse_destination};
-use crate::domain::route::canary::Canary;
-use crate::domain::service::Mode;
-use crate::state::affinity::ServiceAffinity;
-use crate::state::endpoints::{self, EndpointIndex};
-use crate::state::fixtures::{commit, create, network_id, put, service_id, small, version};
-use crate::state::{Change, Precondition, View};
+use crate::affinity::ServiceAffinity;
+use crate::endpoints::{self, EndpointIndex};
+use crate::fixtures::{commit, create, network_id, put, service_id, small, version};
+use crate::{Change, Precondition, View};
 
 const WEB: u8 = 10;
 const CANARY: u8 = 11;

@@ -6,25 +6,26 @@ pub mod placement;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use super::{Change, Object, Precondition, Rejection, State};
-use crate::domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
-use crate::domain::cluster_volume::storage_class::StorageClass;
-use crate::domain::cluster_volume::{
+use swarm_domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
+use swarm_domain::cluster_volume::storage_class::StorageClass;
+use swarm_domain::cluster_volume::{
     ClusterVolume, ClusterVolumeOperation, OperationFailure, SnapshotReference, VolumeSnapshot,
 };
-use crate::domain::node::{NodeStatus, Reachability};
-use crate::domain::task::Slot;
-use crate::domain::{ClusterVolumeId, NodeId, Service, ServiceSpec};
+use swarm_domain::node::{NodeStatus, Reachability};
+use swarm_domain::task::Slot;
+use swarm_domain::{ClusterVolumeId, NodeId, Service, ServiceSpec};
+
+use super::{Change, Object, Precondition, Rejection, State};
 
 /// The number of a service's slots whose templated volume names are examined, apart from the slots that have tasks.
 const MAX_EXAMINED_SLOTS: u32 = 256;
 
-impl ClusterVolume {
-    /// Returns the change that stores the volume, unless it has changed since it was read.
+impl Change {
+    /// Returns the change that stores a cluster volume, unless it has changed since it was read.
     #[must_use]
-    pub fn into_update(self) -> Change {
-        let expect = Precondition::At(self.meta.revision);
-        Change::Put { object: Object::ClusterVolume(Arc::new(self)), expect }
+    pub fn update_cluster_volume(volume: ClusterVolume) -> Self {
+        let expect = Precondition::At(volume.meta.revision);
+        Self::Put { object: Object::ClusterVolume(Arc::new(volume)), expect }
     }
 }
 

@@ -3,18 +3,19 @@
 //! The record names every call before it is made, and changes only after the call has succeeded. So a new leader repeats
 //! what the previous one may have left unfinished, which the CSI specification allows for every call.
 
-use crate::domain::cluster_volume::csi::{
+use swarm_domain::cluster_volume::csi::{
     AttachmentCall, CreateVolumeCall, CsiCall, CsiError, CsiErrorKind, CsiPluginInfo, CsiRequest,
     CsiResponse, CsiSecrets,
 };
-use crate::domain::cluster_volume::spec::Topology;
-use crate::domain::cluster_volume::{
+use swarm_domain::cluster_volume::spec::Topology;
+use swarm_domain::cluster_volume::{
     AttachmentState, ClusterVolume, ClusterVolumeOperation as Operation, ClusterVolumeStatus,
     OperationFailure, VolumeAttachment,
 };
-use crate::domain::node::Reachability;
-use crate::domain::{Labels, Node, NodeId};
-use crate::state::{Change, ObjectKey, Precondition, State};
+use swarm_domain::node::Reachability;
+use swarm_domain::{Labels, Node, NodeId};
+
+use crate::{Change, ObjectKey, Precondition, State};
 
 impl State {
     /// Returns the operations that a volume is waiting for. They do not depend on each other.
@@ -228,7 +229,7 @@ impl State {
             let expect = Precondition::At(volume.meta.revision);
             return Some(Change::Delete { key: ObjectKey::ClusterVolume(volume.id), expect });
         }
-        (next != *volume).then(|| next.into_update())
+        (next != *volume).then(|| Change::update_cluster_volume(next))
     }
 }
 

@@ -2,13 +2,14 @@
 
 use std::fmt;
 
-use crate::domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
-use crate::domain::cluster_volume::spec::{
+use swarm_domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
+use swarm_domain::cluster_volume::spec::{
     VolumeAvailability, VolumeScope, VolumeSharing, VolumeUsage,
 };
-use crate::domain::cluster_volume::{ClusterVolume, ClusterVolumeOperation};
-use crate::domain::{ClusterVolumeId, Node, NodeId, Table};
-use crate::state::State;
+use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeOperation};
+use swarm_domain::{ClusterVolumeId, Node, NodeId, Table};
+
+use crate::State;
 
 /// The reason why a task cannot get a cluster volume on a node.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -2,17 +2,18 @@
 
 use std::sync::Arc;
 
-use super::VolumeClaimTable;
-use crate::domain::task::Slot;
-use crate::domain::volume::claim::{
+use swarm_domain::task::Slot;
+use swarm_domain::volume::claim::{
     StandbyCopy, SupersededCopy, VolumeClaimRole, VolumeExistenceCertainty,
 };
-use crate::domain::volume::copy::InactiveVolumeCopyKind;
-use crate::domain::volume::data_set::VolumeDataSetId;
-use crate::domain::volume::mount::{NodeBoundVolumeTemplate, VolumeAffinity};
-use crate::domain::volume::{ReportedVolume, VOLUMES_MAX, VolumeNodeUnavailableReason};
-use crate::domain::{NodeId, Task, TaskState, Timestamp, VolumeClaim};
-use crate::state::State;
+use swarm_domain::volume::copy::InactiveVolumeCopyKind;
+use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_domain::volume::mount::{NodeBoundVolumeTemplate, VolumeAffinity};
+use swarm_domain::volume::{ReportedVolume, VOLUMES_MAX, VolumeNodeUnavailableReason};
+use swarm_domain::{NodeId, Task, TaskState, Timestamp, VolumeClaim};
+
+use super::VolumeClaimTable;
+use crate::State;
 
 /// The up-to-date copy of a volume, which tasks use, with the records of the service replicas that have their data in it
 /// (volume claims).

@@ -12,16 +12,17 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use self::obstacle::FailoverObstacle;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::node::{NodeStatus, Reachability};
+use swarm_domain::task::Slot;
+use swarm_domain::volume::claim::{StandbyCopy, VolumeExistenceCertainty};
+use swarm_domain::volume::failover::FailoverPolicy;
+use swarm_domain::volume::mount::NodeBoundVolume;
+use swarm_domain::{Format, Node, NodeId, ServiceSpec, Timestamp, VolumeClaim};
+
 use super::copies::CurrentVolumeCopy;
 use super::group::{VolumeGroup, VolumeGroupMember};
-use crate::domain::cluster::timing::Timing;
-use crate::domain::node::{NodeStatus, Reachability};
-use crate::domain::task::Slot;
-use crate::domain::volume::claim::{StandbyCopy, VolumeExistenceCertainty};
-use crate::domain::volume::failover::FailoverPolicy;
-use crate::domain::volume::mount::NodeBoundVolume;
-use crate::domain::{Format, Node, NodeId, ServiceSpec, Timestamp, VolumeClaim};
-use crate::state::State;
+use crate::State;
 
 /// The volumes of one node that fail over together.
 #[derive(Clone, Debug)]

@@ -3,17 +3,18 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use swarm_domain::task::Slot;
+use swarm_domain::volume::mount::NodeBoundVolume;
+use swarm_domain::{Node, NodeId, Service, ServiceSpec};
+
 use super::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
 use super::placement::SlotPlacementRequest;
 use super::placer::VolumePlacementResolver;
-use crate::domain::task::Slot;
-use crate::domain::volume::mount::NodeBoundVolume;
-use crate::domain::{Node, NodeId, Service, ServiceSpec};
-use crate::state::State;
-use crate::state::affinity::ServiceAffinity;
-use crate::state::explain::remedy;
-use crate::state::filter::{CandidateNode, NodeRequirements};
-use crate::state::fit::{NodeAllocation, ResourceRequests};
+use crate::State;
+use crate::affinity::ServiceAffinity;
+use crate::explain::remedy;
+use crate::filter::{CandidateNode, NodeRequirements};
+use crate::fit::{NodeAllocation, ResourceRequests};
 
 /// The maximum number of a service's replicas (slots) without a task or recorded volume data that are examined to find
 /// out which volumes they would need.

@@ -4,12 +4,13 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use swarm_domain::task::Slot;
+use swarm_domain::volume::VolumeNodeUnavailableReason;
+use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
+use swarm_domain::{Node, NodeId, ServiceSpec};
+
 use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, VolumeOwnershipLookup};
-use crate::domain::task::Slot;
-use crate::domain::volume::VolumeNodeUnavailableReason;
-use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
-use crate::domain::{Node, NodeId, ServiceSpec};
-use crate::state::State;
+use crate::State;
 
 /// A request to place the task of one slot of a service.
 #[derive(Clone, Copy, Debug)]

@@ -19,13 +19,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
+use swarm_domain::task::Slot;
+use swarm_domain::volume::claim::VolumeClaimRole;
+use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
+use swarm_domain::{Node, NodeId, ServiceSpec, Task, VolumeClaim};
+
 use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, VolumeOwnershipLookup};
 use super::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError, allows};
-use crate::domain::task::Slot;
-use crate::domain::volume::claim::VolumeClaimRole;
-use crate::domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
-use crate::domain::{Node, NodeId, ServiceSpec, Task, VolumeClaim};
-use crate::state::State;
+use crate::State;
 
 /// The number of searches after which an index of all nodes' volumes is cheaper than another scan of the nodes.
 const SEARCHES_WITHOUT_INDEX: usize = 8;

@@ -2,8 +2,8 @@
 
 use std::sync::Arc;
 
-use crate::domain::task::Slot;
-use crate::domain::{ClaimId, NodeId, Table, VolumeClaim};
+use swarm_domain::task::Slot;
+use swarm_domain::{ClaimId, NodeId, Table, VolumeClaim};
 
 /// All volume claims (records of which node holds a service replica's volume), indexed by replica and by volume. Cloning
 /// is O(1), so the planner or a validation can try changes on its own clone.

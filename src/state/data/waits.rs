@@ -3,15 +3,16 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use swarm_domain::node::Reachability;
+use swarm_domain::volume::VolumeNodeUnavailableReason;
+use swarm_domain::volume::claim::MaintenanceOperation;
+use swarm_domain::volume::copy::InactiveVolumeCopyKind;
+use swarm_domain::{NodeId, ServiceSpec, Task, VolumeClaim};
+
 use super::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
 use super::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError};
 use super::placer::VolumePlacementResolver;
-use crate::domain::node::Reachability;
-use crate::domain::volume::VolumeNodeUnavailableReason;
-use crate::domain::volume::claim::MaintenanceOperation;
-use crate::domain::volume::copy::InactiveVolumeCopyKind;
-use crate::domain::{NodeId, ServiceSpec, Task, VolumeClaim};
-use crate::state::State;
+use crate::State;
 
 impl VolumePlacementError {
     /// Describes why a task's volumes keep it from running, briefly enough for the error column of a table.

@@ -3,8 +3,8 @@
 use serde_json::{Value, json};
 
 use super::*;
-use crate::state::Precondition;
-use crate::state::fixtures::{commit, node, put, small};
+use crate::Precondition;
+use crate::fixtures::{commit, node, put, small};
 
 fn node_with(devices: Vec<Device>) -> Node {
     let mut node = node(1);

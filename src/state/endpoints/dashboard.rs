@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::ServiceId;
+use swarm_domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
+use swarm_domain::route::dashboard::DASHBOARD_SERVICE;
+use swarm_domain::service::EndpointMode;
+
 use super::{EndpointIndex, add_proxy_settings};
-use crate::domain::ServiceId;
-use crate::domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
-use crate::domain::route::dashboard::DASHBOARD_SERVICE;
-use crate::domain::service::EndpointMode;
-use crate::state::View;
+use crate::View;
 
 /// The service ID in the dashboard's endpoint set. The IDs of real services are random.
 const DASHBOARD_ID: ServiceId = ServiceId::from_bytes(*b"swarm--dashboard");

@@ -2,10 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use swarm_domain::route::{ROUTE_PAGE, candidate_names};
+use swarm_domain::{Config, ConfigId, ServiceId};
+
 use super::EndpointIndex;
-use crate::domain::route::{ROUTE_PAGE, candidate_names};
-use crate::domain::{Config, ConfigId, ServiceId};
-use crate::state::View;
+use crate::View;
 
 /// Updates the reverse proxy's custom error pages in the endpoint index for the services that have changed (`touched`).
 pub(super) fn update(index: &mut EndpointIndex, before: &View, touched: &BTreeSet<ServiceId>) {

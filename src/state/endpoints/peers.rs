@@ -5,12 +5,13 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
 
-use crate::domain::cluster::DATA_PATH_PORT;
-use crate::domain::network::nat::{self, NatEndpoint};
-use crate::domain::node::Reachability;
-use crate::domain::node::assignment::OverlayPeer;
-use crate::domain::{Node, NodeId};
-use crate::state::{Table, View};
+use swarm_domain::cluster::DATA_PATH_PORT;
+use swarm_domain::network::nat::{self, NatEndpoint};
+use swarm_domain::node::Reachability;
+use swarm_domain::node::assignment::OverlayPeer;
+use swarm_domain::{Node, NodeId};
+
+use crate::{Table, View};
 
 /// Updates the peer entries that may have changed since an earlier state snapshot.
 pub(super) fn update(peers: &mut Table<NodeId, OverlayPeer>, view: &View, before: &View) {

@@ -4,10 +4,11 @@
 //! well be running: the daemon may be gone while the container is healthy. It receives new connections as long as no task
 //! of the service is more likely to respond, like a load balancer that fails open when all backends are unhealthy.
 
+use swarm_domain::node::{NodeStatus, Reachability};
+use swarm_domain::{Service, ServiceSpec, Task};
+
 use super::is_eligible_for_traffic;
-use crate::domain::node::{NodeStatus, Reachability};
-use crate::domain::{Service, ServiceSpec, Task};
-use crate::state::View;
+use crate::View;
 
 /// The last known condition of a task's host, ordered from most to least likely to be running.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -87,11 +88,12 @@ fn condition(view: &View, task: &Task) -> HostReachability {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::TaskState;
+    use swarm_domain::network::endpoint::Endpoint;
+
     use super::*;
-    use crate::domain::TaskState;
-    use crate::domain::network::endpoint::Endpoint;
-    use crate::state::fixtures::{commit, network_id, node, placed, put, service_id, small};
-    use crate::state::{Precondition, State, endpoints};
+    use crate::fixtures::{commit, network_id, node, placed, put, service_id, small};
+    use crate::{Precondition, State, endpoints};
 
     const UP: &str = "";
     const SILENT: &str = "heartbeat failure";

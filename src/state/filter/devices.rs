@@ -1,8 +1,9 @@
 //! The scheduler's filters for devices: whether a node has those that a task requests, and whether they are free.
 
+use swarm_domain::Format;
+
 use super::{CandidateNode, NodeRejectionReason, NodeRequirements, ReasonSink};
-use crate::domain::Format;
-use crate::state::devices::DeviceShortage;
+use crate::devices::DeviceShortage;
 
 pub(super) fn has_devices(
     requirements: &NodeRequirements,

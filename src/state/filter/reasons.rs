@@ -2,15 +2,16 @@
 
 use std::fmt;
 
-use crate::domain::labels::SPREAD;
-use crate::domain::node::Availability;
-use crate::domain::service::Protocol;
-use crate::domain::service::placement::labels::SKEW;
-use crate::domain::service::placement::spread::{SpreadConstraint, SpreadLimit};
-use crate::domain::service::placement::{Constraint, normal_arch};
-use crate::domain::{Node, ServiceId};
-use crate::state::devices::DeviceShortage;
-use crate::state::fit::{NETWORKED_TASKS_MAX, ResourceShortfall, TASKS_MAX};
+use swarm_domain::labels::SPREAD;
+use swarm_domain::node::Availability;
+use swarm_domain::service::Protocol;
+use swarm_domain::service::placement::labels::SKEW;
+use swarm_domain::service::placement::spread::{SpreadConstraint, SpreadLimit};
+use swarm_domain::service::placement::{Constraint, normal_arch};
+use swarm_domain::{Node, ServiceId};
+
+use crate::devices::DeviceShortage;
+use crate::fit::{NETWORKED_TASKS_MAX, ResourceShortfall, TASKS_MAX};
 
 /// A category of reasons why nodes cannot take a task. Most come from the scheduler's filters. The planner itself detects
 /// two: no free gateway IP address for the node (`Gateway`), and conflicting volume data on the node (`Data`).

@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_domain::service::VersionNumber;
+use swarm_domain::{NetworkId, Node, NodeId, Service, ServiceId, ServiceSpec};
+
 use super::{NodeAllocation, ResourceRequests};
-use crate::domain::service::VersionNumber;
-use crate::domain::{NetworkId, Node, NodeId, Service, ServiceId, ServiceSpec};
-use crate::state::State;
-use crate::state::affinity::ServiceAffinity;
-use crate::state::filter::{CandidateNode, NodeRejectionReason, NodeRequirements};
-use crate::state::topology::TopologySpread;
+use crate::State;
+use crate::affinity::ServiceAffinity;
+use crate::filter::{CandidateNode, NodeRejectionReason, NodeRequirements};
+use crate::topology::TopologySpread;
 
 /// The number of a service's tasks that are running, and the number that the cluster has capacity for.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -193,15 +194,14 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::TaskState;
+    use swarm_domain::container::resources::{Reservations, ResourceRequirements};
+    use swarm_domain::service::placement::Placement;
+
     use super::*;
-    use crate::domain::TaskState;
-    use crate::domain::container::resources::{Reservations, ResourceRequirements};
-    use crate::domain::service::placement::Placement;
-    use crate::state::Precondition;
-    use crate::state::fit::NETWORKED_TASKS_MAX;
-    use crate::state::fixtures::{
-        commit, create, node, placed, put, service, service_id, small, version,
-    };
+    use crate::Precondition;
+    use crate::fit::NETWORKED_TASKS_MAX;
+    use crate::fixtures::{commit, create, node, placed, put, service, service_id, small, version};
 
     #[test]
     fn capacity_does_not_depend_on_the_replica_count() {

@@ -1,7 +1,7 @@
 //! Tests of the policy for the holders of cluster images.
 
 use super::*;
-use crate::state::fixtures::{cluster_image, image_nodes, node_id};
+use crate::fixtures::{cluster_image, image_nodes, node_id};
 
 const NOW: Timestamp = Timestamp(1_000_000_000_000_000);
 

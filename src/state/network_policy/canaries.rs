@@ -3,9 +3,10 @@
 //! Agents match rules against service names and know nothing of canaries. The managers therefore send rules that name each
 //! canary, which agents of earlier releases enforce as well.
 
-use crate::domain::Service;
-use crate::domain::network::rule::{NetworkRule, RulePeer, RuleVerdict};
-use crate::state::State;
+use swarm_domain::Service;
+use swarm_domain::network::rule::{NetworkRule, RulePeer, RuleVerdict};
+
+use crate::State;
 
 impl State {
     /// The rules of a service, rewritten for canaries. A canary has the rules of its primary service, and a rule about a
@@ -49,7 +50,7 @@ impl State {
     /// created by `swarm service update --canary`, only its own `deny` rules count, so that it never has more access than
     /// its primary service. For any canary, an `allow` rule from an account with the deployer role is ignored if it would
     /// override an admin's rule for the primary service.
-    pub(crate) fn own_rules(&self, service: &Service) -> Vec<NetworkRule> {
+    pub fn own_rules(&self, service: &Service) -> Vec<NetworkRule> {
         let mut rules = self.rules_of(service);
         if let Some(spec) = self.current_spec(service).filter(|it| self.primary_of(it).is_some()) {
             let is_managed = spec.managed_canary_of().is_some();

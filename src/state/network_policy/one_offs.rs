@@ -1,9 +1,10 @@
 //! Rewrites network policy rules so that a one-off task has the identity of the service that it copies.
 
+use swarm_domain::Service;
+use swarm_domain::network::rule::{NetworkRule, RulePeer};
+
 use super::canaries::allow_other_versions;
-use crate::domain::Service;
-use crate::domain::network::rule::{NetworkRule, RulePeer};
-use crate::state::State;
+use crate::State;
 
 impl State {
     /// Returns the network policy rules that nodes enforce for a service: the rules that users wrote, expanded to name
@@ -28,7 +29,7 @@ impl State {
 
     /// Returns a service's network policy rules, rewritten to apply to one of its one-off tasks, which is represented by
     /// an internal service of its own.
-    pub(crate) fn rules_for_one_off(&self, template: &Service, one_off: &str) -> Vec<NetworkRule> {
+    pub fn rules_for_one_off(&self, template: &Service, one_off: &str) -> Vec<NetworkRule> {
         let rename = |name: String| if name == template.name { one_off.to_owned() } else { name };
         self.rules_with_canaries(template).into_iter().map(|rule| rule.renamed(rename)).collect()
     }

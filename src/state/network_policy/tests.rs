@@ -1,10 +1,11 @@
 //! Tests of network policy checks between the services of a small cluster.
 
-use crate::domain::network::rule::{ProtectedDestinations, parse_destination};
-use crate::domain::service::{EndpointSpec, PortConfig, PublishMode};
-use crate::domain::{Format, ServiceSpec};
-use crate::state::State;
-use crate::state::fixtures::{commit, create, service, small, version};
+use swarm_domain::network::rule::{ProtectedDestinations, parse_destination};
+use swarm_domain::service::{EndpointSpec, PortConfig, PublishMode};
+use swarm_domain::{Format, ServiceSpec};
+
+use crate::State;
+use crate::fixtures::{commit, create, service, small, version};
 
 /// Services `web1`, which publishes its port 80 as 8080, and `web2` with rules in its labels.
 fn state(rules: &str, labels: &str) -> State {

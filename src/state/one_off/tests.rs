@@ -1,15 +1,15 @@
 //! Tests of what a one-off task inherits from its service, and of what it forbids.
 
 use serde_json::{Value, json};
+use swarm_domain::access::{AccessRole, Account, RoleGrant, STACK};
+use swarm_domain::labels::{NETWORK_RULES, ONCE};
+use swarm_domain::network::rule::{ProtectedDestinations, parse_destination};
+use swarm_domain::service::one_off::{OneOffCommand, OneOffTaskNodeAffinity};
+use swarm_domain::task::Slot;
+use swarm_domain::{Service, ServiceSpec};
 
-use crate::domain::access::{AccessRole, Account, RoleGrant, STACK};
-use crate::domain::labels::{NETWORK_RULES, ONCE};
-use crate::domain::network::rule::{ProtectedDestinations, parse_destination};
-use crate::domain::service::one_off::{OneOffCommand, OneOffTaskNodeAffinity};
-use crate::domain::task::Slot;
-use crate::domain::{Service, ServiceSpec};
-use crate::state::fixtures::{commit, create, node_id, put, service_id, small, version};
-use crate::state::{Change, Precondition, State};
+use crate::fixtures::{commit, create, node_id, put, service_id, small, version};
+use crate::{Change, Precondition, State};
 
 const FIRST: Slot = Slot::Number(1);
 const WEB: u8 = 10;

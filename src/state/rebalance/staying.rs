@@ -4,10 +4,11 @@
 use std::collections::BTreeMap;
 use std::fmt;
 
+use swarm_domain::task::Slot;
+use swarm_domain::{NodeId, ServiceId};
+
 use super::{RebalancePlan, TaskDistribution};
-use crate::domain::task::Slot;
-use crate::domain::{NodeId, ServiceId};
-use crate::state::State;
+use crate::State;
 
 /// The tasks of a service that rebalancing leaves on a node although another node is less loaded.
 #[derive(Clone, Debug, PartialEq, Eq)]

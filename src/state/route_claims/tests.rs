@@ -1,13 +1,14 @@
 //! Tests of host name ownership and of Traefik's namespaces, through the steps with which a request is stored.
 
+use swarm_domain::access::{AccessRole, Account, RoleGrant, STACK};
+use swarm_domain::cluster::stack_limits::StackLimits;
+use swarm_domain::route::{Middleware, Route, RouteRule, RouteTable};
+use swarm_domain::service::Mode;
+use swarm_domain::{Cluster, Service};
+
 use super::*;
-use crate::domain::access::{AccessRole, Account, RoleGrant, STACK};
-use crate::domain::cluster::stack_limits::StackLimits;
-use crate::domain::route::{Middleware, Route, RouteRule, RouteTable};
-use crate::domain::service::Mode;
-use crate::domain::{Cluster, Service};
-use crate::state::fixtures::{commit, create, put, service_id, small};
-use crate::state::{Precondition, View, endpoints};
+use crate::fixtures::{commit, create, put, service_id, small};
+use crate::{Precondition, View, endpoints};
 
 /// Who deploys a service.
 #[derive(Clone, Copy)]

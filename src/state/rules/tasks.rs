@@ -1,8 +1,9 @@
 //! The invariants of tasks.
 
+use swarm_domain::{Task, TaskState};
+
 use super::{broken, check_address_free, missing};
-use crate::domain::{Task, TaskState};
-use crate::state::{IpAddressOwner, ObjectKey, Rejection, State};
+use crate::{IpAddressOwner, ObjectKey, Rejection, State};
 
 pub(super) fn check_task_references(state: &State, new: &Task) -> Result<(), Rejection> {
     let service = ObjectKey::Service(new.service);

@@ -3,19 +3,19 @@
 use std::sync::Arc;
 
 use serde_json::{Value, json};
+use swarm_domain::access::STACK;
+use swarm_domain::labels::{BALANCE, NETWORK_RULES, PORTS, TRAFFIC_HTTP, TRAFFIC_SPLIT};
+use swarm_domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
+use swarm_domain::network::rule::{ProtectedDestinations, RulePeer};
+use swarm_domain::node::assignment::AssignmentItem;
+use swarm_domain::service::Protocol;
+use swarm_domain::{AssignmentSet, TaskState};
+use swarm_wire::types;
 
 use super::*;
-use crate::domain::access::STACK;
-use crate::domain::labels::{BALANCE, NETWORK_RULES, PORTS, TRAFFIC_HTTP, TRAFFIC_SPLIT};
-use crate::domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
-use crate::domain::network::rule::{ProtectedDestinations, RulePeer};
-use crate::domain::node::assignment::AssignmentItem;
-use crate::domain::service::Protocol;
-use crate::domain::{AssignmentSet, TaskState};
-use crate::state::endpoints::{self, EndpointIndex};
-use crate::state::fixtures::{commit, create, network_id, placed, put, service_id, small, version};
-use crate::state::{Precondition, View};
-use crate::wire::types;
+use crate::endpoints::{self, EndpointIndex};
+use crate::fixtures::{commit, create, network_id, placed, put, service_id, small, version};
+use crate::{Precondition, View};
 
 const API: u8 = 10;
 const CANARY: u8 = 11;

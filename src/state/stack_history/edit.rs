@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use super::recorded_spec;
-use crate::domain::stack::{
+use swarm_domain::stack::{
     DeployFile, DeployRecord, MAX_RECORDED_DEPLOYS, RecordedFiles, RecordedSnapshot, SnapshotIndex,
     Stack, StackContent, StackContentBody, StackSnapshot,
 };
-use crate::domain::{StackContentId, Timestamp};
-use crate::state::{Change, Object, ObjectKey, Precondition, State};
+use swarm_domain::{StackContentId, Timestamp};
+
+use super::recorded_spec;
+use crate::{Change, Object, ObjectKey, Precondition, State};
 
 /// The maximum number of services in a stored snapshot of a stack.
 const MAX_SNAPSHOT_SERVICES: usize = 1_000;

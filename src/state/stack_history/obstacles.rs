@@ -2,11 +2,12 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::ServiceSpec;
-use crate::domain::secret::reference::SecretOrConfigReference;
-use crate::domain::stack::StackSnapshot;
-use crate::domain::volume::mount::VolumeAffinity;
-use crate::state::State;
+use swarm_domain::ServiceSpec;
+use swarm_domain::secret::reference::SecretOrConfigReference;
+use swarm_domain::stack::StackSnapshot;
+use swarm_domain::volume::mount::VolumeAffinity;
+
+use crate::State;
 
 impl State {
     /// Returns the reasons why services cannot be rolled back to a snapshot of their stack, by service name.
@@ -72,7 +73,7 @@ impl State {
     }
 
     /// Names the volumes whose data a service with this spec could not reach, or would be free to leave.
-    pub(crate) fn unreachable_data(&self, spec: &ServiceSpec) -> Vec<String> {
+    pub fn unreachable_data(&self, spec: &ServiceSpec) -> Vec<String> {
         let current = self.service_named(&spec.name).and_then(|it| self.current_spec(it));
         let is_bound = |spec: &ServiceSpec, source: &str| {
             let sources = spec.tied_sources(&spec.labels);

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use swarm_domain::access::stack_of;
+use swarm_domain::secret::PayloadSpec;
+use swarm_domain::stack::Stack;
+use swarm_domain::stack::labels::LABEL_VERSION_OF;
+use swarm_domain::{ServiceSpec, Timestamp};
+
 use super::recorded_spec;
-use crate::domain::access::stack_of;
-use crate::domain::secret::PayloadSpec;
-use crate::domain::stack::Stack;
-use crate::domain::stack::labels::LABEL_VERSION_OF;
-use crate::domain::{ServiceSpec, Timestamp};
-use crate::state::{ObjectKey, SecretOrConfigConsumer, State};
+use crate::{ObjectKey, SecretOrConfigConsumer, State};
 
 impl State {
     /// Returns the history of a secret's or config's own stack as a consumer, if a recorded deployment names the object.
@@ -22,7 +23,7 @@ impl State {
     }
 
     /// Returns each secret or config that a recorded deployment names, with the history of that deployment's stack.
-    pub(in crate::state) fn uses_by_histories(&self) -> Vec<(ObjectKey, SecretOrConfigConsumer)> {
+    pub(crate) fn uses_by_histories(&self) -> Vec<(ObjectKey, SecretOrConfigConsumer)> {
         let mut uses = Vec::new();
         for stack in self.stacks.values() {
             let specs = self.contents_of(stack.id).filter_map(|it| recorded_spec(it));
@@ -58,7 +59,7 @@ impl State {
     }
 
     /// Returns the keys of the secrets and configs to which these specs refer.
-    pub(in crate::state) fn named_payloads<'a>(
+    pub(crate) fn named_payloads<'a>(
         &self,
         specs: impl Iterator<Item = &'a ServiceSpec>,
     ) -> BTreeSet<ObjectKey> {

@@ -1,10 +1,10 @@
 //! The port under garbage, idle connections, and the removal of nodes.
 
+use swarm_identity::unverified;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 use super::*;
-use crate::identity::unverified;
 
 #[tokio::test]
 async fn garbage_is_dropped_and_others_are_served() {

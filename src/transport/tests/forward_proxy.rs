@@ -7,12 +7,12 @@ use bytes::Bytes;
 use http::Request;
 use rustls::ServerConfig;
 use rustls::pki_types::PrivateKeyDer;
+use swarm_env::{Env, ForwardProxySettings};
 use tokio::io::{AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _};
 use tokio::net::TcpListener;
 use tokio_rustls::TlsAcceptor;
 
-use crate::env::{Env, ForwardProxySettings};
-use crate::transport::http_client::{TrustedRoots, fetch_buffered};
+use crate::http_client::{TrustedRoots, fetch_buffered};
 
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 const ESTABLISHED: &str = "HTTP/1.1 200 Connection established\r\n\r\n";

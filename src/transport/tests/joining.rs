@@ -1,10 +1,10 @@
 //! Joining: success and every failure, with the error messages that users read.
 
+use swarm_domain::node::Availability;
+use swarm_identity::IdentityError;
 use tokio::io::AsyncWriteExt;
 
 use super::*;
-use crate::domain::node::Availability;
-use crate::identity::IdentityError;
 
 fn enrollment(token: &str, managers: &[SocketAddr]) -> EnrollRequest {
     EnrollRequest {

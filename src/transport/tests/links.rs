@@ -1,7 +1,8 @@
 //! Sessions, renewals, and the detection of a connection's end.
 
+use swarm_identity::{CertificateDir, IdentityError};
+
 use super::*;
-use crate::identity::{CertificateDir, IdentityError};
 
 async fn echo(session: &mut AgentSessionStreams) -> Result<ManagerMessage, LinkError> {
     session.outgoing.send(AgentMessage::default()).await.unwrap();

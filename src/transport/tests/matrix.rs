@@ -1,13 +1,13 @@
 //! Every RPC of `proto/` × every kind of identity.
 
+use swarm_identity::{PERMITTED, permitted};
 use tonic::Code;
 use tonic_prost::ProstCodec;
 
 use super::*;
-use crate::identity::{PERMITTED, permitted};
 
 fn rpcs() -> Vec<String> {
-    let proto = concat!(env!("CARGO_MANIFEST_DIR"), "/proto");
+    let proto = concat!(env!("CARGO_MANIFEST_DIR"), "/../../proto");
     let set = protox::compile(["manager.proto", "node.proto"], [proto]).unwrap();
     let mut paths = Vec::new();
     for file in &set.file {
@@ -80,7 +80,7 @@ async fn channel(harness: &Harness, caller: Caller) -> tonic::transport::Channel
     let cluster = harness.cluster.lock().unwrap().clone();
     let config = match caller {
         Caller::Nobody => {
-            crate::identity::pinned(&cluster.authority.root_pem, &harness.env.clock).unwrap().client
+            swarm_identity::pinned(&cluster.authority.root_pem, &harness.env.clock).unwrap().client
         }
         Caller::Worker => member(1, Role::Worker),
         Caller::Manager => member(2, Role::Manager),
@@ -122,10 +122,10 @@ async fn channel(harness: &Harness, caller: Caller) -> tonic::transport::Channel
 /// A client that shows one cluster's certificate and trusts another cluster's root.
 fn client_of(
     parts: &Credentials,
-    theirs: &crate::identity::Identity,
+    theirs: &swarm_identity::Identity,
     clock: &Arc<dyn Clock>,
-) -> crate::identity::ClientTls {
-    let trusting = crate::identity::pinned(&parts.root_pem, clock).unwrap().client;
+) -> swarm_identity::ClientTls {
+    let trusting = swarm_identity::pinned(&parts.root_pem, clock).unwrap().client;
     let mut config = (*trusting).clone();
     config.client_auth_cert_resolver = theirs.client.client_auth_cert_resolver.clone();
     Arc::new(config)

@@ -2,11 +2,11 @@
 
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{PrivateKeyDer, ServerName};
+use swarm_identity::{Identity, client_root, issue_client_certificate, remote_api_tls};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::{mpsc, watch};
 
 use super::*;
-use crate::identity::{Identity, client_root, issue_client_certificate, remote_api_tls};
 
 /// Clients verify the manager against their root certificate, and the manager sees their certificate, even an expired
 /// one.

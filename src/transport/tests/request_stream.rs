@@ -3,13 +3,13 @@
 use std::sync::atomic::AtomicBool;
 
 use bytes::Bytes;
+use swarm_wire::manager::raft_client::RaftClient;
+use swarm_wire::manager::raft_server::{Raft, RaftServer};
+use swarm_wire::manager::{RaftMessage, SnapshotChunk};
 use tokio::sync::Notify;
 use tonic::Streaming;
 
 use super::*;
-use crate::wire::manager::raft_client::RaftClient;
-use crate::wire::manager::raft_server::{Raft, RaftServer};
-use crate::wire::manager::{RaftMessage, SnapshotChunk};
 
 /// A request that the echo server answers only after a notification.
 const STUCK: u64 = 100;

@@ -1,8 +1,9 @@
 //! The port between nodes during a rotation of the root certificate.
 
+use swarm_domain::cluster::TrustBundle;
+use swarm_identity::Identity;
+
 use super::*;
-use crate::domain::cluster::TrustBundle;
-use crate::identity::Identity;
 
 fn identity(harness: &Harness, cluster: &Cluster, number: u8, role: Role) -> Identity {
     let key = NodeKey::generate().unwrap();

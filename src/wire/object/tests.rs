@@ -6,11 +6,11 @@ use std::collections::BTreeMap;
 
 use proptest::collection::vec;
 use proptest::prelude::*;
+use swarm_domain::node::assignment::AssignmentDiff;
+use swarm_state::assignment::NetworkWideAssignmentDiff;
 
 use super::*;
-use crate::domain::node::assignment::AssignmentDiff;
-use crate::state::assignment::NetworkWideAssignmentDiff;
-use crate::wire::assignment::encode_shared;
+use crate::assignment::encode_shared;
 use any::{change, diff, object, rejection};
 
 proptest! {

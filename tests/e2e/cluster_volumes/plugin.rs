@@ -9,10 +9,10 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard};
 
-use swarm::wire::csi::controller_server::{Controller, ControllerServer};
-use swarm::wire::csi::identity_server::{Identity, IdentityServer};
-use swarm::wire::csi::node_server::{Node, NodeServer};
-use swarm::wire::csi::*;
+use swarm_wire::csi::controller_server::{Controller, ControllerServer};
+use swarm_wire::csi::identity_server::{Identity, IdentityServer};
+use swarm_wire::csi::node_server::{Node, NodeServer};
+use swarm_wire::csi::*;
 use tokio_stream::wrappers::UnixListenerStream;
 use tonic::{Request, Response, Status};
 

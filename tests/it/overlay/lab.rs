@@ -18,18 +18,18 @@ use nix::sys::socket::{
     setsockopt, socket, sockopt,
 };
 use nix::sys::time::{TimeVal, TimeValLike};
-use swarm::domain::network::Subnet;
-use swarm::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
-use swarm::domain::network::rule::ProtectedDestinations;
-use swarm::domain::node::assignment::{AssignmentItem, OverlayPeer};
-use swarm::domain::service::{EndpointMode, SpecVersion};
-use swarm::domain::task::{CrashLoopState, Slot, Task, TaskState, TaskStatus};
-use swarm::domain::{
+use swarm_domain::network::Subnet;
+use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
+use swarm_domain::network::rule::ProtectedDestinations;
+use swarm_domain::node::assignment::{AssignmentItem, OverlayPeer};
+use swarm_domain::service::{EndpointMode, SpecVersion};
+use swarm_domain::task::{CrashLoopState, Slot, Task, TaskState, TaskStatus};
+use swarm_domain::{
     AssignmentSet, Meta, Network, NetworkId, NetworkNode, NodeId, ServiceId, TaskId, Timestamp,
 };
-use swarm::env::{AsyncTaskScope, Env};
-use swarm::overlay::{
-    self, Error, NetworkApplyReport, NetworkReconcileScope, OverlayHandle, OverlaySettings,
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_overlay::{
+    Error, NetworkApplyReport, NetworkReconcileScope, OverlayHandle, OverlaySettings,
 };
 
 pub(super) const DNS_PORT: u16 = 10053;
@@ -106,7 +106,7 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
             vip: None,
             balance: BalanceAlgorithm::default(),
             external_addrs: Vec::new(),
-            routes: swarm::domain::Labels::new(),
+            routes: swarm_domain::Labels::new(),
             port_mappings: std::collections::BTreeMap::new(),
             not_ready_names: Vec::new(),
             traffic: None,
@@ -123,14 +123,14 @@ pub(super) fn publish(set: &mut AssignmentSet, port: u16) {
         { "Protocol": "tcp", "TargetPort": 80, "PublishedPort": port, "PublishMode": "host" },
     ]}});
     let spec = Arc::new(serde_json::from_value(spec).unwrap());
-    let mount_scope = swarm::domain::admission::AllowedMountPaths::default();
+    let mount_scope = swarm_domain::admission::AllowedMountPaths::default();
     set.insert(AssignmentItem::SpecVersion(Arc::new(SpecVersion {
         service,
         number: 1,
         spec,
         mount_scope,
-        volume_limits: swarm::domain::admission::VolumeLimits::new(),
-        route_claims: swarm::domain::route::RouteHostOwnership::default(),
+        volume_limits: swarm_domain::admission::VolumeLimits::new(),
+        route_claims: swarm_domain::route::RouteHostOwnership::default(),
     })));
     set.insert(AssignmentItem::Task(Arc::new(Task {
         id: TaskId::from_bytes([9; 16]),
@@ -295,7 +295,7 @@ impl Lab {
                     guarded: ProtectedDestinations::default(),
                     run_dir,
                 };
-                work(overlay::start(settings, Env::system(), scope).await.unwrap()).await
+                work(swarm_overlay::start(settings, Env::system(), scope).await.unwrap()).await
             })
         })
     }

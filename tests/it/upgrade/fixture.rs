@@ -10,14 +10,12 @@ use std::time::Duration;
 
 use async_trait::async_trait;
 use bytes::Bytes;
-use swarm::domain::cluster::timing::Timing;
-use swarm::domain::{Format, RaftId, Timestamp};
-use swarm::env::{AsyncTaskScope, Env};
-use swarm::raft::{
-    self, CompactionPolicy, PeerError, PeerTransport, RaftPeer, RaftSettings, archive,
-};
-use swarm::state::View;
-use swarm::wire::manager::{ProposeReply, ProposeRequest};
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::{Format, RaftId, Timestamp};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_raft::{CompactionPolicy, PeerError, PeerTransport, RaftPeer, RaftSettings, archive};
+use swarm_state::View;
+use swarm_wire::manager::{ProposeReply, ProposeRequest};
 
 /// State directories, each with the commit whose binary wrote it, and the format of its state.
 const FIXTURES: [(&str, Format, &[u8]); 3] = [
@@ -70,11 +68,11 @@ async fn state_directories_of_earlier_releases_are_opened() {
         unpack(tar, dir.path());
         let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
         let at = || settings(dir.path());
-        let salvaged = raft::salvage(&at(), &env, &scope).await.unwrap();
+        let salvaged = swarm_raft::salvage(&at(), &env, &scope).await.unwrap();
         holds(&salvaged.view, format, 3);
         assert!(salvaged.view.configs_named("later").is_some(), "{release}: the log's end");
 
-        let member = raft::start(at(), env.clone(), Arc::new(NoPeers), &scope).await.unwrap();
+        let member = swarm_raft::start(at(), env.clone(), Arc::new(NoPeers), &scope).await.unwrap();
         let mut leadership = member.store().leadership();
         let limit = Duration::from_secs(30);
         env.clock.timeout(limit, leadership.wait_for(|now| now.is_self)).await.unwrap().unwrap();
@@ -82,7 +80,7 @@ async fn state_directories_of_earlier_releases_are_opened() {
         holds(&member.store().view(), format, 3);
         let before = salvaged.last;
         member.shutdown().await;
-        let again = raft::salvage(&at(), &env, &scope).await.unwrap();
+        let again = swarm_raft::salvage(&at(), &env, &scope).await.unwrap();
         assert!(again.last > before, "{release}: it was written to");
         holds(&again.view, format, 3);
 

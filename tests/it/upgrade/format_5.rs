@@ -2,21 +2,21 @@
 
 use std::sync::Arc;
 
-use swarm::domain::cluster_image::{ClusterImage, ContentDigest};
-use swarm::domain::container::resources::Reservations;
-use swarm::domain::git_source::GitSource;
-use swarm::domain::node::device::AssignedDevice;
-use swarm::domain::secret::Sensitive;
-use swarm::domain::stack::{Stack, StackContent};
-use swarm::domain::task::eviction::EvictionReason;
-use swarm::domain::volume::claim::{
+use swarm_domain::cluster_image::{ClusterImage, ContentDigest};
+use swarm_domain::container::resources::Reservations;
+use swarm_domain::git_source::GitSource;
+use swarm_domain::node::device::AssignedDevice;
+use swarm_domain::secret::Sensitive;
+use swarm_domain::stack::{Stack, StackContent};
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::volume::claim::{
     MaintenanceOperation, SupersededCopy, VolumeClaimRole, VolumeExistenceCertainty,
     VolumeMaintenance,
 };
-use swarm::domain::volume::data_set::{TaskVolume, VolumeDataSetId};
-use swarm::domain::{NodeId, StackContentId, Task, TaskId, Timestamp, VolumeClaim};
-use swarm::state::Object;
-use swarm::wire::object::{decode_object, encode_object};
+use swarm_domain::volume::data_set::{TaskVolume, VolumeDataSetId};
+use swarm_domain::{NodeId, StackContentId, Task, TaskId, Timestamp, VolumeClaim};
+use swarm_state::Object;
+use swarm_wire::object::{decode_object, encode_object};
 
 use super::{format_4_claim, samples};
 
@@ -64,7 +64,7 @@ fn a_claim_stores_its_data_set_its_former_copies_and_its_move() {
 
 #[test]
 fn a_claim_stores_its_failover_policy_and_its_last_failover() {
-    use swarm::domain::volume::failover::{FailoverPolicy, FailoverRecord};
+    use swarm_domain::volume::failover::{FailoverPolicy, FailoverRecord};
     let [every, max_age] = [30, 90].map(std::time::Duration::from_secs);
     let [at, copied, lost_at] = [9, 7, 8].map(Timestamp);
     let claim = VolumeClaim {
@@ -86,7 +86,7 @@ fn a_cluster_image_stores_its_name_its_content_and_its_holders() {
         r#"{{"Platforms":[{{"Platform":{{"OS":"linux","Architecture":"arm","Variant":"v7"}},"Config":{blob},"Layers":[{layer}]}}]}}"#
     );
     let image = ClusterImage {
-        meta: swarm::domain::Meta::default(),
+        meta: swarm_domain::Meta::default(),
         repository: "shop/web".parse().unwrap(),
         digest: ContentDigest([3; 32]),
         tags: ["v1".to_owned()].into(),
@@ -112,7 +112,7 @@ fn a_cluster_image_stores_its_name_its_content_and_its_holders() {
 fn a_task_stores_why_it_was_evicted() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "task").unwrap();
     let Object::Task(task) = object else { panic!("not a task") };
-    let by = swarm::domain::ServiceId::from_bytes([9; 16]);
+    let by = swarm_domain::ServiceId::from_bytes([9; 16]);
     for (reason, end) in [
         (EvictionReason::Preempted(by), [vec![0xe0, 3, 1], field(&[0xea, 3], &[9; 16])].concat()),
         (EvictionReason::NodeDrained, vec![0xe0, 3, 2]),
@@ -189,7 +189,7 @@ fn device_requests_keep_their_stored_form() {
 fn a_node_stores_its_image_prefetches() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "node").unwrap();
     let Object::Node(node) = object else { panic!("not a node") };
-    let service = swarm::domain::ServiceId::from_bytes([1; 16]);
+    let service = swarm_domain::ServiceId::from_bytes([1; 16]);
     let stored = format!(r#"{{"{service}":{{"Version":2,"Error":"the disk is full"}}}}"#);
     let mut node = (*node).clone();
     node.description.as_mut().unwrap().image_prefetches = serde_json::from_str(&stored).unwrap();
@@ -205,9 +205,9 @@ fn only_a_node_that_stores_its_agents_format_supports_subpaths() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "node").unwrap();
     let Object::Node(node) = object else { panic!("not a node") };
     let mut node = (*node).clone();
-    assert!(!node.agent_supports(swarm::domain::Format::SUBPATHS));
+    assert!(!node.agent_supports(swarm_domain::Format::SUBPATHS));
     node.description.as_mut().unwrap().agent_format = Some(5);
-    assert!(node.agent_supports(swarm::domain::Format::SUBPATHS));
+    assert!(node.agent_supports(swarm_domain::Format::SUBPATHS));
     let object = Object::Node(Arc::new(node));
     let bytes = encode_object(&object);
     assert!(String::from_utf8_lossy(&bytes).contains(r#""AgentFormat":5"#));
@@ -221,12 +221,12 @@ fn a_stack_stores_its_deployments_and_their_contents_as_json() {
         r#"[{{"Number":2,"Author":"ci","StartedAt":3,"FinishedAt":4,"Source":{{"Kind":"git","Url":"https://a/b","Commit":"c"}},"Files":"TooLarge","Snapshot":{{"Stored":"{content}"}},"Changes":{{"Created":["a"],"Updated":[],"Removed":[],"Omitted":0}},"Outcome":"rolled-back","Reason":"r","LeaseExpiresAt":null}}]"#
     );
     let from_browser = serde_json::from_str(r#"{"Kind":"dashboard"}"#).ok();
-    assert_eq!(from_browser, Some(swarm::domain::stack::DeploySource::Dashboard));
+    assert_eq!(from_browser, Some(swarm_domain::stack::DeploySource::Dashboard));
     let stack = Stack { deploys: serde_json::from_str(&deploys).unwrap(), ..Stack::new("shop") };
     assert_eq!(stack.id.to_bytes()[..4], [0x8d, 0x90, 0x01, 0xd3]);
     assert_ends_with(Object::Stack(Arc::new(stack.clone())), deploys.as_bytes());
     let network = r#"{"Name":"n","Labels":{},"Options":{},"Internal":true,"Attachable":false,"DualStack":false}"#;
-    let spec = serde_json::to_string(&swarm::domain::ServiceSpec::default()).unwrap();
+    let spec = serde_json::to_string(&swarm_domain::ServiceSpec::default()).unwrap();
     for body in [
         r#"{"Files":[{"Name":"compose.yaml","Text":"services:"}]}"#.to_owned(),
         format!(r#"{{"Index":{{"Services":["{content}"],"Networks":[{network}]}}}}"#),
@@ -247,8 +247,8 @@ fn a_git_source_stores_its_settings_and_its_progress_as_json() {
         r#"{{"Paused":"user","RequestedCheck":3,"CompletedCheck":2,"ForcedCheck":1,"FetchError":"e","Running":{{"Commit":"{commit}","Since":9,"Check":3}},"Finished":{{"Commit":"{commit}","At":8,"Error":"f","Output":"o"}},"Deployed":"{commit}"}}"#
     );
     let source = GitSource {
-        id: swarm::domain::GitSourceId::from_bytes([7; 16]),
-        meta: swarm::domain::Meta::default(),
+        id: swarm_domain::GitSourceId::from_bytes([7; 16]),
+        meta: swarm_domain::Meta::default(),
         stack: "shop".to_owned(),
         spec: serde_json::from_str(spec).unwrap(),
         owner: Some("ci".to_owned()),
@@ -268,7 +268,7 @@ fn a_git_source_stores_its_settings_and_its_progress_as_json() {
 #[test]
 fn the_cluster_stores_the_dashboards_host_name_only_while_it_is_published() {
     let mut cluster = samples::cluster();
-    let stored = |cluster: &swarm::domain::Cluster| {
+    let stored = |cluster: &swarm_domain::Cluster| {
         let object = Object::Cluster(Arc::new(cluster.clone()));
         let bytes = encode_object(&object);
         assert_eq!(decode_object(&bytes), Ok(object));
@@ -282,7 +282,7 @@ fn the_cluster_stores_the_dashboards_host_name_only_while_it_is_published() {
 #[test]
 fn the_cluster_stores_admission_webhooks_only_if_it_has_some() {
     let mut cluster = samples::cluster();
-    let stored = |cluster: &swarm::domain::Cluster| {
+    let stored = |cluster: &swarm_domain::Cluster| {
         let object = Object::Cluster(Arc::new(cluster.clone()));
         let bytes = encode_object(&object);
         assert_eq!(decode_object(&bytes), Ok(object));
@@ -305,9 +305,9 @@ fn a_cluster_volume_stores_its_settings_and_its_status_as_json() {
     let status = format!(
         r#"{{"Provisioned":{{"VolumeID":"i","CapacityBytes":2,"VolumeContext":{{}},"AccessibleTopology":[]}},"Attachments":{{"{id}":{{"Generation":4,"State":"pending-node-unpublish","CsiNodeId":"n","PublishContext":{{}},"Users":{{"{id}":{{"IsWriter":true,"IsSelfFencing":true,"StopTime":{{"secs":1,"nanos":0}}}}}}}}}},"Snapshots":{{"s":{{"CreatedAt":5,"Provisioned":{{"SnapshotID":"j","SizeBytes":6,"IsReady":true}},"Removing":true}}}},"Failures":[{{"Operation":{{"Unmount":["{id}",4]}},"Error":{{"Kind":"rejected","Message":"m"}}}}],"Removing":true}}"#
     );
-    let volume = swarm::domain::cluster_volume::ClusterVolume {
-        id: swarm::domain::ClusterVolumeId::from_bytes([7; 16]),
-        meta: swarm::domain::Meta::default(),
+    let volume = swarm_domain::cluster_volume::ClusterVolume {
+        id: swarm_domain::ClusterVolumeId::from_bytes([7; 16]),
+        meta: swarm_domain::Meta::default(),
         spec: serde_json::from_str(spec).unwrap(),
         status: serde_json::from_str(&status).unwrap(),
     };

@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
 use prost::Message as _;
-use swarm::domain::admission::{AllowedMountPaths, VolumeLimits};
-use swarm::domain::network::endpoint::EndpointsChange;
-use swarm::domain::node::assignment::{AssignmentDiff, AssignmentItem};
-use swarm::domain::{NetworkId, Service, ServiceId, SpecVersion, TaskId};
-use swarm::state::{Change, Object, Rejection};
-use swarm::wire::object::{decode_change, decode_object, encode_change, encode_object};
-use swarm::wire::types;
+use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
+use swarm_domain::network::endpoint::EndpointsChange;
+use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem};
+use swarm_domain::{NetworkId, Service, ServiceId, SpecVersion, TaskId};
+use swarm_state::{Change, Object, Rejection};
+use swarm_wire::object::{decode_change, decode_object, encode_change, encode_object};
+use swarm_wire::types;
 
 /// The bytes in a file of samples, by the samples' names.
 fn parse(file: &str) -> BTreeMap<String, Vec<u8>> {
@@ -54,25 +54,25 @@ fn with_retired_fields(object: &[u8]) -> Vec<u8> {
 }
 
 /// A claim with only the fields that format 4 has.
-fn format_4_claim() -> swarm::domain::VolumeClaim {
-    swarm::domain::VolumeClaim {
-        id: swarm::domain::ClaimId::from_bytes([1; 16]),
-        meta: swarm::domain::Meta::default(),
+fn format_4_claim() -> swarm_domain::VolumeClaim {
+    swarm_domain::VolumeClaim {
+        id: swarm_domain::ClaimId::from_bytes([1; 16]),
+        meta: swarm_domain::Meta::default(),
         service: "db".into(),
-        slot: swarm::domain::task::Slot::Number(2),
+        slot: swarm_domain::task::Slot::Number(2),
         source: "a".into(),
-        node: swarm::domain::NodeId::from_bytes([3; 16]),
+        node: swarm_domain::NodeId::from_bytes([3; 16]),
         host: "h".into(),
         engine: "e".into(),
         switch: None,
         volume: "b".into(),
         generation: 4,
-        since: swarm::domain::Timestamp(5),
+        since: swarm_domain::Timestamp(5),
         detached: true,
         standby: None,
         role: None,
         data_set: None,
-        presence: swarm::domain::volume::claim::VolumeExistenceCertainty::Used,
+        presence: swarm_domain::volume::claim::VolumeExistenceCertainty::Used,
         superseded: Vec::new(),
         failover: None,
         last_failover: None,
@@ -131,9 +131,9 @@ fn format_1_is_read() {
 fn locked_cluster_encoding_is_stable() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "cluster").unwrap();
     let Object::Cluster(cluster) = object else { panic!("not a cluster") };
-    let key = Some(swarm::domain::UnlockKey::new([7; 32]));
-    let autolock = swarm::domain::Autolock { generation: 5, key };
-    let locked = swarm::domain::Cluster { autolock, ..(*cluster).clone() };
+    let key = Some(swarm_domain::UnlockKey::new([7; 32]));
+    let autolock = swarm_domain::Autolock { generation: 5, key };
+    let locked = swarm_domain::Cluster { autolock, ..(*cluster).clone() };
     let object = Object::Cluster(std::sync::Arc::new(locked));
     let bytes = encode_object(&object);
     let appended = [&[0x78, 5, 0x82, 0x01, 32][..], &[7; 32]].concat();
@@ -146,7 +146,7 @@ fn locked_cluster_encoding_is_stable() {
 fn version_health_check_encoding_is_stable() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
-    let trial = swarm::domain::service::versions::ServiceVersionHealth::Failed;
+    let trial = swarm_domain::service::versions::ServiceVersionHealth::Failed;
     let object = Object::Service(std::sync::Arc::new(Service { trial, ..(*service).clone() }));
     let bytes = encode_object(&object);
     assert!(bytes.ends_with(&[0x50, 2]), "{bytes:02x?}");
@@ -156,7 +156,7 @@ fn version_health_check_encoding_is_stable() {
 /// The reach of mounts (`AllowedMountPaths`) came with format 3: a field at the end of spec versions.
 #[test]
 fn unrestricted_mounts_encoding_is_stable() {
-    let spec = std::sync::Arc::new(swarm::domain::ServiceSpec::default());
+    let spec = std::sync::Arc::new(swarm_domain::ServiceSpec::default());
     let (service, mount_scope) = (ServiceId::from_bytes([2; 16]), AllowedMountPaths::Anywhere);
     let version = SpecVersion {
         service,
@@ -164,7 +164,7 @@ fn unrestricted_mounts_encoding_is_stable() {
         spec,
         mount_scope,
         volume_limits: VolumeLimits::new(),
-        route_claims: swarm::domain::route::RouteHostOwnership::default(),
+        route_claims: swarm_domain::route::RouteHostOwnership::default(),
     };
     let object = Object::SpecVersion(std::sync::Arc::new(version));
     let bytes = encode_object(&object);
@@ -175,11 +175,11 @@ fn unrestricted_mounts_encoding_is_stable() {
 /// Authorship came with format 5: a field at the end of spec versions, and one at the end of services.
 #[test]
 fn authorship_encoding_is_stable() {
-    use swarm::domain::admission::VolumeHostPathLimit;
+    use swarm_domain::admission::VolumeHostPathLimit;
     let id = ServiceId::from_bytes([2; 16]);
-    let spec = swarm::domain::ServiceSpec::default();
+    let spec = swarm_domain::ServiceSpec::default();
     let (mut service, mut version) =
-        swarm::domain::Service::create(id, spec, swarm::domain::Format::NEWEST);
+        swarm_domain::Service::create(id, spec, swarm_domain::Format::NEWEST);
     version.volume_limits.insert("a".to_owned(), VolumeHostPathLimit::NoHostPaths);
     service.deployer_rules.push("deny a --to b".parse().unwrap());
     for (object, end) in [
@@ -195,8 +195,8 @@ fn authorship_encoding_is_stable() {
 /// Route claims came with format 5: a field at the end of spec versions.
 #[test]
 fn route_claims_encoding_is_stable() {
-    use swarm::domain::route::{RouteHostOwnership, RouteLabelAuthorRole};
-    let spec = std::sync::Arc::new(swarm::domain::ServiceSpec::default());
+    use swarm_domain::route::{RouteHostOwnership, RouteLabelAuthorRole};
+    let spec = std::sync::Arc::new(swarm_domain::ServiceSpec::default());
     let (service, mount_scope) = (ServiceId::from_bytes([2; 16]), AllowedMountPaths::default());
     let ranks = [("a.test".to_owned(), 2)].into();
     let route_claims = RouteHostOwnership { author: RouteLabelAuthorRole::Deployer, ranks };
@@ -217,13 +217,13 @@ fn route_claims_encoding_is_stable() {
 /// Autoscaling came with format 3: two fields at the end of services.
 #[test]
 fn autoscaling_encoding_is_stable() {
-    use swarm::domain::service::autoscale::{Autoscale, AutoscaleState};
+    use swarm_domain::service::autoscale::{Autoscale, AutoscaleState};
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
-    let start_period = swarm::domain::Nanos(0);
+    let start_period = swarm_domain::Nanos(0);
     let policy =
         Autoscale { min: 2, cpu: Some(70), memory: Some(80), start_period, ..Autoscale::up_to(10) };
-    let at = swarm::domain::Timestamp(1);
+    let at = swarm_domain::Timestamp(1);
     let scaled =
         AutoscaleState { replicas: 4, before: 2, spec_replicas: 3, at, message: "x".to_owned() };
     let service = Service { autoscale: Some(policy), scaled: Some(scaled), ..(*service).clone() };
@@ -241,9 +241,9 @@ fn autoscaling_encoding_is_stable() {
 fn task_restarts_encoding_is_stable() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "task").unwrap();
     let Object::Task(task) = object else { panic!("not a task") };
-    let since = swarm::domain::Timestamp(5);
-    let restarts = swarm::domain::task::CrashLoopState { count: 3, since };
-    let task = swarm::domain::Task { restarts, ..(*task).clone() };
+    let since = swarm_domain::Timestamp(5);
+    let restarts = swarm_domain::task::CrashLoopState { count: 3, since };
+    let task = swarm_domain::Task { restarts, ..(*task).clone() };
     let object = Object::Task(std::sync::Arc::new(task));
     let bytes = encode_object(&object);
     assert!(bytes.ends_with(&[0x60, 3, 0x68, 5]), "{bytes:02x?}");
@@ -254,14 +254,14 @@ fn task_restarts_encoding_is_stable() {
 /// names.
 #[test]
 fn external_instance_encoding_is_stable() {
-    use swarm::domain::service::instance::{ExternalInstance, InstanceHealth, Registration};
+    use swarm_domain::service::instance::{ExternalInstance, InstanceHealth, Registration};
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
     let at = "192.0.2.5:80".parse().unwrap();
     let registration = Registration { name: "a".into(), ..Registration::default() };
-    let mut instance = ExternalInstance::new(at, registration, swarm::domain::Timestamp(2));
+    let mut instance = ExternalInstance::new(at, registration, swarm_domain::Timestamp(2));
     (instance.health, instance.message) = (InstanceHealth::Unhealthy, "x".to_owned());
-    let service = swarm::domain::Service { instances: vec![instance], ..(*service).clone() };
+    let service = swarm_domain::Service { instances: vec![instance], ..(*service).clone() };
     let object = Object::Service(std::sync::Arc::new(service));
     let bytes = encode_object(&object);
     let said = br#"{"Name":"a","Address":""}"#;
@@ -273,25 +273,23 @@ fn external_instance_encoding_is_stable() {
 
     let (_, item) = samples::items().into_iter().find(|(name, _)| *name == "endpoints").unwrap();
     let AssignmentItem::Endpoints(set) = item else { panic!("not a name") };
-    let set = swarm::domain::network::endpoint::EndpointSet {
-        external_addrs: vec![at],
-        ..(*set).clone()
-    };
+    let set =
+        swarm_domain::network::endpoint::EndpointSet { external_addrs: vec![at], ..(*set).clone() };
     let message = types::EndpointSet::from(&set);
     assert!(message.encode_to_vec().ends_with(b"\x52\x0c192.0.2.5:80"));
-    assert_eq!(swarm::domain::network::endpoint::EndpointSet::try_from(message), Ok(set));
+    assert_eq!(swarm_domain::network::endpoint::EndpointSet::try_from(message), Ok(set));
 }
 
 /// Autoscaling by requests and by schedule came with format 3: two fields at the end of the policy.
 #[test]
 fn request_and_schedule_autoscaling_encoding_is_stable() {
-    use swarm::domain::service::autoscale::Autoscale;
-    use swarm::domain::service::scaling_schedule::ScalingSchedule;
+    use swarm_domain::service::autoscale::Autoscale;
+    use swarm_domain::service::scaling_schedule::ScalingSchedule;
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
     let [start, end, timezone] = ["a", "b", "c"].map(str::to_owned);
     let schedules = vec![ScalingSchedule { start, end, timezone, min: Some(1), max: None }];
-    let start_period = swarm::domain::Nanos(0);
+    let start_period = swarm_domain::Nanos(0);
     let policy = Autoscale { requests: Some(5), schedules, start_period, ..Autoscale::up_to(10) };
     let service = Service { autoscale: Some(policy), ..(*service).clone() };
     let object = Object::Service(std::sync::Arc::new(service));
@@ -305,8 +303,8 @@ fn request_and_schedule_autoscaling_encoding_is_stable() {
 /// Commands for single slots came with format 4: a field at the end of services, and one of tasks.
 #[test]
 fn slot_command_encoding_is_stable() {
-    use swarm::domain::service::slot_command::ReplicaCommandKind;
-    use swarm::domain::task::Slot;
+    use swarm_domain::service::slot_command::ReplicaCommandKind;
+    use swarm_domain::task::Slot;
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "service").unwrap();
     let Object::Service(service) = object else { panic!("not a service") };
     let service = service.with_slot_command(Slot::Number(2), ReplicaCommandKind::Stopped);
@@ -319,7 +317,7 @@ fn slot_command_encoding_is_stable() {
 
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "task").unwrap();
     let Object::Task(task) = object else { panic!("not a task") };
-    let task = swarm::domain::Task { paused: true, ..(*task).clone() };
+    let task = swarm_domain::Task { paused: true, ..(*task).clone() };
     let object = Object::Task(std::sync::Arc::new(task));
     let bytes = encode_object(&object);
     assert!(bytes.ends_with(&[0x78, 1]), "{bytes:02x?}");
@@ -336,7 +334,7 @@ fn firing_alert_encoding_is_stable() {
         r#""Posted":true}]"#
     );
     let firing = serde_json::from_str(json).unwrap();
-    let cluster = swarm::domain::Cluster { firing, ..(*cluster).clone() };
+    let cluster = swarm_domain::Cluster { firing, ..(*cluster).clone() };
     let object = Object::Cluster(std::sync::Arc::new(cluster));
     let bytes = encode_object(&object);
     let appended = [&[0xa2, 1, u8::try_from(json.len()).unwrap()][..], json.as_bytes()].concat();
@@ -378,13 +376,13 @@ fn unknown_fields_are_lost_on_rewrite() {
 /// nodes, and a verb.
 #[test]
 fn root_rotation_encoding_is_stable() {
-    use swarm::domain::cluster::{CertificateAuthority, Cluster, RootRotation, TrustBundle};
+    use swarm_domain::cluster::{CertificateAuthority, Cluster, RootRotation, TrustBundle};
     let sample =
         |wanted| samples::objects().into_iter().find(|(name, _)| *name == wanted).unwrap().1;
     let Object::Cluster(cluster) = sample("cluster") else { panic!("not a cluster") };
     let next = CertificateAuthority {
         root_pem: "NEXT".into(),
-        key_pem: swarm::domain::secret::Sensitive::new(b"KEY2"),
+        key_pem: swarm_domain::secret::Sensitive::new(b"KEY2"),
     };
     let rotation = Some(RootRotation { next, cross_pem: "CROSS".into() });
     let cluster = Cluster { trust: TrustBundle { generation: 3, rotation }, ..(*cluster).clone() };
@@ -397,7 +395,7 @@ fn root_rotation_encoding_is_stable() {
 
     let Object::Node(node) = sample("node") else { panic!("not a node") };
     let id = node.id;
-    let node = swarm::domain::Node { trust: 3, ..(*node).clone() };
+    let node = swarm_domain::Node { trust: 3, ..(*node).clone() };
     let object = Object::Node(std::sync::Arc::new(node));
     let bytes = encode_object(&object);
     assert!(bytes.ends_with(&[0x60, 3]), "{bytes:02x?}");
@@ -416,8 +414,8 @@ fn multiple_address_pools_encoding_is_stable() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "cluster").unwrap();
     let Object::Cluster(cluster) = object else { panic!("not a cluster") };
     let base = [172, 16, 0, 0].into();
-    let pool = swarm::domain::cluster::AddressPool { base, prefix: 12, subnet_size: 24 };
-    let more = swarm::domain::Cluster { more_pools: vec![pool], ..(*cluster).clone() };
+    let pool = swarm_domain::cluster::AddressPool { base, prefix: 12, subnet_size: 24 };
+    let more = swarm_domain::Cluster { more_pools: vec![pool], ..(*cluster).clone() };
     let object = Object::Cluster(std::sync::Arc::new(more));
     let bytes = encode_object(&object);
     let appended = [0x9a, 1, 10, 0x0a, 4, 172, 16, 0, 0, 0x10, 12, 0x18, 24];
@@ -430,7 +428,7 @@ fn multiple_address_pools_encoding_is_stable() {
 fn dual_stack_network_encoding_is_stable() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "network").unwrap();
     let Object::Network(network) = object else { panic!("not a network") };
-    let object = Object::Network(std::sync::Arc::new(swarm::domain::Network {
+    let object = Object::Network(std::sync::Arc::new(swarm_domain::Network {
         ipv6: "fd00:1::/64".parse().ok(),
         gateway6: "fd00:1::1".parse().ok(),
         ..(*network).clone()
@@ -450,12 +448,12 @@ fn user_defined_network_encoding_is_stable() {
     let sample =
         |wanted| samples::objects().into_iter().find(|(name, _)| *name == wanted).unwrap().1;
     let Object::Network(network) = sample("network") else { panic!("not a network") };
-    let object = Object::Network(std::sync::Arc::new(swarm::domain::Network {
+    let object = Object::Network(std::sync::Arc::new(swarm_domain::Network {
         internal: true,
         attachable: true,
         options: [("a".to_owned(), "b".to_owned())].into(),
         mtu: 1400,
-        ip_range: Some(swarm::domain::network::Subnet { base: [10, 0, 1, 0].into(), prefix: 24 }),
+        ip_range: Some(swarm_domain::network::Subnet { base: [10, 0, 1, 0].into(), prefix: 24 }),
         gateway: Some([10, 0, 0, 1].into()),
         removing: true,
         ..(*network).clone()
@@ -466,16 +464,16 @@ fn user_defined_network_encoding_is_stable() {
     assert!(bytes.ends_with(&[&flags[..], &addresses[..]].concat()), "{bytes:02x?}");
     assert_eq!(decode_object(&bytes), Ok::<Object, _>(object));
 
-    let port = swarm::domain::service::PortConfig {
+    let port = swarm_domain::service::PortConfig {
         target_port: 80,
         published_port: 30000,
         host_ip: Some([127, 0, 0, 1].into()),
         ..Default::default()
     };
     let addr = [10, 0, 0, 5].into();
-    let vip = swarm::domain::task::TaskAddress { network: network.id, addr };
+    let vip = swarm_domain::task::TaskAddress { network: network.id, addr };
     let Object::Service(service) = sample("service") else { panic!("not a service") };
-    let object = Object::Service(std::sync::Arc::new(swarm::domain::Service {
+    let object = Object::Service(std::sync::Arc::new(swarm_domain::Service {
         virtual_ips: vec![vip],
         ports: vec![port],
         ..(*service).clone()
@@ -489,15 +487,15 @@ fn user_defined_network_encoding_is_stable() {
 
     let (_, item) = samples::items().into_iter().find(|(name, _)| *name == "endpoints").unwrap();
     let AssignmentItem::Endpoints(set) = item else { panic!("not a name") };
-    let set = swarm::domain::network::endpoint::EndpointSet {
+    let set = swarm_domain::network::endpoint::EndpointSet {
         vip: Some([10, 0, 0, 5].into()),
-        balance: swarm::domain::network::endpoint::BalanceAlgorithm::SourceAddress,
+        balance: swarm_domain::network::endpoint::BalanceAlgorithm::SourceAddress,
         ..(*set).clone()
     };
     let message = types::EndpointSet::from(&set);
     let bytes = message.encode_to_vec();
     assert!(bytes.ends_with(&[0x42, 4, 10, 0, 0, 5, 0x48, 1]), "{bytes:02x?}");
-    assert_eq!(swarm::domain::network::endpoint::EndpointSet::try_from(message), Ok(set));
+    assert_eq!(swarm_domain::network::endpoint::EndpointSet::try_from(message), Ok(set));
 }
 
 /// Claims on volumes came with format 4: a kind of object.
@@ -518,7 +516,7 @@ fn volume_claim_encoding_is_stable() {
 /// members of descriptions.
 #[test]
 fn multiple_node_addresses_encoding_is_stable() {
-    use swarm::domain::node::assignment::OverlayPeer;
+    use swarm_domain::node::assignment::OverlayPeer;
     let (_, item) = samples::items().into_iter().find(|(name, _)| *name == "peer").unwrap();
     let AssignmentItem::Peer(peer) = item else { panic!("not a peer") };
     let peer = OverlayPeer { others: vec![[192, 0, 2, 9].into()], ..(*peer).clone() };
@@ -527,7 +525,7 @@ fn multiple_node_addresses_encoding_is_stable() {
     assert_eq!(OverlayPeer::try_from(message), Ok(peer));
 
     let said = serde_json::json!({"Addresses": ["192.0.2.9"], "Shut": "x"});
-    let read: swarm::domain::node::Description = serde_json::from_value(said.clone()).unwrap();
+    let read: swarm_domain::node::Description = serde_json::from_value(said.clone()).unwrap();
     let written = serde_json::to_value(read).unwrap();
     assert_eq!((&written["Addresses"], &written["Shut"]), (&said["Addresses"], &said["Shut"]));
 }
@@ -545,6 +543,6 @@ fn every_object_kind_has_a_recorded_encoding() {
 fn spec_round_trips_unchanged() {
     let json = include_str!("service-spec.json");
     let sent: serde_json::Value = serde_json::from_str(json).unwrap();
-    let spec: swarm::domain::ServiceSpec = serde_json::from_str(json).unwrap();
+    let spec: swarm_domain::ServiceSpec = serde_json::from_str(json).unwrap();
     assert_eq!(serde_json::to_value(spec).unwrap(), sent);
 }

@@ -4,25 +4,25 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use serde_json::json;
-use swarm::domain::admission::{AllowedMountPaths, VolumeLimits};
-use swarm::domain::cluster::{AddressPool, CertificateAuthority};
-use swarm::domain::network::Subnet;
-use swarm::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
-use swarm::domain::node::assignment::{AssignmentDiff, AssignmentItem, OverlayPeer};
-use swarm::domain::node::{ManagerStatus, Membership, NodeStatus, Reachability, Role};
-use swarm::domain::secret::Sensitive;
-use swarm::domain::service::job::CronJobHistory;
-use swarm::domain::service::versions::ServiceVersionHealth;
-use swarm::domain::service::{
+use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
+use swarm_domain::cluster::{AddressPool, CertificateAuthority};
+use swarm_domain::network::Subnet;
+use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet};
+use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, OverlayPeer};
+use swarm_domain::node::{ManagerStatus, Membership, NodeStatus, Reachability, Role};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::service::job::CronJobHistory;
+use swarm_domain::service::versions::ServiceVersionHealth;
+use swarm_domain::service::{
     EndpointMode, PortConfig, Protocol, PublishMode, UpdateState, UpdateStatus,
 };
-use swarm::domain::task::{ContainerStatus, CrashLoopState, Slot, TaskAddress};
-use swarm::domain::{
+use swarm_domain::task::{ContainerStatus, CrashLoopState, Slot, TaskAddress};
+use swarm_domain::{
     Cluster, ClusterId, Config, ConfigId, Labels, Meta, Network, NetworkId, NetworkNode, Node,
     NodeId, Position, RaftId, Revision, Secret, SecretId, Service, ServiceId, SpecVersion, Task,
     TaskId, TaskState, TaskStatus, Timestamp,
 };
-use swarm::state::{Change, Object, Precondition, Rejection};
+use swarm_state::{Change, Object, Precondition, Rejection};
 
 fn meta() -> Meta {
     Meta {
@@ -77,9 +77,9 @@ pub(super) fn cluster() -> Cluster {
         firing: Vec::new(),
         default_network: network_id(),
         data_path_port: 4789,
-        format: swarm::domain::Format::FIRST,
-        autolock: swarm::domain::Autolock::default(),
-        trust: swarm::domain::cluster::TrustBundle::default(),
+        format: swarm_domain::Format::FIRST,
+        autolock: swarm_domain::Autolock::default(),
+        trust: swarm_domain::cluster::TrustBundle::default(),
     }
 }
 
@@ -111,7 +111,7 @@ fn node() -> Node {
     }
 }
 
-fn description() -> swarm::domain::node::Description {
+fn description() -> swarm_domain::node::Description {
     serde_json::from_value(json!({
         "Hostname": "alpha",
         "Platform": {"Architecture": "x86_64", "OS": "linux"},
@@ -171,7 +171,7 @@ fn version() -> SpecVersion {
         spec: Arc::new(spec),
         mount_scope: AllowedMountPaths::AsJudged,
         volume_limits: VolumeLimits::new(),
-        route_claims: swarm::domain::route::RouteHostOwnership::default(),
+        route_claims: swarm_domain::route::RouteHostOwnership::default(),
     }
 }
 
@@ -298,7 +298,7 @@ fn endpoints() -> EndpointSet {
         vip: None,
         balance: BalanceAlgorithm::default(),
         external_addrs: Vec::new(),
-        routes: swarm::domain::Labels::new(),
+        routes: swarm_domain::Labels::new(),
         port_mappings: std::collections::BTreeMap::new(),
         not_ready_names: Vec::new(),
         traffic: None,

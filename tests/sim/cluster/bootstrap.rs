@@ -1,11 +1,11 @@
 //! Forms a cluster: the first manager initializes it, the other managers join, then the workers.
 
-use swarm::domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
-use swarm::domain::network::Subnet;
-use swarm::domain::node::{Availability, Membership as Part};
-use swarm::domain::secret::Sensitive;
-use swarm::domain::{Autolock, NetworkId};
-use swarm::node::bootstrap::{self, NewClusterParameters};
+use swarm_domain::cluster::{AddressPool, CertificateAuthority, ClusterSpec};
+use swarm_domain::network::Subnet;
+use swarm_domain::node::{Availability, Membership as Part};
+use swarm_domain::secret::Sensitive;
+use swarm_domain::{Autolock, NetworkId};
+use swarm_node::bootstrap::{self, NewClusterParameters};
 
 use super::*;
 

@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::future::BoxFuture;
-use swarm::domain::container::RegistryAuth;
-use swarm::domain::node::Description;
-use swarm::domain::task::ContainerStatus;
-use swarm::domain::{Labels, Network, Task, TaskId};
-use swarm::env::Env;
-use swarm::runtime::model::{EngineAvailability, FakeRuntime};
-use swarm::runtime::{
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::node::Description;
+use swarm_domain::task::ContainerStatus;
+use swarm_domain::{Labels, Network, Task, TaskId};
+use swarm_env::Env;
+use swarm_runtime::model::{EngineAvailability, FakeRuntime};
+use swarm_runtime::{
     Container, ContainerChangeHint, ContainerCreationInput, ContainerHealth, ContainerLogOptions,
     ContainerPhase, DesiredBridgeNetwork, Error, LogLine, PauseState, Runtime, SwarmMode,
 };

@@ -5,9 +5,9 @@ use std::net::IpAddr;
 use std::sync::Mutex;
 
 use async_trait::async_trait;
-use swarm::agent::OverlayDriver;
-use swarm::domain::{AssignmentSet, Position, TaskId};
-use swarm::overlay::{NetworkApplyReport, NetworkReconcileScope};
+use swarm_agent::OverlayDriver;
+use swarm_domain::{AssignmentSet, Position, TaskId};
+use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope};
 
 /// The network of a machine: it accepts every plan, unless a fault has broken it.
 #[derive(Debug, Default)]
@@ -28,11 +28,11 @@ impl OverlayDriver for SimFabric {
         set: &AssignmentSet,
         _: &BTreeMap<TaskId, bool>,
         _: NetworkReconcileScope,
-    ) -> Result<NetworkApplyReport, swarm::overlay::Error> {
+    ) -> Result<NetworkApplyReport, swarm_overlay::Error> {
         let mut inner = self.inner.lock().unwrap();
         if inner.0 {
             let reason = "the simulated kernel says no".to_owned();
-            return Err(swarm::overlay::Error::Nft { reason });
+            return Err(swarm_overlay::Error::Nft { reason });
         }
         inner.1 = set.position;
         Ok(NetworkApplyReport::default())
@@ -42,7 +42,7 @@ impl OverlayDriver for SimFabric {
         1450
     }
 
-    async fn teardown(&self) -> Result<(), swarm::overlay::Error> {
+    async fn teardown(&self) -> Result<(), swarm_overlay::Error> {
         Ok(())
     }
 }

@@ -2,8 +2,8 @@
 
 use std::io;
 
-use swarm::runtime::ContainerHealth;
-use swarm::runtime::model::EngineAvailability;
+use swarm_runtime::ContainerHealth;
+use swarm_runtime::model::EngineAvailability;
 
 use super::*;
 use crate::net::LinkConditions;
@@ -201,7 +201,7 @@ impl World {
                 let known = store.view().node(old).cloned();
                 let Some(known) = known.filter(|it| it.spec.role == Role::Worker) else { return };
                 let (key, expect) =
-                    (swarm::state::ObjectKey::Node(old), Precondition::At(known.meta.revision));
+                    (swarm_state::ObjectKey::Node(old), Precondition::At(known.meta.revision));
                 let object = Object::Node(Arc::new(node.clone()));
                 let changes = vec![
                     Change::Delete { key, expect },

@@ -4,11 +4,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use swarm::dns::NodeDnsRecords;
-use swarm::domain::node::Reachability;
-use swarm::domain::service::UpdateState;
-use swarm::domain::{ServiceId, TaskId, TaskState};
-use swarm::runtime::ContainerPhase;
+use swarm_dns::NodeDnsRecords;
+use swarm_domain::node::Reachability;
+use swarm_domain::service::UpdateState;
+use swarm_domain::{ServiceId, TaskId, TaskState};
+use swarm_runtime::ContainerPhase;
 
 use super::*;
 
@@ -138,7 +138,7 @@ impl World {
         for server in &self.servers {
             running.extend(server.engine.running().iter().map(|it| it.task));
         }
-        let is_served = |service: &swarm::domain::Service| {
+        let is_served = |service: &swarm_domain::Service| {
             let replicas = view.current_spec(service).map(|spec| spec.replicas());
             let wanted = match replicas {
                 Some(Some(replicas)) => usize::try_from(replicas).unwrap(),
@@ -150,7 +150,7 @@ impl World {
             });
             let tasks: Vec<_> =
                 view.tasks_of(service.id).filter(|it| it.desired == TaskState::Running).collect();
-            let is_well = |task: &&Arc<swarm::domain::Task>| {
+            let is_well = |task: &&Arc<swarm_domain::Task>| {
                 task.status.state == TaskState::Running
                     && task.spec == service.current
                     && running.contains(&task.id)

@@ -6,20 +6,20 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
-use swarm::ca::StateBackedNodeDirectory;
-use swarm::domain::node::Role;
-use swarm::domain::{ClusterId, NodeId, RaftId};
-use swarm::env::{AsyncTaskScope, Env};
-use swarm::identity::{NodeIdentity, RpcCallerRequirement};
-use swarm::leader::{LeaseError, LeaseRenewalGrpcService, LeaseTransport};
-use swarm::node::manager_services::ManagerServices;
-use swarm::raft::{PeerError, RaftPeer, Store};
-use swarm::transport::{
+use swarm_ca::StateBackedNodeDirectory;
+use swarm_domain::node::Role;
+use swarm_domain::{ClusterId, NodeId, RaftId};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_identity::{NodeIdentity, RpcCallerRequirement};
+use swarm_leader::{LeaseError, LeaseRenewalGrpcService, LeaseTransport};
+use swarm_node::manager_services::ManagerServices;
+use swarm_raft::{PeerError, RaftPeer, Store};
+use swarm_transport::{
     AgentSessionStreams, ClusterMembershipLookup as _, LinkError, ManagerLink, MembershipStatus,
     Tunnel,
 };
-use swarm::wire::manager::{LeaseBatch, LeaseReply};
-use swarm::wire::node::{AgentMessage, LineFrame, LogMessage, ManagerMessage};
+use swarm_wire::manager::{LeaseBatch, LeaseReply};
+use swarm_wire::node::{AgentMessage, LineFrame, LogMessage, ManagerMessage};
 use tokio::sync::mpsc::{self, UnboundedSender};
 use tokio_stream::wrappers::UnboundedReceiverStream;
 use tonic::{Code, Status};

@@ -9,13 +9,13 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use futures::FutureExt as _;
-use swarm::agent::{self, OverlayDriver};
-use swarm::domain::cluster::timing::Timing;
-use swarm::domain::node::Role;
-use swarm::domain::{NodeId, RaftId, SpecPolicy};
-use swarm::env::{AsyncTaskScope, Env, InjectedFaults};
-use swarm::node::manager_services::{self, ManagerPeerConnections, ManagerServices};
-use swarm::raft::{self, CompactionPolicy, RaftMemberHandle};
+use swarm_agent::OverlayDriver;
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::node::Role;
+use swarm_domain::{NodeId, RaftId, SpecPolicy};
+use swarm_env::{AsyncTaskScope, Env, InjectedFaults};
+use swarm_node::manager_services::{self, ManagerPeerConnections, ManagerServices};
+use swarm_raft::{CompactionPolicy, RaftMemberHandle};
 use tokio::runtime::{Builder, RngSeed, Runtime};
 
 use super::engine::Engine;
@@ -69,10 +69,10 @@ struct Process {
     env: Env,
     pipes: Pipes,
     epoch: (tokio::time::Instant, Duration),
-    manager_started: Slot<Result<Manager, raft::Error>>,
-    agent_started: Slot<Result<agent::AgentHandle, agent::Error>>,
+    manager_started: Slot<Result<Manager, swarm_raft::Error>>,
+    agent_started: Slot<Result<swarm_agent::AgentHandle, swarm_agent::Error>>,
     manager: Option<Manager>,
-    agent: Option<agent::AgentHandle>,
+    agent: Option<swarm_agent::AgentHandle>,
     /// The role request in progress, and its result once there is one.
     request: Option<Slot<RoleResponse>>,
 }
@@ -154,7 +154,7 @@ impl Server {
         self.process.as_ref().and_then(|process| process.manager.as_ref())
     }
 
-    pub(crate) fn agent(&self) -> Option<&agent::AgentHandle> {
+    pub(crate) fn agent(&self) -> Option<&swarm_agent::AgentHandle> {
         self.process.as_ref().and_then(|process| process.agent.as_ref())
     }
 
@@ -217,13 +217,13 @@ impl Server {
             scope: scope.clone(),
             pipes: Arc::clone(&process.pipes),
         };
-        let deps = agent::AgentDependencies {
+        let deps = swarm_agent::AgentDependencies {
             env: env.clone(),
             runtime: self.engine.runtime(&env),
             link: Arc::new(link),
             overlay: Arc::clone(&self.fabric) as Arc<dyn OverlayDriver>,
         };
-        let settings = agent::AgentSettings {
+        let settings = swarm_agent::AgentSettings {
             csi_plugins: [].into(),
             data_path: None,
             data_dir: "/a".into(),
@@ -233,7 +233,7 @@ impl Server {
             is_behind_nat: false,
             managers: self.managers.clone(),
             timing: Timing::DEFAULT,
-            node_policy: agent::NodeAdmissionPolicyEnforcer::new(
+            node_policy: swarm_agent::NodeAdmissionPolicyEnforcer::new(
                 SpecPolicy::default(),
                 &[],
                 Path::new(""),
@@ -243,7 +243,7 @@ impl Server {
         let outer = scope.clone();
         process.executor.block_on(async {
             scope.spawn("start agent", async move {
-                let started = agent::start(settings, deps, &outer).await;
+                let started = swarm_agent::start(settings, deps, &outer).await;
                 *slot.lock().unwrap() = Some(started);
             });
         });
@@ -258,7 +258,7 @@ impl Server {
         let env = self.env(now, started, &disk);
         let Some(process) = &self.process else { return };
         let scope = AsyncTaskScope::simulated("manager", Arc::new(self.disk.clone()));
-        let settings = raft::RaftSettings {
+        let settings = swarm_raft::RaftSettings {
             dir: "/m".into(),
             raft_id: membership.raft_id,
             node: membership.node,
@@ -273,9 +273,9 @@ impl Server {
         process.executor.block_on(async {
             let outer = scope.clone();
             scope.spawn("start manager", async move {
-                let started = raft::start(settings, env.clone(), link, &outer).await;
+                let started = swarm_raft::start(settings, env.clone(), link, &outer).await;
                 let started = started.map(|raft| {
-                    let dial: swarm::leader::DialManager = Arc::new(|_| unconnected_channel());
+                    let dial: swarm_leader::DialManager = Arc::new(|_| unconnected_channel());
                     let timing = Timing::DEFAULT;
                     let ways = ManagerPeerConnections { timing, leases: Arc::new(leases), dial };
                     let services =
@@ -455,7 +455,7 @@ struct Arrivals<'a> {
     net: &'a Net,
     host: Host,
     endpoints: Option<ManagerEndpoints>,
-    inbound: Option<raft::InboundRpcHandler>,
+    inbound: Option<swarm_raft::InboundRpcHandler>,
 }
 
 impl Arrivals<'_> {
@@ -472,8 +472,10 @@ impl Arrivals<'_> {
         let (endpoints, inbound, oracle) =
             (self.endpoints.clone(), self.inbound.clone(), Arc::clone(oracle));
         scope.spawn("serve", async move {
-            let refused =
-                || raft::PeerError::Unreachable { addr: to.addr, reason: "refused".to_owned() };
+            let refused = || swarm_raft::PeerError::Unreachable {
+                addr: to.addr,
+                reason: "refused".to_owned(),
+            };
             let reply = match (call, endpoints) {
                 (Call::Leases(batch), Some(endpoints)) => endpoints.leases(&batch),
                 (Call::Open(conn, node, role), Some(endpoints)) => {

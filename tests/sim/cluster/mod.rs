@@ -27,12 +27,12 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
-use swarm::api::LocalApi;
-use swarm::domain::node::{Node, Role};
-use swarm::domain::{NodeId, RaftId};
-use swarm::env::InjectedFaults;
-use swarm::raft::PeerError;
-use swarm::state::{Change, Object, Precondition, View};
+use swarm_api::LocalApi;
+use swarm_domain::node::{Node, Role};
+use swarm_domain::{NodeId, RaftId};
+use swarm_env::InjectedFaults;
+use swarm_raft::PeerError;
+use swarm_state::{Change, Object, Precondition, View};
 
 use crate::clients::{self, Client, SharedOracle};
 use crate::device::Death;

@@ -5,14 +5,14 @@
 
 use std::net::SocketAddr;
 
-use swarm::ca::{CertificateIssuer, MembershipService, StateBackedNodeDirectory};
-use swarm::domain::Format;
-use swarm::identity::{NodeIdentity, RpcCallerRequirement};
-use swarm::transport::{
+use swarm_ca::{CertificateIssuer, MembershipService, StateBackedNodeDirectory};
+use swarm_domain::Format;
+use swarm_identity::{NodeIdentity, RpcCallerRequirement};
+use swarm_transport::{
     AuthenticatedPeer as Caller, ClusterMembershipLookup as _, MembershipStatus, PeerIdentity,
 };
-use swarm::wire::manager::JoinRequest;
-use swarm::wire::manager::membership_server::Membership as _;
+use swarm_wire::manager::JoinRequest;
+use swarm_wire::manager::membership_server::Membership as _;
 use tonic::{Request, Status};
 
 use super::machine::{RoleRequest, RoleResponse};
@@ -89,7 +89,7 @@ impl World {
 /// Sends a call to one manager after the other, until one of them grants it.
 pub(super) async fn request_from_any_manager(
     net: Net,
-    env: swarm::env::Env,
+    env: swarm_env::Env,
     host: Host,
     (managers, call): (Vec<SocketAddr>, Call),
 ) -> RoleResponse {
@@ -99,7 +99,7 @@ pub(super) async fn request_from_any_manager(
         let first = usize::try_from(first).unwrap_or_default() % count.max(1);
         for at in 0..count {
             let addr = managers[(first + at) % count];
-            let peer = swarm::raft::RaftPeer { id: RaftId(0), addr };
+            let peer = swarm_raft::RaftPeer { id: RaftId(0), addr };
             match net.request(&env, host, (peer, call.clone()), REQUEST_TIMEOUT).await {
                 Ok(Response::Certified(role)) => return RoleResponse::Certified(role),
                 Ok(Response::Joined(raft_id)) => return RoleResponse::Joined(RaftId(raft_id)),
@@ -127,7 +127,7 @@ impl links::ManagerEndpoints {
         {
             return Err(PeerError::Other("only managers may".to_owned()));
         }
-        let expires = swarm::env::Instant(std::time::Duration::MAX);
+        let expires = swarm_env::Instant(std::time::Duration::MAX);
         let message = JoinRequest { addr: addr.to_string(), format: Format::NEWEST.0 };
         let mut request = Request::new(message);
         let peer = Some(Caller { identity, expires });

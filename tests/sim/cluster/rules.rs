@@ -31,16 +31,16 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm::domain::cluster::timing::Timing;
-use swarm::domain::node::Reachability;
-use swarm::domain::node::assignment::AssignmentItemKey;
-use swarm::domain::service::policy::UpdateOrder;
-use swarm::domain::task::Slot;
-use swarm::domain::{
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::node::Reachability;
+use swarm_domain::node::assignment::AssignmentItemKey;
+use swarm_domain::service::policy::UpdateOrder;
+use swarm_domain::task::Slot;
+use swarm_domain::{
     AssignmentSet, NetworkId, NodeId, Position, ServiceId, Task, TaskId, TaskState, Timestamp,
 };
-use swarm::runtime::{Container, ContainerPhase};
-use swarm::state::View;
+use swarm_runtime::{Container, ContainerPhase};
+use swarm_state::View;
 
 use super::engine::ContainerAction;
 use crate::net::Host;

@@ -11,19 +11,19 @@ use async_trait::async_trait;
 use axum::body::Body;
 use futures::future::BoxFuture;
 use serde_json::{Value, json};
-use swarm::api::{
+use swarm_api::{
     ApiDependencies, ClientCertificate, InitRequest, JoinRequest, JoinTokens, LeaveMode, LocalApi,
     LocalNodeInfo, LocalNodeState, LogError, LogItem, LogSource, NodeControl, NodeControlError,
     NodeControlWithHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
     ServiceLogOptions, UsageSource,
 };
-use swarm::domain::cluster::{CertificateAuthority, RootRotation};
-use swarm::domain::node::usage::{NodeUsage, UsageQuery};
-use swarm::domain::task::attachment::{AttachmentAddress, AttachmentRequest};
-use swarm::domain::text::base64;
-use swarm::domain::{Cluster, NodeId, Timestamp};
-use swarm::env::{AsyncTaskScope, Env};
-use swarm::raft::Store;
+use swarm_domain::cluster::{CertificateAuthority, RootRotation};
+use swarm_domain::node::usage::{NodeUsage, UsageQuery};
+use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+use swarm_domain::text::base64;
+use swarm_domain::{Cluster, NodeId, Timestamp};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_raft::Store;
 use tokio::sync::{mpsc, watch};
 
 use crate::rng::Rng;
@@ -160,7 +160,7 @@ impl NodeControl for Control {
 impl NodeControlWithHttp for Control {
     fn request_admission_webhook<'a>(
         &'a self,
-        _: &'a swarm::domain::cluster::admission_webhook::AdmissionWebhook,
+        _: &'a swarm_domain::cluster::admission_webhook::AdmissionWebhook,
         _: http::Request<bytes::Bytes>,
     ) -> BoxFuture<'a, Result<http::Response<bytes::Bytes>, String>> {
         Box::pin(async move { Err("not in a simulation".to_owned()) })
@@ -181,7 +181,7 @@ struct NoLogs;
 impl LogSource for NoLogs {
     async fn subscribe(
         &self,
-        _: Vec<swarm::domain::TaskId>,
+        _: Vec<swarm_domain::TaskId>,
         _: ServiceLogOptions,
     ) -> Result<mpsc::Receiver<LogItem>, LogError> {
         Err(LogError("output is not simulated".to_owned()))
@@ -218,10 +218,10 @@ pub(crate) fn api(
         usage: Arc::new(NoLogs),
         dispatcher: watch::channel(None).1,
         engine: "/nonexistent".into(),
-        guarded: swarm::domain::network::rule::ProtectedDestinations::default(),
+        guarded: swarm_domain::network::rule::ProtectedDestinations::default(),
     };
     let api = LocalApi::new(deps, scope);
-    swarm::duties::start_use_cases(api.use_cases());
+    swarm_duties::start_use_cases(api.use_cases());
     api
 }
 

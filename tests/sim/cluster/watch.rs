@@ -5,7 +5,7 @@
 use axum::body::Body;
 use futures::StreamExt as _;
 use serde_json::Value;
-use swarm::raft::Store;
+use swarm_raft::Store;
 
 use super::*;
 

@@ -1,8 +1,8 @@
 //! The connections of sessions: messages arrive complete and in order, or the connection breaks. A
 //! lost message is sent again, as TCP does, until one end gives up.
 
-use swarm::transport::LinkError;
-use swarm::wire::node::{AgentMessage, ManagerMessage};
+use swarm_transport::LinkError;
+use swarm_wire::node::{AgentMessage, ManagerMessage};
 
 use super::*;
 
@@ -185,7 +185,7 @@ impl Inner {
 
 impl Packet {
     fn kind(&self) -> u64 {
-        use swarm::wire::node::manager_message::Kind;
+        use swarm_wire::node::manager_message::Kind;
         match self {
             Self::FromAgent(_) => 20,
             Self::FromManager(Ok(message)) => match &message.kind {

@@ -6,8 +6,9 @@ use std::os::unix::fs::symlink;
 use std::path::Path;
 use std::process::Command;
 
+use swarm_runtime::RootUserMapping;
+
 use super::*;
-use crate::runtime::RootUserMapping;
 
 fn tree(root: &Path) -> VolumeTree {
     VolumeTree { root: root.to_owned(), owner: RootUserMapping::default() }

@@ -7,12 +7,12 @@ use http::{Request, StatusCode, header};
 use md5::{Digest as _, Md5};
 use rusty_s3::Method;
 use rusty_s3::signing::sign;
+use swarm_domain::text::base64;
+use swarm_env::ExponentialBackoff;
+use swarm_transport::{HttpResponse, send_request};
 
 use super::ObjectStore;
-use crate::agent::volume::tree::VolumeError;
-use crate::domain::text::base64;
-use crate::env::ExponentialBackoff;
-use crate::transport::{HttpResponse, send_request};
+use crate::volume::tree::VolumeError;
 
 const CONTENT_MD5: &str = "content-md5";
 /// How long the signature of a request is valid, in seconds.

@@ -12,12 +12,12 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use md5::{Digest as _, Md5};
+use swarm_domain::Timestamp;
+use swarm_domain::backup::name::{BackupKind, BackupName};
+use swarm_domain::text::base64;
 
 use super::*;
-use crate::agent::volume::storage::BackupStorage;
-use crate::domain::Timestamp;
-use crate::domain::backup::name::{BackupKind, BackupName};
-use crate::domain::text::base64;
+use crate::volume::storage::BackupStorage;
 
 /// Objects in one page of a listing.
 const PAGE: usize = 2;

@@ -6,11 +6,10 @@ use rustls::ServerConfig;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use serde_json::Value;
+use swarm_env::AsyncTaskScope;
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
-
-use crate::env::AsyncTaskScope;
 
 /// A certificate for 127.0.0.1, that of its issuer, and its key.
 const SERVER_PEM: &str = include_str!("../../../transport/tests/webhook.pem");

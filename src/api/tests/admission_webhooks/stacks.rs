@@ -1,15 +1,16 @@
 //! Tests of the plans and deployments of stacks in a cluster with admission webhooks.
 
+use swarm_client::address::Address;
+use swarm_client::observer::ClientWithOutputObserver;
+use swarm_client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use swarm_client::stack::files::StackFiles;
+use swarm_client::stack::plan::OrphanedServicePolicy;
+use swarm_client::stack::relative_paths::{RelativePathMode, RelativePathOptions};
+use swarm_client::stack::show;
+use swarm_client::{Client, DeployReport};
+use swarm_manifest::StackLoadOptions;
+
 use super::*;
-use crate::client::address::Address;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
-use crate::client::stack::files::StackFiles;
-use crate::client::stack::plan::OrphanedServicePolicy;
-use crate::client::stack::relative_paths::{RelativePathMode, RelativePathOptions};
-use crate::client::stack::show;
-use crate::client::{Client, DeployReport};
-use crate::manifest::StackLoadOptions;
 
 const SHOP: &str = "services:
   web: {image: 'web:1', secrets: [key, token], volumes: ['data:/data']}

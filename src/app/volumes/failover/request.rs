@@ -5,22 +5,23 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::labels::{FAILOVER_EVERY, FAILOVER_MAX_AGE};
+use swarm_domain::volume::claim::StandbyCopy;
+use swarm_domain::volume::failover::FailoverPolicy;
+use swarm_domain::{Format, Node, NodeId, VolumeClaim};
+use swarm_state::data::failover::{FailoverGroup, standby_on};
+use swarm_state::{Change, State};
+
 use super::{FailoverGroupKey, POLL_INTERVAL, changed_meanwhile};
-use crate::app::admit::require_format;
-use crate::app::volumes::put_claims;
-use crate::app::volumes::steps::{self, ProgressReceiver, ProgressSender};
-use crate::app::volumes::transfers::{VolumeTransferRequest, check_route};
-use crate::app::{App, ChangeOrigin, Error};
-use crate::domain::labels::{FAILOVER_EVERY, FAILOVER_MAX_AGE};
-use crate::domain::volume::claim::StandbyCopy;
-use crate::domain::volume::failover::FailoverPolicy;
-use crate::domain::{Format, Node, NodeId, VolumeClaim};
-use crate::state::data::failover::{FailoverGroup, standby_on};
-use crate::state::{Change, State};
+use crate::admit::require_format;
+use crate::volumes::put_claims;
+use crate::volumes::steps::{self, ProgressReceiver, ProgressSender};
+use crate::volumes::transfers::{VolumeTransferRequest, check_route};
+use crate::{App, ChangeOrigin, Error};
 
 /// Handles a request to copy a volume from the node `from`, if the request concerns failover. Returns `None` if it is an
 /// ordinary copy.
-pub(in crate::app::volumes) fn begin(
+pub(in crate::volumes) fn begin(
     app: &App,
     state: &State,
     (request, rate): (VolumeTransferRequest<'_>, u64),
@@ -103,7 +104,7 @@ fn enabling_changes(
 }
 
 /// Refuses to end the updates of a volume's standby copy while a service's labels request them.
-pub(in crate::app::volumes) fn check_not_labelled(
+pub(in crate::volumes) fn check_not_labelled(
     state: &State,
     node: NodeId,
     volume: &str,

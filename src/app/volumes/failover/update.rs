@@ -10,19 +10,19 @@
 use std::time::Duration;
 
 use futures::future::try_join_all;
+use swarm_dispatcher::{ContainerResumption, VolumeTransfer};
+use swarm_domain::volume::claim::StandbyCopy;
+use swarm_domain::{NodeId, Timestamp};
+use swarm_state::View;
+use swarm_state::data::copies::CurrentVolumeCopy;
+use swarm_state::data::failover::FailoverGroup;
 
 use super::{FailoverGroupKey, changed_meanwhile, edit_standby, install};
-use crate::app::volumes::maintenance::is_lost;
-use crate::app::volumes::moves::images_of;
-use crate::app::volumes::steps::ProgressSender;
-use crate::app::volumes::transfers::NodeToNodeVolumeTransfer;
-use crate::app::{App, ChangeOrigin, Error};
-use crate::dispatcher::{ContainerResumption, VolumeTransfer};
-use crate::domain::volume::claim::StandbyCopy;
-use crate::domain::{NodeId, Timestamp};
-use crate::state::View;
-use crate::state::data::copies::CurrentVolumeCopy;
-use crate::state::data::failover::FailoverGroup;
+use crate::volumes::maintenance::is_lost;
+use crate::volumes::moves::images_of;
+use crate::volumes::steps::ProgressSender;
+use crate::volumes::transfers::NodeToNodeVolumeTransfer;
+use crate::{App, ChangeOrigin, Error};
 
 /// Sends the changes of a group's volumes to their standby copies on the node `to`.
 pub(super) async fn run(

@@ -10,17 +10,17 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
+use swarm_chunk_channel::{ChunkReader, ChunkWriter};
+use swarm_client::Client;
+use swarm_client::engine_api::containers::{ContainerPathStat, CopiedFileOwner};
+use swarm_values::UsageError;
+use swarm_values::local_path::PathSyntax;
 use tokio::sync::{mpsc, oneshot};
 
 use self::paths::{CopyDestinationMode, CopyEndpoint, PathKind};
 use super::streams::{BUFFER_BYTES, write_output};
 use super::target::TargetContainer;
-use crate::chunk_channel::{ChunkReader, ChunkWriter};
-use crate::cli::shell::CommandContext;
-use crate::client::Client;
-use crate::client::engine_api::containers::{ContainerPathStat, CopiedFileOwner};
-use crate::values::UsageError;
-use crate::values::local_path::PathSyntax;
+use crate::shell::CommandContext;
 
 /// The argument that stands for a tar archive on standard input or output.
 const STANDARD_STREAM: &str = "-";

@@ -4,7 +4,7 @@ use std::fs;
 use std::io::{self, Write};
 use std::path::Path;
 
-use crate::cli::os;
+use crate::os;
 
 /// Writes a tar archive that contains the local file or directory `source` under the name `name`. With an empty name, the
 /// archive has only the entries of the directory `source`. Symbolic links are not followed.

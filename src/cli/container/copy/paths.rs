@@ -1,8 +1,7 @@
 //! Docker's rules for the source and the destination of a copy. Pure.
 
 use anyhow::bail;
-
-use crate::values::local_path::PathSyntax;
+use swarm_values::local_path::PathSyntax;
 
 /// The source or destination argument of `swarm cp`: a local path, or a path in a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

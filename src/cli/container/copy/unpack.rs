@@ -7,11 +7,11 @@ use std::path::{Component, Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context as _, bail, ensure};
+use swarm_values::local_path::PathSyntax;
 use tar::{Entry, EntryType};
 
 use super::paths::PathKind;
-use crate::cli::os;
-use crate::values::local_path::PathSyntax;
+use crate::os;
 
 /// The permissions and the modification time that an archive gives a file.
 #[derive(Clone, Copy)]

@@ -12,11 +12,11 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use serde_json::{Value, json};
+use swarm_client::address::Address;
+use swarm_client::{Client, reply};
 use tokio::net::UnixListener;
 
 use super::*;
-use crate::client::address::Address;
-use crate::client::{Client, reply};
 
 /// A writer that keeps its text for the test.
 #[derive(Clone, Default)]
@@ -124,7 +124,7 @@ fn run_command(words: &str, services: Vec<Value>, tasks: Vec<Value>) -> CommandR
     let outcome = executor.block_on(async {
         serve(&socket, Arc::clone(&script));
         let client = Client::new(Address::Socket(socket));
-        let mut shell = CommandContext { client, out, paths: crate::cli::DaemonPaths::default() };
+        let mut shell = CommandContext { client, out, paths: crate::DaemonPaths::default() };
         let words = std::iter::once("service").chain(words.split(' '));
         let command = <Program as clap::Parser>::try_parse_from(words).unwrap().command;
         command.run(&mut shell).await
@@ -136,7 +136,7 @@ fn run_command(words: &str, services: Vec<Value>, tasks: Vec<Value>) -> CommandR
 #[derive(clap::Parser)]
 struct Program {
     #[command(subcommand)]
-    command: crate::cli::service::ServiceCommand,
+    command: crate::service::ServiceCommand,
 }
 
 #[test]
@@ -228,7 +228,7 @@ fn global_service_without_eligible_nodes_converges_immediately() {
     let look = ObservedServiceState::new(service, &[], &[]);
     let mut follower = ServiceConvergenceTracker::new(AwaitedServiceChange::Update);
     assert!(follower.step(&look).unwrap());
-    let lines = follower.lines(&look);
+    let lines = progress_lines(&follower, &look);
     let [(_, ProgressLine::Text(said)), ..] = &lines[..] else { panic!("no line") };
     assert_eq!(
         said,

@@ -3,18 +3,18 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context as _, anyhow, bail};
+use swarm_client::engine_api::logs::{LogQuery, LogSourceKind};
+use swarm_client::log_frames::FrameDecoder;
+use swarm_client::{Client, ResponseStream, is_not_found};
+use swarm_domain::Timestamp;
+use swarm_domain::container::auxiliary::Companion;
+use swarm_domain::task::log_filter::{FILTER_APPLIED_HEADER, LogFilter, container_named};
+use swarm_values::UsageError;
 
 use super::LogFlags;
 use super::search::{LogAttributes, LogSearch, ManagerLogFilterSupport};
-use crate::cli::events::unix_time;
-use crate::cli::os;
-use crate::client::engine_api::logs::{LogQuery, LogSourceKind};
-use crate::client::log_frames::FrameDecoder;
-use crate::client::{Client, ResponseStream, is_not_found};
-use crate::domain::Timestamp;
-use crate::domain::container::auxiliary::Companion;
-use crate::domain::task::log_filter::{FILTER_APPLIED_HEADER, LogFilter, container_named};
-use crate::values::UsageError;
+use crate::events::unix_time;
+use crate::os;
 
 /// The service or task whose logs are read.
 pub(super) struct LogSource {

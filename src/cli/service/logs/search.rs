@@ -4,14 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use crate::cli::os;
-use crate::cli::text::units;
-use crate::client::log_frames::{LogFrame, TaskLogLine, Timestamps};
-use crate::domain::Timestamp;
-use crate::domain::container::auxiliary::LABEL_CONTAINER;
-use crate::domain::task::log_filter::{
+use swarm_client::log_frames::{LogFrame, TaskLogLine, Timestamps};
+use swarm_domain::Timestamp;
+use swarm_domain::container::auxiliary::LABEL_CONTAINER;
+use swarm_domain::task::log_filter::{
     ContainerLogLine, ENGINE_LINE_PART_BYTES, LogFilter, LogLineSelector,
 };
+
+use crate::os;
+use crate::text::units;
 
 /// How long the client keeps following a log for delayed lines that are older than `--until`. The period starts at the
 /// `--until` time or at the arrival of the last such line, whichever is later.

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::container::resources::ResourceRequirements;
+use swarm_domain::service::action::variable_name;
+
 use super::lists::is_removed_host;
 use super::{ServiceUpdateArgs, is_removed_port, kind_of, names_request};
-use crate::domain::ServiceSpec;
-use crate::domain::container::resources::ResourceRequirements;
-use crate::domain::service::action::variable_name;
 
 impl ServiceUpdateArgs {
     /// Returns a warning for each removal flag of `swarm service update`, such as `--env-rm`, that matches nothing in the

@@ -1,10 +1,9 @@
 //! The flags of `swarm service update` that edit lists of strings.
 
 use clap::Args;
-
-use crate::domain::service::TaskTemplate;
-use crate::domain::service::placement::Placement;
-use crate::values::env;
+use swarm_domain::service::TaskTemplate;
+use swarm_domain::service::placement::Placement;
+use swarm_values::env;
 
 /// The flags that add and remove constraints, host entries, DNS settings and groups.
 #[derive(Args, Clone, Debug, Default)]

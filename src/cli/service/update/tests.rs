@@ -211,7 +211,7 @@ fn every_removal_flag_warns_only_if_it_removes_nothing() {
     let program = Program::command();
     let flags = program.get_arguments().filter_map(|arg| arg.get_long()?.strip_suffix("-rm"));
     let network_ids = BTreeMap::from([("back".to_owned(), "id-of-back".to_owned())]);
-    let id = crate::domain::SecretId::from_bytes([1; 16]).to_string();
+    let id = swarm_domain::SecretId::from_bytes([1; 16]).to_string();
     for flag in flags {
         let found = REMOVALS.iter().find(|(name, _)| *name == flag);
         let (_, [added, present, absent]) =

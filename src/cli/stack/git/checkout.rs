@@ -7,20 +7,19 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
-
-use crate::api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
-use crate::client::Client;
-use crate::client::address::Address;
-use crate::client::observer::{ClientWithOutputObserver, Observer};
-use crate::client::stack::build::{self, BuildPolicy, ClusterBuilder};
-use crate::client::stack::default_files;
-use crate::client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
-use crate::client::stack::files::StackFiles;
-use crate::client::stack::plan::{OrphanedServicePolicy, PlanAction};
-use crate::client::stack::relative_paths::{self, RelativePathOptions, StackFilesLocation};
-use crate::client::stack::rollback::DeployRolledBack;
-use crate::domain::stack::DeploySource;
-use crate::manifest::StackLoadOptions;
+use swarm_api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
+use swarm_client::Client;
+use swarm_client::address::Address;
+use swarm_client::observer::{ClientWithOutputObserver, Observer};
+use swarm_client::stack::build::{self, BuildPolicy, ClusterBuilder};
+use swarm_client::stack::default_files;
+use swarm_client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use swarm_client::stack::files::StackFiles;
+use swarm_client::stack::plan::{OrphanedServicePolicy, PlanAction};
+use swarm_client::stack::relative_paths::{self, RelativePathOptions, StackFilesLocation};
+use swarm_client::stack::rollback::DeployRolledBack;
+use swarm_domain::stack::DeploySource;
+use swarm_manifest::StackLoadOptions;
 
 /// The time after which services that have not converged are rolled back.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30 * 60);

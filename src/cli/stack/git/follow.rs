@@ -4,15 +4,15 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use swarm_api_types::git_sources::{ApiGitSource, GitCheckResponse};
+use swarm_client::os::{self, MonotonicInstant};
+use swarm_client::{ApiError, is_not_found};
+use swarm_domain::Nanos;
+use swarm_domain::git_source::{DEFAULT_POLL_INTERVAL, GitBranch, GitSourceSpec};
+use swarm_domain::text::duration;
+use swarm_values::{UsageError, env};
 
-use crate::api_types::git_sources::{ApiGitSource, GitCheckResponse};
-use crate::cli::shell::CommandContext;
-use crate::client::os::{self, MonotonicInstant};
-use crate::client::{ApiError, is_not_found};
-use crate::domain::Nanos;
-use crate::domain::git_source::{DEFAULT_POLL_INTERVAL, GitBranch, GitSourceSpec};
-use crate::domain::text::duration;
-use crate::values::{UsageError, env};
+use crate::shell::CommandContext;
 
 /// The interval at which the state of the git source is polled.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);

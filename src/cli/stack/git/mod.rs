@@ -10,9 +10,10 @@ pub use checkout::deploy_checkout;
 use clap::{Args, Subcommand};
 pub(super) use follow::StackFollowArgs;
 
-use crate::cli::shell::CommandContext;
-use crate::client::tls::DEFAULT_API_PORT;
-use crate::domain::git_source::GitPauseReason;
+use swarm_client::tls::DEFAULT_API_PORT;
+use swarm_domain::git_source::GitPauseReason;
+
+use crate::shell::CommandContext;
 
 /// The subcommands of `swarm stack git`, which show and control the stacks that follow a git repository.
 #[derive(Clone, Debug, Subcommand)]
@@ -91,7 +92,7 @@ impl StackGitCommand {
                 let addresses = if let Some(host) = webhook.dashboard_host {
                     vec![host]
                 } else {
-                    crate::cli::access::warn_of_port_error(shell, &webhook.status)?;
+                    crate::access::warn_of_port_error(shell, &webhook.status)?;
                     let managers = webhook.managers.into_iter();
                     managers.map(|it| SocketAddr::new(it, DEFAULT_API_PORT).to_string()).collect()
                 };

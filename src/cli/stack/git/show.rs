@@ -1,14 +1,14 @@
 //! `swarm stack git ls` and `inspect`.
 
 use clap::Args;
+use swarm_api_types::git_sources::ApiGitSource;
+use swarm_domain::git_source::{GitBranch, GitCommit};
+use swarm_values::units;
 
-use crate::api_types::git_sources::ApiGitSource;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::report::ReportArgs;
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::domain::git_source::{GitBranch, GitCommit};
-use crate::values::units;
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::report::ReportArgs;
+use crate::text::rows::{OutputRow, TableLayout};
 
 const GIT_SOURCE_LIST: ListDefinition = ListDefinition {
     table: TableLayout {

@@ -1,14 +1,14 @@
 //! `swarm volume class`: manages storage classes.
 
 use clap::{Args, Subcommand};
+use swarm_domain::cluster_volume::spec::FileSystemOptions;
+use swarm_domain::cluster_volume::storage_class::StorageClass;
+use swarm_values::env::pairs;
 
 use super::flags::secrets;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::domain::cluster_volume::spec::FileSystemOptions;
-use crate::domain::cluster_volume::storage_class::StorageClass;
-use crate::values::env::pairs;
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
 
 const CLASS_LIST: ListDefinition = ListDefinition {
     table: TableLayout {

@@ -1,14 +1,13 @@
 //! The flags of `swarm volume create` that make it create a cluster volume.
 
 use clap::Args;
-
-use crate::domain::cluster_volume::SnapshotReference;
-use crate::domain::cluster_volume::spec::{
+use swarm_domain::cluster_volume::SnapshotReference;
+use swarm_domain::cluster_volume::spec::{
     CapacityRange, ClusterVolumeOptions, FileSystemOptions, Topology, TopologyRequirement,
     VolumeAccessMode, VolumeAvailability, VolumeScope, VolumeSecret, VolumeSharing,
 };
-use crate::values::env::pairs;
-use crate::values::number;
+use swarm_values::env::pairs;
+use swarm_values::number;
 
 /// The settings of a new cluster volume.
 #[derive(Args, Clone, Debug, Default, PartialEq, Eq)]

@@ -2,16 +2,14 @@
 
 use anyhow::Context as _;
 use clap::Args;
+use swarm_api_types::cluster_volumes::{ApiClusterVolume, ApiVolumeSnapshot, ClusterVolumeDetails};
+use swarm_domain::cluster_volume::AttachmentState;
 
-use crate::api_types::cluster_volumes::{
-    ApiClusterVolume, ApiVolumeSnapshot, ClusterVolumeDetails,
-};
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::cli::text::list::{FilterMatch, ListArgs, ListDefinition};
-use crate::cli::text::rows::{OutputRow, TableLayout};
-use crate::cli::text::units;
-use crate::domain::cluster_volume::AttachmentState;
+use crate::os;
+use crate::shell::CommandContext;
+use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
+use crate::text::rows::{OutputRow, TableLayout};
+use crate::text::units;
 
 const VOLUME_LIST: ListDefinition = ListDefinition {
     table: TableLayout {

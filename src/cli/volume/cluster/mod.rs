@@ -8,16 +8,16 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
+use swarm_api_types::cluster_volumes::ClusterVolumeDetails;
+use swarm_api_types::volumes::VolumeCreateRequest;
+use swarm_client::Client;
+use swarm_domain::cluster_volume::SnapshotReference;
+use swarm_domain::cluster_volume::csi::CsiError;
+use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability};
 
 use self::flags::ClusterVolumeFlags;
-use crate::api_types::cluster_volumes::ClusterVolumeDetails;
-use crate::api_types::volumes::VolumeCreateRequest;
-use crate::cli::os;
-use crate::cli::shell::CommandContext;
-use crate::client::Client;
-use crate::domain::cluster_volume::SnapshotReference;
-use crate::domain::cluster_volume::csi::CsiError;
-use crate::domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability};
+use crate::os;
+use crate::shell::CommandContext;
 
 /// How long a command waits for a plugin to create a volume or a snapshot.
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(120);

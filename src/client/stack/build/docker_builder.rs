@@ -6,15 +6,15 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, bail, ensure};
 use futures::future::{BoxFuture, join};
+use swarm_manifest::{BuildContext, BuildSpec, DockerfileSource};
+use swarm_values::env;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
 use super::{BuildRequest, ImageBuilder};
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::push::SourceImage;
-use crate::client::push::local_docker::{LocalDocker, not_started};
-use crate::manifest::{BuildContext, BuildSpec, DockerfileSource};
-use crate::values::env;
+use crate::observer::ClientWithOutputObserver;
+use crate::push::SourceImage;
+use crate::push::local_docker::{LocalDocker, not_started};
 
 /// The registry host in the names under which the local engine keeps the latest builds. It never resolves.
 const LOCAL_REGISTRY: &str = "swarm-build.invalid";
@@ -25,7 +25,7 @@ const ERROR_OUTPUT_LINES: usize = 40;
 
 /// What becomes of the output of a build.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum BuildOutput {
+pub enum BuildOutput {
     /// The output goes to this process's standard error while the build runs.
     Shown,
     /// The output appears only in the error of a failed build.
@@ -44,7 +44,7 @@ pub(super) enum DockerBuilderKind {
 
 /// An [`ImageBuilder`] that uses the Docker Engine of the user's machine. It looks for that engine at its first build.
 #[derive(Debug)]
-pub(crate) struct DockerBuilder {
+pub struct DockerBuilder {
     output: BuildOutput,
     found: Option<(LocalDocker, DockerBuilderKind)>,
 }
@@ -93,7 +93,7 @@ impl ImageBuilder for DockerBuilder {
 }
 
 impl DockerBuilder {
-    pub(crate) const fn new(output: BuildOutput) -> Self {
+    pub const fn new(output: BuildOutput) -> Self {
         Self { output, found: None }
     }
 

@@ -5,7 +5,7 @@
 
 mod cluster_builder;
 mod docker_builder;
-pub(crate) mod platforms;
+pub mod platforms;
 mod reuse;
 mod selection;
 #[cfg(test)]
@@ -14,26 +14,26 @@ mod tests;
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
 
-#[cfg(feature = "cli")]
-pub(crate) use self::cluster_builder::ClusterBuilder;
-pub(crate) use self::docker_builder::{BuildOutput, DockerBuilder};
+pub use self::cluster_builder::ClusterBuilder;
+pub use self::docker_builder::{BuildOutput, DockerBuilder};
 use self::reuse::BuildInputs;
-pub(crate) use self::selection::BuildPolicy;
-use self::selection::BuiltContainer;
-use crate::client::filters::FilterArgs;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::push::{self, ImagePush, SourceImage};
-use crate::domain::cluster_image::{
+pub use self::selection::BuildPolicy;
+use swarm_domain::cluster_image::{
     ClusterImageReference, ContentDigest, ImagePlatform, ImageRepository,
 };
-use crate::manifest::{BuildSpec, IMAGE, Stack};
+use swarm_manifest::{BuildSpec, IMAGE, Stack};
+
+use self::selection::BuiltContainer;
+use crate::filters::FilterArgs;
+use crate::observer::ClientWithOutputObserver;
+use crate::push::{self, ImagePush, SourceImage};
 
 /// The tag that a plan shows for an image that has never been built.
 const NOT_BUILT_TAG: &str = "not-built-yet";
 
 /// One build of an image for one platform.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct BuildRequest<'a> {
+pub struct BuildRequest<'a> {
     /// The repository of the first service that needs the image.
     pub(crate) repository: &'a ImageRepository,
     pub(crate) spec: &'a BuildSpec,
@@ -41,7 +41,7 @@ pub(crate) struct BuildRequest<'a> {
 }
 
 /// Something that builds images, such as the user's Docker Engine.
-pub(crate) trait ImageBuilder: Send {
+pub trait ImageBuilder: Send {
     /// Returns the digest of the files and arguments of a build, so that a running image with the same inputs is kept.
     /// Returns `None` if the builder's own cache makes an unchanged build give the same image.
     fn input_digest(&self, _spec: &BuildSpec) -> anyhow::Result<Option<ContentDigest>> {
@@ -60,7 +60,7 @@ pub(crate) trait ImageBuilder: Send {
 ///
 /// # Errors
 /// Fails if a build or a push fails, the cluster cannot store images, or `--no-build` leaves a service without an image.
-pub(crate) async fn build_images(
+pub async fn build_images(
     session: &mut ClientWithOutputObserver<'_>,
     (name, stack): &mut (String, Stack),
     policy: BuildPolicy,
@@ -117,7 +117,7 @@ pub(crate) async fn build_images(
 ///
 /// # Errors
 /// Fails if a build could not run, or `--no-build` leaves a service without an image.
-pub(crate) async fn plan_images(
+pub async fn plan_images(
     session: &mut ClientWithOutputObserver<'_>,
     (name, stack): &mut (String, Stack),
     policy: BuildPolicy,

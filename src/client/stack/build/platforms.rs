@@ -3,19 +3,19 @@
 use std::collections::BTreeSet;
 
 use anyhow::ensure;
+use swarm_domain::cluster_image::ImagePlatform;
+use swarm_domain::node::{Node, NodeStatus};
+use swarm_domain::service::placement::Placement;
+use swarm_domain::{Meta, Timestamp};
 
-use crate::client::reply::ApiNode;
-use crate::domain::cluster_image::ImagePlatform;
-use crate::domain::node::{Node, NodeStatus};
-use crate::domain::service::placement::Placement;
-use crate::domain::{Meta, Timestamp};
+use crate::reply::ApiNode;
 
 /// Returns the platforms of the nodes that meet the placement constraints, or of all nodes if none does yet. Nodes that are
 /// down or drained count, so that maintenance does not change an image and restart its service.
 ///
 /// # Errors
 /// Fails if no node has reported its platform.
-pub(crate) fn of_nodes(
+pub fn of_nodes(
     nodes: &[ApiNode],
     placement: Option<&Placement>,
 ) -> anyhow::Result<Vec<ImagePlatform>> {

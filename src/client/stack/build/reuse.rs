@@ -3,9 +3,10 @@
 //! A service's label has one fingerprint for each of its built images. A fingerprint covers the inputs and the resulting
 //! image, so it stops matching if somebody gives the service another image.
 
+use swarm_domain::cluster_image::{ContentDigest, ImagePlatform};
+use swarm_manifest::Stack;
+
 use super::selection::BuiltContainer;
-use crate::domain::cluster_image::{ContentDigest, ImagePlatform};
-use crate::manifest::Stack;
 
 /// The service label with the fingerprints of the service's builds, separated by spaces.
 pub(super) const LABEL_BUILD_FINGERPRINTS: &str = "com.docker.stack.builds";

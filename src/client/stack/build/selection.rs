@@ -5,17 +5,18 @@
 
 use std::collections::BTreeMap;
 
-use crate::client::image::{is_in_registry, tagged};
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::stack::stack_filter;
-use crate::client::{Client, reply};
-use crate::domain::ServiceSpec;
-use crate::domain::cluster_image::{ClusterImageReference, ImageRepository};
-use crate::manifest::{BuildSpec, IMAGE, Stack};
+use swarm_domain::ServiceSpec;
+use swarm_domain::cluster_image::{ClusterImageReference, ImageRepository};
+use swarm_manifest::{BuildSpec, IMAGE, Stack};
+
+use crate::image::{is_in_registry, tagged};
+use crate::observer::ClientWithOutputObserver;
+use crate::stack::stack_filter;
+use crate::{Client, reply};
 
 /// Which services with a `build` section get a newly built image.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) enum BuildPolicy {
+pub enum BuildPolicy {
     /// Builds the services that have no `image` that the nodes could use.
     #[default]
     Automatic,

@@ -1,15 +1,15 @@
 //! Tests of which images are built, for which platforms, and with which command.
 
 use serde_json::json;
+use swarm_domain::NodeId;
+use swarm_domain::cluster_image::{ContentDigest, ImagePlatform};
+use swarm_domain::service::placement::Placement;
 
 use super::docker_builder::{BuildCommand, DockerBuilderKind};
 use super::selection::{ImageChoice, candidates};
 use super::{BuildPolicy, BuildRequest, check_selection, keep_running_images, platforms};
-use crate::client::reply::{ApiNode, ApiService};
-use crate::client::stack::tests::stack;
-use crate::domain::NodeId;
-use crate::domain::cluster_image::{ContentDigest, ImagePlatform};
-use crate::domain::service::placement::Placement;
+use crate::reply::{ApiNode, ApiService};
+use crate::stack::tests::stack;
 
 fn built_image() -> String {
     format!("swarm.invalid/t/web@{}", ContentDigest::of(b"web"))

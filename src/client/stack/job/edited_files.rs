@@ -3,22 +3,23 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::PlanNotes;
-use crate::api_types::stack_jobs::{
+use swarm_api_types::stack_jobs::{
     KeptStackInput, KeptStackInputKind, StackFileMessage, StackPlanResponse, StackVariable,
     StackVariableSource,
 };
-use crate::client::Client;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::stack::build;
-use crate::client::stack::deploy::{ImageResolution, PlannedDeploy};
-use crate::client::stack::files::{check_name, label_forward_auth_services};
-use crate::client::stack::plan::{ObjectKind, OrphanedServicePolicy, PlanAction};
-use crate::client::stack::relative_paths::{self, RelativePathOptions};
-use crate::domain::secret::masking::is_credential_name;
-use crate::domain::stack::{DeployFile, DeployNumber, DeploySource, StackSnapshot};
-use crate::manifest::without_folder::{self, DeployedStack, VariableValue};
-use crate::manifest::{LocatedMessage, Stack};
+use swarm_domain::secret::masking::is_credential_name;
+use swarm_domain::stack::{DeployFile, DeployNumber, DeploySource, StackSnapshot};
+use swarm_manifest::without_folder::{self, DeployedStack, VariableValue};
+use swarm_manifest::{LocatedMessage, Stack};
+
+use super::PlanNotes;
+use crate::Client;
+use crate::observer::ClientWithOutputObserver;
+use crate::stack::build;
+use crate::stack::deploy::{ImageResolution, PlannedDeploy};
+use crate::stack::files::{check_name, label_forward_auth_services};
+use crate::stack::plan::{ObjectKind, OrphanedServicePolicy, PlanAction};
+use crate::stack::relative_paths::{self, RelativePathOptions};
 
 /// The edited files of a stack, with the options of their deployment.
 pub(super) struct StackFileEdit<'a> {

@@ -1,4 +1,6 @@
 //! The work of a stack job: plans and applies a change of a stack that a manager has received from a browser.
+//!
+//! To apply a change, the job plans it again, and continues only if the plan's fingerprint is the one in the request.
 
 mod edited_files;
 
@@ -9,6 +11,17 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use serde_json::json;
+use swarm_api_types::stack_history::DeploySummary;
+use swarm_api_types::stack_jobs::{
+    ApplyStackChangeRequest, StackChange, StackFileMessage, StackJob, StackJobEvent,
+    StackJobOperation, StackObjectChange, StackPlanResponse,
+};
+use swarm_domain::ServiceSpec;
+use swarm_domain::cluster_image::ContentDigest;
+use swarm_domain::git_source::GitPauseReason;
+use swarm_domain::service::Mode;
+use swarm_domain::service::changes::FieldChange;
+use swarm_domain::stack::StackSnapshot;
 
 use super::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
 use super::diff;
@@ -16,19 +29,8 @@ use super::plan::{OrphanedServicePolicy, PlanAction, PlanStep, StackPlan};
 use super::remove::{self, ServiceRemovalOrder};
 use super::restore::plan_restore;
 use super::rollback::DeployRolledBack;
-use crate::api_types::stack_history::DeploySummary;
-use crate::api_types::stack_jobs::{
-    ApplyStackChangeRequest, StackChange, StackFileMessage, StackJob, StackJobEvent,
-    StackJobOperation, StackObjectChange, StackPlanResponse,
-};
-use crate::client::Client;
-use crate::client::observer::{ClientWithOutputObserver, Observer};
-use crate::domain::ServiceSpec;
-use crate::domain::cluster_image::ContentDigest;
-use crate::domain::git_source::GitPauseReason;
-use crate::domain::service::Mode;
-use crate::domain::service::changes::FieldChange;
-use crate::domain::stack::StackSnapshot;
+use crate::Client;
+use crate::observer::{ClientWithOutputObserver, Observer};
 
 /// The time after which a stack job stops waiting for services to converge.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
@@ -54,11 +56,7 @@ enum PlannedStackChange {
 ///
 /// # Errors
 /// Fails if the last event cannot be written.
-pub(crate) async fn run(
-    job: StackJob,
-    client: &Client,
-    out: &mut (dyn Write + Send),
-) -> io::Result<()> {
+pub async fn run(job: StackJob, client: &Client, out: &mut (dyn Write + Send)) -> io::Result<()> {
     let StackJob { stack, operation } = job;
     let mut events = EventWriter { out, last_progress: Vec::new() };
     let last = match operation {
@@ -183,7 +181,7 @@ async fn apply(
                 ServiceRemovalOrder::DependentsFirst
             };
             let failures = remove::remove_stack(session, stack, order).await?;
-            crate::client::combine_failures(
+            crate::combine_failures(
                 &failures.with_context(|| format!("nothing found in stack: {stack}"))?,
             )?;
             return Ok(StackJobEvent::Succeeded);

@@ -4,15 +4,16 @@ use std::collections::BTreeMap;
 
 use serde_json::Value;
 
-pub(crate) use crate::client::engine_api::objects::ObjectKind;
-use crate::client::stack::scaling::AutoscalePolicyChange;
-use crate::domain::ServiceSpec;
-use crate::domain::service::changes::{FieldChange, changes};
-use crate::domain::service::versions::TaskSpecDifference;
+pub(crate) use crate::engine_api::objects::ObjectKind;
+use swarm_domain::ServiceSpec;
+use swarm_domain::service::changes::{FieldChange, changes};
+use swarm_domain::service::versions::TaskSpecDifference;
+
+use crate::stack::scaling::AutoscalePolicyChange;
 
 /// The change that a step of a deployment plan makes to a network, secret, config or service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PlanAction {
+pub enum PlanAction {
     Create,
     /// The service is updated without a restart of its tasks.
     Update,
@@ -23,7 +24,7 @@ pub(crate) enum PlanAction {
 }
 
 impl PlanAction {
-    pub(in crate::client::stack) const fn as_str(self) -> &'static str {
+    pub(in crate::stack) const fn as_str(self) -> &'static str {
         match self {
             Self::Create => "create",
             Self::Update => "update",
@@ -36,19 +37,19 @@ impl PlanAction {
 
 /// A step of a plan: an object and the change that is made to it.
 #[derive(Clone, Debug)]
-pub(crate) struct PlanStep {
-    pub(crate) kind: ObjectKind,
-    pub(crate) name: String,
-    pub(crate) action: PlanAction,
-    pub(crate) changes: Vec<FieldChange>,
+pub struct PlanStep {
+    pub kind: ObjectKind,
+    pub name: String,
+    pub action: PlanAction,
+    pub changes: Vec<FieldChange>,
     /// The notes that are shown to the user with this step of the deployment plan.
-    pub(crate) notes: Vec<String>,
+    pub notes: Vec<String>,
     /// The ID and version of the object that this step of the deployment plan applies to; `None` if the object does not
     /// exist yet.
-    pub(crate) present: Option<(String, u64)>,
-    pub(crate) wanted: DesiredStackObject,
+    pub present: Option<(String, u64)>,
+    pub wanted: DesiredStackObject,
     /// The change of a service's autoscaling policy.
-    pub(crate) scaling: Option<AutoscalePolicyChange>,
+    pub scaling: Option<AutoscalePolicyChange>,
 }
 
 impl PlanStep {
@@ -69,7 +70,7 @@ impl PlanStep {
 
     /// Sets the changes and the action of the step of an existing service, from its current and its next spec. `networks`
     /// maps network IDs to names.
-    pub(in crate::client::stack) fn compare(
+    pub(in crate::stack) fn compare(
         &mut self,
         current: &ServiceSpec,
         next: &ServiceSpec,
@@ -91,7 +92,7 @@ impl PlanStep {
 
     /// Returns the desired service spec of this deployment plan step; `None` if the step is not about a service, or has
     /// no spec to apply, as for a removal.
-    pub(crate) fn spec(&self) -> Option<&ServiceSpec> {
+    pub fn spec(&self) -> Option<&ServiceSpec> {
         match &self.wanted {
             DesiredStackObject::Service(spec) => Some(spec),
             DesiredStackObject::Nothing | DesiredStackObject::Body(_) => None,
@@ -101,7 +102,7 @@ impl PlanStep {
 
 /// The desired state of a network, secret, config or service after a step of a deployment plan.
 #[derive(Clone, Debug)]
-pub(crate) enum DesiredStackObject {
+pub enum DesiredStackObject {
     Nothing,
     /// The desired network, secret or config, as the body of the API request that creates or updates it.
     Body(Value),

@@ -1,7 +1,7 @@
 //! Decides what an uploaded relative path becomes, from a description of the path and without I/O.
 
-use crate::domain::admission::MountAccess;
-use crate::domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
+use swarm_domain::admission::MountAccess;
+use swarm_domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
 
 /// What the client finds at a relative path.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

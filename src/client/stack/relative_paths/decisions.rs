@@ -3,12 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::admission::MountAccess;
+use swarm_manifest::{RelativePath, Stack};
+
 use super::conversion::{self, EarlierPathUse, PathContent, PathConversion, PathDescription};
 use super::mode::{self, RelativePathOptions, StackFilesLocation};
 use super::mounts::{RelativeMountUse, RunningStack};
 use super::names;
-use crate::domain::admission::MountAccess;
-use crate::manifest::{RelativePath, Stack};
 
 /// What one relative path becomes.
 #[derive(Clone, Debug)]

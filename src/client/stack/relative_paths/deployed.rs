@@ -4,15 +4,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use swarm_domain::admission::MountAccess;
+use swarm_domain::container::{FileTarget, MountKind};
+use swarm_manifest::{RelativePath, Stack, volume_groups};
+
 use super::conversion::{PathContent, PathConversion, PathRefusal};
 use super::decisions::PathDecision;
 use super::mounts::{self, RelativeMountUse, RunningStack};
 use super::names::{self, LABEL_PATH};
 use super::replacement::FILE_IN_IMAGE;
 use super::rewrite::{self, PathReplacement};
-use crate::domain::admission::MountAccess;
-use crate::domain::container::{FileTarget, MountKind};
-use crate::manifest::{RelativePath, Stack, volume_groups};
 
 /// Replaces each relative path of a stack with its deployed upload, volume or host path, and returns the paths' names.
 ///

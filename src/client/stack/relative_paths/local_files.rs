@@ -5,13 +5,13 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
-
-use super::conversion::PathContent;
-use crate::client::os;
-use crate::domain::secret::CONFIG_BYTES_MAX;
-use crate::domain::volume::image_mount::{
+use swarm_domain::secret::CONFIG_BYTES_MAX;
+use swarm_domain::volume::image_mount::{
     MAX_IMAGE_MOUNT_BYTES, MAX_IMAGE_MOUNT_DEPTH, MAX_IMAGE_MOUNT_ENTRIES,
 };
+
+use super::conversion::PathContent;
+use crate::os;
 
 /// The names that are never uploaded. A repository's metadata may hold credentials, and changes with every fetch.
 const EXCLUDED_NAMES: [&str; 2] = [".git", ".DS_Store"];

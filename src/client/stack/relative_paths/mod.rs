@@ -5,6 +5,9 @@
 //! ```
 //!
 //! Files become configs or secrets, read-only directories become image mounts, and directories for data become volumes.
+//!
+//! `manifest` records which bind mounts had relative sources, and they are replaced before the deployment is planned. On a
+//! node, `agent/image_mounts` unpacks a mounted image once for all tasks.
 
 mod archive;
 mod conversion;
@@ -25,23 +28,24 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use self::decisions::PathDecision;
 use self::local_files::FileModeOrigin;
-pub(crate) use self::mode::{RelativePathMode, RelativePathOptions, StackFilesLocation};
+pub use self::mode::{RelativePathMode, RelativePathOptions, StackFilesLocation};
 use self::mounts::{RelativeMountUse, RunningStack};
 pub(super) use self::names::is_path_volume;
 pub(crate) use self::outcome::RelativePathOutcome;
 use self::outcome::RelativePathOutcomeKind;
 use self::replacement::PreparedPath;
 pub(super) use self::upload::upload;
+use swarm_manifest::{Stack, volume_groups};
+
 use super::stack_filter;
-use crate::client::Client;
-use crate::client::address::Address;
-use crate::client::filters::FilterArgs;
-use crate::client::push::GeneratedImage;
-use crate::manifest::{Stack, volume_groups};
+use crate::Client;
+use crate::address::Address;
+use crate::filters::FilterArgs;
+use crate::push::GeneratedImage;
 
 impl RelativePathOptions {
     /// Returns the options for files on the machine on which the client runs.
-    pub(crate) fn for_client(client: &Client, chosen_mode: Option<RelativePathMode>) -> Self {
+    pub fn for_client(client: &Client, chosen_mode: Option<RelativePathMode>) -> Self {
         let location = match client.address() {
             // On other systems, a socket can only be forwarded from a manager.
             Address::Socket(_) if cfg!(target_os = "linux") => StackFilesLocation::Manager,
@@ -103,7 +107,7 @@ pub(super) async fn resolve(
 ///
 /// # Errors
 /// Fails as a deployment of the stack would.
-pub(crate) async fn check(
+pub async fn check(
     client: &Client,
     stack: (&str, &Stack),
     options: &RelativePathOptions,

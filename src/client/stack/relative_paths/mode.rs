@@ -6,14 +6,15 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use swarm_domain::container::{Mount, MountKind};
+use swarm_manifest::Stack;
+
 use super::mounts::{RelativeMountUse, RunningStack};
 use super::names;
-use crate::domain::container::{Mount, MountKind};
-use crate::manifest::Stack;
 
 /// What a deployment does with the bind mounts whose sources are relative paths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RelativePathMode {
+pub enum RelativePathMode {
     /// The paths are made absolute and mounted from each node's own file system, as with Docker's client.
     Host,
     /// The client's files are uploaded to the cluster, and writable directories become volumes.
@@ -22,7 +23,7 @@ pub(crate) enum RelativePathMode {
 
 /// Where the files of a stack are, as seen from the cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum StackFilesLocation {
+pub enum StackFilesLocation {
     /// The files are on the manager whose socket the client uses.
     Manager,
     /// The files are on a machine that reaches the cluster over SSH or TLS.
@@ -34,10 +35,10 @@ pub(crate) enum StackFilesLocation {
 
 /// The settings that determine what becomes of a stack's relative paths.
 #[derive(Clone, Debug)]
-pub(crate) struct RelativePathOptions {
-    pub(crate) location: StackFilesLocation,
+pub struct RelativePathOptions {
+    pub location: StackFilesLocation,
     /// The mode that the user has chosen. It applies even if services then no longer see their earlier data.
-    pub(crate) chosen_mode: Option<RelativePathMode>,
+    pub chosen_mode: Option<RelativePathMode>,
 }
 
 /// Returns the mode of a deployment.

@@ -2,12 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::admission::MountAccess;
+use swarm_domain::container::{ContainerSpec, FileTarget, Mount, MountKind};
+use swarm_domain::service::TaskTemplate;
+use swarm_manifest::{RelativeMount, Stack};
+
 use super::names;
-use crate::domain::ServiceSpec;
-use crate::domain::admission::MountAccess;
-use crate::domain::container::{ContainerSpec, FileTarget, Mount, MountKind};
-use crate::domain::service::TaskTemplate;
-use crate::manifest::{RelativeMount, Stack};
 
 /// One container's mount of a relative path.
 #[derive(Clone, Debug)]

@@ -3,10 +3,10 @@
 //!
 //! A name depends on the path and not on the content, whose digest would let viewers guess a short secret.
 
-use crate::domain::cluster_image::reference::InvalidImageName;
-use crate::domain::cluster_image::{ContentDigest, ImageRepository};
-use crate::domain::container::Mount;
-use crate::manifest::RelativePath;
+use swarm_domain::cluster_image::reference::InvalidImageName;
+use swarm_domain::cluster_image::{ContentDigest, ImageRepository};
+use swarm_domain::container::Mount;
+use swarm_manifest::RelativePath;
 
 /// The label on a volume, secret or config that holds the relative path which the object stands for.
 pub(super) const LABEL_PATH: &str = "com.docker.stack.path";
@@ -27,7 +27,7 @@ pub(super) fn repository(
 }
 
 /// Whether a mount is a volume that stands for a relative path.
-pub(in crate::client::stack) fn is_path_volume(mount: &Mount) -> bool {
+pub(in crate::stack) fn is_path_volume(mount: &Mount) -> bool {
     mount.extra.get("VolumeOptions").is_some_and(|it| it["Labels"][LABEL_PATH].is_string())
 }
 

@@ -4,7 +4,7 @@ use serde::Serialize;
 
 /// What a deployment makes of one relative path.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
-pub(crate) struct RelativePathOutcome {
+pub struct RelativePathOutcome {
     /// The path from the directory of the first Compose file, such as `./site`.
     pub(crate) path: String,
     pub(crate) becomes: RelativePathOutcomeKind,

@@ -1,6 +1,9 @@
 //! Reads the content that takes the place of a relative path.
 
 use anyhow::ensure;
+use swarm_domain::cluster_image::ImageRepository;
+use swarm_domain::secret::CONFIG_BYTES_MAX;
+use swarm_manifest::Stack;
 
 use super::conversion::{PathContent, PathConversion};
 use super::decisions::{PathDecision, below};
@@ -8,9 +11,6 @@ use super::local_files::{self, FileModeOrigin, UploadListing, is_owner_only};
 use super::names;
 use super::outcome::{RelativePathOutcome, RelativePathOutcomeKind};
 use super::rewrite::{self, PathReplacement};
-use crate::domain::cluster_image::ImageRepository;
-use crate::domain::secret::CONFIG_BYTES_MAX;
-use crate::manifest::Stack;
 
 /// The name of a single file in the image that carries it.
 pub(super) const FILE_IN_IMAGE: &str = "file";

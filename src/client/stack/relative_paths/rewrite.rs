@@ -1,14 +1,14 @@
 //! Replaces the bind mounts of relative paths in a stack's specs, without I/O.
 
 use serde_json::json;
+use swarm_domain::Labels;
+use swarm_domain::container::{ContainerSpec, FileTarget, Mount, MountKind};
+use swarm_manifest::{NAMESPACE, Stack, StackSecretOrConfig, StackService};
+use swarm_values::files::SecretOrConfigRef;
 
 use super::decisions::PathDecision;
 use super::mounts::RelativeMountUse;
 use super::names::{self, LABEL_PATH};
-use crate::domain::Labels;
-use crate::domain::container::{ContainerSpec, FileTarget, Mount, MountKind};
-use crate::manifest::{NAMESPACE, Stack, StackSecretOrConfig, StackService};
-use crate::values::files::SecretOrConfigRef;
 
 /// The content that takes the place of a relative path.
 #[derive(Clone, Debug)]

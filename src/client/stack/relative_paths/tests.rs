@@ -4,12 +4,13 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::path::Path;
 
+use swarm_domain::ServiceSpec;
+use swarm_domain::cluster_image::ContentDigest;
+use swarm_domain::container::MountKind;
+use swarm_manifest::{ClientEnvironment, Diagnostics, StackLoadOptions};
+
 use super::*;
-use crate::client::stack::plan::{self, DeployedStackState, OrphanedServicePolicy};
-use crate::domain::ServiceSpec;
-use crate::domain::cluster_image::ContentDigest;
-use crate::domain::container::MountKind;
-use crate::manifest::{self, ClientEnvironment, Diagnostics, StackLoadOptions};
+use crate::stack::plan::{self, DeployedStackState, OrphanedServicePolicy};
 use StackFilesLocation::{Checkout, Manager, OtherMachine};
 
 /// A directory with the files of a stack.
@@ -85,7 +86,7 @@ impl ProjectDirectory {
         let outside = ClientEnvironment { read: &read, variable: &|_| None, dir: self.0.path() };
         let log = Diagnostics::default();
         let request = StackLoadOptions { files: vec!["-".into()], ..StackLoadOptions::default() };
-        let stack = manifest::load(&request, &outside, &log).stack("t", &outside, &log);
+        let stack = swarm_manifest::load(&request, &outside, &log).stack("t", &outside, &log);
         log.finish().unwrap();
         stack
     }
@@ -96,7 +97,7 @@ impl FinishedDeploy {
         &self.running.services[0]
     }
 
-    fn mounts(&self) -> &[crate::domain::container::Mount] {
+    fn mounts(&self) -> &[swarm_domain::container::Mount] {
         &self.web().task_template.container_spec.mounts
     }
 

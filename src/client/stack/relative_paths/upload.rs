@@ -1,13 +1,14 @@
 //! Makes cluster images of local files, and pushes them.
 
+use swarm_domain::Format;
+use swarm_domain::cluster_image::ImageRepository;
+
 use super::archive;
 use super::local_files::UploadListing;
 use super::outcome::RelativePathOutcome;
-use crate::client::Client;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::push::GeneratedImage;
-use crate::domain::Format;
-use crate::domain::cluster_image::ImageRepository;
+use crate::Client;
+use crate::observer::ClientWithOutputObserver;
+use crate::push::GeneratedImage;
 
 /// Packs the files of a listing as an image, which is not pushed yet.
 ///
@@ -30,7 +31,7 @@ pub(super) async fn pack(
 ///
 /// # Errors
 /// Fails if an image cannot be pushed.
-pub(in crate::client::stack) async fn upload(
+pub(in crate::stack) async fn upload(
     session: &mut ClientWithOutputObserver<'_>,
     outcomes: &[RelativePathOutcome],
     images: Vec<GeneratedImage>,

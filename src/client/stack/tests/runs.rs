@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 
 use super::{compared, plan_for, stack, state_after};
-use crate::client::stack::plan::{DeployedStackState, ObjectKind, StackPlan};
-use crate::client::stack::rollback::plan_rollback;
-use crate::client::stack::show;
+use crate::stack::plan::{DeployedStackState, ObjectKind, StackPlan};
+use crate::stack::rollback::plan_rollback;
+use crate::stack::show;
 
 /// Plans a deployment of a file, and changes the state as if the plan was applied.
 fn deploy(text: &str, present: &mut DeployedStackState) -> StackPlan {

@@ -1,9 +1,10 @@
 //! Tests of the check that a cluster supports the subpaths of a plan.
 
+use swarm_domain::Format;
+
 use super::{plan_for, stack};
-use crate::client::stack::dry_run::check_subpath_support;
-use crate::client::stack::plan::DeployedStackState;
-use crate::domain::Format;
+use crate::stack::dry_run::check_subpath_support;
+use crate::stack::plan::DeployedStackState;
 
 #[tokio::test]
 async fn only_a_plan_with_subpaths_needs_their_format() {

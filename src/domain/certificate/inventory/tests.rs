@@ -1,8 +1,8 @@
 //! Tests of what is ordered, renewed and removed, and when.
 
 use super::*;
-use crate::domain::secret::{PayloadSpec, Sensitive};
-use crate::domain::{Labels, Meta};
+use crate::secret::{PayloadSpec, Sensitive};
+use crate::{Labels, Meta};
 
 const SERVER: &str = "https://ca.test/directory";
 

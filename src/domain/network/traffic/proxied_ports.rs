@@ -9,31 +9,34 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::{RequestPolicy, ServiceTraffic};
-use crate::domain::network::DualStackSubnets;
-use crate::domain::network::endpoint::EndpointSet;
-use crate::domain::network::rule::{ConnectionPeer, ProtectedDestinations, decide};
-use crate::domain::service::Protocol;
-use crate::domain::{AssignmentSet, NetworkId, ServiceSpec};
+use crate::network::DualStackSubnets;
+use crate::network::endpoint::EndpointSet;
+use crate::network::rule::{ConnectionPeer, ProtectedDestinations, decide};
+use crate::service::Protocol;
+use crate::{AssignmentSet, NetworkId, ServiceSpec};
 
 /// A TCP port of a virtual IP whose connections go through the reverse proxy.
 #[derive(Clone, Debug)]
-pub(crate) struct ProxiedVipPort<'a> {
+pub struct ProxiedVipPort<'a> {
     /// The called service, on the network of the virtual IP.
-    pub(crate) service: &'a EndpointSet,
+    pub service: &'a EndpointSet,
     /// The virtual IP, and its IPv6 counterpart in a dual-stack network.
-    pub(crate) vips: Vec<IpAddr>,
+    pub vips: Vec<IpAddr>,
     /// The port; `None` stands for all ports of the virtual IP that have no entry of their own.
-    pub(crate) port: Option<u16>,
-    pub(crate) protocol: ProxiedProtocol,
-    pub(crate) policy: RequestPolicy,
-    pub(crate) destinations: Vec<TrafficDestination<'a>>,
+    pub port: Option<u16>,
+    /// What the proxy balances on this port.
+    pub protocol: ProxiedProtocol,
+    /// The timeout, the retries and the circuit breaker for the calls.
+    pub policy: RequestPolicy,
+    /// The services that respond to the calls, with their shares.
+    pub destinations: Vec<TrafficDestination<'a>>,
     /// The addresses of this node's tasks that the proxy serves, each with the spec of its task.
-    pub(crate) callers: BTreeMap<IpAddr, &'a ServiceSpec>,
+    pub callers: BTreeMap<IpAddr, &'a ServiceSpec>,
 }
 
 /// What the reverse proxy balances on a port.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
-pub(crate) enum ProxiedProtocol {
+pub enum ProxiedProtocol {
     /// The proxy balances each HTTP request.
     Http,
     /// The proxy balances each connection, and copies its bytes.
@@ -42,12 +45,13 @@ pub(crate) enum ProxiedProtocol {
 
 /// A service that responds to a share of the calls to a port.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct TrafficDestination<'a> {
-    pub(crate) service: &'a EndpointSet,
+pub struct TrafficDestination<'a> {
+    /// The endpoints of the responding service.
+    pub service: &'a EndpointSet,
     /// The share of the calls, in millionths.
-    pub(crate) share: u32,
+    pub share: u32,
     /// The container port; `None` if it is the port that the caller has used.
-    pub(crate) target_port: Option<u16>,
+    pub target_port: Option<u16>,
 }
 
 /// The addresses of a node's tasks on one network, each with the spec of its task.
@@ -55,7 +59,7 @@ type LocalTasks<'a> = Vec<(Ipv4Addr, &'a ServiceSpec)>;
 
 impl AssignmentSet {
     /// Returns the ports on this node's networks whose connections go through the reverse proxy.
-    pub(crate) fn proxied_vip_ports(&self) -> Vec<ProxiedVipPort<'_>> {
+    pub fn proxied_vip_ports(&self) -> Vec<ProxiedVipPort<'_>> {
         let mut ports = Vec::new();
         let mut networks = BTreeMap::new();
         for service in self.endpoints.values() {
@@ -87,7 +91,7 @@ impl AssignmentSet {
     }
 
     /// Returns the endpoint sets of the services to which reverse proxies send requests, for routes or for other services.
-    pub(crate) fn reverse_proxy_backends(&self) -> impl Iterator<Item = &EndpointSet> {
+    pub fn reverse_proxy_backends(&self) -> impl Iterator<Item = &EndpointSet> {
         let traffic = self.endpoints.values().filter_map(|it| it.traffic.as_ref());
         let responders: BTreeSet<_> = traffic.flat_map(|it| it.shares.keys().copied()).collect();
         let sets = self.endpoints.values().map(|it| &**it);

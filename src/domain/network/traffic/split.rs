@@ -3,19 +3,19 @@
 use std::collections::BTreeMap;
 
 use super::list_items;
-use crate::domain::Labels;
-use crate::domain::labels::TRAFFIC_SPLIT;
+use crate::Labels;
+use crate::labels::TRAFFIC_SPLIT;
 
 /// The relative weights of the services that respond to a service's calls, by name. At least one weight is not 0.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct TrafficSplit(pub(crate) BTreeMap<String, u32>);
+pub struct TrafficSplit(pub BTreeMap<String, u32>);
 
 impl TrafficSplit {
     /// Reads the label of a service; `None` if it has none.
     ///
     /// # Errors
     /// Returns a message with the expected syntax.
-    pub(crate) fn of(labels: &Labels) -> Result<Option<Self>, String> {
+    pub fn of(labels: &Labels) -> Result<Option<Self>, String> {
         let Some(text) = labels.get(TRAFFIC_SPLIT) else { return Ok(None) };
         let mut weights = BTreeMap::new();
         for item in list_items(text) {
@@ -38,7 +38,7 @@ impl TrafficSplit {
     }
 
     /// Writes the label.
-    pub(crate) fn write(&self, labels: &mut Labels) {
+    pub fn write(&self, labels: &mut Labels) {
         let items: Vec<_> = self.0.iter().map(|(name, it)| format!("{name}={it}")).collect();
         labels.insert(TRAFFIC_SPLIT.to_owned(), items.join(" "));
     }

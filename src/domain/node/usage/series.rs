@@ -5,8 +5,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use super::{NodeUsage, RouteTraffic, Usage, UsageQuery};
-use crate::domain::service::VersionNumber;
-use crate::domain::{TaskId, Timestamp};
+use crate::service::VersionNumber;
+use crate::{TaskId, Timestamp};
 
 /// The longest time between two readings that a series bridges. A longer one is a gap, such as when a host was down.
 const MAX_READING_INTERVAL: Duration = Duration::from_secs(150);

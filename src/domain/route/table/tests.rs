@@ -1,7 +1,7 @@
 //! Tests of the route table that labels produce. Each test writes its labels as in a stack file.
 
 use super::*;
-use crate::domain::route::{BackendScheme, Middleware, Route, RouteDiagnostic};
+use crate::route::{BackendScheme, Middleware, Route, RouteDiagnostic};
 
 fn labels(lines: &str) -> Labels {
     let lines = lines.lines().map(str::trim).filter(|line| !line.is_empty());
@@ -415,10 +415,7 @@ fn native_labels_configure_middlewares() {
         ("b", "swarm.route=b.test\n swarm.route.proxy-protocol=3"),
         ("c", "swarm.route=*.test\n swarm.route.redirect=c.test"),
     ]);
-    assert_eq!(
-        table.pools["shop"].proxy_protocol,
-        Some(crate::domain::route::ProxyProtocolVersion::V2)
-    );
+    assert_eq!(table.pools["shop"].proxy_protocol, Some(crate::route::ProxyProtocolVersion::V2));
     let made: Vec<_> =
         table.routes.iter().map(|it| format!("{} {:?}", it.name, it.middlewares)).collect();
     let to = r#"[RedirectRegex { regex: "^([a-z]+)://[^/]+(.*)$", replacement: "${1}://shop.test${2}", permanent: true }]"#;
@@ -442,7 +439,7 @@ fn forward_auth_service_needs_no_route() {
                  traefik.http.routers.a.middlewares=g";
     let [guarded, none] = [labels(guard), Labels::new()];
     let services = [("s_web", &guarded), ("s_bouncer", &none), ("s_db", &none)];
-    let found = crate::domain::route::unrouted_auth_services(&services);
+    let found = crate::route::unrouted_auth_services(&services);
     assert_eq!(found, [("s_bouncer".to_owned(), 8080)]);
     let table = table(&[("s_web", guard), ("s_bouncer", "swarm.route.port=8080")]);
     assert_eq!((table.routes.len(), &*table.notes), (1, &[][..]));

@@ -1,8 +1,8 @@
 //! Traefik's defaults for what the labels of a service leave out.
 
 use super::ServiceTraefikDefinitions;
-use crate::domain::route::Middleware;
-use crate::domain::route::labels::{LabelDiagnostics, RoutingLabelGroup};
+use crate::route::Middleware;
+use crate::route::labels::{LabelDiagnostics, RoutingLabelGroup};
 
 /// Fills in Traefik's defaults: a pool for the service itself, a router, and the router's rule and pool.
 pub(super) fn fill_defaults(

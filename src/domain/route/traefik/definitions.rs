@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 
 use super::SUFFIX;
-use crate::domain::route::claims::RouteLabelAuthorRole;
-use crate::domain::route::labels::RoutingLabelGroup;
-use crate::domain::route::services::RoutedService;
-use crate::domain::route::{BackendScheme, PoolMember};
+use crate::route::claims::RouteLabelAuthorRole;
+use crate::route::labels::RoutingLabelGroup;
+use crate::route::services::RoutedService;
+use crate::route::{BackendScheme, PoolMember};
 
 /// The definition of a named router, pool or middleware by the services of one namespace.
 #[derive(Clone, Debug)]

@@ -3,27 +3,27 @@
 use std::collections::BTreeSet;
 
 use super::{ServiceTraefikDefinitions, split};
-use crate::domain::Labels;
-use crate::domain::route::host_owners::{ANY_HOST, hosts_of_rule};
-use crate::domain::route::labels::list;
-use crate::domain::route::{RouteRule, rule};
+use crate::Labels;
+use crate::route::host_owners::{ANY_HOST, hosts_of_rule};
+use crate::route::labels::list;
+use crate::route::{RouteRule, rule};
 
 /// The rules of a service's routers, except invalid ones.
-pub(in crate::domain::route) fn rules(service: &str, labels: &Labels) -> Vec<RouteRule> {
+pub(in crate::route) fn rules(service: &str, labels: &Labels) -> Vec<RouteRule> {
     let own = ServiceTraefikDefinitions::read(service, labels, &mut Vec::new());
     let routers = own.iter().flat_map(|it| it.routers.values());
     routers.filter_map(|settings| rule::parse(settings.0.get("rule")?).ok()).collect()
 }
 
 /// The label with the rule of a route; `None` if the route is not a Traefik router.
-pub(in crate::domain::route) fn rule_label(route: &str) -> Option<String> {
+pub(in crate::route) fn rule_label(route: &str) -> Option<String> {
     let (router, _) = route.rsplit_once(super::SUFFIX)?;
     Some(format!("traefik.http.routers.{router}.rule"))
 }
 
 /// A kind of object that Traefik labels define.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(in crate::domain::route) enum TraefikObjectKind {
+pub(in crate::route) enum TraefikObjectKind {
     Router,
     Pool,
     Middleware,
@@ -31,7 +31,7 @@ pub(in crate::domain::route) enum TraefikObjectKind {
 
 impl TraefikObjectKind {
     /// Traefik's word for the kind.
-    pub(in crate::domain::route) const fn as_str(self) -> &'static str {
+    pub(in crate::route) const fn as_str(self) -> &'static str {
         match self {
             Self::Router => "router",
             Self::Pool => "service",
@@ -42,15 +42,15 @@ impl TraefikObjectKind {
 
 /// The routers, pools and middlewares that a service's labels define and refer to.
 #[derive(Debug, Default)]
-pub(in crate::domain::route) struct TraefikNames {
-    pub(in crate::domain::route) defined: BTreeSet<(TraefikObjectKind, String)>,
-    pub(in crate::domain::route) used: BTreeSet<(TraefikObjectKind, String)>,
+pub(in crate::route) struct TraefikNames {
+    pub(in crate::route) defined: BTreeSet<(TraefikObjectKind, String)>,
+    pub(in crate::route) used: BTreeSet<(TraefikObjectKind, String)>,
     /// Whether a rule can match hosts that it does not name.
-    pub(in crate::domain::route) matches_any_host: bool,
+    pub(in crate::route) matches_any_host: bool,
 }
 
 impl TraefikNames {
-    pub(in crate::domain::route) fn of(service: &str, labels: &Labels) -> Self {
+    pub(in crate::route) fn of(service: &str, labels: &Labels) -> Self {
         let mut names = Self::default();
         let Some(own) = ServiceTraefikDefinitions::read(service, labels, &mut Vec::new()) else {
             return names;

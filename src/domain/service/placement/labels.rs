@@ -5,27 +5,27 @@ use std::collections::BTreeSet;
 
 use super::Constraint;
 use super::spread::SpreadConstraint;
-use crate::domain::access::stack_of;
-use crate::domain::cluster::ClusterSpec;
-use crate::domain::node::NodeSpec;
-use crate::domain::{Labels, ServiceSpec};
+use crate::access::stack_of;
+use crate::cluster::ClusterSpec;
+use crate::node::NodeSpec;
+use crate::{Labels, ServiceSpec};
 
 /// The label with the scheduling strategy: `spread` or `pack`.
-pub const PLACEMENT: &str = crate::domain::labels::PLACEMENT;
+pub const PLACEMENT: &str = crate::labels::PLACEMENT;
 /// The label with soft constraints, which are preferred but not required.
-pub const PREFER: &str = crate::domain::labels::PLACEMENT_PREFER;
+pub const PREFER: &str = crate::labels::PLACEMENT_PREFER;
 /// The label with the maximum skew between the values of a spread label.
-pub const SKEW: &str = crate::domain::labels::PLACEMENT_SKEW;
+pub const SKEW: &str = crate::labels::PLACEMENT_SKEW;
 /// The label with a service's priority. Its tasks can preempt tasks of a lower priority.
-pub const PRIORITY: &str = crate::domain::labels::PRIORITY;
+pub const PRIORITY: &str = crate::labels::PRIORITY;
 /// The highest priority. The lowest is its negative, and the default is 0.
 const PRIORITY_MAX: i32 = 1_000;
 /// The label with the taints that a service tolerates.
-pub const TOLERATE: &str = crate::domain::labels::TOLERATE;
+pub const TOLERATE: &str = crate::labels::TOLERATE;
 /// The label with the taints of a node.
-pub const TAINT: &str = crate::domain::labels::TAINT;
+pub const TAINT: &str = crate::labels::TAINT;
 /// The cluster label that enables automatic rebalancing of tasks to less loaded nodes: `true` or `false`.
-pub const REBALANCE: &str = crate::domain::labels::REBALANCE;
+pub const REBALANCE: &str = crate::labels::REBALANCE;
 
 /// The scheduling strategy: spread tasks evenly across nodes, or pack them onto as few nodes as possible.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
@@ -172,20 +172,20 @@ impl PlacementLabels {
 }
 
 /// The texts of the soft constraints of a service with these labels.
-pub(crate) fn preferred_constraints(labels: &Labels) -> impl Iterator<Item = &str> {
+pub fn preferred_constraints(labels: &Labels) -> impl Iterator<Item = &str> {
     let text = labels.get(PREFER).map(String::as_str).unwrap_or_default();
     text.split(',').map(str::trim).filter(|it| !it.is_empty())
 }
 
 impl ClusterSpec {
     /// Whether tasks are moved to less loaded nodes automatically.
-    pub(crate) fn rebalances(&self) -> bool {
+    pub fn rebalances(&self) -> bool {
         self.labels.get(REBALANCE).is_some_and(|it| it == "true")
     }
 
     /// Enables or disables automatic rebalancing.
     #[expect(clippy::fn_params_excessive_bools, reason = "a setter")]
-    pub(crate) fn set_rebalance(&mut self, is_enabled: bool) {
+    pub fn set_rebalance(&mut self, is_enabled: bool) {
         self.labels.insert(REBALANCE.to_owned(), is_enabled.to_string());
     }
 }
@@ -225,7 +225,7 @@ fn words(text: &str) -> impl Iterator<Item = &str> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::service::placement::{Placement, Preference};
+    use crate::service::placement::{Placement, Preference};
 
     fn read(labels: &[(&str, &str)], placement: Placement) -> Result<PlacementLabels, String> {
         let labels = labels.iter().map(|(name, value)| ((*name).into(), (*value).into())).collect();

@@ -7,8 +7,8 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{label_value, spread_key};
-use crate::domain::labels::SPREAD;
-use crate::domain::{Labels, Node, ServiceSpec};
+use crate::labels::SPREAD;
+use crate::{Labels, Node, ServiceSpec};
 
 /// The topology key of a spread constraint that treats each node as its own topology domain.
 pub const HOSTNAME_KEY: &str = "node.hostname";
@@ -47,7 +47,7 @@ impl SpreadConstraint {
     }
 
     /// Adds this constraint to a service's labels.
-    pub(crate) fn add_to(&self, labels: &mut Labels) {
+    pub fn add_to(&self, labels: &mut Labels) {
         let known = labels.get(SPREAD).map(|text| format!("{text},")).unwrap_or_default();
         labels.insert(SPREAD.to_owned(), format!("{known}{self}"));
     }
@@ -117,7 +117,7 @@ pub fn levels(spec: &ServiceSpec, constraints: &[SpreadConstraint]) -> Vec<Strin
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::domain::service::Mode;
+    use crate::service::Mode;
 
     #[test]
     fn constraints_round_trip_and_invalid_ones_are_refused() {

@@ -3,8 +3,8 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::*;
-use crate::domain::NodeId;
-use crate::domain::node::Role;
+use crate::NodeId;
+use crate::node::Role;
 
 fn node() -> Node {
     let mut description = Description { hostname: "Alpha".into(), ..Description::default() };

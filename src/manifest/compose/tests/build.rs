@@ -1,7 +1,7 @@
 //! Tests of `build` sections.
 
 use super::world;
-use crate::manifest::{BuildContext, DockerfileSource};
+use crate::{BuildContext, DockerfileSource};
 
 fn directory(path: &str) -> BuildContext {
     BuildContext::Directory(path.into())

@@ -1,9 +1,9 @@
 //! Tests of `shm_size` and the options of mounts.
 
 use serde_json::json;
+use swarm_domain::container::Mount;
 
 use super::{spec_at, world};
-use crate::domain::container::Mount;
 
 const MOUNTS: &str = "/TaskTemplate/ContainerSpec/Mounts";
 

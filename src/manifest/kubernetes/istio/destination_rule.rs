@@ -3,14 +3,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_domain::Labels;
+use swarm_domain::network::traffic::RequestPolicy;
+
 use super::super::object::KubeObject;
 use super::super::service::KubeService;
 use super::super::unused_fields;
 use super::{duration, find_service, warn_ignored};
-use crate::domain::Labels;
-use crate::domain::network::traffic::RequestPolicy;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::istio as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::istio as unconverted;
 
 /// Istio's defaults for `consecutive5xxErrors` and `baseEjectionTime`.
 const DEFAULT_CONSECUTIVE_ERRORS: u32 = 5;

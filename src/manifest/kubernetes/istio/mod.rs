@@ -10,17 +10,18 @@ mod virtual_service;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use swarm_domain::labels::TRAFFIC_HTTP;
+use swarm_domain::network::endpoint::BalanceAlgorithm;
+use swarm_domain::network::traffic::{RequestPolicy, TrafficSplit, edit_http_ports};
+use swarm_domain::service::EndpointMode;
+use swarm_domain::text::duration::DurationSyntax;
+
 use destination_rule::DestinationRule;
 use virtual_service::HttpRoute;
 
 use super::object::KubeObject;
 use super::service::{ApplicationProtocol, KubeService, qualified_names};
 use super::workload::Workload;
-use crate::domain::labels::TRAFFIC_HTTP;
-use crate::domain::network::endpoint::BalanceAlgorithm;
-use crate::domain::network::traffic::{RequestPolicy, TrafficSplit, edit_http_ports};
-use crate::domain::service::EndpointMode;
-use crate::domain::text::duration::DurationSyntax;
 
 const GROUP: &str = "networking.istio.io";
 const DESTINATION_RULE: &str = "DestinationRule";

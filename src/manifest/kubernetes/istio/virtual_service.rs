@@ -3,15 +3,16 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use swarm_domain::network::traffic::{RequestPolicy, TrafficSplit};
+
 use super::super::object::KubeObject;
 use super::super::service::KubeService;
 use super::super::unused_fields;
 use super::super::workload::Workload;
 use super::destination_rule::DestinationRule;
 use super::{duration, find_service, warn_ignored};
-use crate::domain::network::traffic::{RequestPolicy, TrafficSplit};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::istio as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::istio as unconverted;
 
 /// The gateway name that stands for the calls between services.
 const MESH_GATEWAY: &str = "mesh";

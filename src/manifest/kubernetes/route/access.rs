@@ -1,12 +1,13 @@
 //! Refuses routes whose access control the reverse proxy cannot enforce, since they would become public: private entry
 //! points and ingress classes, and client certificates.
 
+use swarm_domain::route::{TraefikEntryPoint, names_only_versions_and_ciphers};
+
 use super::super::object::KubeObject;
 use super::RouteContext;
 use super::model::EntryPoints;
-use crate::domain::route::{TraefikEntryPoint, names_only_versions_and_ciphers};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::routes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::routes as unconverted;
 
 /// The words that mark an ingress class or a load balancer as reachable only from a private network.
 const PRIVATE_NETWORK_WORDS: [&str; 5] = ["internal", "intranet", "private", "tailscale", "vpn"];

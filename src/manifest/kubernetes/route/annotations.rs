@@ -2,17 +2,18 @@
 
 use std::collections::BTreeSet;
 
+use swarm_domain::Labels;
+use swarm_domain::route::BackendScheme;
+use swarm_domain::route::writer::{RouteSettingValue, RouteSettings};
+
 use super::super::object::KubeObject;
 use super::super::workload::Workload;
 use super::RouteContext;
 use super::limits::{self, RouteLimits};
 use super::model::{DEFAULT_AUTH_RESPONSE_HEADERS, EntryPoints, RouteMiddleware};
 use super::{access, middleware};
-use crate::domain::Labels;
-use crate::domain::route::BackendScheme;
-use crate::domain::route::writer::{RouteSettingValue, RouteSettings};
-use crate::manifest::tree::YamlValue;
-use crate::manifest::unconverted::{UnconvertedField, annotations as unconverted};
+use crate::tree::YamlValue;
+use crate::unconverted::{UnconvertedField, annotations as unconverted};
 
 const NGINX: &str = "nginx.ingress.kubernetes.io/";
 const TRAEFIK: [&str; 2] = ["traefik.ingress.kubernetes.io/", "traefik.ingress.k8s.io/"];

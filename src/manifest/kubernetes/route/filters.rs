@@ -4,8 +4,8 @@ use super::super::object::KubeObject;
 use super::super::workload::Workload;
 use super::model::{PathMatch, RouteMiddleware, regex_escape};
 use super::{RouteContext, middleware};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::routes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::routes as unconverted;
 
 /// The result of converting the filters of one `HTTPRoute` rule.
 #[derive(Debug, Default)]

@@ -4,8 +4,8 @@ use super::super::object::KubeObject;
 use super::super::unused_fields;
 use super::model::EntryPoints;
 use super::{RouteContext, access};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::routes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::routes as unconverted;
 
 /// The Gateway listeners that a route is attached to.
 #[derive(Default)]

@@ -1,13 +1,14 @@
 //! Converts the Gateway API's `HTTPRoute` to routes.
 
+use swarm_domain::route::writer::{RouteSettingValue, RouteSettings};
+
 use super::super::object::KubeObject;
 use super::super::unused_fields;
 use super::super::workload::Workload;
 use super::model::{HttpRoute, PathMatch, RouteBackend, quoted};
 use super::{RouteContext, filters, gateway};
-use crate::domain::route::writer::{RouteSettingValue, RouteSettings};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::routes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::routes as unconverted;
 
 /// Reads all routes of an `HTTPRoute`.
 pub(super) fn read(

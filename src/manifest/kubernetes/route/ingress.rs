@@ -9,8 +9,8 @@ use super::annotations::{self, IngressOptions, nginx_annotation};
 use super::ingress_path::IngressPath;
 use super::model::{EntryPoints, HttpRoute, PathMatch, RouteBackend, RouteMiddleware};
 use super::{RouteContext, access};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::routes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::routes as unconverted;
 
 /// Reads all routes of an Ingress. All paths of the hosts in `regex_hosts` are regular expressions.
 pub(super) fn read(

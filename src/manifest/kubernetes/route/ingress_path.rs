@@ -2,11 +2,12 @@
 
 use std::collections::BTreeSet;
 
+use swarm_domain::route::checked_pattern;
+
 use super::super::object::KubeObject;
 use super::annotations::nginx_annotation;
 use super::model::{PathMatch, RouteMiddleware, regex_escape};
-use crate::domain::route::checked_pattern;
-use crate::manifest::fields::YamlMappingReader;
+use crate::fields::YamlMappingReader;
 
 /// The characters that are common in regular expressions and rare in literal paths.
 const REGEX_MARKERS: [char; 5] = ['(', '[', '*', '?', '|'];

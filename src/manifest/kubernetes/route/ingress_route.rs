@@ -1,15 +1,16 @@
 //! Converts Traefik's `IngressRoute` to routes. Its rules have the same syntax as those in Traefik labels.
 
+use swarm_domain::Labels;
+use swarm_domain::route::names_only_versions_and_ciphers;
+use swarm_domain::route::writer::{RouteSettingValue, RouteSettings};
+
 use super::super::object::KubeObject;
 use super::super::unused_fields;
 use super::super::workload::Workload;
 use super::model::{EntryPoints, HttpRoute, RouteBackend};
 use super::{RouteContext, access, middleware};
-use crate::domain::Labels;
-use crate::domain::route::names_only_versions_and_ciphers;
-use crate::domain::route::writer::{RouteSettingValue, RouteSettings};
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::unconverted::routes as unconverted;
+use crate::fields::YamlMappingReader;
+use crate::unconverted::routes as unconverted;
 
 /// Reads all routes of an `IngressRoute`.
 pub(super) fn read(

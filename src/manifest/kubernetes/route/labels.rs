@@ -1,12 +1,13 @@
 //! Writes routes as labels: `swarm.route` labels where they suffice, otherwise Traefik labels.
 
+use swarm_domain::Labels;
+use swarm_domain::route::RouteAddress;
+use swarm_domain::route::writer::{append_route, write_route_port};
+
 use super::super::object::KubeObject;
 use super::super::workload::Workload;
 use super::RouteContext;
 use super::model::{HttpRoute, PathMatch, RouteBackend, RouteMiddleware};
-use crate::domain::Labels;
-use crate::domain::route::RouteAddress;
-use crate::domain::route::writer::{append_route, write_route_port};
 
 /// A workload that receives a route's requests.
 struct BackendWorkload {

@@ -3,13 +3,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use swarm_domain::route::{DEFAULT_RESPONSE_TIMEOUT, write_response_timeout};
+use swarm_values::number;
+
 use super::super::object::KubeObject;
 use super::super::workload::Workload;
 use super::annotations::nginx_annotation;
 use super::model::RouteMiddleware;
-use crate::domain::route::{DEFAULT_RESPONSE_TIMEOUT, write_response_timeout};
-use crate::manifest::diagnostics::Diagnostics;
-use crate::values::number;
+use crate::diagnostics::Diagnostics;
 
 /// The ingress-nginx annotations for rate limits, body size and response timeout, which [`RouteLimits::read`] converts.
 pub(super) const ANNOTATIONS: [&str; 5] =

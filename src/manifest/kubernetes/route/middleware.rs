@@ -1,12 +1,13 @@
 //! Converts Traefik's `Middleware` objects to labels, and resolves references to them.
 
+use swarm_domain::Labels;
+
 use super::super::object::{KubeObject, ObjectStore};
 use super::super::workload::Workload;
 use super::RouteContext;
 use super::model::RouteMiddleware;
-use crate::domain::Labels;
-use crate::manifest::fields::YamlMappingReader;
-use crate::manifest::traefik_file::flatten;
+use crate::fields::YamlMappingReader;
+use crate::traefik_file::flatten;
 
 const MIDDLEWARE_LABEL_PREFIX: &str = "traefik.http.middlewares.";
 /// The maximum nesting depth of chain middlewares.

@@ -21,11 +21,12 @@ mod model;
 #[cfg(test)]
 mod tests;
 
+use swarm_domain::route::has_routing_labels;
+use swarm_domain::service::{PortConfig, Protocol};
+
 use super::object::{KubeObject, ObjectStore};
 use super::service::KubeService;
 use super::workload::Workload;
-use crate::domain::route::has_routing_labels;
-use crate::domain::service::{PortConfig, Protocol};
 
 /// The port on which the reverse proxy serves plain HTTP.
 const HTTP_PORT: u16 = 80;

@@ -1,8 +1,9 @@
 //! The common model of a route from clients to Services, to which Ingress, `HTTPRoute` and `IngressRoute` are converted.
 
+use swarm_domain::Labels;
+use swarm_domain::route::writer::RouteSettings;
+
 use super::limits::RouteLimits;
-use crate::domain::Labels;
-use crate::domain::route::writer::RouteSettings;
 
 /// The forward auth response headers that are passed to tasks by default, to identify the authenticated user.
 pub(super) const DEFAULT_AUTH_RESPONSE_HEADERS: &str = "Remote-User,Remote-Groups,Remote-Name,Remote-Email,X-Forwarded-User,X-Auth-Request-User,\

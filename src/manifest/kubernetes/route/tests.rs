@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use crate::domain::route::{Middleware, RouteBackendPool, RouteTable};
-use crate::manifest::kubernetes::tests::{convert, deployment};
+use swarm_domain::route::{Middleware, RouteBackendPool, RouteTable};
+
+use crate::kubernetes::tests::{convert, deployment};
 
 const SERVICE: &str = "
 ---
@@ -36,7 +37,7 @@ fn shown(table: &RouteTable) -> Vec<String> {
     };
     let empty = RouteBackendPool::default();
     let routes = table.routes.iter();
-    let line = |it: &crate::domain::route::Route| {
+    let line = |it: &swarm_domain::route::Route| {
         let entry_points =
             format!("{}{}", if it.http { "h" } else { "" }, if it.https { "s" } else { "" });
         format!(

@@ -1,10 +1,10 @@
 //! Tests of the mounts that pod volumes and PersistentVolumes convert to.
 
 use serde_json::json;
+use swarm_domain::container::{Mount, MountKind};
+use swarm_domain::service::TaskTemplate;
 
 use super::super::tests::{convert, deployment};
-use crate::domain::container::{Mount, MountKind};
-use crate::domain::service::TaskTemplate;
 
 const CLAIM: &str = "persistentVolumeClaim: {claimName: data}";
 

@@ -2,8 +2,9 @@
 
 use std::net::SocketAddr;
 
+use swarm_domain::network::nat::{self, NatEndpoint};
+
 use super::*;
-use crate::domain::network::nat::{self, NatEndpoint};
 
 fn at(text: &str) -> SocketAddr {
     text.parse().unwrap()

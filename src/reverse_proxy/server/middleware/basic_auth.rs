@@ -7,12 +7,12 @@ use http::header::{AUTHORIZATION, WWW_AUTHENTICATE};
 use http::request::Parts;
 use http::{HeaderValue, StatusCode};
 use md5::{Digest as _, Md5};
+use swarm_domain::text::base64;
+use swarm_env::crypto;
 
 use super::super::pages::{LocalResponse, ProxyError};
 use super::super::worker::WorkerThreadState;
 use super::RequestInfo;
-use crate::domain::text::base64;
-use crate::env::crypto;
 
 /// The maximum number of verified credentials that are cached.
 const MAX_CACHED_CREDENTIALS: usize = 1024;

@@ -8,10 +8,10 @@ use http::header::{
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
 use regex_automata::meta::Regex;
+use swarm_domain::route::CorsPolicy;
 
 use super::super::matcher::compile;
 use super::super::pages::LocalResponse;
-use crate::domain::route::CorsPolicy;
 
 /// A CORS policy with its origin patterns compiled.
 #[derive(Debug)]

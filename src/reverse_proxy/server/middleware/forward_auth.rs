@@ -10,6 +10,8 @@ use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Response, StatusCode, Uri};
 use hyper::body::{Body as _, Incoming};
 use regex_automata::meta::Regex;
+use swarm_domain::route::{BackendScheme, ForwardAuth};
+use swarm_domain::text::url;
 
 use super::super::context::RequestContext;
 use super::super::forward::forward;
@@ -18,8 +20,6 @@ use super::super::matcher::{MatchInput, compile};
 use super::super::pages::{self, LocalResponse, ProxyError, RedirectKind};
 use super::super::state::PoolName;
 use super::{RequestInfo, path_and_query, request_url};
-use crate::domain::route::{BackendScheme, ForwardAuth};
-use crate::domain::text::url;
 
 const FORWARDED_METHOD: HeaderName = HeaderName::from_static("x-forwarded-method");
 const FORWARDED_URI: HeaderName = HeaderName::from_static("x-forwarded-uri");

@@ -8,10 +8,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use http::StatusCode;
+use swarm_env::{Instant, TokenBucket, TokenBucketRate};
 
 use super::super::pages::{LocalResponse, ProxyError};
 use super::RequestInfo;
-use crate::env::{Instant, TokenBucket, TokenBucketRate};
 
 /// The number of tracked clients at which the rate limiter starts to evict entries. It evicts only clients whose token
 /// buckets are full again.

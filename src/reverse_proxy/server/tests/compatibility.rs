@@ -1,10 +1,10 @@
 //! Tests that the proxy treats requests as Traefik does, and as common servers and clients expect.
 
+use swarm_domain::route::{BackendScheme, PoolHealthCheck};
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
 use super::*;
-use crate::domain::route::{BackendScheme, PoolHealthCheck};
 
 const NO_CONTENT: &str = "HTTP/1.1 204 No Content\r\n\r\n";
 

@@ -3,10 +3,10 @@
 use std::path::Path;
 
 use serde_json::json;
+use swarm_manifest::{ClientEnvironment, Diagnostics, StackLoadOptions, load};
 
 use super::compatibility::{proxy_with_task, request};
 use super::*;
-use crate::manifest::{ClientEnvironment, Diagnostics, StackLoadOptions, load};
 
 /// The Services that the Ingresses of these tests can refer to.
 const SERVICES: [&str; 3] = ["one", "two", "rest"];

@@ -2,10 +2,11 @@
 
 use std::pin::Pin;
 
+use swarm_domain::Timestamp;
+use swarm_env::Instant;
+
 use super::compatibility::{add_certificate, connect_tls, proxy_with_task, request};
 use super::*;
-use crate::domain::Timestamp;
-use crate::env::Instant;
 
 /// The factor by which [`FastTimers`] shortens timers.
 const SPEEDUP: u32 = 20;

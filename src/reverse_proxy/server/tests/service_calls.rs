@@ -1,9 +1,10 @@
 //! Tests of calls between services. Without nftables, the listener's own address stands for the virtual IP.
 
+use swarm_domain::network::traffic::RequestPolicy;
+use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
+
 use super::*;
-use crate::domain::network::traffic::RequestPolicy;
-use crate::domain::network::traffic::proxied_ports::ProxiedProtocol;
-use crate::reverse_proxy::protocol::{ServicePort, ServicePortBackends};
+use crate::protocol::{ServicePort, ServicePortBackends};
 
 const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 0\r\n\r\n";
 const LOCALHOST: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);

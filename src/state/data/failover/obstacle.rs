@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use crate::domain::volume::failover::seconds_rounded_up;
+use swarm_domain::volume::failover::seconds_rounded_up;
 
 /// The reason why a group of volumes does not fail over automatically. Its text includes the next step, if there is one.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use swarm_domain::node::Availability;
+use swarm_domain::volume::failover::FailoverPolicy;
+use swarm_domain::{Format, Node, Timestamp};
+
 use super::{FailoverGroup, FailoverObstacle, down_since};
-use crate::domain::node::Availability;
-use crate::domain::volume::failover::FailoverPolicy;
-use crate::domain::{Format, Node, Timestamp};
-use crate::state::data::group::refusal_to_run;
+use crate::data::group::refusal_to_run;
 
 impl<'a> FailoverGroup<'a> {
     /// Returns the node for the standby copies. They stay where they are unless that node has become unsuitable, or has

@@ -1,16 +1,16 @@
 //! Tests of the failover decision. The model-based test plays it together with the planner and the use cases.
 
 use serde_json::{Value, json};
+use swarm_domain::node::Availability;
+use swarm_domain::volume::ReportedVolume;
+use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
+use swarm_domain::{ClaimId, Cluster, Task, TaskState};
 
 use super::*;
-use crate::domain::node::Availability;
-use crate::domain::volume::ReportedVolume;
-use crate::domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
-use crate::domain::{ClaimId, Cluster, Task, TaskState};
-use crate::state::fixtures::{
+use crate::fixtures::{
     cluster, commit, create, node, node_id, placed, put, service, small, version,
 };
-use crate::state::{Change, Object, Precondition};
+use crate::{Change, Object, Precondition};
 
 const VOLUMES: [&str; 2] = ["data", "wal"];
 

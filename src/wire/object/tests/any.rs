@@ -5,48 +5,48 @@ use std::net::{IpAddr, SocketAddr, SocketAddrV4};
 use proptest::collection::{btree_map, vec};
 use proptest::option;
 use proptest::prelude::*;
-
-use crate::domain::admission::{AllowedMountPaths, VolumeHostPathLimit};
-use crate::domain::cluster::{
+use swarm_domain::admission::{AllowedMountPaths, VolumeHostPathLimit};
+use swarm_domain::cluster::{
     AddressPool, CertificateAuthority, ClusterSpec, RootRotation, TrustBundle,
 };
-use crate::domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
-use crate::domain::network::nat::NatEndpoint;
-use crate::domain::network::tunnel::TunnelKey;
-use crate::domain::network::{Subnet, Subnet6};
-use crate::domain::node::assignment::{
+use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
+use swarm_domain::network::nat::NatEndpoint;
+use swarm_domain::network::tunnel::TunnelKey;
+use swarm_domain::network::{Subnet, Subnet6};
+use swarm_domain::node::assignment::{
     AssignmentDiff, AssignmentItem, AssignmentItemKey, OverlayPeer,
 };
-use crate::domain::node::{
+use swarm_domain::node::{
     Availability, Description, ManagerStatus, Membership, NodeSpec, NodeStatus, Reachability, Role,
 };
-use crate::domain::secret::{PayloadSpec, Sensitive};
-use crate::domain::service::autoscale::{Autoscale, AutoscaleState};
-use crate::domain::service::instance::{
+use swarm_domain::secret::{PayloadSpec, Sensitive};
+use swarm_domain::service::autoscale::{Autoscale, AutoscaleState};
+use swarm_domain::service::instance::{
     ExternalInstance, ExternalInstanceIdAndUrl, InstanceHealth, Registration,
 };
-use crate::domain::service::job::{CronJobHistory, CronJobRun};
-use crate::domain::service::policy::UpdatePolicy;
-use crate::domain::service::scaling_schedule::ScalingSchedule;
-use crate::domain::service::slot_command::{ReplicaCommandKind, ReplicaStopStartCommand};
-use crate::domain::service::versions::ServiceVersionHealth;
-use crate::domain::service::{
+use swarm_domain::service::job::{CronJobHistory, CronJobRun};
+use swarm_domain::service::policy::UpdatePolicy;
+use swarm_domain::service::scaling_schedule::ScalingSchedule;
+use swarm_domain::service::slot_command::{ReplicaCommandKind, ReplicaStopStartCommand};
+use swarm_domain::service::versions::ServiceVersionHealth;
+use swarm_domain::service::{
     EndpointMode, JobRun, Mode, PortConfig, Protocol, PublishMode, UpdateState, UpdateStatus,
 };
-use crate::domain::task::eviction::EvictionReason;
-use crate::domain::task::{ContainerStatus, CrashLoopState, Slot, TaskAddress};
-use crate::domain::volume::claim::{
+use swarm_domain::task::eviction::EvictionReason;
+use swarm_domain::task::{ContainerStatus, CrashLoopState, Slot, TaskAddress};
+use swarm_domain::volume::claim::{
     MaintenanceOperation, StandbyCopy, SupersededCopy, VolumeClaimRole, VolumeCutover,
     VolumeExistenceCertainty, VolumeMaintenance,
 };
-use crate::domain::volume::data_set::{TaskVolume, VolumeDataOrigin, VolumeDataSetId};
-use crate::domain::volume::failover::{FailoverPolicy, FailoverRecord};
-use crate::domain::{
+use swarm_domain::volume::data_set::{TaskVolume, VolumeDataOrigin, VolumeDataSetId};
+use swarm_domain::volume::failover::{FailoverPolicy, FailoverRecord};
+use swarm_domain::{
     ClaimId, Cluster, ClusterId, Config, Extra, Labels, Meta, Nanos, Network, NetworkNode, Node,
     Position, RaftId, Secret, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus,
     Timestamp, VolumeClaim,
 };
-use crate::wire::object::*;
+
+use crate::object::*;
 
 macro_rules! ids {
     ($($name:ident => $id:ident),*) => {$(
@@ -256,10 +256,10 @@ fn cluster() -> impl Strategy<Value = Cluster> {
             firing: Vec::new(),
             default_network,
             data_path_port,
-            format: crate::domain::Format::FIRST,
-            autolock: crate::domain::Autolock {
+            format: swarm_domain::Format::FIRST,
+            autolock: swarm_domain::Autolock {
                 generation: worker_token,
-                key: (prefix > 9).then(|| crate::domain::UnlockKey::new([prefix; 32])),
+                key: (prefix > 9).then(|| swarm_domain::UnlockKey::new([prefix; 32])),
             },
             trust: TrustBundle {
                 generation: manager_token,
@@ -434,7 +434,7 @@ fn version() -> impl Strategy<Value = SpecVersion> {
             number,
             spec: Arc::new(spec),
             mount_scope,
-            route_claims: crate::domain::route::RouteHostOwnership::default(),
+            route_claims: swarm_domain::route::RouteHostOwnership::default(),
             volume_limits: limit.into_iter().collect(),
         }
     })

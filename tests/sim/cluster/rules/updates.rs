@@ -3,12 +3,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm::domain::node::{Availability, Reachability};
-use swarm::domain::service::UpdateState;
-use swarm::domain::service::policy::{UpdateOrder, UpdatePolicy};
-use swarm::domain::task::Slot;
-use swarm::domain::{Position, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
-use swarm::state::View;
+use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::UpdateState;
+use swarm_domain::service::policy::{UpdateOrder, UpdatePolicy};
+use swarm_domain::task::Slot;
+use swarm_domain::{Position, Service, ServiceId, Task, TaskId, TaskState, Timestamp};
+use swarm_state::View;
 
 use super::{CLOCK_TOLERANCE, TaskSnapshot, describe};
 

@@ -5,12 +5,12 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use swarm_manifest::{BuildContext, BuildSpec, DockerfileSource};
 use tar::{Builder, Header, HeaderMode};
 
 use super::dockerfile;
 use super::dockerignore::DockerIgnore;
-use crate::client::os;
-use crate::manifest::{BuildContext, BuildSpec, DockerfileSource};
+use crate::os;
 
 /// The name of the Dockerfile in the archive. The Dockerfile itself may be inline, ignored or outside the context.
 pub(super) const DOCKERFILE_NAME: &str = ".swarm-dockerfile";

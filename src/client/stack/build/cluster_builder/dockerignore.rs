@@ -1,6 +1,6 @@
 //! The patterns of a `.dockerignore` file.
 
-use crate::domain::text::pattern::SearchPattern;
+use swarm_domain::text::pattern::SearchPattern;
 
 /// The maximum number of patterns, each of which is compared with every path of a build context.
 const PATTERNS_MAX: usize = 1000;

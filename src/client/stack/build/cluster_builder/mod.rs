@@ -10,23 +10,23 @@ use std::io::{self, Write as _};
 use anyhow::{Context as _, ensure};
 use futures::future::BoxFuture;
 use http_body_util::BodyExt as _;
+use swarm_domain::cluster_image::{ContentDigest, ContentHasher};
+use swarm_manifest::BuildSpec;
+use swarm_values::units;
 
 use self::context::BuildContextFiles;
 use super::{BuildRequest, ImageBuilder};
-use crate::client::extensions::git_sources::ClusterBuildRequest;
-use crate::client::observer::ClientWithOutputObserver;
-use crate::client::os;
-use crate::client::push::{ImageArchive, SourceImage};
-use crate::domain::cluster_image::{ContentDigest, ContentHasher};
-use crate::manifest::BuildSpec;
-use crate::values::units;
+use crate::extensions::git_sources::ClusterBuildRequest;
+use crate::observer::ClientWithOutputObserver;
+use crate::os;
+use crate::push::{ImageArchive, SourceImage};
 
 /// An image builder that sends each build context to a manager, which has it built on a node that an admin has chosen.
 #[derive(Debug)]
-pub(crate) struct ClusterBuilder {
-    pub(crate) stack: String,
+pub struct ClusterBuilder {
+    pub stack: String,
     /// The number of bytes that the archives of further images may take on this machine's disk.
-    pub(crate) bytes_left: u64,
+    pub bytes_left: u64,
 }
 
 /// A writer that only computes the digest of its input.

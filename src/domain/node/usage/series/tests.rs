@@ -1,7 +1,7 @@
 //! Tests of the time series of usage.
 
 use super::*;
-use crate::domain::ServiceId;
+use crate::ServiceId;
 
 const WEB: ServiceId = ServiceId::from_bytes([1; 16]);
 const OTHER: ServiceId = ServiceId::from_bytes([2; 16]);

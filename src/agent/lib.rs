@@ -1,0 +1,496 @@
+//! The agent: keeps a session with a manager, and keeps the tasks running that the manager assigned
+//! to this node.
+//!
+//! ```text
+//!   manager ══ session ─▶ journal ▶ assignments (watch) ─┬▶ worker ─▶ runner per task ─▶ engine
+//!                 ▲                                       ├▶ network ─▶ bridges, tunnels, rules
+//!                 └──────── statuses, description ◀───────┤
+//!                                                         └▶ dns (by the daemon)
+//! ```
+//!
+//! The node works from its assignment journal, so tasks keep running while no manager is reachable or the agent restarts.
+//! `step` decides, `runner` acts, `session` communicates; these modules share data only through `shared_state`. The agent
+//! does not schedule tasks, does not restart them (a manager replaces a dead task), and does not serve DNS queries.
+
+mod attachment;
+mod auxiliary;
+mod blobs;
+mod codec;
+mod connectivity;
+mod connector;
+mod csi;
+mod describe;
+mod directories;
+mod drain;
+mod fencing;
+mod files;
+#[cfg(any(test, feature = "test-util"))]
+pub mod fuzz;
+mod hooks;
+mod host_paths;
+mod image_mounts;
+mod images;
+mod journal;
+mod leaving;
+mod logs;
+mod network;
+mod node_policy;
+mod overlay_driver;
+mod ports;
+mod probe;
+mod runner;
+mod session;
+mod session_migration;
+mod shared_state;
+mod step;
+mod stop_order;
+mod subpaths;
+mod tunnels;
+mod usage;
+mod volume;
+mod volumes;
+mod worker;
+
+#[cfg(test)]
+mod tests;
+
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+use std::path::PathBuf;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+
+use tokio::sync::{Semaphore, mpsc, watch};
+
+pub use blobs::remove_data_except_held_blobs;
+pub use journal::JournalError;
+pub use leaving::{ClusterLeaveMode, remove_leftovers};
+pub use node_policy::NodeAdmissionPolicyEnforcer;
+pub use overlay_driver::OverlayDriver;
+
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::node::connectivity::ProxyStatus;
+use swarm_domain::node::usage::{ProxyTraffic, Usage};
+use swarm_domain::node::{Description, ReportedAlarm, Role};
+use swarm_domain::{AssignmentSet, NodeId, Position, TaskId, TaskState};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_runtime::Runtime;
+use swarm_transport::ManagerLink;
+
+use files::TaskFiles;
+use journal::AssignmentJournal;
+use runner::TaskRunnerContext;
+use shared_state::SharedState;
+
+/// Number of containers per CPU core that are created or started concurrently. The engine spends about as long waiting
+/// for disks and namespaces as it spends computing (measured with `scripts/bench.sh`), so a higher number only slows each
+/// container down.
+const STARTS_PER_CORE: usize = 2;
+/// Maximum number of containers that are inspected or removed concurrently.
+const MAX_CONCURRENT_OPERATIONS: usize = 32;
+/// Timeout for unpausing containers.
+const UNPAUSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// File name of the assignment journal in the data directory.
+const JOURNAL_FILE: &str = "ledger";
+/// File name of the journal's encryption key in the run directory.
+const JOURNAL_KEY_FILE: &str = "ledger.key";
+
+/// Identity, addresses and directories of this node.
+#[derive(Clone, Debug)]
+pub struct AgentSettings {
+    /// Directory of the assignment journal, which must survive a reboot.
+    pub data_dir: PathBuf,
+    /// Directory of the task files, which include secrets and must not survive a reboot. It must be on an in-memory file
+    /// system that the engine can access.
+    pub run_dir: PathBuf,
+    /// ID of this node.
+    pub node: NodeId,
+    /// Address at which other nodes reach this node when the agent starts.
+    pub addr: IpAddr,
+    /// The local IP address of the overlay network tunnels (Docker's `--data-path-addr`), if it differs from the node's
+    /// advertised address.
+    pub data_path: Option<IpAddr>,
+    /// Whether the node is configured to accept no inbound connections; the managers also detect NAT on their own.
+    pub is_behind_nat: bool,
+    /// Addresses of the managers to contact at first. Once a manager has sent the manager list, the assignment journal
+    /// stores that list.
+    pub managers: Vec<SocketAddr>,
+    /// Timeouts and intervals of the cluster.
+    pub timing: Timing,
+    /// Policy of this node for mounts and privileges of containers.
+    pub node_policy: NodeAdmissionPolicyEnforcer,
+    /// The sockets of the CSI plugins on this node, by the plugins' names.
+    pub csi_plugins: BTreeMap<String, PathBuf>,
+}
+
+/// The agent's dependencies: the host environment, the container engine, the manager connections and the overlay network.
+#[derive(Clone, Debug)]
+pub struct AgentDependencies {
+    /// Access to the host's clock, disk, random numbers and machine information, which tests can simulate.
+    pub env: Env,
+    /// The container engine.
+    pub runtime: Arc<dyn Runtime>,
+    /// Connections to the managers.
+    pub link: Arc<dyn ManagerLink>,
+    /// The driver that sets up the overlay network between nodes.
+    pub overlay: Arc<dyn OverlayDriver>,
+}
+
+/// Why an agent cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The assignment journal cannot be opened.
+    #[error(transparent)]
+    Journal(#[from] JournalError),
+    /// A directory cannot be created.
+    #[error("cannot create the directory {path}: {reason}")]
+    Directory {
+        /// Path of the directory that cannot be created.
+        path: PathBuf,
+        /// Text of the I/O error.
+        reason: String,
+    },
+}
+
+/// Handle of a running agent. Cloning is cheap; the agent ends with the scope in which it was started.
+#[derive(Clone, Debug)]
+pub struct AgentHandle {
+    shared: Arc<SharedState>,
+    settings: Arc<AgentSettings>,
+    deps: AgentDependencies,
+    images: blobs::ClusterImageFetcher,
+    csi: Arc<csi::CsiPlugins>,
+    scope: AsyncTaskScope,
+    /// Cancellation scope of the async tasks that manage this node's containers, networks and volumes; a child of the
+    /// agent's overall scope. The session with the manager runs outside of it.
+    work: AsyncTaskScope,
+}
+
+/// Starts an agent, which applies the assignments in its journal at once, whether or not a manager is reachable.
+///
+/// # Errors
+/// When the journal or a directory cannot be created or read.
+pub async fn start(
+    settings: AgentSettings,
+    deps: AgentDependencies,
+    scope: &AsyncTaskScope,
+) -> Result<AgentHandle, Error> {
+    let scope = scope.child("agent");
+    let fail = |path: &PathBuf, error: std::io::Error| Error::Directory {
+        path: path.clone(),
+        reason: error.to_string(),
+    };
+    let (data, run) = (&settings.data_dir, &settings.run_dir);
+    deps.env.device.private_dir(data).map_err(|error| fail(data, error))?;
+    // The run directory is not private: it has the API's socket, which a group may use. Secrets in
+    // it are in private directories and files.
+    std::fs::create_dir_all(run).map_err(|error| fail(run, error))?;
+    let path = settings.data_dir.join(JOURNAL_FILE);
+    let key = settings.run_dir.join(JOURNAL_KEY_FILE);
+    let journal = AssignmentJournal::open(settings.node, &path, &key, &deps.env)?;
+    warn_unless_in_memory(&settings);
+    let shared = SharedState::new(journal, settings.addr, &settings.managers, &scope);
+    let blobs = blobs::BlobService::start(&deps, &shared, &settings.data_dir, &scope);
+    let handle = AgentHandle {
+        images: blobs::ClusterImageFetcher::start(blobs),
+        csi: csi::CsiPlugins::start(&deps.env, &shared, &settings, &scope),
+        shared: Arc::clone(&shared),
+        settings: Arc::new(settings),
+        deps,
+        work: scope.child("work"),
+        scope,
+    };
+    handle.spawn_background_tasks();
+    handle.spawn_connectivity_checks();
+    Ok(handle)
+}
+
+/// Warns if the run directory is not on tmpfs: secrets should never reach a disk, not even through
+/// the page cache.
+fn warn_unless_in_memory(settings: &AgentSettings) {
+    use nix::sys::statfs::{TMPFS_MAGIC, statfs};
+    let kind = statfs(&settings.run_dir).map(|stat| stat.filesystem_type());
+    if !matches!(kind, Ok(TMPFS_MAGIC)) {
+        tracing::warn!(
+            path = %settings.run_dir.display(),
+            "task files, including secrets, are stored on disk: use a run directory on tmpfs"
+        );
+    }
+}
+
+impl AgentHandle {
+    fn spawn_background_tasks(&self) {
+        let AgentDependencies { env, runtime, link, overlay } = self.deps.clone();
+        let (work, shared) = (&self.work, &self.shared);
+        let settings = &self.settings;
+        let context = self.runner_context();
+        // The other nodes already have the tunnel key, and keep using it. The addresses show whether the node is behind
+        // NAT.
+        shared.networks.send_modify(|networks| {
+            networks.tunnel = overlay.tunnel();
+            networks.addresses = overlay.addresses();
+        });
+        let reconciler = network::NetworkReconciler {
+            env: env.clone(),
+            shared: Arc::clone(shared),
+            runtime: Arc::clone(&runtime),
+            overlay_driver: Arc::clone(&overlay),
+            node: settings.node,
+            data_path: settings.data_path,
+        };
+        let volumes = volumes::VolumeMonitor {
+            env: env.clone(),
+            shared: Arc::clone(shared),
+            runtime: Arc::clone(&runtime),
+            data_dir: settings.data_dir.clone(),
+            scope: work.clone(),
+        };
+        let contact = fencing::FencingMonitor::new(env.clone(), Arc::clone(shared), settings);
+        let (usage, queries) = mpsc::channel(usage::QUEUE_CAPACITY);
+        let connector = connector::ManagerConnector {
+            env: env.clone(),
+            shared: Arc::clone(shared),
+            runtime: Arc::clone(&runtime),
+            tunnels: tunnels::TunnelServer {
+                node: settings.node,
+                volumes: self.volume_manager(),
+                link: Arc::clone(&link),
+                scope: self.scope.child("tunnels"),
+                permits: tunnels::permits(),
+                csi: Arc::clone(&self.csi),
+            },
+            link,
+            node: settings.node,
+            timing: settings.timing,
+            scope: self.scope.clone(),
+            failures: Mutex::default(),
+            usage,
+        };
+        let folder = settings.data_dir.clone();
+        let meter = usage::UsageCollector::new(
+            env.clone(),
+            Arc::clone(shared),
+            settings.node,
+            folder,
+            overlay,
+        );
+        let images = images::run(env.clone(), Arc::clone(shared), Arc::clone(&runtime));
+        work.spawn("images", images);
+        work.spawn("fencing", contact.run());
+        work.spawn(
+            "unpause",
+            self.volume_manager().unpause_leftovers_with_retries(UNPAUSE_TIMEOUT),
+        );
+        work.spawn("volume-backups", self.volume_manager().run_scheduled_backups());
+        let addrs = (settings.data_path, settings.is_behind_nat.then_some(settings.addr));
+        work.spawn("describe", describe::run(env, Arc::clone(shared), runtime, addrs));
+        work.spawn("network", reconciler.run());
+        work.spawn("volumes", volumes.run());
+        work.spawn("usage", meter.run(queries, work.clone()));
+        work.spawn("worker", worker::run(Arc::new(context)));
+        self.scope.spawn("session", connector.run());
+    }
+
+    fn spawn_connectivity_checks(&self) {
+        let (env, node, work) = (&self.deps.env, self.settings.node, &self.work);
+        let shared = || Arc::clone(&self.shared);
+        work.spawn(
+            "backend checks",
+            connectivity::backends::run(env.clone(), shared(), node, work.clone()),
+        );
+        let overlay = Arc::clone(&self.deps.overlay);
+        work.spawn(
+            "overlay probes",
+            connectivity::peers::run(env.clone(), overlay, shared(), node),
+        );
+    }
+
+    fn runner_context(&self) -> TaskRunnerContext {
+        let AgentDependencies { env, runtime, .. } = &self.deps;
+        let (work, shared, settings) = (&self.work, &self.shared, &self.settings);
+        TaskRunnerContext {
+            env: env.clone(),
+            shared: Arc::clone(shared),
+            runtime: Arc::clone(runtime),
+            images: self.images.clone(),
+            files: TaskFiles::new(&settings.run_dir),
+            image_mounts: image_mounts::ImageMountStore::new(&settings.data_dir),
+            node: settings.node,
+            node_policy: settings.node_policy.clone(),
+            timing: settings.timing,
+            start_permits: Semaphore::new(env.machine.cores() * STARTS_PER_CORE),
+            operation_permits: Semaphore::new(MAX_CONCURRENT_OPERATIONS),
+            scope: work.clone(),
+        }
+    }
+
+    fn volume_manager(&self) -> volume::VolumeManager {
+        volume::VolumeManager {
+            env: self.deps.env.clone(),
+            runtime: Arc::clone(&self.deps.runtime),
+            images: self.images.clone(),
+            link: Arc::clone(&self.deps.link),
+            shared: Arc::clone(&self.shared),
+            node_policy: self.settings.node_policy.clone(),
+            scope: self.scope.child("volumes"),
+            state_dir: self.settings.data_dir.clone(),
+        }
+    }
+
+    /// Unpauses the containers that are paused for a volume copy; called when the agent stops.
+    pub async fn unpause_containers(&self) {
+        let volume_manager = self.volume_manager();
+        if self
+            .deps
+            .env
+            .clock
+            .timeout(UNPAUSE_TIMEOUT, volume_manager.unpause_leftovers())
+            .await
+            .is_err()
+        {
+            tracing::warn!(
+                "containers may still be paused: the container engine is not responding"
+            );
+        }
+    }
+
+    /// The tasks and related objects that the managers have assigned to this node.
+    #[must_use]
+    pub fn assignments(&self) -> watch::Receiver<Arc<AssignmentSet>> {
+        self.shared.assignments.subscribe()
+    }
+
+    /// Watches whether this node is waiting for a manager to resend the reverse proxy's TLS certificates. The stored
+    /// copies cannot be decrypted after a reboot.
+    #[must_use]
+    pub fn are_certificates_pending(&self) -> watch::Receiver<bool> {
+        self.shared.are_certificates_pending.subscribe()
+    }
+
+    /// Watches whether each task of this node can serve requests. This local result is more recent than the task's state
+    /// in the cluster. A task without an entry has not been inspected yet.
+    #[must_use]
+    pub fn local(&self) -> watch::Receiver<Arc<BTreeMap<TaskId, bool>>> {
+        self.shared.local.subscribe()
+    }
+
+    /// Watches the list of managers that a manager last sent. A manager address from the settings has no node ID.
+    #[must_use]
+    pub fn managers(&self) -> watch::Receiver<Vec<(NodeId, SocketAddr)>> {
+        self.shared.managers.subscribe()
+    }
+
+    /// Sets a new address at which other nodes reach this node.
+    pub fn set_address(&self, addr: IpAddr) {
+        self.shared.addr.send_if_modified(|known| std::mem::replace(known, addr) != addr);
+    }
+
+    /// Adds a manager's address to the known managers, unless it is there already. The next manager list that a manager
+    /// sends replaces the entry.
+    pub fn add_manager(&self, manager: SocketAddr) {
+        self.shared.managers.send_if_modified(|known| {
+            let is_news = known.iter().all(|(_, addr)| *addr != manager);
+            if is_news {
+                known.push((NodeId::default(), manager));
+            }
+            is_news
+        });
+    }
+
+    /// Watches the role (manager or worker) that this node would get by renewing its certificate; `None` until a manager
+    /// has sent the role.
+    #[must_use]
+    pub fn role(&self) -> watch::Receiver<Option<Role>> {
+        self.shared.role.subscribe()
+    }
+
+    /// The digest of the root CA certificates that the managers require this node to trust, and that the node would
+    /// receive by renewing its certificate; `None` until a manager has sent the digest.
+    #[must_use]
+    pub fn desired_trust(&self) -> watch::Receiver<Option<[u8; 32]>> {
+        self.shared.desired_trust.subscribe()
+    }
+
+    /// Sets the digest of the root CA certificates on this node's disk, which the agent reports to the managers.
+    pub fn set_trusted_roots(&self, digest: [u8; 32]) {
+        self.shared.trusted.send_replace(Some(digest));
+    }
+
+    /// The manager to which the agent is connected; `None` while it has no session.
+    #[must_use]
+    pub fn connected(&self) -> watch::Receiver<Option<SocketAddr>> {
+        self.shared.connected.subscribe()
+    }
+
+    /// Whether the managers report that this node is no longer in the cluster.
+    #[must_use]
+    pub fn removed(&self) -> watch::Receiver<bool> {
+        self.shared.removed.subscribe()
+    }
+
+    /// Sets the reason why this node cannot run tasks although its container engine and network work. An empty text
+    /// clears the reason.
+    pub fn set_problem(&self, text: String) {
+        self.shared.node_problem.send_if_modified(|known| {
+            let is_news = *known != text;
+            *known = text;
+            is_news
+        });
+    }
+
+    /// Sets the alarms that the agent reports to the managers.
+    pub fn report_alarms(&self, alarms: Vec<ReportedAlarm>) {
+        self.shared.alarms.send_if_modified(|known| {
+            let is_news = *known != alarms;
+            *known = alarms;
+            is_news
+        });
+    }
+
+    /// Records the Raft log position up to which this node's reverse proxy has applied routing changes; `None` if there
+    /// is no reverse proxy. Heartbeats never report a later position as applied.
+    pub fn set_proxy_position(&self, at: Option<Position>) {
+        self.shared.proxy_position.send_if_modified(|known| std::mem::replace(known, at) != at);
+    }
+
+    /// Sets the status of the node's reverse proxy.
+    pub fn set_proxy_status(&self, status: ProxyStatus) {
+        self.shared.proxy_status.send_replace(status);
+    }
+
+    /// Why the node's reverse proxy serves no requests although there are routes; `None` if it works.
+    #[must_use]
+    pub fn proxy_error(&self) -> Option<String> {
+        self.shared.proxy_status.borrow().error.clone()
+    }
+
+    /// Sets the request counters of the node's reverse proxy.
+    pub fn set_proxy_traffic(&self, traffic: Arc<ProxyTraffic>) {
+        self.shared.traffic.send_replace(traffic);
+    }
+
+    /// The number of this agent's tasks in each state.
+    #[must_use]
+    pub fn task_counts(&self) -> BTreeMap<TaskState, usize> {
+        self.shared.task_counts()
+    }
+
+    /// Resources that the tasks of each service have used on this node since this process started.
+    #[must_use]
+    pub fn usage(&self) -> Arc<BTreeMap<String, Usage>> {
+        Arc::clone(&self.shared.usage.borrow())
+    }
+
+    /// Request counters of this node's reverse proxy since this process started.
+    #[must_use]
+    pub fn traffic(&self) -> Arc<ProxyTraffic> {
+        Arc::clone(&self.shared.traffic.borrow())
+    }
+
+    /// The description that this node reports to the managers.
+    #[must_use]
+    pub fn describe(&self) -> Description {
+        let known = self.shared.description.borrow().clone();
+        known.unwrap_or_else(|| describe::machine(&self.deps.env))
+    }
+}

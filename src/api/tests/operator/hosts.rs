@@ -1,0 +1,312 @@
+//! Simulated hosts: their volumes, and agents that run containers which write to these all the time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use swarm_domain::backup::name::BackupName;
+use swarm_domain::container::Mount;
+use swarm_domain::task::ContainerStatus;
+use swarm_domain::volume::copy::NonCurrentCopyMarker;
+use swarm_domain::volume::{ReportedVolume, volume_name};
+use swarm_domain::{NodeId, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_state::fixtures::node_id;
+use swarm_state::{Change, View};
+
+use super::blob_stores::SimulatedBlobStore;
+use super::csi_plugin::SimulatedCsi;
+use super::oracle::{Content, HistoryId, Oracle, Standing, VolumeUse};
+
+pub(super) const HOSTS: usize = 3;
+/// How long a container continues to write after it receives the stop signal.
+const STOP_TIME: Duration = Duration::from_millis(200);
+const JOB_TIME: Duration = Duration::from_secs(3);
+/// How long a one-off task runs: through the next two commands.
+const ONE_OFF_TIME: Duration = Duration::from_secs(30);
+
+pub(super) fn host_name(host: usize) -> String {
+    format!("n{}", host + 1)
+}
+
+pub(super) fn host_id(host: usize) -> NodeId {
+    node_id(u8::try_from(host + 1).unwrap())
+}
+
+/// All hosts, and what the oracle knows of them.
+#[derive(Debug, Default)]
+pub(super) struct World {
+    pub(super) hosts: [Host; HOSTS],
+    pub(super) oracle: Oracle,
+    pub(super) csi: SimulatedCsi,
+    /// The directory of backups that all hosts have mounted.
+    pub(super) backups: BTreeMap<BackupName, Content>,
+    /// How many commands of a person may be changing which data is current: containers neither start nor write until the oracle
+    /// knows their results.
+    pub(super) open_choices: usize,
+    /// The automatic failovers that the oracle has judged, by time and volume.
+    pub(super) failovers: BTreeSet<(Timestamp, String)>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Host {
+    /// When the host was switched off.
+    pub(super) off_since: Option<Timestamp>,
+    pub(super) volumes: BTreeMap<String, Volume>,
+    /// The staging directories of standby copies.
+    pub(super) staged: BTreeMap<String, Volume>,
+    /// Data that an agent has kept under another name.
+    pub(super) kept: Vec<Content>,
+    /// The histories of volumes that the engine has removed.
+    pub(super) pruned: BTreeMap<String, HistoryId>,
+    pub(super) containers: BTreeMap<TaskId, Container>,
+    /// The volumes into which a copy is written, as long as the lock lives.
+    pub(super) locks: BTreeMap<String, std::sync::Weak<()>>,
+    pub(super) blob_store: SimulatedBlobStore,
+    /// Whether the agent lists its volumes again. As on real hosts, not every change causes that.
+    pub(super) is_report_due: bool,
+}
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Volume {
+    pub(super) content: Content,
+    pub(super) marker: Option<NonCurrentCopyMarker>,
+}
+
+#[derive(Debug)]
+pub(super) struct Container {
+    pub(super) uses: Vec<VolumeUse>,
+    pub(super) phase: Phase,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Phase {
+    Created,
+    /// The container runs; until a given time if it is a job or is being stopped.
+    Running(Option<Timestamp>),
+    /// It ran when the host was switched off.
+    Killed,
+}
+
+impl Host {
+    pub(super) fn running(&self) -> impl Iterator<Item = (&TaskId, &Container)> {
+        self.containers.iter().filter(|(_, it)| matches!(it.phase, Phase::Running(_)))
+    }
+
+    pub(super) fn is_in_use(&self, volume: &str) -> bool {
+        self.running().any(|(_, it)| it.uses.iter().any(|it| it.volume == volume))
+    }
+
+    /// Whether a container refers to a volume, so that the engine does not remove it.
+    pub(super) fn is_referred_to(&self, volume: &str) -> bool {
+        self.containers.values().flat_map(|it| &it.uses).any(|it| it.volume == volume)
+    }
+
+    pub(super) fn switch_off(&mut self, now: Timestamp) {
+        self.off_since.get_or_insert(now);
+        for container in self.containers.values_mut().filter(|it| it.phase != Phase::Created) {
+            container.phase = Phase::Killed;
+        }
+    }
+
+    /// The history that the host has or had under a name.
+    pub(super) fn history(&self, volume: &str) -> Option<HistoryId> {
+        let present = self.volumes.get(volume).map(|it| it.content.history);
+        present.or_else(|| self.pruned.get(volume).copied())
+    }
+}
+
+fn uses(spec: &ServiceSpec, task: &Task) -> Vec<VolumeUse> {
+    // A one-off task must have the data of the replica that it copies. It may write beside it, unless that runs at most once.
+    let template = spec.one_off_template();
+    let (service, slot) =
+        template.map_or_else(|| (spec.name.clone(), task.slot), |it| (it.service, it.slot));
+    let of_mount = |mount: &Mount| VolumeUse {
+        service: service.clone(),
+        slot,
+        volume: volume_name(&mount.source, &spec.name, task.slot).unwrap(),
+        is_writer: !mount.read_only && (!mount.target.ends_with("cache") || spec.is_once()),
+        is_read_only: mount.read_only,
+        is_shared: mount.extra.contains_key("VolumeOptions")
+            || spec.is_one_off() && !spec.is_once(),
+    };
+    let mounts = spec.task_template.container_spec.mounts.iter();
+    mounts.filter(|it| !it.is_cluster_volume()).map(of_mount).collect()
+}
+
+impl World {
+    /// The volume of a host, which is created if it is not there.
+    pub(super) fn create_volume(&mut self, host: usize, name: &str) -> &mut Volume {
+        let Self { hosts, oracle, .. } = self;
+        hosts[host].is_report_due = true;
+        if hosts[host].pruned.remove(name).is_some() {
+            hosts[host].staged.remove(name);
+        }
+        hosts[host].volumes.entry(name.to_owned()).or_insert_with(|| Volume {
+            content: oracle.begin(name, 0, Standing::Current),
+            marker: None,
+        })
+    }
+
+    /// Lets every running container write once.
+    pub(super) fn write(&mut self) {
+        if self.open_choices > 0 {
+            return;
+        }
+        for (index, Host { containers, volumes, .. }) in self.hosts.iter_mut().enumerate() {
+            let running = containers.values().filter(|it| matches!(it.phase, Phase::Running(_)));
+            for user in running.flat_map(|it| &it.uses).filter(|it| it.is_writer) {
+                let volume = volumes.get_mut(&user.volume).unwrap();
+                self.oracle.write(user, &host_name(index), &mut volume.content);
+            }
+        }
+    }
+
+    /// When the next container ends.
+    pub(super) fn next_end(&self) -> Option<Timestamp> {
+        let ends = self.hosts.iter().flat_map(Host::running).filter_map(|(_, it)| match it.phase {
+            Phase::Running(end) => end,
+            Phase::Created | Phase::Killed => None,
+        });
+        ends.min()
+    }
+
+    /// Lets the agents carry out their assignments, and returns their reports.
+    pub(super) fn run_agents(&mut self, view: &View, now: Timestamp) -> Vec<Change> {
+        self.judge_failovers(view, now);
+        for task in view.tasks.values().filter(|it| it.is_live() && it.node.is_some()) {
+            let current = view.service(task.service).and_then(|it| view.current_spec(it));
+            let spec = &view.spec(task.service, task.spec).unwrap().spec;
+            self.oracle.assigned(uses(spec, task), current.map(AsRef::as_ref));
+        }
+        if let Some(violation) = super::devices::violation(view) {
+            self.oracle.report(violation);
+        }
+        let mut reports = Vec::new();
+        for host in 0..HOSTS {
+            if self.hosts[host].off_since.is_some() {
+                continue;
+            }
+            let node = host_id(host);
+            let is_assigned = |id: &TaskId| view.task(*id).is_some_and(|it| it.may_run());
+            self.hosts[host].containers.retain(|id, _| is_assigned(id));
+            for task in view.tasks_on(node).filter(|task| task.may_run()) {
+                let spec = &view.spec(task.service, task.spec).unwrap().spec;
+                let Some(status) = self.run_task(host, (task, spec), now) else { continue };
+                if (status.state, &status.error) != (task.status.state, &task.status.error) {
+                    let status = TaskStatus { at: now, ..status }.into();
+                    reports.push(Change::ReportTask { task: task.id, node, status });
+                }
+            }
+            if std::mem::take(&mut self.hosts[host].is_report_due) {
+                reports.extend(self.report_volumes(view, host));
+            }
+        }
+        reports
+    }
+
+    fn report_volumes(&self, view: &View, host: usize) -> Option<Change> {
+        let node = view.node(host_id(host))?;
+        let held = |(name, volume): (&String, &Volume)| ReportedVolume {
+            name: name.clone(),
+            empty: volume.content.writes == 0 && volume.marker.is_none(),
+            marker: volume.marker,
+            ..ReportedVolume::default()
+        };
+        let volumes: Vec<_> = self.hosts[host].volumes.iter().map(held).collect();
+        let mut description = Box::new(node.description.clone()?);
+        let mounted = &self.csi.mounted[host];
+        let is_new =
+            description.volumes != volumes || description.mounted_cluster_volumes != *mounted;
+        description.mounted_cluster_volumes.clone_from(mounted);
+        description.volumes = volumes;
+        is_new.then_some(Change::ReportNode { node: node.id, description, addr: node.status.addr? })
+    }
+
+    /// One step for a task; the result is its status, unless that is unchanged.
+    fn run_task(
+        &mut self,
+        host: usize,
+        (task, spec): (&Task, &ServiceSpec),
+        now: Timestamp,
+    ) -> Option<TaskStatus> {
+        let status = |state, error: &str| {
+            Some(TaskStatus { state, error: error.to_owned(), ..TaskStatus::default() })
+        };
+        let exited = |state, code| {
+            let container = ContainerStatus { exit_code: Some(code), ..ContainerStatus::default() };
+            Some(TaskStatus { state, container: Some(container), ..TaskStatus::default() })
+        };
+        let is_wanted = task.desired <= TaskState::Running;
+        let has_cluster_volumes = self.has_cluster_volumes(host, task);
+        let container = self.hosts[host].containers.get_mut(&task.id);
+        match container.map(|it| &mut it.phase) {
+            Some(Phase::Killed) => exited(TaskState::Failed, 137),
+            Some(Phase::Running(Some(end))) if *end <= now => {
+                self.hosts[host].containers.remove(&task.id);
+                exited(if is_wanted { TaskState::Complete } else { TaskState::Shutdown }, 0)
+            }
+            Some(Phase::Running(end)) => {
+                if !is_wanted {
+                    let stop = now.after(STOP_TIME);
+                    *end = Some(end.map_or(stop, |end| end.min(stop)));
+                }
+                None
+            }
+            Some(Phase::Created) | None if !is_wanted => status(TaskState::Shutdown, ""),
+            _ if self.open_choices > 0 || !has_cluster_volumes => None,
+            Some(Phase::Created) if task.desired == TaskState::Ready => None,
+            Some(Phase::Created) => {
+                let time = if spec.is_one_off() { ONE_OFF_TIME } else { JOB_TIME };
+                self.use_cluster_volumes(host, (task, spec), now);
+                self.start(host, task.id, spec.mode.is_job().then(|| now.after(time)));
+                status(TaskState::Running, "")
+            }
+            None if spec.task_template.container_spec.image == "missing" => {
+                status(TaskState::Rejected, "No such image: missing")
+            }
+            None => match self.create(host, task, spec) {
+                Ok(()) => status(TaskState::Ready, ""),
+                Err(reason) => status(TaskState::Preparing, reason),
+            },
+        }
+    }
+
+    /// Creates a container, unless one of the agent's own checks of its volumes forbids it.
+    fn create(&mut self, host: usize, task: &Task, spec: &ServiceSpec) -> Result<(), &'static str> {
+        let uses = uses(spec, task);
+        let volumes = &self.hosts[host].volumes;
+        if uses.iter().any(|it| volumes.get(&it.volume).is_some_and(|it| it.marker.is_some())) {
+            return Err("its volume is not the current copy");
+        }
+        if task.volumes.iter().any(|it| it.must_exist && !volumes.contains_key(&it.name)) {
+            self.hosts[host].is_report_due = true;
+            return Err("its volume is missing");
+        }
+        for user in &uses {
+            self.create_volume(host, &user.volume);
+        }
+        self.hosts[host].containers.insert(task.id, Container { uses, phase: Phase::Created });
+        Ok(())
+    }
+
+    fn start(&mut self, index: usize, task: TaskId, end: Option<Timestamp>) {
+        let (Self { hosts, oracle, .. }, name) = (&mut *self, host_name(index));
+        let host = &mut hosts[index];
+        for user in &host.containers[&task].uses {
+            oracle.judge(user, &name, host.volumes[&user.volume].content);
+            let is_rival = |other: &VolumeUse| {
+                let is_canary = |a: &str, b: &str| a.strip_suffix("-canary") == Some(b);
+                let is_same_task = (&other.service, other.slot) == (&user.service, user.slot)
+                    || is_canary(&other.service, &user.service)
+                    || is_canary(&user.service, &other.service);
+                let excludes = |it: &VolumeUse| it.is_writer && !it.is_shared;
+                other.volume == user.volume && is_same_task && excludes(user) && excludes(other)
+            };
+            if host.running().flat_map(|(_, it)| &it.uses).any(is_rival) {
+                oracle.report(format!("two writers: {} on {name}/{}", user.service, user.volume));
+            }
+        }
+        host.containers.get_mut(&task).unwrap().phase = Phase::Running(end);
+        host.is_report_due = true;
+        self.write();
+    }
+}

@@ -1,0 +1,38 @@
+//! The request and response bodies of the routes below `/x/v1`, which extend the Docker Engine API.
+//!
+//! The server serializes and the client deserializes the same type, so the compiler checks that both agree. A field that
+//! an older daemon does not send needs `#[serde(default)]`; any other missing field is an error.
+#![expect(
+    missing_docs,
+    reason = "most fields of requests and responses need no more than their names"
+)]
+
+pub mod accounts;
+pub mod admission_webhooks;
+pub mod audit;
+pub mod browser;
+pub mod cluster_backups;
+pub mod cluster_images;
+pub mod cluster_volumes;
+pub mod events;
+pub mod git_sources;
+pub mod images;
+pub mod login;
+pub mod logs;
+pub mod map;
+pub mod network_rules;
+pub mod nodes;
+pub mod one_off;
+pub mod payloads;
+pub mod routes;
+pub mod service_actions;
+pub mod service_detail;
+pub mod services;
+pub mod stack_history;
+pub mod stack_jobs;
+pub mod stacks;
+pub mod status;
+pub mod tasks;
+pub mod terminal;
+pub mod usage;
+pub mod volumes;

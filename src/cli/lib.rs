@@ -1,0 +1,463 @@
+//! The command-line interface: a client of the daemon's Docker Engine API, with Docker's commands, flags and output.
+//!
+//! ```text
+//! argv ─▶ clap ─▶ flags ─▶ spec (domain types) ─▶ HTTP on the daemon's socket ─▶ table, JSON, progress
+//! ```
+//!
+//! The CLI contains no cluster logic. For [`ProgramMode::Daemon`] and [`ProgramMode::Verify`], `main` runs the daemon's own
+//! code. Exit codes: 0 success, 1 failure, 2 usage error.
+
+mod access;
+mod admission;
+mod alert;
+mod audit;
+mod bills;
+mod cluster_images;
+mod complete;
+mod container;
+mod context;
+mod dashboard;
+mod describe;
+mod drain;
+mod events;
+mod exit_status;
+mod flag_syntax;
+#[cfg(any(test, feature = "test-util"))]
+pub mod fuzz;
+mod hosts;
+mod image;
+mod info;
+mod inspect;
+mod login;
+mod network;
+mod node;
+mod os;
+mod payload;
+mod port_forward;
+mod rebalance;
+mod route;
+mod service;
+mod shell;
+mod stack;
+mod status;
+mod swarm;
+mod system;
+mod task_inspect;
+mod tasks;
+#[cfg(test)]
+mod tests;
+mod text;
+mod tips;
+mod usage;
+mod usage_error;
+mod volume;
+
+use std::ffi::OsString;
+use std::path::PathBuf;
+
+use anyhow::{Context, bail};
+use clap::error::ErrorKind;
+use clap::parser::ValueSource;
+use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+
+use access::{CheckPermissionArgs, GrantArgs, IdentityProviderCommand, TokenCommand, UserCommand};
+use alert::AlertCommand;
+use audit::AuditArgs;
+use container::ContainerCommand;
+use context::ContextCommand;
+use describe::CompletionOrManPagesCommand;
+pub use exit_status::{report, report_error};
+use flag_syntax::with_docker_flag_syntax;
+use image::ImageCommand;
+use network::NetworkCommand;
+use node::NodeCommand;
+use payload::SecretOrConfigCommand;
+use port_forward::PortForwardArgs;
+use route::RouteCommand;
+use service::ServiceCommand;
+use shell::{CommandContext, OutputStreams};
+use stack::StackCommand;
+pub use stack::{deploy_checkout, run_stack_job};
+use swarm_client::address::Address;
+use swarm_client::context::{ContextStore, DaemonSelection};
+use swarm_client::engine_api::payloads::SecretOrConfigKind;
+use swarm_client::{Client, combine_failures};
+use swarm_values::UsageError;
+
+use swarm::recovery::{BackupCommand, VerifyBackupArgs};
+use system::SystemCommand;
+use task_inspect::TaskCommand;
+use volume::VolumeCommand;
+
+/// The help heading of the options that every command accepts.
+const GLOBAL_OPTIONS_HEADING: &str = "Global options";
+
+/// The mode in which the program runs, as selected by its arguments.
+#[derive(Debug)]
+pub enum ProgramMode {
+    /// A client command, such as `swarm service ls`, which [`run`] executes.
+    Command(Box<ParsedCommand>),
+    /// `swarm daemon`, with the program's name and the arguments that follow `daemon`.
+    Daemon(Vec<OsString>),
+    /// `swarm front`, which the daemon runs to start the reverse proxy process.
+    ReverseProxy,
+    /// `swarm stack-job`, which the daemon runs to deploy a git commit, or to plan and apply a change for a browser.
+    StackJob,
+    /// `swarm tunnel`, which the daemon runs to start the process that encrypts overlay networks.
+    Tunnel,
+    /// `swarm tunnel-relay`, which the daemon runs to start the relay for nodes behind NAT.
+    TunnelRelay,
+    /// `swarm port-proxy`, which the daemon runs to start the proxy that accepts IPv6 clients on published ports.
+    PortProxy,
+    /// `swarm port-check`, which `swarm node add` runs on hosts to test the ports between them.
+    PortCheck,
+    /// The internal command `swarm relay SOCKET`, which the daemon runs to start a helper process. That process keeps the
+    /// API socket that containers mount open across daemon restarts, and forwards each connection to the running daemon.
+    Relay(OsString),
+    /// The command `swarm backup verify`, which runs without a daemon. The function [`report`] prints its result.
+    Verify(Box<VerifyBackupArgs>),
+    /// The commands `swarm completion` and `swarm man-pages`, which run without a daemon. The function [`report`] prints
+    /// their output.
+    Describe(CompletionOrManPagesCommand),
+}
+
+/// A parsed command line of a client command, ready to be passed to [`run`].
+#[derive(Debug)]
+pub struct ParsedCommand(Cli);
+
+/// Parses the program's arguments, the first of which is the program name.
+///
+/// # Errors
+/// Fails on a usage error. Also returns an error for `--help` and `--version`, which clap prints before exiting with
+/// status 0.
+pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
+    if arguments.len() == 3 && arguments[1] == "help" && arguments[2] == "daemon" {
+        arguments.splice(1.., ["daemon".into(), "--help".into()]);
+    }
+    if arguments.get(1).is_some_and(|word| word == "daemon") {
+        let rest = arguments.into_iter().enumerate().filter(|(index, _)| *index != 1);
+        return Ok(ProgramMode::Daemon(rest.map(|(_, word)| word).collect()));
+    }
+    match (arguments.get(1).and_then(|word| word.to_str()), arguments.get(2..)) {
+        (Some("front"), Some([])) => return Ok(ProgramMode::ReverseProxy),
+        (Some("stack-job"), Some([])) => return Ok(ProgramMode::StackJob),
+        (Some("tunnel"), Some([])) => return Ok(ProgramMode::Tunnel),
+        (Some("tunnel-relay"), Some([])) => return Ok(ProgramMode::TunnelRelay),
+        (Some("port-proxy"), Some([])) => return Ok(ProgramMode::PortProxy),
+        (Some("port-check"), Some([])) => return Ok(ProgramMode::PortCheck),
+        (Some("relay"), Some([socket])) => return Ok(ProgramMode::Relay(socket.clone())),
+        _ => {}
+    }
+    let matches = matches(&arguments).map_err(tips::add)?;
+    let mut cli = Cli::from_arg_matches(&matches)?;
+    cli.prefer_flags(&matches)?;
+    Ok(match cli.action {
+        CliAction::Backup(BackupCommand::Verify(verify)) => ProgramMode::Verify(Box::new(verify)),
+        CliAction::Describe(description) => ProgramMode::Describe(description),
+        _ => ProgramMode::Command(Box::new(ParsedCommand(cli))),
+    })
+}
+
+fn matches(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
+    let is_help = |error: &clap::Error| error.kind() == ErrorKind::DisplayHelp;
+    let help = match with_docker_flag_syntax(Cli::command()).try_get_matches_from(arguments) {
+        Err(error) if is_help(&error) => error,
+        read => return read,
+    };
+    // Help is rendered without the `[=<BOOL>]` suffix on boolean flags, which only scripts need.
+    let plain = Cli::command().try_get_matches_from(arguments).err();
+    Err(plain.filter(is_help).unwrap_or(help))
+}
+
+/// Runs a command and returns the exit code of the program.
+#[must_use]
+pub fn run(command: ParsedCommand) -> u8 {
+    let outcome = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()
+        .context("cannot start the async runtime")
+        .and_then(|executor| executor.block_on(command.0.run(OutputStreams::system())));
+    exit_status::of_command(outcome)
+}
+
+/// Simple, fast and robust container orchestration, compatible with Docker Swarm
+#[derive(Debug, Parser)]
+#[command(
+    name = "swarm",
+    version,
+    max_term_width = 100,
+    args_override_self = true,
+    after_help = "Examples:
+  swarm init                                           create a cluster on this machine
+  swarm init ssh://root@host-1                         install swarm on a host and create one there
+  swarm service create --name web --replicas 3 nginx   run a service
+  swarm service ps web                                 list the service's tasks
+  swarm stack deploy -c stack.yml shop                 deploy a stack from a Compose file
+  swarm node add ssh://root@host-2                     add a host to the cluster
+
+`docker -H unix:///run/swarm/swarm.sock` also works. Exit status: 0 success, 1 error, 2 usage error."
+)]
+struct Cli {
+    /// Daemon address: unix://PATH, ssh://USER@HOST:PORT or tcp://HOST:PORT[,HOST:PORT...]
+    #[arg(short = 'H', long = "host", value_name = "ADDRESS", env = "SWARM_HOST")]
+    endpoint: Option<String>,
+    /// Name of the context to use (see `swarm context`); overrides SWARM_HOST
+    #[arg(short, long, value_name = "CONTEXT", env = "SWARM_CONTEXT")]
+    context: Option<String>,
+    #[command(flatten)]
+    places: DaemonPaths,
+    #[command(subcommand)]
+    action: CliAction,
+}
+
+/// The daemon's socket and state directory, if set by a flag or an environment variable.
+#[derive(Args, Debug, Default)]
+pub(crate) struct DaemonPaths {
+    /// Path of the daemon's socket [default: /run/swarm/swarm.sock]
+    #[arg(long, value_name = "PATH", env = "SWARM_SOCKET", global = true,
+          help_heading = GLOBAL_OPTIONS_HEADING)]
+    socket: Option<PathBuf>,
+    /// State directory of the daemon, if this command starts one [default: /var/lib/swarm]
+    #[arg(long, value_name = "DIR", env = "SWARM_STATE_DIR", global = true,
+          help_heading = GLOBAL_OPTIONS_HEADING)]
+    state_dir: Option<PathBuf>,
+}
+
+#[derive(Debug, Subcommand)]
+#[expect(clippy::large_enum_variant, reason = "a process parses one command")]
+enum CliAction {
+    /// Initialize a swarm
+    Init(swarm::membership::InitArgs),
+    /// Join a swarm as a node and/or manager
+    Join(swarm::membership::JoinArgs),
+    /// Leave the swarm
+    Leave(swarm::membership::LeaveArgs),
+    /// Manage join tokens
+    JoinToken(swarm::admin::JoinTokenArgs),
+    /// Display and rotate the root CA
+    Ca(self::swarm::ca::CaArgs),
+    /// Unlock this manager
+    Unlock(swarm::admin::UnlockArgs),
+    /// Manage the unlock key
+    UnlockKey(swarm::admin::UnlockKeyArgs),
+    /// Create, verify and restore backups of the swarm's state
+    #[command(subcommand)]
+    Backup(BackupCommand),
+    /// Recover from a loss of quorum by making this node the only manager
+    Recover(swarm::recovery::RecoverQuorumArgs),
+    /// Update the swarm
+    Update(swarm::admin::SwarmUpdateArgs),
+    /// Upgrade swarm on all nodes over SSH
+    Upgrade(hosts::UpgradeArgs),
+    /// Manage the security policy for host mounts, devices and other privileged options
+    #[command(subcommand)]
+    Policy(swarm::policy::SecurityPolicyCommand),
+    /// Manage admission webhooks, which may refuse or change the specs of services
+    #[command(subcommand)]
+    Admission(admission::AdmissionCommand),
+    /// Manage user and service accounts for the remote API
+    #[command(subcommand)]
+    User(UserCommand),
+    /// Manage API tokens
+    #[command(subcommand)]
+    Token(TokenCommand),
+    /// Manage OIDC identity providers, such as GitLab, GitHub or single sign-on
+    #[command(subcommand, visible_alias = "oidc")]
+    Provider(IdentityProviderCommand),
+    /// Grant a role to an account
+    Grant(GrantArgs),
+    /// Revoke a role from an account
+    Revoke(GrantArgs),
+    /// Check whether an account is authorized to run a command
+    Can(CheckPermissionArgs),
+    /// Search and verify the audit log
+    Audit(AuditArgs),
+    /// Show the health of the swarm and list any problems
+    Status(status::StatusArgs),
+    /// Manage alerts
+    #[command(subcommand)]
+    Alert(AlertCommand),
+    /// Serve the web dashboard on this machine, or publish it at a host name
+    Dashboard(dashboard::DashboardArgs),
+    /// Move tasks to less loaded nodes
+    Rebalance(rebalance::RebalanceArgs),
+    /// Display the live resource usage of nodes, services and tasks
+    Top(usage::TopArgs),
+    /// Report the past resource usage of services, for billing
+    Usage(bills::UsageReportArgs),
+    /// Display information about this node and its swarm
+    Info(info::InfoArgs),
+    /// Show the client and daemon versions
+    Version(info::VersionArgs),
+    /// Manage contexts (named daemon addresses)
+    #[command(subcommand)]
+    Context(ContextCommand),
+    /// Internal commands that remote clients run over SSH
+    #[command(subcommand, hide = true)]
+    System(SystemCommand),
+    /// Get real time events from the swarm
+    Events(events::EventsArgs),
+    /// Manage nodes
+    #[command(subcommand)]
+    Node(NodeCommand),
+    /// Manage services
+    #[command(subcommand)]
+    Service(ServiceCommand),
+    /// Inspect the tasks of services
+    #[command(subcommand)]
+    Task(TaskCommand),
+    /// Manage stacks (Compose files and Kubernetes manifests)
+    #[command(subcommand)]
+    Stack(StackCommand),
+    #[command(flatten)]
+    Container(ContainerCommand),
+    /// Forward a local port to a task, without publishing the port
+    PortForward(PortForwardArgs),
+    /// Manage the reverse proxy's HTTP and HTTPS routes to services
+    #[command(subcommand)]
+    Route(RouteCommand),
+    /// Manage images on all nodes
+    #[command(subcommand)]
+    Image(ImageCommand),
+    /// Manage networks and network policy
+    #[command(subcommand)]
+    Network(NetworkCommand),
+    /// Manage volumes on all nodes
+    #[command(subcommand)]
+    Volume(VolumeCommand),
+    /// Update the registry credentials that services use to pull images
+    Login(login::LoginArgs),
+    /// Manage secrets
+    #[command(subcommand)]
+    Secret(SecretOrConfigCommand),
+    /// Manage configs
+    #[command(subcommand)]
+    Config(SecretOrConfigCommand),
+    #[command(flatten)]
+    Describe(CompletionOrManPagesCommand),
+    /// Print completion candidates for a command line (used by the completion scripts)
+    #[command(hide = true)]
+    Complete(complete::ShellCompletionArgs),
+    /// Run the node daemon, as a worker or a manager (see `swarm daemon --help`)
+    Daemon,
+}
+
+impl Cli {
+    /// Ignores the environment variables that select a daemon if `--host`, `--socket` or `--context` selects one.
+    fn prefer_flags(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        let is_flag = |id| matches.value_source(id) == Some(ValueSource::CommandLine);
+        let [host, socket, context] = ["endpoint", "socket", "context"].map(is_flag);
+        if context && (host || socket) {
+            let words = "conflicting options: cannot specify both --host and --context";
+            return Err(Self::command().error(ErrorKind::ArgumentConflict, words));
+        }
+        if host || socket || context {
+            self.endpoint.take_if(|_| !host);
+            self.places.socket.take_if(|_| !socket);
+            self.context.take_if(|_| !context);
+        }
+        Ok(())
+    }
+
+    async fn run(self, mut out: OutputStreams) -> anyhow::Result<()> {
+        let Self { endpoint, context, places: mut paths, action } = self;
+        // An empty variable counts as unset, as in Docker.
+        let said = |text: &String| !text.is_empty();
+        let (host, context) = (endpoint.filter(said), context.filter(said));
+        let choice = DaemonSelection { host, socket: paths.socket.take(), context };
+        let mut store = ContextStore::for_current_user();
+        if let CliAction::Context(command) = action {
+            return command.run(&mut out, &choice, &store);
+        }
+        let local_command = action.socket_only_command();
+        // These commands make this machine a node, whichever daemon Docker's client uses.
+        store.follows_docker &= local_command.is_none();
+        let address = choice.address(&store)?;
+        if let (Some(command), Some(Address::Tls(endpoint))) = (local_command, &address) {
+            bail!(
+                "`swarm {command}` needs root on the node's Unix socket and cannot use {endpoint}: \
+                 run it on that node, or with -H ssh://root@HOST"
+            );
+        }
+        if let Some(Address::Socket(path)) = &address {
+            paths.socket = Some(path.clone());
+        }
+        let mut shell =
+            CommandContext { client: Client::new(address.unwrap_or_default()), out, paths };
+        action.run(&mut shell).await
+    }
+}
+
+impl CliAction {
+    /// Returns the command's name if it must use the node's Unix socket rather than the remote API, as `init`, `join` and
+    /// `leave` must. Such commands change the node's own membership, which no account may do.
+    const fn socket_only_command(&self) -> Option<&'static str> {
+        match self {
+            Self::Init(init) if init.target.is_none() => Some("init"),
+            Self::Join(_) => Some("join"),
+            Self::Leave(_) => Some("leave"),
+            Self::Unlock(_) => Some("unlock"),
+            Self::Recover(_) => Some("recover"),
+            Self::Backup(BackupCommand::Restore(_)) => Some("backup restore"),
+            _ => None,
+        }
+    }
+
+    async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        match self {
+            Self::Init(command) => command.run(shell).await,
+            Self::Join(command) => command.run(shell).await,
+            Self::Leave(command) => command.run(shell).await,
+            Self::JoinToken(command) => command.run(shell).await,
+            Self::Ca(command) => command.run(shell).await,
+            Self::Unlock(command) => command.run(shell).await,
+            Self::UnlockKey(command) => command.run(shell).await,
+            Self::Backup(command) => command.run(shell).await,
+            Self::Recover(command) => command.run(shell).await,
+            Self::Update(command) => command.run(shell).await,
+            Self::Upgrade(command) => command.run(shell).await,
+            Self::Admission(command) => command.run(shell).await,
+            Self::Policy(command) => command.run(shell).await,
+            Self::User(command) => command.run(shell).await,
+            Self::Token(command) => command.run(shell).await,
+            Self::Provider(command) => command.run(shell).await,
+            Self::Grant(command) => command.grant(shell).await,
+            Self::Revoke(command) => command.revoke(shell).await,
+            Self::Can(command) => command.run(shell).await,
+            Self::Audit(command) => command.run(shell).await,
+            Self::Status(command) => command.run(shell).await,
+            Self::Alert(command) => command.run(shell).await,
+            Self::Dashboard(command) => command.run(shell).await,
+            Self::Rebalance(command) => command.run(shell).await,
+            Self::Top(command) => command.run(shell).await,
+            Self::Usage(command) => command.run(shell).await,
+            Self::Info(command) => command.run(shell).await,
+            Self::Version(command) => command.run(shell).await,
+            Self::System(command) => command.run(shell).await,
+            Self::Events(command) => command.run(shell).await,
+            Self::Node(command) => command.run(shell).await,
+            Self::Service(command) => command.run(shell).await,
+            Self::Task(command) => command.run(shell).await,
+            Self::Stack(command) => command.run(shell).await,
+            Self::Route(command) => command.run(shell).await,
+            Self::Container(command) => command.run(shell).await,
+            Self::PortForward(command) => command.run(shell).await,
+            Self::Image(command) => command.run(shell).await,
+            Self::Network(command) => command.run(shell).await,
+            Self::Volume(command) => command.run(shell).await,
+            Self::Login(command) => command.run(shell).await,
+            Self::Secret(command) => command.run(SecretOrConfigKind::Secret, shell).await,
+            Self::Config(command) => command.run(SecretOrConfigKind::Config, shell).await,
+            Self::Complete(command) => command.run(shell).await,
+            // These two commands are handled earlier; the variants exist so that the help lists them.
+            Self::Context(_) => bail!("internal error: context commands do not use a daemon"),
+            Self::Describe(_) => {
+                bail!("internal error: completion and man-pages do not use a daemon")
+            }
+            Self::Daemon => {
+                let text = "`daemon` must be the first argument: swarm daemon [OPTIONS]";
+                bail!(UsageError(text.to_owned()))
+            }
+        }
+    }
+}

@@ -1,0 +1,205 @@
+//! The DNS server that resolves names of services and tasks for the containers of this node.
+//!
+//! One server per node listens on a wildcard socket; nftables (`overlay`) redirects port 53 of the node's gateways to the
+//! server and blocks the server's port for everybody else. Answers come from the node's assignment set, so names resolve
+//! without managers; the client's address decides which networks' names it can resolve. Queries for other names go to the
+//! host's name servers. The server has no cache, no recursion of its own and no zone transfer.
+//!
+//! `zone` (pure): assignments → records · `answer` (pure): query → reply · `server`: sockets · `limits`: per-client
+//! limits · `upstream`: forwarding. hickory decodes requests and encodes messages; its server loop is not used, because
+//! that loop bounds neither connections nor queries.
+//!
+//! Separately, `zone_client` and `update` (pure) query and update public DNS zones for ACME DNS-01 challenges.
+
+mod answer;
+#[cfg(any(test, feature = "test-util"))]
+pub mod fuzz;
+mod limits;
+mod server;
+mod update;
+mod upstream;
+mod zone;
+mod zone_client;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::sync::Arc;
+use std::time::Duration;
+
+use arc_swap::ArcSwap;
+use swarm_domain::{AssignmentSet, NodeId, TaskId};
+use swarm_env::{AsyncTaskScope, Env};
+use tokio::net::{TcpListener, UdpSocket};
+use tokio::sync::watch;
+
+use server::{DnsServerState, QueryLimits, serve_tcp, serve_udp};
+use upstream::UpstreamForwarder;
+use zone::Zone;
+
+pub use zone_client::{DnsPropagationStatus, DnsRecordChange, PublicZoneClient, TxtRecord};
+
+/// The number of attempts to bind an ephemeral port for both UDP and TCP. Several may be needed, because a port that is
+/// free for UDP may be in use for TCP.
+const BIND_ATTEMPTS: usize = 16;
+
+/// The settings of the DNS server.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DnsServerSettings {
+    /// The UDP and TCP port on which the DNS server listens, on all addresses; 0 lets the system choose.
+    pub port: u16,
+    /// The id of this node.
+    pub node: NodeId,
+    /// The name servers for names outside of the cluster; `None` for those of the host.
+    pub upstreams: Option<Vec<SocketAddr>>,
+}
+
+/// Why the DNS server cannot start.
+#[derive(Debug, thiserror::Error)]
+pub enum Error {
+    /// The DNS server cannot bind its port.
+    #[error("cannot serve DNS on port {port}: is another program listening there?")]
+    Bind {
+        /// The port that the DNS server tried to bind.
+        port: u16,
+        /// The error of the operating system.
+        #[source]
+        source: std::io::Error,
+    },
+}
+
+/// How long a previous DNS server that is shutting down may take to release its port.
+const PORT_RELEASE_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// The inputs of a node's DNS records, which change while the server runs.
+#[derive(Clone, Debug)]
+pub struct DnsRecordSources {
+    /// The tasks, networks and service endpoints that the managers have sent to this node, from which the DNS records are
+    /// built.
+    pub assignments: watch::Receiver<Arc<AssignmentSet>>,
+    /// The health of local tasks, which is available on this node before it reaches the managers: `false` removes a task
+    /// from all answers.
+    pub local: watch::Receiver<Arc<BTreeMap<TaskId, bool>>>,
+}
+
+/// A handle to the running DNS server.
+#[derive(Clone, Debug)]
+pub struct DnsServerHandle {
+    port: u16,
+}
+
+impl DnsServerHandle {
+    /// The port that the server listens on.
+    #[must_use]
+    pub const fn port(&self) -> u16 {
+        self.port
+    }
+}
+
+/// Binds the DNS server's sockets and serves queries in the background until the given cancellation scope ends.
+///
+/// # Errors
+/// When the port cannot be opened.
+pub async fn start(
+    settings: DnsServerSettings,
+    env: Env,
+    mut sources: DnsRecordSources,
+    scope: AsyncTaskScope,
+) -> Result<DnsServerHandle, Error> {
+    let (udp, tcp, port) =
+        bind(settings.port).await.map_err(|source| Error::Bind { port: settings.port, source })?;
+    let node = settings.node;
+    let shared = Arc::new(DnsServerState {
+        upstream: UpstreamForwarder::new(env.clone(), settings.upstreams),
+        env,
+        port,
+        scope: scope.clone(),
+        zone: ArcSwap::from_pointee(next_zone(&Zone::default(), &mut sources, node)),
+        limits: QueryLimits::default(),
+    });
+    scope.spawn("dns zone", watch_sources(Arc::clone(&shared), sources, node));
+    scope.spawn("dns datagrams", serve_udp(Arc::clone(&shared), Arc::new(udp)));
+    scope.spawn("dns streams", serve_tcp(shared, tcp));
+    Ok(DnsServerHandle { port })
+}
+
+/// Returns the addresses of this host's name servers, which the subnets of task networks must not contain.
+#[must_use]
+pub fn host_servers() -> Vec<IpAddr> {
+    upstream::host_servers()
+}
+
+/// Checks that the DNS server could bind its sockets now.
+///
+/// # Errors
+/// When the port is still in use after one second, which is the time that a stopping server may need to release it.
+pub async fn probe(port: u16, env: &Env) -> Result<(), Error> {
+    let deadline = env.clock.instant().after(PORT_RELEASE_TIMEOUT);
+    loop {
+        match bind(port).await {
+            Ok(_) => return Ok(()),
+            Err(source) if env.clock.instant() >= deadline => {
+                return Err(Error::Bind { port, source });
+            }
+            Err(_) => env.clock.sleep(PORT_RELEASE_TIMEOUT / 10).await,
+        }
+    }
+}
+
+/// A node's DNS records without the server, for tests that check that the records follow the cluster state.
+#[derive(Clone, Debug, Default)]
+pub struct NodeDnsRecords {
+    zone: Zone,
+}
+
+impl NodeDnsRecords {
+    /// Returns the DNS records for a newer set of assignments from the managers, without the tasks that the health map
+    /// `local` marks as unhealthy (`false`).
+    #[must_use]
+    pub fn next(&self, set: &AssignmentSet, node: NodeId, local: &BTreeMap<TaskId, bool>) -> Self {
+        Self { zone: self.zone.next(set, node, local) }
+    }
+
+    /// Returns the addresses that a name (lower case) resolves to when the node itself is the DNS client; `None` if the
+    /// cluster has no such name.
+    #[must_use]
+    pub fn addresses(&self, name: &str) -> Option<BTreeSet<IpAddr>> {
+        let view = self.zone.view(Ipv4Addr::LOCALHOST.into())?;
+        view.entry(name).map(|entry| entry.addresses)
+    }
+}
+
+async fn bind(port: u16) -> std::io::Result<(UdpSocket, TcpListener, u16)> {
+    let mut attempt = 0;
+    loop {
+        let udp = UdpSocket::bind((Ipv4Addr::UNSPECIFIED, port)).await?;
+        let chosen = udp.local_addr()?.port();
+        match TcpListener::bind((Ipv4Addr::UNSPECIFIED, chosen)).await {
+            Ok(tcp) => return Ok((udp, tcp, chosen)),
+            Err(_) if port == 0 && attempt < BIND_ATTEMPTS => attempt += 1,
+            Err(error) => return Err(error),
+        }
+    }
+}
+
+fn next_zone(before: &Zone, sources: &mut DnsRecordSources, node: NodeId) -> Zone {
+    let set = Arc::clone(&sources.assignments.borrow_and_update());
+    let local = Arc::clone(&sources.local.borrow_and_update());
+    before.next(&set, node, &local)
+}
+
+/// Rebuilds the DNS zone whenever the node's assignments or the health of its tasks change, until one of those channels
+/// closes.
+async fn watch_sources(shared: Arc<DnsServerState>, mut sources: DnsRecordSources, node: NodeId) {
+    loop {
+        let changed = tokio::select! {
+            changed = sources.assignments.changed() => changed,
+            changed = sources.local.changed() => changed,
+        };
+        if changed.is_err() {
+            // The agent is stopping; the last records stay until the scope ends.
+            return;
+        }
+        let zone = next_zone(&shared.zone.load(), &mut sources, node);
+        shared.zone.store(Arc::new(zone));
+    }
+}

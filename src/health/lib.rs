@@ -1,0 +1,60 @@
+//! Health checks of the swarm: turns a snapshot of its state into alarms and a report with advice.
+//!
+//! All functions are pure. Their inputs are this node's copy of the replicated state and its local status; `api` collects
+//! the inputs, runs the checks periodically and notifies users.
+
+mod accounts;
+pub mod alarm;
+mod alarm_owner;
+pub mod alerts;
+pub mod backends;
+mod balance;
+pub mod canary_promotion;
+mod cluster_images;
+mod cluster_volumes;
+mod copies;
+mod dashboard_route;
+pub mod data;
+mod deploy_outcome;
+mod disks;
+pub mod facts;
+mod failover;
+pub mod git_sources;
+mod hints;
+mod image_volumes;
+pub mod images;
+mod jobs;
+mod nodes;
+pub mod overlay;
+pub mod progress;
+pub mod registries;
+pub mod report;
+mod reported;
+mod route_conflicts;
+mod route_findings;
+pub mod routes;
+pub mod services;
+pub mod task_failures;
+pub mod tracker;
+mod tunnels;
+pub mod volumes;
+mod web_ports;
+
+#[cfg(test)]
+mod tests;
+
+pub use alarm::{Alarm, AlarmName, REMOVED, Severity, alarms};
+pub use deploy_outcome::{DeployConvergence, deploy_convergence};
+pub use facts::{
+    CertificateValidity, DataDiskFreeSpace, HealthInputs, LocalNodeStatus, NodeLifecyclePhase,
+    RaftLogDiskSpace, name_of,
+};
+pub use image_volumes::{image_volume_warnings, reported_image_volumes};
+pub use images::{different_images, newer_images};
+pub use nodes::raised_alarms_of_node;
+pub use report::{ClusterSummary, HealthRecommendation, HealthReport, report, report_on_services};
+pub use reported::alarms_to_report;
+pub use route_conflicts::RouteConflictWarnings;
+pub use services::ServiceHealth;
+pub use tracker::{AlarmTracker, AlarmTransition, RaisedAlarm};
+pub use web_ports::web_port_conflicts;

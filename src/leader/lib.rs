@@ -1,0 +1,498 @@
+//! The leader's control loop, the async tasks that run only while this manager is the leader, and the tables that feed
+//! them.
+//!
+//! ```text
+//! elected ─▶ observe ─▶ planner::plan ─▶ propose (this term only) ─▶ effect ─▶ wait ─┐
+//!               ▲                                                                    │
+//!               └──────── an event, a lease, a member, a due timer ◀─────────────────┘
+//! ```
+//!
+//! One plan is in flight at a time: the planner runs again when the last proposal is applied on this manager, or the
+//! leadership is lost. A proposal whose outcome is unknown is followed by an empty one in the same term: once the empty
+//! one is applied, the first one is decided, too.
+//!
+//! The leader's in-memory state (`observations`) is lost when its leadership term ends; the loss only delays decisions.
+
+mod address;
+mod health_checks;
+mod lease_transport;
+mod leases;
+mod loads;
+mod observations;
+mod timers;
+
+pub use lease_transport::{
+    DialManager, GrpcLeaseTransport, LeaseError, LeaseRenewalGrpcService, LeaseSender,
+    LeaseTransport,
+};
+pub use leases::{LeaseRenewal, LeaseResponse, LeaseTable};
+pub use loads::{ServiceLoadTable, autoscaled_services};
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::service::UpdateState;
+use swarm_domain::{ServiceId, Task, TaskState, Timestamp};
+use swarm_env::{AsyncTaskScope, Env, InjectedBug, Instant};
+use swarm_planner::{
+    LeaderObservations, ObjectsToReplan, Plan, Planner, RaftMembershipOrLeaderChange,
+};
+use swarm_raft::{Leadership, ProposeError, Store};
+use swarm_state::{Change, Object, ObjectKey, Precondition, View};
+use tokio::sync::broadcast::error::RecvError;
+
+use self::timers::ReplanTimers;
+use address::LeaderAddress;
+use health_checks::ExternalInstanceHealthChecks;
+use observations::PlannerInputBuilder;
+
+/// How long the leader waits for a proposed batch of changes to be applied, before it proposes an empty batch to find out
+/// the outcome.
+const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the leader keeps proposing the batches of one plan before it plans again. The limit keeps a large plan from
+/// delaying the replacement of tasks on lost nodes. It is safe to stop a plan after any batch.
+const PLAN_EXECUTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// Timeout for a change of the Raft group's membership or leadership; after it, the leader plans again.
+const RAFT_GROUP_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a manager that has stopped acting as the leader waits for Raft to report a new leader. During a leadership
+/// transfer, the old leader accepts no log entries but still counts as the leader; without this delay, it would restart
+/// its control loop continuously.
+const DEPOSED_DELAY: Duration = Duration::from_millis(50);
+/// The number of consecutive plans of the planner that may be rejected before the leader starts to back off between
+/// attempts. A plan is rejected if a user or an agent has changed one of its objects first.
+const MAX_CONSECUTIVE_REJECTIONS: u32 = 8;
+const REJECTION_BACKOFF: Duration = Duration::from_millis(50);
+/// How often an idle leader examines all objects, so that a missed event delays a decision but
+/// never loses it.
+const FULL_RECONCILE_INTERVAL: Duration = Duration::from_secs(30);
+/// The number of tasks at which planning moves to a blocking thread, since it could otherwise delay heartbeats.
+const BLOCKING_PLAN_THRESHOLD: usize = 1_000;
+
+/// The leader's control loop, with everything that it needs during a leadership term.
+#[derive(Clone, Debug)]
+pub struct LeaderLoop {
+    env: Env,
+    timing: Timing,
+    raft: swarm_raft::RaftMemberHandle,
+    store: Store,
+    leases: LeaseTable,
+    loads: ServiceLoadTable,
+    checks: ExternalInstanceHealthChecks,
+    scope: AsyncTaskScope,
+}
+
+/// The leader's in-memory tables of what agents report: node leases and service loads.
+#[derive(Clone, Debug)]
+pub struct LeaseAndLoadTables {
+    /// The leases that agents renew.
+    pub leases: LeaseTable,
+    /// The resources that tasks of autoscaled services use.
+    pub loads: ServiceLoadTable,
+}
+
+/// Why a leadership term ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum TermEndReason {
+    /// This manager is no longer the leader.
+    Deposed,
+    /// The cluster state store has shut down.
+    Stopped,
+}
+
+impl LeaderLoop {
+    /// Creates the control loop that a manager runs while it is the leader.
+    pub fn new(
+        env: Env,
+        timing: Timing,
+        raft: swarm_raft::RaftMemberHandle,
+        reports: LeaseAndLoadTables,
+        scope: AsyncTaskScope,
+    ) -> Self {
+        let (store, checks) = (raft.store(), ExternalInstanceHealthChecks::default());
+        let LeaseAndLoadTables { leases, loads } = reports;
+        Self { env, timing, raft, store, leases, loads, checks, scope }
+    }
+
+    /// Checks the health of external service instances while this manager leads.
+    pub async fn run_health_checks(self) {
+        health_checks::run(self.env, self.store, self.checks, self.scope).await;
+    }
+
+    /// Notifies the lease table as soon as this manager loses its quorum. The control loop may end only seconds later, as it
+    /// waits for its last proposal.
+    pub async fn track_quorum(self) {
+        let mut leadership = self.store.leadership();
+        loop {
+            self.leases.update_leadership(&leadership.borrow_and_update());
+            if leadership.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+
+    /// Runs the control loop in each term in which this manager leads.
+    pub async fn run(self) {
+        let mut leadership = self.store.leadership();
+        loop {
+            let Ok(elected) = leadership.wait_for(|now| now.is_self).await.map(|now| *now) else {
+                return;
+            };
+            let started = self.env.clock.instant();
+            tracing::info!(term = elected.term, "this manager is now the leader");
+            self.leases.open();
+            let ended = self.run_term(elected.term, started).await;
+            self.leases.close();
+            tracing::info!(term = elected.term, ?ended, "this manager is no longer the leader");
+            if ended == TermEndReason::Stopped {
+                return;
+            }
+            self.env.clock.timeout(DEPOSED_DELAY, leadership.changed()).await.ok();
+        }
+    }
+
+    /// Runs the control loop for one leadership term.
+    async fn run_term(&self, term: u64, started: Instant) -> TermEndReason {
+        let mut leadership = self.store.leadership();
+        let mut events = self.store.events();
+        let mut members = self.raft.members();
+        let base = self.env.clock.now().max(self.store.view().clock);
+        let mut observations = PlannerInputBuilder::new(base, started, self.timing());
+        let mut timers = ReplanTimers::default();
+        let mut planner = Planner::default();
+        let mut dirty = ObjectsToReplan::All;
+        let mut full_pass_due = started.after(FULL_RECONCILE_INTERVAL);
+        let mut rejections = 0;
+        loop {
+            let leads = |now: &Leadership| now.is_self && now.term == term;
+            if !leads(&leadership.borrow_and_update()) {
+                return TermEndReason::Deposed;
+            }
+            // Timers are checked in every iteration, not only after a wait: events may keep coming.
+            let now = self.env.clock.instant();
+            dirty.merge(timers.due(observations.time_of(now)));
+            if now >= full_pass_due {
+                full_pass_due = now.after(FULL_RECONCILE_INTERVAL);
+                dirty = ObjectsToReplan::All;
+                let view = self.store.view();
+                self.leases.prune(now, FULL_RECONCILE_INTERVAL, |node| view.node(node).is_none());
+            }
+            let group = members.borrow_and_update().clone();
+            let address = LeaderAddress::of(&group, &self.env);
+            observations.record_address(now, address);
+            let (at, plan) = self.pass((&mut planner, &mut observations), &dirty, group).await;
+            timers.renew(&plan.timers);
+            let outcome = self.execute((term, at), plan).await;
+            match outcome {
+                PlanOutcome::Rejected => self.raft.plan_rejected(),
+                PlanOutcome::Applied | PlanOutcome::Replan | PlanOutcome::Deposed => {
+                    self.raft.plan_applied()
+                }
+            }
+            rejections = if outcome == PlanOutcome::Rejected { rejections + 1 } else { 0 };
+            if rejections > MAX_CONSECUTIVE_REJECTIONS {
+                self.env.clock.sleep(REJECTION_BACKOFF).await;
+            }
+            dirty = match outcome {
+                PlanOutcome::Applied => ObjectsToReplan::none(),
+                PlanOutcome::Replan | PlanOutcome::Rejected => ObjectsToReplan::All,
+                PlanOutcome::Deposed => return TermEndReason::Deposed,
+            };
+            // Events that queued while the plan was executed make up the next pass's batch.
+            if drain(&mut events, &self.store, &mut dirty) == StateEventsReceived::Events
+                || dirty == ObjectsToReplan::All
+            {
+                continue;
+            }
+            let wake = timers.first().map_or(full_pass_due, |at| observations.instant_of(at));
+            let pause = wake.min(full_pass_due).since(self.env.clock.instant());
+            tokio::select! {
+                biased;
+                changed = leadership.changed() => if changed.is_err() { return TermEndReason::Stopped },
+                event = events.recv() => match event {
+                    Ok(batch) => dirty.merge(ObjectsToReplan::from_events(&self.store.view(), &batch)),
+                    Err(RecvError::Lagged(_)) => dirty = ObjectsToReplan::All,
+                    Err(RecvError::Closed) => return TermEndReason::Stopped,
+                },
+                () = self.leases.changed() => {}
+                due = self.due() => {
+                    due.into_iter().for_each(|service| dirty.mark(ObjectKey::Service(service)));
+                }
+                changed = members.changed() => if changed.is_err() { return TermEndReason::Stopped },
+                () = address.changed(&self.env, &self.timing) => {}
+                () = self.env.clock.sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Waits for services whose measured load or health checks call for a new plan.
+    async fn due(&self) -> BTreeSet<ServiceId> {
+        tokio::select! {
+            biased;
+            due = self.loads.due() => due,
+            due = self.checks.due() => due,
+        }
+    }
+
+    /// Returns the cluster's timeouts and intervals, which a test may alter by injecting a bug.
+    fn timing(&self) -> Timing {
+        let faults = self.env.faults;
+        let mut timing = self.timing;
+        if faults.has(InjectedBug::LeaderWithoutGracePeriod) {
+            timing.new_leader_grace = Duration::ZERO;
+        }
+        if faults.has(InjectedBug::AddressFreedEarly) {
+            timing.address_quarantine = Duration::ZERO;
+        }
+        timing
+    }
+
+    /// Runs the planner once on the current state. Returns the timestamp of the planner's inputs, and the plan.
+    async fn pass(
+        &self,
+        (planner, observations): (&mut Planner, &mut PlannerInputBuilder),
+        dirty: &ObjectsToReplan,
+        members: swarm_raft::RaftMembershipStatus,
+    ) -> (Timestamp, Plan) {
+        let view = self.store.view();
+        let leases = self.leases.snapshot();
+        let now = self.env.clock.instant();
+        let seed = self.env.entropy.key();
+        observations.advance_to(now, view.clock);
+        let mut observed = observations.observed(now, seed, &leases, members);
+        observed.loads = observations.loads(&self.loads.snapshot());
+        observed.time_zones = self.env.time_zones.database();
+        observed.hosts = self.loads.hosts();
+        observed.checks = self.checks.snapshot();
+        self.raft.pass_started();
+        let mut plan = self.plan(planner, (&view, &observed), dirty).await;
+        self.raft.pass_finished();
+        if self.env.faults.has(InjectedBug::UpdateAtOnce) {
+            plan.changes.extend(
+                Some(shut_down_all_outdated_tasks(&view)).filter(|batch| !batch.is_empty()),
+            );
+        }
+        let took = self.env.clock.instant().since(now);
+        self.env.metrics.plan_pass.observe(took);
+        let raised = plan.changes.iter().flatten().find_map(|change| match change {
+            Change::Put { object: Object::Cluster(cluster), .. } => Some(cluster.format),
+            _ => None,
+        });
+        if let Some(format) = raised.filter(|format| *format > view.format()) {
+            tracing::info!(%format, "all managers support a newer data format; using it from now on");
+        }
+        for (object, note) in &plan.notes {
+            tracing::debug!(?object, note, "planner note");
+        }
+        (observed.now, plan)
+    }
+
+    async fn plan(
+        &self,
+        planner: &mut Planner,
+        (view, observed): (&View, &LeaderObservations),
+        dirty: &ObjectsToReplan,
+    ) -> Plan {
+        if view.tasks.len() < BLOCKING_PLAN_THRESHOLD {
+            return planner.plan(view, observed, dirty);
+        }
+        let (view, observed, dirty) = (view.clone(), observed.clone(), dirty.clone());
+        let mut moved = std::mem::take(planner);
+        let planned = self.scope.blocking(move || (moved.plan(&view, &observed, &dirty), moved));
+        // Without a plan, the planner has panicked and the process ends.
+        let (plan, back) = planned.await.unwrap_or_default();
+        *planner = back;
+        plan
+    }
+
+    /// Proposes a plan's batches of changes to Raft, and performs its change of Raft membership or leadership, if it has
+    /// one. `planned` is the Raft term and the time at which the plan was made.
+    async fn execute(&self, planned: (u64, Timestamp), plan: Plan) -> PlanOutcome {
+        let mut outcome = PlanOutcome::Applied;
+        let meters = &self.env.metrics;
+        let started = self.env.clock.instant();
+        for batch in plan.changes {
+            if self.env.clock.instant().since(started) > PLAN_EXECUTION_TIMEOUT {
+                return PlanOutcome::Replan;
+            }
+            let changes = batch.len();
+            match self.propose(planned, batch).await {
+                Ok(()) => meters.plan_changes.add(u64::try_from(changes).unwrap_or_default()),
+                Err(ProposeError::Rejected(rejection)) => {
+                    // Users and agents may change objects after the plan's view of the state was
+                    // taken.
+                    tracing::debug!(%rejection, "a plan conflicted with a concurrent change; planning again");
+                    meters.plan_overtaken.inc();
+                    return PlanOutcome::Rejected;
+                }
+                // Later batches depend on this one, and its outcome is unknown.
+                Err(ProposeError::Unknown) => return PlanOutcome::Replan,
+                Err(ProposeError::NoSpace(why)) => {
+                    tracing::error!(
+                        why,
+                        "cannot write the planner's changes to the Raft log: will retry"
+                    );
+                    self.env.clock.sleep(Duration::from_secs(1)).await;
+                    return PlanOutcome::Replan;
+                }
+                Err(error) => {
+                    tracing::debug!(%error, "the planner's changes were not accepted");
+                    return PlanOutcome::Deposed;
+                }
+            }
+        }
+        if let Some(effect) = plan.effect {
+            outcome = outcome.and(self.perform(effect).await);
+        }
+        outcome
+    }
+
+    /// Proposes a batch of changes and waits until it is either committed or certain never to be.
+    /// [`ProposeError::Unknown`] means that one of the two has happened, but only the cluster state shows which.
+    async fn propose(
+        &self,
+        planned: (u64, Timestamp),
+        batch: Vec<Change>,
+    ) -> Result<(), ProposeError> {
+        let outcome = self.store.propose_in_term(planned, batch, PROPOSE_TIMEOUT).await;
+        if outcome != Err(ProposeError::Unknown) {
+            return outcome.map(|_| ());
+        }
+        loop {
+            tracing::warn!(term = planned.0, "a proposal timed out; waiting for its outcome");
+            let later = self.store.propose_in_term(planned, Vec::new(), PROPOSE_TIMEOUT).await;
+            if later != Err(ProposeError::Unknown) {
+                return later.and(Err(ProposeError::Unknown));
+            }
+        }
+    }
+
+    /// Changes the membership or the leader of the Raft group. The change is idempotent, and a later run of the planner
+    /// repeats it if it fails.
+    async fn perform(&self, effect: RaftMembershipOrLeaderChange) -> PlanOutcome {
+        tracing::info!(?effect, "changing the raft group");
+        let raft = &self.raft;
+        let act = async {
+            match effect {
+                RaftMembershipOrLeaderChange::AddLearner { raft_id, addr, node } => {
+                    raft.add_learner(raft_id, node, addr).await
+                }
+                RaftMembershipOrLeaderChange::Promote { raft_id } => raft.promote(raft_id).await,
+                RaftMembershipOrLeaderChange::Remove { raft_id } => raft.remove(raft_id).await,
+                RaftMembershipOrLeaderChange::TransferLeader { to } => raft.transfer(to).await,
+                RaftMembershipOrLeaderChange::LeaveJoint => raft.leave_joint().await,
+            }
+        };
+        match self.env.clock.timeout(RAFT_GROUP_CHANGE_TIMEOUT, act).await {
+            Ok(Ok(())) => PlanOutcome::Replan,
+            Ok(Err(error)) => {
+                tracing::warn!(%error, ?effect, "cannot change the Raft group");
+                self.env.clock.sleep(self.env.entropy.jitter(Duration::from_millis(500))).await;
+                PlanOutcome::Replan
+            }
+            Err(_) => {
+                tracing::warn!(?effect, "changing the raft group timed out");
+                PlanOutcome::Replan
+            }
+        }
+    }
+}
+
+/// For an injected bug in tests: returns the changes that shut down all outdated tasks at once, which a rolling update
+/// would replace in turn.
+fn shut_down_all_outdated_tasks(view: &View) -> Vec<Change> {
+    let services = view.services.values().filter(|service| {
+        let state = service.update.as_ref().map(|update| update.state);
+        state == Some(UpdateState::Updating)
+    });
+    let old = services.flat_map(|service| {
+        view.tasks_of(service.id).filter(|task| task.spec < service.current && task.is_live())
+    });
+    old.map(|task| {
+        let expect = Precondition::At(task.meta.revision);
+        let task = Task { desired: TaskState::Shutdown, ..(**task).clone() };
+        Change::Put { object: Object::Task(Arc::new(task)), expect }
+    })
+    .collect()
+}
+
+/// The outcome of executing a plan.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum PlanOutcome {
+    /// All state changes that the planner proposed were applied.
+    Applied,
+    /// The leader stopped before it had proposed all planned changes, or it attempted a change of Raft membership or
+    /// leadership. The planner must run again and examine all objects.
+    Replan,
+    /// A batch of planned state changes was rejected because an object had changed in the meantime. The next run of the
+    /// planner examines all objects.
+    Rejected,
+    /// This manager is no longer the leader.
+    Deposed,
+}
+
+impl PlanOutcome {
+    const fn and(self, next: Self) -> Self {
+        match self {
+            Self::Applied => next,
+            Self::Replan | Self::Rejected | Self::Deposed => self,
+        }
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum StateEventsReceived {
+    Nothing,
+    Events,
+}
+
+/// Takes the queued state change events and marks the affected objects for the next run of the planner.
+fn drain(
+    events: &mut tokio::sync::broadcast::Receiver<std::sync::Arc<Vec<swarm_state::Event>>>,
+    store: &Store,
+    dirty: &mut ObjectsToReplan,
+) -> StateEventsReceived {
+    use tokio::sync::broadcast::error::TryRecvError;
+    let mut woken = StateEventsReceived::Nothing;
+    loop {
+        match events.try_recv() {
+            Ok(batch) => {
+                dirty.merge(ObjectsToReplan::from_events(&store.view(), &batch));
+                woken = StateEventsReceived::Events;
+            }
+            Err(TryRecvError::Lagged(_)) => {
+                *dirty = ObjectsToReplan::All;
+                woken = StateEventsReceived::Events;
+            }
+            Err(TryRecvError::Empty | TryRecvError::Closed) => return woken,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_domain::{NodeId, ServiceId};
+
+    use super::*;
+
+    #[test]
+    fn a_timer_is_due_once_and_a_new_pass_replaces_it() {
+        let service = ObjectKey::Service(ServiceId::from_bytes([1; 16]));
+        let node = ObjectKey::Node(NodeId::from_bytes([2; 16]));
+        let mut timers = ReplanTimers::default();
+        timers.renew(&[(Timestamp(5), service), (Timestamp(9), service), (Timestamp(7), node)]);
+        assert_eq!(timers.first(), Some(Timestamp(5)));
+        let mut expected = ObjectsToReplan::none();
+        expected.mark(service);
+        assert_eq!(timers.due(Timestamp(6)), expected);
+        assert_eq!(timers.first(), Some(Timestamp(7)));
+        timers.renew(&[(Timestamp(20), node)]);
+        assert_eq!(timers.first(), Some(Timestamp(9)));
+        assert_eq!(timers.due(Timestamp(30)), {
+            expected.mark(node);
+            expected
+        });
+        assert_eq!(timers.first(), None);
+    }
+}

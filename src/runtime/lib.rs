@@ -1,0 +1,475 @@
+//! Containers: the interface to the container engine of this node.
+//!
+//! [`Runtime`] is the part of an engine that the agent needs, idempotent by task ID. `docker` uses the real engine;
+//! `model` is an in-memory fake behind the feature `test-util`, and one contract test holds both to the same rules.
+
+mod cdi;
+pub mod command;
+mod container;
+mod credentials;
+pub mod docker;
+mod docker_models;
+mod error;
+#[cfg(any(test, feature = "test-util"))]
+pub mod fuzz;
+pub mod group;
+mod image;
+mod loopback_registry;
+#[cfg(any(test, feature = "test-util"))]
+pub mod model;
+mod pause;
+mod platform;
+mod pull;
+mod rate_limit;
+mod request;
+pub mod spec;
+mod stream;
+pub mod template;
+mod volume;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt::Debug;
+use std::net::Ipv4Addr;
+use std::path::PathBuf;
+use std::sync::Arc;
+use std::time::Duration;
+
+use bytes::Bytes;
+use futures::future::BoxFuture;
+use tokio::net::UnixStream;
+use tokio::sync::mpsc;
+
+use self::command::{CommandEvent, StreamedCommand};
+pub use self::container::{AuxiliaryContainer, Container, ContainerHealth, ContainerPhase};
+pub use self::error::Error;
+pub use self::image::EngineImageIds;
+pub use self::loopback_registry::ClusterImageSource;
+pub use self::volume::EngineVolume;
+use swarm_domain::cluster_image::ContentDigest;
+use swarm_domain::container::RegistryAuth;
+use swarm_domain::container::hook::HookCommand;
+use swarm_domain::network::{DualStackSubnets, Subnet};
+use swarm_domain::node::Description;
+use swarm_domain::node::pulled_images::PulledImages;
+use swarm_domain::service::instance::CheckResult;
+use swarm_domain::task::ContainerStatus;
+use swarm_domain::{Config, Labels, Network, Secret, ServiceSpec, Task, TaskId, Timestamp};
+
+/// Everything that is needed to create a task's container. The files of its secrets and configs must already be written
+/// to the task's directory.
+#[derive(Clone, Debug)]
+pub struct ContainerCreationInput {
+    /// The task whose container is to be created. The task's ID makes creating the container idempotent.
+    pub task: Arc<Task>,
+    /// The spec of the task's service.
+    pub spec: Arc<ServiceSpec>,
+    /// The node's attributes for templates and labels.
+    pub node: NodeInfo,
+    /// The cluster networks that the container joins, with this node's gateways. Empty if the spec
+    /// names one of the engine's own networks (`host`, `none`) or no network.
+    pub networks: Vec<DesiredBridgeNetwork>,
+    /// The task's directory on tmpfs (`resolv.conf`, `secrets/<id>`, `configs/<id>`).
+    pub files_dir: std::path::PathBuf,
+    /// Which of the task's containers is to be created: the name of a sidecar or init container,
+    /// [`group::PAUSE_CONTAINER`], or empty for the main container.
+    pub part: String,
+    /// The task's secrets, for environment variables.
+    pub secrets: Vec<Arc<Secret>>,
+    /// The task's configs, to which secrets with templates may refer.
+    pub configs: Vec<Arc<Config>>,
+}
+
+/// The attributes of this node that templates, environment variables and labels use.
+#[derive(Clone, Debug, PartialEq, Default)]
+pub struct NodeInfo {
+    /// The node's id.
+    pub id: swarm_domain::NodeId,
+    /// The node's host name.
+    pub hostname: String,
+    /// The node's platform.
+    pub platform: swarm_domain::node::Platform,
+    /// The node's CPUs and memory.
+    pub resources: swarm_domain::container::resources::Resources,
+}
+
+/// The desired configuration of the Docker bridge network that implements a cluster network on this node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DesiredBridgeNetwork {
+    /// The name of the engine's network.
+    pub name: String,
+    /// The name of the network's bridge (`ov<VNI>`).
+    pub bridge: String,
+    /// The subnet of the containers' addresses.
+    pub subnet: Subnet,
+    /// The address of this node's gateway.
+    pub gateway: Ipv4Addr,
+    /// The network's IPv4 and IPv6 subnets, if it is a dual-stack network.
+    pub dual: Option<DualStackSubnets>,
+    /// The MTU of the containers' interfaces.
+    pub mtu: u32,
+    /// Whether the network has no route to the outside.
+    pub is_internal: bool,
+}
+
+/// Whether a running container is paused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PauseState {
+    /// The container is paused.
+    Paused,
+    /// The container is not paused.
+    Resumed,
+}
+
+/// A notification that a task's containers have changed and must be inspected again. `None` means all tasks, because
+/// engine events may have been lost.
+pub type ContainerChangeHint = Option<TaskId>;
+
+/// A line of a container's output.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct LogLine {
+    /// Whether the line comes from standard error, not from standard output.
+    pub stderr: bool,
+    /// The time at which the line was written, if the engine reports it.
+    pub at: Option<Timestamp>,
+    /// The bytes of the line, with its newline if it has one.
+    pub data: Bytes,
+}
+
+/// Selects the part of a container's logs that a reader requests.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub struct ContainerLogOptions {
+    /// Whether the stream stays open for new output.
+    pub follow: bool,
+    /// The number of last lines to send; `None` for all.
+    pub tail: Option<u64>,
+    /// Only log lines written at or after this time are sent.
+    pub since: Option<Timestamp>,
+    /// `Some(true)` for standard error only, `Some(false)` for standard output only, `None` for both.
+    pub stderr_only: Option<bool>,
+}
+
+/// The host's user and group for root in containers; not 0 if the engine runs with `userns-remap`.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct RootUserMapping {
+    /// The host UID that root in containers maps to, which is the start of the remapped UID range.
+    pub uid: u32,
+    /// The host GID that root in containers maps to, which is the start of the remapped GID range.
+    pub gid: u32,
+}
+
+/// Adds a cluster network's DNS server to a container, or removes it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum NameServerChange {
+    /// The container has joined the network, and uses its DNS server.
+    Add(Ipv4Addr),
+    /// The container has left the network.
+    Remove(Ipv4Addr),
+}
+
+/// The state of the engine's own swarm mode.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum SwarmMode {
+    /// The engine is in no swarm of its own.
+    Inactive,
+    /// The engine is a node of a Docker Swarm.
+    Active,
+}
+
+/// Whether to pause or unpause containers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PauseAction {
+    /// Freeze all processes of the containers.
+    Freeze,
+    /// Resume the processes.
+    Resume,
+}
+
+/// The agent's interface to a container engine. Every call is idempotent by task ID.
+pub trait Runtime: Send + Sync + Debug {
+    /// Describes the engine and the machine; fails while no engine responds.
+    fn describe(&self) -> BoxFuture<'_, Result<Description, Error>>;
+
+    /// The user and group that must own the files of tasks, so that root in their containers can
+    /// read them.
+    fn container_root(&self) -> BoxFuture<'_, Result<RootUserMapping, Error>> {
+        Box::pin(async move { Ok(RootUserMapping::default()) })
+    }
+
+    /// Opens a raw connection to the engine's API.
+    fn connect(&self) -> BoxFuture<'_, Result<UnixStream, Error>> {
+        Box::pin(async move {
+            Err(Error::Unreachable("this runtime has no container engine to connect to".to_owned()))
+        })
+    }
+
+    /// Whether the engine is in swarm mode itself: two orchestrators would conflict over its networks.
+    fn swarm_mode(&self) -> BoxFuture<'_, Result<SwarmMode, Error>>;
+
+    /// The tasks of this node that have containers, whatever their state.
+    fn list(&self) -> BoxFuture<'_, Result<Vec<TaskId>, Error>>;
+
+    /// Inspects the container of a task.
+    fn inspect(&self, task: TaskId) -> BoxFuture<'_, Result<Container, Error>>;
+
+    /// Finds the container, running or not, that has the given IP address in one of the engine's networks, and returns
+    /// its ID.
+    fn container_at<'a>(
+        &'a self,
+        _network: &'a str,
+        _addr: Ipv4Addr,
+    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+        Box::pin(async move { Ok(None) })
+    }
+
+    /// The IP addresses of the running containers in one of the engine's networks, by MAC address.
+    fn addresses_by_mac<'a>(
+        &'a self,
+        _network: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeMap<[u8; 6], Ipv4Addr>, Error>> {
+        Box::pin(async move { Ok(BTreeMap::new()) })
+    }
+
+    /// Adds a cluster DNS server to a container, in place of the host's, or removes it. Containers whose DNS servers the
+    /// user chose are left unchanged.
+    fn set_name_server<'a>(
+        &'a self,
+        _container: &'a str,
+        _server: NameServerChange,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { Ok(()) })
+    }
+
+    /// Returns the image IDs of the tasks' running containers, and the image IDs that the given image names currently
+    /// refer to.
+    fn images<'a>(
+        &'a self,
+        _names: &'a BTreeSet<String>,
+    ) -> BoxFuture<'a, Result<EngineImageIds, Error>> {
+        Box::pin(async move { Ok(EngineImageIds::default()) })
+    }
+
+    /// The paths that an image declares as `VOLUME`s; none if the engine does not have the image.
+    fn image_volumes<'a>(
+        &'a self,
+        _image: &'a str,
+    ) -> BoxFuture<'a, Result<BTreeSet<String>, Error>> {
+        Box::pin(async move { Ok(BTreeSet::new()) })
+    }
+
+    /// The directory in which the engine keeps containers and volumes, if it has one.
+    fn data_root(&self) -> BoxFuture<'_, Result<Option<std::path::PathBuf>, Error>> {
+        Box::pin(async move { Ok(None) })
+    }
+
+    /// Returns the images that [`Self::pull`] has pulled for the cluster's tasks, except those that a user has built,
+    /// loaded or tagged since.
+    fn pulled_images(&self) -> BoxFuture<'_, Result<PulledImages, Error>> {
+        Box::pin(async move { Ok(PulledImages::new()) })
+    }
+
+    /// Signals whenever image names may refer to other images, until the receiver is dropped.
+    fn watch_images(self: Arc<Self>) -> mpsc::Receiver<()> {
+        mpsc::channel(1).1
+    }
+
+    /// Pulls an image if it is absent, with the credentials if given. Fails if the engine reports no progress for
+    /// `idle_timeout`; the whole pull has no timeout.
+    fn pull<'a>(
+        &'a self,
+        image: &'a str,
+        auth: Option<&'a RegistryAuth>,
+        idle_timeout: Duration,
+    ) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Whether the engine has the content of an image.
+    fn has_image<'a>(&'a self, _image: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { Ok(false) })
+    }
+
+    /// Pulls a cluster image from `source`, and tags it as `name`. Fails if the engine reports no progress for
+    /// `idle_timeout`.
+    fn pull_cluster_image<'a>(
+        &'a self,
+        name: &'a str,
+        _source: Arc<dyn ClusterImageSource>,
+        idle_timeout: Duration,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        self.pull(name, None, idle_timeout)
+    }
+
+    /// Removes the temporary names that interrupted pulls of cluster images have left in the engine.
+    fn remove_interrupted_pulls(&self) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(async move { Ok(()) })
+    }
+
+    /// Removes the cluster images whose digests are not in `keep`. Returns the number of those that containers still use.
+    fn remove_cluster_images<'a>(
+        &'a self,
+        _keep: &'a BTreeSet<ContentDigest>,
+    ) -> BoxFuture<'a, Result<usize, Error>> {
+        Box::pin(async move { Ok(0) })
+    }
+
+    /// Creates the engine's network for a cluster network; succeeds if the network exists as
+    /// planned.
+    fn ensure_network<'a>(
+        &'a self,
+        network: &'a Network,
+        plan: &'a DesiredBridgeNetwork,
+    ) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Removes one of the engine's networks by name; succeeds if the network does not exist.
+    fn remove_network<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// The names of the engine's networks that were created for cluster networks.
+    fn networks(&self) -> BoxFuture<'_, Result<Vec<String>, Error>>;
+
+    /// The options that a volume of the `local` driver was created with; `None` if the volume does not exist or has
+    /// another driver.
+    fn volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Labels>, Error>>;
+
+    /// All volumes of the engine.
+    fn volumes(&self) -> BoxFuture<'_, Result<Vec<EngineVolume>, Error>> {
+        Box::pin(async move { Ok(Vec::new()) })
+    }
+
+    /// The directory of a volume on this node; `None` if there is no such volume. Refuses volumes whose data is stored
+    /// elsewhere.
+    fn volume_dir<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Result<Option<PathBuf>, Error>> {
+        Box::pin(async move { Ok(None) })
+    }
+
+    /// Creates a volume of the `local` driver and returns its directory.
+    fn create_volume<'a>(
+        &'a self,
+        _name: &'a str,
+        _labels: &'a Labels,
+    ) -> BoxFuture<'a, Result<PathBuf, Error>> {
+        Box::pin(async move {
+            Err(Error::Permanent("this runtime does not support volumes".to_owned()))
+        })
+    }
+
+    /// Removes a volume, together with the exited task containers that still refer to it. Fails if other containers refer
+    /// to the volume; succeeds if it does not exist.
+    fn remove_volume<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { Ok(()) })
+    }
+
+    /// The names of the volumes to which no container refers.
+    fn idle_volumes(&self) -> BoxFuture<'_, Result<BTreeSet<String>, Error>> {
+        Box::pin(async move { Ok(BTreeSet::new()) })
+    }
+
+    /// The ids of all containers that run, or are paused, with a volume.
+    fn volume_users<'a>(&'a self, _name: &'a str) -> BoxFuture<'a, Result<Vec<String>, Error>> {
+        Box::pin(async move { Ok(Vec::new()) })
+    }
+
+    /// Pauses or unpauses containers by ID. Succeeds for containers that have exited.
+    fn pause<'a>(
+        &'a self,
+        _ids: &'a [String],
+        _to: PauseAction,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { Ok(()) })
+    }
+
+    /// Runs a command in a running container. Dropping the receiver kills it.
+    fn exec<'a>(
+        &'a self,
+        _container: &'a str,
+        _command: StreamedCommand,
+    ) -> BoxFuture<'a, Result<mpsc::Receiver<CommandEvent>, Error>> {
+        Box::pin(async move { Err(Error::Missing) })
+    }
+
+    /// Runs a probe command in a running container, and kills it after the timeout `limit`. The inner `Result` says
+    /// whether the command succeeded.
+    fn check<'a>(
+        &'a self,
+        _container: &'a str,
+        _words: &'a [String],
+        _limit: Duration,
+    ) -> BoxFuture<'a, Result<CheckResult, Error>> {
+        Box::pin(async move { Err(Error::Missing) })
+    }
+
+    /// Runs the command of a hook in a running container, as [`Self::check`] does.
+    fn run_hook<'a>(
+        &'a self,
+        container: &'a str,
+        command: &'a HookCommand,
+        limit: Duration,
+    ) -> BoxFuture<'a, Result<CheckResult, Error>> {
+        self.check(container, &command.argv, limit)
+    }
+
+    /// Whether the container of a task is paused, by the agent or by a user.
+    fn is_paused(&self, _task: TaskId) -> BoxFuture<'_, Result<bool, Error>> {
+        Box::pin(async move { Ok(false) })
+    }
+
+    /// Creates all containers of a task, and returns the engine's ID of the main container. Succeeds if a container with
+    /// the task's label exists. Fails with [`Error::NoImage`] if the image must be pulled first.
+    fn create<'a>(
+        &'a self,
+        plan: &'a ContainerCreationInput,
+    ) -> BoxFuture<'a, Result<String, Error>>;
+
+    /// Connects a created container to its task's remaining networks; it joined the first network at creation. Succeeds
+    /// if the container is connected already.
+    fn join<'a>(
+        &'a self,
+        task: &'a Task,
+        networks: &'a [DesiredBridgeNetwork],
+    ) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Starts the container of a task; succeeds if the container runs.
+    fn start(&self, task: TaskId) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// Starts an auxiliary container of a task, or restarts it if it is running.
+    fn start_auxiliary<'a>(
+        &'a self,
+        task: TaskId,
+        name: &'a str,
+    ) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Stops the container of a task: the stop signal, then SIGKILL after `grace`, or after the container's own grace
+    /// period if `None`. Sidecars stop after it. Succeeds if none is running.
+    fn stop(&self, task: TaskId, grace: Option<Duration>) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// Pauses or unpauses the container of a task; succeeds if it is in that state already.
+    fn set_paused(&self, task: TaskId, pause_state: PauseState)
+    -> BoxFuture<'_, Result<(), Error>>;
+
+    /// Removes the containers of a task and their anonymous volumes; succeeds if there are none.
+    fn remove(&self, task: TaskId) -> BoxFuture<'_, Result<(), Error>>;
+
+    /// An endless stream of notifications that a task's containers have changed. After a lost connection the stream
+    /// reconnects and sends `None`, which means that any task may have changed.
+    fn watch(self: std::sync::Arc<Self>) -> mpsc::Receiver<ContainerChangeHint>;
+
+    /// The output of a task's container. The stream ends when the container has ended, or without
+    /// `follow` when all output is sent. A failure is sent as the last item, so that partial output
+    /// is not taken for all of it. Fails with [`Error::Missing`] if the container never started.
+    fn logs(
+        &self,
+        task: TaskId,
+        options: ContainerLogOptions,
+    ) -> BoxFuture<'_, Result<mpsc::Receiver<Result<LogLine, Error>>, Error>>;
+
+    /// The logs of an auxiliary container of a task, as [`Self::logs`] returns those of the main container.
+    fn auxiliary_logs<'a>(
+        &'a self,
+        _task: TaskId,
+        _name: &'a str,
+        _options: ContainerLogOptions,
+    ) -> BoxFuture<'a, Result<mpsc::Receiver<Result<LogLine, Error>>, Error>> {
+        Box::pin(async move { Err(Error::Missing) })
+    }
+
+    /// Whether a container's process has exited, according to the machine's process list, which works while the engine
+    /// does not respond; `false` if unknown.
+    fn has_ended(&self, container: &ContainerStatus) -> bool;
+}

@@ -1,0 +1,149 @@
+//! The replicated state machine, as a pure value.
+//!
+//! [`State`] holds the data that all managers agree on. [`apply()`] is the only function that writes it; it handles every
+//! input, is deterministic, and makes no policy decisions. A [`View`] is an O(1) snapshot of the state for readers.
+//!
+//! Determinism: `apply` computes from the state, the command and its log position alone. No clock
+//! (time is `Command::proposed_at`, made monotonic by `clock`), no randomness, no hash order.
+
+mod access;
+mod addresses;
+pub mod affinity;
+mod apply;
+pub mod assignment;
+mod audit;
+mod audit_events;
+mod authorship;
+mod builders;
+pub mod canary;
+mod certificates;
+mod change;
+mod claims;
+mod cluster_images;
+pub mod cluster_volumes;
+pub mod data;
+pub mod devices;
+mod disruption;
+pub mod drain;
+pub mod endpoints;
+pub mod explain;
+pub mod filter;
+pub mod fit;
+#[cfg(any(test, feature = "test-util"))]
+pub mod fixtures;
+pub mod image_replication;
+pub mod image_retention;
+mod network_policy;
+mod object;
+mod one_off;
+mod payload_users;
+mod ports;
+mod quota;
+pub mod rebalance;
+mod route_claims;
+mod rows;
+mod rules;
+pub mod service_changes;
+mod service_traffic;
+mod stack_history;
+pub mod subnets;
+pub mod topology;
+mod tunnels;
+mod view;
+
+pub use access::VolumeOperation;
+pub use addresses::IpAddressOwner;
+pub use apply::apply;
+pub use audit_events::changed_spec_fields;
+pub use builders::BuilderNode;
+pub use change::{
+    Change, Command, Event, EventKind, Object, ObjectKey, Outcome, Precondition, Rejection,
+};
+pub use cluster_images::ClusterImagePlatforms;
+pub use network_policy::NetworkPolicyCheckResult;
+pub use payload_users::SecretOrConfigConsumer;
+pub use stack_history::StackHistoryEdit;
+pub use view::View;
+
+pub use swarm_domain::Table;
+
+use std::net::IpAddr;
+use std::sync::Arc;
+
+use swarm_domain::access::audit::AuditRecord;
+use swarm_domain::cluster_image::ClusterImage;
+use swarm_domain::cluster_volume::ClusterVolume;
+use swarm_domain::git_source::GitSource;
+use swarm_domain::service::{Protocol, VersionNumber};
+use swarm_domain::stack::{Stack, StackContent};
+use swarm_domain::{
+    ClaimId, Cluster, ClusterImageId, ClusterVolumeId, Config, ConfigId, GitSourceId, Network,
+    NetworkId, NetworkNode, Node, NodeId, Position, Secret, SecretId, Service, ServiceId,
+    SpecVersion, StackContentId, StackId, Task, TaskId, Timestamp, VolumeClaim,
+};
+
+/// The replicated cluster state: the data that all managers agree on through Raft. Cloning is O(1), because the tables
+/// share their structure.
+#[derive(Clone, Debug, Default)]
+pub struct State {
+    /// The Raft log position of the last entry that was applied.
+    pub position: Position,
+    /// The replicated state's clock (cluster time): the latest timestamp of any applied proposal, so that it never goes
+    /// backwards.
+    pub clock: Timestamp,
+    /// The cluster object, which holds the cluster-wide settings; absent until the first manager has written it.
+    pub cluster: Option<Arc<Cluster>>,
+    /// All nodes of the cluster, by ID.
+    pub nodes: Table<NodeId, Node>,
+    /// All services of the cluster, by ID.
+    pub services: Table<ServiceId, Service>,
+    /// All stored versions of service specs. Each version is stored once and shared by the tasks that use it.
+    pub specs: Table<(ServiceId, VersionNumber), SpecVersion>,
+    /// All tasks of the cluster, by ID.
+    pub tasks: Table<TaskId, Task>,
+    /// All networks of the cluster, by ID.
+    pub networks: Table<NetworkId, Network>,
+    /// The nodes that take part in a network, each with its gateway address there.
+    pub network_nodes: Table<(NetworkId, NodeId), NetworkNode>,
+    /// The records of the stacks that follow a git repository.
+    pub git_sources: Table<GitSourceId, GitSource>,
+    /// All secrets of the cluster, by ID.
+    pub secrets: Table<SecretId, Secret>,
+    /// All configs of the cluster, by ID.
+    pub configs: Table<ConfigId, Config>,
+    /// The volume claims, which record the nodes that hold the volumes of services.
+    pub claims: Table<ClaimId, VolumeClaim>,
+    /// The records of the images that the cluster stores.
+    pub cluster_images: Table<ClusterImageId, ClusterImage>,
+    /// The volumes of CSI plugins, by ID.
+    pub cluster_volumes: Table<ClusterVolumeId, ClusterVolume>,
+    /// The stacks that have a history of deployments, by ID.
+    pub stacks: Table<StackId, Stack>,
+    /// The files and service specs in the histories of stacks.
+    pub stack_contents: Table<(StackId, StackContentId), StackContent>,
+    /// The newest records of the audit log, by number, without gaps.
+    pub audit: Table<u64, AuditRecord>,
+    /// An index of the services by name. Names are in lower case here and in the other name indexes.
+    pub service_names: Table<String, ServiceId>,
+    /// An index of the secrets by name.
+    pub secret_names: Table<String, SecretId>,
+    /// An index of the configs by name.
+    pub config_names: Table<String, ConfigId>,
+    /// An index of the networks by name, without those that are being removed.
+    pub network_names: Table<String, NetworkId>,
+    /// An index of the spec versions of canaries, by the name of the primary service.
+    canary_versions: Table<canary::CanaryVersionKey, SpecVersion>,
+    /// An index of the spec versions that belong to one-off tasks. Each one-off task is represented by an internal
+    /// service.
+    one_off_versions: Table<(ServiceId, VersionNumber), SpecVersion>,
+    /// An index of the tasks by service.
+    pub tasks_by_service: Table<(ServiceId, TaskId), Task>,
+    /// An index of the tasks by node.
+    pub tasks_by_node: Table<(NodeId, TaskId), Task>,
+    /// An index of the volume claims (records of which node holds a replica's volume) by replica and by volume.
+    pub claim_table: data::VolumeClaimTable,
+    /// An index of the IP addresses in use by gateways, services, and tasks that have not ended.
+    pub addresses: Table<(NetworkId, IpAddr), IpAddressOwner>,
+    /// An index of the fixed host ports in use by tasks that have a node and have not ended.
+    pub host_ports: Table<(NodeId, Protocol, u16), TaskId>,
+}

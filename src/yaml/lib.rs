@@ -1,0 +1,11 @@
+//! The YAML parser for all files that swarm reads, and its syntax tree.
+//!
+//! The crate is pure. Every node has its source position, and scalars stay text until their reader knows the type. Nesting
+//! and the expansion of aliases are limited, because the files are not trusted.
+
+mod parse;
+mod reindent;
+mod tree;
+
+pub use parse::{ParsedYamlFile, parse};
+pub use tree::{Map, MappingEntry, SourcePosition, YamlMergeMode, YamlNode, YamlValue};
