@@ -1,10 +1,13 @@
 //! Structured concurrency: every async task has an owner that cancels it and waits for it to end.
 
+use std::any::Any;
 use std::fmt::Debug;
 use std::future::Future;
+use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
 
+use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -17,6 +20,9 @@ pub struct AsyncTaskScope {
     tasks: TaskTracker,
     latency: Option<Arc<dyn SimulatedLatency>>,
 }
+
+/// The result of blocking work of any type.
+type AnyResult = Box<dyn Any + Send>;
 
 /// Supplies the simulated duration of blocking work. In a simulation, the caller sleeps for that time and then does the
 /// work itself, since real threads would make the order of events nondeterministic.
@@ -57,6 +63,11 @@ impl AsyncTaskScope {
     where
         F: Future<Output = ()> + Send + 'static,
     {
+        self.spawn_boxed(name, Box::pin(future));
+    }
+
+    /// Not generic, so that tokio's task code is compiled once instead of for each of a hundred futures.
+    fn spawn_boxed(&self, name: &'static str, future: Pin<Box<dyn Future<Output = ()> + Send>>) {
         let cancel = self.cancel.clone();
         let scope = Arc::clone(&self.name);
         self.tasks.spawn(async move {
@@ -76,10 +87,16 @@ impl AsyncTaskScope {
         F: FnOnce() -> T + Send + 'static,
     {
         let Some(latency) = &self.latency else {
-            return self.tasks.spawn_blocking(work).await.ok();
+            let result = self.spawn_blocking(Box::new(|| Box::new(work()))).await.ok()?;
+            return result.downcast().ok().map(|it| *it);
         };
         tokio::time::sleep(latency.next()).await;
         Some(work())
+    }
+
+    /// Not generic, for the same reason as [`Self::spawn_boxed`].
+    fn spawn_blocking(&self, work: Box<dyn FnOnce() -> AnyResult + Send>) -> JoinHandle<AnyResult> {
+        self.tasks.spawn_blocking(work)
     }
 
     /// The duration of blocking work in a simulation; `None` on a real machine.
