@@ -3,23 +3,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::StatusCode;
-use swarm_domain::task::log_filter::{
-    self, ContainerLogLine, DAEMON_RETAINED_BYTES, LogFilter, LogLineSelector,
-};
+use swarm_domain::task::log_filter::{self, LogFilter};
 use swarm_domain::task::{Slot, log_history};
 use swarm_domain::text::pattern::SearchPattern;
-use swarm_domain::{NodeId, ServiceId, Task, TaskId};
+use swarm_domain::{ServiceId, Task, TaskId};
 use swarm_state::State;
-use tokio::sync::mpsc;
 
-use super::context::HandlerContext;
 use super::error::Error;
 use super::events::timestamp;
 use super::extract::QueryParams;
-use super::log_source::{LogItem, LogStream, ServiceLogOptions};
-
-/// The number of filtered log lines that are queued for a client; a slow client applies backpressure.
-const QUEUE_CAPACITY: usize = 64;
 
 /// Reads the filter of a request for the logs of a service's tasks.
 ///
@@ -107,69 +99,4 @@ pub(super) fn referenced_tasks(
     }
     let tasks = if names_replica { log_history::latest(&history) } else { vec![task] };
     Ok(tasks.into_iter().map(|it| it.id).collect())
-}
-
-/// Subscribes to the logs of tasks. The log filter is applied again on this node, because agents of earlier releases
-/// ignore it.
-pub(super) async fn subscribe(
-    ctx: &HandlerContext,
-    tasks: Vec<TaskId>,
-    options: &ServiceLogOptions,
-) -> Result<mpsc::Receiver<LogItem>, Error> {
-    let items = ctx.deps.logs.subscribe(tasks, options.clone()).await?;
-    if options.filter == LogFilter::default() {
-        return Ok(items);
-    }
-    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
-    let selector = LogLineSelector::new(options.filter.clone(), DAEMON_RETAINED_BYTES);
-    ctx.scope.spawn("log-filter", async move {
-        tokio::select! {
-            () = sender.closed() => {}
-            () = forward_selected(items, selector, &sender) => {}
-        }
-    });
-    Ok(receiver)
-}
-
-/// Forwards the log lines that pass the filter. A warning about a task's missing output is sent after that task's lines.
-async fn forward_selected(
-    mut items: mpsc::Receiver<LogItem>,
-    mut selector: LogLineSelector<(TaskId, NodeId)>,
-    sender: &mpsc::Sender<LogItem>,
-) {
-    let mut has_ended = false;
-    while !has_ended {
-        let mut warning = None;
-        match items.recv().await {
-            Some(item) if item.stream == LogStream::Warning => {
-                selector.finish(|(task, _)| *task == item.task);
-                warning = Some(item);
-            }
-            Some(LogItem { task, node, container, stream, at, data }) => {
-                let is_stderr = stream == LogStream::Stderr;
-                selector.push(ContainerLogLine {
-                    task: (task, node),
-                    container,
-                    is_stderr,
-                    at,
-                    data,
-                });
-            }
-            None => {
-                selector.finish(|_| true);
-                has_ended = true;
-            }
-        }
-        while let Some(item) = selector.pop().map(to_item).or_else(|| warning.take()) {
-            if sender.send(item).await.is_err() {
-                return;
-            }
-        }
-    }
-}
-
-fn to_item(line: ContainerLogLine<(TaskId, NodeId)>) -> LogItem {
-    let ContainerLogLine { task: (task, node), container, is_stderr, at, data } = line;
-    let stream = if is_stderr { LogStream::Stderr } else { LogStream::Stdout };
-    LogItem { task, node, container, stream, at, data }
 }

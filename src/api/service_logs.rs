@@ -12,8 +12,6 @@ use std::time::Duration;
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
-use futures::StreamExt;
-use futures::stream::SelectAll;
 use http::{HeaderName, StatusCode, header};
 #[cfg(any(test, feature = "test-util"))]
 use swarm_domain::NodeId;
@@ -24,7 +22,6 @@ use swarm_domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
 use swarm_domain::{Service, ServiceId, TaskId, TaskState, Timestamp};
 use swarm_state::View;
 use tokio::sync::watch;
-use tokio_stream::wrappers::ReceiverStream;
 
 use super::context::HandlerContext;
 use super::error::Error;
@@ -155,10 +152,7 @@ fn started(view: &View, service: ServiceId) -> BTreeSet<TaskId> {
 
 /// The stream of logs to one client.
 struct LogResponseStream {
-    /// The finite logs of tasks, which are read to their end and merged in order of time.
-    ended: LogMerger,
-    /// The task logs whose items are sent to the client as they arrive, without sorting by time.
-    items: SelectAll<ReceiverStream<LogItem>>,
+    logs: LogMerger,
     /// The tasks whose logs are yet to be subscribed to.
     pending: BTreeSet<TaskId>,
     /// The tasks whose logs have been subscribed to.
@@ -180,8 +174,8 @@ impl LogResponseStream {
         format: LogEncoding,
     ) -> Self {
         let (subscribed, incomplete) = (BTreeSet::new(), BTreeSet::new());
-        let (ended, items) = (LogMerger::default(), SelectAll::new());
-        Self { ended, items, pending, subscribed, incomplete, follow, options, format }
+        let logs = LogMerger::default();
+        Self { logs, pending, subscribed, incomplete, follow, options, format }
     }
 
     async fn subscribe(&mut self, ctx: &HandlerContext) -> Result<(), Error> {
@@ -190,15 +184,14 @@ impl LogResponseStream {
         }
         if !self.options.follow && self.pending.len() <= MAX_TASKS_MERGED_BY_TIME {
             for task in std::mem::take(&mut self.pending) {
-                self.ended.push(log_selection::subscribe(ctx, vec![task], &self.options).await?);
+                self.logs.add_sorted(ctx, task, &self.options).await?;
             }
             return Ok(());
         }
         let tasks = self.pending.iter().copied().collect();
-        let items = log_selection::subscribe(ctx, tasks, &self.options).await?;
+        self.logs.add(ctx, tasks, &self.options).await?;
         // Mark the tasks as subscribed only now, so that a failed subscription is retried.
         self.subscribed.append(&mut self.pending);
-        self.items.push(ReceiverStream::new(items));
         // The logs of tasks that start later are sent from their beginning.
         self.options.tail = None;
         Ok(())
@@ -235,16 +228,15 @@ impl LogResponseStream {
                 tracing::warn!(%error, "the output of new tasks cannot be followed");
             }
             let Some((service, views)) = &mut self.follow else {
-                let item = self.ended.next().await;
-                return Ok(if item.is_some() { item } else { self.items.next().await });
+                return Ok(self.logs.next().await);
             };
             let service = *service;
-            let has_items = !self.items.is_empty();
+            let has_items = !self.logs.is_empty();
             if !has_items && views.borrow().service(service).is_none() {
                 return Ok(None);
             }
             tokio::select! {
-                item = self.items.next(), if has_items => match item {
+                item = self.logs.next(), if has_items => match item {
                     Some(item) => return Ok(Some(item)),
                     // The logs of running tasks cannot be read, so those of their successors cannot be either.
                     None if has_running_task_without_logs(&views.borrow(), &self.incomplete) => return Ok(None),

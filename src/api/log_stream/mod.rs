@@ -14,7 +14,6 @@ use axum::body::{Body, Bytes};
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt as _;
-use futures::stream::SelectAll;
 use http::header;
 use serde_json::json;
 use swarm_api_types::logs::LogEvent;
@@ -29,7 +28,7 @@ use self::tasks::LoggedTasks;
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::ApiRequest;
-use super::log_selection;
+use super::log_merge::LogMerger;
 use super::log_source::{LogItem, ServiceLogOptions};
 
 /// How long new lines are collected before they are sorted and sent.
@@ -55,8 +54,8 @@ pub(super) async fn stream(
     let mut tasks = LoggedTasks::new(target, req.by.caller.clone());
     let mut first = tasks.refresh(&read.view);
     let follow_options = query.follow_options(ctx.deps.env.clock.now());
-    let backlog =
-        log_selection::subscribe(&ctx, first.subscribe.clone(), &query.backlog_options()).await?;
+    let mut subscriptions = LogMerger::default();
+    subscriptions.add(&ctx, first.subscribe.clone(), &query.backlog_options()).await?;
     first.subscribe.retain(|id| read.view.task(*id).is_some_and(|task| task.may_run()));
     let (chunks, receiver) = mpsc::channel(QUEUE_CAPACITY);
     let client = chunks.clone();
@@ -65,12 +64,12 @@ pub(super) async fn stream(
         views: read.store.watch(),
         tasks,
         follow_options,
-        subscriptions: SelectAll::new(),
+        subscriptions,
         chunks,
     };
     let run = async move {
         logs.send(&first.notices).await?;
-        logs.send_backlog(backlog, query.tail).await?;
+        logs.send_backlog(query.tail).await?;
         if query.follow { logs.follow(first.subscribe).await } else { None }
     };
     ctx.scope.spawn("log-stream", async move {
@@ -89,15 +88,15 @@ struct MergedLogStream {
     views: watch::Receiver<View>,
     tasks: LoggedTasks,
     follow_options: ServiceLogOptions,
-    /// The subscriptions to the new lines of tasks.
-    subscriptions: SelectAll<ReceiverStream<LogItem>>,
+    /// The subscriptions to the backlog, and after its end to the new lines.
+    subscriptions: LogMerger,
     chunks: mpsc::Sender<Bytes>,
 }
 
 impl MergedLogStream {
-    async fn send_backlog(&mut self, mut items: mpsc::Receiver<LogItem>, tail: u64) -> Option<()> {
+    async fn send_backlog(&mut self, tail: u64) -> Option<()> {
         let (mut backlog, mut events) = (LogBacklog::new(tail), Vec::new());
-        while let Some(item) = items.recv().await {
+        while let Some(item) = self.subscriptions.next().await {
             match self.tasks.event(&item) {
                 Some(LogEvent::Line(line)) => {
                     backlog.count(&item);
@@ -151,9 +150,8 @@ impl MergedLogStream {
     async fn subscribe(&mut self, tasks: Vec<TaskId>) -> Option<()> {
         if !tasks.is_empty() {
             self.tasks.begin_subscription(&tasks);
-            let items = log_selection::subscribe(&self.ctx, tasks, &self.follow_options).await;
             // A subscription fails only while this manager stops. The client then reconnects.
-            self.subscriptions.push(ReceiverStream::new(items.ok()?));
+            self.subscriptions.add(&self.ctx, tasks, &self.follow_options).await.ok()?;
         }
         Some(())
     }
