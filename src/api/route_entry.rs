@@ -22,13 +22,15 @@ impl RouteTable {
     /// Returns the access rule of a route. `path` is the route pattern, or "" for a request that matches no route.
     pub(super) fn access_rule(self, method: &str, path: &str) -> RouteAccessRule {
         let method = if method == "HEAD" { "GET" } else { method };
-        let is_it = |row: &&RouteAccessRule| row.1 == path && (row.0 == method || row.0 == "ANY");
+        let is_it = |rule: &&RouteAccessRule| {
+            rule.path == path && (rule.method == method || rule.method == "ANY")
+        };
         let found = self
             .iter()
             .map(|route| &route.access)
             .chain(&RouteAccessRule::WITHOUT_ROUTE)
             .find(is_it);
-        found.copied().unwrap_or(RouteAccessRule(
+        found.copied().unwrap_or(RouteAccessRule::new(
             "ANY",
             "",
             Permission::Admin,
@@ -98,11 +100,11 @@ impl ApiRoute {
     }
 
     pub(super) const fn method(&self) -> &'static str {
-        self.access.0
+        self.access.method
     }
 
     pub(super) const fn path(&self) -> &'static str {
-        self.access.1
+        self.access.path
     }
 
     /// Returns the route's handler, without the authentication middleware.
@@ -115,27 +117,38 @@ impl ApiRoute {
     }
 }
 
-/// The access rule of a route: its method, its path pattern, the required permission and that permission's scope.
+/// The permission that a route requires.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct RouteAccessRule(
-    pub(super) &'static str,
-    pub(super) &'static str,
-    pub(super) Permission,
-    pub(super) PermissionScope,
-);
+pub(super) struct RouteAccessRule {
+    /// The HTTP method, or `ANY`.
+    pub(super) method: &'static str,
+    /// The path pattern, such as `/services/{id}`.
+    pub(super) path: &'static str,
+    pub(super) permission: Permission,
+    pub(super) scope: PermissionScope,
+}
 
 impl RouteAccessRule {
     /// The access rule for the requests of an exec session. These requests are not in the route table, because an admin's
     /// exec requests are forwarded directly to an engine.
     pub(super) const EXEC: Self =
-        Self("POST", "/containers/{id}/exec", Permission::Deploy, PermissionScope::Exec);
+        Self::new("POST", "/containers/{id}/exec", Permission::Deploy, PermissionScope::Exec);
 
     /// The access rules that belong to no single API route, but that users can query with `swarm can`.
     const WITHOUT_ROUTE: [Self; 3] = [
         Self::EXEC,
-        Self("GET", "/stacks/{id}", Permission::See, PermissionScope::Stack),
-        Self("POST", "/stacks/{id}", Permission::Deploy, PermissionScope::Stack),
+        Self::new("GET", "/stacks/{id}", Permission::See, PermissionScope::Stack),
+        Self::new("POST", "/stacks/{id}", Permission::Deploy, PermissionScope::Stack),
     ];
+
+    pub(super) const fn new(
+        method: &'static str,
+        path: &'static str,
+        permission: Permission,
+        scope: PermissionScope,
+    ) -> Self {
+        Self { method, path, permission, scope }
+    }
 
     /// Checks that this access rule allows an account to make the request. `id` is the object name or ID in the request's
     /// path.
@@ -148,6 +161,6 @@ impl RouteAccessRule {
         account: &Account,
         id: &str,
     ) -> Result<(), Error> {
-        Ok(authorization::authorize(state, account, (self.2, self.3), id)?)
+        Ok(authorization::authorize(state, account, (self.permission, self.scope), id)?)
     }
 }

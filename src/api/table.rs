@@ -39,11 +39,11 @@ pub(super) const fn all() -> RouteTable {
 ///
 /// Handlers have a type each, so a constant can hold only a function that wraps one.
 macro_rules! route {
-    (ANY, $path:literal, $serve:path, $right:expr, $whose:expr) => {
-        ApiRoute::new(RouteAccessRule("ANY", $path, $right, $whose), || any($serve))
+    (ANY, $path:literal, $serve:path, $permission:expr, $scope:expr) => {
+        ApiRoute::new(RouteAccessRule::new("ANY", $path, $permission, $scope), || any($serve))
     };
-    ($method:ident, $path:literal, $serve:path, $right:expr, $whose:expr) => {
-        ApiRoute::new(RouteAccessRule(stringify!($method), $path, $right, $whose), || {
+    ($method:ident, $path:literal, $serve:path, $permission:expr, $scope:expr) => {
+        ApiRoute::new(RouteAccessRule::new(stringify!($method), $path, $permission, $scope), || {
             on(MethodFilter::$method, $serve)
         })
     };

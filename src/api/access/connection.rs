@@ -54,10 +54,10 @@ impl InFlightAuthorizedRequest {
     /// concerns, after any changes to their labels.
     fn revalidate(&mut self, view: &View) -> bool {
         let allows = |labels: &Labels| {
-            if matches!(self.rule.3, PermissionScope::Exec | PermissionScope::OneOffTask) {
+            if matches!(self.rule.scope, PermissionScope::Exec | PermissionScope::OneOffTask) {
                 return self.account.may_exec(Some(labels)).is_ok();
             }
-            self.account.may(self.rule.2, Some(labels), None).is_ok()
+            self.account.may(self.rule.permission, Some(labels), None).is_ok()
         };
         let is_revoked = view.relabelled_services(&self.view).any(|(service, before, after)| {
             self.service.is_none_or(|own| own == service) && allows(before) && !allows(after)
@@ -107,7 +107,7 @@ impl RemoteConnection {
         rule: RouteAccessRule,
         id: &str,
     ) {
-        let service = authorization::named_service(view, rule.3, id);
+        let service = authorization::named_service(view, rule.scope, id);
         let (account, view) = (Arc::clone(account), view.clone());
         *self.request() = Some(InFlightAuthorizedRequest { account, rule, service, view });
     }

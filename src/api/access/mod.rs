@@ -163,7 +163,7 @@ async fn handle_remote_request(
     if account.is_admin() || method == Method::HEAD {
         return response;
     }
-    redaction::redact_response(&account, &view, (rule, &id), response).await
+    redaction::redact_response(&account, &view, rule, &id, response).await
 }
 
 /// Returns the account of the containers that have an API role.
@@ -201,7 +201,7 @@ async fn handle_local_request(
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    if rule.2 == Permission::Ask {
+    if rule.permission == Permission::Ask {
         return next.run(Request::from_parts(parts, body)).await;
     }
     let view = match ctx.read_to_change().await {
@@ -226,7 +226,7 @@ async fn handle_local_request(
     if account.is_admin() && account.origin != AccountOrigin::Containers {
         return response;
     }
-    redaction::redact_response(&account, &view, (rule, &id), response).await
+    redaction::redact_response(&account, &view, rule, &id, response).await
 }
 
 /// Passes the authenticated caller to the request's handler. Also lets the handler of a read request skip its own quorum
@@ -282,7 +282,7 @@ async fn authenticate_and_authorize(
     connection: &RemoteConnection,
     parts: &mut Parts,
 ) -> Result<Option<AuthorizedRequest>, (Response, AuditActor)> {
-    if rule.2 == Permission::Ask {
+    if rule.permission == Permission::Ask {
         return Ok(None);
     }
     let mut actor = AuditActor::new(

@@ -44,12 +44,13 @@ const PUBLIC_CLUSTER_SPEC_FIELDS: [&str; 8] = [
 pub(super) async fn redact_response(
     account: &Account,
     state: &State,
-    (row, id): (RouteAccessRule, &str),
+    rule: RouteAccessRule,
+    id: &str,
     response: Response,
 ) -> Response {
     let kind = response.headers().get(header::CONTENT_TYPE);
     let is_json = kind.is_some_and(|kind| kind == "application/json");
-    let is_stream = matches!(row.1, "/events" | "/distribution/{*rest}");
+    let is_stream = matches!(rule.path, "/events" | "/distribution/{*rest}");
     if !is_json || !response.status().is_success() || is_stream {
         return response;
     }
@@ -59,7 +60,7 @@ pub(super) async fn redact_response(
     let Some(mut value) = value else {
         return Error::internal("failed to redact the response").into_response();
     };
-    redact_value(account, state, (row, id), &mut value);
+    redact_value(account, state, rule, id, &mut value);
     parts.headers.remove(header::CONTENT_LENGTH);
     Response::from_parts(parts, Body::from(format!("{value}\n")))
 }
@@ -76,10 +77,11 @@ pub(crate) fn redacted<T: Serialize + DeserializeOwned>(specs: &T) -> Result<T, 
 fn redact_value(
     account: &Account,
     state: &State,
-    (row, id): (RouteAccessRule, &str),
+    rule: RouteAccessRule,
+    id: &str,
     value: &mut Value,
 ) {
-    match row.1 {
+    match rule.path {
         "/swarm" => redact_cluster(account, value),
         // The response has only specs that the account has sent and may deploy.
         "/x/v1/admission/preview" => return,
@@ -94,9 +96,9 @@ fn redact_value(
     let may_change =
         |labels: Option<&Labels>| account.may(Permission::Deploy, labels, None).is_ok();
     let sees = |labels: &Labels| account.may(Permission::See, Some(labels), None).is_ok();
-    match (row.3, value) {
-        (PermissionScope::Each(kind), Value::Array(items)) if row.0 == "GET" => {
-            items.retain_mut(|item| {
+    match (rule.scope, value) {
+        (PermissionScope::Each(kind), Value::Array(items)) if rule.method == "GET" => items
+            .retain_mut(|item| {
                 let Some(labels) = labels(state, kind, item) else { return false };
                 if !may_change(Some(&labels)) {
                     hide(item);
@@ -106,8 +108,7 @@ fn redact_value(
                 }
                 hide_users(item);
                 authorization::is_shared(kind, &labels)
-            })
-        }
+            }),
         (PermissionScope::One(kind), value) => {
             // The request was authorized against the same object.
             let labels = authorization::labels(state, kind, id).ok();

@@ -24,7 +24,7 @@ impl ForwardedReadRequest {
         rule: RouteAccessRule,
         request: &Request<Body>,
     ) -> Option<Self> {
-        let RouteAccessRule(_, _, permission, _) = rule;
+        let RouteAccessRule { permission, .. } = rule;
         let is_read = *request.method() == Method::GET
             && (Permission::Know..=Permission::See).contains(&permission);
         if !is_read || ctx.deps.store.borrow().is_some() {

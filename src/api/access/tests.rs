@@ -40,7 +40,11 @@ async fn the_router_takes_the_methods_of_the_table() {
 #[test]
 fn unlisted_routes_require_an_admin() {
     for (method, path) in [("GET", ""), ("GET", "/images/json"), ("PUT", "/services")] {
-        assert_eq!(table::all().access_rule(method, path).2, Permission::Admin, "{method} {path}");
+        assert_eq!(
+            table::all().access_rule(method, path).permission,
+            Permission::Admin,
+            "{method} {path}"
+        );
     }
 }
 
@@ -94,7 +98,7 @@ fn who_may_make_which_call() {
         writeln!(text, "{}{place} {name}", "  ".repeat(place)).unwrap();
     }
     for row in table::all().iter().map(|route| route.access) {
-        let id = match row.3 {
+        let id = match row.scope {
             PermissionScope::One(ResourceKind::Task) => task_id(7).to_string(),
             PermissionScope::One(ResourceKind::Secret) => "secret1".to_owned(),
             PermissionScope::One(ResourceKind::Config) => "config1".to_owned(),
@@ -105,12 +109,12 @@ fn who_may_make_which_call() {
         };
         for (_, account) in &callers {
             let may = match account {
-                None => row.2 == Permission::Ask,
+                None => row.permission == Permission::Ask,
                 Some(account) => row.authorize(&state, account, &id).is_ok(),
             };
             text.push_str(if may { "y " } else { "- " });
         }
-        writeln!(text, "{} {}", row.0, row.1).unwrap();
+        writeln!(text, "{} {}", row.method, row.path).unwrap();
     }
     expect_test::expect_file!["matrix.txt"].assert_eq(&text);
 }

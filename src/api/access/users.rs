@@ -159,7 +159,7 @@ pub(crate) async fn check_access(
     let read = ctx.read(&req).await?;
     let [method, route, id] =
         ["method", "route", "id"].map(|name| req.params.get(name).unwrap_or_default());
-    let RouteAccessRule(_, _, permission, scope) = table.access_rule(method, route);
+    let RouteAccessRule { permission, scope, .. } = table.access_rule(method, route);
     let refused =
         authorization::denial_reason(&read.view, &req.by.caller, &name, (permission, scope), id)?;
     Ok(read.json(&AuthorizationResponse {
