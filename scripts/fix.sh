@@ -5,3 +5,4 @@ cd "$(dirname "$0")/.."
 cargo fmt --all
 ./scripts/gen-proto.sh
 ./scripts/gen-header.sh
+UPDATE_EXPECT=1 cargo test -p swarm-ui --lib declarations_are_fresh

@@ -2,6 +2,8 @@
 //!
 //! The crate is pure, and a test checks that its table (`files`) lists every file that a browser can load.
 
+#[cfg(test)]
+mod declaration_tests;
 mod files;
 
 /// Returns the content of the dashboard's file with this path below `/ui/`.

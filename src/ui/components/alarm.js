@@ -4,15 +4,16 @@ import { html } from "../lib/html.js";
 import { Notice } from "./layout.js";
 import { Message, RelativeTime } from "./text.js";
 
-/** @import { Alarm, Children, Tone } from "../types.js" */
+/** @import { StatusAlarm } from "../api-types.js" */
+/** @import { Children, Tone } from "../types.js" */
 
 /**
- * @param {Alarm} alarm
+ * @param {StatusAlarm} alarm
  * @returns {Tone}
  */
 export const alarmTone = (alarm) => (alarm.Severity === "critical" ? "bad" : "warning");
 
-/** @param {{ alarm: Alarm, subject?: Children, links?: Children }} props `subject` names the alarm's object, unless the page is about it. */
+/** @param {{ alarm: StatusAlarm, subject?: Children, links?: Children }} props `subject` names the alarm's object, unless the page is about it. */
 export const AlarmNotice = ({ alarm, subject, links }) => html`
   <${Notice} tone=${alarmTone(alarm)} title=${html`${subject}${subject && ": "}${alarm.Name}`}
     actions=${html`<span class="muted"><${RelativeTime} time=${alarm.Since} /></span>${links}`}>

@@ -10,7 +10,7 @@ import { CLIENTS, connectionGraph } from "./graph/model.js";
 import { Icon } from "./icon.js";
 import { StatusDot } from "./status.js";
 
-/** @import { Link } from "../types.js" */
+/** @import { ServiceConnectionRate, ServiceConnectionsResponse } from "../api-types.js" */
 /** @import { Edge, Vertex } from "./graph/model.js" */
 
 const POLL_INTERVAL_MS = 10000;
@@ -93,12 +93,12 @@ function Drawing({ vertices, edges }) {
 
 /**
  * Returns the observed connections. One that has ended is kept with a count of 0, so that short connections do not rearrange the graph.
- * @returns {Link[]}
+ * @returns {ServiceConnectionRate[]}
  */
 function useLinks() {
-  /** @type {import("../lib/resource.js").Resource<{ Links: Link[] }>} */
+  /** @type {import("../lib/resource.js").Resource<ServiceConnectionsResponse>} */
   const { data } = useResource("/x/v1/usage/links", {}, { intervalMs: POLL_INTERVAL_MS });
-  const [seen] = useState(() => /** @type {Map<string, Link>} */ (new Map()));
+  const [seen] = useState(() => /** @type {Map<string, ServiceConnectionRate>} */ (new Map()));
   return useMemo(() => {
     for (const [key, link] of seen) seen.set(key, { From: link.From, To: link.To, Count: 0 });
     for (const link of data?.Links ?? []) seen.set(`${link.From} ${link.To}`, link);

@@ -8,6 +8,8 @@ import { Field, valueOf } from "./form.js";
 import { Notice } from "./layout.js";
 import { CommandLine, Message } from "./text.js";
 
+/** @import { LoginProvider } from "../api-types.js" */
+
 /** Whether `swarm dashboard` serves the page. Managers serve it only over HTTPS. */
 const IS_PROXIED = location.protocol === "http:";
 
@@ -21,7 +23,7 @@ function Heading({ title, error }) {
 
 /** @param {{ reason: string }} props */
 function LoginForm({ reason }) {
-  /** @type {import("../lib/resource.js").Resource<{ Name: string }[]>} */
+  /** @type {import("../lib/resource.js").Resource<LoginProvider[]>} */
   const providers = useResource("/x/v1/login", {}, { intervalMs: 0 });
   const input = useRef(/** @type {HTMLInputElement | null} */ (null));
   const [token, setToken] = useState("");

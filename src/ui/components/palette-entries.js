@@ -8,6 +8,7 @@ import { href } from "../lib/router.js";
 import { may } from "../lib/session.js";
 import { SECTIONS } from "../pages/sections.js";
 
+/** @import { RoutesResponse } from "../api-types.js" */
 /** @import { Cluster } from "../lib/cluster.js" */
 /** @import { Resource } from "../lib/resource.js" */
 /** @import { Searchable } from "../lib/search.js" */
@@ -85,7 +86,7 @@ const namedEntries = (objects, kind, icon, targetOf) =>
 /** Returns everything that can be found, and whether some lists are still being read or could not be read. */
 export function usePaletteEntries() {
   const state = useCluster();
-  /** @type {Resource<{ Routes: { Service: string, Addresses: string[] }[] }>} */
+  /** @type {Resource<RoutesResponse>} */
   const routes = useResource("/x/v1/routes", {}, READ_ONCE);
   const volumes = useResource("/x/v1/volumes", {}, READ_ONCE);
   const secrets = useResource("/x/v1/secrets", {}, READ_ONCE);

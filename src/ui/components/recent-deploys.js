@@ -6,11 +6,11 @@ import { Outcome, changesText, deployAddress, sourceText } from "../pages/stack/
 import { EmptyState, Loaded } from "./layout.js";
 import { RelativeTime } from "./text.js";
 
-/** @import { RecentDeploy } from "../pages/stack/types.js" */
+/** @import { RecentDeploysResponse } from "../api-types.js" */
 
 const SHOWN_DEPLOYS = 6;
 
-/** @param {{ Deploys: RecentDeploy[] }} response */
+/** @param {RecentDeploysResponse} response */
 const list = ({ Deploys: deploys }) => (deploys.length === 0
   ? html`<${EmptyState} title="No deploys yet">Each deploy of a stack is recorded with its author and its changes.<//>`
   : html`

@@ -14,7 +14,8 @@ import { cancelDrawing, cellOf, drawCells, highlightService, moveFocus } from ".
 
 /** @import { Cluster } from "../lib/cluster.js" */
 /** @import { Resource } from "../lib/resource.js" */
-/** @import { ClusterNode, Service, Task, Tone, UsageResponse, UsageSample } from "../types.js" */
+/** @import { UsageReading, UsageResponse } from "../api-types.js" */
+/** @import { ClusterNode, Service, Task, Tone } from "../types.js" */
 /** @import { Density, TaskCell } from "./task-cells.js" */
 
 /** The agents' own sampling interval. */
@@ -93,7 +94,7 @@ function Cells({ label, density, cells }) {
   return html`<div ref=${container} class="task-cells" role="group" aria-label="${label}; the arrow keys move between them"></div>`;
 }
 
-/** @param {{ node: ClusterNode, used: UsageSample | undefined }} props */
+/** @param {{ node: ClusterNode, used: UsageReading | undefined }} props */
 const NodeHeader = ({ node, used }) => useMemo(() => html`
   <div class="task-group-header">
     <${StatusDot} tone=${nodeTone(node)} /><strong><${NodeLink} name=${node.Name} /></strong>

@@ -5,7 +5,8 @@ import { compareNames } from "./format.js";
 import { loadAccount } from "./session.js";
 import { Store, useStore } from "./store.js";
 
-/** @import { ClusterNode, ClusterStatus, MapUpdate, Service, Task } from "../types.js" */
+/** @import { ClusterOverviewUpdate, StatusResponse } from "../api-types.js" */
+/** @import { ClusterNode, Service, Task } from "../types.js" */
 
 /**
  * @typedef {object} Cluster The objects by ID. A map or a row is replaced when it changes, so both can be dependencies of hooks.
@@ -17,7 +18,7 @@ import { Store, useStore } from "./store.js";
 
 /**
  * @typedef {object} Connection
- * @property {ClusterStatus | null} status The last response of `swarm status`.
+ * @property {StatusResponse | null} status The last response of `swarm status`.
  * @property {string} error Why the status or the stream of changes cannot be read.
  * @property {boolean} isStale Whether the data may be outdated: there is no connection, or no leader.
  * @property {number | null} currentAt When the data was last known to be current, in milliseconds since the epoch.
@@ -36,8 +37,8 @@ export const useCluster = () => useStore(cluster);
 export const useConnection = () => useStore(connection);
 
 /**
- * @template {{ ID: string }} Row
- * @param {Map<string, Row>} known
+ * @template {object} Row
+ * @param {Map<string, Row & { ID: string }>} known
  * @param {Record<string, Row | null> | undefined} changes
  * @param {boolean | undefined} isSnapshot
  */
@@ -54,7 +55,7 @@ function applyRows(known, changes, isSnapshot) {
 async function followChanges() {
   /** @type {number | undefined} */
   let revision;
-  /** @param {MapUpdate} update */
+  /** @param {ClusterOverviewUpdate} update */
   const apply = (update) => {
     streamError = "";
     revision = update.Revision ?? revision;
@@ -79,7 +80,7 @@ async function pollStatus() {
   while (!loginRequired.value) {
     const timeout = setTimeout(() => connection.set({ ...connection.value, isStale: true }), STALE_AFTER_MS - STATUS_INTERVAL_MS);
     try {
-      /** @type {ClusterStatus} */
+      /** @type {StatusResponse} */
       const status = await get("/x/v1/status");
       // The states of nodes are only current while there is a leader.
       const isStale = !status.Raft?.Leader || streamError !== "";

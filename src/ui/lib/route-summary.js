@@ -4,7 +4,7 @@ import { compareNames, formatPercent, plural } from "./format.js";
 import { toneRank } from "./health.js";
 
 /** @import { Tone } from "../types.js" */
-/** @import { Route } from "./route-types.js" */
+/** @import { ListedRoute } from "../api-types.js" */
 
 /** The name that stands for the published dashboard in place of a service. */
 export const DASHBOARD_SERVICE = "(dashboard)";
@@ -13,7 +13,7 @@ export const FAILING_ERROR_SHARE = 0.05;
 
 /** @typedef {ReturnType<typeof summarizeRoute>} RouteSummary */
 
-/** @param {Route} route */
+/** @param {ListedRoute} route */
 export function summarizeRoute(route) {
   const traffic = [route.Unanswered, ...route.Services.map((backend) => backend.LastMinute)];
   const requests = traffic.reduce((sum, { Requests }) => sum + Requests, 0);
@@ -23,7 +23,7 @@ export function summarizeRoute(route) {
 }
 
 /**
- * @param {Route} route
+ * @param {ListedRoute} route
  * @param {number} requests
  * @param {number} errors
  * @returns {{ tone: Tone, label: string, problem: string }} The problem in a few words, and as a sentence.
@@ -42,14 +42,14 @@ function worstProblem({ Service, Services, Certificate }, requests, errors) {
 
 /**
  * Summarizes routes, the troubled ones first.
- * @param {Route[]} routes
+ * @param {ListedRoute[]} routes
  */
 export const summarizeRoutes = (routes) => routes.map(summarizeRoute).sort((a, b) =>
   toneRank(a.tone) - toneRank(b.tone) || compareNames(a.route.Addresses.join(), b.route.Addresses.join()));
 
 /**
  * Returns the URL of one of a route's addresses, or `null` for a wildcard or a rule. Without a certificate, a route is served over HTTP.
- * @param {Route} route
+ * @param {ListedRoute} route
  * @param {string} address
  */
 export function urlOf({ HTTPS, Certificate, Service }, address) {
@@ -59,8 +59,8 @@ export function urlOf({ HTTPS, Certificate, Service }, address) {
 
 /**
  * Returns the percentage of clients that a backend gets, or `null` unless the route has one service and its canary.
- * @param {Route} route
- * @param {Route["Services"][number]} backend
+ * @param {ListedRoute} route
+ * @param {ListedRoute["Services"][number]} backend
  */
 export function shareOf({ Services }, backend) {
   const other = Services.length === 2 ? Services.find((it) => it !== backend)?.Share : null;

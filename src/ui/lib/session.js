@@ -3,12 +3,13 @@
 import { ApiError, change, get, loginRequired, setPageSecret } from "./api.js";
 import { Store } from "./store.js";
 
-/** @import { Account, ClusterPermission, Service, ServicePermission } from "../types.js" */
+/** @import { CallerResponse, ClusterPermission, ServicePermission } from "../api-types.js" */
+/** @import { Service } from "../types.js" */
 
 const RETURN_ADDRESS_KEY = "swarm-return-address";
 
 /** The account. It is set before any page is rendered. */
-export const account = new Store(/** @type {Account | null} */ (null));
+export const account = new Store(/** @type {CallerResponse | null} */ (null));
 
 /** Reads the account again, whose roles may have changed. An account that has no role left ends the session. */
 export async function loadAccount() {

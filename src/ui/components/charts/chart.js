@@ -6,12 +6,13 @@ import { theme } from "../../lib/theme.js";
 import { drawnLimit, measuredValues, summarize } from "./definitions.js";
 
 /** @import { Plot } from "./plot.js" */
-/** @import { ChartDefinition, UsageSeries } from "./types.js" */
+/** @import { UsageSeriesResponse } from "../../api-types.js" */
+/** @import { ChartDefinition } from "./types.js" */
 
 /**
  * @typedef {object} ChartProps
  * @property {ChartDefinition} chart
- * @property {UsageSeries} series
+ * @property {UsageSeriesResponse} series
  * @property {number | null} cursor The start of the step that all charts of the page point at.
  * @property {(time: number | null) => void} onCursor
  */

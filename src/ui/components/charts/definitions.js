@@ -2,7 +2,8 @@
 
 import { formatBytes, formatNumber, plural } from "../../lib/format.js";
 
-/** @import { ChartDefinition, ChartLine, SeriesValues, SubjectKind, UsageSeries } from "./types.js" */
+/** @import { SeriesValues, UsageSeriesResponse } from "../../api-types.js" */
+/** @import { ChartDefinition, ChartLine, SubjectKind } from "./types.js" */
 
 /** A limit is drawn once the usage has reached this share of it. Below that, it would flatten the line. */
 const SHARE_THAT_SHOWS_LIMIT = 0.05;
@@ -26,7 +27,7 @@ export const drawnLimit = ({ lines, limit }) => (limit && peakOf(lines) >= limit
 export const formatLatency = (seconds) => (seconds < 1 ? `${formatNumber(seconds * 1000)} ms` : `${formatNumber(seconds)} s`);
 
 /**
- * @param {UsageSeries} series
+ * @param {UsageSeriesResponse} series
  * @param {SubjectKind} kind
  * @returns {ChartDefinition[]}
  */
@@ -58,7 +59,7 @@ export function chartDefinitions(series, kind) {
 }
 
 /**
- * @param {NonNullable<UsageSeries["Requests"]>} requests
+ * @param {NonNullable<UsageSeriesResponse["Requests"]>} requests
  * @returns {ChartDefinition[]}
  */
 const requestCharts = (requests) => [

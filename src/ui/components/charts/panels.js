@@ -10,7 +10,8 @@ import { NodeLink } from "../links.js";
 import { Chart } from "./chart.js";
 import { chartDefinitions, measuredValues } from "./definitions.js";
 
-/** @import { SubjectKind, UsageSeries } from "./types.js" */
+/** @import { UsageSeriesResponse } from "../../api-types.js" */
+/** @import { SubjectKind } from "./types.js" */
 
 /** @type {[value: string, label: string][]} */
 const RANGES = [["15m", "15 min"], ["1h", "1 h"], ["6h", "6 h"], ["24h", "24 h"]];
@@ -30,7 +31,7 @@ export const NodeCharts = ({ node }) => html`<${UsagePanel} kind="node" id=${nod
 function UsagePanel({ kind, id }) {
   const [range] = useQueryParameter("range", DEFAULT_RANGE);
   const intervalMs = range === DEFAULT_RANGE ? POLL_INTERVAL_MS.shortest : POLL_INTERVAL_MS.others;
-  /** @type {import("../../lib/resource.js").Resource<UsageSeries>} */
+  /** @type {import("../../lib/resource.js").Resource<UsageSeriesResponse>} */
   const resource = useResource("/x/v1/usage/series", { [kind]: id, range }, { intervalMs });
   const [pointedTime, setCursor] = useState(/** @type {number | null} */ (null));
   const cursor = pointedTime !== null && resource.data?.Times.includes(pointedTime) ? pointedTime : null;
@@ -41,7 +42,7 @@ function UsagePanel({ kind, id }) {
         <${FilterSegments} label="Range" parameter="range" options=${RANGES} fallback=${DEFAULT_RANGE} />
       </div>
       <${Loaded} resource=${resource}>
-        ${(/** @type {UsageSeries} */ series) => html`
+        ${(/** @type {UsageSeriesResponse} */ series) => html`
           <${SilentNodes} names=${series.Silent} />
           <${ChartGrid} kind=${kind} series=${series} cursor=${cursor} onCursor=${setCursor} />`}
       <//>
@@ -50,7 +51,7 @@ function UsagePanel({ kind, id }) {
 
 /**
  * Names the time whose values the legends show, and the changes that began in its step.
- * @param {UsageSeries} series
+ * @param {UsageSeriesResponse} series
  * @param {number | null} cursor
  */
 function describeCursor({ StepSeconds, Changes }, cursor) {

@@ -3,7 +3,8 @@
 import uPlot from "../../vendor/uplot.js";
 import { drawnLimit, peakOf } from "./definitions.js";
 
-/** @import { ChartDefinition, UsageSeries } from "./types.js" */
+/** @import { UsageSeriesResponse } from "../../api-types.js" */
+/** @import { ChartDefinition } from "./types.js" */
 
 const HEIGHT = 170;
 const FONT = "11px Inter, system-ui, sans-serif";
@@ -47,7 +48,7 @@ export class Plot {
   /**
    * @param {HTMLElement} element
    * @param {ChartDefinition} chart
-   * @param {UsageSeries} series
+   * @param {UsageSeriesResponse} series
    * @param {(time: number | null) => void} onPoint Called with the start of the step that the pointer is at.
    */
   constructor(element, chart, series, onPoint) {
@@ -63,7 +64,7 @@ export class Plot {
 
   /**
    * @param {ChartDefinition} chart
-   * @param {UsageSeries} series
+   * @param {UsageSeriesResponse} series
    */
   update(chart, series) {
     this.#chart = chart;

@@ -1,23 +1,4 @@
-/** One value for each step of a series; `null` where nothing was measured. */
-export type SeriesValues = (number | null)[];
-
-/** A deployment or update of a service. `At` is in Unix seconds. */
-export interface SeriesChange { At: number; Text: string }
-
-/** The response to `GET /x/v1/usage/series`. */
-export interface UsageSeries {
-  Times: number[];
-  StepSeconds: number;
-  CPUs: SeriesValues;
-  MemoryBytes: SeriesValues;
-  ReceivedBytesPerSecond: SeriesValues;
-  SentBytesPerSecond: SeriesValues;
-  Requests: Record<"PerSecond" | "ErrorsPerSecond" | "P50Seconds" | "P95Seconds" | "P99Seconds", SeriesValues> | null;
-  LimitCPUs: number | null;
-  LimitMemoryBytes: number | null;
-  Changes: SeriesChange[];
-  Silent: string[];
-}
+import type { SeriesValues } from "../../api-types.js";
 
 export type SubjectKind = "service" | "task" | "node";
 

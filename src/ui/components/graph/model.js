@@ -6,8 +6,8 @@ import { hasCompleted, serviceTone, toneRank } from "../../lib/health.js";
 import { FAILING_ERROR_SHARE, summarizeRoute } from "../../lib/route-summary.js";
 import { href } from "../../lib/router.js";
 
-/** @import { Route } from "../../lib/route-types.js" */
-/** @import { Link, Service, Tone } from "../../types.js" */
+/** @import { ListedRoute, ServiceConnectionRate } from "../../api-types.js" */
+/** @import { Service, Tone } from "../../types.js" */
 
 /**
  * @typedef {object} Vertex
@@ -44,7 +44,7 @@ function serviceVertex(service) {
 }
 
 /**
- * @param {Route} route
+ * @param {ListedRoute} route
  * @param {number} requests
  * @returns {Vertex}
  */
@@ -57,7 +57,7 @@ function routeVertex(route, requests) {
 
 /**
  * Describes the calls from one service to another that went through the reverse proxy.
- * @param {NonNullable<Link["LastMinute"]>} calls
+ * @param {NonNullable<ServiceConnectionRate["LastMinute"]>} calls
  */
 function describeCalls({ Requests, Errors, P50Microseconds, P95Microseconds }) {
   const latency = `median ${formatDuration(P50Microseconds / 1000)}, p95 ${formatDuration(P95Microseconds / 1000)}`;
@@ -68,8 +68,8 @@ function describeCalls({ Requests, Errors, P50Microseconds, P95Microseconds }) {
 /**
  * Returns every vertex and edge. Of two edges between the same vertices, the one with traffic is kept.
  * @param {Service[]} services
- * @param {Route[]} routes
- * @param {Link[]} links
+ * @param {ListedRoute[]} routes
+ * @param {ServiceConnectionRate[]} links
  */
 function wholeGraph(services, routes, links) {
   /** @type {Map<string, Vertex>} */
@@ -107,7 +107,7 @@ function wholeGraph(services, routes, links) {
 /**
  * Returns the graph of all services, or of a stack's services with their direct neighbours.
  * @param {Map<string, Service>} services
- * @param {{ routes: Route[], links: Link[], stack?: string }} inputs
+ * @param {{ routes: ListedRoute[], links: ServiceConnectionRate[], stack?: string }} inputs
  * @returns {{ connected: Vertex[], edges: Edge[], others: Vertex[] }} `others` are the services that are not drawn with edges.
  */
 export function connectionGraph(services, { routes, links, stack }) {

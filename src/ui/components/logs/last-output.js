@@ -7,7 +7,8 @@ import { CodeBlock, Message } from "../text.js";
 import { parseAnsi } from "./ansi.js";
 import { LOGS_PATH } from "./session.js";
 
-/** @import { LogEvent, LogLine } from "./types.js" */
+/** @import { LogEvent } from "../../api-types.js" */
+/** @import { LogLine } from "./types.js" */
 
 /** The number of characters after which a line is cut, so that one line cannot fill the page. */
 const MAX_LINE_LENGTH = 400;

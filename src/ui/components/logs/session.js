@@ -4,7 +4,8 @@ import { ApiError, messageOf, readStream, sleep } from "../../lib/api.js";
 import { Store } from "../../lib/store.js";
 import { LogBuffer } from "./buffer.js";
 
-/** @import { BacklogEnd, LogEvent, LogLine, LogNotice, LogQuery } from "./types.js" */
+/** @import { LogEvent } from "../../api-types.js" */
+/** @import { BacklogEnd, LogLine, LogNotice, LogQuery } from "./types.js" */
 
 /**
  * @typedef {object} LogStatus
@@ -173,7 +174,7 @@ export class LogSession {
     const { notices } = this.status.value;
     if (event.Event === "end") this.#update({ phase: "ended", reason: event.Message });
     else if (event.Event === "node-reachable") this.#update({ notices: notices.filter((it) => !("Node" in it) || it.Node !== event.Node) });
-    else if ("Message" in event) this.#update({ notices: withNotice(notices, event) });
+    else if (event.Message !== undefined) this.#update({ notices: withNotice(notices, event) });
   }
 
   /** @param {LogLine[]} lines */

@@ -1,37 +1,9 @@
-// The messages of `GET /x/v1/logs`, as `src/api_types/logs.rs` defines them.
+import type { LogEvent } from "../../api-types.js";
 
 /** A line of a container's log. Times have a fixed width, so they can be compared as text. */
-export interface LogLine {
-  Event: "line";
-  Time: string;
-  Service: string;
-  Task: string;
-  Slot: number | null;
-  Node: string;
-  Container: string;
-  Stream: "stdout" | "stderr";
-  Text: string;
-  Truncated?: boolean;
-}
-
-export interface BacklogEnd {
-  Event: "backlog-end";
-  HasOlder: boolean;
-  ScanLimit: number;
-}
-
-export type LogNotice =
-  | { Event: "node-unreachable"; Node: string; Message: string }
-  | { Event: "output-missing"; Task: string; Node: string; Message: string }
-  | { Event: "too-many-tasks"; Message: string };
-
-export type LogEvent =
-  | LogLine
-  | BacklogEnd
-  | LogNotice
-  | { Event: "node-reachable"; Node: string }
-  | { Event: "end"; Message: string }
-  | { Event: "heartbeat" };
+export type LogLine = Extract<LogEvent, { Event: "line" }>;
+export type BacklogEnd = Extract<LogEvent, { Event: "backlog-end" }>;
+export type LogNotice = Extract<LogEvent, { Event: "node-unreachable" | "output-missing" | "too-many-tasks" }>;
 
 /** The parameters of `GET /x/v1/logs` that select lines. Times are Unix seconds with an optional fraction. */
 export interface LogQuery {

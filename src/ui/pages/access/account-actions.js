@@ -10,12 +10,12 @@ import { isOwnAccount, LockoutWarning, outcomeOf } from "./warnings.js";
 
 /** @import { Action } from "../../components/action.js" */
 /** @import { GrantValues } from "./grants.js" */
-/** @import { Grant, StoredAccount } from "./types.js" */
+/** @import { AccountResponse, RemoteApiPortStatus, RoleGrant } from "../../api-types.js" */
 
-/** @type {(name: string, changes: object) => Promise<{ PortError?: string } | null>} */
+/** @type {(name: string, changes: object) => Promise<RemoteApiPortStatus | null>} */
 const updateAccount = (name, changes) => change("POST", apiPath`/x/v1/users/${name}/update`, changes);
 
-/** @param {StoredAccount} account */
+/** @param {AccountResponse} account */
 const warnIfOwn = (account) => isOwnAccount(account) && html`<${LockoutWarning}>You are logged in as ${account.Name}.<//>`;
 
 /** @returns {Action<{ name: string, isProgram: boolean }>} */
@@ -40,7 +40,7 @@ export const addAccount = () => ({
 });
 
 /**
- * @param {StoredAccount} account
+ * @param {AccountResponse} account
  * @returns {Action<GrantValues>}
  */
 export const grantRole = ({ Name }) => ({
@@ -53,8 +53,8 @@ export const grantRole = ({ Name }) => ({
 });
 
 /**
- * @param {StoredAccount} account
- * @param {Grant} grant
+ * @param {AccountResponse} account
+ * @param {RoleGrant} grant
  * @returns {Action<{}>}
  */
 export function revokeRole(account, grant) {
@@ -72,7 +72,7 @@ export function revokeRole(account, grant) {
 }
 
 /**
- * @param {StoredAccount} account
+ * @param {AccountResponse} account
  * @returns {Action<{}>}
  */
 export const disableAccount = (account) => ({
@@ -87,7 +87,7 @@ export const disableAccount = (account) => ({
 });
 
 /**
- * @param {StoredAccount} account
+ * @param {AccountResponse} account
  * @returns {Action<{}>}
  */
 export const enableAccount = ({ Name, Grants, Keys }) => ({
@@ -101,7 +101,7 @@ export const enableAccount = ({ Name, Grants, Keys }) => ({
 });
 
 /**
- * @param {StoredAccount} account
+ * @param {AccountResponse} account
  * @returns {Action<{}>}
  */
 export const removeAccount = (account) => ({

@@ -12,13 +12,13 @@ import { GRANT_COLUMNS, grantText } from "./grants.js";
 import { createToken } from "./key-actions.js";
 import { KeyTable, LastUseNote } from "./keys.js";
 
-/** @import { Grant, StoredAccount } from "./types.js" */
+/** @import { AccountResponse, RoleGrant } from "../../api-types.js" */
 
-/** @param {{ account: StoredAccount }} props */
+/** @param {{ account: AccountResponse }} props */
 function AccountDetails({ account }) {
   const revoke = {
     label: "Actions", hidesLabel: true, isNumeric: true,
-    cell: (/** @type {Grant} */ grant) => html`<${ActionButton} label="Revoke ${grantText(grant)}" action=${() => revokeRole(account, grant)}>Revoke<//>`,
+    cell: (/** @type {RoleGrant} */ grant) => html`<${ActionButton} label="Revoke ${grantText(grant)}" action=${() => revokeRole(account, grant)}>Revoke<//>`,
   };
   const columns = [...GRANT_COLUMNS.map((column) => ({ ...column, isSecondary: column.label === "Allows" })), revoke];
   const noRole = html`<${EmptyState} title="No role yet">The account can do nothing until it has one.<//>`;
@@ -37,8 +37,8 @@ function AccountDetails({ account }) {
 /** @param {{ name: string }} props */
 export function AccountPage({ name }) {
   const resource = useResource("/x/v1/users");
-  /** @type {StoredAccount | undefined} */
-  const account = resource.data?.find((/** @type {StoredAccount} */ { Name }) => Name === name);
+  /** @type {AccountResponse | undefined} */
+  const account = resource.data?.find((/** @type {AccountResponse} */ { Name }) => Name === name);
   const actions = html`
     <a class="button" href=${href(["activity", "audit"], { who: name })}>Audit log</a>
     ${account && html`

@@ -11,12 +11,12 @@ import { AccountLink, lastUseColumn, useKeyUsage } from "./keys.js";
 import { isOwnAccount } from "./warnings.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { StoredAccount } from "./types.js" */
+/** @import { AccountResponse } from "../../api-types.js" */
 
-/** @param {StoredAccount} account */
+/** @param {AccountResponse} account */
 const hasExpiringKey = ({ Disabled, Keys }) => !Disabled && Keys.some((key) => key.ExpiresSoon);
 
-/** @param {{ account: StoredAccount }} props */
+/** @param {{ account: AccountResponse }} props */
 export const AccountBadges = ({ account }) => html`
   ${account.Suspended ? html`<${Badge} tone="warning">suspended<//>` : account.Disabled && html`<${Badge} tone="idle">disabled<//>`}
   ${account.Program && html`<${Badge}>program<//>`}${isOwnAccount(account) && html`<${Badge}>you<//>`}`;
@@ -26,7 +26,7 @@ export const SuspensionNotice = () => html`
     Roles and keys that were revoked since the backup may be back. Review those of each suspended account or provider, then enable or remove it.
   <//>`;
 
-/** @param {{ account: StoredAccount }} props */
+/** @param {{ account: AccountResponse }} props */
 function KeySummary({ account }) {
   const valid = account.Keys.filter((key) => !key.Ended), tokens = valid.filter((key) => key.Kind === "token").length;
   const counts = [tokens > 0 && plural(tokens, "token"), valid.length > tokens && plural(valid.length - tokens, "certificate")];
@@ -37,7 +37,7 @@ function KeySummary({ account }) {
     </div>`;
 }
 
-/** @param {{ accounts: StoredAccount[] }} props */
+/** @param {{ accounts: AccountResponse[] }} props */
 export function AccountList({ accounts }) {
   const matches = useFilter(), usage = useKeyUsage();
   if (accounts.length === 0) {
@@ -48,7 +48,7 @@ export function AccountList({ accounts }) {
         <//>
       <//>`;
   }
-  /** @type {Column<StoredAccount>[]} */
+  /** @type {Column<AccountResponse>[]} */
   const columns = [
     {
       label: "Account", sortBy: (account) => account.Name,
@@ -56,13 +56,13 @@ export function AccountList({ accounts }) {
     },
     { label: "Roles", cell: ({ Grants }) => Grants.map(grantText).join("; ") || html`<span class="muted">none</span>` },
     { label: "Valid keys", cell: (account) => html`<${KeySummary} account=${account} />` },
-    lastUseColumn(usage, (/** @type {StoredAccount} */ account) => account.Keys),
+    lastUseColumn(usage, (/** @type {AccountResponse} */ account) => account.Keys),
   ];
-  /** @param {StoredAccount} account */
+  /** @param {AccountResponse} account */
   const needsAttention = (account) => Number(account.Suspended || hasExpiringKey(account));
   const rows = accounts.filter(({ Name, Grants }) => matches(Name, ...Grants.map(grantText))).sort((a, b) => needsAttention(b) - needsAttention(a));
   return html`
     ${accounts.some((account) => account.Suspended) && html`<${SuspensionNotice} />`}
     <div class="row"><${FilterInput} label="Filter accounts" /></div>
-    <${Card}><${Table} label="Accounts" columns=${columns} rows=${rows} rowKey=${(/** @type {StoredAccount} */ account) => account.Name} /><//>`;
+    <${Card}><${Table} label="Accounts" columns=${columns} rows=${rows} rowKey=${(/** @type {AccountResponse} */ account) => account.Name} /><//>`;
 }

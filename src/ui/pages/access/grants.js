@@ -7,8 +7,8 @@ import { capitalize, compareNames } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { Grant } from "./types.js" */
-/** @typedef {{ role: string, scope: string, stack: string, label: string, exec: boolean }} GrantValues */
+/** @import { AccessRole, RoleGrant } from "../../api-types.js" */
+/** @typedef {{ role: AccessRole, scope: string, stack: string, label: string, exec: boolean }} GrantValues */
 
 /** @type {Record<string, string>} */
 const ROLES = {
@@ -23,18 +23,18 @@ export const INITIAL_GRANT = { role: "viewer", scope: "cluster", stack: "", labe
 
 /**
  * Describes a grant, such as `deployer of shop, with exec`.
- * @param {Grant} grant
+ * @param {RoleGrant} grant
  */
 export const grantText = ({ Role, Stack, Label, Exec }) => `${Role}${Stack ? ` of ${Stack}` : ""}${Label ? ` of ${Label}` : ""}${Exec ? ", with exec" : ""}`;
 
 /**
  * Returns the arguments of `swarm grant` and `swarm revoke` that follow the name.
- * @param {Grant} grant
+ * @param {RoleGrant} grant
  */
 export const grantArguments = ({ Role, Stack, Label, Exec }) =>
   [Role, ...(Stack == null ? [] : ["--stack", Stack]), ...(Label == null ? [] : ["--label", Label]), Exec && "--exec"];
 
-/** @type {Column<Grant>[]} */
+/** @type {Column<RoleGrant>[]} */
 export const GRANT_COLUMNS = [
   { label: "Role", cell: ({ Role }) => html`<strong>${Role}</strong>` },
   {
@@ -52,7 +52,7 @@ const canAddExec = (role) => role === "deployer" || role === "operator";
 
 /**
  * @param {GrantValues} values
- * @returns {Grant}
+ * @returns {RoleGrant}
  */
 export const grantOf = ({ role, scope, stack, label, exec }) => ({
   Role: role,

@@ -9,13 +9,13 @@ import { html } from "../../lib/html.js";
 import { LockoutWarning } from "./warnings.js";
 
 /** @import { Action } from "../../components/action.js" */
-/** @import { AccountKey, ApiAccess, IssuedToken, StoredAccount } from "./types.js" */
+/** @import { AccountKeyResponse, AccountResponse, IssuedCredential, RemoteApiAccessDetails } from "../../api-types.js" */
 
 const LIFETIMES_IN_DAYS = [1, 7, 30, 90, 365];
 
 /**
  * Returns the address of a manager's API, as `HOST:PORT`.
- * @param {ApiAccess} access
+ * @param {RemoteApiAccessDetails} access
  */
 export function apiAddress({ Managers: [host = "MANAGER"], Port }) {
   return `${host.includes(":") ? `[${host}]` : host}:${Port}`;
@@ -23,7 +23,7 @@ export function apiAddress({ Managers: [host = "MANAGER"], Port }) {
 
 /**
  * Says that clients cannot connect, if they cannot, and offers the CA certificate that they must trust.
- * @param {{ access: ApiAccess }} props
+ * @param {{ access: RemoteApiAccessDetails }} props
  */
 export function ApiAccessNotes({ access: { Root, Port, PortError } }) {
   const problem = Port === 0 ? "The remote API is disabled on this manager, because its `api-port` is 0." : PortError;
@@ -32,7 +32,7 @@ export function ApiAccessNotes({ access: { Root, Port, PortError } }) {
     <p>Clients must trust the cluster's CA: <a download="ca.pem" href="data:application/x-pem-file,${encodeURIComponent(Root)}">download ca.pem</a>.</p>`;
 }
 
-/** @param {{ account: StoredAccount, issued: IssuedToken }} props */
+/** @param {{ account: AccountResponse, issued: IssuedCredential }} props */
 const NewToken = ({ account, issued }) => html`
   <${Notice} tone="good" title="Copy the token now: it is shown only once">It is valid until ${formatTime(issued.Until)}.<//>
   <div class="command-line"><code class="new-token">${issued.Token}</code><${CopyButton} text=${issued.Token} label="Copy the token" /></div>
@@ -42,7 +42,7 @@ const NewToken = ({ account, issued }) => html`
   <${CommandLine} command="DOCKER_CERT_PATH=. SWARM_HOST=tcp://${apiAddress(issued)} swarm status" />`;
 
 /**
- * @param {StoredAccount} account
+ * @param {AccountResponse} account
  * @returns {Action<{ days: number }>}
  */
 export const createToken = (account) => ({
@@ -63,8 +63,8 @@ export const createToken = (account) => ({
 });
 
 /**
- * @param {StoredAccount} account
- * @param {AccountKey} key
+ * @param {AccountResponse} account
+ * @param {AccountKeyResponse} key
  * @returns {Action<{}>}
  */
 export const removeKey = ({ Name, Keys }, key) => ({

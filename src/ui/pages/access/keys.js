@@ -13,13 +13,13 @@ import { removeKey } from "./key-actions.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Children } from "../../types.js" */
-/** @import { AccountKey, KeyUsage, StoredAccount } from "./types.js" */
-/** @typedef {{ account: StoredAccount, key: AccountKey }} KeyRow */
+/** @import { AccountKeyResponse, AccountResponse, KeyUsageResponse } from "../../api-types.js" */
+/** @typedef {{ account: AccountResponse, key: AccountKeyResponse }} KeyRow */
 
 /** The manager searches the audit log for the last use, so it is read rarely. */
 const USAGE_INTERVAL_MS = 60000;
 
-/** @returns {KeyUsage | undefined} */
+/** @returns {KeyUsageResponse | undefined} */
 export const useKeyUsage = () => useResource("/x/v1/audit/keys", {}, { intervalMs: USAGE_INTERVAL_MS }).data;
 
 /** @param {{ name: string }} props */
@@ -27,16 +27,16 @@ export const AccountLink = ({ name }) => html`<a href=${href(["access", "account
 
 /**
  * Returns the newest recorded use of any of these keys.
- * @param {AccountKey[]} keys
- * @param {KeyUsage | undefined} usage
+ * @param {AccountKeyResponse[]} keys
+ * @param {KeyUsageResponse | undefined} usage
  */
 const lastUseOf = (keys, usage) => keys.flatMap(({ ID }) => usage?.Keys[ID] ?? []).sort((a, b) => Date.parse(b.At) - Date.parse(a.At))[0];
 
 /**
  * The column with the last use of the keys of each row.
  * @template Row
- * @param {KeyUsage | undefined} usage
- * @param {(row: Row) => AccountKey[]} keysOf
+ * @param {KeyUsageResponse | undefined} usage
+ * @param {(row: Row) => AccountKeyResponse[]} keysOf
  * @returns {Column<Row>}
  */
 export const lastUseColumn = (usage, keysOf) => ({
@@ -48,7 +48,7 @@ export const lastUseColumn = (usage, keysOf) => ({
   },
 });
 
-/** @param {{ accountKey: AccountKey }} props */
+/** @param {{ accountKey: AccountKeyResponse }} props */
 function Expiry({ accountKey: { Until, Ended, ExpiresSoon } }) {
   const time = html`<${RelativeTime} time=${Until} />`;
   return Ended ? html`<${Badge} tone="idle">expired<//>` : ExpiresSoon ? html`<${Badge} tone="warning">${time}<//>` : time;
@@ -73,7 +73,7 @@ export function KeyTable({ rows, showsAccount, empty }) {
 
 export const LastUseNote = () => html`<p class="muted">The last use comes from the audit log. A key that only reads may have been used up to 12 hours later.</p>`;
 
-/** @param {{ accounts: StoredAccount[] }} props */
+/** @param {{ accounts: AccountResponse[] }} props */
 export function AllKeys({ accounts }) {
   const matches = useFilter(), all = accounts.flatMap((account) => account.Keys.map((key) => ({ account, key })));
   if (all.length === 0) {

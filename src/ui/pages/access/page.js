@@ -13,7 +13,7 @@ import { OwnAccess } from "./own-access.js";
 import { addProvider } from "./provider-actions.js";
 import { ProviderList } from "./providers.js";
 
-/** @import { StoredAccount } from "./types.js" */
+/** @import { AccountResponse } from "../../api-types.js" */
 
 /** @param {{ tab: string }} props */
 function Administration({ tab }) {
@@ -24,7 +24,7 @@ function Administration({ tab }) {
   return html`
     <${Page} title="Access" subtitle="Who may use the cluster from other machines. Root on a manager needs no account." actions=${add}>
       <${Tabs} base=${["access"]} current=${segment} tabs=${[["", "Accounts"], ["keys", "Keys"], ["providers", "Identity providers"]]} />
-      <${Loaded} resource=${resource}>${(/** @type {StoredAccount[]} */ accounts) => html`<${view} accounts=${accounts} />`}<//>
+      <${Loaded} resource=${resource}>${(/** @type {AccountResponse[]} */ accounts) => html`<${view} accounts=${accounts} />`}<//>
     <//>`;
 }
 

@@ -11,10 +11,10 @@ import { LockoutWarning, outcomeOf } from "./warnings.js";
 
 /** @import { Action } from "../../components/action.js" */
 /** @import { GrantValues } from "./grants.js" */
-/** @import { ClaimGrant, Provider } from "./types.js" */
-/** @typedef {Provider & { isOwn: boolean }} TargetProvider `isOwn` says whether the user may have logged in through the provider. */
+/** @import { ClaimGrant, IdentityProviderResponse, RemoteApiPortStatus } from "../../api-types.js" */
+/** @typedef {IdentityProviderResponse & { isOwn: boolean }} TargetProvider `isOwn` says whether the user may have logged in through the provider. */
 
-/** @type {(name: string, changes: object) => Promise<{ PortError?: string } | null>} */
+/** @type {(name: string, changes: object) => Promise<RemoteApiPortStatus | null>} */
 const updateProvider = (name, changes) => change("POST", apiPath`/x/v1/providers/${name}/update`, changes);
 
 /** @param {TargetProvider} provider */
@@ -63,7 +63,7 @@ export const addProvider = () => ({
 });
 
 /**
- * @param {Provider} provider
+ * @param {IdentityProviderResponse} provider
  * @returns {Action<GrantValues & { claims: string }>}
  */
 export const grantToLogins = ({ Name }) => ({
@@ -104,7 +104,7 @@ export const revokeFromLogins = (provider, grant) => ({
 });
 
 /**
- * @param {Provider} provider
+ * @param {IdentityProviderResponse} provider
  * @returns {Action<{}>}
  */
 export const enableProvider = ({ Name, Grants }) => ({

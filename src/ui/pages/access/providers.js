@@ -14,9 +14,9 @@ import { claimsOf, claimGrantText, enableProvider, grantToLogins, removeProvider
 import { isOwnProvider } from "./warnings.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { ClaimGrant, Provider, StoredAccount } from "./types.js" */
+/** @import { AccountResponse, ClaimGrant, IdentityProviderResponse } from "../../api-types.js" */
 
-/** @param {{ provider: Provider, accounts: StoredAccount[] }} props */
+/** @param {{ provider: IdentityProviderResponse, accounts: AccountResponse[] }} props */
 function ProviderCard({ provider, accounts }) {
   const { Name, Issuer, Audience, Client, Scopes, Grants, Suspended } = provider;
   const target = { ...provider, isOwn: isOwnProvider(provider, accounts) };
@@ -41,7 +41,7 @@ function ProviderCard({ provider, accounts }) {
     <//>`;
 }
 
-/** @param {{ accounts: StoredAccount[] }} props */
+/** @param {{ accounts: AccountResponse[] }} props */
 export function ProviderList({ accounts }) {
   const empty = html`
     <${Card}>
@@ -49,7 +49,7 @@ export function ProviderList({ accounts }) {
         With OIDC, people log in by single sign-on, and CI pipelines need no stored token.
       <//>
     <//>`;
-  /** @param {Provider[]} providers */
+  /** @param {IdentityProviderResponse[]} providers */
   const list = (providers) => html`
     ${providers.some((provider) => provider.Suspended) && html`<${SuspensionNotice} />`}
     ${providers.length === 0 ? empty : providers.map((provider) => html`<${ProviderCard} key=${provider.Name} provider=${provider} accounts=${accounts} />`)}`;

@@ -6,18 +6,18 @@ import { html } from "../../lib/html.js";
 import { account } from "../../lib/session.js";
 
 /** @import { Children } from "../../types.js" */
-/** @import { Provider, StoredAccount } from "./types.js" */
+/** @import { AccountResponse, IdentityProviderResponse, RemoteApiPortStatus } from "../../api-types.js" */
 
 /**
  * Whether this dashboard is authenticated as an account, by one of its keys or by a linked login.
- * @param {StoredAccount} stored
+ * @param {AccountResponse} stored
  */
 export const isOwnAccount = ({ Name, Keys }) => Keys.some((key) => key.Current) || (account.value?.HasSession === true && account.value.Name === Name);
 
 /**
  * Whether the user of this dashboard may have logged in through an identity provider.
- * @param {Provider} provider
- * @param {StoredAccount[]} accounts
+ * @param {IdentityProviderResponse} provider
+ * @param {AccountResponse[]} accounts
  */
 export function isOwnProvider({ Name, Grants }, accounts) {
   const { Name: own = "", HasSession } = account.value ?? {};
@@ -31,7 +31,7 @@ export const LockoutWarning = ({ children }) => html`
 
 /**
  * Returns the outcome of an action: its message, or a warning that stays in the dialog if the manager cannot open its API port.
- * @param {{ PortError?: string } | null} response
+ * @param {RemoteApiPortStatus | null} response
  * @param {string} message
  */
 export const outcomeOf = (response, message) =>

@@ -8,11 +8,11 @@ import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 
 /** @import { Cluster } from "../../lib/cluster.js" */
-/** @import { Alarm } from "../../types.js" */
+/** @import { StatusAlarm } from "../../api-types.js" */
 
 /**
  * Returns the pages on which an alarm can be looked into.
- * @param {Alarm} alarm
+ * @param {StatusAlarm} alarm
  * @param {Cluster} state
  * @returns {([label: string, path: string[]] | false | "" | undefined)[]}
  */

@@ -13,7 +13,7 @@ import { useStore } from "../../lib/store.js";
 import { AuditOutcome, AuditSentence, changesOf, NOUNS, OUTCOMES } from "./audit-sentence.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { AuditRecord, AuditVerification } from "./types.js" */
+/** @import { AuditLogVerificationResponse, AuditRecordResponse } from "../../api-types.js" */
 
 const PAGE_SIZE = 50;
 const MAX_LISTED_CHANGES = 4;
@@ -23,7 +23,7 @@ const KINDS = ["service", "stack", "container", "secret", "config", "volume", "n
 /** @type {[value: string, label: string, seconds: number][]} */
 const PERIODS = [["1h", "Last hour", 3600], ["24h", "Last 24 hours", 86400], ["7d", "Last 7 days", 7 * 86400], ["30d", "Last 30 days", 30 * 86400]];
 
-/** @type {Column<AuditRecord>[]} */
+/** @type {Column<AuditRecordResponse>[]} */
 const COLUMNS = [
   { label: "Time", cell: ({ Number, At }) => html`<a class="audit-time" href=${href(["activity", "audit", Number])}>${formatTime(At)}</a>` },
   {
@@ -75,14 +75,14 @@ function Filters({ parameters }) {
     </div>`;
 }
 
-/** @param {{ copy: AuditVerification }} props */
+/** @param {{ copy: AuditLogVerificationResponse }} props */
 function VerifiedCopy({ copy: { Manager, First, Last, Flaws = [], Error: error } }) {
   if (error) return html`<li>${Manager} could not be checked: ${error}</li>`;
   return html`<li>${Manager}: records ${First} to ${Last}${Flaws.length === 0 ? " are intact" : `: ${Flaws.join("; ")}`}</li>`;
 }
 
 function Verification() {
-  const [{ isRunning, copies, error }, setState] = useState({ isRunning: false, copies: /** @type {AuditVerification[] | null} */ (null), error: "" });
+  const [{ isRunning, copies, error }, setState] = useState({ isRunning: false, copies: /** @type {AuditLogVerificationResponse[] | null} */ (null), error: "" });
   const verify = async () => {
     if (isRunning) return;
     setState({ isRunning: true, copies: null, error: "" });
@@ -104,14 +104,14 @@ function Verification() {
     </div>`;
 }
 
-/** @param {{ records: AuditRecord[], parameters: URLSearchParams }} props `records` are oldest first, with one more than a page. */
+/** @param {{ records: AuditRecordResponse[], parameters: URLSearchParams }} props `records` are oldest first, with one more than a page. */
 function RecordTable({ records, parameters }) {
   const rows = records.slice(-PAGE_SIZE).reverse(), filters = Object.fromEntries(parameters);
   /** @type {(before: number | undefined, label: string) => import("../../types.js").Children} */
   const pageLink = (before, label) => html`<a class="button" href=${href(["activity", "audit"], { ...filters, before })} onClick=${() => scrollTo(0, 0)}>${label}</a>`;
   const empty = html`<${EmptyState} icon="search" title="No record matches">The names of accounts and objects must match exactly.<//>`;
   return html`
-    <${Card}><${Table} label="Audit log" columns=${COLUMNS} rows=${rows} rowKey=${(/** @type {AuditRecord} */ row) => row.Number} empty=${empty} /><//>
+    <${Card}><${Table} label="Audit log" columns=${COLUMNS} rows=${rows} rowKey=${(/** @type {AuditRecordResponse} */ row) => row.Number} empty=${empty} /><//>
     <div class="row">
       ${parameters.has("before") && pageLink(undefined, "Newest records")}${records.length > PAGE_SIZE && pageLink(rows.at(-1)?.Number, "Older records")}
     </div>`;
@@ -130,6 +130,6 @@ export function AuditLog() {
     <${Verification} />
     <${Filters} parameters=${parameters} />
     <${Loaded} resource=${settled === typed ? resource : {}}>
-      ${(/** @type {AuditRecord[]} */ records) => html`<${RecordTable} records=${records} parameters=${parameters} />`}
+      ${(/** @type {AuditRecordResponse[]} */ records) => html`<${RecordTable} records=${records} parameters=${parameters} />`}
     <//>`;
 }

@@ -9,9 +9,9 @@ import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
 import { AuditOutcome, AuditSentence, changesOf } from "./audit-sentence.js";
 
-/** @import { AuditRecord } from "./types.js" */
+/** @import { AuditRecordResponse } from "../../api-types.js" */
 
-/** @param {{ record: AuditRecord }} props */
+/** @param {{ record: AuditRecordResponse }} props */
 function RecordDetails({ record }) {
   const { At, Who, Key, From, Manager, What, Name, Stack, Result } = record, changes = changesOf(record);
   const facts = [
@@ -40,6 +40,6 @@ export function AuditRecordPage({ number }) {
   const missing = html`<${Card}><${EmptyState} icon="search" title="There is no such record">Old records are deleted when their retention ends.<//><//>`;
   return html`
     <${Page} title="Audit record ${number}" parents=${[["Activity", "#/activity"], ["Audit log", "#/activity/audit"]]}>
-      <${Loaded} resource=${resource}>${(/** @type {AuditRecord[]} */ [record]) => (record ? html`<${RecordDetails} record=${record} />` : missing)}<//>
+      <${Loaded} resource=${resource}>${(/** @type {AuditRecordResponse[]} */ [record]) => (record ? html`<${RecordDetails} record=${record} />` : missing)}<//>
     <//>`;
 }

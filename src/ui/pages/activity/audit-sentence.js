@@ -4,7 +4,7 @@ import { Badge } from "../../components/status.js";
 import { html } from "../../lib/html.js";
 import { ObjectLink } from "./object-link.js";
 
-/** @import { AuditRecord } from "./types.js" */
+/** @import { AuditRecordResponse } from "../../api-types.js" */
 
 /** @type {Record<string, [infinitive: string, past: string]>} */
 const VERBS = {
@@ -61,7 +61,7 @@ const ACCESS_VERBS = {
 
 /**
  * Returns the verb for a record whose only change is a role, a key or the state of an account.
- * @param {AuditRecord} record
+ * @param {AuditRecordResponse} record
  */
 function accessVerbOf({ What, Changed = [], Result }) {
   if (!["user", "provider"].includes(What) || Changed.length !== 1 || Result !== "done") return undefined;
@@ -69,7 +69,7 @@ function accessVerbOf({ What, Changed = [], Result }) {
   return ACCESS_VERBS[word]?.(rest.join(" "));
 }
 
-/** @param {{ record: AuditRecord }} props */
+/** @param {{ record: AuditRecordResponse }} props */
 export function AuditSentence({ record }) {
   const { Who, Action, What, Name, Result, Manager } = record;
   if (Result === "lost") return html`<span>The manager ${Manager} has lost audit records</span>`;
@@ -80,13 +80,13 @@ export function AuditSentence({ record }) {
   return html`<span>${who} ${isRefused ? `was not allowed to ${infinitive}` : accessVerbOf(record) ?? past} the ${NOUNS[What] ?? What}${name}</span>`;
 }
 
-/** @param {{ record: AuditRecord }} props */
+/** @param {{ record: AuditRecordResponse }} props */
 export const AuditOutcome = ({ record: { Result } }) => (["refused", "lost"].includes(Result)
   ? html`<${Badge} tone="warning">${OUTCOMES[Result]}<//>` : html`<span class="muted">${OUTCOMES[Result] ?? Result}</span>`);
 
 /**
  * Returns the changes that a record's sentence does not name, such as `Replicas: 3` or `added Env.MODE`.
- * @param {AuditRecord} record
+ * @param {AuditRecordResponse} record
  */
 export function changesOf(record) {
   const { Changed = [], Values = {} } = record;

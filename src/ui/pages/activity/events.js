@@ -13,7 +13,7 @@ import { useQueryParameter } from "../../lib/router.js";
 import { ObjectLink } from "./object-link.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { ClusterEvent } from "./types.js" */
+/** @import { ClusterEvent, ClusterEventBatch } from "../../api-types.js" */
 /** @typedef {ClusterEvent & { number: number }} NumberedEvent */
 
 const MAX_EVENTS = 1000;
@@ -82,7 +82,7 @@ function useEvents() {
       while (!controller.signal.aborted && !loginRequired.value) {
         // The first line of a stream has all recent events, so it replaces those of an earlier connection.
         let isFirst = true;
-        /** @param {{ Events: ClusterEvent[] }[]} lines */
+        /** @param {ClusterEventBatch[]} lines */
         const add = (lines) => {
           const replaces = isFirst;
           isFirst = false;

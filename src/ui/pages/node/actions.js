@@ -10,17 +10,17 @@ import { RelocationCounts, RelocationTable } from "./relocations.js";
 import { nodeReference } from "./summary.js";
 
 /** @import { Action } from "../../components/action.js" */
-/** @import { NodeSummary, NodeUpdate, TaskRelocation } from "./types.js" */
+/** @import { NodeSummary, NodeUpdatePlanResponse, NodeUpdateRequest } from "../../api-types.js" */
 
 /** A plan with more tasks than this begins with their numbers. */
 const MAX_UNCOUNTED_TASKS = 5;
 
 /**
  * @param {NodeSummary} node
- * @param {NodeUpdate} update
+ * @param {Partial<NodeUpdateRequest>} update
  */
 async function planUpdate(node, update) {
-  /** @type {{ Tasks: TaskRelocation[] }} */
+  /** @type {NodeUpdatePlanResponse} */
   const { Tasks: tasks } = await get(apiPath`/x/v1/nodes/${node.ID}/plan`, { update: JSON.stringify(update) });
   if (tasks.length === 0) return html`<p>No task stops, moves or starts.</p>`;
   const leavesVolumes = update.Availability === "drain" && tasks.some((task) => task.Outcome === "waits-for-volume");
@@ -40,7 +40,7 @@ async function planUpdate(node, update) {
  * Returns the parts of an action that plan and make an update.
  * @template Values
  * @param {NodeSummary} node
- * @param {(values: Values) => NodeUpdate} updateOf
+ * @param {(values: Values) => Partial<NodeUpdateRequest>} updateOf
  * @param {string} outcome
  * @returns {Pick<Action<Values>, "isWide" | "plan" | "run">}
  */

@@ -18,8 +18,7 @@ import { usedBytes } from "./summary.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Task, Tone } from "../../types.js" */
-/** @import { VolumeCopy } from "../volume/types.js" */
-/** @import { NodeDetails, NodeDisk } from "./types.js" */
+/** @import { ApiVolume, NodeDetailsResponse, NodeFileSystemSpace } from "../../api-types.js" */
 
 /** @param {{ label: string, used: number | undefined, reserved: number, capacity: number, format: (amount: number) => string }} props */
 const ResourceStat = ({ label, used, reserved, capacity, format }) => html`
@@ -33,7 +32,7 @@ const ResourceStat = ({ label, used, reserved, capacity, format }) => html`
     The host has ${format(capacity)}
   <//>`;
 
-/** @param {{ disks: [NodeDisk, ...NodeDisk[]] }} props The directories on one file system. */
+/** @param {{ disks: [NodeFileSystemSpace, ...NodeFileSystemSpace[]] }} props The directories on one file system. */
 function DiskStat({ disks }) {
   const [disk] = disks, contents = disks.flatMap(({ Kind }) => (Kind ? [Kind] : []));
   const label = contents.length > 0 ? `Disk: ${contents.join(", ")}` : "Fullest disk";
@@ -46,10 +45,10 @@ function DiskStat({ disks }) {
     <//>`;
 }
 
-/** @param {{ node: NodeDetails }} props */
+/** @param {{ node: NodeDetailsResponse }} props */
 export function ResourceStats({ node: { Used: used, Reserved: reserved, Capacity: capacity, Disks: disks } }) {
   // The directories are measured one after the other, so the free space of one file system may differ a little between them.
-  /** @type {(a: NodeDisk, b: NodeDisk) => boolean} */
+  /** @type {(a: NodeFileSystemSpace, b: NodeFileSystemSpace) => boolean} */
   const looksSame = (a, b) => a.SizeBytes === b.SizeBytes && Math.abs(a.FreeBytes - b.FreeBytes) < a.SizeBytes / 1000;
   const fileSystems = disks.filter((disk) => disks.find((other) => looksSame(disk, other)) === disk);
   return html`
@@ -73,7 +72,7 @@ const TASK_COLUMNS = [
   { label: "Since", cell: ({ task }) => task.At > 0 && html`<${RelativeTime} time=${task.At} />`, sortBy: (row) => -row.task.At, isSecondary: true },
 ];
 
-/** @param {{ node: NodeDetails }} props */
+/** @param {{ node: NodeDetailsResponse }} props */
 export function NodeTasks({ node }) {
   const state = useCluster(), [showsEnded] = useQueryParameter("ended");
   const rows = useMemo(() => [...state.tasks.values()]
@@ -92,7 +91,7 @@ export function NodeTasks({ node }) {
     <//>`;
 }
 
-/** @type {Column<VolumeCopy>[]} */
+/** @type {Column<ApiVolume>[]} */
 const VOLUME_COLUMNS = [
   { label: "Volume", cell: (copy) => html`<${StatusDot} tone=${copyTone(copy)} /><${VolumeLink} name=${copy.Name} />`, sortBy: (copy) => copy.Name },
   { label: "State", cell: (copy) => html`<${CopyStateBadge} copy=${copy} />` },
@@ -100,17 +99,17 @@ const VOLUME_COLUMNS = [
   { label: "Data of", cell: (copy) => html`<${Replicas} names=${copy.Services} />`, isSecondary: true },
 ];
 
-/** @param {{ resource: import("../../lib/resource.js").Resource<VolumeCopy[]> }} props */
+/** @param {{ resource: import("../../lib/resource.js").Resource<ApiVolume[]> }} props */
 export function NodeVolumes({ resource }) {
   return html`
     <${Card} title="Volumes">
-      <${Loaded} resource=${resource}>${(/** @type {VolumeCopy[]} */ copies) => html`
-        <${Table} label="Volumes" columns=${VOLUME_COLUMNS} rows=${troubledFirst(copies)} rowKey=${(/** @type {VolumeCopy} */ copy) => copy.Name}
+      <${Loaded} resource=${resource}>${(/** @type {ApiVolume[]} */ copies) => html`
+        <${Table} label="Volumes" columns=${VOLUME_COLUMNS} rows=${troubledFirst(copies)} rowKey=${(/** @type {ApiVolume} */ copy) => copy.Name}
           empty=${html`<p class="muted">No volume is on this node.</p>`} />`}<//>
     <//>`;
 }
 
-/** @param {{ node: NodeDetails }} props */
+/** @param {{ node: NodeDetailsResponse }} props */
 export function NodeLabels({ node }) {
   const labels = Object.entries(node.Labels);
   return html`

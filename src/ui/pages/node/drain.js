@@ -9,9 +9,9 @@ import { html, useRef } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { RelocationTable } from "./relocations.js";
 
-/** @import { DrainProgress, NodeSummary } from "./types.js" */
+/** @import { NodeDrainProgressResponse, NodeSummary } from "../../api-types.js" */
 
-/** @param {{ node: NodeSummary, progress: DrainProgress }} props */
+/** @param {{ node: NodeSummary, progress: NodeDrainProgressResponse }} props */
 function DrainStatus({ node, progress: { Tasks: tasks, Completion: completion } }) {
   const displaced = tasks.filter((task) => ["unschedulable", "waits-for-volume"].includes(task.Outcome));
   const left = tasks.length - displaced.length, most = useRef(0);
@@ -32,5 +32,5 @@ function DrainStatus({ node, progress: { Tasks: tasks, Completion: completion } 
 /** @param {{ node: NodeSummary }} props */
 export function Drain({ node }) {
   const resource = useResource(apiPath`/x/v1/nodes/${node.ID}/drain`, {}, { refreshOn: useCluster().tasks });
-  return html`<${Loaded} resource=${resource}>${(/** @type {DrainProgress} */ progress) => html`<${DrainStatus} node=${node} progress=${progress} />`}<//>`;
+  return html`<${Loaded} resource=${resource}>${(/** @type {NodeDrainProgressResponse} */ progress) => html`<${DrainStatus} node=${node} progress=${progress} />`}<//>`;
 }

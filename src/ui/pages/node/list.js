@@ -17,7 +17,7 @@ import { may } from "../../lib/session.js";
 import { NodeStateBadge, nodeReference, roleOf, summaryTone, usedBytes } from "./summary.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { NodeSummary } from "./types.js" */
+/** @import { NodeSummary } from "../../api-types.js" */
 
 /** Each request asks every node for its usage. */
 const USAGE_INTERVAL_MS = 10000;

@@ -22,7 +22,7 @@ import { NodeStateBadge, roleOf } from "./summary.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Children, ClusterNode, PageProps } from "../../types.js" */
-/** @import { NodeDetails } from "./types.js" */
+/** @import { NodeDetailsResponse } from "../../api-types.js" */
 
 const PARENTS = [["Nodes", "#/nodes"]];
 
@@ -33,14 +33,14 @@ const NAMESAKE_COLUMNS = [
   { label: "Address", cell: (node) => node.Addr },
 ];
 
-/** @param {{ node: NodeDetails }} props */
+/** @param {{ node: NodeDetailsResponse }} props */
 const AvailabilityButtons = ({ node }) => html`
   ${node.Availability === "active"
     ? html`<${ActionButton} action=${() => pauseAction(node)}>Pause<//>`
     : html`<${ActionButton} kind="primary" action=${() => activateAction(node)}>Activate<//>`}
   ${node.Availability !== "drain" && html`<${ActionButton} kind="danger" action=${() => drainAction(node)}>Drain<//>`}`;
 
-/** @param {{ node: NodeDetails }} props */
+/** @param {{ node: NodeDetailsResponse }} props */
 function NodeFacts({ node }) {
   /** @type {[string, Children][]} */
   const directories = node.Disks.flatMap(({ Kind, Path }) => (Kind && Kind !== "volumes" ? [[`${capitalize(Kind)} data`, html`<code>${Path}</code>`]] : []));
@@ -59,7 +59,7 @@ function NodeFacts({ node }) {
     <//>`;
 }
 
-/** @param {{ node: NodeDetails }} props */
+/** @param {{ node: NodeDetailsResponse }} props */
 function NodeSections({ node }) {
   const volumes = useResource("/x/v1/volumes", { filters: JSON.stringify({ node: [node.ID] }) }, { refreshOn: node.RunningTasks });
   // The progress of a drain already names the services that wait for their volumes.
@@ -91,12 +91,12 @@ export default function NodePage({ path: [reference = ""] }) {
         <//>
       <//>`;
   }
-  /** @type {NodeDetails | undefined} */
+  /** @type {NodeDetailsResponse | undefined} */
   const node = resource.data;
   return html`
     <${Page} title=${node?.Name ?? live?.Name ?? reference} parents=${PARENTS}
       status=${node && html`<${NodeStateBadge} node=${node} /><${Badge}>${roleOf(node)}<//>`}
       actions=${node?.MayUpdate && html`<${AvailabilityButtons} node=${node} />`}>
-      <${Loaded} resource=${resource}>${(/** @type {NodeDetails} */ data) => html`<${NodeSections} node=${data} />`}<//>
+      <${Loaded} resource=${resource}>${(/** @type {NodeDetailsResponse} */ data) => html`<${NodeSections} node=${data} />`}<//>
     <//>`;
 }

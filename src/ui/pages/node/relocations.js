@@ -9,9 +9,9 @@ import { html } from "../../lib/html.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Tone } from "../../types.js" */
-/** @import { RelocationOutcome, TaskRelocation } from "./types.js" */
+/** @import { TaskRelocationOutcome, TaskRelocationRow } from "../../api-types.js" */
 
-/** @type {Record<RelocationOutcome, [label: string, tone: Tone]>} */
+/** @type {Record<TaskRelocationOutcome, [label: string, tone: Tone]>} */
 const OUTCOMES = {
   "blocked": ["cannot stop", "bad"],
   "unschedulable": ["nowhere to go", "bad"],
@@ -25,25 +25,25 @@ const OUTCOMES = {
   "stays": ["stays", "warning"],
 };
 
-/** @param {TaskRelocation} row */
+/** @param {TaskRelocationRow} row */
 const outcomeCell = ({ Outcome, Destination, Reason }) => html`
   <${Badge} tone=${OUTCOMES[Outcome][1]}>${OUTCOMES[Outcome][0]}<//>
   ${Destination && html` <span class="muted">${Outcome === "moves" ? "to" : "then on"}</span> <bdi>${Destination}</bdi>`}
   ${Reason && html`<div class="muted relocation-reason"><${Message} text=${capitalize(Reason)} /></div>`}`;
 
-/** @param {{ label: string, tasks: TaskRelocation[], hasLinks?: boolean }} props */
+/** @param {{ label: string, tasks: TaskRelocationRow[], hasLinks?: boolean }} props */
 export function RelocationTable({ label, tasks, hasLinks }) {
-  /** @type {Column<TaskRelocation>[]} */
+  /** @type {Column<TaskRelocationRow>[]} */
   const columns = [
     { label: "Task", cell: (row) => (hasLinks && row.TaskID ? html`<${TaskLink} name=${row.TaskID}>${row.Task}<//>` : html`<bdi>${row.Task}</bdi>`) },
     { label: "What happens", cell: outcomeCell },
   ];
-  return html`<${Table} label=${label} columns=${columns} rows=${tasks} rowKey=${(/** @type {TaskRelocation} */ row) => row.TaskID ?? row.Task} />`;
+  return html`<${Table} label=${label} columns=${columns} rows=${tasks} rowKey=${(/** @type {TaskRelocationRow} */ row) => row.TaskID ?? row.Task} />`;
 }
 
 /**
  * Counts the tasks by their outcome.
- * @param {{ tasks: TaskRelocation[] }} props
+ * @param {{ tasks: TaskRelocationRow[] }} props
  */
 export function RelocationCounts({ tasks }) {
   const counts = Object.entries(OUTCOMES).map(([outcome, [label, tone]]) => ({ label, tone, count: tasks.filter((it) => it.Outcome === outcome).length }));

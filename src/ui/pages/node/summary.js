@@ -6,7 +6,7 @@ import { cluster } from "../../lib/cluster.js";
 import { nodeTone, worstTone } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 
-/** @import { NodeDisk, NodeSummary } from "./types.js" */
+/** @import { NodeFileSystemSpace, NodeSummary } from "../../api-types.js" */
 
 /**
  * Returns the text that identifies a node in addresses and commands: its name, or its ID if the name would be ambiguous.
@@ -23,7 +23,7 @@ export const summaryTone = (node) => worstTone([nodeTone(node), ...node.Alarms.m
 
 /** @param {{ node: NodeSummary }} props */
 export function NodeStateBadge({ node }) {
-  const availability = { pause: "paused", drain: node.RunningTasks > 0 ? "draining" : "drained" }[node.Availability];
+  const availability = { active: undefined, pause: "paused", drain: node.RunningTasks > 0 ? "draining" : "drained" }[node.Availability];
   const words = [(node.State !== "ready" || !availability) && node.State, availability].filter(Boolean);
   return html`<${Badge} tone=${node.State === "ready" && availability === "draining" ? "busy" : nodeTone(node)}>${words.join(", ")}<//>`;
 }
@@ -31,5 +31,5 @@ export function NodeStateBadge({ node }) {
 /** @param {NodeSummary} node */
 export const roleOf = (node) => (node.Leader ? "leader" : node.Role);
 
-/** @param {NodeDisk} disk */
+/** @param {NodeFileSystemSpace} disk */
 export const usedBytes = (disk) => disk.SizeBytes - disk.FreeBytes;

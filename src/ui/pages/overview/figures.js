@@ -8,7 +8,7 @@ import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 
 /** @import { Resource } from "../../lib/resource.js" */
-/** @import { UsageResponse } from "../../types.js" */
+/** @import { UsageResponse } from "../../api-types.js" */
 
 /** The agents' own sampling interval. */
 const USAGE_INTERVAL_MS = 10000;

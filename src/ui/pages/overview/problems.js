@@ -12,7 +12,8 @@ import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 
 /** @import { Cluster } from "../../lib/cluster.js" */
-/** @import { Alarm, ClusterStatus, Service, Tone } from "../../types.js" */
+/** @import { StatusAlarm, StatusResponse } from "../../api-types.js" */
+/** @import { Service, Tone } from "../../types.js" */
 
 /** @typedef {{ service: Service, tone: Tone, reason: string }} ServiceProblem */
 
@@ -24,7 +25,7 @@ const MAX_OUTPUTS = 3;
 /**
  * Returns the services that are failing or still converging, the worst first.
  * @param {Cluster} state
- * @param {ClusterStatus | null} status
+ * @param {StatusResponse | null} status
  * @returns {ServiceProblem[]}
  */
 function serviceProblems({ services }, status) {
@@ -39,7 +40,7 @@ function serviceProblems({ services }, status) {
   }).sort((a, b) => toneRank(a.tone) - toneRank(b.tone) || compareNames(a.service.Name, b.service.Name));
 }
 
-/** @param {{ alarm: Alarm, state: Cluster }} props */
+/** @param {{ alarm: StatusAlarm, state: Cluster }} props */
 function LinkedAlarm({ alarm, state }) {
   const node = findByName(state.nodes, alarm.Subject);
   const target = alarm.Service ? href(["services", alarm.Service]) : node && href(["nodes", node.ID]);

@@ -10,7 +10,8 @@ import { account, may } from "../../lib/session.js";
 import { CONSUMER_KINDS, ConsumerName } from "./consumers.js";
 
 /** @import { Action } from "../../components/action.js" */
-/** @import { PayloadDetails, PayloadKind } from "./types.js" */
+/** @import { SecretOrConfigDetails } from "../../api-types.js" */
+/** @import { PayloadKind } from "./types.js" */
 
 export const STACK_LABEL = "com.docker.stack.namespace";
 /** A larger file is not read into memory. The manager checks the exact limit. */
@@ -78,7 +79,7 @@ export function createPayload(kind) {
 
 /**
  * @param {PayloadKind} kind
- * @param {PayloadDetails} payload
+ * @param {SecretOrConfigDetails} payload
  * @returns {Action<{}>}
  */
 export function removePayload(kind, { ID, Name, Removal }) {
@@ -89,7 +90,7 @@ export function removePayload(kind, { ID, Name, Removal }) {
     isDestructive: true,
     command: () => command(kind, "rm", force && "--force", Name),
     plan: async () => {
-      /** @type {PayloadDetails} */
+      /** @type {SecretOrConfigDetails} */
       const current = await get(path);
       if (current.Removal !== Removal) throw new Error(`The use of the ${kind} ${Name} has changed. Close this dialog and look at its consumers again.`);
       return html`

@@ -5,9 +5,9 @@ import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 
 /** @import { Children } from "../../types.js" */
-/** @import { Consumer, Payload } from "./types.js" */
+/** @import { SecretOrConfigConsumerResponse, SecretOrConfigSummary } from "../../api-types.js" */
 
-/** @type {Record<Consumer["Kind"], { name: (name: string) => Children, purpose: string, loss: string }>} */
+/** @type {Record<SecretOrConfigConsumerResponse["Kind"], { name: (name: string) => Children, purpose: string, loss: string }>} */
 export const CONSUMER_KINDS = {
   "service": {
     name: (name) => html`<${ServiceLink} name=${name} />`,
@@ -51,11 +51,11 @@ export const CONSUMER_KINDS = {
   },
 };
 
-/** @param {{ consumer: Consumer }} props */
+/** @param {{ consumer: SecretOrConfigConsumerResponse }} props */
 export const ConsumerName = ({ consumer }) => CONSUMER_KINDS[consumer.Kind]?.name(consumer.Name) ?? consumer.Name;
 
 /**
  * Whether nothing needs a secret or config, not even a rollback.
- * @param {Payload} payload
+ * @param {SecretOrConfigSummary} payload
  */
 export const isUnused = (payload) => payload.Consumers.length === 0 && !payload.ConsumersHidden && !payload.Managed;

@@ -17,13 +17,14 @@ import { CONSUMER_KINDS, ConsumerName, isUnused } from "./consumers.js";
 import { PayloadBadges } from "./list.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { Consumer, PayloadDetails, PayloadKind } from "./types.js" */
-/** @typedef {{ kind: PayloadKind, payload: PayloadDetails }} PayloadProps */
+/** @import { SecretOrConfigConsumerResponse, SecretOrConfigDetails } from "../../api-types.js" */
+/** @import { PayloadKind } from "./types.js" */
+/** @typedef {{ kind: PayloadKind, payload: SecretOrConfigDetails }} PayloadProps */
 
 /** A config has up to a megabyte and never changes, so only its consumers are worth reading again. */
 const REFRESH_INTERVAL_MS = 15000;
 
-/** @type {Column<Consumer>[]} */
+/** @type {Column<SecretOrConfigConsumerResponse>[]} */
 const CONSUMER_COLUMNS = [
   { label: "Consumer", cell: (consumer) => html`<${ConsumerName} consumer=${consumer} />` },
   { label: "Purpose", cell: (consumer) => html`<span class="muted">${CONSUMER_KINDS[consumer.Kind]?.purpose}</span>` },
@@ -37,11 +38,11 @@ function Consumers({ kind, payload }) {
       ${payload.ConsumersHidden && html`<p class="muted">This list has only what your account may see.</p>`}
       ${payload.Managed && html`<p class="muted">The cluster creates and removes this secret for its ACME certificates.</p>`}
       <${Table} label="Consumers" columns=${CONSUMER_COLUMNS} rows=${payload.Consumers} empty=${empty}
-        rowKey=${(/** @type {Consumer} */ consumer) => `${consumer.Kind} ${consumer.Name}`} />
+        rowKey=${(/** @type {SecretOrConfigConsumerResponse} */ consumer) => `${consumer.Kind} ${consumer.Name}`} />
     <//>`;
 }
 
-/** @param {{ payload: PayloadDetails }} props */
+/** @param {{ payload: SecretOrConfigDetails }} props */
 function Content({ payload: { Name, Content: content } }) {
   if (!content) return html`<${Card} title="Content"><p class="muted">Only accounts that may change this config can read its content.</p><//>`;
   if (content.Text === null) return html`<${Card} title="Content"><p class="muted">This config has binary data.</p><//>`;
@@ -92,13 +93,13 @@ function Details({ kind, payload }) {
 /** @param {{ kind: PayloadKind, name: string }} props */
 export function PayloadPage({ kind, name }) {
   const resource = useResource(apiPath`/x/v1/${kind}s/${name}`, {}, { intervalMs: REFRESH_INTERVAL_MS });
-  /** @type {PayloadDetails | undefined} */
+  /** @type {SecretOrConfigDetails | undefined} */
   const payload = resource.data;
   const isRemovable = payload?.Removal === "possible" || payload?.Removal === "needs-force";
   return html`
     <${Page} title=${payload?.Name ?? name} parents=${[[`${capitalize(kind)}s`, href([`${kind}s`])]]}
       status=${payload && html`${isUnused(payload) && html`<${Badge} tone="idle">unused<//>`}<${PayloadBadges} payload=${payload} />`}
       actions=${isRemovable && html`<${ActionButton} kind="danger" action=${() => removePayload(kind, payload)}>Remove<//>`}>
-      <${Loaded} resource=${resource}>${(/** @type {PayloadDetails} */ data) => html`<${Details} kind=${kind} payload=${data} />`}<//>
+      <${Loaded} resource=${resource}>${(/** @type {SecretOrConfigDetails} */ data) => html`<${Details} kind=${kind} payload=${data} />`}<//>
     <//>`;
 }

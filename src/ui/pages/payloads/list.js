@@ -15,7 +15,8 @@ import { createPayload, ownerChoices } from "./actions.js";
 import { ConsumerName, isUnused } from "./consumers.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { Payload, PayloadKind } from "./types.js" */
+/** @import { SecretOrConfigSummary } from "../../api-types.js" */
+/** @import { PayloadKind } from "./types.js" */
 
 const MAX_LISTED_CONSUMERS = 3;
 const PURPOSES = {
@@ -23,13 +24,13 @@ const PURPOSES = {
   config: "Files for containers, stored in the cluster.",
 };
 
-/** @param {{ payload: Payload }} props */
+/** @param {{ payload: SecretOrConfigSummary }} props */
 export const PayloadBadges = ({ payload }) => html`
   ${payload.Shared && html`<${Badge}>shared with all stacks<//>`}${payload.Managed && html`<${Badge}>managed by the cluster<//>`}`;
 
 /**
  * The first few consumers. Those that only a rollback has are listed if there are no others.
- * @param {{ payload: Payload }} props
+ * @param {{ payload: SecretOrConfigSummary }} props
  */
 function ConsumerSummary({ payload }) {
   if (isUnused(payload)) return html`<${Badge} tone="idle">unused<//>`;
@@ -41,11 +42,11 @@ function ConsumerSummary({ payload }) {
     ${rest > 0 && html`<span class="muted"> and ${rest} more</span>`}`;
 }
 
-/** @param {{ kind: PayloadKind, payloads: Payload[] }} props */
+/** @param {{ kind: PayloadKind, payloads: SecretOrConfigSummary[] }} props */
 function PayloadTable({ kind, payloads }) {
   const matches = useFilter(), [onlyUnused] = useQueryParameter("unused");
   const rows = payloads.filter((row) => (!onlyUnused || isUnused(row)) && matches(row.Name, row.Stack, ...row.Consumers.map(({ Name }) => Name)));
-  /** @type {Column<Payload>[]} */
+  /** @type {Column<SecretOrConfigSummary>[]} */
   const columns = [
     {
       label: "Name", sortBy: (row) => row.Name,
@@ -60,7 +61,7 @@ function PayloadTable({ kind, payloads }) {
       <${FilterInput} label="Filter ${kind}s" /><${FilterCheckbox} label="Only unused" parameter="unused" />
       <span class="muted">${plural(payloads.length, kind)}, ${payloads.filter(isUnused).length} unused</span>
     </div>
-    <${Card}><${Table} label="${capitalize(kind)}s" columns=${columns} rows=${rows} rowKey=${(/** @type {Payload} */ row) => row.ID} /><//>`;
+    <${Card}><${Table} label="${capitalize(kind)}s" columns=${columns} rows=${rows} rowKey=${(/** @type {SecretOrConfigSummary} */ row) => row.ID} /><//>`;
 }
 
 /** @param {{ kind: PayloadKind }} props */
@@ -76,7 +77,7 @@ export function PayloadList({ kind }) {
   return html`
     <${Page} title="${capitalize(kind)}s" subtitle=${PURPOSES[kind]} actions=${create}>
       <${Loaded} resource=${resource}>
-        ${(/** @type {Payload[]} */ payloads) => (payloads.length === 0 ? empty : html`<${PayloadTable} kind=${kind} payloads=${payloads} />`)}
+        ${(/** @type {SecretOrConfigSummary[]} */ payloads) => (payloads.length === 0 ? empty : html`<${PayloadTable} kind=${kind} payloads=${payloads} />`)}
       <//>
     <//>`;
 }

@@ -15,7 +15,7 @@ import { DASHBOARD_SERVICE, shareOf, summarizeRoutes, urlOf } from "../../lib/ro
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { RouteSummary } from "../../lib/route-summary.js" */
-/** @import { Route, RouteLabelProblem, RouteList } from "../../lib/route-types.js" */
+/** @import { ListedRoute, RouteLabelProblem, RoutesResponse } from "../../api-types.js" */
 
 const MAX_SHOWN_PROBLEMS = 20;
 
@@ -23,11 +23,11 @@ export default function RoutesPage() {
   const resource = useResource("/x/v1/routes");
   return html`
     <${Page} title="Routes" subtitle="What the reverse proxy serves on ports 80 and 443 of every node. Figures are for the last minute.">
-      <${Loaded} resource=${resource}>${(/** @type {RouteList} */ list) => html`<${Routes} list=${list} />`}<//>
+      <${Loaded} resource=${resource}>${(/** @type {RoutesResponse} */ list) => html`<${Routes} list=${list} />`}<//>
     <//>`;
 }
 
-/** @param {{ list: RouteList }} props */
+/** @param {{ list: RoutesResponse }} props */
 function Routes({ list }) {
   const matches = useFilter(), summaries = summarizeRoutes(list.Routes);
   const rows = summaries.filter(({ route }) => matches(route.Name, ...route.Addresses, ...route.Services.map((backend) => backend.Name)));
@@ -90,7 +90,7 @@ const addressCell = ({ route, tone, problem }) => html`
     </div>
   </div>`;
 
-/** @param {Route} route */
+/** @param {ListedRoute} route */
 const backendsCell = (route) => route.Services.map((backend) => {
   const share = shareOf(route, backend), noun = backend.Name === DASHBOARD_SERVICE ? "manager" : "task";
   return html`
@@ -104,7 +104,7 @@ const backendsCell = (route) => route.Services.map((backend) => {
 const requestsCell = ({ route, requests }) => (route.Service === DASHBOARD_SERVICE ? formatNumber(requests)
   : html`<a href=${href(["services", route.Service, "metrics"])} title="Show the charts">${formatNumber(requests)}</a>`);
 
-/** @param {Route} route */
+/** @param {ListedRoute} route */
 function certificateCell({ Certificate: certificate, HTTPS }) {
   if (!certificate) return html`<span class="muted">${HTTPS ? "None needed" : "HTTP only"}</span>`;
   const { State, Until, Error: error, NextTry } = certificate;
@@ -113,7 +113,7 @@ function certificateCell({ Certificate: certificate, HTTPS }) {
     ordering: ["busy", Until ? "Renewing" : "Ordering"],
     failed: Until ? ["warning", "Renewal failed"] : ["bad", "Failed"],
     "not ordered": Until ? ["warning", "Not renewed"] : ["idle", "None"],
-  }[State];
+  }[/** @type {"valid" | "ordering" | "failed" | "not ordered"} */ (State)];
   const reason = error && html`<small class="muted"><${Message} text=${error} /></small>`;
   // A name for which no certificate is ordered, such as one in a private domain, is often intended.
   if (tone === "idle") return html`<details><summary class="muted">None</summary>${reason}</details>`;

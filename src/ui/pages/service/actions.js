@@ -8,9 +8,10 @@ import { href, navigate } from "../../lib/router.js";
 import { editAction } from "./edit-action.js";
 import { plannedAction, wholeNumber } from "./planned-action.js";
 
-/** @import { ActionKind, ServiceConfiguration, ServiceDetail } from "./types.js" */
+/** @import { ServiceConfigurationResponse, ServiceDetailResponse } from "../../api-types.js" */
+/** @import { ActionKind } from "./types.js" */
 
-/** @param {ServiceDetail} detail */
+/** @param {ServiceDetailResponse} detail */
 const scaleAction = (detail) => plannedAction(detail, {
   title: `Scale ${detail.Name}`, confirmLabel: "Scale", done: `${detail.Name} is scaled.`,
   values: { replicas: String(detail.Replicas) },
@@ -24,7 +25,7 @@ const scaleAction = (detail) => plannedAction(detail, {
 
 /**
  * Returns an action without a form, whose kind is also its subcommand of `swarm service`.
- * @param {ServiceDetail} detail
+ * @param {ServiceDetailResponse} detail
  * @param {ActionKind} kind
  * @param {string} verb
  * @param {{ done: string, isDestructive?: boolean, isWide?: boolean }} options
@@ -33,16 +34,16 @@ const simpleAction = (detail, kind, verb, options) => plannedAction(detail, {
   title: `${verb} ${detail.Name}`, confirmLabel: verb, request: () => ({ Kind: kind }), command: () => command("service", kind, detail.Name), ...options,
 });
 
-/** @param {ServiceDetail} detail */
+/** @param {ServiceDetailResponse} detail */
 export const rollbackAction = (detail) => simpleAction(detail, "rollback", "Roll back", { done: `${detail.Name} is being rolled back.`, isWide: true });
 
-/** @param {ServiceDetail} detail */
+/** @param {ServiceDetailResponse} detail */
 const removeAction = (detail) => plannedAction(detail, {
   title: `Remove ${detail.Name}`, confirmLabel: "Remove", isDestructive: true, done: `${detail.Name} is removed.`,
   request: () => ({ Kind: "remove" }), command: () => command("service", "rm", detail.Name), onDone: () => navigate(href(["services"])),
 });
 
-/** @param {{ detail: ServiceDetail, configuration?: ServiceConfiguration }} props */
+/** @param {{ detail: ServiceDetailResponse, configuration?: ServiceConfigurationResponse }} props */
 export function ActionButtons({ detail, configuration }) {
   const name = detail.Name;
   /** @type {[kind: ActionKind, label: string, action: (() => import("../../components/action.js").Action<any>) | undefined, style?: string][]} */

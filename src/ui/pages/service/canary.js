@@ -15,7 +15,7 @@ import { stateOf, taskCounts } from "../../lib/service-summary.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Service } from "../../types.js" */
-/** @import { Canary, ServiceDetail, ServiceRoute } from "./types.js" */
+/** @import { ListedRoute, ServiceCanaryRow, ServiceDetailResponse } from "../../api-types.js" */
 /** @typedef {{ service: Service, percent: number, requests: number, errors: number, totalMs: number }} VersionRow */
 
 /** @type {Column<VersionRow>[]} */
@@ -40,7 +40,7 @@ const COLUMNS = [
  * Adds up the last minute's requests to a service over all routes.
  * @param {Service} service
  * @param {number} percent
- * @param {ServiceRoute[]} routes
+ * @param {ListedRoute[]} routes
  * @returns {VersionRow}
  */
 function versionRow(service, percent, routes) {
@@ -53,7 +53,7 @@ function versionRow(service, percent, routes) {
   return row;
 }
 
-/** @param {{ detail: ServiceDetail, canary: Canary }} props */
+/** @param {{ detail: ServiceDetailResponse, canary: ServiceCanaryRow }} props */
 function CanaryActions({ detail, canary }) {
   const name = detail.Name;
   /** @param {string} step */
@@ -83,7 +83,7 @@ function CanaryActions({ detail, canary }) {
     <${ActionButton} action=${promote} kind="primary">Promote<//>`;
 }
 
-/** @param {{ service: Service, detail: ServiceDetail, canary: Canary, routes: ServiceRoute[] }} props */
+/** @param {{ service: Service, detail: ServiceDetailResponse, canary: ServiceCanaryRow, routes: ListedRoute[] }} props */
 export function CanaryCard({ service, detail, canary, routes }) {
   const canaryService = findByName(useCluster().services, canary.Name);
   if (!canaryService) return null;

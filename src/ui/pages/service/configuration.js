@@ -7,7 +7,7 @@ import { command } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { FieldChanges } from "./planned-action.js";
 
-/** @import { ServiceConfiguration } from "./types.js" */
+/** @import { ServiceConfigurationResponse } from "../../api-types.js" */
 
 /**
  * The sections, each with the paths of its fields. The part of a path that the first group matches is left out of the field's name.
@@ -43,7 +43,7 @@ function sectionsOf(fields) {
   return [...sections].filter(([, items]) => items.length > 0);
 }
 
-/** @param {{ name: string, configuration: ServiceConfiguration }} props */
+/** @param {{ name: string, configuration: ServiceConfigurationResponse }} props */
 export function Configuration({ name, configuration: { Fields: fields, Changes: changes, Redacted: isRedacted } }) {
   const matches = useFilter();
   const sections = sectionsOf(Object.entries(fields).filter(([path, value]) => path !== "Name" && matches(path, value)));

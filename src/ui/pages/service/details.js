@@ -10,7 +10,7 @@ import { serviceTone } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 
 /** @import { Children, Service } from "../../types.js" */
-/** @import { Autoscaling, ServiceDetail, ServiceMount, ServiceRoute } from "./types.js" */
+/** @import { ListedRoute, ServiceAutoscaling, ServiceDetailResponse, ServiceMountRow } from "../../api-types.js" */
 
 /** The number of entries after which a list is collapsed. */
 const VISIBLE_ENTRIES = 6;
@@ -32,7 +32,7 @@ function RelatedService({ name }) {
   return service ? html`<span class="row"><${StatusDot} tone=${serviceTone(service)} /><${ServiceLink} name=${name} /></span>` : name;
 }
 
-/** @param {{ mount: ServiceMount }} props */
+/** @param {{ mount: ServiceMountRow }} props */
 function Mount({ mount }) {
   const volumes = lines(Object.entries(mount.Volumes), ([name, nodes]) => html`
     <${VolumeLink} name=${name} />${nodes.length > 0 && html` <span class="muted">on ${nodes.length > 2 ? plural(nodes.length, "node") : nodes.join(" and ")}</span>`}`);
@@ -41,7 +41,7 @@ function Mount({ mount }) {
     <div class="muted">at <code>${mount.Target}</code>${mount.ReadOnly && ", read-only"}</div>`;
 }
 
-/** @param {{ autoscaling: Autoscaling }} props */
+/** @param {{ autoscaling: ServiceAutoscaling }} props */
 function AutoscalingCard({ autoscaling: { Policy: policy, Message: message, ChangedAt: changedAt } }) {
   const items = [
     ["Replicas", `${policy.Min} to ${policy.Max}`],
@@ -54,7 +54,7 @@ function AutoscalingCard({ autoscaling: { Policy: policy, Message: message, Chan
   return html`<${Card} title="Autoscaling"><${Facts} items=${items} /><//>`;
 }
 
-/** @param {{ service: Service, detail: ServiceDetail, routes: ServiceRoute[] }} props */
+/** @param {{ service: Service, detail: ServiceDetailResponse, routes: ListedRoute[] }} props */
 export function Details({ service, detail, routes }) {
   const updatedAt = detail.Rollout?.CompletedAt;
   const items = [

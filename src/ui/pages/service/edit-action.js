@@ -5,7 +5,7 @@ import { command, shortImage } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { plannedAction } from "./planned-action.js";
 
-/** @import { ServiceConfiguration, ServiceDetail } from "./types.js" */
+/** @import { ServiceConfigurationResponse, ServiceDetailResponse } from "../../api-types.js" */
 /** @typedef {{ key: number, name: string, value: string }} Variable */
 /** @typedef {{ image: string, variables: Variable[] }} EditForm */
 
@@ -46,8 +46,8 @@ function differenceOf(before, after) {
 }
 
 /**
- * @param {ServiceDetail} detail
- * @param {ServiceConfiguration} configuration
+ * @param {ServiceDetailResponse} detail
+ * @param {ServiceConfigurationResponse} configuration
  */
 export function editAction(detail, { Fields: fields, Version: version }) {
   /** @type {EditForm} */

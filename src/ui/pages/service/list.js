@@ -14,7 +14,8 @@ import { useQueryParameter } from "../../lib/router.js";
 import { kindOf, stateOf, taskCounts } from "../../lib/service-summary.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { ClusterStatus, Service, Tone } from "../../types.js" */
+/** @import { StatusResponse } from "../../api-types.js" */
+/** @import { Service, Tone } from "../../types.js" */
 /** @typedef {{ service: Service, tone: Tone, label: string, problem: string }} ServiceRow */
 
 /** @type {Column<ServiceRow>[]} */
@@ -38,7 +39,7 @@ const COLUMNS = [
 /**
  * Returns the rows of services that are sorted by name, with the troubled ones moved to the top.
  * @param {Service[]} services
- * @param {ClusterStatus | null} status
+ * @param {StatusResponse | null} status
  * @returns {ServiceRow[]}
  */
 function rowsOf(services, status) {

@@ -13,11 +13,11 @@ import { Instances, Tasks } from "./tasks.js";
 import { Hints, Trouble } from "./trouble.js";
 
 /** @import { Service } from "../../types.js" */
-/** @import { ServiceDetail, ServiceRoute } from "./types.js" */
+/** @import { ListedRoute, ServiceDetailResponse } from "../../api-types.js" */
 
-/** @param {{ service: Service, detail: ServiceDetail }} props */
+/** @param {{ service: Service, detail: ServiceDetailResponse }} props */
 export function Overview({ service, detail }) {
-  /** @type {ServiceRoute[]} */
+  /** @type {ListedRoute[]} */
   const allRoutes = useResource("/x/v1/routes").data?.Routes ?? [];
   const routes = allRoutes.filter((route) => route.Service === service.Name || route.Services.some((backend) => backend.Name === service.Name));
   const isWaiting = detail.Tasks.some((task) => task.Role === "unscheduled" && task.Error);

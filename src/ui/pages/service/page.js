@@ -20,7 +20,7 @@ import { kindOf, stateOf, taskCounts } from "../../lib/service-summary.js";
 
 /** @import { Resource } from "../../lib/resource.js" */
 /** @import { PageProps, Service } from "../../types.js" */
-/** @import { ServiceConfiguration, ServiceDetail } from "./types.js" */
+/** @import { ServiceConfigurationResponse, ServiceDetailResponse } from "../../api-types.js" */
 
 /** @param {PageProps} props */
 export default function ServicePage({ path: [name, tab] }) {
@@ -39,10 +39,10 @@ export default function ServicePage({ path: [name, tab] }) {
 /** @param {{ service: Service, tab?: string }} props */
 function ExistingService({ service, tab }) {
   const mayDeploy = mayOnService(service, "deploy"), hasTasks = service.Mode !== "external";
-  /** @type {Resource<ServiceDetail>} */
+  /** @type {Resource<ServiceDetailResponse>} */
   const resource = useResource(apiPath`/x/v1/services/${service.ID}`, {}, { refreshOn: service });
   const detail = resource.data;
-  /** @type {Resource<ServiceConfiguration>} */
+  /** @type {Resource<ServiceConfigurationResponse>} */
   const configuration = useResource(mayDeploy || tab === "configuration" ? apiPath`/x/v1/services/${service.ID}/configuration` : null, {},
     { refreshOn: detail?.Version, intervalMs: 30000 });
   const { tone, label } = stateOf(service, Boolean(detail?.Condition.Problem || detail?.Condition.Alarms.length));
@@ -61,9 +61,9 @@ function ExistingService({ service, tab }) {
       case "logs": return html`<${LogViewer} service=${service.ID} />`;
       case "metrics": return html`<${ServiceCharts} service=${service.ID} />`;
       case "configuration":
-        return html`<${Loaded} resource=${configuration}>${(/** @type {ServiceConfiguration} */ data) => html`<${Configuration} name=${service.Name} configuration=${data} />`}<//>`;
+        return html`<${Loaded} resource=${configuration}>${(/** @type {ServiceConfigurationResponse} */ data) => html`<${Configuration} name=${service.Name} configuration=${data} />`}<//>`;
       default:
-        return html`<${Loaded} resource=${resource}>${(/** @type {ServiceDetail} */ data) => html`<${tab === "runs" ? Runs : Overview} service=${service} detail=${data} />`}<//>`;
+        return html`<${Loaded} resource=${resource}>${(/** @type {ServiceDetailResponse} */ data) => html`<${tab === "runs" ? Runs : Overview} service=${service} detail=${data} />`}<//>`;
     }
   };
   return html`

@@ -10,9 +10,9 @@ import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { NodeAssessment, PlacementExplanation } from "./types.js" */
+/** @import { NodePlacementAssessment, PlacementExplanationResponse } from "../../api-types.js" */
 
-/** @type {Column<NodeAssessment>[]} */
+/** @type {Column<NodePlacementAssessment>[]} */
 const COLUMNS = [
   { label: "Node", sortBy: (row) => row.Node, cell: (row) => html`<${NodeLink} name=${row.Node} />` },
   { label: "Tasks", isNumeric: true, isSecondary: true, sortBy: (row) => row.Tasks.length, cell: (row) => row.Tasks.length },
@@ -24,7 +24,7 @@ const COLUMNS = [
   },
 ];
 
-/** @param {{ explanation: PlacementExplanation }} props */
+/** @param {{ explanation: PlacementExplanationResponse }} props */
 function Explanation({ explanation: { Waiting: waiting, Evictions: evictions, Nodes: nodes, Ways: remedies, DisruptionBudget: budget } }) {
   const needsRoom = waiting.length > 0 || nodes.every((node) => node.Room === 0);
   return html`
@@ -33,7 +33,7 @@ function Explanation({ explanation: { Waiting: waiting, Evictions: evictions, No
       ${remedies.map((remedy) => (remedy.startsWith("swarm ") ? html`<${CommandLine} command=${remedy} />` : html`<p><${Message} text=${capitalize(remedy)} /></p>`))}`}
     ${budget && html`<p>Disruption budget: ${budget.Available} of ${budget.Replicas} replicas are available, and ${budget.Required} must be.</p>`}
     ${evictions.map((eviction) => html`<p>${eviction.Task} was evicted from ${eviction.Node} <${RelativeTime} time=${eviction.Time} />: ${eviction.Reason}</p>`)}
-    <${Table} label="Placement by node" columns=${COLUMNS} rows=${nodes} rowKey=${(/** @type {NodeAssessment} */ row) => row.Node} />`;
+    <${Table} label="Placement by node" columns=${COLUMNS} rows=${nodes} rowKey=${(/** @type {NodePlacementAssessment} */ row) => row.Node} />`;
 }
 
 /** @param {{ id: string }} props */
@@ -42,6 +42,6 @@ export function Placement({ id }) {
   const waiting = resource.data?.Waiting ?? [];
   return html`
     <${Card} title=${waiting.length === 0 ? "Placement" : waiting.length === 1 ? `Why ${waiting[0].Task} waits` : "Why tasks wait"}>
-      <${Loaded} resource=${resource}>${(/** @type {PlacementExplanation} */ explanation) => html`<${Explanation} explanation=${explanation} />`}<//>
+      <${Loaded} resource=${resource}>${(/** @type {PlacementExplanationResponse} */ explanation) => html`<${Explanation} explanation=${explanation} />`}<//>
     <//>`;
 }

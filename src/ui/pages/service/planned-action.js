@@ -7,7 +7,8 @@ import { capitalize } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 
 /** @import { Action } from "../../components/action.js" */
-/** @import { ActionKind, FieldChange, ServiceActionPlan, ServiceDetail } from "./types.js" */
+/** @import { FieldChange, ServiceActionPlanResponse, ServiceDetailResponse } from "../../api-types.js" */
+/** @import { ActionKind } from "./types.js" */
 
 /**
  * @template Values
@@ -25,7 +26,7 @@ export function FieldChanges({ changes }) {
   return html`<${Difference} label="Changed fields" lines=${lines} />`;
 }
 
-/** @param {{ plan: ServiceActionPlan }} props */
+/** @param {{ plan: ServiceActionPlanResponse }} props */
 const Plan = ({ plan }) => html`
   ${plan.Changes.length > 0 && html`<${FieldChanges} changes=${plan.Changes} />`}
   ${plan.Effects.map((effect) => html`<p><${Message} text=${effect} /></p>`)}
@@ -43,7 +44,7 @@ export function wholeNumber(text, subject) {
 
 /**
  * @template {object} Values
- * @param {ServiceDetail} detail
+ * @param {ServiceDetailResponse} detail
  * @param {Omit<Action<Values>, "plan" | "run"> & ServiceActionOptions<Values>} options
  * @returns {Action<Values>}
  */
@@ -55,7 +56,7 @@ export function plannedAction(detail, { request, done, version, onDone, ...dialo
     async plan(values) {
       const action = request(values);
       if (!action) return html`<p class="muted">Nothing is changed yet.</p>`;
-      /** @type {ServiceActionPlan} */
+      /** @type {ServiceActionPlanResponse} */
       const plan = await change("POST", apiPath`/x/v1/services/${detail.ID}/plan`, { Action: action, Version: version });
       plannedVersions.set(values, plan.Version);
       return html`<${Plan} plan=${plan} />`;

@@ -10,12 +10,12 @@ import { UPDATE_NAMES } from "../../lib/service-summary.js";
 import { FailedTask } from "./trouble.js";
 
 /** @import { Service, Tone } from "../../types.js" */
-/** @import { ServiceDetail, ServiceTask } from "./types.js" */
+/** @import { ServiceDetailResponse, ServiceTaskRow } from "../../api-types.js" */
 
 /** @type {Record<string, Tone>} */
 const TONES = { updating: "busy", rollback_started: "busy", paused: "bad", rollback_paused: "bad" };
 
-/** @param {{ label: string, image: string | undefined, tasks: ServiceTask[], total: number, tone: Tone }} props */
+/** @param {{ label: string, image: string | undefined, tasks: ServiceTaskRow[], total: number, tone: Tone }} props */
 function VersionProgress({ label, image, tasks, total, tone }) {
   const running = tasks.filter((task) => task.Role === "serving").length, others = tasks.length - running;
   return html`
@@ -26,7 +26,7 @@ function VersionProgress({ label, image, tasks, total, tone }) {
     </div>`;
 }
 
-/** @param {{ service: Service, detail: ServiceDetail }} props */
+/** @param {{ service: Service, detail: ServiceDetailResponse }} props */
 export function Rollout({ service, detail }) {
   const { Rollout: rollout, Images: images } = detail, state = rollout?.State ?? "";
   const live = detail.Tasks.filter((task) => task.Role !== "ended");

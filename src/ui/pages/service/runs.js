@@ -9,15 +9,15 @@ import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { CronJob, CronRun, ServiceDetail } from "./types.js" */
+/** @import { CronJobDetail, CronJobRunRow, ServiceDetailResponse } from "../../api-types.js" */
 
 /** The number of a run's tasks whose logs are linked. */
 const LINKED_TASKS = 4;
 
-/** @param {CronRun} run */
+/** @param {CronJobRunRow} run */
 const outcomeOf = (run) => (!run.Ended ? "running" : run.Error ? "failed" : "complete");
 
-/** @param {{ cron: CronJob }} props */
+/** @param {{ cron: CronJobDetail }} props */
 export function Schedule({ cron }) {
   const [last] = cron.Runs;
   const next = cron.Next ? html`<${RelativeTime} time=${cron.Next} />` : cron.Suspended ? "suspended" : "none";
@@ -31,12 +31,12 @@ export function Schedule({ cron }) {
     </div>`;
 }
 
-/** @param {{ detail: ServiceDetail }} props */
+/** @param {{ detail: ServiceDetailResponse }} props */
 export function Runs({ detail }) {
   const cron = detail.Cron;
   if (!cron) return html`<${Card}><${EmptyState} title="This service has no schedule">Only cron jobs keep a list of runs.<//><//>`;
   const lastEnded = cron.Runs.find((run) => run.Ended);
-  /** @type {Column<CronRun>[]} */
+  /** @type {Column<CronJobRunRow>[]} */
   const columns = [
     { label: "Run", cell: (run) => run.Number },
     {
@@ -61,5 +61,5 @@ export function Runs({ detail }) {
   const empty = html`<${EmptyState} title="No runs yet" command=${command("service", "run", detail.Name)}>The first run starts on schedule, or when you start it.<//>`;
   return html`
     <${Schedule} cron=${cron} />
-    <${Card} title="Runs"><${Table} label="Runs" columns=${columns} rows=${cron.Runs} rowKey=${(/** @type {CronRun} */ run) => run.Number} empty=${empty} /><//>`;
+    <${Card} title="Runs"><${Table} label="Runs" columns=${columns} rows=${cron.Runs} rowKey=${(/** @type {CronJobRunRow} */ run) => run.Number} empty=${empty} /><//>`;
 }

@@ -12,13 +12,13 @@ import { useQueryParameter } from "../../lib/router.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Service, Tone } from "../../types.js" */
-/** @import { ServiceDetail, ServiceTask } from "./types.js" */
+/** @import { ClusterOverviewExternalInstance, ServiceDetailResponse, ServiceTaskRow } from "../../api-types.js" */
 
 /** The number of ended tasks that are listed until the user asks for all. */
 const RECENT_ENDED_TASKS = 5;
 
 /**
- * @param {ServiceTask} task
+ * @param {ServiceTaskRow} task
  * @param {Set<string>} currentFailures The IDs of the failures that no later task has overcome. Older ones are grey.
  * @returns {[Tone, string]}
  */
@@ -32,7 +32,7 @@ function stateOfTask(task, currentFailures) {
   }
 }
 
-/** @param {{ service: Service, detail: ServiceDetail }} props */
+/** @param {{ service: Service, detail: ServiceDetailResponse }} props */
 function NoTasks({ service, detail }) {
   if (detail.Cron) return html`<${EmptyState} title="No tasks yet">Each run has tasks of its own.<//>`;
   if (detail.Actions.includes("start")) {
@@ -41,12 +41,12 @@ function NoTasks({ service, detail }) {
   return html`<${EmptyState} title="No tasks">${service.Mode.startsWith("global") && "No node matches the service's placement."}<//>`;
 }
 
-/** @param {{ service: Service, detail: ServiceDetail, offersPlacement: boolean }} props */
+/** @param {{ service: Service, detail: ServiceDetailResponse, offersPlacement: boolean }} props */
 export function Tasks({ service, detail, offersPlacement }) {
   const [showsAll] = useQueryParameter("ended");
   const currentFailures = new Set(detail.Condition.FailedTasks);
   const live = detail.Tasks.filter((task) => task.Role !== "ended"), listed = live.length + RECENT_ENDED_TASKS;
-  /** @type {(Column<ServiceTask> | false)[]} */
+  /** @type {(Column<ServiceTaskRow> | false)[]} */
   const columns = [
     {
       label: "Task", sortBy: (task) => task.Name,
@@ -69,22 +69,22 @@ export function Tasks({ service, detail, offersPlacement }) {
   return html`
     <${Card} title="Tasks" actions=${options}>
       <${Table} label="Tasks" columns=${columns} rows=${showsAll ? detail.Tasks : detail.Tasks.slice(0, listed)}
-        rowKey=${(/** @type {ServiceTask} */ task) => task.ID} empty=${html`<${NoTasks} service=${service} detail=${detail} />`} />
+        rowKey=${(/** @type {ServiceTaskRow} */ task) => task.ID} empty=${html`<${NoTasks} service=${service} detail=${detail} />`} />
     <//>`;
 }
 
 /** @type {Record<string, Tone>} */
 const INSTANCE_TONES = { healthy: "good", unhealthy: "bad" };
-/** @type {Column<ServiceDetail["Instances"][number]>[]} */
+/** @type {Column<ServiceDetailResponse["Instances"][number]>[]} */
 const INSTANCE_COLUMNS = [
   { label: "Address", cell: (instance) => html`<code>${instance.Address}</code>` },
   { label: "Health", cell: (instance) => html`<${Badge} tone=${INSTANCE_TONES[instance.Health] ?? "busy"}>${instance.Health}<//>` },
   { label: "Last check", cell: (instance) => instance.Message },
 ];
 
-/** @param {{ detail: ServiceDetail }} props */
+/** @param {{ detail: ServiceDetailResponse }} props */
 export const Instances = ({ detail }) => html`
   <${Card} title="Instances">
     <p class="muted">This service runs outside the cluster. Tasks reach its healthy instances by the name <code>${detail.Name}</code>.</p>
-    <${Table} label="Instances" columns=${INSTANCE_COLUMNS} rows=${detail.Instances} rowKey=${(/** @type {{ Address: string }} */ instance) => instance.Address} />
+    <${Table} label="Instances" columns=${INSTANCE_COLUMNS} rows=${detail.Instances} rowKey=${(/** @type {ClusterOverviewExternalInstance} */ instance) => instance.Address} />
   <//>`;

@@ -14,13 +14,13 @@ import { rollbackAction } from "./actions.js";
 import { stateOf } from "../../lib/service-summary.js";
 
 /** @import { Service } from "../../types.js" */
-/** @import { ServiceDetail, ServiceTask } from "./types.js" */
+/** @import { ServiceDetailResponse, ServiceTaskRow } from "../../api-types.js" */
 
 const LAST_OUTPUT_LINES = 12;
 
 /**
  * How a task has ended, and what it wrote last.
- * @param {{ task: ServiceTask }} props
+ * @param {{ task: ServiceTaskRow }} props
  */
 export function FailedTask({ task }) {
   const outcome = task.State === "rejected" ? "could not start" : task.ExitDescription ?? "failed";
@@ -34,7 +34,7 @@ export function FailedTask({ task }) {
 
 /**
  * @param {Service} service
- * @param {ServiceDetail} detail
+ * @param {ServiceDetailResponse} detail
  */
 function titleOf(service, detail) {
   if (/paused/.test(detail.Rollout?.State ?? "")) return detail.Rollout?.State === "paused" ? "The update is paused" : "The rollback is paused";
@@ -45,7 +45,7 @@ function titleOf(service, detail) {
   return service.Running === 0 ? `No ${noun} is ${state}` : `${missing} of ${plural(service.Wanted, noun)} ${missing === 1 ? "is" : "are"} not ${state}`;
 }
 
-/** @param {{ service: Service, detail: ServiceDetail }} props */
+/** @param {{ service: Service, detail: ServiceDetailResponse }} props */
 export function Trouble({ service, detail }) {
   const { Problem: problem, Alarms: alarms, FailedTasks: failedTasks } = detail.Condition;
   const failed = detail.Tasks.find((task) => task.ID === failedTasks[0]);

@@ -10,12 +10,13 @@ import { PlanView } from "./plan.js";
 
 /** @import { Action } from "../../components/action.js" */
 /** @import { Children } from "../../types.js" */
-/** @import { Deploy, FileChange, StackChange, StackJobEvent, StackPlan } from "./types.js" */
+/** @import { DeploySummary, StackChange, StackJobEvent, StackPlanResponse } from "../../api-types.js" */
+/** @import { FileChange } from "./types.js" */
 
 /**
  * @param {string} stack
  * @param {StackChange} stackChange
- * @returns {Promise<StackPlan>}
+ * @returns {Promise<StackPlanResponse>}
  */
 export const requestPlan = (stack, stackChange) => change("POST", apiPath`/x/v1/stacks/${stack}/plan`, stackChange);
 
@@ -59,11 +60,11 @@ async function apply(stack, request, showProgress) {
  * @param {string} stack
  * @param {(values: Values) => StackChange} changeOf
  * @param {(output: Children) => Children} finish Returns the result of the action.
- * @param {StackPlan} [firstPlan] The plan for the initial values, if it has just been made.
+ * @param {StackPlanResponse} [firstPlan] The plan for the initial values, if it has just been made.
  * @returns {Pick<Action<Values>, "plan" | "run">}
  */
 function plannedChange(stack, changeOf, finish, firstPlan) {
-  /** @type {WeakMap<Values, StackPlan>} */
+  /** @type {WeakMap<Values, StackPlanResponse>} */
   const plans = new WeakMap();
   const unused = firstPlan ? [firstPlan] : [];
   return {
@@ -84,7 +85,7 @@ const success = (title, output) => html`${output}<${Notice} tone="good" title=${
 /**
  * @param {string} stack
  * @param {FileChange} edit
- * @param {StackPlan} plan The plan of the edit.
+ * @param {StackPlanResponse} plan The plan of the edit.
  * @param {() => void} onDeployed
  * @returns {Action<{ prunes: boolean, isAtomic: boolean }>}
  */
@@ -114,7 +115,7 @@ export const deployAction = (stack, edit, plan, onDeployed) => ({
 
 /**
  * @param {string} stack
- * @param {Deploy} deploy
+ * @param {DeploySummary} deploy
  * @returns {Action<{}>}
  */
 export const rollbackAction = (stack, { Number: number, Outcome: outcome }) => ({
@@ -147,7 +148,7 @@ export const removeAction = (stack) => ({
 
 /**
  * @param {string} stack
- * @param {Deploy} deploy
+ * @param {DeploySummary} deploy
  * @returns {Action<{}>}
  */
 export const stopAction = (stack, { Number: number }) => ({

@@ -6,20 +6,20 @@ import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 
 /** @import { Tone } from "../../types.js" */
-/** @import { Deploy } from "./types.js" */
+/** @import { DeploySummary } from "../../api-types.js" */
 
-/** @type {Partial<Record<Deploy["Outcome"], Tone>>} */
+/** @type {Partial<Record<DeploySummary["Outcome"], Tone>>} */
 const OUTCOME_TONES = { running: "busy", succeeded: "good", failed: "bad", "rolled-back": "warning", interrupted: "warning" };
 const MAX_NAMED_SERVICES = 3;
 
 /**
  * The outcome of a deploy. Only a stack's latest deploy has a colour, because earlier ones say nothing about the present.
- * @param {{ deploy: Deploy, isLatest: boolean }} props
+ * @param {{ deploy: DeploySummary, isLatest: boolean }} props
  */
 export const Outcome = ({ deploy: { Outcome: outcome }, isLatest }) =>
   html`<${Badge} tone=${isLatest ? OUTCOME_TONES[outcome] : undefined}>${outcome === "unknown" ? "observed" : outcome.replace("-", " ")}<//>`;
 
-/** @param {Deploy} deploy */
+/** @param {DeploySummary} deploy */
 export const sourceText = ({ Source: source }) => ({
   "command-line": "Command line",
   dashboard: "Dashboard",
@@ -32,7 +32,7 @@ export const sourceText = ({ Source: source }) => ({
 /**
  * Says which services a deploy has changed, such as `Updated web, worker; removed cache`.
  * @param {string} stack
- * @param {Deploy} deploy
+ * @param {DeploySummary} deploy
  */
 export function changesText(stack, { Changes: changes, IsApplying: isApplying }) {
   /** @type {[verb: string, names: string[]][]} */

@@ -13,7 +13,7 @@ import { RollbackButton } from "./history.js";
 import { differingLines } from "./line-difference.js";
 import { ObjectChanges } from "./plan.js";
 
-/** @import { Deploy, ObjectChange, StackFile, StackHistory } from "./types.js" */
+/** @import { DeployChangesResponse, DeployFile, DeployFilesResponse, DeploySummary, StackHistoryResponse } from "../../api-types.js" */
 
 /**
  * Reads the stored files of a deploy, which never change.
@@ -25,11 +25,11 @@ export const useDeployFiles = (stack, number) =>
 
 /**
  * The differences between two sets of files.
- * @param {{ before: StackFile[], after: StackFile[] }} props
+ * @param {{ before: DeployFile[], after: DeployFile[] }} props
  */
 export function FileDifferences({ before, after }) {
   const differences = useMemo(() => {
-    /** @type {(files: StackFile[], name: string) => string} */
+    /** @type {(files: DeployFile[], name: string) => string} */
     const textOf = (files, name) => files.find((file) => file.Name === name)?.Text ?? "";
     // A single file is the same file, even if it was deployed by another path.
     const pairs = before.length === 1 && after.length === 1 ? [[after[0]?.Name, before[0]?.Text, after[0]?.Text]]
@@ -40,10 +40,10 @@ export function FileDifferences({ before, after }) {
   return differences.map(({ name, lines }) => html`<h3 class="mono">${name}</h3><${Difference} label=${`Changes of ${name}`} lines=${lines} />`);
 }
 
-/** @param {{ stack: string, deploy: Deploy, earlier?: Deploy }} props */
+/** @param {{ stack: string, deploy: DeploySummary, earlier?: DeploySummary }} props */
 function DeployFiles({ stack, deploy, earlier }) {
   const files = useDeployFiles(stack, deploy.Number), before = useDeployFiles(stack, earlier?.Number).data?.Files;
-  /** @param {{ Files: StackFile[] }} data */
+  /** @param {DeployFilesResponse} data */
   const content = ({ Files: after }) => html`
     ${before && html`<${FileDifferences} before=${before} after=${after} />`}
     ${after.map((file) => html`
@@ -51,7 +51,7 @@ function DeployFiles({ stack, deploy, earlier }) {
   return html`<${Card} title=${earlier ? `Files, compared with #${earlier.Number}` : "Files"}><${Loaded} resource=${files}>${content}<//><//>`;
 }
 
-/** @param {{ stack: string, history: StackHistory, number: number }} props */
+/** @param {{ stack: string, history: StackHistoryResponse, number: number }} props */
 export function DeployDetails({ stack, history: { Deploys: deploys }, number }) {
   const deploy = deploys.find((candidate) => candidate.Number === number), isLatest = deploy === deploys.at(-1);
   const changes = useResource(deploy && !deploy.IsApplying ? apiPath`/x/v1/stacks/${stack}/history/${number}/changes` : null, {}, { intervalMs: 0 });
@@ -62,7 +62,7 @@ export function DeployDetails({ stack, history: { Deploys: deploys }, number }) 
       <//>`;
   }
   const earlier = deploys.filter((other) => other.Number < number && other.HasFiles && other.Outcome !== "rolled-back").at(-1);
-  /** @param {{ Objects: ObjectChange[] }} data */
+  /** @param {DeployChangesResponse} data */
   const services = ({ Objects: objects }) =>
     (objects.length > 0 ? html`<${ObjectChanges} objects=${objects} isPast />` : html`<p class="muted">No service has changed.</p>`);
   return html`

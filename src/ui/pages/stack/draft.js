@@ -3,9 +3,9 @@
 import { useState } from "../../lib/html.js";
 import { account } from "../../lib/session.js";
 
-/** @import { StackFile } from "./types.js" */
+/** @import { DeployFile } from "../../api-types.js" */
 
-/** @typedef {{ files: StackFile[], base: number | null }} Draft The files, and the deploy whose files were edited. */
+/** @typedef {{ files: DeployFile[], base: number | null }} Draft The files, and the deploy whose files were edited. */
 
 /**
  * Returns the account's draft for a stack, and a function that replaces or discards it.

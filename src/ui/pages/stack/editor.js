@@ -14,13 +14,14 @@ import { FileTextArea, selectLine } from "./text-area.js";
 import { Variables } from "./variables.js";
 
 /** @import { Children } from "../../types.js" */
-/** @import { FileChange, FileMessage, StackFile, StackPlan } from "./types.js" */
+/** @import { DeployFile, StackFileMessage, StackPlanResponse } from "../../api-types.js" */
+/** @import { FileChange } from "./types.js" */
 /** @import { VariableValues } from "./variables.js" */
 
 const MAX_SHOWN_ERRORS = 20;
 const KEEP_TAGS = "keep-tags";
 
-/** @param {{ errors: FileMessage[], namesFiles: boolean }} props */
+/** @param {{ errors: StackFileMessage[], namesFiles: boolean }} props */
 const Errors = ({ errors, namesFiles }) => html`
   <${Notice} tone="bad" title="This cannot be deployed yet">
     <ul class="file-errors">
@@ -36,8 +37,8 @@ const Errors = ({ errors, namesFiles }) => html`
 /**
  * @param {object} props
  * @param {string} props.stack
- * @param {StackFile[]} props.files
- * @param {(files: StackFile[]) => void} props.onEdit
+ * @param {DeployFile[]} props.files
+ * @param {(files: DeployFile[]) => void} props.onEdit
  * @param {() => void} props.onDeployed
  * @param {Children} props.title
  * @param {Children} [props.actions] Buttons beside the one that plans.
@@ -46,7 +47,7 @@ const Errors = ({ errors, namesFiles }) => html`
 export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, children }) {
   const { isStale } = useConnection(), [keepsTags] = useQueryParameter(KEEP_TAGS);
   const [variables, setVariables] = useState(/** @type {VariableValues} */ ({}));
-  const [result, setResult] = useState(/** @type {{ plan?: StackPlan, errors: FileMessage[], isUpToDate?: boolean }} */ ({ errors: [] }));
+  const [result, setResult] = useState(/** @type {{ plan?: StackPlanResponse, errors: StackFileMessage[], isUpToDate?: boolean }} */ ({ errors: [] }));
   const [isPlanning, setPlanning] = useState(false);
 
   /** @param {Event} event */
@@ -66,7 +67,7 @@ export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, 
     }
     setPlanning(false);
   };
-  /** @type {(file: StackFile, text: string) => void} */
+  /** @type {(file: DeployFile, text: string) => void} */
   const edit = (file, text) => {
     setResult({ ...result, isUpToDate: false });
     onEdit(files.map((other) => (other === file ? { ...file, Text: text } : other)));

@@ -11,12 +11,12 @@ import { StackEditor } from "./editor.js";
 import { GitCard } from "./git.js";
 import { FileTextArea } from "./text-area.js";
 
-/** @import { Deploy, GitSource, StackFile, StackHistory } from "./types.js" */
+/** @import { ApiGitSource, DeployFile, DeploySummary, StackHistoryResponse } from "../../api-types.js" */
 
-/** @type {StackFile[]} */
+/** @type {DeployFile[]} */
 export const EMPTY_FILES = [{ Name: "compose.yml", Text: "" }];
 
-/** @param {{ stack: string, deploys: Deploy[], base: number | null, stored: StackFile[] }} props */
+/** @param {{ stack: string, deploys: DeploySummary[], base: number | null, stored: DeployFile[] }} props */
 function EditableFiles({ stack, deploys, base, stored }) {
   const [draft, setDraft] = useDraft(stack);
   const edited = draft && JSON.stringify(draft.files) !== JSON.stringify(stored) ? draft : null, files = edited?.files ?? stored;
@@ -37,23 +37,23 @@ function EditableFiles({ stack, deploys, base, stored }) {
         <${FileDifferences} before=${stored} after=${files} />
       <//>`}
     <${StackEditor} stack=${stack} files=${files} title=${title} onDeployed=${() => setDraft(null)}
-      onEdit=${(/** @type {StackFile[]} */ next) => setDraft({ files: next, base: edited ? edited.base : base })}
+      onEdit=${(/** @type {DeployFile[]} */ next) => setDraft({ files: next, base: edited ? edited.base : base })}
       actions=${edited && html`<button type="button" onClick=${() => setDraft(null)}>Discard draft</button>`} />`;
 }
 
-/** @param {{ stack: string, history: StackHistory, source?: GitSource }} props */
+/** @param {{ stack: string, history: StackHistoryResponse, source?: ApiGitSource }} props */
 export function FileTab({ stack, history, source }) {
   const mayDeploy = mayDeployStack(stack), { Deploys: deploys } = history;
   // While no deploy has taken effect, the files of the latest attempt are the ones to correct.
   const attempt = deploys.every((deploy) => deploy.HasFiles && (deploy.IsApplying || deploy.Outcome === "rolled-back")) ? deploys.at(-1) : undefined;
   const number = history.FilesOf ?? attempt?.Number ?? null, files = useDeployFiles(stack, mayDeploy ? number : null);
   // The last files stay while those of a new deploy are read, so that the editor keeps its focus and its variables.
-  const shown = useRef(/** @type {{ base: number | null, stored: StackFile[] } | undefined} */ (undefined));
+  const shown = useRef(/** @type {{ base: number | null, stored: DeployFile[] } | undefined} */ (undefined));
   if (number === null || files.data) shown.current = { base: number, stored: files.data?.Files ?? EMPTY_FILES };
   if (!mayDeploy) {
     return html`<${Card}><${EmptyState} icon="secret" title="Only deployers of this stack see its files">The files hold values that viewers may not see.<//><//>`;
   }
-  /** @param {{ base: number | null, stored: StackFile[] }} data */
+  /** @param {{ base: number | null, stored: DeployFile[] }} data */
   const content = ({ base, stored }) => (!source ? html`<${EditableFiles} stack=${stack} deploys=${deploys} base=${base} stored=${stored} />` : html`
     <${GitCard} source=${source} />
     ${base !== null && stored.map((file) => html`

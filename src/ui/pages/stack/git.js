@@ -10,7 +10,7 @@ import { html } from "../../lib/html.js";
 import { mayDeployStack } from "../../lib/session.js";
 
 /** @import { Action } from "../../components/action.js" */
-/** @import { GitSource } from "./types.js" */
+/** @import { ApiGitSource } from "../../api-types.js" */
 
 const ACTIONS = {
   check: { label: "Check now", effect: "The leader looks for a new commit at once, and deploys it.", done: "is being checked" },
@@ -18,7 +18,7 @@ const ACTIONS = {
   resume: { label: "Resume", effect: "The branch's commit is deployed at once, and new commits from now on.", done: "is followed again" },
 };
 
-/** @param {GitSource} source */
+/** @param {ApiGitSource} source */
 const problemOf = (source) => source.Denial ?? source.Status.FetchError ?? source.Status.Finished?.Error;
 
 /**
@@ -37,13 +37,13 @@ const gitAction = (stack, name) => ({
   },
 });
 
-/** @param {{ source: GitSource }} props */
+/** @param {{ source: ApiGitSource }} props */
 export function GitState({ source }) {
   const tone = source.Status.Paused ? "idle" : source.Status.Running ? "busy" : problemOf(source) ? "bad" : "good";
   return html`<${Badge} tone=${tone}>${source.State}<//>`;
 }
 
-/** @param {{ source: GitSource }} props */
+/** @param {{ source: ApiGitSource }} props */
 export function GitCard({ source }) {
   const { Stack: stack, Spec: spec, Status: status } = source, problem = problemOf(source);
   /** @type {(keyof typeof ACTIONS)[]} */

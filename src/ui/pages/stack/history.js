@@ -10,19 +10,19 @@ import { rollbackAction } from "./actions.js";
 import { Outcome, changesText, deployAddress, sourceText } from "./deploy-summary.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { Deploy } from "./types.js" */
+/** @import { DeploySummary } from "../../api-types.js" */
 
 /**
  * The button that returns a stack to a deploy, if the account may do that and the deploy is not the running state.
- * @param {{ stack: string, deploy: Deploy, isLatest: boolean }} props
+ * @param {{ stack: string, deploy: DeploySummary, isLatest: boolean }} props
  */
 export const RollbackButton = ({ stack, deploy, isLatest }) => mayDeployStack(stack) && !isLatest && html`
   <${ActionButton} action=${() => rollbackAction(stack, deploy)} label=${`Roll back to #${deploy.Number}`}>Roll back<//>`;
 
-/** @param {{ stack: string, deploys: Deploy[] }} props */
+/** @param {{ stack: string, deploys: DeploySummary[] }} props */
 export function HistoryTable({ stack, deploys }) {
   const latest = deploys.at(-1);
-  /** @type {Column<Deploy>[]} */
+  /** @type {Column<DeploySummary>[]} */
   const columns = [
     { label: "Deploy", cell: (deploy) => html`<a href=${deployAddress(stack, deploy.Number)}>#${deploy.Number} ${changesText(stack, deploy)}</a>` },
     { label: "Outcome", cell: (deploy) => html`<${Outcome} deploy=${deploy} isLatest=${deploy === latest} />` },
@@ -32,5 +32,5 @@ export function HistoryTable({ stack, deploys }) {
     { label: "Actions", hidesLabel: true, isNumeric: true, cell: (deploy) => html`<${RollbackButton} stack=${stack} deploy=${deploy} isLatest=${deploy === latest} />` },
   ];
   const empty = html`<${EmptyState} icon="activity" title="No deploys yet">The cluster keeps the last ten deploys of each stack.<//>`;
-  return html`<${Table} label="Deploys" columns=${columns} rows=${[...deploys].reverse()} empty=${empty} rowKey=${(/** @type {Deploy} */ deploy) => deploy.Number} />`;
+  return html`<${Table} label="Deploys" columns=${columns} rows=${[...deploys].reverse()} empty=${empty} rowKey=${(/** @type {DeploySummary} */ deploy) => deploy.Number} />`;
 }

@@ -18,16 +18,16 @@ import { Sites, sitesOf, useRoutes } from "./sites.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Service } from "../../types.js" */
-/** @import { GitSource, RecentDeploy } from "./types.js" */
+/** @import { ApiGitSource, RecentDeploy } from "../../api-types.js" */
 
-/** @typedef {{ name: string, services: Service[], deploy?: RecentDeploy, source?: GitSource }} StackRow */
+/** @typedef {{ name: string, services: Service[], deploy?: RecentDeploy, source?: ApiGitSource }} StackRow */
 
 const MAX_SITES = 2;
 
 /**
  * @param {Iterable<Service>} services
  * @param {RecentDeploy[]} deploys
- * @param {GitSource[]} sources
+ * @param {ApiGitSource[]} sources
  */
 function stackRows(services, deploys, sources) {
   /** @type {Map<string, StackRow>} */

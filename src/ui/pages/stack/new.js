@@ -10,7 +10,7 @@ import { useDraft } from "./draft.js";
 import { StackEditor } from "./editor.js";
 import { EMPTY_FILES } from "./file.js";
 
-/** @import { StackFile } from "./types.js" */
+/** @import { DeployFile } from "../../api-types.js" */
 
 export default function NewStackPage() {
   const [name, setName] = useQueryParameter("name"), [draft, setDraft] = useDraft("");
@@ -24,7 +24,7 @@ export default function NewStackPage() {
     <${Page} title="New stack" parents=${[["Stacks", "#/stacks"]]}>
       ${!mayDeployAnyStack() ? html`<${Card}><${EmptyState} icon="stack" title="Your account may not deploy stacks">An admin can grant you the role deployer.<//><//>` : html`
         <${StackEditor} stack=${name} files=${draft?.files ?? EMPTY_FILES} title="Paste a Compose file or Kubernetes manifests" onDeployed=${onDeployed}
-          onEdit=${(/** @type {StackFile[]} */ files) => setDraft({ files, base: null })}>
+          onEdit=${(/** @type {DeployFile[]} */ files) => setDraft({ files, base: null })}>
           <${Field} label="Name" hint=${hint}>
             <input class="stack-name" required value=${name} autocomplete="off" autocapitalize="off" spellcheck=${false}
               onInput=${(/** @type {Event} */ event) => setName(valueOf(event).trim())} />

@@ -20,14 +20,14 @@ import { ServicesTab } from "./services.js";
 import { Sites, sitesOf, useRoutes } from "./sites.js";
 
 /** @import { PageProps } from "../../types.js" */
-/** @import { Deploy, GitSource, StackHistory } from "./types.js" */
+/** @import { ApiGitSource, DeploySummary, StackHistoryResponse } from "../../api-types.js" */
 
 /** @type {[string, string][]} */
 const PARENTS = [["Stacks", "#/stacks"]];
 
 /**
  * Says that the stack's latest deploy is running or has not succeeded.
- * @param {{ stack: string, deploy: Deploy }} props
+ * @param {{ stack: string, deploy: DeploySummary }} props
  */
 function LatestDeployNotice({ stack, deploy }) {
   const link = html`<a href=${deployAddress(stack, deploy.Number)}>Show the deploy</a>`;
@@ -39,7 +39,7 @@ function LatestDeployNotice({ stack, deploy }) {
         ${deploy.Author} started it <${RelativeTime} time=${deploy.StartedAt} />.
       <//>`;
   }
-  /** @type {Partial<Record<Deploy["Outcome"], string>>} */
+  /** @type {Partial<Record<DeploySummary["Outcome"], string>>} */
   const endings = { failed: "has failed", "rolled-back": "was rolled back", interrupted: "was interrupted" };
   return endings[deploy.Outcome] && html`
     <${Notice} tone="warning" title=${`The latest deploy, #${deploy.Number}, ${endings[deploy.Outcome]}`} actions=${link}>
@@ -54,9 +54,9 @@ export default function StackPage({ path: [stack = "", tab = "", number] }) {
   const updates = services.map((service) => `${service.Update} ${service.Wanted}`).join();
   const history = useResource(apiPath`/x/v1/stacks/${stack}/history`, {}, { refreshOn: updates });
   const sources = useResource("/x/v1/git-sources");
-  /** @type {GitSource | undefined} */
-  const source = sources.data?.Sources.find((/** @type {GitSource} */ candidate) => candidate.Stack === stack);
-  /** @type {Deploy | undefined} */
+  /** @type {ApiGitSource | undefined} */
+  const source = sources.data?.Sources.find((/** @type {ApiGitSource} */ candidate) => candidate.Stack === stack);
+  /** @type {DeploySummary | undefined} */
   const latest = history.data?.Deploys.at(-1);
   const mayDeploy = mayDeployStack(stack), sites = sitesOf(routes, services);
   if (services.length === 0 && !latest && !source) {
@@ -68,7 +68,7 @@ export default function StackPage({ path: [stack = "", tab = "", number] }) {
       <//>`);
     return html`<${Page} title=${stack} parents=${PARENTS}><${Loaded} resource=${history}>${missing}<//><//>`;
   }
-  /** @param {StackHistory} data */
+  /** @param {StackHistoryResponse} data */
   const withHistory = (data) => {
     if (tab === "file") return html`<${FileTab} stack=${stack} history=${data} source=${source} />`;
     return number ? html`<${DeployDetails} key=${number} stack=${stack} history=${data} number=${Number(number)} />`

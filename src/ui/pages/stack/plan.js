@@ -7,9 +7,9 @@ import { capitalize } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 
 /** @import { Tone } from "../../types.js" */
-/** @import { ObjectChange, StackPlan } from "./types.js" */
+/** @import { StackObjectChange, StackPlanResponse } from "../../api-types.js" */
 
-/** @type {Record<ObjectChange["Action"], [tone: Tone, planned: string, past: string]>} */
+/** @type {Record<StackObjectChange["Action"], [tone: Tone, planned: string, past: string]>} */
 const ACTIONS = {
   create: ["good", "create", "created"],
   update: ["busy", "update", "updated"],
@@ -20,14 +20,14 @@ const ACTIONS = {
 /** @type {[kind: string, label: string][]} */
 const KEPT_KINDS = [["build", "Built images of"], ["path", "Paths"], ["secret", "Secrets"], ["config", "Configs"], ["env-file", "env_file of"]];
 
-/** @param {StackPlan} plan */
+/** @param {StackPlanResponse} plan */
 export const hasChanges = (plan) => plan.Objects.some((object) => object.Action !== "keep");
 
-/** @param {ObjectChange} object */
+/** @param {StackObjectChange} object */
 const fieldLines = (object) => object.Changes.flatMap(({ Field: field, From: from, To: to }) =>
   [...(from === null ? [] : [`- ${field}: ${from}`]), ...(to === null ? [] : [`+ ${field}: ${to}`])]);
 
-/** @param {{ objects: ObjectChange[], isPast?: boolean }} props */
+/** @param {{ objects: StackObjectChange[], isPast?: boolean }} props */
 export const ObjectChanges = ({ objects, isPast }) => html`
   <ul class="object-changes">
     ${objects.map((object) => {
@@ -46,7 +46,7 @@ export const ObjectChanges = ({ objects, isPast }) => html`
 
 /**
  * Lists what came from the stack's folder and its shell, and stays as it is deployed.
- * @param {{ plan: StackPlan }} props
+ * @param {{ plan: StackPlanResponse }} props
  */
 export function KeptInputs({ plan }) {
   /** @param {string} source */
@@ -59,7 +59,7 @@ export function KeptInputs({ plan }) {
   return items.some(([, names]) => names) && html`<h3>Kept as deployed</h3><${Facts} items=${items} />`;
 }
 
-/** @param {{ plan: StackPlan }} props */
+/** @param {{ plan: StackPlanResponse }} props */
 export const PlanView = ({ plan }) => html`
   ${!hasChanges(plan) && html`<p>No service changes.${plan.StoresFiles && " The file is stored in the stack's history."}</p>`}
   ${plan.Objects.length > 0 && html`<${ObjectChanges} objects=${plan.Objects} />`}

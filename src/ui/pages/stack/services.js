@@ -15,7 +15,7 @@ import { GitCard } from "./git.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Service } from "../../types.js" */
-/** @import { GitSource } from "./types.js" */
+/** @import { ApiGitSource } from "../../api-types.js" */
 
 /** @type {Column<Service>[]} */
 const COLUMNS = [
@@ -30,7 +30,7 @@ const COLUMNS = [
   { label: "Logs", hidesLabel: true, cell: (service) => html`<a href=${href(["services", service.Name, "logs"])} aria-label=${`Logs of ${service.Name}`}>Logs</a>` },
 ];
 
-/** @param {{ stack: string, services: Service[], source?: GitSource }} props */
+/** @param {{ stack: string, services: Service[], source?: ApiGitSource }} props */
 export function ServicesTab({ stack, services, source }) {
   /** @param {Service} service */
   const rank = (service) => (isTroubled(serviceTone(service)) ? 0 : 1);

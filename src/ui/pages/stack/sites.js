@@ -5,16 +5,16 @@ import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 
 /** @import { Service } from "../../types.js" */
-/** @import { SiteRoute } from "./types.js" */
+/** @import { ListedRoute } from "../../api-types.js" */
 
 const ROUTES_INTERVAL_MS = 15000;
 
-/** @returns {SiteRoute[]} */
+/** @returns {ListedRoute[]} */
 export const useRoutes = () => useResource("/x/v1/routes", {}, { intervalMs: ROUTES_INTERVAL_MS }).data?.Routes ?? [];
 
 /**
  * Returns the sites of some services. An address without a single host name, such as a wildcard, has no URL.
- * @param {SiteRoute[]} routes
+ * @param {ListedRoute[]} routes
  * @param {Service[]} services
  * @returns {[address: string, url: string][]}
  */

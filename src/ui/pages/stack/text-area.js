@@ -3,7 +3,7 @@
 import { valueOf } from "../../components/form.js";
 import { html } from "../../lib/html.js";
 
-/** @import { StackFile } from "./types.js" */
+/** @import { DeployFile } from "../../api-types.js" */
 
 const MIN_LINES = 16;
 const PLACEHOLDER = "services:\n  web:\n    image: nginx:alpine\n    deploy:\n      labels: {swarm.route: example.com, swarm.route.port: 80}";
@@ -22,7 +22,7 @@ export function selectLine(name, line) {
   area.previousElementSibling?.children[line - 1]?.scrollIntoView({ block: "center" });
 }
 
-/** @param {{ file: StackFile, errorLines?: (number | null)[], onInput?: (text: string) => void }} props Without `onInput`, it is read-only. */
+/** @param {{ file: DeployFile, errorLines?: (number | null)[], onInput?: (text: string) => void }} props Without `onInput`, it is read-only. */
 export function FileTextArea({ file, errorLines = [], onInput }) {
   const count = file.Text.split("\n").length;
   return html`

@@ -7,7 +7,7 @@ import { Table } from "../../components/table.js";
 import { html } from "../../lib/html.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { StackVariable } from "./types.js" */
+/** @import { StackVariable } from "../../api-types.js" */
 
 /** @typedef {Record<string, string | null>} VariableValues A variable that is `null` is left unset on purpose. */
 

@@ -7,7 +7,7 @@ import { command, plural } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 
 /** @import { Action } from "../../components/action.js" */
-/** @import { TaskAction, TaskDetails } from "./types.js" */
+/** @import { TaskAction, TaskDetailsResponse } from "../../api-types.js" */
 
 /** @type {Record<TaskAction, { label: string, effect: string, outcome: string, interrupts: boolean }>} */
 const ACTIONS = {
@@ -21,7 +21,7 @@ const ACTIONS = {
   },
 };
 
-/** @param {TaskDetails} task */
+/** @param {TaskDetailsResponse} task */
 function describeOtherReplicas(task) {
   const others = [...cluster.value.tasks.values()]
     .filter((other) => other.Service === task.ServiceID && other.ID !== task.ID && other.Live && other.State === "running" && !other.Paused);
@@ -30,7 +30,7 @@ function describeOtherReplicas(task) {
 }
 
 /**
- * @param {TaskDetails} task
+ * @param {TaskDetailsResponse} task
  * @param {TaskAction} name
  * @returns {Action<{}>}
  */
@@ -49,6 +49,6 @@ function taskAction(task, name) {
   };
 }
 
-/** @param {{ task: TaskDetails }} props */
+/** @param {{ task: TaskDetailsResponse }} props */
 export const TaskActions = ({ task }) => task.Actions.map((name) => html`
   <${ActionButton} key=${name} kind=${name === "stop" ? "danger" : undefined} action=${() => taskAction(task, name)}>${ACTIONS[name].label}<//>`);

@@ -12,21 +12,21 @@ import { describeExit } from "./state.js";
 /** @import { Column } from "../../components/table.js" */
 /** @import { Resource } from "../../lib/resource.js" */
 /** @import { Children, Tone } from "../../types.js" */
-/** @import { CheckState, ContainerSpec, ContainerState, TaskDetails } from "./types.js" */
+/** @import { TaskCheckState, TaskContainerSpec, TaskContainerState, TaskDetailsResponse } from "../../api-types.js" */
 
-/** @type {Record<CheckState, Tone>} */
+/** @type {Record<TaskCheckState, Tone>} */
 const CHECK_TONES = { passing: "good", waiting: "busy", failing: "bad", inactive: "idle" };
 
-/** @param {{ task: TaskDetails, states: Resource<ContainerState[]> }} props */
+/** @param {{ task: TaskDetailsResponse, states: Resource<TaskContainerState[]> }} props */
 export function Containers({ task, states }) {
-  /** @param {ContainerSpec} container */
+  /** @param {TaskContainerSpec} container */
   const stateCell = ({ Name: name }) => {
     const state = states.data?.find((it) => it.Name === name);
     if (!state) return html`<span class="muted">${!states.data ? "unknown" : task.Live ? "not created yet" : "no container"}</span>`;
     const tone = state.State === "running" ? "good" : task.Live && state.Exit?.Code ? "bad" : "idle";
     return html`<${Badge} tone=${tone}>${state.State}<//> ${state.Exit && html`<div class="muted">${describeExit(state.Exit)}</div>`}`;
   };
-  /** @type {Column<ContainerSpec>[]} */
+  /** @type {Column<TaskContainerSpec>[]} */
   const columns = [
     { label: "Container", cell: (it) => html`<strong>${it.Name || "main"}</strong> ${it.Name && html`<${Badge}>${it.Role}<//>`}` },
     { label: "State", cell: stateCell },
@@ -36,13 +36,13 @@ export function Containers({ task, states }) {
   return html`
     <${Card} title="Containers">
       ${states.error && html`<p class="muted">The node does not report its containers: <${Message} text=${states.error.message} /></p>`}
-      <${Table} label="Containers" columns=${columns} rows=${task.Containers} rowKey=${(/** @type {ContainerSpec} */ it) => it.Name} />
+      <${Table} label="Containers" columns=${columns} rows=${task.Containers} rowKey=${(/** @type {TaskContainerSpec} */ it) => it.Name} />
     <//>`;
 }
 
-/** @param {{ task: TaskDetails, states: ContainerState[] }} props */
+/** @param {{ task: TaskDetailsResponse, states: TaskContainerState[] }} props */
 export function Checks({ task, states }) {
-  /** @typedef {{ name: string, definition: string, state: CheckState, result: Children }} Check */
+  /** @typedef {{ name: string, definition: string, state: TaskCheckState, result: Children }} Check */
   /** @type {Check[]} */
   const checks = [
     ...task.Probes.map((probe) => ({ name: `${capitalize(probe.Kind)} probe`, definition: probe.Definition, state: probe.State, result: probe.Reason })),
@@ -68,7 +68,7 @@ export function Checks({ task, states }) {
     <//>`;
 }
 
-/** @param {{ task: TaskDetails }} props */
+/** @param {{ task: TaskDetailsResponse }} props */
 export function Mounts({ task }) {
   const mounts = task.Containers.flatMap(({ Name: name, Mounts: all }) => all.map((mount) => ({ ...mount, container: name || "main" })));
   /** @typedef {(typeof mounts)[number]} Mount */

@@ -16,10 +16,10 @@ import { TaskSummaryTab } from "./summary.js";
 import { TaskTerminal } from "./terminal.js";
 
 /** @import { Resource } from "../../lib/resource.js" */
-/** @import { TaskDetails } from "./types.js" */
+/** @import { TaskDetailsResponse } from "../../api-types.js" */
 
 /**
- * @param {TaskDetails | undefined} task
+ * @param {TaskDetailsResponse | undefined} task
  * @returns {[string, string][]}
  */
 function parentsOf(task) {
@@ -27,7 +27,7 @@ function parentsOf(task) {
   return [task.Stack ? [task.Stack, href(["stacks", task.Stack])] : ["Services", "#/services"], [task.Service, href(["services", task.Service])]];
 }
 
-/** @param {{ reference: string, known: TaskDetails | undefined }} props `known` is the task as it was last seen on this page. */
+/** @param {{ reference: string, known: TaskDetailsResponse | undefined }} props `known` is the task as it was last seen on this page. */
 function RemovedTask({ reference, known }) {
   const { services } = useCluster();
   const service = [...services.values()].find((it) => it.ID === known?.ServiceID || reference.startsWith(`${it.Name}.`));
@@ -43,7 +43,7 @@ function RemovedTask({ reference, known }) {
     <//>`;
 }
 
-/** @param {{ task: TaskDetails }} props */
+/** @param {{ task: TaskDetailsResponse }} props */
 function Successor({ task }) {
   const [newest] = task.History;
   return !task.Live && newest.ID !== task.ID && html`
@@ -53,10 +53,10 @@ function Successor({ task }) {
 /** @param {import("../../types.js").PageProps} props */
 export default function TaskPage({ path: [reference, tab = ""] }) {
   const { services, tasks } = useCluster();
-  const last = useRef(/** @type {TaskDetails | undefined} */ (undefined)), hasShownTerminal = useRef(false);
+  const last = useRef(/** @type {TaskDetailsResponse | undefined} */ (undefined)), hasShownTerminal = useRef(false);
   // A service's row changes with each of its tasks, so it also announces this task's successor.
   const refreshOn = services.get(last.current?.ServiceID ?? "") ?? tasks.get(reference);
-  /** @type {Resource<TaskDetails>} */
+  /** @type {Resource<TaskDetailsResponse>} */
   const resource = useResource(apiPath`/x/v1/tasks/${reference}`, {}, { refreshOn });
   const task = resource.data, known = last.current = task ?? last.current, service = services.get(known?.ServiceID ?? "");
   hasShownTerminal.current ||= tab === "terminal";
@@ -68,7 +68,7 @@ export default function TaskPage({ path: [reference, tab = ""] }) {
       status=${task && html`<${StateBadge} task=${task} service=${service} />`}
       actions=${task && mayOnService(service, "deploy") && html`<${TaskActions} task=${task} />`}>
       ${isRemoved ? html`<${RemovedTask} reference=${reference} known=${known} />` : html`
-        <${Loaded} resource=${resource}>${(/** @type {TaskDetails} */ current) => html`
+        <${Loaded} resource=${resource}>${(/** @type {TaskDetailsResponse} */ current) => html`
           <${Tabs} base=${["tasks", reference]} current=${tab} tabs=${[["", "Summary"], ["logs", "Logs"], !current.TerminalDenial && ["terminal", "Terminal"]]} />
           <${Successor} task=${current} />
           ${tab === "logs" ? html`<${LogViewer} task=${current.ID} />` : tab !== "terminal" && html`<${TaskSummaryTab} task=${current} service=${service} />`}`}

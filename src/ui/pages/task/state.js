@@ -5,7 +5,7 @@ import { taskTone } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 
 /** @import { Service } from "../../types.js" */
-/** @import { ExitStatus, TaskSummary } from "./types.js" */
+/** @import { ContainerExitStatus, TaskSummary } from "../../api-types.js" */
 
 /** @param {TaskSummary} task */
 export const hasFailed = (task) => ["failed", "rejected"].includes(task.State);
@@ -13,7 +13,7 @@ export const hasFailed = (task) => ["failed", "rejected"].includes(task.State);
 /** @param {TaskSummary} task */
 export const hasEnded = (task) => hasFailed(task) || ["complete", "shutdown", "orphaned"].includes(task.State);
 
-/** @param {ExitStatus} exit */
+/** @param {ContainerExitStatus} exit */
 export const describeExit = (exit) => `${exit.Description}, exit code ${exit.Code}`;
 
 /** @param {TaskSummary} task */

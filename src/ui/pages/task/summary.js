@@ -18,11 +18,11 @@ import { TaskTrouble } from "./trouble.js";
 /** @import { Column } from "../../components/table.js" */
 /** @import { Resource } from "../../lib/resource.js" */
 /** @import { Service, Tone } from "../../types.js" */
-/** @import { ContainerState, TaskDetails, TaskSummary } from "./types.js" */
+/** @import { TaskContainerState, TaskDetailsResponse, TaskSummary } from "../../api-types.js" */
 
-/** @typedef {{ task: TaskDetails, service: Service | undefined }} TaskProps */
+/** @typedef {{ task: TaskDetailsResponse, service: Service | undefined }} TaskProps */
 
-/** @param {TaskProps & { states: ContainerState[] }} props */
+/** @param {TaskProps & { states: TaskContainerState[] }} props */
 function Timeline({ task, service, states }) {
   const main = states.find((it) => it.Name === "")?.StartedAt;
   const ranFor = main && hasEnded(task) ? `after ${formatDuration(Date.parse(task.ChangedAt) - Date.parse(main))}` : "";
@@ -44,7 +44,7 @@ function Timeline({ task, service, states }) {
     </ol>`;
 }
 
-/** @param {{ task: TaskDetails }} props */
+/** @param {{ task: TaskDetailsResponse }} props */
 const Details = ({ task }) => html`
   <${Facts} items=${[
     ["Node", task.Node ? html`<${NodeLink} name=${task.Node} />` : task.NodeID ? "removed" : "none yet"],
@@ -77,7 +77,7 @@ function History({ task, service }) {
 
 /** @param {TaskProps} props */
 export function TaskSummaryTab({ task, service }) {
-  /** @type {Resource<ContainerState[]>} */
+  /** @type {Resource<TaskContainerState[]>} */
   const states = useResource(apiPath`/x/v1/tasks/${task.ID}/containers`, {}, { refreshOn: task.ChangedAt });
   const hasRun = task.Exit !== null || ["starting", "running"].includes(task.State);
   return html`

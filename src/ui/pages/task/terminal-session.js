@@ -3,7 +3,8 @@
 import { apiPath, openWebSocket, withQuery } from "../../lib/api.js";
 
 /** @import { Terminal } from "../../vendor/xterm.js" */
-/** @import { TerminalEnd, TerminalEvent } from "./types.js" */
+/** @import { TerminalEvent } from "../../api-types.js" */
+/** @import { TerminalEnd } from "./types.js" */
 
 /** The largest message with input. The manager accepts 64 KiB. */
 const INPUT_MESSAGE_BYTES = 16 * 1024;

@@ -10,11 +10,12 @@ import { useQueryParameter } from "../../lib/router.js";
 import { openTerminalSession } from "./terminal-session.js";
 
 /** @import { Terminal } from "../../vendor/xterm.js" */
-/** @import { TaskDetails, TerminalEnd } from "./types.js" */
+/** @import { TaskDetailsResponse } from "../../api-types.js" */
+/** @import { TerminalEnd } from "./types.js" */
 
 /**
  * Returns why no shell can be opened in a task, or "".
- * @param {TaskDetails} task
+ * @param {TaskDetailsResponse} task
  */
 function obstacleOf(task) {
   if (task.TerminalDenial) return task.TerminalDenial;
@@ -42,7 +43,7 @@ function useSession(request, terminal) {
   return state.request === request ? state : {};
 }
 
-/** @param {{ task: TaskDetails }} props */
+/** @param {{ task: TaskDetailsResponse }} props */
 export function TaskTerminal({ task }) {
   const [chosen, choose] = useQueryParameter("container");
   const [request, setRequest] = useState(/** @type {{ container: string, task: string } | null} */ (null));

@@ -10,11 +10,11 @@ import { href } from "../../lib/router.js";
 import { describeExit, hasEnded, hasFailed } from "./state.js";
 
 /** @import { Service } from "../../types.js" */
-/** @import { TaskDetails, TaskSummary } from "./types.js" */
+/** @import { TaskDetailsResponse, TaskSummary } from "../../api-types.js" */
 
 const OUTPUT_LINES = 12;
 
-/** @param {{ failed: TaskSummary, task: TaskDetails }} props `failed` is the task itself, or its predecessor. */
+/** @param {{ failed: TaskSummary, task: TaskDetailsResponse }} props `failed` is the task itself, or its predecessor. */
 function FailureDetails({ failed, task }) {
   const limit = task.Containers[0].MemoryLimit;
   return html`
@@ -31,7 +31,7 @@ function FailureDetails({ failed, task }) {
 const describeFailure = (task) =>
   (task.State === "rejected" ? "could not be started" : task.Exit && task.Exit.Code !== 0 ? describeExit(task.Exit) : "has failed");
 
-/** @param {{ task: TaskDetails, service: Service | undefined }} props */
+/** @param {{ task: TaskDetailsResponse, service: Service | undefined }} props */
 export function TaskTrouble({ task, service }) {
   const tone = service?.Failing ? "bad" : "idle";
   if (hasFailed(task)) {

@@ -11,19 +11,19 @@ import { may } from "../../lib/session.js";
 import { copyReference } from "./copies.js";
 
 /** @import { Action } from "../../components/action.js" */
-/** @import { BackupStep, VolumeCopy, VolumeDetails } from "./types.js" */
+/** @import { ApiVolume, VolumeDetailsResponse, VolumeProgressEvent } from "../../api-types.js" */
 
 const OUTCOME_UNKNOWN = "The connection to the manager was lost during the backup. The list of backups shows whether it was written.";
 
 /**
  * Returns the locations that a volume's labels and its stack name for backups, the default one first.
- * @param {VolumeDetails} details
+ * @param {VolumeDetailsResponse} details
  */
 export const backupLocations = ({ LabelledBackupLocation: labelled, StackBackupLocations: ofStack }) => [...new Set([...(labelled ? [labelled] : []), ...ofStack])];
 
 /**
- * @param {VolumeDetails} details
- * @param {VolumeCopy} copy
+ * @param {VolumeDetailsResponse} details
+ * @param {ApiVolume} copy
  * @param {string} initialLocation
  * @returns {Action<{ location: string }>}
  */
@@ -52,7 +52,7 @@ export function backUpAction(details, copy, initialLocation) {
     },
     command: ({ location }) => command("volume", "backup", copyReference(copy), ...(explicit(location) === null ? [] : ["--to", location || "PLACE"])),
     run: async ({ location }, showProgress) => {
-      /** @type {BackupStep[]} */
+      /** @type {VolumeProgressEvent[]} */
       const steps = [];
       const warnings = () => steps.map((step) => step.Message && html`<${Notice} tone="warning"><${Message} text=${step.Message} /><//>`);
       const path = withQuery(apiPath`/x/v1/volumes/${copy.Name}/backup`, { node: copy.Node, directory: explicit(location) });

@@ -12,7 +12,7 @@ import { backupLocations } from "./back-up.js";
 import { LastBackup, isOnLostNode } from "./copies.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { VolumeBackup, VolumeBackupList, VolumeCopy, VolumeDetails } from "./types.js" */
+/** @import { ApiVolume, ListedBackup, VolumeBackupList, VolumeDetailsResponse } from "../../api-types.js" */
 
 const SCHEDULE_EXAMPLE = `volumes:
   data:
@@ -21,7 +21,7 @@ const SCHEDULE_EXAMPLE = `volumes:
       swarm.backup.to: /mnt/backup   # or s3://BUCKET/PREFIX
       swarm.backup.keep: daily=7,weekly=4`;
 
-/** @param {{ copy: VolumeCopy }} props */
+/** @param {{ copy: ApiVolume }} props */
 function BackupSchedule({ copy }) {
   const schedule = copy.BackupSchedule;
   if (!schedule) {
@@ -46,7 +46,7 @@ function BackupSchedule({ copy }) {
 
 /**
  * @param {string} volume The volume as commands name it.
- * @returns {Column<VolumeBackup>[]}
+ * @returns {Column<ListedBackup>[]}
  */
 const backupColumns = (volume) => [
   { label: "Backup", cell: (backup) => html`<${RelativeTime} time=${backup.Time} />`, sortBy: (backup) => backup.Time },
@@ -60,7 +60,7 @@ const backupColumns = (volume) => [
   },
 ];
 
-/** @param {{ details: VolumeDetails, copy: VolumeCopy, location: string, reference: string }} props */
+/** @param {{ details: VolumeDetailsResponse, copy: ApiVolume, location: string, reference: string }} props */
 export function VolumeBackups({ details, copy, location, reference }) {
   // The manager itself lists the backups of a volume whose node is lost.
   const query = { location, node: isOnLostNode(copy) ? null : copy.Node };
@@ -72,7 +72,7 @@ export function VolumeBackups({ details, copy, location, reference }) {
     <${Card} title="Backups" actions=${choice}>
       <${BackupSchedule} copy=${copy} />
       ${location && html`<${Loaded} resource=${resource}>${(/** @type {VolumeBackupList} */ list) => html`
-        <${Table} label="Backups" columns=${backupColumns(reference)} rows=${list.Backups} rowKey=${(/** @type {VolumeBackup} */ backup) => backup.Path}
+        <${Table} label="Backups" columns=${backupColumns(reference)} rows=${list.Backups} rowKey=${(/** @type {ListedBackup} */ backup) => backup.Path}
           empty=${html`<p class="muted"><bdi>${list.ListedBy}</bdi> has found no backup in <code>${list.Location}</code>.</p>`} />`}<//>`}
     <//>`;
 }

@@ -10,9 +10,9 @@ import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { ClusterBackupFile } from "./types.js" */
+/** @import { BackupFileResponse, BackupsResponse } from "../../api-types.js" */
 
-/** @type {Column<ClusterBackupFile>[]} */
+/** @type {Column<BackupFileResponse>[]} */
 const COLUMNS = [
   { label: "File", cell: (file) => html`<code>${file.Name}</code>` },
   { label: "Written", cell: (file) => file.Created && html`<${RelativeTime} time=${file.Created} />` },
@@ -48,8 +48,8 @@ export function ClusterBackups() {
         ["Destination", html`<code>${schedule.Directory}</code> on <bdi>${status.Name}</bdi>`],
         ["Content", "Services, secrets and accounts, without the data in volumes"],
       ]} />
-      <${Loaded} resource=${resource}>${(/** @type {{ Files: ClusterBackupFile[] }} */ { Files: files }) => html`
+      <${Loaded} resource=${resource}>${(/** @type {BackupsResponse} */ { Files: files }) => html`
         <${Table} label="Cluster backups" columns=${COLUMNS} rows=${[...files].sort((a, b) => compareNames(b.Name, a.Name))}
-          rowKey=${(/** @type {ClusterBackupFile} */ file) => file.Name} empty=${html`<p class="muted">The directory has no backup.</p>`} />`}<//>
+          rowKey=${(/** @type {BackupFileResponse} */ file) => file.Name} empty=${html`<p class="muted">The directory has no backup.</p>`} />`}<//>
     <//>`;
 }

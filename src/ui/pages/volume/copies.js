@@ -11,21 +11,21 @@ import { html } from "../../lib/html.js";
 import { nodeReference } from "../node/summary.js";
 
 /** @import { Tone } from "../../types.js" */
-/** @import { VolumeCopy } from "./types.js" */
+/** @import { ApiVolume } from "../../api-types.js" */
 
 const MAX_LISTED_REPLICAS = 3;
 
 /**
  * Whether services may use a copy, which is not so for a standby, superseded or incomplete one.
- * @param {VolumeCopy} copy
+ * @param {ApiVolume} copy
  */
 export const isUsable = (copy) => copy.Standing === null || copy.Standing === "current";
 
-/** @param {VolumeCopy} copy */
+/** @param {ApiVolume} copy */
 export const isOnLostNode = (copy) => copy.State === "down" || copy.State === "removed";
 
 /**
- * @param {VolumeCopy} copy
+ * @param {ApiVolume} copy
  * @returns {Tone}
  */
 function stateTone(copy) {
@@ -33,23 +33,23 @@ function stateTone(copy) {
   return copy.State === "in use" ? "good" : "idle";
 }
 
-/** @param {VolumeCopy} copy */
+/** @param {ApiVolume} copy */
 export const copyTone = (copy) => worstTone([stateTone(copy), ...(copy.Alarms ?? []).map(alarmTone)]);
 
-/** @param {VolumeCopy[]} copies */
+/** @param {ApiVolume[]} copies */
 export const troubledFirst = (copies) => copies.map((copy) => ({ copy, rank: toneRank(copyTone(copy)) }))
   .sort((a, b) => a.rank - b.rank || compareNames(a.copy.Name, b.copy.Name) || Number(isUsable(b.copy)) - Number(isUsable(a.copy)))
   .map(({ copy }) => copy);
 
 /**
  * Returns a copy as commands name it: `NODE/NAME`.
- * @param {VolumeCopy} copy
+ * @param {ApiVolume} copy
  */
 export const copyReference = (copy) => `${nodeReference(copy.Node)}/${copy.Name}`;
 
 /**
  * The alarms about copies. The alarm of a service with several volumes is shown once.
- * @param {{ copies: VolumeCopy[] }} props
+ * @param {{ copies: ApiVolume[] }} props
  */
 export function VolumeAlarms({ copies }) {
   const alarms = new Map(copies.flatMap((copy) => copy.Alarms ?? []).map((alarm) => [`${alarm.Name} ${alarm.Subject}`, alarm]));
@@ -58,18 +58,18 @@ export function VolumeAlarms({ copies }) {
       subject=${alarm.Service === alarm.Subject ? html`<${ServiceLink} name=${alarm.Subject} />` : html`<bdi>${alarm.Subject}</bdi>`} />`);
 }
 
-/** @param {{ copy: VolumeCopy }} props */
+/** @param {{ copy: ApiVolume }} props */
 export function CopyStateBadge({ copy }) {
   const text = { down: "node down", removed: "node removed", drained: "node drained" }[copy.State] ?? copy.State;
   return html`<${Badge} tone=${stateTone(copy)}>${text}<//>`;
 }
 
-/** @param {{ copy: VolumeCopy }} props */
+/** @param {{ copy: ApiVolume }} props */
 export const CopyKind = ({ copy }) => (copy.Standing
   ? html`${copy.Standing}${copy.AsOf && html`<span class="muted">, data from <${RelativeTime} time=${copy.AsOf} /></span>`}`
   : html`<span class="muted">not tracked</span>`);
 
-/** @param {{ copy: VolumeCopy }} props */
+/** @param {{ copy: ApiVolume }} props */
 export const CopyNode = ({ copy }) =>
   (cluster.value.nodes.has(copy.Node) ? html`<${NodeLink} name=${nodeReference(copy.Node)}>${copy.Hostname}<//>` : html`<bdi>${copy.Hostname}</bdi>`);
 
@@ -95,7 +95,7 @@ export function Replicas({ names }) {
 
 /**
  * The age of a copy's last scheduled backup.
- * @param {{ copy: VolumeCopy }} props
+ * @param {{ copy: ApiVolume }} props
  */
 export function LastBackup({ copy: { Backup: backup, BackupSchedule: schedule } }) {
   const age = backup?.Last ? html`<${RelativeTime} time=${backup.Last} />` : html`<span class="muted">${schedule ? "none yet" : "not scheduled"}</span>`;
@@ -104,7 +104,7 @@ export function LastBackup({ copy: { Backup: backup, BackupSchedule: schedule } 
 
 /**
  * The node of a copy's standby, and how far the standby lags behind.
- * @param {{ copy: VolumeCopy }} props
+ * @param {{ copy: ApiVolume }} props
  */
 export function Standby({ copy: { Copy: standby } }) {
   if (!standby) return null;

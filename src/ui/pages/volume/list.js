@@ -16,12 +16,12 @@ import { ClusterBackups } from "./cluster-backups.js";
 import { CopyKind, CopyNode, CopySize, CopyStateBadge, LastBackup, Replicas, Standby, copyTone, isUsable, troubledFirst } from "./copies.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { VolumeCopy } from "./types.js" */
+/** @import { ApiVolume } from "../../api-types.js" */
 
-/** @param {VolumeCopy} copy */
+/** @param {ApiVolume} copy */
 const keyOf = (copy) => `${copy.Node}/${copy.Name}`;
 
-/** @type {Record<string, (copy: VolumeCopy) => boolean>} */
+/** @type {Record<string, (copy: ApiVolume) => boolean>} */
 const SELECTIONS = {
   troubled: (copy) => isTroubled(copyTone(copy)),
   unprotected: (copy) => copy.Standing === "current" && !copy.BackupSchedule,
@@ -30,16 +30,16 @@ const SELECTIONS = {
 
 /**
  * Returns the rows of the list: a volume's standby and stale copies are counted in the row of its current copy.
- * @param {VolumeCopy[]} copies
+ * @param {ApiVolume[]} copies
  */
 function groupCopies(copies) {
-  /** @type {Map<string, VolumeCopy[]>} */
+  /** @type {Map<string, ApiVolume[]>} */
   const inactive = new Map(copies.filter((copy) => copy.Standing === "current").map((copy) => [copy.Name, []]));
   for (const copy of copies) if (!isUsable(copy)) inactive.get(copy.Name)?.push(copy);
   return { rows: troubledFirst(copies.filter((copy) => isUsable(copy) || !inactive.has(copy.Name))), inactive };
 }
 
-/** @param {{ copy: VolumeCopy, others: VolumeCopy[] }} props */
+/** @param {{ copy: ApiVolume, others: ApiVolume[] }} props */
 function OtherCopies({ copy, others }) {
   if (!isUsable(copy)) return html`only this one: <${CopyKind} copy=${copy} />`;
   const standbys = others.filter((other) => other.Standing === "standby" && other.Hostname !== copy.Copy?.Node);
@@ -50,16 +50,16 @@ function OtherCopies({ copy, others }) {
     ${stale > 0 && html`<div class="muted">${plural(stale, "stale copy", "stale copies")}</div>`}`;
 }
 
-/** @param {{ copies: VolumeCopy[] }} props */
+/** @param {{ copies: ApiVolume[] }} props */
 function VolumeTable({ copies }) {
   const matches = useFilter(), [selection] = useQueryParameter("show"), [showsSizes] = useQueryParameter("sizes");
   // Nodes count every file for this, so the sizes are read only on request, and once.
   const measured = useResource(showsSizes ? "/x/v1/volumes" : null, { size: true }, { intervalMs: 0 });
-  const sizes = useMemo(() => new Map(/** @type {VolumeCopy[]} */ (measured.data ?? []).map((copy) => [keyOf(copy), copy.Size])), [measured.data]);
+  const sizes = useMemo(() => new Map(/** @type {ApiVolume[]} */ (measured.data ?? []).map((copy) => [keyOf(copy), copy.Size])), [measured.data]);
   const { rows, inactive } = useMemo(() => groupCopies(copies), [copies]);
-  /** @param {VolumeCopy} copy */
+  /** @param {ApiVolume} copy */
   const sizeOf = (copy) => sizes.get(keyOf(copy)) ?? (measured.data || measured.error ? null : undefined);
-  /** @type {(Column<VolumeCopy> | false)[]} */
+  /** @type {(Column<ApiVolume> | false)[]} */
   const columns = [
     { label: "Volume", cell: (copy) => html`<${StatusDot} tone=${copyTone(copy)} /><${VolumeLink} name=${copy.Name} />`, sortBy: (copy) => copy.Name },
     {
@@ -97,7 +97,7 @@ export default function VolumeListPage() {
   return html`
     <${Page} title="Volumes">
       <${Loaded} resource=${resource}>
-        ${(/** @type {VolumeCopy[]} */ copies) => (copies.length > 0 ? html`<${VolumeTable} copies=${copies} />` : html`<${NoVolumes} />`)}
+        ${(/** @type {ApiVolume[]} */ copies) => (copies.length > 0 ? html`<${VolumeTable} copies=${copies} />` : html`<${NoVolumes} />`)}
       <//>
       ${may("administer") && html`<${ClusterBackups} />`}
     <//>`;

@@ -18,16 +18,16 @@ import { CopyKind, CopyNode, CopySize, CopyStateBadge, Replicas, Standby, Volume
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { PageProps } from "../../types.js" */
-/** @import { VolumeCopy, VolumeDetails } from "./types.js" */
+/** @import { ApiVolume, VolumeDetailsResponse } from "../../api-types.js" */
 
-/** @param {{ name: string, copies: VolumeCopy[] }} props */
+/** @param {{ name: string, copies: ApiVolume[] }} props */
 function Copies({ name, copies }) {
   // Nodes count every file for this, so the sizes are not polled.
   const measured = useResource(apiPath`/x/v1/volumes/${name}/details`, { size: true }, { intervalMs: 0, refreshOn: copies.length });
-  /** @param {VolumeCopy} copy */
-  const sizeOf = (copy) => /** @type {VolumeDetails | undefined} */ (measured.data)?.Copies.find((it) => it.Node === copy.Node)?.Size
+  /** @param {ApiVolume} copy */
+  const sizeOf = (copy) => /** @type {VolumeDetailsResponse | undefined} */ (measured.data)?.Copies.find((it) => it.Node === copy.Node)?.Size
     ?? (measured.data || measured.error ? null : undefined);
-  /** @type {Column<VolumeCopy>[]} */
+  /** @type {Column<ApiVolume>[]} */
   const columns = [
     { label: "Node", cell: (copy) => html`<${CopyNode} copy=${copy} />` },
     { label: "Copy", cell: (copy) => html`<${CopyKind} copy=${copy} />` },
@@ -35,10 +35,10 @@ function Copies({ name, copies }) {
     { label: "Data of", cell: (copy) => html`<${Replicas} names=${copy.Services} />`, isSecondary: true },
     { label: "Size", cell: (copy) => html`<${CopySize} bytes=${sizeOf(copy)} />`, isNumeric: true },
   ];
-  return html`<${Card} title="Copies"><${Table} label="Copies" columns=${columns} rows=${copies} rowKey=${(/** @type {VolumeCopy} */ copy) => copy.Node} /><//>`;
+  return html`<${Card} title="Copies"><${Table} label="Copies" columns=${columns} rows=${copies} rowKey=${(/** @type {ApiVolume} */ copy) => copy.Node} /><//>`;
 }
 
-/** @param {{ details: VolumeDetails, copy: VolumeCopy }} props */
+/** @param {{ details: VolumeDetailsResponse, copy: ApiVolume }} props */
 function VolumeFacts({ details, copy }) {
   const services = details.MountedBy.map(({ Service: service, ReadOnly: isReadOnly }) =>
     html`<div><${ServiceLink} name=${service} />${isReadOnly && html` <span class="muted">read-only</span>`}</div>`);
@@ -54,7 +54,7 @@ function VolumeFacts({ details, copy }) {
     <//>`;
 }
 
-/** @param {{ details: VolumeDetails, copy: VolumeCopy, reference: string, location: string }} props */
+/** @param {{ details: VolumeDetailsResponse, copy: ApiVolume, reference: string, location: string }} props */
 function VolumeCommands({ details, copy, reference, location }) {
   const isAdmin = may("administer"), mayTransfer = isAdmin && isUsable(copy) && !isOnLostNode(copy);
   const others = details.Copies.filter((it) => !isUsable(it));
@@ -79,7 +79,7 @@ function VolumeCommands({ details, copy, reference, location }) {
 /** @param {PageProps} props */
 export default function VolumePage({ path: [name = ""] }) {
   const resource = useResource(apiPath`/x/v1/volumes/${name}/details`);
-  /** @type {VolumeDetails | undefined} */
+  /** @type {VolumeDetailsResponse | undefined} */
   const details = resource.data;
   const copies = troubledFirst(details?.Copies ?? []), current = copies.filter((it) => it.Standing === "current");
   // Replicas on several nodes may each have their own data under this name.
