@@ -98,6 +98,8 @@ pub enum Project {
 /// The stack that the files describe.
 #[derive(Debug, Default)]
 pub struct Stack {
+    /// The stack's name, which is the prefix of its objects' names.
+    pub name: String,
     /// Services by their names in the file.
     pub services: BTreeMap<String, StackService>,
     /// The networks by name, each with the request body that creates it; `None` for external networks.

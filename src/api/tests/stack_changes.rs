@@ -6,10 +6,11 @@ use serde_json::json;
 use swarm_api_types::stack_jobs::{StackJob, StackJobEvent};
 use swarm_client::address::Address;
 use swarm_client::observer::ClientWithOutputObserver;
-use swarm_client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use swarm_client::stack::build::{BuildOutput, BuildPolicy, DockerBuilder};
+use swarm_client::stack::deploy::DeployOptions;
 use swarm_client::stack::files::StackFiles;
-use swarm_client::stack::plan::OrphanedServicePolicy;
-use swarm_client::stack::relative_paths::{RelativePathMode, RelativePathOptions};
+use swarm_client::stack::relative_paths::RelativePathMode;
+use swarm_client::stack::request::{BuildMode, DeployRequest, ImageResolution};
 use swarm_client::{Client, DeployReport};
 use swarm_manifest::StackLoadOptions;
 
@@ -132,20 +133,16 @@ impl StackEditor {
         let (client, mut out) =
             (Client::new(Address::Socket(self.api.socket())), DeployReport::default());
         let mut stack = files.stack(&mut out, Some("site")).unwrap();
-        "compose.yml".clone_into(&mut stack.1.source_files[0].name);
-        let paths = RelativePathOptions::for_client(&client, Some(RelativePathMode::Upload));
+        "compose.yml".clone_into(&mut stack.source_files[0].name);
+        let mut request = DeployRequest::new(&client, stack);
+        request.resolution = ImageResolution::Never;
+        request.paths.chosen_mode = Some(RelativePathMode::Upload);
         let mut session = ClientWithOutputObserver { client: &client, out: &mut out };
-        let planned = PlannedDeploy::new(
-            &mut session,
-            stack,
-            ImageResolution::Never,
-            OrphanedServicePolicy::Kept,
-            &paths,
-        );
-        let mut planned = Box::pin(planned).await.unwrap();
+        let mut builder = DockerBuilder::new(BuildOutput::Captured);
+        let builds = BuildMode::Build(BuildPolicy::Automatic, &mut builder);
         let options = DeployOptions { detach: true, ..DeployOptions::default() };
-        Box::pin(planned.apply(&mut session, options)).await.unwrap();
-        planned.plan.changing_steps().count()
+        let plan = Box::pin(request.deploy(&mut session, builds, options)).await.unwrap();
+        plan.changing_steps().count()
     }
 
     async fn plan(&self, change: &Value) -> Value {

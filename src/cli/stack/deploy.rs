@@ -1,16 +1,15 @@
 //! `swarm stack deploy` and `plan`.
 
 use clap::{Args, ValueEnum};
-use swarm_client::Client;
 use swarm_client::observer::ClientWithOutputObserver;
-use swarm_client::stack::build::{self, BuildOutput, BuildPolicy, DockerBuilder};
-use swarm_client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
-use swarm_client::stack::plan::OrphanedServicePolicy;
-use swarm_client::stack::relative_paths::{self, RelativePathMode, RelativePathOptions};
+use swarm_client::stack::build::{BuildOutput, BuildPolicy, DockerBuilder};
+use swarm_client::stack::deploy::DeployOptions;
+use swarm_client::stack::plan::{OrphanedServicePolicy, StackPlan};
+use swarm_client::stack::relative_paths::RelativePathMode;
+use swarm_client::stack::request::{BuildMode, DeployRequest, ImageResolution};
 use swarm_client::stack::show;
 use swarm_domain::Nanos;
 use swarm_domain::text::duration;
-use swarm_manifest::Stack;
 
 use super::files::StackFileFlags;
 use crate::service::follow::ConsoleObserver;
@@ -123,7 +122,7 @@ pub(crate) struct PlanHasChangesError;
 impl StackPlanArgs {
     /// Prints the changes that deploying the stack would make.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        let plan = self.target.plan(shell).await?.plan;
+        let plan = self.target.plan(shell).await?;
         match self.report.format() {
             None | Some("text") => shell.out.line(show::text(&plan))?,
             Some(_) => self.report.print(&mut shell.out, &show::json(&plan), String::new)?,
@@ -140,26 +139,20 @@ impl StackDeployArgs {
     /// Deploys the stack and waits until its services run.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
         if self.dry_run {
-            let planned = self.target.plan(shell).await?;
-            return Ok(shell.out.line(show::text(&planned.plan))?);
+            let plan = self.target.plan(shell).await?;
+            return Ok(shell.out.line(show::text(&plan))?);
         }
-        let mut stack = self.target.files.stack(shell, self.target.stack.as_deref())?;
+        let request = self.target.request(shell)?;
         let Self { detach, atomic, with_registry_auth, .. } = self;
         let screen = (!self.quiet).then(|| shell.out.screen());
         let mut console = ConsoleObserver::new(&mut shell.out, screen);
         let mut session = ClientWithOutputObserver { client: &shell.client, out: &mut console };
         let output = if self.quiet { BuildOutput::Captured } else { BuildOutput::Shown };
-        let (policy, mut builder) = (self.target.build_policy(), DockerBuilder::new(output));
-        // A path that cannot be deployed is reported before a long build.
-        if stack.1.services.values().any(|service| !service.builds.is_empty()) {
-            let paths = self.target.relative_path_options(session.client);
-            relative_paths::check(session.client, (&stack.0, &stack.1), &paths).await?;
-        }
-        build::build_images(&mut session, &mut stack, policy, &mut builder).await?;
-        let mut planned = self.target.plan_loaded(&mut session, stack).await?;
+        let mut builder = DockerBuilder::new(output);
+        let builds = BuildMode::Build(self.target.build_policy(), &mut builder);
         let timeout = self.timeout.map(|it| it.duration()).filter(|it| !it.is_zero());
         let options = DeployOptions { detach, atomic, with_registry_auth, timeout };
-        planned.apply(&mut session, options).await
+        request.deploy(&mut session, builds, options).await.map(drop)
     }
 }
 
@@ -173,33 +166,27 @@ impl StackDeployInput {
     }
 
     /// Plans a deployment that is only shown, so that nothing is built or pushed.
-    async fn plan(&self, shell: &mut CommandContext) -> anyhow::Result<PlannedDeploy> {
-        let mut stack = self.files.stack(shell, self.stack.as_deref())?;
-        build::plan_images(&mut shell.session(), &mut stack, self.build_policy()).await?;
-        self.plan_loaded(&mut shell.session(), stack).await
+    async fn plan(&self, shell: &mut CommandContext) -> anyhow::Result<StackPlan> {
+        let (request, builds) = (self.request(shell)?, BuildMode::DryRun(self.build_policy()));
+        Ok(Box::pin(request.plan(&mut shell.session(), builds)).await?.plan)
     }
 
-    async fn plan_loaded(
-        &self,
-        session: &mut ClientWithOutputObserver<'_>,
-        stack: (String, Stack),
-    ) -> anyhow::Result<PlannedDeploy> {
-        let lookup = match self.resolve_image {
+    /// Loads the stack's files, and combines them with the flags.
+    fn request(&self, shell: &mut CommandContext) -> anyhow::Result<DeployRequest> {
+        let stack = self.files.stack(shell, self.stack.as_deref())?;
+        let mut request = DeployRequest::new(&shell.client, stack);
+        request.resolution = match self.resolve_image {
             ImageResolutionPolicy::Always => ImageResolution::Always,
             ImageResolutionPolicy::Changed => ImageResolution::Changed,
             ImageResolutionPolicy::Never => ImageResolution::Never,
         };
-        let leftovers =
-            if self.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
-        let paths = self.relative_path_options(session.client);
-        PlannedDeploy::new(session, stack, lookup, leftovers, &paths).await
-    }
-
-    fn relative_path_options(&self, client: &Client) -> RelativePathOptions {
-        let chosen_mode = self.relative_paths.map(|mode| match mode {
+        if self.prune {
+            request.orphans = OrphanedServicePolicy::Pruned;
+        }
+        request.paths.chosen_mode = self.relative_paths.map(|mode| match mode {
             RelativePathsFlag::Upload => RelativePathMode::Upload,
             RelativePathsFlag::Host => RelativePathMode::Host,
         });
-        RelativePathOptions::for_client(client, chosen_mode)
+        Ok(request)
     }
 }

@@ -68,7 +68,7 @@ impl StackFileFlags {
         Ok(StackFiles { request, traefik_files: traefik_file, strict, ..StackFiles::default() })
     }
 
-    /// Loads the stack, and returns it with its name: the given name, or else the name in the files.
+    /// Loads the stack under the given name, or else under the name in the files.
     ///
     /// # Errors
     /// Returns all errors found in the files.
@@ -76,7 +76,7 @@ impl StackFileFlags {
         &self,
         shell: &mut CommandContext,
         given: Option<&str>,
-    ) -> anyhow::Result<(String, Stack)> {
+    ) -> anyhow::Result<Stack> {
         self.to_stack_files(shell)?.stack(&mut shell.out, given)
     }
 }

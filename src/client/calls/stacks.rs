@@ -8,12 +8,12 @@ use swarm_manifest::StackLoadOptions;
 
 use crate::engine_api::payloads::SecretOrConfigKind;
 use crate::observer::{ClientWithOutputObserver, Observer};
-use crate::stack::build::{self, BuildOutput, BuildPolicy, DockerBuilder};
-use crate::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use crate::stack::build::{BuildOutput, BuildPolicy, DockerBuilder};
+use crate::stack::deploy::DeployOptions;
 use crate::stack::files::StackFiles;
 use crate::stack::plan::OrphanedServicePolicy;
-use crate::stack::relative_paths::RelativePathOptions;
 use crate::stack::remove::{self, ServiceRemovalOrder};
+use crate::stack::request::{BuildMode, DeployRequest, ImageResolution};
 use crate::stack::{rollback, stack_filter};
 use crate::{Client, Error, ServiceInfo};
 
@@ -90,19 +90,20 @@ impl Client {
         let fallback = stack.files.first().and_then(|file| name_from_directory(file));
         let files = StackFiles { request, fallback, ..StackFiles::default() };
         let read = files.stack(&mut report, stack.name.as_deref());
-        let mut read = read.map_err(|error| Error::invalid(&error))?;
-        let mut session = ClientWithOutputObserver { client: self, out: &mut report };
+        let mut request = DeployRequest::new(self, read.map_err(|error| Error::invalid(&error))?);
+        report.name.clone_from(&request.stack.name);
+        if stack.keep_tags {
+            request.resolution = ImageResolution::Never;
+        }
+        if stack.prune {
+            request.orphans = OrphanedServicePolicy::Pruned;
+        }
         let mut builder = DockerBuilder::new(BuildOutput::Captured);
-        build::build_images(&mut session, &mut read, BuildPolicy::Automatic, &mut builder).await?;
-        let lookup = if stack.keep_tags { ImageResolution::Never } else { ImageResolution::Always };
-        let leftovers =
-            if stack.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
-        let paths = RelativePathOptions::for_client(self, None);
-        let mut planned = PlannedDeploy::new(&mut session, read, lookup, leftovers, &paths).await?;
+        let builds = BuildMode::Build(BuildPolicy::Automatic, &mut builder);
         let StackDeploy { atomic, detach, with_registry_auth, .. } = *stack;
         let options = DeployOptions { detach, atomic, with_registry_auth, timeout: None };
-        planned.apply(&mut session, options).await?;
-        report.name = planned.name;
+        let mut session = ClientWithOutputObserver { client: self, out: &mut report };
+        request.deploy(&mut session, builds, options).await?;
         Ok(report)
     }
 

@@ -16,11 +16,10 @@ use crate::{ApiError, Client, reply};
 /// Reads the existing services, networks, secrets and configs that the stack's deployment plan is computed against.
 pub(super) async fn read_current_state(
     client: &Client,
-    name: &str,
     stack: &Stack,
 ) -> anyhow::Result<DeployedStackState> {
     let mut present = DeployedStackState {
-        services: list_with_canaries(client, name).await?,
+        services: list_with_canaries(client, &stack.name).await?,
         networks: client.list_networks(&FilterArgs::default()).await?,
         secrets: payloads(client, ObjectKind::Secret, &stack.secrets).await?,
         configs: payloads(client, ObjectKind::Config, &stack.configs).await?,
@@ -57,7 +56,7 @@ pub(super) async fn read_current_state(
     present.current.extend(kept);
     present.in_use = in_use(client, &present).await?;
     if !stack.hooks.is_empty() || stack.awaited_services().next().is_some() {
-        let snapshots = follow::fetch_snapshots(client, name).await?;
+        let snapshots = follow::fetch_snapshots(client, &stack.name).await?;
         let failed = snapshots.into_iter().filter(ObservedServiceState::has_failed);
         present.failed_services = failed.map(|it| it.service.spec.name).collect();
     }

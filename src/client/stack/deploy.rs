@@ -1,32 +1,26 @@
-//! Deploys a stack: reads the cluster's state, and applies the steps that `plan` computes.
+//! Applies the steps of a stack's plan, and waits for its services.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use serde_json::Value;
+use swarm_api_types::stack_jobs::KeptStackInput;
 use swarm_domain::ServiceSpec;
-use swarm_domain::container::RegistryAuth;
 use swarm_domain::stack::{DeployProgress, DeploySource};
-use swarm_manifest::{DependencyCondition, DeployHookPhase, IMAGE, Stack};
+use swarm_manifest::{DependencyCondition, DeployHookPhase, Stack};
 
-use super::current_state::read_current_state;
 use super::follow::{self, WaitCondition};
 use super::history::{DeployRecorder, HistoryHead};
 use super::plan::{
-    DesiredStackObject, LABEL_LAST_DEPLOY, ObjectKind, OrphanedServicePolicy, PlanAction, PlanStep,
-    StackPlan,
+    DesiredStackObject, LABEL_LAST_DEPLOY, ObjectKind, PlanAction, PlanStep, StackPlan,
 };
-use super::relative_paths::{self, RelativePathOptions};
 use super::timeout::DeployTimeout;
-use super::{
-    checks, dry_run, list_with_canaries, mutations, preserve, rollback, routes, scaling,
-    stack_filter, storage_classes,
-};
+use super::{relative_paths, rollback, scaling, stack_filter};
 use crate::engine_api::services::ServiceUpdateOptions;
 use crate::observer::ClientWithOutputObserver;
 use crate::push::GeneratedImage;
-use crate::{Client, auth, image, reply};
+use crate::{Client, auth, reply};
 
 /// The minimum time for which the client waits for the rollback of a failed stack deployment, if the user has set a
 /// timeout for the deployment.
@@ -34,17 +28,6 @@ const MIN_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long Helm's post-install and post-upgrade hooks wait for the services. They then run anyway, as in Helm, because a
 /// service may need the hook's result to become ready.
 const POST_HOOK_READINESS_TIMEOUT: Duration = Duration::from_secs(60);
-
-/// When image tags are resolved to digests in the registry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum ImageResolution {
-    /// Resolves every image's digest again, so that a tag that was pushed again is deployed.
-    #[default]
-    Always,
-    /// Resolves only the images that have changed in the files.
-    Changed,
-    Never,
-}
 
 /// The options for applying a stack's deployment plan.
 #[derive(Clone, Copy, Debug, Default)]
@@ -62,101 +45,38 @@ pub struct DeployOptions {
 /// A stack together with the plan that deploys it.
 #[derive(Debug)]
 pub struct PlannedDeploy {
-    pub name: String,
     stack: Stack,
     pub plan: StackPlan,
     /// What has started the deployment, for the stack's history.
-    pub source: DeploySource,
+    source: DeploySource,
     /// Whether the deployment is recorded even if it changes nothing, so that the history stores its files.
     pub(super) has_new_files: bool,
     history_head: HistoryHead,
     /// The services that an interrupted attempt at this deployment has changed, and that are awaited and rolled back with it.
-    pub unfinished: BTreeSet<String>,
+    pub(super) unfinished: BTreeSet<String>,
     /// The images with the files of relative paths, which are pushed before the plan is applied.
-    images: Vec<GeneratedImage>,
+    pub(super) images: Vec<GeneratedImage>,
+    /// The inputs from the stack's folder that stay as they are deployed.
+    pub(super) kept_inputs: Vec<KeptStackInput>,
 }
 
 impl PlannedDeploy {
-    /// Plans the deployment of a stack, and checks the plan against the swarm's security policy and in a dry run.
-    ///
-    /// # Errors
-    /// Fails if an external object does not exist, or the daemon would reject a step.
-    pub async fn new(
-        session: &mut ClientWithOutputObserver<'_>,
-        (name, mut stack): (String, Stack),
-        lookup: ImageResolution,
-        leftovers: OrphanedServicePolicy,
-        paths: &RelativePathOptions,
-    ) -> anyhow::Result<Self> {
-        Box::pin(storage_classes::resolve(session.client, &name, &mut stack)).await?;
-        let paths = relative_paths::resolve(session.client, (&name, &mut stack), paths).await?;
-        let specs = stack.services.values_mut().map(|service| &mut service.spec);
-        image::resolve_mounted(session.client, specs.collect()).await;
-        let mut present = read_current_state(session.client, &name, &stack).await?;
-        // Services may have different credentials for the same registry, such as those of two projects.
-        let given = stack.services.values().flat_map(|service| {
-            let template = &service.spec.task_template;
-            let own = &template.container_spec.image;
-            template.containers().filter_map(move |it| {
-                let auth = service.registry_auth.as_ref()?.for_image(&it.image, own)?;
-                Some((image::tagged(&it.image), auth))
-            })
-        });
-        let given: BTreeMap<String, RegistryAuth> = given.collect();
-        let specs = stack.services.values_mut().map(|service| &mut service.spec);
-        let is_asked = |spec: &&mut ServiceSpec| match lookup {
-            ImageResolution::Always => true,
-            ImageResolution::Changed => !present.services.iter().any(|there| {
-                there.spec.name == spec.name
-                    && there.spec.labels.get(IMAGE) == spec.labels.get(IMAGE)
-            }),
-            ImageResolution::Never => false,
-        };
-        image::resolve_all(session, specs.filter(is_asked).collect(), &given).await?;
-        let history_head = HistoryHead::read(session.client, &name).await?;
-        // The services are read again, because resolving an image without a registry makes the daemon detect a newer
-        // local build.
-        present.services = list_with_canaries(session.client, &name).await?;
-        let cluster = session.client.inspect_swarm().await?;
-        // The manager makes the same substitution; without it here, the next plan would show a difference.
-        stack.services.values_mut().for_each(|it| it.spec.exchange_socket(&cluster.spec));
-        let specs = stack.services.values_mut().map(|it| &mut it.spec).collect();
-        preserve::keep_admin_labels(session, specs, &present.services).await?;
-        let planned =
-            mutations::plan_with_mutations(session.client, (&name, &stack), &present, leftovers);
-        let mut plan = Box::pin(planned).await?;
-        plan.paths = paths.outcomes;
-        checks::check_policy(&plan, &cluster.spec.spec_policy())?;
-        dry_run::check(session.client, &name, &mut plan).await?;
-        routes::add_route_notes(session.client, &mut plan).await?;
-        Ok(Self {
-            name,
-            stack,
-            plan,
-            source: DeploySource::CommandLine,
-            has_new_files: false,
-            history_head,
-            unfinished: [].into(),
-            images: paths.images,
-        })
-    }
-
-    /// Creates a deployment from a plan that has been checked, and that needs no stack files.
-    pub(super) fn without_files(
-        name: &str,
+    /// Creates a deployment from a plan that has been checked.
+    pub(super) const fn new(
+        stack: Stack,
         plan: StackPlan,
         source: DeploySource,
         history_head: HistoryHead,
     ) -> Self {
         Self {
-            name: name.to_owned(),
-            stack: Stack::default(),
+            stack,
             plan,
             source,
             has_new_files: false,
             history_head,
-            unfinished: [].into(),
+            unfinished: BTreeSet::new(),
             images: Vec::new(),
+            kept_inputs: Vec::new(),
         }
     }
 
@@ -170,7 +90,8 @@ impl PlannedDeploy {
         options: DeployOptions,
     ) -> anyhow::Result<()> {
         relative_paths::upload(session, &self.plan.paths, std::mem::take(&mut self.images)).await?;
-        let Self { name, stack, plan, source, history_head, unfinished, .. } = &*self;
+        let Self { stack, plan, source, history_head, unfinished, .. } = &*self;
+        let name = &stack.name;
         for step in &plan.steps {
             for note in &step.notes {
                 session.out.note(format_args!("{} {}: {note}", step.kind.as_str(), step.name))?;
@@ -190,7 +111,6 @@ impl PlannedDeploy {
             unfinished,
             options,
             timeout: options.timeout.map(DeployTimeout::start),
-            name,
             stack,
             created: BTreeMap::new(),
             warned: plan.notes(),
@@ -219,7 +139,6 @@ struct DeploymentInProgress<'a> {
     unfinished: &'a BTreeSet<String>,
     options: DeployOptions,
     timeout: Option<DeployTimeout>,
-    name: &'a str,
     stack: &'a Stack,
     /// The IDs of the objects that this deployment has created, by kind and name.
     created: BTreeMap<(ObjectKind, String), String>,
@@ -268,7 +187,7 @@ impl DeploymentInProgress<'_> {
         }
         // Warnings are fetched again: nodes may have only just pulled an image, and unchanged services had no response to
         // carry a warning.
-        let services = session.client.list_services(&stack_filter(self.name)).await?;
+        let services = session.client.list_services(&stack_filter(&self.stack.name)).await?;
         services.into_iter().try_for_each(|it| self.warn(session, &it.spec.name, it.warnings))
     }
 
@@ -283,7 +202,7 @@ impl DeploymentInProgress<'_> {
         {
             return Ok(());
         }
-        follow::wait_for_stack(session, self.name, until, self.timeout).await
+        follow::wait_for_stack(session, &self.stack.name, until, self.timeout).await
     }
 
     /// Waits for the services that the stack deployment has changed so far, before it starts a hook job, such as Helm's
@@ -301,7 +220,7 @@ impl DeploymentInProgress<'_> {
         // Half of the remaining time is left for the hooks.
         let limit = self.timeout.map_or(Duration::MAX, |it| it.remaining() / 2);
         let timeout = DeployTimeout::start(limit.min(POST_HOOK_READINESS_TIMEOUT));
-        match follow::wait_for_stack(session, self.name, &until, Some(timeout)).await {
+        match follow::wait_for_stack(session, &self.stack.name, &until, Some(timeout)).await {
             Err(error) if self.options.atomic && !timeout.has_expired() => Err(error),
             // The final wait of the deployment reports the services that are still not ready then.
             Err(_) => Ok(session
@@ -338,8 +257,8 @@ impl DeploymentInProgress<'_> {
             Err(error) => Err(error.into()),
         };
         match returned {
-            Ok(()) => anyhow!(rollback::DeployRolledBack::new(self.name, why)),
-            Err(other) => other.context(format!("cannot roll back stack {}", self.name)),
+            Ok(()) => anyhow!(rollback::DeployRolledBack::new(&self.stack.name, why)),
+            Err(other) => other.context(format!("cannot roll back stack {}", self.stack.name)),
         }
     }
 
@@ -348,7 +267,7 @@ impl DeploymentInProgress<'_> {
         session: &mut ClientWithOutputObserver<'_>,
         plan: &StackPlan,
     ) -> anyhow::Result<()> {
-        let services = session.client.list_services(&stack_filter(self.name)).await?;
+        let services = session.client.list_services(&stack_filter(&self.stack.name)).await?;
         let is_ours = |service: &&reply::ApiService| {
             // A service that this deployment did not reach, or that its own update policy has rolled back, has an earlier
             // number.
@@ -364,8 +283,13 @@ impl DeploymentInProgress<'_> {
         }
         let timeout =
             self.options.timeout.map(|it| DeployTimeout::start(it.max(MIN_ROLLBACK_TIMEOUT)));
-        follow::wait_for_stack(session, self.name, &WaitCondition::RolledBack(returned), timeout)
-            .await?;
+        follow::wait_for_stack(
+            session,
+            &self.stack.name,
+            &WaitCondition::RolledBack(returned),
+            timeout,
+        )
+        .await?;
         for ((kind, name), id) in self.created.iter().rev() {
             match session.client.remove_object(*kind, id).await {
                 Ok(()) => session.out.line(format_args!("Removing {} {name}", kind.as_str()))?,

@@ -57,15 +57,11 @@ impl StackFiles {
         Ok(())
     }
 
-    /// Loads the stack, and returns it with its name: the given name, or else the name in the files.
+    /// Loads the stack under the given name, or else under the name in the files.
     ///
     /// # Errors
     /// Returns all errors found in the files.
-    pub fn stack(
-        &self,
-        out: &mut dyn Observer,
-        given: Option<&str>,
-    ) -> anyhow::Result<(String, Stack)> {
+    pub fn stack(&self, out: &mut dyn Observer, given: Option<&str>) -> anyhow::Result<Stack> {
         with_outside(&self.variables, |outside| {
             let log = Diagnostics::default();
             let project = self.load(outside, &log)?;
@@ -89,7 +85,7 @@ impl StackFiles {
             }
             self.report_diagnostics(out, &log)?;
             stack.source_files = swarm_manifest::source_files(&log, outside.dir);
-            Ok((name, stack))
+            Ok(stack)
         })
     }
 

@@ -29,6 +29,7 @@ pub mod plan;
 mod preserve;
 pub mod relative_paths;
 pub mod remove;
+pub mod request;
 pub mod restore;
 pub mod rollback;
 mod routes;

@@ -25,15 +25,15 @@ use crate::{ApiError, Client};
 /// Fails if an external object does not exist, a route is invalid, or a mutating webhook refuses a service.
 pub(super) async fn plan_with_mutations(
     client: &Client,
-    (name, stack): (&str, &Stack),
+    stack: &Stack,
     present: &DeployedStackState,
     orphans: OrphanedServicePolicy,
 ) -> anyhow::Result<StackPlan> {
-    let mut plan = plan::plan_objects(name, stack, present, orphans)?;
+    let mut plan = plan::plan_objects(stack, present, orphans)?;
     if has_mutating_webhooks(client).await? {
         let specs = plan.steps.iter().filter_map(PlanStep::spec).map(|it| json!(it)).collect();
         let preview = client.preview_mutations(&MutationPreviewRequest { specs }).await?;
-        ensure_no_rejections(name, &preview.rejections)?;
+        ensure_no_rejections(&stack.name, &preview.rejections)?;
         plan.mutated_specs = preview.specs.into_iter().map(|it| (it.name.clone(), it)).collect();
         compare_mutated_specs(&mut plan, present);
     }

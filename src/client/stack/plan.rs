@@ -102,12 +102,11 @@ pub enum OrphanedServicePolicy {
 /// Computes the whole plan for a cluster without admission webhooks.
 #[cfg(test)]
 pub(crate) fn plan(
-    name: &str,
     stack: &Stack,
     present: &DeployedStackState,
     orphans: OrphanedServicePolicy,
 ) -> anyhow::Result<StackPlan> {
-    let mut plan = plan_objects(name, stack, present, orphans)?;
+    let mut plan = plan_objects(stack, present, orphans)?;
     plan.schedule_jobs(stack, present);
     Ok(plan)
 }
@@ -117,7 +116,6 @@ pub(crate) fn plan(
 /// # Errors
 /// Fails if an external object does not exist, or a route is invalid.
 pub(super) fn plan_objects(
-    name: &str,
     stack: &Stack,
     present: &DeployedStackState,
     orphans: OrphanedServicePolicy,
@@ -153,7 +151,7 @@ pub(super) fn plan_objects(
         let needed: Vec<&str> = needed.map(|other| other.spec.name.as_str()).collect();
         steps.push(known.service(service, &needed.join(" ")));
     }
-    let mut removals = orphaned_service_steps(name, stack, present, orphans);
+    let mut removals = orphaned_service_steps(stack, present, orphans);
     removals.extend(outdated_version_steps(&steps, present));
     steps.extend(removals);
     canaries::add_notes(&mut steps, &present.services, |action| action == PlanAction::Remove);
@@ -367,11 +365,11 @@ impl ExistingObjectIndex<'_> {
 
 /// Returns the deployment plan's steps for the stack's services that are no longer in the stack's files.
 fn orphaned_service_steps(
-    name: &str,
     stack: &Stack,
     present: &DeployedStackState,
     orphans: OrphanedServicePolicy,
 ) -> Vec<PlanStep> {
+    let name = &stack.name;
     let wanted: BTreeSet<&str> =
         stack.services.values().map(|service| service.spec.name.as_str()).collect();
     let (declared, _) = canaries::partition(&present.services);

@@ -16,6 +16,7 @@ use swarm_domain::stack::labels::{
 use swarm_domain::stack::{
     DeployNumber, DeploySource, RecordedNetwork, RecordedService, StackSnapshot,
 };
+use swarm_manifest::Stack;
 
 use super::deploy::PlannedDeploy;
 use super::history::HistoryHead;
@@ -59,7 +60,8 @@ pub async fn plan_restore(
     );
     checks::check_policy(&plan, &client.inspect_swarm().await?.spec.spec_policy())?;
     dry_run::check(client, stack, &mut plan).await?;
-    Ok(PlannedDeploy::without_files(stack, plan, DeploySource::Rollback { to: Some(number) }, head))
+    let stack = Stack { name: stack.to_owned(), ..Stack::default() };
+    Ok(PlannedDeploy::new(stack, plan, DeploySource::Rollback { to: Some(number) }, head))
 }
 
 async fn read_objects(client: &Client, stack: &str) -> anyhow::Result<DeployedStackState> {

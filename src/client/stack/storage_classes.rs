@@ -25,7 +25,7 @@ struct ExistingStorage {
 }
 
 /// Replaces the local volumes of a stack's claims with cluster volumes where that applies.
-pub(super) async fn resolve(client: &Client, name: &str, stack: &mut Stack) -> anyhow::Result<()> {
+pub(super) async fn resolve(client: &Client, stack: &mut Stack) -> anyhow::Result<()> {
     if stack.storage_class_claims.is_empty() {
         return Ok(());
     }
@@ -42,7 +42,7 @@ pub(super) async fn resolve(client: &Client, name: &str, stack: &mut Stack) -> a
     if !existing.classes.is_empty() {
         let volumes = client.list_volumes(&FilterArgs::default(), false).await?;
         existing.local_volumes.extend(volumes.into_iter().map(|it| it.name));
-        for service in list_with_canaries(client, name).await? {
+        for service in list_with_canaries(client, &stack.name).await? {
             let mounts = service.spec.task_template.containers().flat_map(|it| &it.mounts);
             existing
                 .local_volumes

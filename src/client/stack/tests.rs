@@ -34,7 +34,7 @@ pub(super) fn stack(text: &str) -> Stack {
 }
 
 fn plan_for(stack: &Stack, present: &DeployedStackState) -> StackPlan {
-    plan("t", stack, present, OrphanedServicePolicy::Kept).unwrap()
+    plan(stack, present, OrphanedServicePolicy::Kept).unwrap()
 }
 
 fn id(number: usize) -> String {
@@ -220,7 +220,7 @@ fn missing_external_objects_reject_the_plan() {
     let text = "services: {web: {image: a, networks: [proxy, host], secrets: [key]}}
 networks: {proxy: {external: true}, host: {external: true, name: host}}
 secrets: {key: {external: true}}";
-    let told = plan("t", &stack(text), &DeployedStackState::default(), OrphanedServicePolicy::Kept)
+    let told = plan(&stack(text), &DeployedStackState::default(), OrphanedServicePolicy::Kept)
         .unwrap_err()
         .to_string();
     assert!(
@@ -240,7 +240,7 @@ fn orphaned_services_are_removed_only_with_prune() {
         show::text(&kept)
             .contains("t_db\n    is no longer in the files of t: use `--prune` to remove it")
     );
-    let pruned = plan("t", &less, &present, OrphanedServicePolicy::Pruned).unwrap();
+    let pruned = plan(&less, &present, OrphanedServicePolicy::Pruned).unwrap();
     let removed: Vec<_> = pruned
         .changing_steps()
         .filter(|it| it.action == PlanAction::Remove)
@@ -392,7 +392,7 @@ fn ineffective_labels_are_noted_unless_traefik_is_running() {
 fn invalid_route_rejects_the_whole_stack() {
     let files =
         stack("services: {web: {image: nginx, deploy: {labels: {swarm.route: 'a.test:80'}}}}");
-    let said = plan("t", &files, &DeployedStackState::default(), OrphanedServicePolicy::Kept)
+    let said = plan(&files, &DeployedStackState::default(), OrphanedServicePolicy::Kept)
         .unwrap_err()
         .to_string();
     assert!(said.starts_with("service web: the label swarm.route: a.test:80"), "{said}");
@@ -433,7 +433,7 @@ fn a_managed_canary_stays_or_goes_with_its_service() {
     canary.spec = canary.spec.into_managed_canary(10, 3);
     present.services.push(canary);
     let pruned = |text: &str| {
-        show::text(&plan("t", &stack(text), &present, OrphanedServicePolicy::Pruned).unwrap())
+        show::text(&plan(&stack(text), &present, OrphanedServicePolicy::Pruned).unwrap())
     };
     let kept = pruned(SHOP);
     assert!(

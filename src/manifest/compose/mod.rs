@@ -83,6 +83,7 @@ pub(super) fn stack(
     }
     build::remove_build_only_secrets(root, &mut objects);
     Stack {
+        name: name.to_owned(),
         networks: objects.used_networks(name),
         cluster_volumes: objects.cluster_volumes.into_values().collect(),
         secrets: by_name(objects.secrets),

@@ -134,6 +134,7 @@ pub(super) fn stack(documents: &[YamlNode], name: &str, log: &Diagnostics) -> St
     let made = store.generated.into_inner();
     let network = json!({"Driver": "overlay", "Labels": {NAMESPACE: name}});
     Stack {
+        name: name.to_owned(),
         services,
         networks: [(format!("{name}_default"), Some(network))].into(),
         secrets: made.secrets,

@@ -2,10 +2,11 @@
 
 use swarm_client::address::Address;
 use swarm_client::observer::ClientWithOutputObserver;
-use swarm_client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use swarm_client::stack::build::{BuildOutput, BuildPolicy, DockerBuilder};
+use swarm_client::stack::deploy::DeployOptions;
 use swarm_client::stack::files::StackFiles;
-use swarm_client::stack::plan::OrphanedServicePolicy;
-use swarm_client::stack::relative_paths::{RelativePathMode, RelativePathOptions};
+use swarm_client::stack::relative_paths::RelativePathMode;
+use swarm_client::stack::request::{BuildMode, DeployRequest, ImageResolution};
 use swarm_client::stack::show;
 use swarm_client::{Client, DeployReport};
 use swarm_manifest::StackLoadOptions;
@@ -29,14 +30,15 @@ impl TestApi {
             (Client::new(Address::Socket(self.socket())), DeployReport::default());
         let stack =
             StackFiles { request, ..StackFiles::default() }.stack(&mut out, Some("shop")).unwrap();
-        let paths = RelativePathOptions::for_client(&client, Some(RelativePathMode::Upload));
+        let mut request = DeployRequest::new(&client, stack);
+        request.resolution = ImageResolution::Never;
+        request.paths.chosen_mode = Some(RelativePathMode::Upload);
         let mut session = ClientWithOutputObserver { client: &client, out: &mut out };
-        let (images, orphans) = (ImageResolution::Never, OrphanedServicePolicy::Kept);
-        let mut planned =
-            Box::pin(PlannedDeploy::new(&mut session, stack, images, orphans, &paths)).await?;
+        let mut builder = DockerBuilder::new(BuildOutput::Captured);
+        let builds = BuildMode::Build(BuildPolicy::Automatic, &mut builder);
         let options = DeployOptions { detach: true, ..DeployOptions::default() };
-        Box::pin(planned.apply(&mut session, options)).await?;
-        Ok(show::step_lines(&planned.plan).join("\n"))
+        let plan = Box::pin(request.deploy(&mut session, builds, options)).await?;
+        Ok(show::step_lines(&plan).join("\n"))
     }
 }
 

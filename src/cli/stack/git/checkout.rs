@@ -1,6 +1,6 @@
 //! Deploys the checkout in the current directory, inside the sandbox of a git job.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::VecDeque;
 use std::fmt::Arguments;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -11,12 +11,13 @@ use swarm_api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
 use swarm_client::Client;
 use swarm_client::address::Address;
 use swarm_client::observer::{ClientWithOutputObserver, Observer};
-use swarm_client::stack::build::{self, BuildPolicy, ClusterBuilder};
+use swarm_client::stack::build::{BuildPolicy, ClusterBuilder};
 use swarm_client::stack::default_files;
-use swarm_client::stack::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use swarm_client::stack::deploy::DeployOptions;
 use swarm_client::stack::files::StackFiles;
-use swarm_client::stack::plan::{OrphanedServicePolicy, PlanAction};
-use swarm_client::stack::relative_paths::{self, RelativePathOptions, StackFilesLocation};
+use swarm_client::stack::plan::OrphanedServicePolicy;
+use swarm_client::stack::relative_paths::{RelativePathOptions, StackFilesLocation};
+use swarm_client::stack::request::{BuildMode, DeployRequest, ImageResolution};
 use swarm_client::stack::rollback::DeployRolledBack;
 use swarm_domain::stack::DeploySource;
 use swarm_manifest::StackLoadOptions;
@@ -73,38 +74,33 @@ async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow:
         ..StackLoadOptions::default()
     };
     let files = StackFiles { request: load, variables: spec.variables, ..StackFiles::default() };
-    let mut stack = files.stack(out, Some(&stack))?;
+    let stack = files.stack(out, Some(&stack))?;
     // With --prune, a file that was emptied by accident would remove the whole stack.
     ensure!(
-        !stack.1.services.is_empty(),
+        !stack.services.is_empty(),
         "the stack files define no service, so nothing was changed"
     );
     let client = Client::new(Address::Socket(socket));
     let mut session = ClientWithOutputObserver { client: &client, out };
-    let lookup =
+    let resolution =
         if spec.keep_image_tags { ImageResolution::Never } else { ImageResolution::Always };
     let orphans =
         if spec.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
     let policy = if spec.build_all { BuildPolicy::Always } else { BuildPolicy::Automatic };
-    let mut builder = ClusterBuilder { stack: stack.0.clone(), bytes_left: image_bytes_max };
+    let mut builder = ClusterBuilder { stack: stack.name.clone(), bytes_left: image_bytes_max };
     let checkout = std::env::current_dir().context("cannot determine the checkout's directory")?;
     let paths =
         RelativePathOptions { location: StackFilesLocation::Checkout(checkout), chosen_mode: None };
-    relative_paths::check(&client, (&stack.0, &stack.1), &paths).await?;
-    build::build_images(&mut session, &mut stack, policy, &mut builder).await?;
-    let in_files: BTreeSet<_> = stack.1.services.values().map(|it| it.spec.name.clone()).collect();
-    let mut planned = PlannedDeploy::new(&mut session, stack, lookup, orphans, &paths).await?;
-    planned.source = DeploySource::Git { url: spec.url.to_string(), commit: commit.to_string() };
-    planned.unfinished = &changed_services & &in_files;
-    for step in planned.plan.steps.iter().filter(|step| step.action != PlanAction::Keep) {
-        planned.unfinished.remove(&step.name);
-    }
+    let source = DeploySource::Git { url: spec.url.to_string(), commit: commit.to_string() };
+    let request =
+        DeployRequest { stack, resolution, orphans, paths, source, unfinished: changed_services };
     let options = DeployOptions {
         atomic: true,
         timeout: Some(CONVERGENCE_TIMEOUT),
         ..DeployOptions::default()
     };
-    planned.apply(&mut session, options).await.map_err(|error| match error.downcast_ref() {
+    let deployed = request.deploy(&mut session, BuildMode::Build(policy, &mut builder), options);
+    deployed.await.map(drop).map_err(|error| match error.downcast_ref() {
         Some(DeployRolledBack { reason, .. }) => {
             anyhow!("the stack was rolled back, because {reason}")
         }

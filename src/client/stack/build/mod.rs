@@ -60,13 +60,13 @@ pub trait ImageBuilder: Send {
 ///
 /// # Errors
 /// Fails if a build or a push fails, the cluster cannot store images, or `--no-build` leaves a service without an image.
-pub async fn build_images(
+pub(super) async fn build_images(
     session: &mut ClientWithOutputObserver<'_>,
-    (name, stack): &mut (String, Stack),
+    stack: &mut Stack,
     policy: BuildPolicy,
     builder: &mut dyn ImageBuilder,
 ) -> anyhow::Result<()> {
-    let containers = selection::select(session, name, stack, policy).await?;
+    let containers = selection::select(session, stack, policy).await?;
     if containers.is_empty() || policy == BuildPolicy::Never {
         keep_running_images(stack, &containers);
         return Ok(());
@@ -117,12 +117,12 @@ pub async fn build_images(
 ///
 /// # Errors
 /// Fails if a build could not run, or `--no-build` leaves a service without an image.
-pub async fn plan_images(
+pub(super) async fn plan_images(
     session: &mut ClientWithOutputObserver<'_>,
-    (name, stack): &mut (String, Stack),
+    stack: &mut Stack,
     policy: BuildPolicy,
 ) -> anyhow::Result<()> {
-    let containers = selection::select(session, name, stack, policy).await?;
+    let containers = selection::select(session, stack, policy).await?;
     if !containers.is_empty() && policy != BuildPolicy::Never {
         push::check_cluster_stores_images(session.client).await?;
         let names: Vec<&str> = containers.iter().map(|it| it.name.as_str()).collect();
@@ -141,9 +141,9 @@ pub async fn plan_images(
 /// Fails if a container has neither a built image nor an `image`.
 pub(super) async fn keep_images(
     session: &mut ClientWithOutputObserver<'_>,
-    (name, stack): (&str, &mut Stack),
+    stack: &mut Stack,
 ) -> anyhow::Result<Vec<String>> {
-    let containers = selection::select(session, name, stack, BuildPolicy::Never).await?;
+    let containers = selection::select(session, stack, BuildPolicy::Never).await?;
     keep_running_images(stack, &containers);
     for container in containers.iter().filter(|it| !it.running_fingerprints.is_empty()) {
         let Some(service) = stack.services.get_mut(&container.service) else { continue };

@@ -82,15 +82,14 @@ impl BuiltContainer {
 /// Returns the containers that get a built image, and tells the user which services use their `image` instead.
 pub(super) async fn select(
     session: &mut ClientWithOutputObserver<'_>,
-    name: &str,
     stack: &Stack,
     policy: BuildPolicy,
 ) -> anyhow::Result<Vec<BuiltContainer>> {
     if stack.services.values().all(|service| service.builds.is_empty()) {
         return Ok(Vec::new());
     }
-    let running = session.client.list_services(&stack_filter(name)).await?;
-    let mut containers = candidates(name, stack, &running)?;
+    let running = session.client.list_services(&stack_filter(&stack.name)).await?;
+    let mut containers = candidates(&stack.name, stack, &running)?;
     let mut owners = containers.clone();
     owners.retain(|it| it.name == it.owner);
     for owner in owners {

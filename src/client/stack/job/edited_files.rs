@@ -15,11 +15,10 @@ use swarm_manifest::{LocatedMessage, Stack};
 use super::PlanNotes;
 use crate::Client;
 use crate::observer::ClientWithOutputObserver;
-use crate::stack::build;
-use crate::stack::deploy::{ImageResolution, PlannedDeploy};
+use crate::stack::deploy::PlannedDeploy;
 use crate::stack::files::{check_name, label_forward_auth_services};
 use crate::stack::plan::{ObjectKind, OrphanedServicePolicy, PlanAction};
-use crate::stack::relative_paths::{self, RelativePathOptions};
+use crate::stack::request::{BuildMode, DeployRequest, ImageResolution};
 
 /// The edited files of a stack, with the options of their deployment.
 pub(super) struct StackFileEdit<'a> {
@@ -80,11 +79,9 @@ impl StackFileEdit<'_> {
             edited.stack.services.values().map(|it| &it.spec.name).collect();
         let orphans = self.current.services.keys().filter(|name| !in_files.contains(name));
         response.orphans = orphans.cloned().collect();
-        let (mut planned, kept) =
-            Box::pin(plan_stack(session, (self.stack, edited.stack), self.orphans, self.images))
-                .await?;
+        let mut planned = plan_stack(session, edited.stack, self.orphans, self.images).await?;
         let env_files = edited.kept_env_files.into_iter();
-        response.kept = kept;
+        response.kept = std::mem::take(&mut planned.kept_inputs);
         response.kept.extend(
             env_files.map(|name| KeptStackInput { kind: KeptStackInputKind::EnvFile, name }),
         );
@@ -93,34 +90,23 @@ impl StackFileEdit<'_> {
             .plan
             .steps
             .retain(|it| it.action != PlanAction::Keep || !response.orphans.contains(&it.name));
-        (planned.source, planned.has_new_files) = (DeploySource::Dashboard, response.stores_files);
+        planned.has_new_files = response.stores_files;
         Ok(Some(planned))
     }
 }
 
-/// Plans a stack whose builds and relative paths stay as they are deployed. Also returns what it keeps.
+/// Plans a stack whose builds and relative paths stay as they are deployed.
 async fn plan_stack(
     session: &mut ClientWithOutputObserver<'_>,
-    (name, mut stack): (&str, Stack),
+    mut stack: Stack,
     orphans: OrphanedServicePolicy,
-    images: ImageResolution,
-) -> anyhow::Result<(PlannedDeploy, Vec<KeptStackInput>)> {
+    resolution: ImageResolution,
+) -> anyhow::Result<PlannedDeploy> {
     label_forward_auth_services(&mut stack);
-    let secrets: Vec<_> = stack.kept_secrets.iter().cloned().collect();
-    let configs: Vec<_> = stack.kept_configs.iter().cloned().collect();
-    let kept = [
-        (KeptStackInputKind::Build, build::keep_images(session, (name, &mut stack)).await?),
-        (KeptStackInputKind::Path, relative_paths::keep(session.client, (name, &mut stack)).await?),
-        (KeptStackInputKind::Secret, secrets),
-        (KeptStackInputKind::Config, configs),
-    ];
-    let kept = kept
-        .into_iter()
-        .flat_map(|(kind, names)| names.into_iter().map(move |name| KeptStackInput { kind, name }));
-    let paths = RelativePathOptions::for_client(session.client, None);
-    let stack = (name.to_owned(), stack);
-    let planned = PlannedDeploy::new(session, stack, images, orphans, &paths).await?;
-    Ok((planned, kept.collect()))
+    let source = DeploySource::Dashboard;
+    let request =
+        DeployRequest { resolution, orphans, source, ..DeployRequest::new(session.client, stack) };
+    Box::pin(request.plan(session, BuildMode::KeepDeployed)).await
 }
 
 /// Returns the services that the stored files give as they run, if the variables with unknown values are left unset.
@@ -143,14 +129,10 @@ async fn reproduced_services(
         return BTreeSet::new();
     }
     let mut session = ClientWithOutputObserver { client, out: &mut PlanNotes::default() };
-    let planned = plan_stack(
-        &mut session,
-        (deployed.name, stored.stack),
-        OrphanedServicePolicy::Kept,
-        ImageResolution::Never,
-    )
-    .await;
-    let steps = planned.into_iter().flat_map(|(planned, _)| planned.plan.steps);
+    let planned =
+        plan_stack(&mut session, stored.stack, OrphanedServicePolicy::Kept, ImageResolution::Never)
+            .await;
+    let steps = planned.into_iter().flat_map(|planned| planned.plan.steps);
     let same = steps.filter(|it| {
         it.kind == ObjectKind::Service && it.present.is_some() && it.changes.is_empty()
     });

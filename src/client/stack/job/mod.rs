@@ -23,10 +23,11 @@ use swarm_domain::service::Mode;
 use swarm_domain::service::changes::FieldChange;
 use swarm_domain::stack::StackSnapshot;
 
-use super::deploy::{DeployOptions, ImageResolution, PlannedDeploy};
+use super::deploy::{DeployOptions, PlannedDeploy};
 use super::diff;
 use super::plan::{OrphanedServicePolicy, PlanAction, PlanStep, StackPlan};
 use super::remove::{self, ServiceRemovalOrder};
+use super::request::ImageResolution;
 use super::restore::plan_restore;
 use super::rollback::DeployRolledBack;
 use crate::Client;

@@ -55,7 +55,7 @@ fn keep_path(
     };
     let (content, notes) = (PathContent::Missing, Vec::new());
     let decision = PathDecision { path, content, conversion, owner, uses, notes };
-    rewrite::replace((&running.name, stack), &decision, &replacement);
+    rewrite::replace(stack, &decision, &replacement);
     stack.keep_deployed_content(secrets, configs);
     Ok(())
 }

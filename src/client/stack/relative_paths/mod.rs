@@ -80,10 +80,10 @@ pub(super) struct ResolvedPaths {
 /// Fails if a path cannot be uploaded, or if a running service would lose its data without the user's consent.
 pub(super) async fn resolve(
     client: &Client,
-    (name, stack): (&str, &mut Stack),
+    stack: &mut Stack,
     options: &RelativePathOptions,
 ) -> anyhow::Result<ResolvedPaths> {
-    let paths = match read_and_plan(client, (name, stack), options).await? {
+    let paths = match read_and_plan(client, stack, options).await? {
         RelativePathsPlan::Host(outcomes) => {
             return Ok(ResolvedPaths { outcomes, images: Vec::new() });
         }
@@ -97,7 +97,7 @@ pub(super) async fn resolve(
             reference = image.reference().to_string();
             resolved.images.push(image);
         }
-        resolved.outcomes.push(path.apply((name, stack), reference));
+        resolved.outcomes.push(path.apply(stack, reference));
     }
     volume_groups::label(&mut stack.services);
     Ok(resolved)
@@ -107,9 +107,9 @@ pub(super) async fn resolve(
 ///
 /// # Errors
 /// Fails as a deployment of the stack would.
-pub async fn check(
+pub(super) async fn check(
     client: &Client,
-    stack: (&str, &Stack),
+    stack: &Stack,
     options: &RelativePathOptions,
 ) -> anyhow::Result<()> {
     read_and_plan(client, stack, options).await.map(drop)
@@ -118,12 +118,13 @@ pub async fn check(
 /// Reads what the cluster has of a stack, and plans the stack's relative paths against that.
 async fn read_and_plan(
     client: &Client,
-    (name, stack): (&str, &Stack),
+    stack: &Stack,
     options: &RelativePathOptions,
 ) -> anyhow::Result<RelativePathsPlan> {
     if stack.services.values().all(|it| it.relative_mounts.is_empty()) {
         return Ok(RelativePathsPlan::Host(Vec::new()));
     }
+    let name = &stack.name;
     plan(stack, &read_running(client, name).await?, options).map_err(|it| refusal(name, &it))
 }
 
@@ -131,18 +132,15 @@ async fn read_and_plan(
 ///
 /// # Errors
 /// Fails if no running service has one of the paths.
-pub(super) async fn keep(
-    client: &Client,
-    (name, stack): (&str, &mut Stack),
-) -> anyhow::Result<Vec<String>> {
+pub(super) async fn keep(client: &Client, stack: &mut Stack) -> anyhow::Result<Vec<String>> {
     if stack.services.values().all(|it| it.relative_mounts.is_empty()) {
         return Ok(Vec::new());
     }
     // A canary may run other uploads than its primary service.
-    let snapshot = client.current_snapshot(name).await?;
+    let snapshot = client.current_snapshot(&stack.name).await?;
     let services = snapshot.services.values().map(|it| it.spec.clone()).collect();
-    let running = RunningStack { name: name.to_owned(), services, volumes: BTreeSet::new() };
-    deployed::keep(stack, &running).map_err(|it| refusal(name, &it))
+    let running = RunningStack { name: stack.name.clone(), services, volumes: BTreeSet::new() };
+    deployed::keep(stack, &running).map_err(|it| refusal(&running.name, &it))
 }
 
 async fn read_running(client: &Client, name: &str) -> anyhow::Result<RunningStack> {

@@ -76,14 +76,10 @@ impl PreparedPath {
     }
 
     /// Replaces the mounts of the path in a stack. `image` is the reference of the path's image, if it has one.
-    pub(super) fn apply(
-        self,
-        (name, stack): (&str, &mut Stack),
-        image: String,
-    ) -> RelativePathOutcome {
+    pub(super) fn apply(self, stack: &mut Stack, image: String) -> RelativePathOutcome {
         use RelativePathOutcomeKind::{Config, Image, Secret, Volume};
         let Self { decision, file: (data, mode), .. } = self;
-        let object = names::object(name, &decision.owner);
+        let object = names::object(&stack.name, &decision.owner);
         let (becomes, shown, replacement) = match decision.conversion {
             PathConversion::Config => (Config, object, PathReplacement::Config { data, mode }),
             PathConversion::Secret => (Secret, object, PathReplacement::Secret { data, mode }),
@@ -97,7 +93,7 @@ impl PreparedPath {
                 (Image, image.clone(), PathReplacement::Image { reference: image, subpath })
             }
         };
-        rewrite::replace((name, stack), &decision, &replacement);
+        rewrite::replace(stack, &decision, &replacement);
         RelativePathOutcome {
             path: decision.path.name,
             becomes,

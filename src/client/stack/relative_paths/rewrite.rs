@@ -32,13 +32,9 @@ pub(super) enum PathReplacement {
 }
 
 /// Replaces all mounts of one relative path, and adds the secret or config that the replacement needs to the stack.
-pub(super) fn replace(
-    (stack_name, stack): (&str, &mut Stack),
-    decision: &PathDecision,
-    replacement: &PathReplacement,
-) {
-    let name = names::object(stack_name, &decision.owner);
-    let labels = [(NAMESPACE, stack_name), (LABEL_PATH, &decision.owner.name)];
+pub(super) fn replace(stack: &mut Stack, decision: &PathDecision, replacement: &PathReplacement) {
+    let name = names::object(&stack.name, &decision.owner);
+    let labels = [(NAMESPACE, &stack.name), (LABEL_PATH, &decision.owner.name)];
     let labels: Labels = labels.map(|(key, value)| (key.to_owned(), value.to_owned())).into();
     let payload = |data: &[u8]| {
         let (labels, data) = (labels.clone(), data.to_vec());

@@ -64,13 +64,12 @@ impl ProjectDirectory {
                             ContentDigest::of(&packed(listing))
                         )
                     });
-                    path.apply(("t", &mut stack), image.unwrap_or_default())
+                    path.apply(&mut stack, image.unwrap_or_default())
                 };
                 paths.into_iter().map(apply).collect()
             }
         };
-        let plan =
-            plan::plan("t", &stack, &DeployedStackState::default(), OrphanedServicePolicy::Kept);
+        let plan = plan::plan(&stack, &DeployedStackState::default(), OrphanedServicePolicy::Kept);
         running.services = plan.unwrap().steps.iter().filter_map(|it| it.spec().cloned()).collect();
         let mounts = &running.services[0].task_template.container_spec.mounts;
         let volumes = mounts.iter().filter(|it| it.kind == MountKind::Volume);
