@@ -83,6 +83,16 @@ impl ObservedServiceState {
             && !self.is_updating()
     }
 
+    /// Whether all tasks of a job or one-shot service have run to completion. A cron job never completes.
+    pub(crate) fn has_completed(&self) -> bool {
+        let condition = self.service.spec.restart_policy().condition.unwrap_or_default();
+        let slots = &self.progress.slots;
+        condition != RestartCondition::Any
+            && self.service.schedule.is_none()
+            && !slots.is_empty()
+            && slots.iter().all(|slot| slot.state == "complete")
+    }
+
     /// Whether the latest run of a job or one-shot service has failed, and will not be retried.
     pub(crate) fn has_failed(&self) -> bool {
         let status = self.service.update_status.as_ref();

@@ -4,12 +4,16 @@ use serde_json::json;
 use swarm_client::address::Address;
 use swarm_client::observer::ClientWithOutputObserver;
 use swarm_client::stack::deploy::DeployOptions;
-use swarm_client::stack::restore::plan_restore;
+use swarm_client::stack::files::StackFiles;
+use swarm_client::stack::request::{BuildMode, DeployRequest, ImageResolution};
+use swarm_client::stack::rollback::plan_rollback;
 use swarm_client::stack::{diff, show};
 use swarm_client::{Client, DeployReport, StackDeploy};
 use swarm_domain::access::STACK;
+use swarm_domain::service::UpdateState;
 use swarm_domain::stack::MAX_DEPLOY_FILES_BYTES;
 use swarm_domain::{Format, ServiceSpec};
+use swarm_manifest::StackLoadOptions;
 use swarm_state::{ObjectKey, State};
 use swarm_wire::object::{decode_object, encode_object};
 
@@ -58,13 +62,18 @@ impl TestApi {
 
     /// Rolls the stack `shop` back to a deployment, and returns the plan.
     async fn restore_shop(&self, number: u64) -> anyhow::Result<String> {
+        Ok(self.roll_back_shop(Some(number)).await?.0)
+    }
+
+    /// Rolls the stack `shop` back, and returns the plan and the lines of output.
+    async fn roll_back_shop(&self, to: Option<u64>) -> anyhow::Result<(String, Vec<String>)> {
         let (client, mut out) = (self.client(), DeployReport::default());
         let mut session = ClientWithOutputObserver { client: &client, out: &mut out };
-        let mut planned = Box::pin(plan_restore(&mut session, "shop", number)).await?;
+        let mut planned = Box::pin(plan_rollback(&mut session, "shop", to)).await?;
         let options = DeployOptions { detach: true, ..DeployOptions::default() };
         Box::pin(planned.apply(&mut session, options)).await?;
         self.reap().await;
-        Ok(show::text(&planned.plan))
+        Ok((show::text(&planned.plan), out.changes))
     }
 
     /// Deletes removed services and networks, and unused spec versions, as the planner would.
@@ -150,6 +159,70 @@ async fn a_rollback_restores_services_secrets_networks_and_policies_but_runs_no_
     assert!(api.sources().await[4].starts_with("5 rollback to 1"));
     assert!(api.restore_shop(1).await.unwrap().ends_with("nothing to do"));
     assert_eq!(api.sources().await.len(), 5);
+}
+
+#[tokio::test]
+async fn a_rollback_to_the_previous_specs_runs_no_job_and_a_second_one_undoes_it() {
+    let api = TestApi::manager().await;
+    api.deploy_shop(SHOP, "one").await;
+    api.deploy_shop(&second_version(), "two").await;
+    let service = |name| Arc::clone(api.store().view().service_named(name).unwrap());
+    let runs = || [service("shop_migrate").job, service("shop_report").job];
+    let images =
+        || ["web", "cache", "migrate", "report"].map(|it| api.image_of(&format!("shop_{it}")));
+    let runs_before = runs();
+
+    let (plan, mut output) = api.roll_back_shop(None).await.unwrap();
+    assert!(plan.contains("shop_migrate\n    not rolled back, because that would run"), "{plan}");
+    output.sort();
+    let expected = [
+        "Removing service shop_cache",
+        "Rolling back service shop_report",
+        "Rolling back service shop_web",
+    ];
+    assert_eq!(output, expected);
+    assert_eq!(images(), ["web:1", "", "migrate:2", "report:1"]);
+    let web = service("shop_web");
+    assert_eq!(web.update.as_ref().unwrap().state, UpdateState::RollbackStarted);
+    assert_eq!(web.autoscale.as_ref().unwrap().max, 3);
+    assert!(api.sources().await[2].starts_with("3 rollback"));
+
+    api.roll_back_shop(None).await.unwrap();
+    assert_eq!(images(), ["web:2", "", "migrate:2", "report:2"]);
+    assert_eq!(service("shop_web").autoscale.as_ref().unwrap().max, 5);
+    assert_eq!(runs(), runs_before);
+}
+
+#[tokio::test]
+async fn a_failed_atomic_deployment_restores_the_previous_specs_and_removes_what_it_created() {
+    let api = TestApi::manager().await;
+    let file = |version: u32, more: &str| {
+        format!(
+            "services:
+  report: {{image: 'report:{version}', deploy: {{mode: replicated-job, labels: {{swarm.schedule: '@daily'}}}}}}
+  {more}"
+        )
+    };
+    api.deploy_shop(&file(1, ""), "one").await;
+    let path = api.folder.path().join("shop.yml");
+    std::fs::write(&path, file(2, "web: {image: 'web:2'}")).unwrap();
+    let request = StackLoadOptions { files: vec![path], ..StackLoadOptions::default() };
+    let (client, mut out) = (api.client(), DeployReport::default());
+    let stack = StackFiles { request, ..StackFiles::default() }.stack(&mut out, Some("shop"));
+    let mut request = DeployRequest::new(&client, stack.unwrap());
+    request.resolution = ImageResolution::Never;
+    // No task ever starts in these tests.
+    let timeout = Some(Duration::from_millis(1));
+    let options = DeployOptions { atomic: true, timeout, ..DeployOptions::default() };
+    let mut session = ClientWithOutputObserver { client: &client, out: &mut out };
+    let deployed = request.deploy(&mut session, BuildMode::KeepDeployed, options);
+    let error = Box::pin(deployed).await.unwrap_err();
+    assert_eq!(error.to_string(), "the deployment failed, and stack shop was rolled back");
+    api.reap().await;
+    assert_eq!([api.image_of("shop_report"), api.image_of("shop_web")], ["report:1", ""]);
+    for line in ["Rolling back service shop_report", "Removing service shop_web"] {
+        assert!(out.changes.iter().any(|it| it == line), "{:?}", out.changes);
+    }
 }
 
 #[tokio::test]
@@ -295,7 +368,7 @@ async fn a_deployer_cannot_restore_host_access_that_an_admin_once_deployed() {
     api.deploy_shop("services: {web: {image: 'web:2'}}", "one").await;
     let (client, mut out) = (api.client(), DeployReport::default());
     let mut session = ClientWithOutputObserver { client: &client, out: &mut out };
-    let plan = Box::pin(plan_restore(&mut session, "shop", 1)).await.unwrap().plan;
+    let plan = Box::pin(plan_rollback(&mut session, "shop", Some(1))).await.unwrap().plan;
     let spec = json!(plan.changing_steps().find_map(|it| it.spec()).unwrap());
     let anna = api.account("anna", json!({"Role": "deployer", "Stack": "shop"})).await;
     let version = api.store().view().service_named("shop_web").unwrap().meta.spec_revision;
@@ -320,7 +393,7 @@ async fn a_large_stack_is_recorded_without_its_oversized_file() {
 }
 
 #[tokio::test]
-async fn a_cluster_with_an_older_format_deploys_without_a_history() {
+async fn a_cluster_with_an_older_format_deploys_and_rolls_back_without_a_history() {
     let api = TestApi::inactive().await;
     let store = Store::in_memory(api.control.env.clone());
     let older = Cluster { format: Format(4), ..cluster(ClusterSpec::default()) };
@@ -328,6 +401,9 @@ async fn a_cluster_with_an_older_format_deploys_without_a_history() {
     api.control.init(InitRequest::default()).await.unwrap();
     api.control.stores.send_replace(Some(store));
     api.deploy_shop("services: {web: {image: 'web:1'}}", "one").await;
+    api.deploy_shop("services: {web: {image: 'web:2'}}", "one").await;
+    assert_eq!(api.image_of("shop_web"), "web:2");
+    api.roll_back_shop(None).await.unwrap();
     assert_eq!(api.image_of("shop_web"), "web:1");
     assert!(api.store().view().stacks.is_empty());
     let error = api.client().stack_history("shop").await.unwrap_err().to_string();

@@ -87,10 +87,7 @@ impl StackLogsArgs {
 ///
 /// # Errors
 /// Fails if the stack has no services.
-pub(super) async fn services(
-    shell: &CommandContext,
-    stack: &str,
-) -> anyhow::Result<Vec<reply::ApiService>> {
+async fn services(shell: &CommandContext, stack: &str) -> anyhow::Result<Vec<reply::ApiService>> {
     let services = list_with_canaries(&shell.client, stack).await?;
     if services.is_empty() {
         bail!("nothing found in stack: {stack}");

@@ -4,19 +4,14 @@ use std::io::IsTerminal;
 
 use anyhow::bail;
 use clap::Args;
-use swarm_client::filters::FilterArgs;
 use swarm_client::observer::ClientWithOutputObserver;
-use swarm_client::reply;
 use swarm_client::stack::deploy::DeployOptions;
-use swarm_client::stack::follow::{self, WaitCondition};
-use swarm_client::stack::history::{DeployRecorder, HistoryHead};
 use swarm_client::stack::plan::{PlanAction, StackPlan};
-use swarm_client::stack::restore::plan_restore;
-use swarm_client::stack::rollback::{plan_rollback, roll_back_services};
-use swarm_client::stack::{scaling, show};
-use swarm_domain::stack::{DeployNumber, DeployOutcome, DeployProgress, DeploySource};
+use swarm_client::stack::rollback::plan_rollback;
+use swarm_client::stack::show;
+use swarm_domain::stack::{DeployNumber, DeployOutcome};
 
-use super::{history, list};
+use super::history;
 use crate::os;
 use crate::service::follow::ConsoleObserver;
 use crate::shell::CommandContext;
@@ -35,7 +30,9 @@ back; services that it created are removed, after confirmation. A second rollbac
 changes.
 
 With --to, the services become as they were in that deployment of `swarm stack history`, including
-those that were removed since. Jobs are not run again, and the data in volumes stays as it is.")]
+those that were removed since.
+
+Jobs, hooks and completed migrations are not run again, and the data in volumes stays as it is.")]
 pub(crate) struct StackRollbackArgs {
     /// Stack name
     stack: String,
@@ -62,26 +59,16 @@ pub(crate) struct StackRollbackArgs {
 impl StackRollbackArgs {
     /// Rolls the stack back.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        match self.to {
-            Some(number) => Box::pin(self.restore(shell, number)).await,
-            None => Box::pin(self.undo_last_deploy(shell)).await,
-        }
-    }
-
-    /// Deploys the services of a recorded deployment again.
-    async fn restore(
-        &self,
-        shell: &mut CommandContext,
-        number: DeployNumber,
-    ) -> anyhow::Result<()> {
         let stack = &self.stack;
-        let deploys = history::history(&shell.client, stack).await?;
-        let mut planned = plan_restore(&mut shell.session(), stack, number).await?;
-        let outcome = deploys.iter().find(|it| it.number == number).map(|it| it.outcome);
-        if let Some(outcome) =
-            outcome.filter(|it| !matches!(it, DeployOutcome::Succeeded | DeployOutcome::Unknown))
+        let deploys = match self.to {
+            Some(_) => history::history(&shell.client, stack).await?,
+            None => Vec::new(),
+        };
+        let mut planned = Box::pin(plan_rollback(&mut shell.session(), stack, self.to)).await?;
+        if let Some(target) = deploys.iter().find(|it| Some(it.number) == self.to)
+            && !matches!(target.outcome, DeployOutcome::Succeeded | DeployOutcome::Unknown)
         {
-            let outcome = outcome.as_str();
+            let (number, outcome) = (target.number, target.outcome.as_str());
             shell.out.note(format_args!("deployment {number} of stack {stack} has not succeeded: its outcome is \"{outcome}\""))?;
         }
         shell.out.line(show::text(&planned.plan))?;
@@ -95,62 +82,9 @@ impl StackRollbackArgs {
         let screen = (!self.quiet).then(|| shell.out.screen());
         let mut console = ConsoleObserver::new(&mut shell.out, screen);
         let mut session = ClientWithOutputObserver { client: &shell.client, out: &mut console };
-        let Self { detach, with_registry_auth, .. } = *self;
+        let Self { detach, with_registry_auth, .. } = self;
         let options = DeployOptions { detach, with_registry_auth, ..DeployOptions::default() };
-        planned.apply(&mut session, options).await
-    }
-
-    /// Rolls back the last deployment.
-    async fn undo_last_deploy(&self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        let head = HistoryHead::read(&shell.client, &self.stack).await?;
-        let services = list::services(shell, &self.stack).await?;
-        let networks = shell.client.list_networks(&FilterArgs::default()).await?;
-        let names = networks.iter().map(|it| (&*it.id, &*it.name)).collect();
-        let plan = plan_rollback(&self.stack, &services, &names)?;
-        shell.out.line(show::text(&plan))?;
-        if self.dry_run {
-            return Ok(());
-        }
-        self.confirm_removals(shell, &plan).await?;
-        super::git::pause_for_rollback(shell, &self.stack).await?;
-        let (history, source) = ((self.stack.as_str(), &head), DeploySource::Rollback { to: None });
-        let recorder = DeployRecorder::begin(&mut shell.session(), history, source, &[]).await?;
-        let result =
-            recorder.with_heartbeats(self.apply(shell, (&plan, &services), &recorder)).await;
-        let success = if self.detach { DeployProgress::Detached } else { DeployProgress::Finished };
-        recorder.finish(&result, success).await;
-        result
-    }
-
-    /// Gives the services in the plan their previous specs, and waits until they converge.
-    async fn apply(
-        &self,
-        shell: &mut CommandContext,
-        (plan, services): (&StackPlan, &[reply::ApiService]),
-        recorder: &DeployRecorder,
-    ) -> anyhow::Result<()> {
-        let is_due = |service: &&reply::ApiService| {
-            plan.changing_steps().any(|step| step.name == service.spec.name)
-        };
-        let returned = roll_back_services(
-            &mut shell.session(),
-            &services.iter().filter(is_due).collect::<Vec<_>>(),
-        )
-        .await?;
-        for step in plan.changing_steps() {
-            if let Some(change) = &step.scaling {
-                scaling::set(&shell.client, &step.name, change.to.as_ref()).await?;
-            }
-        }
-        if self.detach {
-            return Ok(());
-        }
-        recorder.report(&DeployProgress::Applied).await;
-        let screen = (!self.quiet).then(|| shell.out.screen());
-        let mut console = ConsoleObserver::new(&mut shell.out, screen);
-        let mut session = ClientWithOutputObserver { client: &shell.client, out: &mut console };
-        let until = WaitCondition::RolledBack(returned);
-        follow::wait_for_stack(&mut session, &self.stack, &until, None).await
+        Box::pin(planned.apply(&mut session, options)).await
     }
 
     /// Prompts for confirmation if the stack rollback would remove services.

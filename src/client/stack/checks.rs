@@ -82,6 +82,7 @@ pub(crate) fn check_policy(plan: &StackPlan, policy: &SpecPolicy) -> anyhow::Res
         }
         DesiredStackObject::Service(_)
         | DesiredStackObject::Body(_)
+        | DesiredStackObject::PreviousSpec { .. }
         | DesiredStackObject::Nothing => None,
     });
     let asking: Vec<(&String, &ServiceSpec)> = asking.collect();

@@ -108,6 +108,7 @@ impl PlannedDeploy {
         };
         let mut work = DeploymentInProgress {
             recorder: &recorder,
+            source,
             unfinished,
             options,
             timeout: options.timeout.map(DeployTimeout::start),
@@ -136,6 +137,7 @@ impl PlannedDeploy {
 /// The state of a deployment in progress.
 struct DeploymentInProgress<'a> {
     recorder: &'a DeployRecorder,
+    source: &'a DeploySource,
     unfinished: &'a BTreeSet<String>,
     options: DeployOptions,
     timeout: Option<DeployTimeout>,
@@ -183,7 +185,12 @@ impl DeploymentInProgress<'_> {
             for service in stack.awaited_services().filter(|it| changed.contains(&it.spec.name)) {
                 self.wait(session, &WaitCondition::Completed(service.spec.name.clone())).await?;
             }
-            self.wait(session, &WaitCondition::Stable(changed)).await?;
+            let until = if *self.source == (DeploySource::Rollback { to: None }) {
+                WaitCondition::RolledBack(changed)
+            } else {
+                WaitCondition::Stable(changed)
+            };
+            self.wait(session, &until).await?;
         }
         // Warnings are fetched again: nodes may have only just pulled an image, and unchanged services had no response to
         // carry a warning.
@@ -246,14 +253,15 @@ impl DeploymentInProgress<'_> {
 
     /// Prints why a deployment failed and rolls it back. The returned error says whether the rollback succeeded.
     async fn abort_and_roll_back(
-        &self,
+        &mut self,
         session: &mut ClientWithOutputObserver<'_>,
         plan: &StackPlan,
         why: &anyhow::Error,
     ) -> anyhow::Error {
         let note = session.out.note(format_args!("{why:#}\nrolling back the deployment"));
+        let recorder = self.recorder;
         let returned = match note {
-            Ok(()) => self.recorder.roll_back(why, Box::pin(self.roll_back(session, plan))).await,
+            Ok(()) => recorder.roll_back(why, Box::pin(self.roll_back(session, plan))).await,
             Err(error) => Err(error.into()),
         };
         match returned {
@@ -263,7 +271,7 @@ impl DeploymentInProgress<'_> {
     }
 
     async fn roll_back(
-        &self,
+        &mut self,
         session: &mut ClientWithOutputObserver<'_>,
         plan: &StackPlan,
     ) -> anyhow::Result<()> {
@@ -274,8 +282,11 @@ impl DeploymentInProgress<'_> {
             service.spec.labels.get(LABEL_LAST_DEPLOY) == Some(&plan.deploy.to_string())
                 || self.unfinished.contains(&service.spec.name)
         };
-        let ours: Vec<&reply::ApiService> = services.iter().filter(is_ours).collect();
-        let returned = rollback::roll_back_services(session, &ours).await?;
+        let steps = services.iter().filter(is_ours).map(rollback::previous::undo_step).collect();
+        let undo = StackPlan { steps, ..StackPlan::default() };
+        for step in &undo.steps {
+            self.apply_step(session, step).await?;
+        }
         for step in plan.steps.iter().filter(|step| step.present.is_some()) {
             if let Some(change) = &step.scaling {
                 scaling::set(session.client, &step.name, change.from.as_ref()).await?;
@@ -283,13 +294,8 @@ impl DeploymentInProgress<'_> {
         }
         let timeout =
             self.options.timeout.map(|it| DeployTimeout::start(it.max(MIN_ROLLBACK_TIMEOUT)));
-        follow::wait_for_stack(
-            session,
-            &self.stack.name,
-            &WaitCondition::RolledBack(returned),
-            timeout,
-        )
-        .await?;
+        let until = WaitCondition::RolledBack(undo.changed_services());
+        follow::wait_for_stack(session, &self.stack.name, &until, timeout).await?;
         for ((kind, name), id) in self.created.iter().rev() {
             match session.client.remove_object(*kind, id).await {
                 Ok(()) => session.out.line(format_args!("Removing {} {name}", kind.as_str()))?,
@@ -308,6 +314,7 @@ impl DeploymentInProgress<'_> {
         let (kind, name) = (step.kind, &step.name);
         let verb = match step.action {
             PlanAction::Create => "Creating",
+            PlanAction::Update | PlanAction::Restart if step.is_rollback() => "Rolling back",
             PlanAction::Update | PlanAction::Restart => "Updating",
             PlanAction::Remove => "Removing",
             PlanAction::Keep => return Ok(()),
@@ -317,12 +324,10 @@ impl DeploymentInProgress<'_> {
             DesiredStackObject::Body(body) => self.put(session.client, step, body).await,
             DesiredStackObject::Service(spec) => {
                 self.wait_for_dependencies(session, name).await?;
-                match (self.put_service(session, step, (**spec).clone()).await, &step.scaling) {
-                    (Ok(()), Some(change)) => {
-                        scaling::set(session.client, name, change.to.as_ref()).await
-                    }
-                    (done, _) => done,
-                }
+                self.put_service(session, step, (**spec).clone()).await
+            }
+            DesiredStackObject::PreviousSpec { current } => {
+                self.send_service(session, step, current, None).await
             }
         };
         done.with_context(|| format!("{} {} {name}", verb.to_lowercase(), kind.as_str()))?;
@@ -362,15 +367,30 @@ impl DeploymentInProgress<'_> {
             None if self.options.with_registry_auth => auth::header_of_service(&spec).await?,
             None => None,
         };
-        let (client, registry_auth) = (session.client, auth.as_deref());
+        self.send_service(session, step, &spec, auth.as_deref()).await
+    }
+
+    /// Creates, updates or rolls back a service, and then sets its autoscaling policy.
+    async fn send_service(
+        &mut self,
+        session: &mut ClientWithOutputObserver<'_>,
+        step: &PlanStep,
+        spec: &ServiceSpec,
+        registry_auth: Option<&str>,
+    ) -> anyhow::Result<()> {
+        let client = session.client;
         let warnings = match &step.present {
-            None => client.create_service(&spec, registry_auth).await?.warnings,
+            None => client.create_service(spec, registry_auth).await?.warnings,
             Some((id, version)) => {
-                let options = ServiceUpdateOptions { rollback: false, registry_auth };
-                client.update_service_at((id, *version), &spec, options).await?.warnings
+                let options = ServiceUpdateOptions { rollback: step.is_rollback(), registry_auth };
+                client.update_service_at((id, *version), spec, options).await?.warnings
             }
         };
-        self.warn(session, &spec.name, warnings.unwrap_or_default())
+        self.warn(session, &spec.name, warnings.unwrap_or_default())?;
+        match &step.scaling {
+            Some(change) => scaling::set(client, &step.name, change.to.as_ref()).await,
+            None => Ok(()),
+        }
     }
 
     /// Fills in a service spec's secret and config references with the IDs of the secrets and configs that this stack

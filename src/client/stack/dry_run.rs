@@ -80,7 +80,9 @@ fn requests(step: &PlanStep) -> impl Iterator<Item = DeployStep> {
     let body = match &step.wanted {
         DesiredStackObject::Nothing => None,
         DesiredStackObject::Body(body) => Some(body.clone()),
-        DesiredStackObject::Service(spec) => Some(json!(spec)),
+        DesiredStackObject::Service(spec) | DesiredStackObject::PreviousSpec { current: spec } => {
+            Some(json!(spec))
+        }
     };
     let change = match (step.kind, body, step.present.is_some()) {
         (ObjectKind::Service, None, _) => Some(DeployChange::RemoveService),

@@ -17,7 +17,7 @@ use crate::{Client, os, reply};
 
 /// The services to wait for, and the condition that ends the wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum WaitCondition {
+pub(super) enum WaitCondition {
     /// Wait until the named services, and all other services of the stack that had not converged, have converged and
     /// stayed running for their monitoring period.
     Stable(BTreeSet<String>),
@@ -93,7 +93,7 @@ struct AwaitedServiceState {
 ///
 /// # Errors
 /// Fails if a service does not converge, after the wait for the other services has finished, or if the timeout expires.
-pub async fn wait_for_stack(
+pub(super) async fn wait_for_stack(
     session: &mut ClientWithOutputObserver<'_>,
     name: &str,
     until: &WaitCondition,

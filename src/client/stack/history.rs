@@ -21,7 +21,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The newest entry in the history of a stack at the time when a deployment was planned.
 #[derive(Clone, Debug)]
-pub enum HistoryHead {
+pub(super) enum HistoryHead {
     /// The managers keep no history, or the caller may not read it.
     Unavailable,
     /// The stack has no history yet.
@@ -35,7 +35,7 @@ impl HistoryHead {
     ///
     /// # Errors
     /// Fails if the daemon is unreachable.
-    pub async fn read(client: &Client, stack: &str) -> anyhow::Result<Self> {
+    pub(super) async fn read(client: &Client, stack: &str) -> anyhow::Result<Self> {
         match client.stack_history(stack).await {
             Ok(mut deploys) => {
                 Ok(deploys.pop().map_or(Self::Empty, |it| Self::Deploy(Box::new(it))))
@@ -53,7 +53,7 @@ pub(super) fn is_history_unavailable(error: &anyhow::Error) -> bool {
 
 /// Reports the progress of one deployment to the history of its stack. The default reports nothing.
 #[derive(Clone, Debug, Default)]
-pub struct DeployRecorder {
+pub(super) struct DeployRecorder {
     /// The client, the stack's name and the deployment's number; `None` if the deployment is not recorded.
     deploy: Option<(Client, String, DeployNumber)>,
 }
@@ -63,7 +63,7 @@ impl DeployRecorder {
     ///
     /// # Errors
     /// Fails if another deployment is changing the stack, or has changed it since `head` was read.
-    pub async fn begin(
+    pub(super) async fn begin(
         session: &mut ClientWithOutputObserver<'_>,
         (stack, head): (&str, &HistoryHead),
         source: DeploySource,
@@ -94,7 +94,7 @@ impl DeployRecorder {
     }
 
     /// Runs a part of the deployment, and renews the deployment's lease meanwhile.
-    pub async fn with_heartbeats<T>(&self, work: impl Future<Output = T>) -> T {
+    pub(super) async fn with_heartbeats<T>(&self, work: impl Future<Output = T>) -> T {
         tokio::select! {
             biased;
             done = work => done,
@@ -111,7 +111,7 @@ impl DeployRecorder {
 
     /// Reports the deployment's progress. A lost report does not fail the deployment, because the leader decides the
     /// outcome when the lease expires.
-    pub async fn report(&self, progress: &DeployProgress) {
+    pub(super) async fn report(&self, progress: &DeployProgress) {
         if let Some((client, stack, number)) = &self.deploy {
             drop(os::timeout(DEPLOY_LEASE, client.report_deploy(stack, *number, progress)).await);
         }
@@ -136,7 +136,7 @@ impl DeployRecorder {
     }
 
     /// Reports how the deployment has ended; `success` is the report if there was no error.
-    pub async fn finish(&self, result: &anyhow::Result<()>, success: DeployProgress) {
+    pub(super) async fn finish(&self, result: &anyhow::Result<()>, success: DeployProgress) {
         let progress = match result {
             Ok(()) => success,
             Err(error) if error.is::<DeployInterrupted>() => {

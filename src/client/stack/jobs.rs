@@ -8,7 +8,7 @@ use super::plan::{
 };
 use crate::reply::ApiService;
 
-/// The note that a stack's deployment or rollback plan shows for a job that the plan runs again.
+/// The note that a stack's deployment plan shows for a job that the plan runs again.
 const RUNS_NOW: &str = "the job runs again now";
 
 /// Changes a stack's deployment plan to rerun each service whose last run has failed, if another service's `depends_on`
@@ -55,12 +55,6 @@ fn update_note(current: &ServiceSpec, next: &ServiceSpec, action: PlanAction) ->
     } else {
         removed_schedule_note(current, next)
     }
-}
-
-/// Returns the note for a rollback plan that tells the user whether and when a job runs after it is rolled back.
-pub(super) fn rollback_note(current: &ServiceSpec, previous: &ServiceSpec) -> Option<String> {
-    let runs = current.job_runs_on_rollback(previous).then(|| RUNS_NOW.to_owned());
-    runs.or_else(|| removed_schedule_note(current, previous))
 }
 
 fn removed_schedule_note(current: &ServiceSpec, next: &ServiceSpec) -> Option<String> {

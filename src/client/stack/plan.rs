@@ -460,7 +460,9 @@ fn labels_of(step: &PlanStep) -> Labels {
         DesiredStackObject::Body(body) => {
             serde_json::from_value(body["Labels"].clone()).unwrap_or_default()
         }
-        DesiredStackObject::Nothing | DesiredStackObject::Service(_) => Labels::new(),
+        DesiredStackObject::Nothing
+        | DesiredStackObject::Service(_)
+        | DesiredStackObject::PreviousSpec { .. } => Labels::new(),
     }
 }
 

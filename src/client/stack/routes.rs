@@ -6,7 +6,7 @@ use swarm_domain::ServiceSpec;
 use swarm_domain::route::{RouteTable, TraefikLabelOwner, has_routing_labels};
 use swarm_domain::service::Protocol;
 
-use super::plan::{DesiredStackObject, ObjectKind, StackPlan};
+use super::plan::{DesiredStackObject, ObjectKind, PlanStep, StackPlan};
 use crate::Client;
 use crate::filters::FilterArgs;
 use crate::reply::ApiService;
@@ -14,12 +14,9 @@ use crate::reply::ApiService;
 /// Adds warnings about reverse proxy routes to the service steps of a deployment plan. All services of the cluster are
 /// read, since the routing labels of one service can refer to definitions, such as middlewares, in the labels of another.
 pub(super) async fn add_route_notes(client: &Client, plan: &mut StackPlan) -> anyhow::Result<()> {
-    let is_concerned = plan.steps.iter().any(|step| match &step.wanted {
-        DesiredStackObject::Service(spec) => {
-            has_routing_labels(&spec.labels)
-                || has_routing_labels(&spec.task_template.container_spec.labels)
-        }
-        DesiredStackObject::Body(_) | DesiredStackObject::Nothing => false,
+    let is_concerned = plan.steps.iter().filter_map(PlanStep::spec).any(|spec| {
+        has_routing_labels(&spec.labels)
+            || has_routing_labels(&spec.task_template.container_spec.labels)
     });
     if is_concerned {
         let services = client.list_services(&FilterArgs::default()).await?;
@@ -33,9 +30,9 @@ pub(super) fn add_route_notes_with_services(present: &[ApiService], plan: &mut S
     let mut specs: BTreeMap<&str, &ServiceSpec> =
         present.iter().map(|service| (&*service.spec.name, &service.spec)).collect();
     for step in plan.steps.iter().filter(|step| step.kind == ObjectKind::Service) {
-        match &step.wanted {
-            DesiredStackObject::Service(spec) => specs.insert(&step.name, spec),
-            DesiredStackObject::Body(_) | DesiredStackObject::Nothing => specs.remove(&*step.name),
+        match step.spec() {
+            Some(spec) => specs.insert(&step.name, spec),
+            None => specs.remove(&*step.name),
         };
     }
     let has_traefik = specs.values().any(|it| TraefikLabelOwner::runs_traefik(it, it.replicas()));

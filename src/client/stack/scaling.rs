@@ -84,7 +84,11 @@ fn text(policy: &Autoscale) -> String {
 }
 
 /// Sets or removes a service's autoscaling policy. Without a policy, the service runs the replica count in its spec.
-pub async fn set(client: &Client, service: &str, policy: Option<&Autoscale>) -> anyhow::Result<()> {
+pub(super) async fn set(
+    client: &Client,
+    service: &str,
+    policy: Option<&Autoscale>,
+) -> anyhow::Result<()> {
     match policy {
         Some(policy) => client.enable_autoscaling(service, policy).await,
         None => client.disable_autoscaling(service, ReplicasAfterAutoscaling::FromSpec).await,

@@ -51,6 +51,7 @@ fn state_after(plan: &StackPlan, before: &DeployedStackState) -> DeployedStackSt
             + present.configs.len()
             + present.services.len());
         match &step.wanted {
+            DesiredStackObject::PreviousSpec { .. } => panic!("a deployment restores no spec"),
             DesiredStackObject::Nothing => {
                 present.services.retain(|it| it.spec.name != step.name);
                 present.configs.retain(|it| it.spec.name != step.name);

@@ -10,7 +10,7 @@ use crate::os::MonotonicInstant;
 
 /// A limit on the total time for which a deployment waits for its services.
 #[derive(Clone, Copy, Debug)]
-pub struct DeployTimeout {
+pub(super) struct DeployTimeout {
     started: MonotonicInstant,
     limit: Duration,
 }

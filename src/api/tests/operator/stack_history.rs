@@ -7,7 +7,7 @@ use swarm_app::stack_history::{self, NewDeploy};
 use swarm_app::{ChangeOrigin, Error, services};
 use swarm_client::reply::ApiService;
 use swarm_client::stack::plan::{DeployedStackState, PlanAction};
-use swarm_client::stack::restore::restore_plan;
+use swarm_client::stack::rollback::restore_plan;
 use swarm_domain::stack::{
     DeployNumber, DeployOutcome, DeployProgress, DeploySource, MAX_RECORDED_DEPLOYS,
 };

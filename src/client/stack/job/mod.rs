@@ -28,8 +28,7 @@ use super::diff;
 use super::plan::{OrphanedServicePolicy, PlanAction, PlanStep, StackPlan};
 use super::remove::{self, ServiceRemovalOrder};
 use super::request::ImageResolution;
-use super::restore::plan_restore;
-use super::rollback::DeployRolledBack;
+use super::rollback::{DeployRolledBack, plan_rollback};
 use crate::Client;
 use crate::observer::{ClientWithOutputObserver, Observer};
 
@@ -129,7 +128,7 @@ async fn try_plan(
             PlannedStackChange::Deploy(Box::new(planned))
         }
         StackChange::Rollback { to } => PlannedStackChange::Rollback(Box::new(
-            Box::pin(plan_restore(session, stack, *to)).await?,
+            Box::pin(plan_rollback(session, stack, Some(*to))).await?,
         )),
         StackChange::Remove => {
             PlannedStackChange::Remove(remove::plan_removal(client, stack).await?)

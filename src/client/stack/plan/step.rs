@@ -90,12 +90,19 @@ impl PlanStep {
         };
     }
 
+    /// Whether the step has the daemon restore a service's previous spec.
+    pub(in crate::stack) const fn is_rollback(&self) -> bool {
+        matches!(self.wanted, DesiredStackObject::PreviousSpec { .. })
+    }
+
     /// Returns the desired service spec of this deployment plan step; `None` if the step is not about a service, or has
     /// no spec to apply, as for a removal.
     pub fn spec(&self) -> Option<&ServiceSpec> {
         match &self.wanted {
             DesiredStackObject::Service(spec) => Some(spec),
-            DesiredStackObject::Nothing | DesiredStackObject::Body(_) => None,
+            DesiredStackObject::Nothing
+            | DesiredStackObject::Body(_)
+            | DesiredStackObject::PreviousSpec { .. } => None,
         }
     }
 }
@@ -108,4 +115,8 @@ pub enum DesiredStackObject {
     Body(Value),
     /// The desired spec of a service. Its references to secrets and configs that do not exist yet have no ID.
     Service(Box<ServiceSpec>),
+    /// The previous spec of a service, which the daemon restores. The request for that carries the current spec.
+    PreviousSpec {
+        current: Box<ServiceSpec>,
+    },
 }

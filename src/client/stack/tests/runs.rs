@@ -1,10 +1,10 @@
 //! Tests of the jobs, one-shot services and hooks that a plan runs.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use super::{compared, plan_for, stack, state_after};
 use crate::stack::plan::{DeployedStackState, ObjectKind, StackPlan};
-use crate::stack::rollback::plan_rollback;
+use crate::stack::rollback::previous::undo_plan;
 use crate::stack::show;
 
 /// Plans a deployment of a file, and changes the state as if the plan was applied.
@@ -54,7 +54,7 @@ fn install_hooks_run_at_the_first_deploy_and_upgrade_hooks_at_each_change() {
     assert_eq!(services(&deploy(&chart(1), present)), "");
     assert_eq!(services(&deploy(&chart(2), present)), "migrate backup app announce");
     assert_eq!(services(&deploy(&chart(2), present)), "");
-    let rollback = plan_rollback("t", &present.services, &BTreeMap::new()).unwrap();
+    let rollback = undo_plan("t", present, &BTreeSet::new()).unwrap();
     assert_eq!(services(&rollback), "app");
 }
 
@@ -90,8 +90,8 @@ fn rollback_after_a_failed_pre_upgrade_hook_leaves_the_earlier_deploy_alone() {
     let mut plan = plan_for(&stack(&chart(3)), present);
     plan.steps.retain(|step| step.name == "t_migrate");
     let stopped = state_after(&plan, present);
-    let error = plan_rollback("t", &stopped.services, &BTreeMap::new()).unwrap_err();
-    assert!(error.to_string().contains("because it is a hook"), "{error}");
+    let error = undo_plan("t", &stopped, &BTreeSet::new()).unwrap_err();
+    assert!(error.to_string().contains("that would run the job again"), "{error}");
 }
 
 #[test]

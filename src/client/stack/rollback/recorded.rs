@@ -1,4 +1,4 @@
-//! Plans `swarm stack rollback --to N`: a deployment of the service specs that the stack's history has recorded.
+//! Plans the rollback of a stack to the service specs that its history has recorded.
 //!
 //! The plan is checked and applied like any other, with the caller's permissions.
 
@@ -13,35 +13,32 @@ use swarm_domain::service::DEPENDS_ON;
 use swarm_domain::stack::labels::{
     LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_PREVIOUS_AUTOSCALE,
 };
-use swarm_domain::stack::{
-    DeployNumber, DeploySource, RecordedNetwork, RecordedService, StackSnapshot,
-};
-use swarm_manifest::Stack;
+use swarm_domain::stack::{DeployNumber, RecordedNetwork, RecordedService, StackSnapshot};
 
-use super::deploy::PlannedDeploy;
-use super::history::HistoryHead;
-use super::plan::{
-    self, DeployedStackState, DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan,
-};
-use super::{canaries, checks, diff, dry_run, list_with_canaries, mount_notes, preserve, scaling};
+use super::keep_job;
 use crate::filters::FilterArgs;
 use crate::observer::ClientWithOutputObserver;
+use crate::stack::plan::{
+    self, DeployedStackState, DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan,
+};
+use crate::stack::{canaries, checks, diff, dry_run, mount_notes, preserve, scaling};
 use crate::{Client, image, reply};
 
 /// Plans the rollback of a stack to a recorded deployment, and checks the plan.
 ///
 /// # Errors
 /// Fails if the deployment is not recorded, if something that it needs is gone, or if the daemon would reject a step.
-pub async fn plan_restore(
+pub(super) async fn plan(
     session: &mut ClientWithOutputObserver<'_>,
     stack: &str,
     number: DeployNumber,
-) -> anyhow::Result<PlannedDeploy> {
+    mut present: DeployedStackState,
+) -> anyhow::Result<StackPlan> {
     let client = session.client;
-    let head = HistoryHead::read(client, stack).await?;
     let StackSnapshotResponse { snapshot: mut target, mut obstacles } =
         client.recorded_snapshot(stack, number).await?;
-    let present = read_objects(client, stack).await?;
+    present.secrets = client.list_objects(ObjectKind::Secret, &FilterArgs::default()).await?;
+    present.configs = client.list_objects(ObjectKind::Config, &FilterArgs::default()).await?;
     let current = client.current_snapshot(stack).await?;
     let specs = target.services.values_mut().map(|it| &mut Arc::make_mut(it).spec);
     preserve::keep_admin_labels(session, specs.collect(), &present.services).await?;
@@ -60,19 +57,7 @@ pub async fn plan_restore(
     );
     checks::check_policy(&plan, &client.inspect_swarm().await?.spec.spec_policy())?;
     dry_run::check(client, stack, &mut plan).await?;
-    let stack = Stack { name: stack.to_owned(), ..Stack::default() };
-    Ok(PlannedDeploy::new(stack, plan, DeploySource::Rollback { to: Some(number) }, head))
-}
-
-async fn read_objects(client: &Client, stack: &str) -> anyhow::Result<DeployedStackState> {
-    let all = FilterArgs::default();
-    Ok(DeployedStackState {
-        services: list_with_canaries(client, stack).await?,
-        networks: client.list_networks(&all).await?,
-        secrets: client.list_objects(ObjectKind::Secret, &all).await?,
-        configs: client.list_objects(ObjectKind::Config, &all).await?,
-        ..DeployedStackState::default()
-    })
+    Ok(plan)
 }
 
 /// Names the images of a spec that the stack does not run now, and that their registry no longer has.
@@ -174,10 +159,7 @@ fn service_step(
     let mut step = diff::service_step(now, &wanted);
     let runs_once = |it: &RecordedService| it.runs_once || it.is_hook();
     if runs_once(recorded) || now.is_some_and(runs_once) {
-        let mut kept = PlanStep::new(ObjectKind::Service, &step.name, PlanAction::Keep);
-        let note = "not rolled back, because that would run the job again: its effects remain";
-        kept.notes.extend((step.action != PlanAction::Keep).then(|| note.to_owned()));
-        return kept;
+        return keep_job(&step);
     }
     if let DesiredStackObject::Service(spec) = &mut step.wanted {
         scaling::record_in_labels(spec, None, step.scaling.as_ref());

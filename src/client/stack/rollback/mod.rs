@@ -1,0 +1,73 @@
+//! Plans the rollbacks of a stack. A rollback is a deployment without files, and is applied like any other.
+//!
+//! | target | used by | module |
+//! |---|---|---|
+//! | a deployment in the stack's history | `stack rollback --to N`, the dashboard | `recorded` |
+//! | the previous spec of each service, which needs no history | `stack rollback`, a failed `deploy --atomic` | `previous` |
+
+pub(super) mod previous;
+mod recorded;
+
+use swarm_domain::ServiceSpec;
+use swarm_domain::stack::{DeployNumber, DeploySource};
+use swarm_manifest::Stack;
+
+pub use self::recorded::restore_plan;
+use super::deploy::PlannedDeploy;
+use super::history::HistoryHead;
+use super::list_with_canaries;
+use super::plan::{DeployedStackState, LABEL_LAST_DEPLOY, ObjectKind, PlanAction, PlanStep};
+use crate::filters::FilterArgs;
+use crate::observer::ClientWithOutputObserver;
+
+/// Plans the rollback of a stack to the recorded deployment `to`, or else to the state before its last deployment.
+///
+/// # Errors
+/// Fails if the stack has no such state, if something that it needs is gone, or if the daemon would reject a step.
+pub async fn plan_rollback(
+    session: &mut ClientWithOutputObserver<'_>,
+    name: &str,
+    to: Option<DeployNumber>,
+) -> anyhow::Result<PlannedDeploy> {
+    let client = session.client;
+    let head = HistoryHead::read(client, name).await?;
+    let present = DeployedStackState {
+        services: list_with_canaries(client, name).await?,
+        networks: client.list_networks(&FilterArgs::default()).await?,
+        ..DeployedStackState::default()
+    };
+    let plan = match to {
+        Some(number) => Box::pin(recorded::plan(session, name, number, present)).await?,
+        None => previous::plan(client, name, &present).await?,
+    };
+    let stack = Stack { name: name.to_owned(), ..Stack::default() };
+    Ok(PlannedDeploy::new(stack, plan, DeploySource::Rollback { to }, head))
+}
+
+/// Replaces the step of a hook, a migration or another job that runs once with a step that leaves the job as it is.
+fn keep_job(step: &PlanStep) -> PlanStep {
+    let mut kept = PlanStep::new(ObjectKind::Service, &step.name, PlanAction::Keep);
+    let note = "not rolled back, because that would run the job again: its effects remain";
+    kept.notes.extend((step.action != PlanAction::Keep).then(|| note.to_owned()));
+    kept
+}
+
+/// Returns the sequence number of the stack deployment that last changed a service spec, which is stored in a label.
+pub(crate) fn deploy_number(spec: &ServiceSpec) -> u64 {
+    spec.labels.get(LABEL_LAST_DEPLOY).and_then(|number| number.parse().ok()).unwrap_or_default()
+}
+
+/// The error of an atomic deployment that has failed and was rolled back.
+#[derive(Debug, thiserror::Error)]
+#[error("the deployment failed, and stack {stack} was rolled back")]
+pub struct DeployRolledBack {
+    stack: String,
+    /// The reason why the deployment has failed, which was printed before the rollback.
+    pub reason: String,
+}
+
+impl DeployRolledBack {
+    pub(super) fn new(stack: &str, reason: &anyhow::Error) -> Self {
+        Self { stack: stack.to_owned(), reason: format!("{reason:#}") }
+    }
+}
