@@ -40,7 +40,7 @@ impl ProgramUpload<'_> {
             offset.parse::<u64>().context("the host did not report the size of the upload")?;
         sent.fetch_add(offset.min(self.program.size), Ordering::Relaxed);
         if offset < self.program.size {
-            self.send_from(offset, sent).await.context("the upload of the program failed")?;
+            self.send_from(offset, sent).await.context("cannot upload the swarm binary")?;
         }
         let release = session.call(&["verify_upload", &path, &self.program.digest.hex()]).await?;
         Ok(ProgramRelease::parse(&release))

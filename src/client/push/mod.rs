@@ -8,9 +8,9 @@
 //! No archive is read if the cluster has everything, and reading stops after the last missing blob.
 
 mod archive;
+mod directory_image;
 mod documents;
 mod extract;
-mod generated;
 mod gzip;
 mod legacy_layers;
 pub mod local_docker;
@@ -26,8 +26,8 @@ use futures::future::try_join;
 use tokio::sync::mpsc;
 
 pub use self::archive::ImageArchive;
+pub(crate) use self::directory_image::DirectoryImage;
 use self::extract::BlobExtractor;
-pub(crate) use self::generated::GeneratedImage;
 use swarm_api_types::cluster_images::{BlobLookupRequest, CommitImageRequest};
 use swarm_domain::Format;
 use swarm_domain::cluster_image::{

@@ -19,7 +19,7 @@ use super::timeout::DeployTimeout;
 use super::{relative_paths, rollback, scaling, stack_filter};
 use crate::engine_api::services::ServiceUpdateOptions;
 use crate::observer::ClientWithOutputObserver;
-use crate::push::GeneratedImage;
+use crate::push::DirectoryImage;
 use crate::{Client, auth, reply};
 
 /// The minimum time for which the client waits for the rollback of a failed stack deployment, if the user has set a
@@ -55,7 +55,7 @@ pub struct PlannedDeploy {
     /// The services that an interrupted attempt at this deployment has changed, and that are awaited and rolled back with it.
     pub(super) unfinished: BTreeSet<String>,
     /// The images with the files of relative paths, which are pushed before the plan is applied.
-    pub(super) images: Vec<GeneratedImage>,
+    pub(super) images: Vec<DirectoryImage>,
     /// The inputs from the stack's folder that stay as they are deployed.
     pub(super) kept_inputs: Vec<KeptStackInput>,
 }

@@ -55,8 +55,8 @@ pub(super) fn attach_to_main_services(
             let position = node.get(key).map_or(member.key, |it| it.position);
             file.log.error(position, format!("services.{name}.{key}: {message}"));
         };
-        if !services.contains_key(*owner) || owners.keys().any(|it| it == owner) {
-            fault("network_mode", format!("{owner:?} is not a service with its own network"));
+        if let Some(reason) = owner_obstacle(owner, services, &owners) {
+            fault("network_mode", format!("cannot share the network of {owner:?}: {reason}"));
             continue;
         }
         for key in ["networks", "ports"] {
@@ -109,6 +109,20 @@ pub(super) fn attach_to_main_services(
         owner.relative_mounts.extend(service.relative_mounts.into_iter().map(mounted));
     }
     share_memory_with_sidecars(services, &members);
+}
+
+/// Returns the reason why no service can share the network of `owner`. The keys of `sharing` are the services that share one.
+fn owner_obstacle(
+    owner: &str,
+    services: &BTreeMap<String, StackService>,
+    sharing: &BTreeMap<&String, &str>,
+) -> Option<&'static str> {
+    if sharing.keys().any(|it| *it == owner) {
+        return Some(
+            "that service shares a network itself; name the service that owns the network",
+        );
+    }
+    (!services.contains_key(owner)).then_some("the stack has no such service")
 }
 
 /// Gives the sidecars of each service that sets `shm_size` the same shared memory.

@@ -11,7 +11,7 @@ use swarm_api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
 use swarm_client::Client;
 use swarm_client::address::Address;
 use swarm_client::observer::{ClientWithOutputObserver, Observer};
-use swarm_client::stack::build::{BuildPolicy, ClusterBuilder};
+use swarm_client::stack::build::{BuildPolicy, RemoteImageBuilder};
 use swarm_client::stack::default_files;
 use swarm_client::stack::deploy::DeployOptions;
 use swarm_client::stack::files::StackFiles;
@@ -87,7 +87,7 @@ async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow:
     let orphans =
         if spec.prune { OrphanedServicePolicy::Pruned } else { OrphanedServicePolicy::Kept };
     let policy = if spec.build_all { BuildPolicy::Always } else { BuildPolicy::Automatic };
-    let mut builder = ClusterBuilder { stack: stack.name.clone(), bytes_left: image_bytes_max };
+    let mut builder = RemoteImageBuilder { stack: stack.name.clone(), bytes_left: image_bytes_max };
     let checkout = std::env::current_dir().context("cannot determine the checkout's directory")?;
     let paths =
         RelativePathOptions { location: StackFilesLocation::Checkout(checkout), chosen_mode: None };

@@ -14,7 +14,7 @@ mod tests;
 use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
 
-pub use self::cluster_builder::ClusterBuilder;
+pub use self::cluster_builder::RemoteImageBuilder;
 pub use self::docker_builder::{BuildOutput, DockerBuilder};
 use self::reuse::BuildInputs;
 pub use self::selection::BuildPolicy;

@@ -86,7 +86,8 @@ pub(super) fn decide(
         let mut notes = notes(description, conversion);
         notes.extend(host_path.map(|(service, source)| {
             format!(
-                "service {service} no longer sees the host path {source}, whose files stay there"
+                "service {service} no longer mounts the host path {source}: the files in that path \
+                 remain on the node, and are not copied"
             )
         }));
         let (path, owner) = (path.clone(), owner.unwrap_or_else(|| path.clone()));

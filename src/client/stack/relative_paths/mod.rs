@@ -41,7 +41,7 @@ use super::stack_filter;
 use crate::Client;
 use crate::address::Address;
 use crate::filters::FilterArgs;
-use crate::push::GeneratedImage;
+use crate::push::DirectoryImage;
 
 impl RelativePathOptions {
     /// Returns the options for files on the machine on which the client runs.
@@ -70,7 +70,7 @@ enum RelativePathsPlan {
 pub(super) struct ResolvedPaths {
     pub(super) outcomes: Vec<RelativePathOutcome>,
     /// The images that the stack's specs now mount, and that must be pushed before the specs are applied.
-    pub(super) images: Vec<GeneratedImage>,
+    pub(super) images: Vec<DirectoryImage>,
 }
 
 /// Replaces the bind mounts of a stack's relative paths, unless they are to be mounted from the nodes. Nothing in the

@@ -181,7 +181,7 @@ fn a_host_path_is_never_replaced_without_the_users_choice() {
     assert!(server.deploy("./data:/data", Some(&on_hosts), checkout).is_err());
     let chosen = (OtherMachine, Some(RelativePathMode::Upload));
     let uploaded = laptop.deploy("./data:/data", Some(&on_hosts), chosen).unwrap();
-    assert!(uploaded.notes().contains("no longer sees the host path"));
+    assert!(uploaded.notes().contains("no longer mounts the host path"));
 }
 
 #[test]

@@ -8,7 +8,7 @@ use super::local_files::UploadListing;
 use super::outcome::RelativePathOutcome;
 use crate::Client;
 use crate::observer::ClientWithOutputObserver;
-use crate::push::GeneratedImage;
+use crate::push::DirectoryImage;
 
 /// Packs the files of a listing as an image, which is not pushed yet.
 ///
@@ -18,13 +18,13 @@ pub(super) async fn pack(
     client: &Client,
     repository: ImageRepository,
     listing: UploadListing,
-) -> anyhow::Result<GeneratedImage> {
+) -> anyhow::Result<DirectoryImage> {
     anyhow::ensure!(
         client.cluster_format().await?.is_none_or(|format| format.has(Format::IMAGE_MOUNTS)),
         "this cluster's release cannot store directories or large files: upgrade all nodes and wait \
          ten minutes, or use `--relative-paths host` to mount the paths from the nodes"
     );
-    GeneratedImage::new(client, repository, move |out| archive::write(&listing, out)).await
+    DirectoryImage::new(client, repository, move |out| archive::write(&listing, out)).await
 }
 
 /// Prints what each relative path becomes, and pushes the images of those paths.
@@ -34,7 +34,7 @@ pub(super) async fn pack(
 pub(in crate::stack) async fn upload(
     session: &mut ClientWithOutputObserver<'_>,
     outcomes: &[RelativePathOutcome],
-    images: Vec<GeneratedImage>,
+    images: Vec<DirectoryImage>,
 ) -> anyhow::Result<()> {
     for outcome in outcomes {
         session.out.note(format_args!("{}", outcome.summary()))?;

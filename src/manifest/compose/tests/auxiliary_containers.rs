@@ -51,5 +51,7 @@ fn shared_settings_must_be_on_the_main_service() {
         "services: {web: {image: a}, x: {image: b, network_mode: 'service:web', ports: ['80']}}";
     assert!(refused(ports).contains("x shares the network of web: set this key"));
     let nobody = "services: {x: {image: b, network_mode: 'service:web'}}";
-    assert!(refused(nobody).contains("\"web\" is not a service with its own network"));
+    assert!(refused(nobody).contains("network of \"web\": the stack has no such service"));
+    let itself = "services: {x: {image: b, network_mode: 'service:x'}}";
+    assert!(refused(itself).contains("that service shares a network itself"));
 }

@@ -23,7 +23,7 @@ use crate::push::{ImageArchive, SourceImage};
 
 /// An image builder that sends each build context to a manager, which has it built on a node that an admin has chosen.
 #[derive(Debug)]
-pub struct ClusterBuilder {
+pub struct RemoteImageBuilder {
     pub stack: String,
     /// The number of bytes that the archives of further images may take on this machine's disk.
     pub bytes_left: u64,
@@ -43,7 +43,7 @@ impl io::Write for DigestWriter {
     }
 }
 
-impl ImageBuilder for ClusterBuilder {
+impl ImageBuilder for RemoteImageBuilder {
     fn input_digest(&self, spec: &BuildSpec) -> anyhow::Result<Option<ContentDigest>> {
         let mut digest = DigestWriter(ContentHasher::default());
         serde_json::to_writer(&mut digest, &(&spec.args, &spec.target, &spec.labels))?;

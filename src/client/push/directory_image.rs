@@ -20,14 +20,14 @@ const NO_PLATFORM: &str = "unknown";
 
 /// An image of one layer that is ready to be pushed. Equal tar archives give equal digests.
 #[derive(Debug)]
-pub(crate) struct GeneratedImage {
+pub(crate) struct DirectoryImage {
     repository: ImageRepository,
     content: ImageContent,
     /// The blobs that the cluster lacks.
     missing: Vec<SpooledBlob>,
 }
 
-impl GeneratedImage {
+impl DirectoryImage {
     /// Compresses the tar archive that `write_tar` writes, on another thread, and asks the cluster whether it has that layer.
     /// Nothing is uploaded.
     ///
