@@ -58,7 +58,13 @@ impl ServiceProgress {
 }
 
 /// Identifies a slot of a service: by number, or by node ID for a global service.
-type SlotKey<'a> = (u64, &'a str);
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SlotKey<'a> {
+    /// The slot's number; 0 for a global service.
+    number: u64,
+    /// The ID of the slot's node; empty unless the service is global.
+    node: &'a str,
+}
 
 /// Computes the progress of a service of any mode.
 pub(crate) fn service_progress(
@@ -81,7 +87,7 @@ pub(crate) fn service_progress(
         let known = nodes.iter().filter(|node| is_eligible_node(node, spec, began));
         let known =
             known.filter(|node| service.data_nodes.as_ref().is_none_or(|it| it.contains(&node.id)));
-        known.map(|node| (0, node.id.as_str())).collect()
+        known.map(|node| SlotKey { number: 0, node: &node.id }).collect()
     });
     let progress = ReplicaCounts::new(&spec.mode, &places, &states);
     let errors = states.iter().filter(|(key, _)| places.has(key)).filter_map(|(_, state)| {
@@ -119,19 +125,27 @@ fn slots<'a>(
                 let name = node.map(|known| known.description.machine.hostname.clone());
                 name.unwrap_or_else(|| units::short_id(id).to_owned())
             };
-            all.iter().map(|key| (name(key.1), Some(*key))).collect()
+            all.iter().map(|key| (name(key.node), Some(*key))).collect()
         }
         DesiredReplicas::Numbered { .. } | DesiredReplicas::OnNodes(_) => vec![],
     }
 }
 
 fn slot_key_of<'a>(spec: &ServiceSpec, task: &'a reply::ApiTask) -> SlotKey<'a> {
-    if spec.mode.is_per_node() { (0, &task.node_id) } else { (task.slot(), "") }
+    if spec.mode.is_per_node() {
+        SlotKey { number: 0, node: &task.node_id }
+    } else {
+        SlotKey { number: task.slot(), node: "" }
+    }
 }
 
 /// Parses the identifier of a service's replica (slot): its number, or its node's ID for a global service.
 fn parse_slot_key<'a>(spec: &ServiceSpec, name: &'a str) -> SlotKey<'a> {
-    if spec.mode.is_per_node() { (0, name) } else { (name.parse().unwrap_or_default(), "") }
+    if spec.mode.is_per_node() {
+        SlotKey { number: 0, node: name }
+    } else {
+        SlotKey { number: name.parse().unwrap_or_default(), node: "" }
+    }
 }
 
 fn slot_task<'a>(

@@ -2,6 +2,7 @@
 
 use anyhow::{Context as _, bail};
 use swarm_api_types::volumes::ApiVolume;
+use swarm_client::extensions::volumes::VolumeOnNode;
 use swarm_client::filters::FilterArgs;
 
 use super::transfer::{plan_move, relocate};
@@ -53,7 +54,8 @@ pub(crate) async fn move_away(
 ) -> anyhow::Result<()> {
     let volumes = pinning_volumes(shell, node).await?;
     for volume in &volumes {
-        let planned = plan_move(shell, (&volume.node, &volume.name), to).await;
+        let planned =
+            plan_move(shell, VolumeOnNode { node: &volume.node, name: &volume.name }, to).await;
         planned.with_context(|| {
             format!("nothing was changed, because volume {} cannot be moved", volume.name)
         })?;
@@ -64,7 +66,7 @@ pub(crate) async fn move_away(
             let allowed = until_stop_is_allowed(shell, &volume.node, &volume.tied, deadline).await;
             allowed.context("the node was not drained")?;
             // Earlier moves have used disk space, so the destination is chosen again now.
-            let from = (volume.node.as_str(), volume.name.as_str());
+            let from = VolumeOnNode { node: &volume.node, name: &volume.name };
             let plan = plan_move(shell, from, to).await?;
             relocate(shell, from, &plan.node).await.context("the node was not drained")?;
             moved.extend(plan.volumes);

@@ -85,10 +85,9 @@ fn is_permanent_error(error: &anyhow::Error) -> bool {
 /// Checks with a dry run whether a volume can be moved, and returns the node to which it would move.
 pub(super) async fn plan_move(
     shell: &CommandContext,
-    (from, volume): (&str, &str),
+    volume: VolumeOnNode<'_>,
     to: &str,
 ) -> anyhow::Result<MovePlan> {
-    let volume = VolumeOnNode { node: from, name: volume };
     planned(shell.client.plan_volume_move(volume, to).await?).await
 }
 
@@ -96,13 +95,14 @@ pub(super) async fn plan_move(
 /// error.
 pub(super) async fn relocate(
     shell: &mut CommandContext,
-    (from, volume): (&str, &str),
+    volume: VolumeOnNode<'_>,
     to: &str,
 ) -> anyhow::Result<()> {
+    let VolumeOnNode { node: from, name } = volume;
     let flags =
-        VolumeTransferArgs { volume: format!("{from}/{volume}"), node: to.to_owned(), limit: None };
+        VolumeTransferArgs { volume: format!("{from}/{name}"), node: to.to_owned(), limit: None };
     flags.transfer(shell, VolumeTransferKind::Move).await?;
-    Ok(shell.out.note(format!("{volume} is on {to} now"))?)
+    Ok(shell.out.note(format!("{name} is on {to} now"))?)
 }
 
 impl VolumeTransferArgs {

@@ -21,6 +21,15 @@ use crate::{
 /// The response header that describes a path in a container, as JSON in Base64.
 const PATH_STAT_HEADER: &str = "x-docker-container-path-stat";
 
+/// A path in the file system of a container.
+#[derive(Clone, Copy, Debug)]
+pub struct ContainerPath<'a> {
+    /// The container's name or ID.
+    pub container: &'a str,
+    /// The path inside the container.
+    pub path: &'a str,
+}
+
 /// The settings of a command that is to run in a container.
 #[expect(clippy::struct_excessive_bools, reason = "the form of the Docker Engine API")]
 #[derive(Clone, Debug, Default, Serialize)]
@@ -234,11 +243,12 @@ impl Client {
     /// error, the request is aborted.
     pub async fn upload_archive(
         &self,
-        (container, directory): (&str, &str),
+        directory: ContainerPath<'_>,
         owner: CopiedFileOwner,
         mut chunks: mpsc::Receiver<std::io::Result<Bytes>>,
     ) -> anyhow::Result<()> {
-        let route = archive_route(container, directory).query("noOverwriteDirNonDir", "true");
+        let route = archive_route(directory.container, directory.path)
+            .query("noOverwriteDirNonDir", "true");
         let route = route.flag("copyUIDGID", "true", owner == CopiedFileOwner::ContainerUser);
         let frames = futures::stream::poll_fn(move |context| {
             chunks.poll_recv(context).map(|chunk| chunk.map(|it| it.map(Frame::data)))

@@ -1,7 +1,7 @@
 //! Jobs with `completionMode: Indexed`. The completion index is the task's zero-based slot number, which a retry keeps.
 
-use super::object::{ObjectStore, metadata};
-use super::pod::{self, Pod};
+use super::object::metadata;
+use super::pod::{self, Pod, WorkloadContext};
 use super::unused_fields;
 use crate::fields::YamlMappingReader;
 
@@ -23,10 +23,7 @@ pub(super) fn is_indexed(job: &YamlMappingReader<'_>) -> bool {
 }
 
 /// Reads the pod template of an indexed Job. Like the Job controller, it adds the index annotation and sets the host name.
-pub(super) fn read_template(
-    job: &YamlMappingReader<'_>,
-    of: (&ObjectStore<'_>, &str, &str),
-) -> Option<Pod> {
+pub(super) fn read_template(job: &YamlMappingReader<'_>, of: WorkloadContext<'_>) -> Option<Pod> {
     let Some(template) = job.nested("template") else {
         job.error("template", "is missing");
         return None;
@@ -35,7 +32,7 @@ pub(super) fn read_template(
     own.annotations.insert(INDEX_KEY.to_owned(), String::new());
     let mut pod = pod::read(&template, Some((&own.labels, &own.annotations)), of, None);
     unused_fields::reject_unknown(&template);
-    pod.task.container_spec.hostname = format!("{}-{INDEX_TEMPLATE}", of.2);
+    pod.task.container_spec.hostname = format!("{}-{INDEX_TEMPLATE}", of.name);
     Some(pod)
 }
 

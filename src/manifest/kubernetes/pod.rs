@@ -21,6 +21,14 @@ use crate::fields::YamlMappingReader;
 use crate::tree::YamlNode;
 use crate::unconverted::kubernetes as unconverted;
 
+/// The workload that is being converted, and the objects that it may refer to.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct WorkloadContext<'a> {
+    pub(super) store: &'a ObjectStore<'a>,
+    pub(super) namespace: &'a str,
+    pub(super) name: &'a str,
+}
+
 /// The pod-level context that is needed to read a pod's containers and volumes.
 #[derive(Debug)]
 pub(super) struct PodContext<'a> {
@@ -102,7 +110,7 @@ impl PodContext<'_> {
 pub(super) fn read(
     template: &YamlMappingReader<'_>,
     head: Option<(&Labels, &Labels)>,
-    (store, namespace, workload): (&ObjectStore<'_>, &str, &str),
+    WorkloadContext { store, namespace, name: workload }: WorkloadContext<'_>,
     stateful: Option<&StatefulSetPodSettings>,
 ) -> Pod {
     let own = match head {

@@ -9,6 +9,30 @@ use swarm_domain::volume::subpath;
 
 use super::workload::Workload;
 
+/// The part of a PersistentVolumeClaim's volume that a mount exposes.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct VolumeSubpath {
+    volume: String,
+    /// The path inside the volume; empty for the whole volume.
+    path: String,
+}
+
+impl VolumeSubpath {
+    fn of(mount: &Mount) -> Self {
+        Self { volume: mount.source.clone(), path: mount.subpath().unwrap_or_default().to_owned() }
+    }
+
+    /// Returns the name of the separate swarm volume that replaces the subpath.
+    fn separate_volume(&self) -> String {
+        let Self { volume, path } = self;
+        if path.is_empty() {
+            volume.clone()
+        } else {
+            format!("{volume}-{}", path.replace('/', "-"))
+        }
+    }
+}
+
 /// Replaces each `subPath` mount of a PersistentVolumeClaim with a mount of a separate volume. A mount is left unchanged
 /// if another mount exposes the same files or would get the same volume name. A separate volume has the storage class of its
 /// claim.
@@ -16,33 +40,24 @@ pub(super) fn use_separate_volumes(
     workloads: &mut [Workload<'_>],
     class_claims: &mut Vec<ClusterVolumeSpec>,
 ) {
-    let location = |it: &Mount| (it.source.clone(), it.subpath().unwrap_or_default().to_owned());
-    let all: BTreeSet<(String, String)> =
-        workloads.iter_mut().flat_map(claim_mounts).map(|it| location(it)).collect();
+    let all: BTreeSet<VolumeSubpath> =
+        workloads.iter_mut().flat_map(claim_mounts).map(|it| VolumeSubpath::of(it)).collect();
     for mount in workloads.iter_mut().flat_map(claim_mounts) {
-        let own = location(mount);
-        let name = volume_name(&own);
-        let conflicts = |other: &(String, String)| {
-            other.0 == own.0 && subpath::overlap(&other.1, &own.1) || volume_name(other) == name
+        let own = VolumeSubpath::of(mount);
+        let name = own.separate_volume();
+        let conflicts = |other: &VolumeSubpath| {
+            other.volume == own.volume && subpath::overlap(&other.path, &own.path)
+                || other.separate_volume() == name
         };
         let fits_in_name =
-            own.1.chars().all(|it| it.is_ascii_alphanumeric() || "/_.-".contains(it));
+            own.path.chars().all(|it| it.is_ascii_alphanumeric() || "/_.-".contains(it));
         if fits_in_name && !all.iter().filter(|other| **other != own).any(conflicts) {
             let is_known = class_claims.iter().any(|it| it.name == name);
-            let claim = class_claims.iter().find(|it| it.name == own.0 && !is_known).cloned();
+            let claim = class_claims.iter().find(|it| it.name == own.volume && !is_known).cloned();
             class_claims.extend(claim.map(|it| ClusterVolumeSpec { name: name.clone(), ..it }));
             mount.source = name;
             mount.remove_subpath();
         }
-    }
-}
-
-/// Returns the name of the separate swarm volume that replaces a `subPath` of a PersistentVolumeClaim's volume.
-fn volume_name((volume, subpath): &(String, String)) -> String {
-    if subpath.is_empty() {
-        volume.clone()
-    } else {
-        format!("{volume}-{}", subpath.replace('/', "-"))
     }
 }
 

@@ -10,7 +10,7 @@ use swarm_domain::service::{EndpointMode, EndpointSpec, Mode};
 use swarm_domain::{Labels, Nanos, ServiceSpec};
 
 use super::object::{KubeObject, ObjectStore, with_hash_suffix};
-use super::pod::{self, Pod};
+use super::pod::{self, Pod, WorkloadContext};
 use super::statefulset::{self, StatefulSetPodSettings};
 use super::topology::TopologyRule;
 use super::volume::PodVolume;
@@ -66,7 +66,7 @@ pub(super) fn read<'a>(object: &KubeObject<'a>, store: &ObjectStore<'_>) -> Opti
         labels: object.labels.clone(),
         ..ServiceSpec::default()
     };
-    let of = (store, object.namespace.as_str(), name.as_str());
+    let of = WorkloadContext { store, namespace: &object.namespace, name: &name };
     let pod = if object.kind == "Pod" {
         let head = Some((&object.labels, &object.annotations));
         let pod = pod::read(&object.fields, head, of, None);
@@ -141,10 +141,6 @@ fn convert_restart_policy(restart: Option<&str>) -> Option<RestartPolicy> {
     Some(RestartPolicy { condition: Some(condition), ..RestartPolicy::default() })
 }
 
-/// The context in which a Kubernetes workload is converted: the store of the manifests' objects, the workload's namespace
-/// and the workload's name.
-type WorkloadContext<'a> = (&'a ObjectStore<'a>, &'a str, &'a str);
-
 /// Reads a workload with long-running pods, such as a Deployment, StatefulSet or DaemonSet.
 fn long_running(
     kind: &str,
@@ -167,7 +163,8 @@ fn long_running(
             selector.ignore_unknown();
         }
         if !pod.labels.is_empty() {
-            let message = format!("{}: its pods have no labels: using those of its selector", of.2);
+            let message =
+                format!("{}: its pods have no labels: using those of its selector", of.name);
             fields.log.warn(fields.position, message);
         }
     }
@@ -189,7 +186,7 @@ fn long_running(
         Some(UpdatePolicy { parallelism, order: Some(order), monitor, ..UpdatePolicy::default() });
     if stateful.is_some() {
         // Kubernetes overrides the template's `hostname`, too.
-        pod.task.container_spec.hostname = statefulset::pod_name(of.2);
+        pod.task.container_spec.hostname = statefulset::pod_name(of.name);
         statefulset::replica_management(fields).write(&mut spec.labels);
     }
     fields.report_unconverted(unconverted::WORKLOAD);
@@ -232,7 +229,7 @@ fn template(
 /// Reads the `volumeClaimTemplates` of a StatefulSet, which give each replica its own volume.
 fn claim_templates(
     fields: &YamlMappingReader<'_>,
-    (store, _, name): WorkloadContext<'_>,
+    WorkloadContext { store, name, .. }: WorkloadContext<'_>,
 ) -> BTreeMap<String, PodVolume> {
     let claims = fields.list("volumeClaimTemplates").iter().filter_map(|item| {
         let claim =
@@ -349,7 +346,7 @@ fn cron_job(
     if overlap == Some(OverlapPolicy::Queue) {
         let message = format!(
             "{}: Replace is not supported: a new run waits for the previous run to finish",
-            of.2
+            of.name
         );
         fields.log.warn(fields.position_of("concurrencyPolicy"), message);
     }

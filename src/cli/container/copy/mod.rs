@@ -12,7 +12,7 @@ use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use swarm_chunk_channel::{ChunkReader, ChunkWriter};
 use swarm_client::Client;
-use swarm_client::engine_api::containers::{ContainerPathStat, CopiedFileOwner};
+use swarm_client::engine_api::containers::{ContainerPath, ContainerPathStat, CopiedFileOwner};
 use swarm_values::UsageError;
 use swarm_values::local_path::PathSyntax;
 use tokio::sync::{mpsc, oneshot};
@@ -93,20 +93,17 @@ impl CopyArgs {
         if !self.quiet {
             target.announce(shell)?;
         }
+        let remote = ContainerPath { container: &target.reference, path: remote };
         match ends.0 {
-            CopyEndpoint::Container(..) => {
-                self.download(shell, (&target.reference, remote), local).await
-            }
-            CopyEndpoint::Local(_) => {
-                self.upload(&shell.client, local, (&target.reference, remote)).await
-            }
+            CopyEndpoint::Container(..) => self.download(shell, remote, local).await,
+            CopyEndpoint::Local(_) => self.upload(&shell.client, local, remote).await,
         }
     }
 
     async fn download(
         &self,
         shell: &mut CommandContext,
-        (container, source): (&str, &str),
+        ContainerPath { container, path: source }: ContainerPath<'_>,
         destination: &str,
     ) -> anyhow::Result<()> {
         let client = shell.client.clone();
@@ -147,7 +144,7 @@ impl CopyArgs {
         &self,
         client: &Client,
         source: &str,
-        (container, destination): (&str, &str),
+        ContainerPath { container, path: destination }: ContainerPath<'_>,
     ) -> anyhow::Result<()> {
         let (path, kind) = follow_link(client, container, destination).await?;
         let (directory, files) = if source == STANDARD_STREAM {
@@ -189,7 +186,8 @@ impl CopyArgs {
         } else {
             CopiedFileOwner::AsInArchive
         };
-        let uploaded = client.upload_archive((container, directory), owner, queue).await;
+        let uploaded =
+            client.upload_archive(ContainerPath { container, path: directory }, owner, queue).await;
         failed
             .try_recv()
             .map_or(uploaded, |error| Err(anyhow!("the copy is incomplete: cannot read {error}")))

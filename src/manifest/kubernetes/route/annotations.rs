@@ -84,6 +84,14 @@ pub(super) fn nginx_annotation<'a>(object: &'a KubeObject<'_>, name: &str) -> Op
     object.annotations.get(&format!("{NGINX}{name}")).map(String::as_str)
 }
 
+/// An annotation of an Ingress.
+#[derive(Clone, Copy, Debug)]
+struct Annotation<'a> {
+    /// The annotation's key without the prefix of its controller.
+    name: &'a str,
+    value: &'a str,
+}
+
 /// Whether an annotation that is not converted needs no warning.
 fn is_harmless(section: &[UnconvertedField], name: &str, value: &str) -> bool {
     value.is_empty() || section.iter().any(|it| it.name == name && it.is_harmless_text(value))
@@ -100,9 +108,9 @@ pub(super) fn read(
     let position = object.fields.position_of("metadata");
     for (key, value) in &object.annotations {
         let is_known = if let Some(name) = key.strip_prefix(NGINX) {
-            options.nginx((name, value), object, workloads, scope)
+            options.nginx(Annotation { name, value }, object, workloads, scope)
         } else if let Some(name) = TRAEFIK.iter().find_map(|it| key.strip_prefix(it)) {
-            options.traefik((name, value), object, workloads, scope)
+            options.traefik(Annotation { name, value }, object, workloads, scope)
         } else if NETWORK_ANNOTATIONS.contains(&key.as_str()) {
             access::check_is_public(key, value, object);
             true
@@ -126,7 +134,7 @@ impl IngressOptions {
     /// Applies an ingress-nginx annotation. Returns whether it is supported.
     fn nginx(
         &mut self,
-        (name, value): (&str, &str),
+        Annotation { name, value }: Annotation<'_>,
         object: &KubeObject<'_>,
         workloads: &[Workload<'_>],
         scope: RouteContext<'_>,
@@ -210,7 +218,7 @@ impl IngressOptions {
     /// Applies a Traefik annotation. Returns whether it is supported.
     fn traefik(
         &mut self,
-        (name, value): (&str, &str),
+        Annotation { name, value }: Annotation<'_>,
         object: &KubeObject<'_>,
         workloads: &[Workload<'_>],
         scope: RouteContext<'_>,
