@@ -35,23 +35,29 @@ pub(super) const fn version(
     NonCurrentCopyMarker { kind: InactiveVolumeCopyKind::Standby, as_of, data_set }
 }
 
+fn may_replace(version: NonCurrentCopyMarker, present: NonCurrentCopyMarker) -> bool {
+    ExistingVolumeCopy::Marked(present).action(version.data_set) == ExistingVolumeCopyAction::Update
+}
+
 /// Makes a version the content of the volume if it is in the staging directory. Returns whether the volume has that
 /// version afterwards. Data that is in use, or of another data set, is never replaced.
 fn install(root: &Path, version: NonCurrentCopyMarker) -> Result<bool, VolumeError> {
     let Some(present) = marker::read(root) else { return Ok(false) };
-    let is_replaceable = ExistingVolumeCopy::Marked(present).action(version.data_set)
-        == ExistingVolumeCopyAction::Update;
-    if present != version && is_replaceable && marker::read(&directory(root)) == Some(version) {
+    if present != version
+        && may_replace(version, present)
+        && marker::read(&directory(root)) == Some(version)
+    {
         swap(root, &directory(root))?;
     }
     Ok(marker::read(root) == Some(version))
 }
 
 /// Prepares the staging directory of a volume for an update, and returns its path. The version that the managers have
-/// committed is moved out of it first.
+/// committed is moved out of it first. The caller has moved any data of another data set out of the volume.
 fn prepare(root: &Path, committed: NonCurrentCopyMarker) -> Result<PathBuf, VolumeError> {
     install(root, committed)?;
-    if marker::read(root).is_none() {
+    // A copy without files keeps the marker of its data set, which would prevent every installation.
+    if marker::read(root).is_none_or(|it| !may_replace(committed, it)) {
         marker::write(root, NonCurrentCopyMarker::INCOMPLETE)?;
     }
     let staging = directory(root);
@@ -179,6 +185,18 @@ mod tests {
             assert_eq!(install(&root, of_second(committed)), Ok(true));
             assert_eq!(rows(&root), committed.to_string());
         }
+    }
+
+    #[test]
+    fn an_empty_copy_of_another_data_set_is_replaced() {
+        let parent = tempfile::tempdir().unwrap();
+        let root = parent.path().join("_data");
+        fs::create_dir(&root).unwrap();
+        let data_set = Some(VolumeDataSetId { origin: VolumeDataOrigin::Copy, id: 2 });
+        marker::write(&root, NonCurrentCopyMarker { data_set, ..of_second(1) }).unwrap();
+        let staging = prepare(&root, of_second(0)).unwrap();
+        marker::write(&staging, of_second(2)).unwrap();
+        assert_eq!(install(&root, of_second(2)), Ok(true));
     }
 
     #[test]
