@@ -2,7 +2,7 @@
 //!
 //! Most run in [`swarm_raft::while_leading`], which cancels them when the leadership ends. These do not:
 //! - The control loop first learns the outcome of its last proposal.
-//! - A webhook request and a standby copy run to their end, so that their outcome is recorded.
+//! - A webhook request runs to its end, so that its outcome is recorded.
 //! - Quorum tracking, volume maintenance and the cleanup of one-off tasks have work on every manager.
 
 use std::sync::Arc;

@@ -11,18 +11,18 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_dispatcher::StandbyVersion;
 use swarm_domain::access::audit::AuditEvent;
 use swarm_domain::volume::claim::{StandbyCopy, VolumeCutover};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::failover::FailoverRecord;
-use swarm_domain::{NodeId, Timestamp, VolumeClaim};
+use swarm_domain::{NodeId, VolumeClaim};
 use swarm_env::AsyncTaskScope;
 use swarm_raft::Store;
 use swarm_state::data::failover::{FailoverGroup, FailoverPlan, FailoverStep, standby_on};
 use swarm_state::{Change, Object, Precondition, State, View};
 
 use super::put_claims;
+use super::staging::{changed_meanwhile, install};
 use crate::audit::AuditActor;
 use crate::{App, ChangeOrigin, Error};
 
@@ -42,10 +42,6 @@ impl FailoverGroupKey {
     fn find<'a>(&self, state: &'a State) -> Result<FailoverGroup<'a>, Error> {
         FailoverGroup::of(state, self.node, &self.volume).ok_or_else(changed_meanwhile)
     }
-}
-
-fn changed_meanwhile() -> Error {
-    Error::conflict("another command has changed the volume or its standby copy meanwhile")
 }
 
 /// Cancels the updates and failovers of a leader when its term ends, so that they do not compete with the next leader's.
@@ -151,21 +147,6 @@ fn edit_standby(
     put_claims(state, group.claims().filter_map(edited))
 }
 
-/// Has the standby node install the version of the given time of all copies, unless it has done so already.
-async fn install(
-    app: &App,
-    group: &FailoverGroup<'_>,
-    to: NodeId,
-    as_of: Timestamp,
-) -> Result<(), Error> {
-    let tunnels = app.tunnels()?;
-    for copy in group.copies() {
-        let version = StandbyVersion { as_of, data_set: copy.data_set() };
-        tunnels.install_standby(to, copy.volume(), version).await?;
-    }
-    Ok(())
-}
-
 /// Completes an update of the standby copies on `node` that was interrupted after its commit, so that a user who chooses
 /// these copies gets all of them as of the same time. Copies that cannot be completed stay as they are.
 pub(super) async fn complete_update(app: &App, view: &View, node: NodeId, volume: &str) {
@@ -173,7 +154,7 @@ pub(super) async fn complete_update(app: &App, view: &View, node: NodeId, volume
         let is_meant =
             group.volumes().contains(volume) && group.standby().is_some_and(|it| it.node == node);
         if let Some(copied) = group.copied().filter(|_| is_meant)
-            && let Err(error) = install(app, &group, node, copied).await
+            && let Err(error) = install(app, group.copies(), node, copied).await
         {
             tracing::debug!(volume, %error, "failed to install the last update of a standby copy");
         }
@@ -186,7 +167,7 @@ async fn fail_over(
     group: &FailoverGroup<'_>,
     plan: FailoverPlan,
 ) -> Result<(), Error> {
-    install(app, group, plan.to, plan.copied).await?;
+    install(app, group.copies(), plan.to, plan.copied).await?;
     app.change(&ChangeOrigin::daemon(), |read| {
         let group = key.find(&read.view)?;
         match group.next_step(app.env.clock.now()) {

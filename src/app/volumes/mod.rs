@@ -22,6 +22,7 @@ mod permissions;
 mod relocation;
 mod replacement;
 pub mod space;
+mod staging;
 pub mod standby;
 pub mod steps;
 pub mod stored_backups;

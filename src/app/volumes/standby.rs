@@ -1,16 +1,24 @@
-//! Standby copies of volumes: the volume claims store the schedule, and the leader periodically copies the changes.
+//! Standby copies without failover (`swarm volume copy --every`): the volume claims store the schedule, and the leader
+//! periodically stages (`staging`) and installs the changes.
+//!
+//! Each volume has its own schedule, so no commit has to make the versions of several volumes agree. The time of a version is
+//! recorded after its installation, and is therefore never later than the copy that `volume use` finds.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::volume::claim::StandbyCopy;
-use swarm_domain::{NodeId, Timestamp, VolumeClaim};
+use swarm_domain::{Node, NodeId, Timestamp, VolumeClaim};
+use swarm_raft::Store;
+use swarm_state::data::copies::CurrentVolumeCopy;
 use swarm_state::{Change, State};
 
 use super::put_claims;
-use super::steps::ProgressSender;
-use super::transfers::NodeToNodeVolumeTransfer;
-use crate::{App, ChangeOrigin, Error, RequestStateSnapshot};
+use super::staging::{changed_meanwhile, install, stage};
+use super::steps::{self, ProgressReceiver, ProgressSender};
+use super::transfers::{NodeToNodeVolumeTransfer, VolumeTransferRequest, check_route};
+use crate::{App, ChangeOrigin, Error};
 
 /// How often the leader checks which standby copies of volumes are due for an update.
 const POLL_INTERVAL: Duration = Duration::from_secs(20);
@@ -20,8 +28,42 @@ const RETRY_DELAY_SECS: u64 = 60;
 /// volume's containers.
 const MIN_INTERVAL_SECS: u64 = 60;
 
+/// Handles a request to copy a volume from the node `from`, if it sets or ends a schedule, or names the node of a scheduled
+/// copy. Returns `None` for any other copy.
+pub(super) fn begin(
+    app: &App,
+    state: &State,
+    (request, rate): (VolumeTransferRequest<'_>, u64),
+    (from, to): (NodeId, &Node),
+) -> Result<Option<ProgressReceiver>, Error> {
+    let (every, copy) = (interval(request.every)?, claimed_copy(state, from, request.volume));
+    let known = copy.as_ref().ok().and_then(|it| it.standby()).filter(|it| it.node == to.id);
+    if every.is_none() && known.is_none() {
+        return Ok(None);
+    }
+    let copied = known.map(|it| it.copied).unwrap_or_default();
+    let mut standby = StandbyCopy { rate, copied, ..StandbyCopy::default() }.on_node(to);
+    let (own, copy) = (app.clone(), copy?);
+    // An interval of 0 only removes the schedule, so nothing is copied.
+    if every != Some(0) {
+        check_route(state, request.volume, from, to)?;
+    }
+    Ok(Some(steps::begin(app, |steps| async move {
+        if every != Some(0) {
+            standby.copied = update(&own, &copy, &standby, steps).await?;
+        }
+        let Some(every) = every else { return Ok(()) };
+        let standby = (every > 0).then_some(StandbyCopy { every, ..standby });
+        own.change(&ChangeOrigin::daemon(), |read| {
+            let copy = claimed_copy(&read.view, from, copy.volume())?;
+            Ok(standby_changes(&read.view, &copy, standby.as_ref()))
+        })
+        .await
+    })))
+}
+
 /// Parses the requested update interval of a volume's standby copy; `None` if the volume is copied only once.
-pub(super) fn interval(text: Option<&str>) -> Result<Option<u64>, Error> {
+fn interval(text: Option<&str>) -> Result<Option<u64>, Error> {
     let Some(text) = text else { return Ok(None) };
     match text.parse() {
         Ok(every) if every == 0 || every >= MIN_INTERVAL_SECS => Ok(Some(every)),
@@ -32,9 +74,9 @@ pub(super) fn interval(text: Option<&str>) -> Result<Option<u64>, Error> {
     }
 }
 
-/// Checks that a volume can have a standby copy, that is, a periodically synced copy on another node.
-pub(super) fn check(state: &State, volume: &str, from: NodeId) -> Result<(), Error> {
-    state.data().claimed_copy(from, volume).map(drop).ok_or_else(|| {
+/// Returns a node's copy of a volume, if it can have a standby copy that is kept up to date.
+fn claimed_copy(state: &State, node: NodeId, volume: &str) -> Result<CurrentVolumeCopy, Error> {
+    state.data().claimed_copy(node, volume).ok_or_else(|| {
         Error::conflict(format!(
             "no service has its data in volume {volume}: only a volume that a service uses can \
              have a standby copy that is kept up to date"
@@ -42,94 +84,76 @@ pub(super) fn check(state: &State, volume: &str, from: NodeId) -> Result<(), Err
     })
 }
 
-/// Stores how often a volume's standby copy (its periodically synced copy on another node) is updated. The schedule is
-/// kept in the volume's claims in the cluster state; an interval of 0 removes it.
-pub(super) async fn save_schedule(
-    app: &App,
-    (volume, from): (&str, NodeId),
-    request: &StandbyCopy,
-) -> Result<(), Error> {
-    let standby = (request.every > 0).then_some(request);
-    app.change(&ChangeOrigin::daemon(), |read| {
-        check(&read.view, volume, from)?;
-        Ok(standby_changes(read, (volume, from), standby))
-    })
-    .await
-}
-
 fn standby_changes(
-    read: &RequestStateSnapshot,
-    (volume, from): (&str, NodeId),
+    state: &State,
+    copy: &CurrentVolumeCopy,
     standby: Option<&StandbyCopy>,
 ) -> Vec<Change> {
-    let claims = read.view.claims_on(from, volume).filter(|it| !it.detached);
-    put_claims(
-        &read.view,
-        claims.map(|it| VolumeClaim { standby: standby.cloned(), ..VolumeClaim::clone(it) }),
-    )
+    let edited =
+        |it: &Arc<VolumeClaim>| VolumeClaim { standby: standby.cloned(), ..VolumeClaim::clone(it) };
+    put_claims(state, copy.claims().iter().map(edited))
+}
+
+/// Replaces a volume's standby copy with a new version, and returns that version's point in time.
+async fn update(
+    app: &App,
+    copy: &CurrentVolumeCopy,
+    standby: &StandbyCopy,
+    steps: ProgressSender,
+) -> Result<Timestamp, Error> {
+    let transfers = [NodeToNodeVolumeTransfer::staged(app, copy, standby, steps)];
+    let as_of = stage(app, &transfers, standby.copied).await?;
+    let now = app.read_to_change().await?.view.data().claimed_copy(copy.node(), copy.volume());
+    let now = now.filter(|it| it.data_set() == copy.data_set() && !it.is_in_maintenance());
+    install(app, &[now.ok_or_else(changed_meanwhile)?], standby.node, as_of).await?;
+    Ok(as_of)
 }
 
 /// Updates standby copies of volumes when they are due, while this manager is the leader.
-/// A copy that has begun is not cancelled when the leadership ends, so that its outcome is recorded.
 pub async fn run(app: App) {
+    app.run_while_leading(|store| reconcile(&app, store)).await;
+}
+
+async fn reconcile(app: &App, store: Store) {
     let clock = &app.env.clock;
     let mut failed: BTreeMap<(String, NodeId), Timestamp> = BTreeMap::new();
     loop {
         clock.sleep(POLL_INTERVAL).await;
-        let store = app.store.borrow().clone();
-        let Some(store) = store.filter(|it| it.leadership().borrow().is_self) else { continue };
-        let now = clock.now();
-        failed.retain(|_, at| now.since(*at).as_secs() < RETRY_DELAY_SECS);
-        let view = store.view();
-        let claims = view.claims.values().filter(|it| !it.detached && !it.is_in_maintenance());
-        // Several slots may share a volume.
-        let due: BTreeMap<_, _> = claims
-            .filter_map(|it| Some(((it.volume.clone(), it.node), it.standby.as_ref()?)))
-            .filter(|(_, standby)| !standby.is_for_failover)
-            .filter(|(copy, standby)| standby.is_due(now) && !failed.contains_key(copy))
-            .collect();
-        for ((volume, from), standby) in due {
-            if !update(&app, (&volume, from), standby).await {
-                failed.insert((volume, from), clock.now());
+        failed.retain(|_, at| clock.now().since(*at).as_secs() < RETRY_DELAY_SECS);
+        // One after the other: a container with two volumes would resume while the second one is still read.
+        for claim in store.view().claims.values().filter(|it| it.standby.is_some()) {
+            let key = (claim.volume.clone(), claim.node);
+            if !failed.contains_key(&key)
+                && let Err(error) = update_if_due(app, &store, claim).await
+            {
+                tracing::warn!(volume = claim.volume, %error, "failed to update the standby copy of a volume");
+                failed.insert(key, clock.now());
             }
         }
     }
 }
 
-/// Syncs a volume's standby copy on another node with the original, and records the outcome. Returns whether the sync
-/// succeeded.
-async fn update(app: &App, (volume, from): (&str, NodeId), standby: &StandbyCopy) -> bool {
-    let (begun, (steps, _unread)) = (app.env.clock.now(), ProgressSender::new());
-    let StandbyCopy { node: to, rate, .. } = *standby;
-    let transfer = NodeToNodeVolumeTransfer {
-        app: app.clone(),
-        volume: volume.to_owned(),
-        from,
-        to,
-        images: Vec::new(),
-        rate,
-        steps,
-        staged_beside: None,
+/// Updates the standby copy of a claim's volume if that is due in the present state, and records the outcome.
+async fn update_if_due(app: &App, store: &Store, claim: &VolumeClaim) -> Result<(), Error> {
+    let find = |state: &State| state.data().claimed_copy(claim.node, &claim.volume);
+    let Some(copy) = find(&store.view()).filter(|it| !it.is_in_maintenance()) else {
+        return Ok(());
     };
-    let updated = match transfer.copy().await {
-        Ok(()) => StandbyCopy { copied: begun, error: String::new(), ..standby.clone() },
-        Err(error) => {
-            tracing::warn!(volume, %error, "failed to update the standby copy of a volume");
-            StandbyCopy { error: error.message, ..standby.clone() }
-        }
+    let is_due = |it: &&StandbyCopy| !it.is_for_failover && it.is_due(app.env.clock.now());
+    let Some(standby) = copy.standby().filter(is_due) else { return Ok(()) };
+    let (steps, _unread) = ProgressSender::new();
+    let outcome = update(app, &copy, standby, steps).await;
+    let updated = match &outcome {
+        Ok(as_of) => StandbyCopy { copied: *as_of, error: String::new(), ..standby.clone() },
+        Err(error) => StandbyCopy { error: error.message.clone(), ..standby.clone() },
     };
-    // The user may have changed the schedule in the meantime.
-    let changes = |read: &RequestStateSnapshot| {
-        let is_same =
-            read.view.claims_on(from, volume).any(|it| it.standby.as_ref() == Some(standby));
-        Ok(if is_same && updated != *standby {
-            standby_changes(read, (volume, from), Some(&updated))
-        } else {
-            Vec::new()
-        })
-    };
-    if let Err(error) = app.change(&ChangeOrigin::daemon(), changes).await {
-        tracing::warn!(volume, %error, "failed to record the result of a standby copy update");
-    }
-    updated.error.is_empty()
+    let origin = ChangeOrigin::daemon();
+    let recorded = app.change(&origin, |read| {
+        // The user may have changed the schedule in the meantime.
+        let now =
+            find(&read.view).filter(|it| it.standby() == Some(standby) && updated != *standby);
+        Ok(now.map(|it| standby_changes(&read.view, &it, Some(&updated))).unwrap_or_default())
+    });
+    let recorded = recorded.await;
+    outcome.and(recorded)
 }

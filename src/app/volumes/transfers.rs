@@ -13,6 +13,7 @@ use swarm_domain::access::Permission;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::volume::claim::StandbyCopy;
 use swarm_domain::{Node, NodeId, Timestamp};
+use swarm_state::data::copies::CurrentVolumeCopy;
 use swarm_state::{State, View};
 
 use super::choices::source_node;
@@ -113,17 +114,10 @@ fn begin_copy(
     if let Some(steps) = failover::request::begin(app, view, (request, rate), (from, to))? {
         return Ok(steps);
     }
-    let every = standby::interval(request.every)?;
-    if every.is_some() {
-        standby::check(view, &volume, from)?;
+    if let Some(steps) = standby::begin(app, view, (request, rate), (from, to))? {
+        return Ok(steps);
     }
-    // An interval of 0 only removes the schedule, so nothing is copied.
-    if every != Some(0) {
-        check_route(view, &volume, from, to)?;
-    }
-    let copied = app.env.clock.now();
-    let standby = every
-        .map(|every| StandbyCopy { every, rate, copied, ..StandbyCopy::default() }.on_node(to));
+    check_route(view, &volume, from, to)?;
     let (own, to) = (app.clone(), to.id);
     Ok(steps::begin(app, |steps| async move {
         let transfer = NodeToNodeVolumeTransfer {
@@ -136,15 +130,8 @@ fn begin_copy(
             steps,
             staged_beside: None,
         };
-        if every != Some(0) {
-            transfer.copy().await?;
-        }
-        match standby {
-            Some(standby) => {
-                standby::save_schedule(&transfer.app, (&transfer.volume, from), &standby).await
-            }
-            None => Ok(()),
-        }
+        let session = transfer.live_passes().await?;
+        Ok(transfer.complete(Some(session), VolumeCopyPassKind::Paused).await?)
     }))
 }
 
@@ -244,11 +231,25 @@ pub(super) const fn is_transient(error: &TunnelError) -> bool {
 }
 
 impl NodeToNodeVolumeTransfer {
-    /// Makes a complete copy of the volume on the destination node. The volume's containers are paused only during the
-    /// final copy round.
-    pub(super) async fn copy(&self) -> Result<(), Error> {
-        let session = self.live_passes().await?;
-        Ok(self.complete(Some(session), VolumeCopyPassKind::Paused).await?)
+    /// Creates the transfer of a volume into the staging directory of its standby copy.
+    pub(super) fn staged(
+        app: &App,
+        copy: &CurrentVolumeCopy,
+        standby: &StandbyCopy,
+        steps: ProgressSender,
+    ) -> Self {
+        // Only with failover can a committed version still be in the staging directory.
+        let committed = copy.standby().filter(|it| it.is_for_failover).map(|it| it.copied);
+        Self {
+            app: app.clone(),
+            volume: copy.volume().to_owned(),
+            from: copy.node(),
+            to: standby.node,
+            images: Vec::new(),
+            rate: standby.rate,
+            steps,
+            staged_beside: Some(committed.unwrap_or_default()),
+        }
     }
 
     /// Opens a transfer session between the two nodes. First checks again that the transfer would overwrite no service's

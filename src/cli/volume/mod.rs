@@ -82,7 +82,10 @@ Writes made after the copy was taken remain only in the previous copy, which is 
   swarm volume copy db-data host-3
   swarm volume copy host-2/db-data host-3 --limit 20MB
   swarm volume copy --every 15m db-data host-3        # and keep it up to date
-  swarm volume copy --every 30s --failover db-data host-3")]
+  swarm volume copy --every 30s --failover db-data host-3
+
+With --every, an interrupted update leaves the last complete copy. The destination node needs
+twice the volume's size for that.")]
     Copy(VolumeCopyArgs),
     /// Move a volume to another node, with its services and their other volumes; the services stop briefly
     #[command(after_help = "Examples:

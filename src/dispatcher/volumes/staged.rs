@@ -7,7 +7,7 @@ use swarm_wire::node::line_request::Kind as Request;
 use swarm_wire::node::volume_frame::Kind as Frame;
 use swarm_wire::node::{LineRequest, VolumeAdoption, VolumeEnd, VolumePass};
 
-use super::{VolumeTransfer, encoded};
+use super::{TransferProgress, VolumeTransfer, encoded};
 use crate::tunnels::NodeTunnels;
 
 /// One complete version of a standby copy.
@@ -57,10 +57,13 @@ impl VolumeTransfer {
     pub async fn paused_pass(
         &mut self,
         resumption: ContainerResumption,
+        mut on_progress: impl FnMut(TransferProgress) + Send,
     ) -> Result<(), TunnelError> {
         let hold = resumption == ContainerResumption::OnRequest;
         let pass = VolumePass { freeze: true, hold, ..VolumePass::default() };
-        self.run_pass(pass, drop).await?.damaged.map_or(Ok(()), |path| {
+        let passed = self.run_pass(pass, &mut on_progress).await?;
+        on_progress(passed.clone());
+        passed.damaged.map_or(Ok(()), |path| {
             Err(TunnelError::Refused(format!(
                 "{path}: the data read back from the standby node's disk differs from what was \
                  written: check the disk"

@@ -53,6 +53,8 @@ pub(super) struct Host {
     pub(super) volumes: BTreeMap<String, Volume>,
     /// The staging directories of standby copies.
     pub(super) staged: BTreeMap<String, Volume>,
+    /// Whether the agent is of format 4, which writes every copy in place.
+    pub(super) ignores_staging: bool,
     /// Data that an agent has kept under another name.
     pub(super) kept: Vec<Content>,
     /// The histories of volumes that the engine has removed.

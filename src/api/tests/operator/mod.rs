@@ -27,6 +27,7 @@ mod player;
 mod rules;
 mod stack;
 mod stack_history;
+mod standby;
 mod transfers;
 
 use std::collections::BTreeMap;

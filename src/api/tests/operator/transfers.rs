@@ -78,6 +78,10 @@ impl VolumeAgent {
         self.world().hosts[self.host].is_in_use(name)
     }
 
+    fn stages(&self) -> bool {
+        !self.world().hosts[self.host].ignores_staging
+    }
+
     fn edit(&self, name: &str, edit: impl FnOnce(&mut Volume)) {
         edit(self.world().create_volume(self.host, name));
         self.changed.notify_one();
@@ -172,7 +176,7 @@ impl VolumeAgent {
             }
             ExistingVolumeCopyAction::Refuse => return Err(refused("it has data of its own")),
         }
-        if wanted.staged {
+        if wanted.staged && self.stages() {
             self.install(name, standby_version(wanted.committed, &wanted.data_set));
             return self.stage(wanted, line).await;
         }
@@ -253,7 +257,7 @@ impl VolumeAgent {
 
     async fn adopt(&self, wanted: &VolumeAdoption, line: &mut Tunnel) -> Served {
         let version = standby_version(wanted.as_of, &wanted.data_set);
-        if wanted.as_of > 0 && !self.install(&wanted.volume, version) {
+        if wanted.as_of > 0 && self.stages() && !self.install(&wanted.volume, version) {
             return Err(refused("it does not have that standby copy"));
         }
         let volume =

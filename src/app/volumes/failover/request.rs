@@ -12,9 +12,10 @@ use swarm_domain::{Format, Node, NodeId, VolumeClaim};
 use swarm_state::data::failover::{FailoverGroup, standby_on};
 use swarm_state::{Change, State};
 
-use super::{FailoverGroupKey, POLL_INTERVAL, changed_meanwhile};
+use super::{FailoverGroupKey, POLL_INTERVAL};
 use crate::admit::require_format;
 use crate::volumes::put_claims;
+use crate::volumes::staging::changed_meanwhile;
 use crate::volumes::steps::{self, ProgressReceiver, ProgressSender};
 use crate::volumes::transfers::{VolumeTransferRequest, check_route};
 use crate::{App, ChangeOrigin, Error};

@@ -1,0 +1,79 @@
+//! Updates standby copies atomically, with or without failover.
+//!
+//! ```text
+//!   passes into staging directories ─▶ last pass, with all containers paused ─▶ installation
+//! ```
+//!
+//! Until the installation, the standby node keeps the previous version of every volume. An agent of format 4 has no staging
+//! directories: it writes in place, and answers the request for the installation with a check that the copy is complete.
+
+use std::time::Duration;
+
+use futures::future::try_join_all;
+use swarm_dispatcher::{ContainerResumption, StandbyVersion, VolumeCopyPassKind, VolumeTransfer};
+use swarm_domain::{NodeId, Timestamp};
+use swarm_state::data::copies::CurrentVolumeCopy;
+
+use super::steps::ProgressEvent;
+use super::transfers::NodeToNodeVolumeTransfer;
+use crate::{App, Error};
+
+/// Writes a new version of standby copies into their staging directories, and returns its point in time. No container resumes
+/// before all volumes are read, so the copies are as of one moment.
+pub(super) async fn stage(
+    app: &App,
+    transfers: &[NodeToNodeVolumeTransfer],
+    previous: Timestamp,
+) -> Result<Timestamp, Error> {
+    let live_passes: Vec<_> = transfers.iter().map(NodeToNodeVolumeTransfer::live_passes).collect();
+    let mut sessions = try_join_all(live_passes).await?;
+    let as_of = version_time(app.env.clock.now(), previous);
+    let resumption = match transfers {
+        [_] => ContainerResumption::AfterReading,
+        _ => ContainerResumption::OnRequest,
+    };
+    let mut passes = Vec::new();
+    for (session, NodeToNodeVolumeTransfer { steps, .. }) in sessions.iter_mut().zip(transfers) {
+        let report = |it| steps.report(ProgressEvent::Passing(VolumeCopyPassKind::Paused, it));
+        passes.push(session.paused_pass(resumption, report));
+    }
+    try_join_all(passes).await?;
+    if resumption == ContainerResumption::OnRequest {
+        let checks: Vec<_> = sessions.iter_mut().map(VolumeTransfer::verify_unchanged).collect();
+        try_join_all(checks).await?;
+        for session in &mut sessions {
+            session.resume_containers().await?;
+        }
+    }
+    for session in sessions {
+        session.end_staged(as_of).await?;
+    }
+    Ok(as_of)
+}
+
+/// Has the node `to` install the version of the given time of its standby copies, unless it has done so already.
+pub(super) async fn install(
+    app: &App,
+    copies: &[CurrentVolumeCopy],
+    to: NodeId,
+    as_of: Timestamp,
+) -> Result<(), Error> {
+    let tunnels = app.tunnels()?;
+    for copy in copies {
+        let version = StandbyVersion { as_of, data_set: copy.data_set() };
+        tunnels.install_standby(to, copy.volume(), version).await?;
+    }
+    Ok(())
+}
+
+pub(super) fn changed_meanwhile() -> Error {
+    Error::conflict("another command has changed the volume or its standby copy meanwhile")
+}
+
+/// The time that identifies a new version of a standby copy. It is in whole seconds, as in the copy's marker file, and
+/// differs from that of the previous version.
+fn version_time(now: Timestamp, previous: Timestamp) -> Timestamp {
+    let whole =
+        Timestamp::default().after(Duration::from_secs(now.since(Timestamp::default()).as_secs()));
+    if whole == previous { whole.after(Duration::from_secs(1)) } else { whole }
+}
