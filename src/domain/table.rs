@@ -168,9 +168,9 @@ type MapNode<'a, K, V> = NodeRef<'a, K, Arc<V>, CHUNK>;
 type MapRow<'a, K, V> = (&'a K, &'a Arc<V>);
 
 /// An in-order traversal of a table's tree, stored as a stack of the parts that are still to be visited.
-struct TreeTraversal<'a, K: Ord + Clone, V>(Vec<UnvisitedTreeEntry<'a, K, V>>);
+struct TreeTraversal<'a, K: Ord + Clone, V>(Vec<TraversalStackEntry<'a, K, V>>);
 
-enum UnvisitedTreeEntry<'a, K: Ord + Clone, V> {
+enum TraversalStackEntry<'a, K: Ord + Clone, V> {
     Row(MapRow<'a, K, V>),
     /// A part of the table's tree that is still to be visited: the rows of one tree node, without its subtrees.
     Rows(MapNode<'a, K, V>),
@@ -178,7 +178,7 @@ enum UnvisitedTreeEntry<'a, K: Ord + Clone, V> {
     Tree(MapNode<'a, K, V>),
 }
 
-impl<'a, K: Ord + Clone, V> UnvisitedTreeEntry<'a, K, V> {
+impl<'a, K: Ord + Clone, V> TraversalStackEntry<'a, K, V> {
     /// The height of an unvisited part of the table's tree: how many times it can be split into smaller parts.
     const fn layers(&self) -> u8 {
         match self {
@@ -204,7 +204,7 @@ impl<'a, K: Ord + Clone, V> UnvisitedTreeEntry<'a, K, V> {
 
 impl<'a, K: Ord + Clone, V> TreeTraversal<'a, K, V> {
     fn over(rows: &'a Map<K, Arc<V>, CHUNK>) -> Self {
-        Self(rows.root().map(UnvisitedTreeEntry::Tree).into_iter().collect())
+        Self(rows.root().map(TraversalStackEntry::Tree).into_iter().collect())
     }
 
     /// The next row of each of the two traversals, after skipping the parts that both trees share; `None` when both have
@@ -222,15 +222,15 @@ impl<'a, K: Ord + Clone, V> TreeTraversal<'a, K, V> {
                     other.0.pop();
                     continue;
                 }
-                (Some(UnvisitedTreeEntry::Row(a)), Some(UnvisitedTreeEntry::Row(b))) => {
+                (Some(TraversalStackEntry::Row(a)), Some(TraversalStackEntry::Row(b))) => {
                     (Some(*a), Some(*b))
                 }
-                (Some(UnvisitedTreeEntry::Row(a)), None) => (Some(*a), None),
-                (None, Some(UnvisitedTreeEntry::Row(b))) => (None, Some(*b)),
+                (Some(TraversalStackEntry::Row(a)), None) => (Some(*a), None),
+                (None, Some(TraversalStackEntry::Row(b))) => (None, Some(*b)),
                 (a, b) => {
                     // Split the larger part first, so that parts shared by both trees are compared with each other.
-                    let layers = |it: Option<&UnvisitedTreeEntry<'a, K, V>>| {
-                        it.map_or(0, UnvisitedTreeEntry::layers)
+                    let layers = |it: Option<&TraversalStackEntry<'a, K, V>>| {
+                        it.map_or(0, TraversalStackEntry::layers)
                     };
                     let (a, b) = (layers(a), layers(b));
                     if a >= b {
@@ -248,18 +248,18 @@ impl<'a, K: Ord + Clone, V> TreeTraversal<'a, K, V> {
 
     fn split_next(&mut self) {
         match self.0.pop() {
-            Some(UnvisitedTreeEntry::Tree(node)) => {
+            Some(TraversalStackEntry::Tree(node)) => {
                 let (left, right) = (node.left(), node.right());
-                self.0.extend(right.map(UnvisitedTreeEntry::Tree));
-                self.0.push(UnvisitedTreeEntry::Rows(node));
-                self.0.extend(left.map(UnvisitedTreeEntry::Tree));
+                self.0.extend(right.map(TraversalStackEntry::Tree));
+                self.0.push(TraversalStackEntry::Rows(node));
+                self.0.extend(left.map(TraversalStackEntry::Tree));
             }
-            Some(UnvisitedTreeEntry::Rows(node)) => {
+            Some(TraversalStackEntry::Rows(node)) => {
                 let first = self.0.len();
-                self.0.extend(node.pairs().map(UnvisitedTreeEntry::Row));
+                self.0.extend(node.pairs().map(TraversalStackEntry::Row));
                 self.0[first..].reverse();
             }
-            Some(row @ UnvisitedTreeEntry::Row(_)) => self.0.push(row),
+            Some(row @ TraversalStackEntry::Row(_)) => self.0.push(row),
             None => {}
         }
     }

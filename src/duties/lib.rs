@@ -15,7 +15,7 @@ use swarm_app::{App, UseCases, cluster_images, full_disks, one_off, rebalance, s
 use swarm_dispatcher::{Dispatcher, hosts, loads};
 use swarm_domain::cluster::timing::Timing;
 use swarm_env::{AsyncTaskScope, Env};
-use swarm_leader::{LeaderLoop, LeaseAndLoadTables, LeaseTable, ServiceLoadTable};
+use swarm_leader::{LeaderLoop, LeaseTable, PlannerObservations, ServiceLoadTable};
 use swarm_raft::Store;
 
 /// The components of a manager that its duties use.
@@ -43,7 +43,7 @@ pub fn start_planning(
     let table = ServiceLoadTable::default();
     scope.spawn("hosts", hosts::run(env.clone(), store.clone(), dispatcher.usage(), table.clone()));
     scope.spawn("loads", loads::run(env.clone(), store.clone(), dispatcher.usage(), table.clone()));
-    let reports = LeaseAndLoadTables { leases: leases.clone(), loads: table };
+    let reports = PlannerObservations { leases: leases.clone(), loads: table };
     let leader = LeaderLoop::new(env.clone(), timing, raft.clone(), reports, scope.clone());
     scope.spawn("checks", leader.clone().run_health_checks());
     scope.spawn("quorum", leader.clone().track_quorum());

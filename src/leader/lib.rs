@@ -85,7 +85,7 @@ pub struct LeaderLoop {
 
 /// The leader's in-memory tables of what agents report: node leases and service loads.
 #[derive(Clone, Debug)]
-pub struct LeaseAndLoadTables {
+pub struct PlannerObservations {
     /// The leases that agents renew.
     pub leases: LeaseTable,
     /// The resources that tasks of autoscaled services use.
@@ -107,11 +107,11 @@ impl LeaderLoop {
         env: Env,
         timing: Timing,
         raft: swarm_raft::RaftMemberHandle,
-        reports: LeaseAndLoadTables,
+        reports: PlannerObservations,
         scope: AsyncTaskScope,
     ) -> Self {
         let (store, checks) = (raft.store(), ExternalInstanceHealthChecks::default());
-        let LeaseAndLoadTables { leases, loads } = reports;
+        let PlannerObservations { leases, loads } = reports;
         Self { env, timing, raft, store, leases, loads, checks, scope }
     }
 

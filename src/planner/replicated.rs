@@ -25,7 +25,7 @@ struct ReplicaSlot {
 
 /// A label value or node over which tasks are spread evenly.
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum SpreadLabelValueOrNode<'n> {
+enum TopologyDomain<'n> {
     /// The value of a label in a spread preference.
     Label(&'n str),
     Node(NodeId),
@@ -112,8 +112,8 @@ fn scale_down_victims(
         let values = facts.demand.spread().filter_map(|label| label_value(node, label));
         Some(
             values
-                .map(SpreadLabelValueOrNode::Label)
-                .chain([SpreadLabelValueOrNode::Node(node.id)])
+                .map(TopologyDomain::Label)
+                .chain([TopologyDomain::Node(node.id)])
                 .collect::<Vec<_>>(),
         )
     };
@@ -127,7 +127,7 @@ fn scale_down_victims(
     // Within a group, slots keep the order from the level below.
     let levels = paths.iter().flatten().map(Vec::len).max().unwrap_or_default();
     for level in (1..=levels).rev() {
-        let mut counts: BTreeMap<&[SpreadLabelValueOrNode<'_>], usize> = BTreeMap::new();
+        let mut counts: BTreeMap<&[TopologyDomain<'_>], usize> = BTreeMap::new();
         let mut turns = vec![usize::MAX; slots.len()];
         for slot in &order {
             if let Some(path) = &paths[*slot] {

@@ -24,6 +24,9 @@ use super::log::{RaftLogOpenOptions, SharedRaftLog};
 use super::record::{self, ChainHash, EntryCipher, UnreadableEntry};
 use super::types::{LogId, TypeConfig, Vote};
 
+/// How messages name the file with the durability watermark.
+const FLOOR_FILE: &str = "the file `floor` (the record of the raft log's last synced entry)";
+
 /// A job for the log's writer thread.
 pub(super) enum LogWriteJob {
     /// Appends encoded entries to the Raft log.
@@ -259,35 +262,27 @@ pub(super) fn open(
     let floor = match SyncedLogWatermarkFile::open(device, &floor_path) {
         Ok(floor) => floor,
         Err(error) if error.kind() == io::ErrorKind::InvalidData => {
-            return Err(corrupt(dir, format!("its durability watermark file (`floor`): {error}")));
+            return Err(corrupt(dir, format!("{FLOOR_FILE}: {error}")));
         }
         Err(error) if error.kind() == io::ErrorKind::Unsupported => {
-            return Err(newer(dir, format!("its durability watermark file (`floor`): {error}")));
+            return Err(newer(dir, format!("{FLOOR_FILE}: {error}")));
         }
         Err(error) => {
-            return Err(Error::io(
-                "the durability watermark file (`floor`) of the raft log",
-                error,
-            ));
+            return Err(Error::io(FLOOR_FILE, error));
         }
     };
     let Some((file, mut floor)) = floor else {
         let found = read(&*disk, dir)?;
         if found.last.is_some() || found.vote.is_some() {
-            return Err(corrupt(
-                dir,
-                "its durability watermark file (`floor`) is missing".to_owned(),
-            ));
+            return Err(corrupt(dir, format!("{FLOOR_FILE} is missing")));
         }
         let floor = SyncedLogPositionWatermark {
             raft_id,
             key_check,
             ..SyncedLogPositionWatermark::default()
         };
-        let file =
-            SyncedLogWatermarkFile::create(device, &floor_path, &floor).map_err(|error| {
-                Error::io("the durability watermark file (`floor`) of the raft log", error)
-            })?;
+        let file = SyncedLogWatermarkFile::create(device, &floor_path, &floor)
+            .map_err(|error| Error::io(FLOOR_FILE, error))?;
         return Ok(OpenedLog { disk, cipher, found, floor, file });
     };
     if floor.key_check != key_check {

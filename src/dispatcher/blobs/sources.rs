@@ -34,7 +34,7 @@ struct SourceTable {
 
 /// The permission for one transfer from a source. Dropping the permit lets a waiting transfer start.
 #[derive(Debug)]
-pub(super) struct SourcePermit {
+pub(super) struct BlobTransferPermit {
     pub(super) node: NodeId,
     sources: Arc<BlobSources>,
 }
@@ -73,7 +73,7 @@ impl BlobSources {
         blob: BlobDescriptor,
         holders: &BTreeSet<NodeId>,
         is_usable: impl Fn(NodeId) -> bool,
-    ) -> Option<SourcePermit> {
+    ) -> Option<BlobTransferPermit> {
         loop {
             let transfer_ended = self.transfer_ended.notified();
             {
@@ -84,7 +84,7 @@ impl BlobSources {
                 let running = transfers.entry(node).or_default();
                 if *running < MAX_TRANSFERS_PER_SOURCE || blob.size <= SMALL_BLOB_BYTES {
                     *running += 1;
-                    return Some(SourcePermit { node, sources: Arc::clone(self) });
+                    return Some(BlobTransferPermit { node, sources: Arc::clone(self) });
                 }
             }
             transfer_ended.await;
@@ -92,7 +92,7 @@ impl BlobSources {
     }
 }
 
-impl Drop for SourcePermit {
+impl Drop for BlobTransferPermit {
     fn drop(&mut self) {
         let transfers = &mut self.sources.table().transfers;
         if let Some(running @ 2..) = transfers.remove(&self.node) {
