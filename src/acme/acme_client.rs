@@ -27,7 +27,7 @@ use swarm_domain::secret::{PayloadSpec, Sensitive};
 use swarm_domain::{Labels, Meta, Revision, Secret, SecretId, Timestamp};
 use swarm_env::Env;
 use swarm_identity::{NodeKey, site_request};
-use swarm_raft::{ProposeError, Store};
+use swarm_raft::{ProposalOrigin, ProposeError, Store};
 use swarm_state::{Change, Object, ObjectKey, Precondition};
 use swarm_transport::{acme_account, acme_identifier, acme_open_order};
 
@@ -424,7 +424,7 @@ impl AcmeClient {
 
     /// Commits changes to the cluster state, provided that this manager is still the leader in the same Raft term.
     pub(super) async fn write(&self, changes: Vec<Change>) -> Result<Revision, ProposeError> {
-        let led = (self.term, self.env.clock.now());
+        let led = ProposalOrigin { term: self.term, at: self.env.clock.now() };
         self.store.propose_in_term(led, changes, PROPOSE_TIMEOUT).await
     }
 }

@@ -212,14 +212,15 @@ impl TaskRunnerSupervisor {
         let seen = if fresh { ObservedContainer::Absent } else { ObservedContainer::Unknown };
         let contact = *self.context.shared.contact.borrow();
         let order = TaskAssignment { goal, is_paused: task.paused, inputs, contact };
-        self.spawn(task.id, order, (status, seen));
+        self.spawn(task.id, order, status, seen);
     }
 
     fn spawn(
         &mut self,
         task: TaskId,
         wanted: TaskAssignment,
-        known: (swarm_domain::TaskStatus, ObservedContainer),
+        status: swarm_domain::TaskStatus,
+        seen: ObservedContainer,
     ) {
         let (wanted, receiver) = watch::channel(wanted);
         let hint = Arc::new(Notify::new());
@@ -230,10 +231,10 @@ impl TaskRunnerSupervisor {
         let (ended, hints) = (self.ended.clone(), Arc::clone(&hint));
         self.context.scope.spawn("runner", async move {
             if is_attachment {
-                let (wanted, hint, status) = (receiver, hints, known.0);
+                let (wanted, hint) = (receiver, hints);
                 NetworkAttachmentTaskRunner { context, task, wanted, hint, status }.run().await;
             } else {
-                TaskRunner::new(context, task, receiver, hints, known).run().await;
+                TaskRunner::new(context, task, receiver, hints, (status, seen)).run().await;
             }
             // The worker ends only together with all runners, so a failed send needs no handling.
             ended.send(task).await.unwrap_or_default();
@@ -279,7 +280,7 @@ impl TaskRunnerSupervisor {
             inputs: None,
             contact: LeaderContact::default(),
         };
-        self.spawn(task, wanted, (swarm_domain::TaskStatus::default(), ObservedContainer::Unknown));
+        self.spawn(task, wanted, swarm_domain::TaskStatus::default(), ObservedContainer::Unknown);
     }
 }
 

@@ -95,8 +95,8 @@ fn build(
     let refused = |text: String| Error::conflict(text);
     let original = lookup::service(view, &request.service)?;
     let current = services::current_version(read, original)?;
-    let (name, source) = (&original.name, (&**original, &*current.spec));
-    let slot = resolve_slot(view, source, request.slot.as_deref())?;
+    let name = &original.name;
+    let slot = resolve_slot(view, original, &current.spec, request.slot.as_deref())?;
     by.caller.authorize_account(|account| view.authorize_one_off(account, current, slot))?;
     admit::require_format(view, Format::ONE_OFF_TASKS, "one-off tasks")?;
     if current.spec.is_internal() || !original.instances.is_empty() {
@@ -106,8 +106,8 @@ fn build(
     if request.command.arguments.is_empty() {
         return Err(Error::invalid("Cmd: a one-off task needs a command"));
     }
-    view.check_replica_is_idle(source, slot, "").map_err(refused)?;
-    let choice = view.one_off_node(source, slot).map_err(refused)?;
+    view.check_replica_is_idle(original, &current.spec, slot, "").map_err(refused)?;
+    let choice = view.one_off_node(original, &current.spec, slot).map_err(refused)?;
     let spec = current.spec.with_one_off_command(slot, &request.command, choice);
     spec.validate().map_err(|error| Error::invalid(error.to_string()))?;
     let spec = spec.into_one_off(slot, id, manager);
@@ -130,7 +130,8 @@ fn build(
 
 fn resolve_slot(
     state: &State,
-    (service, spec): (&Service, &ServiceSpec),
+    service: &Service,
+    spec: &ServiceSpec,
     text: Option<&str>,
 ) -> Result<Slot, Error> {
     let name = &service.name;
@@ -248,8 +249,8 @@ impl OneOffSession {
         let start = |read: &RequestStateSnapshot| {
             let (view, task) = (&read.view, self.task_in(&read.view)?);
             let original = lookup::service(view, &self.template.service)?;
-            let source = (&**original, &*services::current_version(read, original)?.spec);
-            view.check_replica_is_idle(source, self.template.slot, &self.name)
+            let spec = &services::current_version(read, original)?.spec;
+            view.check_replica_is_idle(original, spec, self.template.slot, &self.name)
                 .map_err(Error::conflict)?;
             let expect = Precondition::At(task.meta.revision);
             let next = Task { desired: task.desired.max(TaskState::Running), ..Task::clone(&task) };
@@ -296,7 +297,7 @@ fn abandoned(app: &App, state: &State) -> Vec<Change> {
         let template = spec.one_off_template().and_then(|it| state.service_named(&it.service));
         !service.removing
             && (has_no_client || template.is_none_or(|it| it.removing))
-            && !state.awaits_fencing((service, spec), now)
+            && !state.awaits_fencing(service, spec, now)
     };
     state.one_offs().filter(is_abandoned).map(|(service, _)| services::removal(service)).collect()
 }

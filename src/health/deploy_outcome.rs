@@ -46,14 +46,15 @@ pub fn deploy_convergence(
     let all: Vec<_> = state
         .stack_services(stack)
         .filter(is_awaited)
-        .map(|service| service_convergence(state, service, record, now))
+        .map(|(service, spec)| service_convergence(state, service, spec, record, now))
         .collect();
     all.into_iter().max().unwrap_or(DeployConvergence::Stable)
 }
 
 fn service_convergence(
     state: &State,
-    (service, spec): (&Service, &ServiceSpec),
+    service: &Service,
+    spec: &ServiceSpec,
     record: &DeployRecord,
     now: Timestamp,
 ) -> DeployConvergence {

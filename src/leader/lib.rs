@@ -39,7 +39,7 @@ use swarm_env::{AsyncTaskScope, Env, InjectedBug, Instant};
 use swarm_planner::{
     LeaderObservations, ObjectsToReplan, Plan, Planner, RaftMembershipOrLeaderChange,
 };
-use swarm_raft::{Leadership, ProposeError, Store};
+use swarm_raft::{Leadership, ProposalOrigin, ProposeError, Store};
 use swarm_state::{Change, Object, ObjectKey, Precondition, View};
 use tokio::sync::broadcast::error::RecvError;
 
@@ -183,7 +183,7 @@ impl LeaderLoop {
             observations.record_address(now, address);
             let (at, plan) = self.pass((&mut planner, &mut observations), &dirty, group).await;
             timers.renew(&plan.timers);
-            let outcome = self.execute((term, at), plan).await;
+            let outcome = self.execute(ProposalOrigin { term, at }, plan).await;
             match outcome {
                 PlanOutcome::Rejected => self.raft.plan_rejected(),
                 PlanOutcome::Applied | PlanOutcome::Replan | PlanOutcome::Deposed => {
@@ -307,8 +307,8 @@ impl LeaderLoop {
     }
 
     /// Proposes a plan's batches of changes to Raft, and performs its change of Raft membership or leadership, if it has
-    /// one. `planned` is the Raft term and the time at which the plan was made.
-    async fn execute(&self, planned: (u64, Timestamp), plan: Plan) -> PlanOutcome {
+    /// one.
+    async fn execute(&self, planned: ProposalOrigin, plan: Plan) -> PlanOutcome {
         let mut outcome = PlanOutcome::Applied;
         let meters = &self.env.metrics;
         let started = self.env.clock.instant();
@@ -352,7 +352,7 @@ impl LeaderLoop {
     /// [`ProposeError::Unknown`] means that one of the two has happened, but only the cluster state shows which.
     async fn propose(
         &self,
-        planned: (u64, Timestamp),
+        planned: ProposalOrigin,
         batch: Vec<Change>,
     ) -> Result<(), ProposeError> {
         let outcome = self.store.propose_in_term(planned, batch, PROPOSE_TIMEOUT).await;
@@ -360,7 +360,7 @@ impl LeaderLoop {
             return outcome.map(|_| ());
         }
         loop {
-            tracing::warn!(term = planned.0, "a proposal timed out; waiting for its outcome");
+            tracing::warn!(term = planned.term, "a proposal timed out; waiting for its outcome");
             let later = self.store.propose_in_term(planned, Vec::new(), PROPOSE_TIMEOUT).await;
             if later != Err(ProposeError::Unknown) {
                 return later.and(Err(ProposeError::Unknown));

@@ -147,12 +147,12 @@ impl RaftMemberHandle {
         parts: (Store, InboundRpcHandler),
         members: watch::Receiver<RaftMembershipStatus>,
         scope: AsyncTaskScope,
-        log: (RaftLog, oneshot::Receiver<()>),
+        (log, closed): (RaftLog, oneshot::Receiver<()>),
     ) -> Self {
         let (store, inbound) = parts;
         let (raft, env) = (inbound.raft.clone(), inbound.local.env.clone());
-        let stalls = log.0.stalls();
-        let log = Mutex::new(Some(log));
+        let stalls = log.stalls();
+        let log = Mutex::new(Some((log, closed)));
         let member =
             LocalMember { settings, env, raft, store, inbound, members, scope, log, stalls };
         Self { member: Arc::new(member) }

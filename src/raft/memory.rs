@@ -126,6 +126,7 @@ mod tests {
     use swarm_domain::NodeId;
 
     use super::*;
+    use crate::ProposalOrigin;
 
     #[tokio::test]
     async fn proposals_are_applied_and_seen() {
@@ -136,8 +137,13 @@ mod tests {
             node: NodeId::from_bytes([1; 16]),
             addr: SocketAddr::from(([10, 0, 0, 1], 2377)),
         };
-        let refused =
-            store.propose_in_term((2, Timestamp::default()), vec![join.clone()], second).await;
+        let refused = store
+            .propose_in_term(
+                ProposalOrigin { term: 2, at: Timestamp::default() },
+                vec![join.clone()],
+                second,
+            )
+            .await;
         assert_eq!(refused, Err(ProposeError::NotLeader));
         // The node does not exist, so the change must be rejected.
         let rejected = store.propose(None, vec![join], second).await;

@@ -82,6 +82,15 @@ pub(super) trait RaftReplica: Send + Sync + Debug {
     async fn read_index(&self, deadline: Duration) -> Result<View, ReadError>;
 }
 
+/// When a leader computed the changes that it proposes.
+#[derive(Clone, Copy, Debug)]
+pub struct ProposalOrigin {
+    /// The Raft term in which the leader led.
+    pub term: u64,
+    /// The time on the leader's clock.
+    pub at: Timestamp,
+}
+
 /// Whether a proposal may be forwarded to another manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ProposalForwarding {
@@ -155,7 +164,7 @@ impl Store {
     /// [`Self::propose`].
     pub async fn propose_in_term(
         &self,
-        (term, at): (u64, Timestamp),
+        ProposalOrigin { term, at }: ProposalOrigin,
         changes: Vec<Change>,
         deadline: Duration,
     ) -> Result<Revision, ProposeError> {

@@ -77,7 +77,8 @@ impl ReplicaCountSource {
     /// service does, and inherits the primary's autoscaling policy unless it has its own. Without autoscaling, it runs at
     /// least its percentage of the primary's replicas. A canary that was scaled to zero stays at zero.
     pub(super) fn of(
-        (service, spec): (&Service, &ServiceSpec),
+        service: &Service,
+        spec: &ServiceSpec,
         primary: Option<(&Service, &ServiceSpec)>,
     ) -> Self {
         let own = service.autoscale.clone().map_or(Self::Spec, Self::Autoscaling);
@@ -190,7 +191,7 @@ impl State {
     /// Determines what sets the number of replicas of a service with this spec.
     pub fn replica_source(&self, service: &Service, spec: &ServiceSpec) -> ReplicaCountSource {
         let primary = self.primary_of_managed(spec).map(|it| (&**it.service, it.spec));
-        ReplicaCountSource::of((service, spec), primary)
+        ReplicaCountSource::of(service, spec, primary)
     }
 
     /// The autoscaling policy that applies to a service: its own, or the one that it inherits as a canary.

@@ -67,7 +67,8 @@ impl State {
     /// Names the container that may run, and the next step.
     pub fn check_replica_is_idle(
         &self,
-        (service, spec): (&Service, &ServiceSpec),
+        service: &Service,
+        spec: &ServiceSpec,
         slot: Slot,
         own: &str,
     ) -> Result<(), String> {
@@ -116,7 +117,8 @@ impl State {
     /// its volumes, so that the cluster records where the data is.
     pub fn one_off_node(
         &self,
-        (service, spec): (&Service, &ServiceSpec),
+        service: &Service,
+        spec: &ServiceSpec,
         slot: Slot,
     ) -> Result<OneOffTaskNodeAffinity, String> {
         let (data, volumes, name) = (self.data(), spec.tied_volumes(slot), &service.name);
@@ -200,11 +202,7 @@ impl State {
     /// Whether a one-off task may still be running on a node that recently became unreachable, for a service whose
     /// replicas must never run twice at the same time (at-most-once). The task's record must be kept until the task has
     /// certainly stopped, because the record keeps the service's replica from starting.
-    pub fn awaits_fencing(
-        &self,
-        (one_off, spec): (&Service, &ServiceSpec),
-        now: Timestamp,
-    ) -> bool {
+    pub fn awaits_fencing(&self, one_off: &Service, spec: &ServiceSpec, now: Timestamp) -> bool {
         let may_run_unseen = |task: &Arc<Task>| {
             let since = task.node.and_then(|id| self.node(id)).map(|node| node.status.since);
             task.may_run()

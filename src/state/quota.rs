@@ -119,8 +119,8 @@ impl State {
         let usage = services.iter().map(|&(service, spec)| {
             let named = |name: String| services.iter().copied().find(|(it, _)| it.name == name);
             let source =
-                ReplicaCountSource::of((service, spec), spec.managed_canary_of().and_then(named));
-            self.service_usage(limits, (service, spec), self.most_tasks(spec, &source))
+                ReplicaCountSource::of(service, spec, spec.managed_canary_of().and_then(named));
+            self.service_usage(limits, service, spec, self.most_tasks(spec, &source))
         });
         usage.fold(QuotaUsage::default(), QuotaUsage::plus)
     }
@@ -130,7 +130,8 @@ impl State {
     fn service_usage(
         &self,
         limits: &StackLimits,
-        (service, spec): (&Service, &ServiceSpec),
+        service: &Service,
+        spec: &ServiceSpec,
         tasks: u64,
     ) -> QuotaUsage {
         let is_live =

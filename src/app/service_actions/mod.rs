@@ -40,7 +40,7 @@ pub async fn plan(
     let spec = &services::current_version(&before, service)?.spec;
     let warnings = apply(&dry_run, by, request).await?;
     let after = dry_run.read_to_change().await?.view;
-    let mut plan = ServiceActionPlan::new(&request.action, (service, spec), &before.view, &after);
+    let mut plan = ServiceActionPlan::new(&request.action, service, spec, &before.view, &after);
     // The use case of a rollback words its warnings for a change that has been made.
     if request.action != ServiceAction::Rollback {
         plan.warnings.extend(warnings);

@@ -41,7 +41,8 @@ impl ServiceActionPlan {
     /// Describes an action whose dry run has turned the state `before` into the state `after`.
     pub(super) fn new(
         action: &ServiceAction,
-        (service, spec): (&Service, &ServiceSpec),
+        service: &Service,
+        spec: &ServiceSpec,
         before: &State,
         after: &State,
     ) -> Self {

@@ -81,7 +81,7 @@ pub(super) fn check_users(state: &State, node: NodeId, volume: &str) -> Result<(
     let is_claimed = state.data().claimed_copy(node, volume).is_some();
     let mut users = tasks_using(state, node, volume).filter(|(task, _)| task.is_live());
     let is_replaceable = state.data().current_copies(volume).is_empty();
-    let stays = users.find(|(task, spec)| match tie_of(state, (task, spec), volume) {
+    let stays = users.find(|(task, spec)| match tie_of(state, task, spec, volume) {
         // A reader does not follow data that counts as replaceable.
         Some(VolumeAffinity::Reads) => !is_claimed || is_replaceable,
         Some(_) => !is_claimed,
@@ -138,7 +138,7 @@ pub(super) async fn await_jobs(app: &App, node: NodeId, volumes: &[String]) -> R
 pub(super) fn has_tasks(state: &State, node: NodeId, volumes: &[String]) -> bool {
     volumes.iter().any(|volume| {
         tasks_using(state, node, volume)
-            .any(|(task, spec)| yields_to_maintenance(state, (task, spec), volume))
+            .any(|(task, spec)| yields_to_maintenance(state, task, spec, volume))
     })
 }
 

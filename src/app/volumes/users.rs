@@ -30,17 +30,19 @@ pub(super) fn tasks_using<'a>(
 /// Whether the orchestrator stops a task automatically when one of the task's volumes is moved or restored.
 pub(super) fn yields_to_maintenance(
     state: &State,
-    user: (&Task, &ServiceSpec),
+    task: &Task,
+    spec: &ServiceSpec,
     volume: &str,
 ) -> bool {
-    tie_of(state, user, volume).is_some()
+    tie_of(state, task, spec, volume).is_some()
 }
 
 /// Returns the kind of volume affinity that binds a task to the node of a volume, or `None` if the volume does not bind
 /// the task.
 pub(super) fn tie_of(
     state: &State,
-    (task, spec): (&Task, &ServiceSpec),
+    task: &Task,
+    spec: &ServiceSpec,
     volume: &str,
 ) -> Option<VolumeAffinity> {
     let current = state.service(task.service).and_then(|it| state.current_spec(it));

@@ -4,8 +4,7 @@ use swarm_domain::TaskState;
 use swarm_domain::node::device::AssignedDevice;
 use swarm_domain::task::Slot;
 
-use super::{ReservedResources, ServiceTaskCounts, kind};
-use crate::facts::SpecVersionSchedulingInfo;
+use super::{SchedulingContext, kind};
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
 use crate::{claims, cluster_volumes};
@@ -21,17 +20,13 @@ pub(super) struct TaskPlacement {
 pub(super) fn count_task(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    (facts, usage, counts): (
-        &SpecVersionSchedulingInfo,
-        &mut ReservedResources,
-        &mut ServiceTaskCounts,
-    ),
+    context: &mut SchedulingContext<'_>,
     index: usize,
 ) -> TaskPlacement {
-    let needs = &facts.demand.needs;
-    let devices = usage.at(index).choose_devices(pass.nodes.at(index), needs);
-    usage.take(index, plan.service.id, &needs.holding(&devices));
-    counts.add(index, kind(pass, plan, facts, index));
+    let needs = &context.facts.demand.needs;
+    let devices = context.usage.at(index).choose_devices(pass.nodes.at(index), needs);
+    context.usage.take(index, plan.service.id, &needs.holding(&devices));
+    context.counts.add(index, kind(pass, plan, context.facts, index));
     TaskPlacement { index, devices }
 }
 

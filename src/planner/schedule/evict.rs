@@ -18,7 +18,10 @@ use swarm_state::filter::NodeRejectionCategory;
 use swarm_state::fit::ResourceRequests;
 
 use super::filter::rejection;
-use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts, count_task, kind, node_range};
+use super::{
+    PendingTaskGroup, ReservedResources, SchedulingContext, ServiceTaskCounts, count_task, kind,
+    node_range,
+};
 use crate::facts::SpecVersionSchedulingInfo;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
@@ -50,13 +53,9 @@ pub(super) fn reserve(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    (facts, usage, counts): (
-        &SpecVersionSchedulingInfo,
-        &mut ReservedResources,
-        &mut ServiceTaskCounts,
-    ),
+    context: &mut SchedulingContext<'_>,
 ) {
-    if plan.priority() <= usage.affinity_rules.lowest_priority {
+    if plan.priority() <= context.usage.affinity_rules.lowest_priority {
         return;
     }
     // The tasks are equivalent: if one does not fit on a node, neither does the next.
@@ -64,14 +63,18 @@ pub(super) fn reserve(
     for member in &group.members {
         let task = plan.members[*member].task.id;
         while let Some(index) = node_indexes.peek().copied()
-            && usage.awaited(task).is_none()
+            && context.usage.awaited(task).is_none()
         {
-            let relieved = usage.at(index).after_stops();
+            let relieved = context.usage.at(index).after_stops();
             if relieved.is_some_and(|found| {
-                rejection(pass, plan, group, (facts, usage, counts), (index, &found)).is_none()
+                rejection(pass, plan, group, context, (index, &found)).is_none()
             }) {
-                let placement = count_task(pass, plan, (facts, usage, counts), index);
-                usage.reserve(task, index, &facts.demand.needs.holding(&placement.devices));
+                let placement = count_task(pass, plan, context, index);
+                context.usage.reserve(
+                    task,
+                    index,
+                    &context.facts.demand.needs.holding(&placement.devices),
+                );
             } else {
                 node_indexes.next();
             }
@@ -95,14 +98,15 @@ pub(super) fn decide(
         }
         counts.count(pass, plan);
         let facts = counts.prepare(pass, plan, group);
-        let waiting = waiting(pass, plan, group, (&facts, usage, counts));
+        let context = &mut SchedulingContext { facts: &facts, usage, counts };
+        let waiting = waiting(pass, plan, group, context);
         let mut full = Vec::new();
         for index in node_range(pass, group).filter(|_| !waiting.is_empty()) {
-            let found = usage.at(index);
-            let now = rejection(pass, plan, group, (&facts, usage, counts), (index, found));
+            let found = context.usage.at(index);
+            let now = rejection(pass, plan, group, context, (index, found));
             if now.is_some_and(is_resolvable_by_eviction) {
                 let empty = found.emptied();
-                let then = rejection(pass, plan, group, (&facts, usage, counts), (index, &empty));
+                let then = rejection(pass, plan, group, context, (index, &empty));
                 full.extend(then.is_none().then_some(index));
             }
         }
@@ -114,10 +118,11 @@ pub(super) fn decide(
             let lesser = lesser
                 .entry(priority)
                 .or_insert_with(|| evictable_usage_below(pass, plans, priority));
-            let (plan, of) = (&mut plans[group.plan], (&*facts, &*usage, &*counts));
+            let plan = &mut plans[group.plan];
             let can_be_cleared = |index: usize| {
-                let found = usage.at(index).after_evictions(&lesser[index]);
-                lesser[index].0 > 0 && rejection(pass, plan, group, of, (index, &found)).is_none()
+                let found = context.usage.at(index).after_evictions(&lesser[index]);
+                lesser[index].0 > 0
+                    && rejection(pass, plan, group, context, (index, &found)).is_none()
             };
             if full.into_iter().any(can_be_cleared) {
                 pass.needs_all_services = true;
@@ -127,8 +132,7 @@ pub(super) fn decide(
         }
         let hosts = hosts.get_or_insert_with(|| eviction_candidates(pass, plans));
         let plan = &mut plans[group.plan];
-        let victims =
-            select_victims(pass, plan, group, (&facts, usage, counts), (&waiting, &full, hosts));
+        let victims = select_victims(pass, plan, group, context, (&waiting, &full, hosts));
         if !victims.is_empty() {
             let text = format!(
                 "{} tasks of lower priority are evicted to make room for {}",
@@ -152,16 +156,12 @@ fn waiting(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    (facts, usage, counts): (
-        &SpecVersionSchedulingInfo,
-        &ReservedResources,
-        &mut ServiceTaskCounts,
-    ),
+    context: &mut SchedulingContext<'_>,
 ) -> Vec<usize> {
     let mut waiting = Vec::new();
     for member in &group.members {
-        match usage.awaited(plan.members[*member].task.id) {
-            Some(index) => counts.add(index, kind(pass, plan, facts, index)),
+        match context.usage.awaited(plan.members[*member].task.id) {
+            Some(index) => context.counts.add(index, kind(pass, plan, context.facts, index)),
             None => waiting.push(*member),
         }
     }
@@ -174,33 +174,28 @@ fn select_victims(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    (facts, usage, counts): (
-        &SpecVersionSchedulingInfo,
-        &mut ReservedResources,
-        &mut ServiceTaskCounts,
-    ),
+    context: &mut SchedulingContext<'_>,
     (waiting, full, hosts): (&[usize], &[usize], &mut [Vec<EvictionCandidate>]),
 ) -> Vec<(usize, usize)> {
     let mut offers = BTreeSet::new();
     for index in full.iter().copied() {
-        let offer =
-            victims_on_node(pass, plan, group, (facts, usage, counts), (index, &hosts[index]));
+        let offer = victims_on_node(pass, plan, group, context, (index, &hosts[index]));
         offers.extend(offer.map(|(cost, _)| (cost, index)));
     }
     let mut victims = Vec::new();
     for member in waiting {
         let Some((_, index)) = offers.pop_first() else { break };
         let there = &mut hosts[index];
-        let chosen = victims_on_node(pass, plan, group, (facts, usage, counts), (index, there));
+        let chosen = victims_on_node(pass, plan, group, context, (index, there));
         let Some((_, chosen)) = chosen else { continue };
         for candidate in chosen.into_iter().rev().map(|position| there.remove(position)) {
-            usage.stop(index, &candidate.resources());
+            context.usage.stop(index, &candidate.resources());
             victims.push(candidate.at);
         }
-        let placement = count_task(pass, plan, (facts, usage, counts), index);
-        let reserved = facts.demand.needs.holding(&placement.devices);
-        usage.reserve(plan.members[*member].task.id, index, &reserved);
-        let next = victims_on_node(pass, plan, group, (facts, usage, counts), (index, there));
+        let placement = count_task(pass, plan, context, index);
+        let reserved = context.facts.demand.needs.holding(&placement.devices);
+        context.usage.reserve(plan.members[*member].task.id, index, &reserved);
+        let next = victims_on_node(pass, plan, group, context, (index, there));
         offers.extend(next.map(|(cost, _)| (cost, index)));
     }
     victims
@@ -292,23 +287,23 @@ fn victims_on_node(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    of: (&SpecVersionSchedulingInfo, &ReservedResources, &ServiceTaskCounts),
+    context: &SchedulingContext<'_>,
     (index, there): (usize, &[EvictionCandidate]),
 ) -> Option<(EvictionCost, Vec<usize>)> {
     let priority = plan.priority();
     let lower = there.partition_point(|it| it.priority >= priority);
-    let now = of.1.at(index);
+    let now = context.usage.at(index);
     let mut found = now.after_stops().unwrap_or_else(|| now.clone());
     for candidate in &there[lower..] {
         found = found.without(&candidate.resources());
     }
-    if rejection(pass, plan, group, of, (index, &found)).is_some() {
+    if rejection(pass, plan, group, context, (index, &found)).is_some() {
         return None;
     }
     let mut victims = Vec::new();
     for (position, candidate) in there.iter().enumerate().skip(lower) {
         let with = found.with(&candidate.resources());
-        if rejection(pass, plan, group, of, (index, &with)).is_none() {
+        if rejection(pass, plan, group, context, (index, &with)).is_none() {
             found = with;
         } else {
             victims.push(position);

@@ -7,8 +7,7 @@ use swarm_state::filter::{CandidateNode, NodeRejectionCategory};
 use swarm_state::topology::SpreadLimitSource;
 
 use super::usage::NodeReservations;
-use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts, kind, node_range};
-use crate::facts::SpecVersionSchedulingInfo;
+use super::{PendingTaskGroup, SchedulingContext, kind, node_range};
 use crate::gateways;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
@@ -66,21 +65,23 @@ pub(super) fn rejection(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    (facts, usage, counts): (&SpecVersionSchedulingInfo, &ReservedResources, &ServiceTaskCounts),
+    context: &SchedulingContext<'_>,
     (index, found): (usize, &NodeReservations),
 ) -> Option<NodeRejectionCategory> {
-    let own = counts.counted_tasks(index, kind(pass, plan, facts, index), group.bound);
+    let own =
+        context.counts.counted_tasks(index, kind(pass, plan, context.facts, index), group.bound);
     let node = pass.nodes.at(index);
-    let apart = usage.affinity_rules.anti_affine_to(plan.service.id);
-    let refusal = facts.demand.refusal(&filter_input(
+    let apart = context.usage.affinity_rules.anti_affine_to(plan.service.id);
+    let refusal = context.facts.demand.refusal(&filter_input(
         node,
         found,
         apart,
-        (own, counts.zones.exceeded_on(node)),
+        (own, context.counts.zones.exceeded_on(node)),
     ));
-    let lacks_gateway = || !gateways::has_gateways_in(pass, &counts.exhausted, node.id);
+    let lacks_gateway = || !gateways::has_gateways_in(pass, &context.counts.exhausted, node.id);
     let refusal = refusal.or_else(|| lacks_gateway().then_some(NodeRejectionCategory::Gateway));
-    refusal.or_else(|| counts.barred.contains(&index).then_some(NodeRejectionCategory::Data))
+    refusal
+        .or_else(|| context.counts.barred.contains(&index).then_some(NodeRejectionCategory::Data))
 }
 
 /// Writes the reason why no node is suitable into the status of each of a group of pending tasks, if the reason has
@@ -89,14 +90,13 @@ pub(super) fn explain(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    (usage, counts): (&ReservedResources, &mut ServiceTaskCounts),
+    context: &SchedulingContext<'_>,
 ) {
-    let facts = counts.prepare(pass, plan, group);
     let (mut refusals, mut last) = (NodeRejectionCounts::default(), None);
     let mut obstacle = None;
     for index in node_range(pass, group) {
-        let found = usage.at(index).without_reservations();
-        last = rejection(pass, plan, group, (&facts, usage, counts), (index, &found));
+        let found = context.usage.at(index).without_reservations();
+        last = rejection(pass, plan, group, context, (index, &found));
         refusals.add(last);
         if last == Some(NodeRejectionCategory::Data) {
             obstacle = obstacle.max(group.affinity.cluster_volume_obstacle(pass.nodes.id(index)));

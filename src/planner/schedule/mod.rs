@@ -58,6 +58,16 @@ struct PendingTaskGroup {
     members: Vec<usize>,
 }
 
+/// What the scheduler reads and updates while it places a group of equivalent tasks.
+struct SchedulingContext<'a> {
+    /// The requirements of the tasks' spec version.
+    facts: &'a SpecVersionSchedulingInfo,
+    /// The resources that all tasks have reserved on each node.
+    usage: &'a mut ReservedResources,
+    /// The number of the service's tasks on each node.
+    counts: &'a mut ServiceTaskCounts,
+}
+
 /// Which of a service's tasks on a node count toward the limit of replicas per node and toward an even spread.
 #[derive(Clone, Copy, PartialEq)]
 enum PerNodeReplicaCountScope {
@@ -94,7 +104,9 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) -> 
             counts.count(pass, plan);
             counted = Some(group.plan);
         }
-        filter::explain(pass, plan, &group, (&usage, &mut counts));
+        let facts = &counts.prepare(pass, plan, &group);
+        let context = SchedulingContext { facts, usage: &mut usage, counts: &mut counts };
+        filter::explain(pass, plan, &group, &context);
     }
     pass.usage = Some(usage);
     victims
@@ -149,8 +161,9 @@ fn place_all(
             let facts = counts.prepare(pass, plan, &group);
             counts.filling = facts.demand.labels.strategy.unwrap_or(default);
             let waiting = group.members.len();
-            place_group(pass, plan, &mut group, (&facts, usage, counts));
-            evict::reserve(pass, plan, &group, (&facts, usage, counts));
+            let context = &mut SchedulingContext { facts: &facts, usage, counts };
+            place_group(pass, plan, &mut group, context);
+            evict::reserve(pass, plan, &group, context);
             round.has_placed |= group.members.len() < waiting;
             if !group.members.is_empty() {
                 round.has_dependent_tasks |= facts.demand.depends_on_other_tasks() || has_volumes;
@@ -270,41 +283,31 @@ fn place_group(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &mut PendingTaskGroup,
-    (facts, usage, counts): (
-        &SpecVersionSchedulingInfo,
-        &mut ReservedResources,
-        &mut ServiceTaskCounts,
-    ),
+    context: &mut SchedulingContext<'_>,
 ) {
-    place_on_preferred_nodes(pass, plan, group, (facts, usage, counts));
+    place_on_preferred_nodes(pass, plan, group, context);
     let searched = group.pinned.is_none()
-        && is_search_cheaper(pass, group, counts)
-        && facts.demand.spread().next().is_none()
-        && counts.filling == PlacementStrategy::Spread;
+        && is_search_cheaper(pass, group, context.counts)
+        && context.facts.demand.spread().next().is_none()
+        && context.counts.filling == PlacementStrategy::Spread;
     // The tree uses the zones of all nodes at once.
-    let mut zones = std::mem::take(&mut counts.zones);
+    let mut zones = std::mem::take(&mut context.counts.zones);
     let mut tree = match searched {
         true => SpreadTree::default(),
-        false => tree(pass, plan, group, (facts, usage, counts)),
+        false => tree(pass, plan, group, context),
     };
     let mut chosen_nodes = Vec::with_capacity(group.members.len());
     while chosen_nodes.len() < group.members.len() {
         let mut chosen = None;
         if searched {
-            usage.sort_by_room(&pass.nodes);
-            let best = search(pass, plan, (facts, usage, counts), group.bound);
-            chosen = best.map(|index| count_task(pass, plan, (facts, usage, counts), index));
+            context.usage.sort_by_room(&pass.nodes);
+            let best = search(pass, plan, context, group.bound);
+            chosen = best.map(|index| count_task(pass, plan, context, index));
         } else {
             tree.take(&zones, &mut |rank: NodeRank| {
-                chosen = Some(count_task(pass, plan, (facts, usage, counts), rank.index));
+                chosen = Some(count_task(pass, plan, context, rank.index));
                 let refusal = NodeRequirements::refusal_by_load;
-                rank_node_with(
-                    pass,
-                    plan,
-                    (facts, usage, counts),
-                    (rank.index, group.bound),
-                    refusal,
-                )
+                rank_node_with(pass, plan, context, (rank.index, group.bound), refusal)
             });
         }
         let Some(placement) = chosen else { break };
@@ -312,7 +315,7 @@ fn place_group(
         zones.add(pass.nodes.at(placement.index));
         chosen_nodes.push(placement);
     }
-    counts.zones = zones;
+    context.counts.zones = zones;
     // Assign the tasks only after all nodes are chosen, because editing tasks would evict the node data from the CPU
     // cache.
     for (member, placement) in group.members.drain(..chosen_nodes.len()).zip(chosen_nodes) {
@@ -345,21 +348,20 @@ fn tree(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &PendingTaskGroup,
-    (facts, usage, counts): (&SpecVersionSchedulingInfo, &ReservedResources, &ServiceTaskCounts),
+    context: &SchedulingContext<'_>,
 ) -> SpreadTree {
     let mut tree = SpreadTree::default();
-    let refusal = match &counts.candidates {
+    let refusal = match &context.counts.candidates {
         Some(listed) if listed.is_fully_checked => NodeRequirements::refusal_ignoring_constraints,
         Some(_) | None => NodeRequirements::refusal,
     };
     let add = |index| {
-        let rank =
-            rank_node_with(pass, plan, (facts, usage, counts), (index, group.bound), refusal);
-        let kind = kind(pass, plan, facts, index);
-        let tasks = counts.counted_tasks(index, kind, group.bound);
-        tree.insert(facts.demand.spread(), pass.nodes.at(index), tasks, rank);
+        let rank = rank_node_with(pass, plan, context, (index, group.bound), refusal);
+        let kind = kind(pass, plan, context.facts, index);
+        let tasks = context.counts.counted_tasks(index, kind, group.bound);
+        tree.insert(context.facts.demand.spread(), pass.nodes.at(index), tasks, rank);
     };
-    match &counts.candidates {
+    match &context.counts.candidates {
         Some(listed) => listed.indexes.iter().copied().for_each(add),
         None => node_range(pass, group).for_each(add),
     }
@@ -371,21 +373,16 @@ fn place_on_preferred_nodes(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
     group: &mut PendingTaskGroup,
-    (facts, usage, counts): (
-        &SpecVersionSchedulingInfo,
-        &mut ReservedResources,
-        &mut ServiceTaskCounts,
-    ),
+    context: &mut SchedulingContext<'_>,
 ) {
     let preferred =
         if group.pinned.is_none() { group.affinity.preferred(pass) } else { Vec::new() };
     while let Some(member) = group.members.last().copied() {
-        let rank =
-            |index: &usize| rank_node(pass, plan, (facts, usage, counts), *index, group.bound);
+        let rank = |index: &usize| rank_node(pass, plan, context, *index, group.bound);
         let Some(NodeRank { index, .. }) = preferred.iter().filter_map(rank).min() else { return };
         group.members.pop();
-        let placement = count_task(pass, plan, (facts, usage, counts), index);
-        counts.zones.add(pass.nodes.at(index));
+        let placement = count_task(pass, plan, context, index);
+        context.counts.zones.add(pass.nodes.at(index));
         assign(pass, plan, member, placement);
     }
 }
@@ -394,11 +391,11 @@ fn place_on_preferred_nodes(
 fn rank_node(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    of: (&SpecVersionSchedulingInfo, &ReservedResources, &ServiceTaskCounts),
+    context: &SchedulingContext<'_>,
     index: usize,
     bound: PerNodeReplicaCountScope,
 ) -> Option<NodeRank> {
-    rank_node_with(pass, plan, of, (index, bound), NodeRequirements::refusal)
+    rank_node_with(pass, plan, context, (index, bound), NodeRequirements::refusal)
 }
 
 /// Computes the scheduler's rank of a node for one more task, like [`rank_node`], but uses the given filter to decide
@@ -406,26 +403,28 @@ fn rank_node(
 fn rank_node_with(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    (facts, usage, counts): (&SpecVersionSchedulingInfo, &ReservedResources, &ServiceTaskCounts),
+    context: &SchedulingContext<'_>,
     (index, bound): (usize, PerNodeReplicaCountScope),
     refusal: fn(&NodeRequirements, &CandidateNode<'_>) -> Option<NodeRejectionCategory>,
 ) -> Option<NodeRank> {
-    let kind = kind(pass, plan, facts, index);
-    let bounded = counts.counted_tasks(index, kind, bound);
-    let (node, found) = (pass.nodes.at(index), usage.at(index));
-    let apart = usage.affinity_rules.anti_affine_to(plan.service.id);
-    let spot = filter_input(node, found, apart, (bounded, counts.zones.exceeded_on(node)));
-    let fits = refusal(&facts.demand, &spot).is_none() && counts.is_open(pass, index);
+    let kind = kind(pass, plan, context.facts, index);
+    let bounded = context.counts.counted_tasks(index, kind, bound);
+    let (node, found) = (pass.nodes.at(index), context.usage.at(index));
+    let apart = context.usage.affinity_rules.anti_affine_to(plan.service.id);
+    let spot = filter_input(node, found, apart, (bounded, context.counts.zones.exceeded_on(node)));
+    let fits =
+        refusal(&context.facts.demand, &spot).is_none() && context.counts.is_open(pass, index);
     fits.then(|| {
         let candidate = NodeScoringInput {
-            fails: counts.nodes[index].failures >= MAX_RECENT_FAILURES,
-            unmet: facts.demand.unmet_preferences(&spot),
+            fails: context.counts.nodes[index].failures >= MAX_RECENT_FAILURES,
+            unmet: context.facts.demand.unmet_preferences(&spot),
             of_service: bounded,
-            lacks_images: !counts.prefetched.is_empty() && !counts.prefetched.contains(&node.id),
+            lacks_images: !context.counts.prefetched.is_empty()
+                && !context.counts.prefetched.contains(&node.id),
             load: found.load,
             tasks: found.taken.tasks,
         };
-        NodeRank { scores: scores(counts.filling, &candidate), index }
+        NodeRank { scores: scores(context.counts.filling, &candidate), index }
     })
 }
 
@@ -448,12 +447,12 @@ fn kind(
 fn search(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
-    (facts, usage, counts): (&SpecVersionSchedulingInfo, &ReservedResources, &ServiceTaskCounts),
+    context: &SchedulingContext<'_>,
     bound: PerNodeReplicaCountScope,
 ) -> Option<usize> {
     let mut best: Option<NodeRank> = None;
-    for index in usage.by_room() {
-        let Some(rank) = rank_node(pass, plan, (facts, usage, counts), index, bound) else {
+    for index in context.usage.by_room() {
+        let Some(rank) = rank_node(pass, plan, context, index, bound) else {
             continue;
         };
         best = Some(best.map_or(rank, |it| it.min(rank)));

@@ -17,8 +17,8 @@ use swarm_state::{Change, ObjectKey, Precondition, Rejection, View};
 use super::net::Net;
 use super::{config_change, entry_of, node_change};
 use crate::{
-    CompactionPolicy, Error, Leadership, ProposeError, RaftMemberHandle, RaftSettings, ReadError,
-    epoch, salvage, seed_new_group, start,
+    CompactionPolicy, Error, Leadership, ProposalOrigin, ProposeError, RaftMemberHandle,
+    RaftSettings, ReadError, epoch, salvage, seed_new_group, start,
 };
 
 const LONG: Duration = Duration::from_secs(10);
@@ -183,10 +183,17 @@ async fn proposals_are_bound_to_a_term_and_to_a_size(kind: LogStorageFormat) {
     let term = store.leadership().borrow().term;
     // The entry of a plan gets the plan's time if the machine's clock is behind that time.
     let planned = store.view().clock.after(Duration::from_secs(5));
-    store.propose_in_term((term, planned), vec![config_change(1, 10)], LONG).await.unwrap();
+    store
+        .propose_in_term(ProposalOrigin { term, at: planned }, vec![config_change(1, 10)], LONG)
+        .await
+        .unwrap();
     assert!(store.view().clock >= planned);
     let other = store
-        .propose_in_term((term + 1, Timestamp::default()), vec![config_change(2, 10)], LONG)
+        .propose_in_term(
+            ProposalOrigin { term: term + 1, at: Timestamp::default() },
+            vec![config_change(2, 10)],
+            LONG,
+        )
         .await;
     assert_eq!(other, Err(ProposeError::NotLeader));
     let large = store.propose(None, vec![config_change(3, 3 << 20)], LONG).await;
@@ -220,7 +227,10 @@ async fn followers_forward_and_read_their_own_writes(kind: LogStorageFormat) {
         let view = handle.store().read_index(LONG).await.unwrap();
         assert_eq!(configs(&view), 4, "a read sees every write before it");
     }
-    let not_here = all[1].store().propose_in_term((1, Timestamp::default()), vec![], LONG).await;
+    let not_here = all[1]
+        .store()
+        .propose_in_term(ProposalOrigin { term: 1, at: Timestamp::default() }, vec![], LONG)
+        .await;
     assert_eq!(not_here, Err(ProposeError::NotLeader));
 }
 

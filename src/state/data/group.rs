@@ -122,7 +122,7 @@ fn slots_on(data: VolumeOwnershipLookup<'_>, node: NodeId) -> Vec<VolumeGroupMem
         if spec.tied_sources(&spec.labels).is_empty() {
             continue;
         }
-        for slot in slots_of(data, (service, spec), node) {
+        for slot in slots_of(data, service, spec, node) {
             let member = VolumeGroupMember::new(service, spec, slot);
             let mut on_node = BTreeSet::new();
             for volume in &member.volumes {
@@ -166,7 +166,8 @@ fn slots_on(data: VolumeOwnershipLookup<'_>, node: NodeId) -> Vec<VolumeGroupMem
 
 fn slots_of(
     data: VolumeOwnershipLookup<'_>,
-    (service, spec): (&Service, &ServiceSpec),
+    service: &Service,
+    spec: &ServiceSpec,
     node: NodeId,
 ) -> BTreeSet<Slot> {
     let Some(count) = service.replicas(spec).or_else(|| spec.mode.slots()) else {

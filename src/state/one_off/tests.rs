@@ -120,16 +120,13 @@ fn a_one_off_task_can_be_removed_but_not_changed_and_keeps_an_at_most_once_servi
     let web = Service::clone(state.service(service_id(WEB)).unwrap());
     let (stopped, started) =
         (spec("shop_web", &stopped), spec("shop_web", &json!({"Labels": {ONCE: "true"}})));
-    assert_eq!(state.check_replica_is_idle((&web, &stopped), FIRST, ""), Ok(()));
+    assert_eq!(state.check_replica_is_idle(&web, &stopped, FIRST, ""), Ok(()));
     assert!(
-        state
-            .check_replica_is_idle((&web, &started), FIRST, "")
-            .unwrap_err()
-            .contains("swarm exec")
+        state.check_replica_is_idle(&web, &started, FIRST, "").unwrap_err().contains("swarm exec")
     );
     let name = add_one_off(&mut state);
     assert_eq!(state.user_services().filter(|it| it.name == name).count(), 0);
-    assert!(state.check_replica_is_idle((&web, &stopped), FIRST, "").unwrap_err().contains(&name));
+    assert!(state.check_replica_is_idle(&web, &stopped, FIRST, "").unwrap_err().contains(&name));
     let update = |spec| {
         let service = put(Service { current: 2, ..web.clone() }, Precondition::Present);
         state.check_one_off_conflicts(&[service, create(version(WEB, 2, spec))])

@@ -82,7 +82,8 @@ impl World {
     pub(super) fn use_cluster_volumes(
         &mut self,
         host: usize,
-        (task, spec): (&Task, &ServiceSpec),
+        task: &Task,
+        spec: &ServiceSpec,
         now: Timestamp,
     ) {
         for mount in spec.task_template.cluster_volume_mounts() {

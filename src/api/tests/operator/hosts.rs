@@ -192,7 +192,7 @@ impl World {
             self.hosts[host].containers.retain(|id, _| is_assigned(id));
             for task in view.tasks_on(node).filter(|task| task.may_run()) {
                 let spec = &view.spec(task.service, task.spec).unwrap().spec;
-                let Some(status) = self.run_task(host, (task, spec), now) else { continue };
+                let Some(status) = self.run_task(host, task, spec, now) else { continue };
                 if (status.state, &status.error) != (task.status.state, &task.status.error) {
                     let status = TaskStatus { at: now, ..status }.into();
                     reports.push(Change::ReportTask { task: task.id, node, status });
@@ -227,7 +227,8 @@ impl World {
     fn run_task(
         &mut self,
         host: usize,
-        (task, spec): (&Task, &ServiceSpec),
+        task: &Task,
+        spec: &ServiceSpec,
         now: Timestamp,
     ) -> Option<TaskStatus> {
         let status = |state, error: &str| {
@@ -258,7 +259,7 @@ impl World {
             Some(Phase::Created) if task.desired == TaskState::Ready => None,
             Some(Phase::Created) => {
                 let time = if spec.is_one_off() { ONE_OFF_TIME } else { JOB_TIME };
-                self.use_cluster_volumes(host, (task, spec), now);
+                self.use_cluster_volumes(host, task, spec, now);
                 self.start(host, task.id, spec.mode.is_job().then(|| now.after(time)));
                 status(TaskState::Running, "")
             }

@@ -82,7 +82,7 @@ impl UsagePoint {
     }
 
     /// Multiplies all amounts by a fraction.
-    fn scaled(self, fraction: (u64, u64)) -> Self {
+    fn scaled(self, fraction: Fraction) -> Self {
         let resources = self.resources.map(|it| ResourceRates {
             nano_cpus: scale(it.nano_cpus, fraction),
             memory: scale(it.memory, fraction),
@@ -114,8 +114,8 @@ impl ResourceRates {
             return Self { nano_cpus: after.nano_cpus, memory: after.memory, ..Self::default() };
         };
         let used = after.delta_since(before);
-        let [nano_cpus, received, sent] =
-            [used.cpu, used.received, used.sent].map(|it| scale(it, (NANOS_PER_SECOND, nanos)));
+        let [nano_cpus, received, sent] = [used.cpu, used.received, used.sent]
+            .map(|it| scale(it, Fraction { numerator: NANOS_PER_SECOND, denominator: nanos }));
         Self { nano_cpus, memory: after.memory, received, sent }
     }
 
@@ -167,19 +167,21 @@ impl RequestCounts {
         // Ranks are in hundredths of a request, so that small counts are not rounded.
         let counts = self.times.map(|count| count.saturating_mul(100));
         let total = counts.iter().fold(0_u64, |sum, count| sum.saturating_add(*count));
-        let mut rank = scale(total, (percent, 100));
+        let mut rank = scale(total, Fraction { numerator: percent, denominator: 100 });
         let bounds = [0, 1, 4, 16, 64, 256, 1_024, 4_096, 4_096].map(|millis: u64| millis * 1_000);
         for (bucket, count) in counts.into_iter().enumerate().filter(|(_, count)| *count > 0) {
             if rank <= count {
                 let (lower, upper) = (bounds[bucket], bounds[bucket + 1]);
-                return Some(Duration::from_micros(lower + scale(upper - lower, (rank, count))));
+                return Some(Duration::from_micros(
+                    lower + scale(upper - lower, Fraction { numerator: rank, denominator: count }),
+                ));
             }
             rank -= count;
         }
         None
     }
 
-    fn scaled(self, fraction: (u64, u64)) -> Self {
+    fn scaled(self, fraction: Fraction) -> Self {
         Self {
             requests: scale(self.requests, fraction),
             errors: scale(self.errors, fraction),
@@ -188,8 +190,15 @@ impl RequestCounts {
     }
 }
 
+/// A ratio of two whole numbers.
+#[derive(Clone, Copy)]
+struct Fraction {
+    numerator: u64,
+    denominator: u64,
+}
+
 /// Multiplies a number by a fraction, and rounds to the nearest whole number.
-fn scale(number: u64, (numerator, denominator): (u64, u64)) -> u64 {
+fn scale(number: u64, Fraction { numerator, denominator }: Fraction) -> u64 {
     let denominator = u128::from(denominator.max(1));
     let product = u128::from(number) * u128::from(numerator) + denominator / 2;
     u64::try_from(product / denominator).unwrap_or(u64::MAX)
@@ -230,7 +239,7 @@ impl UsageQuery {
             let covered = parts.iter().map(|(_, overlap)| overlap).sum();
             let mut sum = UsagePoint { at: Timestamp(at), ..UsagePoint::default() };
             for (point, overlap) in parts {
-                sum.add(&point.scaled((overlap, covered)));
+                sum.add(&point.scaled(Fraction { numerator: overlap, denominator: covered }));
             }
             sum
         };
@@ -257,7 +266,10 @@ impl UsageQuery {
             });
         }
         if let Some(counts) = self.service.and_then(|id| after.service_requests.get(&id)) {
-            point.request_rates = counts.scaled((REQUEST_RATE_SECONDS * NANOS_PER_SECOND, nanos));
+            point.request_rates = counts.scaled(Fraction {
+                numerator: REQUEST_RATE_SECONDS * NANOS_PER_SECOND,
+                denominator: nanos,
+            });
         }
         point
     }
