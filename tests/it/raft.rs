@@ -191,7 +191,10 @@ impl Managers {
 
     /// Writes through the current leader, and returns the leader's index.
     async fn write(&self, number: u8) -> usize {
+        let began = self.env.clock.instant();
         loop {
+            let waited = self.env.clock.instant().since(began);
+            assert!(waited < Duration::from_secs(120), "no manager has accepted the write");
             for (index, addr) in self.addrs.iter().enumerate() {
                 if self.processes[index].is_none() {
                     continue;
