@@ -131,7 +131,7 @@ impl Format {
     /// The first data format version whose managers tell the nodes which calls between services to proxy.
     pub const SERVICE_TRAFFIC: Self = Self(5);
     /// The newest data format version that this release supports.
-    pub const NEWEST: Self = Self(5);
+    pub const NEWEST: Self = Self(6);
 
     /// Whether this data format version includes a feature.
     #[must_use]

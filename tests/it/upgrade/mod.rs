@@ -6,6 +6,7 @@
 
 mod fixture;
 mod format_5;
+mod format_6;
 mod samples;
 
 use std::collections::BTreeMap;

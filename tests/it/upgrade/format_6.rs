@@ -1,0 +1,1 @@
+//! The fields that format 6 added to stored objects, with their bytes.
