@@ -146,6 +146,7 @@ mod tests {
             spec: Arc::new(spec),
             mount_scope,
             volume_limits: VolumeLimits::new(),
+            restricted_images: [].into(),
             route_claims: swarm_domain::route::RouteHostOwnership::default(),
         };
         let task = Task {

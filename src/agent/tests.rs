@@ -76,6 +76,7 @@ fn set(index: u64, tasks: &[(Task, Value)]) -> AssignmentSet {
             spec: Arc::new(spec),
             mount_scope: AllowedMountPaths::default(),
             volume_limits: VolumeLimits::new(),
+            restricted_images: [].into(),
             route_claims: swarm_domain::route::RouteHostOwnership::default(),
         })));
     }

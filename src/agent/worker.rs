@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
+use swarm_domain::cluster_image::RestrictedImages;
 use swarm_domain::{AssignmentSet, Config, Secret, ServiceSpec, Task, TaskId, TaskState};
 use swarm_env::InjectedBug;
 use swarm_runtime::{ContainerChangeHint, spec};
@@ -31,6 +32,8 @@ pub(super) struct TaskRunnerInputs {
     pub(super) leads: AllowedMountPaths,
     /// The host paths that the task may access through existing volumes that are backed by host directories.
     pub(super) volume_limits: VolumeLimits,
+    /// The images that run only if they resolve to one that the task's stack may use.
+    pub(super) restricted_images: RestrictedImages,
     pub(super) secrets: Vec<Arc<Secret>>,
     pub(super) configs: Vec<Arc<Config>>,
 }
@@ -323,5 +326,13 @@ fn inputs(
         (Vec::new(), Vec::new())
     };
     let volume_limits = version.volume_limits.clone();
-    Some(TaskRunnerInputs { task: Arc::clone(task), spec, leads, volume_limits, secrets, configs })
+    Some(TaskRunnerInputs {
+        task: Arc::clone(task),
+        spec,
+        leads,
+        volume_limits,
+        restricted_images: version.restricted_images.clone(),
+        secrets,
+        configs,
+    })
 }

@@ -262,6 +262,7 @@ impl App {
         let view = self.proposal_view(store);
         self.authorize_proposal(&view, by, &changes)?;
         view.record_authorship(by.caller.author(), &mut changes).map_err(Error::conflict)?;
+        view.record_restricted_images(by.caller.image_access(), &mut changes);
         view.record_route_claims(&mut changes, |spec| by.caller.route_author(spec));
         time_zones::check_time_zones(&view, &changes, &self.env.time_zones.database())?;
         view.check_one_off_conflicts(&changes)

@@ -123,6 +123,7 @@ fn build(
     let version = SpecVersion {
         mount_scope: current.mount_scope,
         volume_limits: volume_limits.collect(),
+        restricted_images: current.restricted_images.clone(),
         ..version
     };
     Ok((template, Service { rules, ..service }, version))

@@ -6,6 +6,7 @@
 pub mod blob_store;
 pub mod content;
 pub mod digest;
+pub mod isolation;
 pub mod limits;
 pub mod prefetch;
 pub mod reference;
@@ -14,6 +15,7 @@ use std::collections::BTreeSet;
 
 pub use content::{BlobDescriptor, ImageContent, ImageLayer, ImagePlatform, PlatformImage};
 pub use digest::{ContentDigest, ContentHasher};
+pub use isolation::RestrictedImages;
 pub use reference::{ClusterImageReference, ImageRepository};
 
 use super::service::TaskTemplate;

@@ -37,6 +37,7 @@ pub fn version(service: u8, number: VersionNumber, spec: ServiceSpec) -> SpecVer
         spec,
         mount_scope: AllowedMountPaths::default(),
         volume_limits: VolumeLimits::new(),
+        restricted_images: [].into(),
         route_claims: crate::route::RouteHostOwnership::default(),
     }
 }

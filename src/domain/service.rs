@@ -209,6 +209,8 @@ pub struct SpecVersion {
     /// The host paths that the named volumes in this version of the service's spec may expose if they already exist on a
     /// node.
     pub volume_limits: VolumeLimits,
+    /// The images in this version that were chosen by an account that may not run the images of all stacks.
+    pub restricted_images: crate::cluster_image::RestrictedImages,
     /// Who wrote the routing labels of this spec version, and the service's precedence for owning each host name.
     pub route_claims: RouteHostOwnership,
 }

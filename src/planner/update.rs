@@ -299,6 +299,7 @@ fn roll_back(
     let (service, version) = plan.service.rolled_back((&spec, &plan.spec), pass.now, message);
     let route_claims = earlier.map(|it| it.route_claims.clone()).unwrap_or_default();
     let mut version = SpecVersion { mount_scope, route_claims, volume_limits, ..version };
+    version.restricted_images = earlier.map(|it| it.restricted_images.clone()).unwrap_or_default();
     version.route_claims = pass.view.route_claims(&version, version.route_claims.author);
     plan.edit_service(|it| *it = service);
     plan.adopt(pass, &version);

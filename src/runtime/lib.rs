@@ -281,6 +281,12 @@ pub trait Runtime: Send + Sync + Debug {
         idle_timeout: Duration,
     ) -> BoxFuture<'a, Result<(), Error>>;
 
+    /// The tags and repository digests of the image that a name or an ID resolves to; `None` if the engine has none.
+    fn resolve_image<'a>(
+        &'a self,
+        image: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Vec<String>>, Error>>;
+
     /// Whether the engine has the content of an image.
     fn has_image<'a>(&'a self, _image: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move { Ok(false) })

@@ -23,6 +23,7 @@ use http_body_util::{BodyExt as _, Full, StreamBody};
 use hyper::body::{Frame, Incoming};
 use hyper_util::rt::TokioIo;
 use swarm_domain::cluster_image::content::{INDEX_MEDIA_TYPE, MANIFEST_MEDIA_TYPE};
+use swarm_domain::cluster_image::reference::LOOPBACK_REPOSITORY_PREFIX;
 use swarm_domain::cluster_image::{BlobDescriptor, ContentDigest, ImageContent, PlatformImage};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::AsyncWriteExt as _;
@@ -31,8 +32,6 @@ use tokio::sync::mpsc;
 
 use super::Error;
 
-/// The start of the repository's name, by which the names of interrupted pulls are recognised.
-const REPOSITORY_PREFIX: &str = "swarm-pull-";
 /// The maximum number of open connections. An engine uses one for each concurrent download.
 const MAX_CONNECTIONS: usize = 256;
 /// The number of bytes of a blob that are read at a time.
@@ -60,13 +59,6 @@ pub(super) struct LoopbackRegistry {
     scope: AsyncTaskScope,
 }
 
-/// Whether an image name in the engine is that of a loopback registry.
-pub(super) fn is_loopback_name(name: &str) -> bool {
-    name.split_once('/').is_some_and(|(host, repository)| {
-        host.starts_with("127.0.0.1:") && repository.starts_with(REPOSITORY_PREFIX)
-    })
-}
-
 impl LoopbackRegistry {
     pub(super) async fn bind(
         env: &Env,
@@ -75,7 +67,7 @@ impl LoopbackRegistry {
     ) -> io::Result<Self> {
         let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await?;
         let repository =
-            format!("{REPOSITORY_PREFIX}{:032x}", u128::from_be_bytes(env.entropy.id()));
+            format!("{LOOPBACK_REPOSITORY_PREFIX}{:032x}", u128::from_be_bytes(env.entropy.id()));
         Ok(Self { listener, repository, source, scope: scope.clone() })
     }
 

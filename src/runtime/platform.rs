@@ -34,6 +34,8 @@ pub(super) enum ImageContentAvailability {
 #[serde(default, rename_all = "PascalCase")]
 pub(super) struct ImageInspect {
     pub(super) id: Option<String>,
+    pub(super) repo_tags: Option<Vec<String>>,
+    pub(super) repo_digests: Option<Vec<String>>,
     pub(super) config: serde_json::Value,
     pub(super) metadata: ImageMetadata,
     architecture: Option<String>,

@@ -40,6 +40,7 @@ mod payload_users;
 mod ports;
 mod quota;
 pub mod rebalance;
+pub mod restricted_images;
 mod route_claims;
 mod rows;
 mod rules;

@@ -291,6 +291,7 @@ impl From<&SpecVersion> for types::SpecVersion {
             } else {
                 encode_json(&it.volume_limits)
             },
+            restricted_images: it.restricted_images.iter().cloned().collect(),
             route_claims_json: if it.route_claims == RouteHostOwnership::default() {
                 Bytes::new()
             } else {
@@ -318,6 +319,7 @@ impl TryFrom<types::SpecVersion> for SpecVersion {
             } else {
                 json("volume_limits_json", &it.volume_limits_json)?
             },
+            restricted_images: it.restricted_images.into_iter().collect(),
             route_claims: if it.route_claims_json.is_empty() {
                 RouteHostOwnership::default()
             } else {

@@ -109,3 +109,40 @@ fn a_deployer_builds_and_sends_only_what_has_changed() {
     assert_contains(&laptop.run("swarm stack deploy shop"), "1 of 2 layers uploaded");
     assert_eq!(pages(), ["hello two"; 2]);
 }
+
+#[test]
+fn a_deployer_cannot_run_the_image_of_another_stack() {
+    let lab = Lab::hosts(1);
+    lab.swarm(1, &["init", "--advertise-addr", "10.99.0.1"]);
+    let laptop = Laptop::new(&lab, 1);
+    laptop.write("Dockerfile", format!("FROM {IMAGE}\nCOPY page /\nCMD [\"sleep\", \"inf\"]\n"));
+    laptop.write("compose.yaml", "services: {web: {build: ., init: true}}");
+    laptop.write("page", "private");
+    let file = laptop.directory.join("compose.yaml");
+    lab.swarm(1, &["stack", "deploy", "-c", file.to_str().unwrap(), "bank"]);
+    let format = "{{.Repository}}:{{.Tag}} {{.ID}}";
+    let listed = lab.docker(1, &["images", "--no-trunc", "--format", format]);
+    let built = listed.lines().find(|it| it.starts_with("swarm-build.invalid/bank/")).unwrap();
+    let (name, id) = built.split_once(' ').unwrap();
+
+    let create = |service: &str, image: &str| {
+        laptop.run(&format!(
+            "docker service create --detach --no-resolve-image --init --restart-condition none --name {service} \
+             --label com.docker.stack.namespace=shop {image} sleep inf"
+        ))
+    };
+    for (number, image) in [id, &id["sha256:".len()..][..6], name].into_iter().enumerate() {
+        let service = format!("shop_copy{number}");
+        create(&service, image);
+        lab.until("the task is rejected", || {
+            laptop
+                .run(&format!("docker service ps --no-trunc {service}"))
+                .contains("that the service may use")
+        });
+        assert_eq!(lab.containers(1, &service), []);
+    }
+    create("shop_base", IMAGE);
+    lab.until("the base image runs", || lab.containers(1, "shop_base").len() == 1);
+    lab.swarm(1, &["service", "create", "--no-resolve-image", "--init", "--name", "by-id", id]);
+    assert_eq!(lab.containers(1, "by-id").len(), 1);
+}

@@ -212,6 +212,7 @@ fn assignments(node: NodeId, task: &Task) -> AssignmentSet {
             spec: Arc::new(serde_json::from_value(spec).unwrap()),
             mount_scope: AllowedMountPaths::default(),
             volume_limits: VolumeLimits::new(),
+            restricted_images: [].into(),
             route_claims: swarm_domain::route::RouteHostOwnership::default(),
         })),
         AssignmentItem::Secret(Arc::new(Secret {

@@ -67,6 +67,7 @@ fn set(index: u64, tasks: &[u8]) -> AssignmentSet {
         spec: Arc::new(spec),
         mount_scope: AllowedMountPaths::default(),
         volume_limits: VolumeLimits::new(),
+        restricted_images: [].into(),
         route_claims: swarm_domain::route::RouteHostOwnership::default(),
     })));
     set.insert(AssignmentItem::Secret(Arc::new(Secret {

@@ -14,7 +14,7 @@ use swarm_runtime::{
 
 use super::TaskRunner;
 use super::image_mounts::mount_images;
-use super::policy_check::check_node_policy;
+use super::policy_check::{check_node_policy, check_restricted_images};
 use super::restart_delay::missing_device;
 use super::start_queue::{acquire_permit, with_permit};
 use super::volumes::mount_subpaths;
@@ -257,8 +257,11 @@ impl TaskRunner {
         }
         self.failpoint(Failpoint::AgentBeforeCreate).await;
         let Some(turn) = acquire_permit(&context.start_permits, &self.wanted).await else { return };
-        let created =
-            self.report_if_slow(with_permit(&context, turn, context.runtime.create(&plan))).await;
+        let create = async {
+            check_restricted_images(&context, inputs).await?;
+            context.runtime.create(&plan).await
+        };
+        let created = self.report_if_slow(with_permit(&context, turn, create)).await;
         match created {
             Ok(id) => {
                 self.failpoint(Failpoint::AgentAfterCreate).await;

@@ -1,5 +1,7 @@
-//! Applies the node's policy to a container before it is created.
+//! Applies the node's policy, and the limits that managers have recorded, to a container before it is created.
 
+use swarm_domain::access::stack_of;
+use swarm_domain::cluster_image::isolation::{self, RestrictedImageDecision};
 use swarm_runtime::{ContainerCreationInput, Error};
 
 use super::TaskRunnerContext;
@@ -30,4 +32,23 @@ pub(super) async fn check_node_policy(
         )
     };
     checked.ok_or_else(stopped)?.map_err(Error::Permanent)
+}
+
+/// Checks what the task's restricted images resolve to. Creating a container is too late for that, since it copies the image's
+/// files into new volumes.
+pub(super) async fn check_restricted_images(
+    context: &TaskRunnerContext,
+    inputs: &TaskRunnerInputs,
+) -> Result<(), Error> {
+    for image in &inputs.restricted_images {
+        let resolved = context.runtime.resolve_image(image).await?;
+        match isolation::decide(stack_of(&inputs.spec.labels), image, resolved.as_deref()) {
+            RestrictedImageDecision::Run => {}
+            RestrictedImageDecision::Pull => {
+                return Err(Error::NoImage(format!("No such image: {image}")));
+            }
+            RestrictedImageDecision::Reject(text) => return Err(Error::Permanent(text)),
+        }
+    }
+    Ok(())
 }

@@ -162,6 +162,38 @@ async fn a_deployers_canary_cannot_override_the_admins_rules_of_its_service() {
 }
 
 #[tokio::test]
+async fn an_image_keeps_the_restriction_of_whoever_chose_it() {
+    let api = TestApi::manager().await;
+    let (admin, everywhere) =
+        (User::with_role(&api, "admin").await, User::with_role(&api, "deployer").await);
+    let token = api.account("ci", json!({"Role": "deployer", "Stack": "shop"})).await;
+    let ci = User { api: &api, token };
+    let running = |image: &str, replicas: u64| {
+        let mut spec = web(&json!({}));
+        spec["TaskTemplate"]["ContainerSpec"]["Image"] = image.into();
+        spec["Mode"] = json!({"Replicated": {"Replicas": replicas}});
+        spec
+    };
+    let restricted = || {
+        let view = api.store().view();
+        let service = view.service_named("shop_web").unwrap();
+        Vec::from_iter(view.spec(service.id, service.current).unwrap().restricted_images.clone())
+    };
+    accepted(&admin.deploy(&running("a1", 1)).await);
+    accepted(&ci.deploy(&running("a1", 2)).await);
+    assert!(restricted().is_empty());
+    accepted(&ci.deploy(&running("b2", 2)).await);
+    assert_eq!(restricted(), ["b2"]);
+    accepted(&ci.roll_back().await);
+    assert!(restricted().is_empty());
+    accepted(&ci.deploy(&running("b2", 2)).await);
+    accepted(&admin.deploy(&running("b2", 3)).await);
+    assert_eq!(restricted(), ["b2"]);
+    accepted(&everywhere.deploy(&running("c3", 3)).await);
+    assert!(restricted().is_empty());
+}
+
+#[tokio::test]
 async fn a_volume_keeps_the_limit_of_whoever_added_its_mount() {
     let api = TestApi::manager().await;
     let (admin, ci) =

@@ -101,6 +101,7 @@ async fn undecodable_members_from_earlier_releases_are_omitted() {
         spec_json: Bytes::from_static(stored),
         leads_anywhere: false,
         volume_limits_json: Bytes::new(),
+        restricted_images: Vec::new(),
         route_claims_json: Bytes::new(),
     };
     let secret: Secret = swarm_wire::types::Payload {

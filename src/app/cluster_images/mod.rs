@@ -22,6 +22,7 @@ use swarm_domain::cluster_image::blob_store::BlobStoreError;
 use swarm_domain::cluster_image::{ClusterImage, ClusterImageReference, ImageRepository};
 use swarm_state::image_replication::{BlobInventories, ImageHolderPolicy};
 use swarm_state::image_retention::ClusterImageUser;
+use swarm_state::restricted_images::ImageAccess;
 use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
 use super::{App, Caller, ChangeOrigin, Error, ErrorKind, RequestStateSnapshot};
@@ -46,6 +47,17 @@ impl Caller {
         repository: &ImageRepository,
     ) -> Result<(), Error> {
         self.authorize_account(|account| account.may_in_repository(permission, repository))
+    }
+
+    /// Returns whose images the caller may run.
+    pub(crate) fn image_access(&self) -> ImageAccess {
+        match self {
+            Self::Root => ImageAccess::AllStacks,
+            Self::Account(it) if it.may(Permission::Deploy, None, None).is_ok() => {
+                ImageAccess::AllStacks
+            }
+            Self::Account(_) | Self::Anonymous => ImageAccess::OwnStack,
+        }
     }
 
     fn sees_image_user(&self, state: &State, user: &ClusterImageUser) -> bool {

@@ -284,6 +284,7 @@ fn standalone_container_resolves_all_its_networks_from_each_address() {
             spec,
             mount_scope,
             volume_limits: swarm_domain::admission::VolumeLimits::new(),
+            restricted_images: [].into(),
             route_claims: swarm_domain::route::RouteHostOwnership::default(),
         };
         set.insert(AssignmentItem::SpecVersion(Arc::new(version)));

@@ -112,6 +112,10 @@ impl Format {
     pub const EXEC_GRANTS: Self = Self(5);
     /// The first data format version in which the cluster stores images, and whose agents fetch them from other nodes.
     pub const CLUSTER_IMAGES: Self = Self(5);
+    /// The first data format version that records which images a deployer chose, so that nodes can check them.
+    pub const RESTRICTED_IMAGES: Self = Self(6);
+    /// The first data format version in which a route can forward paths without normalizing them.
+    pub const RAW_PATHS: Self = Self(6);
     /// The first data format version whose agents mount the content of a cluster image as a read-only directory or file.
     pub const IMAGE_MOUNTS: Self = Self(5);
     /// The first data format version in which a stack is an object of the cluster, with a history of deployments.

@@ -12,6 +12,10 @@ use super::ContentDigest;
 
 /// The registry host in the names of cluster images.
 pub const CLUSTER_REGISTRY: &str = "swarm.invalid";
+/// The registry host in the names under which the engine that builds keeps the latest builds.
+pub const BUILD_REGISTRY: &str = "swarm-build.invalid";
+/// The start of the repository from which an engine pulls a cluster image, at a registry on its loopback interface.
+pub const LOOPBACK_REPOSITORY_PREFIX: &str = "swarm-pull-";
 /// The start of the tag that a cluster image has in the engines of nodes; the digest's hexadecimal digits follow.
 const ENGINE_TAG_PREFIX: &str = "sha256-";
 /// The maximum length of a repository in bytes. Engines allow 255 for a name with its host, and a pull adds a prefix.
@@ -210,6 +214,14 @@ pub fn engine_image_name(image: &str) -> String {
 pub fn digest_of_engine_name(name: &str) -> Option<ContentDigest> {
     let tag = ClusterImageReference::parse(name).ok()??.tag?;
     ContentDigest::from_hex(tag.strip_prefix(ENGINE_TAG_PREFIX)?)
+}
+
+/// Whether an image name in the engine is that of a loopback registry.
+#[must_use]
+pub fn is_loopback_name(name: &str) -> bool {
+    name.split_once('/').is_some_and(|(host, repository)| {
+        host.starts_with("127.0.0.1:") && repository.starts_with(LOOPBACK_REPOSITORY_PREFIX)
+    })
 }
 
 impl fmt::Display for ClusterImageReference {

@@ -218,6 +218,7 @@ impl Service {
             spec,
             mount_scope: AllowedMountPaths::default(),
             volume_limits: VolumeLimits::new(),
+            restricted_images: crate::cluster_image::RestrictedImages::new(),
             route_claims: RouteHostOwnership::default(),
         };
         (Self { current: number, ..self }, version)

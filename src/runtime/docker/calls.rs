@@ -180,6 +180,13 @@ impl Runtime for DockerRuntime {
         Box::pin(self.pull_from_registry(image, auth, idle_timeout))
     }
 
+    fn resolve_image<'a>(
+        &'a self,
+        image: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Vec<String>>, Error>> {
+        Box::pin(self.names_of_image(image))
+    }
+
     fn has_image<'a>(&'a self, image: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
         Box::pin(async move {
             Ok(self.image_status(image).await? != ImageContentAvailability::NoContent)

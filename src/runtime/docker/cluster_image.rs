@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bollard::query_parameters as query;
 use swarm_domain::cluster_image::ContentDigest;
-use swarm_domain::cluster_image::reference::digest_of_engine_name;
+use swarm_domain::cluster_image::reference::{digest_of_engine_name, is_loopback_name};
 
 use super::{Act, DockerRuntime, SLOW_REQUEST_TIMEOUT};
-use crate::loopback_registry::{LoopbackRegistry, is_loopback_name};
+use crate::loopback_registry::LoopbackRegistry;
 use crate::{ClusterImageSource, Error};
 
 impl DockerRuntime {

@@ -155,6 +155,15 @@ impl DockerRuntime {
         }
     }
 
+    /// The tags and repository digests of an image; `None` if the engine has no such image.
+    pub(super) async fn names_of_image(&self, image: &str) -> Result<Option<Vec<String>>, Error> {
+        match self.inspect_image(image).await {
+            Ok(it) => Ok(Some(it.repo_tags.into_iter().chain(it.repo_digests).flatten().collect())),
+            Err(Error::NoImage(_) | Error::Missing) => Ok(None),
+            Err(error) => Err(error),
+        }
+    }
+
     /// The paths that an image declares as `VOLUME`s; none if the engine has no such image.
     pub(super) async fn declared_volumes(&self, name: &str) -> Result<BTreeSet<String>, Error> {
         match self.inspect_image(name).await {

@@ -5,6 +5,8 @@ use std::io::Write as _;
 use swarm_domain::cluster_image::{ImageLayer, ImagePlatform};
 use tokio::io::AsyncReadExt as _;
 
+use swarm_domain::cluster_image::reference::is_loopback_name;
+
 use super::*;
 
 const CONFIG: &str = "0123456789";

@@ -73,6 +73,16 @@ impl Runtime for FakeRuntime {
         })
     }
 
+    fn resolve_image<'a>(
+        &'a self,
+        image: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Vec<String>>, Error>> {
+        Box::pin(async move {
+            self.check_available()?;
+            Ok(self.lock().images.get(image).map(|name| vec![name.clone()]))
+        })
+    }
+
     fn pull<'a>(
         &'a self,
         image: &'a str,

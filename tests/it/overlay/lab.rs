@@ -130,6 +130,7 @@ pub(super) fn publish(set: &mut AssignmentSet, port: u16) {
         spec,
         mount_scope,
         volume_limits: swarm_domain::admission::VolumeLimits::new(),
+        restricted_images: [].into(),
         route_claims: swarm_domain::route::RouteHostOwnership::default(),
     })));
     set.insert(AssignmentItem::Task(Arc::new(Task {

@@ -1,1 +1,3 @@
 //! The fields that format 6 added to stored objects, with their bytes.
+
+mod restricted_images;

@@ -165,6 +165,7 @@ fn unrestricted_mounts_encoding_is_stable() {
         spec,
         mount_scope,
         volume_limits: VolumeLimits::new(),
+        restricted_images: [].into(),
         route_claims: swarm_domain::route::RouteHostOwnership::default(),
     };
     let object = Object::SpecVersion(std::sync::Arc::new(version));
@@ -208,6 +209,7 @@ fn route_claims_encoding_is_stable() {
         mount_scope,
         route_claims,
         volume_limits: VolumeLimits::new(),
+        restricted_images: [].into(),
     };
     let object = Object::SpecVersion(std::sync::Arc::new(version));
     let bytes = encode_object(&object);

@@ -171,6 +171,7 @@ fn version() -> SpecVersion {
         spec: Arc::new(spec),
         mount_scope: AllowedMountPaths::AsJudged,
         volume_limits: VolumeLimits::new(),
+        restricted_images: [].into(),
         route_claims: swarm_domain::route::RouteHostOwnership::default(),
     }
 }

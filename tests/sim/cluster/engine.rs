@@ -159,6 +159,13 @@ fn lost<T>(answer: Delivery, done: Result<T, Error>) -> Result<T, Error> {
 }
 
 impl Runtime for Client {
+    fn resolve_image<'a>(
+        &'a self,
+        image: &'a str,
+    ) -> BoxFuture<'a, Result<Option<Vec<String>>, Error>> {
+        Box::pin(async move { Ok(Some(vec![image.to_owned()])) })
+    }
+
     fn describe(&self) -> BoxFuture<'_, Result<Description, Error>> {
         Box::pin(async move {
             let answer = self.begin_call().await?;

@@ -6,6 +6,7 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, bail, ensure};
 use futures::future::{BoxFuture, join};
+use swarm_domain::cluster_image::reference::BUILD_REGISTRY;
 use swarm_manifest::{BuildContext, BuildSpec, DockerfileSource};
 use swarm_values::env;
 use tokio::io::AsyncWriteExt as _;
@@ -16,8 +17,6 @@ use crate::observer::ClientWithOutputObserver;
 use crate::push::SourceImage;
 use crate::push::local_docker::{LocalDocker, not_started};
 
-/// The registry host in the names under which the local engine keeps the latest builds. It never resolves.
-const LOCAL_REGISTRY: &str = "swarm-build.invalid";
 /// The first major version of Docker's client that needs the Buildx plugin in order to use BuildKit.
 const FIRST_CLIENT_WITHOUT_BUILDKIT: u32 = 23;
 /// The number of lines from the end of a failed build's captured output that its error shows.
@@ -70,7 +69,7 @@ impl ImageBuilder for DockerBuilder {
             }
             let (docker, kind) = self.docker().await?;
             let tag = platform.to_string().replace('/', "-");
-            let name = format!("{LOCAL_REGISTRY}/{repository}:{tag}");
+            let name = format!("{BUILD_REGISTRY}/{repository}:{tag}");
             let command = BuildCommand::new(request, kind, &name)?;
             session.out.note(format_args!("Building {repository} for {platform}"))?;
             if ![platform.architecture.as_str(), ""].contains(&docker.architecture.as_str()) {

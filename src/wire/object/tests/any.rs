@@ -435,6 +435,7 @@ fn version() -> impl Strategy<Value = SpecVersion> {
             spec: Arc::new(spec),
             mount_scope,
             route_claims: swarm_domain::route::RouteHostOwnership::default(),
+            restricted_images: (number % 3 == 0).then(|| "web".to_owned()).into_iter().collect(),
             volume_limits: limit.into_iter().collect(),
         }
     })

@@ -1,0 +1,16 @@
+//! The restricted images of a spec version.
+
+use swarm_domain::{Format, Service, ServiceId, ServiceSpec};
+use swarm_state::Object;
+use swarm_wire::object::{decode_object, encode_object};
+
+#[test]
+fn a_spec_version_stores_its_restricted_images() {
+    let (_, mut version) =
+        Service::create(ServiceId::from_bytes([2; 16]), ServiceSpec::default(), Format::NEWEST);
+    version.restricted_images.insert("web".to_owned());
+    let object = Object::SpecVersion(version.into());
+    let bytes = encode_object(&object);
+    assert!(bytes.ends_with(b"\x7a\x03web"), "{bytes:02x?}");
+    assert_eq!(decode_object(&bytes), Ok(object));
+}
