@@ -45,6 +45,7 @@ pub use front_spec::ProxySpec;
 pub use health_check::PoolHealthCheck;
 pub use host_owners::host_ranks;
 pub use listener::ProxyListener;
+pub(crate) use native::wants_raw_path;
 pub use native::{ROUTE, ROUTE_PAGE, ROUTE_PORT};
 pub use owner::TraefikLabelOwner;
 pub use response_timeout::{DEFAULT_RESPONSE_TIMEOUT, write_response_timeout};
@@ -118,6 +119,9 @@ pub struct Route {
     pub pool: String,
     /// The config with a custom page for errors that the reverse proxy generates; the built-in pages if absent.
     pub page: Option<String>,
+    /// Whether tasks receive a request's path as the client sent it. Rules and middlewares always see the normalized path.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub raw_path: bool,
 }
 
 /// A rule that matches HTTP requests. Regular expressions use Go's syntax and are not anchored.

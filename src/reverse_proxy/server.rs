@@ -29,6 +29,7 @@ mod normalize;
 mod pages;
 mod pools;
 pub(super) mod proxy_protocol;
+mod raw_path;
 mod serve;
 mod service_calls;
 mod service_index;

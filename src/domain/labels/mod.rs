@@ -95,7 +95,12 @@ impl ServiceSpec {
             format: Format::SERVICE_TRAFFIC,
             feature: "services that balance by least connections",
         });
-        of_families.chain(of_durations).chain(of_schedule).chain(of_balance)
+        let of_paths =
+            crate::route::wants_raw_path(&self.labels).then_some(DataFormatRequirement {
+                format: Format::RAW_PATHS,
+                feature: "routes with raw paths",
+            });
+        of_families.chain(of_durations).chain(of_schedule).chain(of_balance).chain(of_paths)
     }
 
     /// The data format version that a node's agent must support to act on the service's labels.

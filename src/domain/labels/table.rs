@@ -185,6 +185,7 @@ label_table! {
         ROUTE_PASSWORD = "swarm.route.password": "Basic authentication: `name:hash` entries from `htpasswd -nB`, separated by commas.",
         ROUTE_PORT = "swarm.route.port": "The container port that gets the requests.",
         "swarm.route.proxy-protocol": "`1` or `2`: the version of the PROXY protocol that is sent to tasks.",
+        ROUTE_RAW_PATH = "swarm.route.raw-path": "`true`: tasks receive paths as clients sent them, instead of normalized.",
         ROUTE_REDIRECT = "swarm.route.redirect": "Hosts that are redirected to the first route.",
         "swarm.route.request-header.NAME": "Sets a request header; an empty value removes it.",
         "swarm.route.scheme": "The protocol to the tasks: `http` (default), `https` or `h2c`.",

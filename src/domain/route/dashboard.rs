@@ -76,6 +76,7 @@ pub(super) fn add(table: &mut RouteTable, services: &RoutedServices<'_>) {
         middlewares: vec![redirect],
         pool: name,
         page: None,
+        raw_path: false,
     };
     table.routes.insert(0, route);
 }

@@ -21,7 +21,7 @@ pub(super) const ROUTE_AUTH: &str = crate::labels::ROUTE_AUTH;
 pub const ROUTE_PAGE: &str = crate::labels::ROUTE_PAGE;
 
 const KNOWN_SETTINGS: &str = "use port, strip, redirect, password, auth, auth.headers, allow, limit, header.NAME, \
-     request-header.NAME, page, share, sticky, scheme, timeout or proxy-protocol";
+     request-header.NAME, page, share, sticky, scheme, timeout, raw-path or proxy-protocol";
 
 /// Tracks which service of a stack has each route address. On a conflict, the first service by name wins.
 #[derive(Debug)]
@@ -98,6 +98,7 @@ pub(super) fn add<'a>(
     if let Some(Err(error)) = settings.take("timeout").map(|it| response_timeout::parse(&it)) {
         notes.ignore("timeout", error);
     }
+    take_bool(&mut settings, "raw-path", &mut notes);
     if value.is_none() && settings.0.is_empty() {
         return;
     }
@@ -156,12 +157,18 @@ fn route(service: &str, address: &RouteAddress, middlewares: Vec<Middleware>) ->
         middlewares,
         pool: service.to_owned(),
         page: None,
+        raw_path: false,
     }
 }
 
 /// The config with the error page shown while no task is serving. It also applies to Traefik routes.
 pub(super) fn page(labels: &Labels) -> Option<String> {
     labels.get(ROUTE_PAGE).map(|it| it.trim().to_owned()).filter(|it| !it.is_empty())
+}
+
+/// Whether a service's tasks receive paths as clients sent them. It also applies to Traefik routes.
+pub(crate) fn wants_raw_path(labels: &Labels) -> bool {
+    labels.get(crate::labels::ROUTE_RAW_PATH).is_some_and(|it| is_on(it))
 }
 
 /// Whether a CA could issue a certificate for a host.

@@ -1,7 +1,7 @@
 //! The table of routes, computed from the labels of all services.
 
 use std::cmp::Reverse;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use super::canary::{self, CANARY};
 use super::host_owners::HostNameOwners;
@@ -40,6 +40,7 @@ impl RouteTable {
         let mut owners = native::RouteAddressOwners { all: &all, taken: BTreeMap::new() };
         let mut traefik_definitions = TraefikDefinitions::new(&all);
         let (mut canaries, mut pages) = (Vec::new(), BTreeMap::new());
+        let mut raw_paths = BTreeSet::new();
         services.retain(|(name, ..)| *name != dashboard::DASHBOARD_SERVICE);
         for (name, labels, mut ports) in services {
             if let Some(canary) = labels.get(CANARY) {
@@ -50,6 +51,7 @@ impl RouteTable {
             ports.dedup();
             let port = if let [only] = *ports { Some(only) } else { None };
             native::add(&mut table, &mut owners, name, labels, port);
+            raw_paths.extend(native::wants_raw_path(labels).then_some(name));
             pages.extend(native::page(labels).map(|page| (name, page)));
             if let Some(service) = all.get(name).filter(|_| traefik) {
                 traefik_definitions.read(service, port, &mut table.notes);
@@ -59,6 +61,7 @@ impl RouteTable {
         HostNameOwners::of(&all).enforce(&mut table);
         for route in &mut table.routes {
             route.page = pages.get(route.service.as_str()).cloned();
+            route.raw_path = raw_paths.contains(route.service.as_str());
         }
         forward_auth::add_auth_pools(&mut table);
         response_timeout::add_to_pools(&mut table, &timeouts);

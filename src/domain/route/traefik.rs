@@ -193,7 +193,19 @@ impl<'a> TraefikDefinitions<'a> {
         let mut seen = BTreeSet::new();
         names.retain(|name| https && may_have_certificate(name) && seen.insert(name.clone()));
         let (service, page) = (service.name.to_owned(), None);
-        Some(Route { name, service, rule, priority, http, https, names, middlewares, pool, page })
+        Some(Route {
+            name,
+            service,
+            rule,
+            priority,
+            http,
+            https,
+            names,
+            middlewares,
+            pool,
+            page,
+            raw_path: false,
+        })
     }
 
     /// Resolves a router's pool reference to its name in the table.

@@ -49,6 +49,8 @@ pub(super) struct CompiledRoute {
     pub(super) pages: Vec<String>,
     /// Whether a middleware restricts who can use the route.
     pub(super) has_access_control: bool,
+    /// Whether tasks receive paths as clients sent them.
+    pub(super) raw_path: bool,
 }
 
 /// The properties of a request that a rule is matched against.
@@ -118,6 +120,15 @@ impl RouteIndex {
     /// Returns the route that matches a request. For plain HTTP, routes that serve port 80 take precedence over those
     /// that would only redirect.
     pub(super) fn find(&self, input: MatchInput<'_>) -> Option<&Arc<CompiledRoute>> {
+        self.find_with_path(input, input.head.uri.path())
+    }
+
+    /// Returns the route that would match a request if it had another path.
+    pub(super) fn find_with_path(
+        &self,
+        input: MatchInput<'_>,
+        path: &str,
+    ) -> Option<&Arc<CompiledRoute>> {
         let parent = || {
             input
                 .host
@@ -125,7 +136,7 @@ impl RouteIndex {
                 .and_then(|(_, parent)| self.by_host.get(&format!("*.{parent}")))
         };
         let routes = self.by_host.get(input.host).or_else(parent).unwrap_or(&self.any_host);
-        let path = normalize::decode_for_matching(input.head.uri.path());
+        let path = normalize::decode_for_matching(path);
         let mut candidates =
             routes.iter().map(|at| &self.routes[*at]).filter(|it| it.rule.matches(input, &path));
         if input.secure {
@@ -152,6 +163,7 @@ impl CompiledRoute {
             metrics: metrics_registry.for_route(&route.name),
             pages: route.page.iter().flat_map(|it| candidate_names(&route.service, it)).collect(),
             has_access_control: route.middlewares.iter().any(Middleware::restricts_access),
+            raw_path: route.raw_path,
         })
     }
 }

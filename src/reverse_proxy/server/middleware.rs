@@ -29,6 +29,7 @@ use super::headers::FORWARDED_PREFIX;
 use super::matcher::{compile, parse_ip_range};
 use super::normalize;
 use super::pages::{self, ErrorPageFormat, LocalResponse, ProxyError, RedirectKind};
+use super::raw_path::{RawPath, redirect_target};
 
 /// One middleware of a route, compiled and ready to run.
 #[derive(Debug)]
@@ -75,6 +76,8 @@ pub(super) struct RequestInfo<'a> {
     pub(super) host: &'a str,
     /// The format of error pages for this client.
     pub(super) page_format: ErrorPageFormat,
+    /// The path that the client sent, if it is not normalized and the route asks for it.
+    pub(super) raw_path: Option<&'a RawPath>,
 }
 
 /// A list of headers to set; a header without a value is removed.
@@ -344,5 +347,9 @@ fn other_scheme(
     }
     let port = port.filter(|port| *port != if scheme == "https" { 443 } else { 80 });
     let port = port.map(|it| format!(":{it}")).unwrap_or_default();
-    Some(format!("{scheme}://{}{port}{}", request_info.host, path_and_query(head)))
+    Some(format!(
+        "{scheme}://{}{port}{}",
+        request_info.host,
+        redirect_target(head, request_info.raw_path)
+    ))
 }

@@ -55,20 +55,22 @@ fn host_name(text: &str) -> Option<String> {
 }
 
 /// Normalizes the request target for forwarding: path and query only, no unnecessary percent-encoding, no repeated
-/// slashes, no `.` and `..` segments. A route that protects a path relies on this.
-pub(super) fn normalize_path(head: &mut Parts) -> Result<(), MalformedRequest> {
+/// slashes, no `.` and `..` segments. A route that protects a path relies on this. Returns the former path if it differs.
+pub(super) fn normalize_path(head: &mut Parts) -> Result<Option<String>, MalformedRequest> {
     let uri = &head.uri;
     let path = match normalized_path(uri.path()) {
         Some(path) => path,
-        None if uri.authority().is_none() => return Ok(()),
+        None if uri.authority().is_none() => return Ok(None),
         // HTTP/2 requests always have an authority.
         None if uri.path_and_query().is_some_and(|it| it.as_str().starts_with('/')) => {
             head.uri = uri.path_and_query().cloned().map(Uri::from).unwrap_or_default();
-            return Ok(());
+            return Ok(None);
         }
         None => uri.path().to_owned(),
     };
-    set_path(head, &path).map_err(|_| MalformedRequest::Path)
+    let former = (path != uri.path()).then(|| uri.path().to_owned());
+    set_path(head, &path).map_err(|_| MalformedRequest::Path)?;
+    Ok(former)
 }
 
 /// Replaces a request's path and keeps its query.
@@ -93,21 +95,40 @@ fn normalized_path(path: &str) -> Option<String> {
     if !path.starts_with('/') || !path.as_bytes().windows(2).any(may_change) {
         return None;
     }
-    let is_unreserved = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    let path = decode(path, is_unreserved);
+    Some(remove_dot_segments(&merge_slashes(&decode_unreserved(path))))
+}
+
+/// Decodes the characters that need no percent-encoding, among them the dot.
+pub(super) fn decode_unreserved(path: &str) -> String {
+    decode(path, |byte| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte))
+}
+
+/// Replaces repeated slashes with one.
+pub(super) fn merge_slashes(path: &str) -> String {
+    let mut merged = String::with_capacity(path.len());
+    for character in path.chars() {
+        if character != '/' || !merged.ends_with('/') {
+            merged.push(character);
+        }
+    }
+    merged
+}
+
+/// Resolves the `.` and `..` segments of an absolute path (RFC 3986, 5.2.4).
+pub(super) fn remove_dot_segments(path: &str) -> String {
     let mut parts: Vec<&str> = Vec::new();
-    let mut rest = path[1..].split('/').peekable();
+    let mut rest = path.split('/').skip(1).peekable();
     while let Some(part) = rest.next() {
         if part == ".." {
             parts.pop();
         }
-        if !matches!(part, "" | "." | "..") {
+        if !matches!(part, "." | "..") {
             parts.push(part);
         } else if rest.peek().is_none() {
             parts.push("");
         }
     }
-    Some(format!("/{}", parts.join("/")))
+    format!("/{}", parts.join("/"))
 }
 
 /// Decodes a path for matching against rules. Reserved and control characters stay percent-encoded.

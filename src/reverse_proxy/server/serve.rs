@@ -29,6 +29,7 @@ use super::middleware::compress::{self, GzipBody};
 use super::middleware::{CompiledMiddleware, ErrorPages, RequestInfo, forward_auth, request_url};
 use super::normalize::{self, MalformedRequest};
 use super::pages::{self, ErrorPageFormat, LocalResponse, ProxyError, RedirectKind};
+use super::raw_path::{RawPath, redirect_target};
 use super::service_calls;
 use super::state::PoolName;
 use super::worker::{WorkerThreadState, spawn};
@@ -53,6 +54,8 @@ struct RouteMatch {
     route: Arc<CompiledRoute>,
     host: String,
     page_format: ErrorPageFormat,
+    /// The path that the client sent, if it is not normalized and the route asks for it.
+    raw_path: Option<Box<RawPath>>,
 }
 
 /// Handles a request and returns its response.
@@ -105,7 +108,7 @@ fn route_request(
     head: &mut Parts,
 ) -> Result<RouteMatch, LocalResponse> {
     let page_format = pages::page_format(&head.headers);
-    let host = normalize_request(head).map_err(|it| it.page(page_format))?;
+    let (host, raw_path) = normalize_request(head).map_err(|it| it.page(page_format))?;
     let (snapshot, client_connection) =
         (context.worker.shared.snapshot.load(), &context.client_connection);
     client_connection.forwarded_headers.apply(&mut head.headers);
@@ -137,7 +140,10 @@ fn route_request(
             &host,
         ));
     };
-    Ok(RouteMatch { route, host, page_format })
+    let raw_path = raw_path.filter(|_| route.raw_path);
+    let raw_path =
+        raw_path.map(|path| Box::new(RawPath::new(path, input, &snapshot.routes, &route)));
+    Ok(RouteMatch { route, host, page_format, raw_path })
 }
 
 /// Applies the configured custom error page, if any, to a response that the proxy generated.
@@ -192,8 +198,13 @@ async fn handle_routed(
     if !route.http && !secure {
         redirect_to_https(&context.worker, route_match, head).await?;
     }
-    let request_info =
-        RequestInfo { client: context.client, secure, host, page_format: route_match.page_format };
+    let request_info = RequestInfo {
+        client: context.client,
+        secure,
+        host,
+        page_format: route_match.page_format,
+        raw_path: route_match.raw_path.as_deref(),
+    };
     let should_gzip = route.middlewares.iter().any(|it| matches!(it, CompiledMiddleware::Compress))
         && compress::accepts_gzip(&head.headers);
     let upgrade = headers::remove_hop_by_hop(&mut head.headers);
@@ -212,6 +223,9 @@ async fn handle_routed(
     if passed > 0 {
         // Headers that middleware has set must not change the message's framing.
         headers::remove_hop_by_hop(&mut head.headers);
+    }
+    if let (None, Some(raw_path)) = (&refused, request_info.raw_path) {
+        refused = raw_path.restore(head).err().map(|it| it.page(request_info.page_format));
     }
     let mut reply = match refused {
         Some(response) => PendingResponse::Local(response),
@@ -246,7 +260,7 @@ async fn handle_routed(
 /// Redirects a plain HTTP request for an HTTPS route, unless its host has no certificate.
 async fn redirect_to_https(
     worker: &WorkerThreadState,
-    RouteMatch { host, page_format, .. }: &RouteMatch,
+    RouteMatch { host, page_format, raw_path, .. }: &RouteMatch,
     head: &Parts,
 ) -> Result<(), LocalResponse> {
     if worker.wait_for_certificates().await.is_err() {
@@ -255,7 +269,7 @@ async fn redirect_to_https(
     if !worker.shared.certificates.covers(host) {
         return Ok(());
     }
-    let path = head.uri.path_and_query().map_or("/", |it| it.as_str());
+    let path = redirect_target(head, raw_path.as_deref());
     Err(pages::redirect(head, &format!("https://{host}{path}"), RedirectKind::Permanent))
 }
 
@@ -295,13 +309,13 @@ async fn replace_with_error_page(
     PendingResponse::Task(page)
 }
 
-/// Normalizes a request's host and path, and returns the host in the form that routes use.
-fn normalize_request(head: &mut Parts) -> Result<String, ProxyError> {
+/// Normalizes a request's host and path, and returns the host in the form that routes use, and the former path if it differs.
+fn normalize_request(head: &mut Parts) -> Result<(String, Option<String>), ProxyError> {
     if head.method == Method::CONNECT {
         return Err(ProxyError::CONNECT_NOT_SUPPORTED);
     }
     let host = normalize::normalize_host(head)
-        .and_then(|host| normalize::normalize_path(head).map(|()| host));
+        .and_then(|host| normalize::normalize_path(head).map(|path| (host, path)));
     host.map_err(|malformed| match malformed {
         MalformedRequest::Host => ProxyError::INVALID_HOST,
         MalformedRequest::Path => ProxyError::Malformed("The request path is not valid."),

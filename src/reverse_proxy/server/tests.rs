@@ -3,6 +3,7 @@
 mod compatibility;
 mod ingress;
 mod lifecycle;
+mod raw_paths;
 mod service_calls;
 
 use std::collections::BTreeMap;
@@ -87,6 +88,7 @@ impl ProxyHarness {
             middlewares,
             pool: shop.clone(),
             page: Some("sorry".to_owned()),
+            raw_path: false,
         };
         let of = |service: &str, pool: RouteBackendPool| {
             let members = vec![PoolMember { service: service.to_owned(), ..PoolMember::default() }];

@@ -445,3 +445,20 @@ fn forward_auth_service_needs_no_route() {
     assert_eq!((table.routes.len(), &*table.notes), (1, &[][..]));
     assert!(table.pools.contains_key("http://s_bouncer:8080"));
 }
+
+#[test]
+fn raw_paths_apply_to_native_and_traefik_routes() {
+    for route in [("swarm.route", "s3.test"), ("traefik.http.routers.a.rule", "Host(`s3.test`)")] {
+        let labels = |value| -> Labels {
+            [route, ("swarm.route.raw-path", value)]
+                .map(|(key, it)| (key.to_owned(), it.to_owned()))
+                .into()
+        };
+        for (value, is_raw) in [("true", true), ("false", false)] {
+            let table = RouteTable::of([("s3", &labels(value), vec![80])], true);
+            assert_eq!((table.routes[0].raw_path, table.notes), (is_raw, Vec::new()));
+        }
+        let error = crate::route::check_route_labels(&labels("please"), None).unwrap_err();
+        assert!(error.contains("swarm.route.raw-path"), "{error}");
+    }
+}

@@ -38,7 +38,7 @@ pub(super) async fn connect_tls(addr: SocketAddr) -> std::io::Result<TlsStream<T
 }
 
 /// Sends a request on a new connection, and returns the head that the task receives on a new connection.
-async fn forwarded_head(
+pub(super) async fn forwarded_head(
     harness: &ProxyHarness,
     listener: &tokio::net::TcpListener,
     request: &str,
