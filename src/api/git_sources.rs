@@ -23,6 +23,9 @@ use super::error::Error;
 use super::extract::ApiRequest;
 use super::json_response::SnapshotResponse as _;
 
+/// The error of a failed deployment for callers who may not read the stack's files, which the real one may quote.
+const HIDDEN_ERROR: &str = "the deployment has failed: only deployers of the stack can see why";
+
 fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
     serde_json::from_slice(body).map_err(|error| Error::bad_request(error.to_string()))
 }
@@ -30,8 +33,11 @@ fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
 fn shown(view: &View, caller: &Caller, source: &GitSource) -> ApiGitSource {
     let (mut spec, mut status) = (source.spec.clone(), source.status.clone());
     spec.variables.values_mut().for_each(|value| HIDDEN.clone_into(value));
-    if matches!(caller, Caller::Account(account) if !account.deploys_stack(&source.stack)) {
-        status.finished.iter_mut().for_each(|it| it.output.clear());
+    if let Some(finished) =
+        status.finished.as_mut().filter(|_| !caller.deploys_stack(&source.stack))
+    {
+        finished.output.clear();
+        finished.error.iter_mut().for_each(|error| HIDDEN_ERROR.clone_into(error));
     }
     let denial = view.authorize_git_source_owner(source).err();
     ApiGitSource {

@@ -22,7 +22,7 @@ pub struct ApiGitSource {
     pub denial: Option<String>,
     /// Whether the webhook is enabled.
     pub webhook: bool,
-    /// The progress. The output of deployments is empty for callers who may not deploy the stack.
+    /// The progress. The output and the error of a deployment are hidden from callers who may not deploy the stack.
     pub status: GitSourceStatus,
     /// The state in a few words, such as `paused` or `deployed 1f0e3dad`.
     pub state: String,

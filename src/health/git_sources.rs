@@ -38,11 +38,11 @@ fn condition(state: &State, source: &GitSource) -> Option<(AlarmName, String)> {
         );
         return Some((AlarmName::GitUnreachable, text));
     }
-    let finished = status.finished.as_ref()?;
+    // The error may quote the repository's files, and alarms reach viewers, events and logs.
+    let failed = status.finished.as_ref().filter(|it| it.error.is_some())?;
     let text = format!(
-        "commit {} was not deployed: {}; push a fix, or try it again with `swarm stack git check --force {stack}`",
-        finished.commit.short(),
-        finished.error.as_ref()?
+        "commit {} was not deployed: `swarm stack git inspect {stack}` shows the stack's deployers why; push a fix, or try it again with `swarm stack git check --force {stack}`",
+        failed.commit.short()
     );
     Some((AlarmName::GitDeployFailed, text))
 }

@@ -70,6 +70,41 @@ async fn values_of_variables_and_sources_of_other_stacks_are_not_shown() {
 }
 
 #[tokio::test]
+async fn only_deployers_see_the_error_of_a_commit_since_it_may_quote_the_files() {
+    let api = TestApi::manager().await;
+    api.post(SOURCE, &json!({"Url": URL})).await;
+    let service = json!({"Name": "shop_web", "Labels": {STACK: "shop"}, "TaskTemplate": {"ContainerSpec": {"Image": "app"}}});
+    api.post("/services/create", &service).await;
+    let excerpt = "compose.yaml:3: not a boolean; DB_PASSWORD: hunter2, read_only: ture";
+    let finished = json!({"Commit": "a".repeat(40), "At": 1, "Error": excerpt, "Output": excerpt});
+    let mut source = api.store().view().git_source("shop").cloned().unwrap();
+    std::sync::Arc::make_mut(&mut source).status.finished =
+        serde_json::from_value(finished).unwrap();
+    let put = swarm_state::Change::Put {
+        object: swarm_state::Object::GitSource(source),
+        expect: swarm_state::Precondition::Any,
+    };
+    api.store().propose(None, vec![put], std::time::Duration::from_secs(10)).await.unwrap();
+
+    // Events and the daemon's log repeat the alarm's text.
+    let alarms: Vec<_> = swarm_health::git_sources::alarms(&api.store().view()).collect();
+    assert!(alarms[0].text.contains("git inspect shop") && !alarms[0].text.contains("hunter2"));
+    for (name, grant, sees_error) in [
+        ("all", json!({"Role": "viewer"}), false),
+        ("one", json!({"Role": "viewer", "Stack": "shop"}), false),
+        ("ci", json!({"Role": "deployer", "Stack": "shop"}), true),
+    ] {
+        let account = api.account(name, grant).await;
+        for path in [SOURCE, "/x/v1/git-sources"] {
+            let shown = api.remote_request(&account, Method::GET, path, &Value::Null).await;
+            let shown = shown.json().to_string();
+            assert!(shown.contains("failed aaaa"), "{name}: {shown}");
+            assert_eq!(shown.contains("hunter2"), sees_error, "{name}: {shown}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn only_authentic_webhooks_wake_the_poll_and_only_at_a_limited_rate() {
     let api = TestApi::manager().await;
     api.post(SOURCE, &json!({"Url": URL})).await;
