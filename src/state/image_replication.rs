@@ -73,6 +73,13 @@ impl<'a> ImageHolderPolicy<'a> {
         }
     }
 
+    /// Leaves out nodes that are reachable, but whose blob stores have not worked for the grace period.
+    #[must_use]
+    pub fn without(mut self, unfit: &BTreeSet<NodeId>) -> Self {
+        self.eligible.retain(|(_, node)| !unfit.contains(&node.id));
+        self
+    }
+
     /// Returns the number of holders that each image should have.
     #[must_use]
     pub fn wanted_copies(&self) -> usize {

@@ -1,14 +1,17 @@
 //! The leader's duty to keep enough copies of each cluster image. `state::image_replication` makes the decisions.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures::future::join_all;
 use swarm_domain::cluster_image::ClusterImage;
 use swarm_domain::cluster_image::blob_store::BlobStoreError;
 use swarm_domain::{Format, Node, NodeId};
+use swarm_env::Instant;
 use swarm_raft::Store;
-use swarm_state::image_replication::{ImageHolderPolicy, ImageReplicationStep};
+use swarm_state::image_replication::{
+    HOLDER_GRACE_PERIOD, ImageHolderPolicy, ImageReplicationStep, blob_store_nodes,
+};
 use swarm_state::{Event, Object};
 use tokio::sync::broadcast::error::RecvError;
 
@@ -26,13 +29,14 @@ pub async fn run(app: App) {
 async fn replicate_on_changes(app: &App, store: Store) {
     let (clock, mut views) = (&app.env.clock, store.watch());
     let (mut failed, mut next_poll) = (BTreeSet::new(), clock.instant());
+    let mut silent_since = BTreeMap::new();
     while views.wait_for(|view| !view.cluster_images.is_empty()).await.is_ok() {
         if clock.instant() >= next_poll {
             failed.clear();
             next_poll = clock.instant().after(POLL_INTERVAL);
         }
         let (mut events, failed_before) = (store.events(), failed.len());
-        if let Err(error) = replicate(app, &mut failed).await {
+        if let Err(error) = replicate(app, &mut failed, &mut silent_since).await {
             tracing::debug!(%error, "failed to check the copies of cluster images");
         }
         if failed.len() > failed_before && clock.instant() < next_poll {
@@ -65,18 +69,32 @@ fn affects_holders(event: &Event) -> bool {
 }
 
 /// Takes the next step for each image, beginning with those that have the fewest copies. Adds the nodes that could not
-/// store a copy to `failed`.
-async fn replicate(app: &App, failed: &mut BTreeSet<NodeId>) -> Result<(), Error> {
+/// store a copy to `failed`. `silent_since` has the reachable nodes that do not list their blobs.
+async fn replicate(
+    app: &App,
+    failed: &mut BTreeSet<NodeId>,
+    silent_since: &mut BTreeMap<NodeId, Instant>,
+) -> Result<(), Error> {
     let RequestStateSnapshot { store, view, .. } = app.read_to_change().await?;
-    let (policy, now) = (ImageHolderPolicy::new(&view), app.env.clock.now());
-    let (mut images, mut nodes) = (Vec::new(), BTreeSet::new());
+    let (now, instant) = (app.env.clock.now(), app.env.clock.instant());
+    let unfit =
+        silent_since.iter().filter(|(_, since)| instant.since(**since) >= HOLDER_GRACE_PERIOD);
+    let policy = ImageHolderPolicy::new(&view).without(&unfit.map(|(node, _)| *node).collect());
+    let mut nodes: BTreeSet<_> =
+        blob_store_nodes(&view).filter(|it| silent_since.contains_key(it)).collect();
+    let mut images = Vec::new();
     for image in view.cluster_images.values() {
         let intended = policy.intended_holders(image, failed, now);
         nodes.extend(policy.nodes_to_inspect(image, &intended));
         images.push((ClusterImage::clone(image), intended));
     }
     images.sort_by_key(|(image, _)| image.holders.len());
-    let inventories = inventories(&app.tunnels()?, nodes).await;
+    let inventories = inventories(&app.tunnels()?, nodes.clone()).await;
+    nodes.retain(|node| !inventories.contains_key(node));
+    *silent_since = nodes
+        .into_iter()
+        .map(|it| (it, silent_since.get(&it).copied().unwrap_or(instant)))
+        .collect();
     for (image, intended) in images {
         let result = match policy.next_step(&image, &intended, &inventories) {
             None => continue,

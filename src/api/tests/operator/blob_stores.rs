@@ -24,6 +24,8 @@ pub(super) struct SimulatedBlobStore {
     pub(super) blobs: BTreeMap<BlobDescriptor, (Vec<u8>, Instant)>,
     receipts: Vec<(String, BlobReceipt)>,
     pub(super) is_full: bool,
+    /// Whether every request fails, as on a broken disk.
+    pub(super) is_broken: bool,
     /// The number of requests that the store has served.
     pub(super) requests: usize,
 }
@@ -94,6 +96,9 @@ impl VolumeAgent {
         request: BlobStoreRequest,
         tunnel: &mut Tunnel,
     ) -> Result<Value, BlobStoreError> {
+        if self.with_store(|store, _| store.is_broken) {
+            return Err(BlobStoreError::Failed("input/output error".to_owned()));
+        }
         Ok(match request {
             BlobStoreRequest::UploadStatus { namespace, digest } => {
                 let receipts = self.with_store(|store, _| store.receipts(&namespace));

@@ -174,3 +174,18 @@ async fn the_image_of_a_recorded_deployment_outlives_its_service() {
     let error = cluster_images::remove(app, root, &image).await.unwrap_err();
     assert!(error.message.contains("in use by history of stack shop"), "{error}");
 }
+
+#[tokio::test(start_paused = true)]
+async fn a_holder_whose_disk_is_broken_is_given_up_until_it_works_again() {
+    let operator = Operator::new(0).await;
+    operator.push("web:1", &TestImage::new(&["1"])).await.unwrap();
+    let holders_after = async |minutes| {
+        operator.wait_minutes(minutes).await;
+        operator.cluster.view().cluster_images.values().next().unwrap().holders.len()
+    };
+    assert_eq!(holders_after(1).await, 3);
+    operator.cluster.world().hosts[2].blob_store.is_broken = true;
+    assert_eq!((holders_after(5).await, holders_after(8).await), (3, 2));
+    operator.cluster.world().hosts[2].blob_store.is_broken = false;
+    assert_eq!(holders_after(3).await, 3);
+}
