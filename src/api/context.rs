@@ -1,6 +1,7 @@
 //! The context shared by all handlers: the use cases and the API's own state.
 
-use std::sync::Arc;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex};
 
 use swarm_api_types::accounts::RemoteApiPortStatus;
 use swarm_app::App;
@@ -44,6 +45,8 @@ pub(super) struct HandlerContext {
     pub(super) rate_limiters: RateLimiters,
     /// The lock that is held while an image is built for a deployment from git.
     pub(super) build_lock: Arc<tokio::sync::Mutex<()>>,
+    /// The nodes on which the latest image of each stack was tried.
+    pub(super) tried_builders: Arc<Mutex<BTreeMap<String, Vec<swarm_domain::NodeId>>>>,
     pub(super) stack_jobs: StackJobs,
     pub(super) scope: AsyncTaskScope,
 }
@@ -93,6 +96,7 @@ impl HandlerContext {
             execs,
             rate_limiters,
             build_lock: Arc::default(),
+            tried_builders: Arc::default(),
             stack_jobs: StackJobs::default(),
             scope,
         };

@@ -2,10 +2,12 @@
 //!
 //! The request's body is the build context, and the response is the image as `docker save` writes it. The engine's classic
 //! builder is used, because BuildKit ignores resource limits. The caller chooses none of the options that confine a build.
+//! After a failure it repeats the request with `retry=1`, and gets a node that it has not had yet.
 
 mod build_log;
 
 use std::collections::BTreeSet;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
 use axum::body::Body;
@@ -17,9 +19,10 @@ use serde_json::Value;
 use swarm_app::Caller;
 use swarm_domain::NodeId;
 use swarm_domain::access::AccountOrigin;
+use swarm_domain::node::Reachability;
 use swarm_domain::node::builder::BuildNetwork;
 use swarm_domain::text::url;
-use swarm_state::BuilderNode;
+use swarm_state::{BuilderNode, View};
 use tokio::sync::oneshot;
 
 use self::build_log::BuildLog;
@@ -29,6 +32,8 @@ use super::extract::{ApiRequest, QueryParams};
 
 /// The time after which a build is cancelled. The export of its image gets the same time again.
 const BUILD_TIMEOUT: Duration = Duration::from_secs(20 * 60);
+/// The time within which an engine must list its images, or remove those of a build.
+const ENGINE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The period of the CPU quota, in microseconds.
 const CPU_PERIOD_MICROS: i64 = 100_000;
 /// The parameters of the engine's `POST /build` that the caller may set.
@@ -56,31 +61,37 @@ pub(super) async fn build(
     State(ctx): State<HandlerContext>,
     Path(stack): Path<String>,
     req: ApiRequest,
-    mut context: Body,
+    context: Body,
 ) -> Result<Response, Error> {
     if !matches!(&req.by.caller, Caller::Account(it) if it.origin == AccountOrigin::GitSource) {
         let text = "only deployments from git build in the cluster: use `swarm stack follow`, or build with `swarm stack deploy`";
         return Err(Error::forbidden(text));
     }
-    let permit = std::sync::Arc::clone(&ctx.build_lock).lock_owned().await;
-    let architecture = req.params.get("architecture").unwrap_or_default();
-    let node = ctx.read(&req).await?.view.builder_node(architecture);
-    let node = match node {
+    let node = match next_builder(&ctx, &ctx.read(&req).await?.view, &stack, &req.params) {
         Ok(node) => node,
-        Err(text) => {
-            // A client that is still sending its context would get a broken pipe instead of the response.
-            while let Some(Ok(_)) = context.frame().await {}
-            return Err(Error::new(StatusCode::CONFLICT, text));
-        }
+        Err(text) => return Err(refuse(context, Error::new(StatusCode::CONFLICT, text)).await),
     };
-    let known = unnamed_images(&ctx, node.id).await?;
+    let permit = Arc::clone(&ctx.build_lock).lock_owned().await;
+    let failed = |error: Error| {
+        Error::bad_request(format!(
+            "the build on node {} has failed: {}",
+            node.name,
+            error.message.trim_end()
+        ))
+    };
+    let known = ctx.deps.env.clock.timeout(ENGINE_TIMEOUT, unnamed_images(&ctx, node.id)).await;
+    let known =
+        match known.unwrap_or_else(|_| Err(Error::unavailable("its engine does not respond"))) {
+            Ok(known) => known,
+            Err(error) => return Err(refuse(context, failed(error)).await),
+        };
     // The images of the build are removed when `done` is dropped: after a failure, or with the response's body.
     let (done, is_done) = oneshot::channel::<()>();
     let (cleanup, id) = (ctx.clone(), node.id);
     ctx.scope.spawn("build cleanup", async move {
         drop(cleanup.deps.env.clock.timeout(BUILD_TIMEOUT * 2, is_done).await);
         let removal = remove_new_images(&cleanup, id, &known);
-        if !matches!(cleanup.deps.env.clock.timeout(BUILD_TIMEOUT, removal).await, Ok(Ok(()))) {
+        if !matches!(cleanup.deps.env.clock.timeout(ENGINE_TIMEOUT, removal).await, Ok(Ok(()))) {
             tracing::warn!(node.id = %id, "cannot remove the images of a build");
         }
         drop(permit);
@@ -88,16 +99,49 @@ pub(super) async fn build(
     let built = run_build(&ctx, &node, build_path(&node, &req.params), context);
     let image = tokio::select! {
         built = ctx.deps.env.clock.timeout(BUILD_TIMEOUT, built) => built.unwrap_or_else(|_| {
-            Err(Error::bad_request(format!("the build on node {} was stopped after 20 minutes", node.name)))
-        })?,
+            Err(Error::bad_request("it was stopped after 20 minutes"))
+        }).map_err(failed)?,
+        () = wait_until_down(&ctx, node.id) => return Err(failed(Error::unavailable("the node is down"))),
         () = wait_for_cancellation(&ctx, &stack) => return Err(Error::forbidden("the deployment was cancelled")),
     };
     let export = Request::get(format!("/images/{}/get", url::escape(&image)));
-    let archive = ctx.engines.send(node.id, export, Body::empty()).await?.into_body();
+    let archive =
+        ctx.engines.send(node.id, export, Body::empty()).await.map_err(failed)?.into_body();
     Ok(Response::new(Body::new(archive.map_frame(move |frame| {
         let _ = &done;
         frame
     }))))
+}
+
+/// Chooses the node for a request, and remembers it for the request's retries.
+fn next_builder(
+    ctx: &HandlerContext,
+    view: &View,
+    stack: &str,
+    parameters: &QueryParams,
+) -> Result<BuilderNode, String> {
+    let mut by_stack = ctx.tried_builders.lock().unwrap_or_else(PoisonError::into_inner);
+    by_stack.retain(|name, _| {
+        view.git_source(name).is_some() && (name != stack || parameters.flag("retry"))
+    });
+    let tried = by_stack.entry(stack.to_owned()).or_default();
+    let node = view.builder_node(parameters.get("architecture").unwrap_or_default(), tried)?;
+    tried.push(node.id);
+    Ok(node)
+}
+
+/// Returns an error after reading the context, since a client that is still sending would get a broken pipe instead.
+async fn refuse(mut context: Body, error: Error) -> Error {
+    while let Some(Ok(_)) = context.frame().await {}
+    error
+}
+
+async fn wait_until_down(ctx: &HandlerContext, node: NodeId) {
+    let Ok(store) = ctx.store() else { return };
+    let is_down = |view: &View| {
+        view.node(node).is_none_or(|it| it.status.reachability != Reachability::Reachable)
+    };
+    drop(store.watch().wait_for(is_down).await);
 }
 
 /// Runs the build, and returns the ID of the image. Dropping the future closes the connection, which ends the build.
@@ -109,20 +153,18 @@ async fn run_build(
 ) -> Result<String, Error> {
     let head = Request::post(path).header(header::CONTENT_TYPE, "application/x-tar");
     let mut messages = ctx.engines.send(node.id, head, context).await?.into_body();
-    let failed =
-        |text| Error::bad_request(format!("the build on node {} has failed: {text}", node.name));
     let mut log = BuildLog::default();
     while let Some(frame) = messages.frame().await {
         let frame = frame.map_err(|error| Error::bad_gateway(&error))?;
-        log.push(&frame.into_data().unwrap_or_default()).map_err(failed)?;
+        log.push(&frame.into_data().unwrap_or_default()).map_err(Error::bad_request)?;
     }
-    log.into_image().map_err(failed)
+    log.into_image().map_err(Error::bad_request)
 }
 
 /// Returns when the stack's git source no longer has the deployment that is running now.
 async fn wait_for_cancellation(ctx: &HandlerContext, stack: &str) {
     let Ok(store) = ctx.store() else { return };
-    let running = |view: &swarm_state::View| view.git_source(stack)?.status.running.clone();
+    let running = |view: &View| view.git_source(stack)?.status.running.clone();
     let (first, mut leadership) = (running(&store.view()), store.leadership());
     let mut views = store.watch();
     tokio::select! {

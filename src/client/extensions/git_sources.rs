@@ -27,6 +27,17 @@ pub(crate) struct ClusterBuildRequest<'a> {
     /// The name of the Dockerfile in the context.
     pub(crate) dockerfile: &'a str,
     pub(crate) spec: &'a BuildSpec,
+    /// Whether the stack's previous request has failed, so that another node must build.
+    pub(crate) is_retry: bool,
+}
+
+/// The response to a build request that has not failed on a node.
+#[derive(Debug)]
+pub(crate) enum ClusterBuildResponse {
+    /// The archive of the image.
+    Image(Incoming),
+    /// No node is left that could build, for this reason.
+    NoBuilder(String),
 }
 
 fn path(stack: &str) -> ApiPath {
@@ -97,13 +108,14 @@ impl Client {
         &self,
         build: ClusterBuildRequest<'_>,
         context: File,
-    ) -> anyhow::Result<Incoming> {
+    ) -> anyhow::Result<ClusterBuildResponse> {
         let route = path(build.stack)
             .join(["build"])
             .query("architecture", build.architecture)
             .query("dockerfile", build.dockerfile)
             .query("buildargs", &serde_json::to_string(&build.spec.args)?)
             .query("labels", &serde_json::to_string(&build.spec.labels)?)
+            .optional_query("retry", build.is_retry.then_some("1"))
             .optional_query("target", build.spec.target.as_deref());
         let chunks = std::iter::from_fn(move || {
             let mut chunk = Vec::new();
@@ -118,10 +130,12 @@ impl Client {
             .context("cannot build the request")?;
         let (head, body) = self.pool.send_streaming(request).await?.into_parts();
         if head.status.is_success() {
-            return Ok(body);
+            return Ok(ClusterBuildResponse::Image(body));
         }
         let body = body.collect().await.context("the connection to the daemon was lost")?;
-        anyhow::bail!(parse_error_response(head.status, &body.to_bytes()).message)
+        let message = parse_error_response(head.status, &body.to_bytes()).message;
+        anyhow::ensure!(head.status == http::StatusCode::CONFLICT, message);
+        Ok(ClusterBuildResponse::NoBuilder(message))
     }
 
     /// Enables the webhook of a stack's git source with a new secret.

@@ -18,7 +18,7 @@ use super::extract::{
     digest_in_name, file_name,
 };
 use super::spool::{FileRange, SpoolFile, on_thread};
-use super::{AvailableBlobs, ImageOrigin, SourceImage};
+use super::{AvailableBlobs, ImageOrigin, SourceImage, content_digest};
 use crate::image::tagged;
 
 /// The annotation in `index.json` that holds an image's full name.
@@ -121,6 +121,15 @@ impl ImageArchive {
             diff_ids: image.diff_ids.to_vec(),
         });
         Ok(images.collect())
+    }
+
+    /// Computes the digest of the files and settings of one of the archive's images, on another thread.
+    pub(super) async fn content_digest(&self, image: SourceImage) -> Option<ContentDigest> {
+        let configs = self.contents.documents.images(image.config_digest);
+        let (config, file) = (configs.first()?.config.to_vec(), self.file.clone());
+        on_thread(move || Ok(content_digest::of_image(decompressed(file)?, &image, &config)))
+            .await
+            .ok()?
     }
 
     /// Reads the archive with the extractor, on another thread.

@@ -8,6 +8,7 @@
 //! No archive is read if the cluster has everything, and reading stops after the last missing blob.
 
 mod archive;
+mod content_digest;
 mod directory_image;
 mod documents;
 mod extract;
@@ -64,6 +65,17 @@ pub struct SourceImage {
     pub platform: ImagePlatform,
     /// The digests of the uncompressed layers, from the base upwards.
     diff_ids: Vec<ContentDigest>,
+}
+
+impl SourceImage {
+    /// Returns a digest that is equal for images with equal files and settings, whenever they were built. It is known only
+    /// for an image in an archive.
+    pub(crate) async fn content_digest(&self) -> Option<ContentDigest> {
+        match &self.origin {
+            ImageOrigin::Archive(archive) => archive.content_digest(self.clone()).await,
+            ImageOrigin::Engine(_) => None,
+        }
+    }
 }
 
 /// Where the config and the layers of a [`SourceImage`] are read from.

@@ -160,3 +160,22 @@ fn compression_gives_one_gzip_member_whatever_the_size_of_the_writes() {
     assert!(compressed == compress(&content, content.len()) && gunzip(&compressed) == content);
     assert!(gunzip(&compress(&[], 1)).is_empty());
 }
+
+#[tokio::test]
+async fn images_that_differ_only_in_the_times_of_their_files_have_equal_content() {
+    let digest = async |content: &str, mode: u32, time: u64| {
+        let (mut builder, mut header) = (tar::Builder::new(Vec::new()), tar::Header::new_ustar());
+        header.set_size(content.len() as u64);
+        header.set_mode(mode);
+        header.set_mtime(time);
+        builder.append_data(&mut header, "page", content.as_bytes()).unwrap();
+        let layer = builder.into_inner().unwrap();
+        let stored = if time == 1 { gzip(&layer) } else { layer.clone() };
+        let archive = ImageArchive::from_stream(Cursor::new(oci_layout(&[&layer], &[stored], 1)));
+        archive.await.unwrap().image(None).unwrap()[0].content_digest().await.unwrap()
+    };
+    let first = digest("a", 0o644, 1).await;
+    assert_eq!(digest("a", 0o644, 2).await, first);
+    assert_ne!(digest("b", 0o644, 1).await, first);
+    assert_ne!(digest("a", 0o755, 1).await, first);
+}

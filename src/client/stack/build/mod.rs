@@ -16,7 +16,7 @@ use futures::future::BoxFuture;
 
 pub use self::cluster_builder::RemoteImageBuilder;
 pub use self::docker_builder::{BuildOutput, DockerBuilder};
-use self::reuse::BuildInputs;
+use self::reuse::BuildKey;
 pub use self::selection::BuildPolicy;
 use swarm_domain::cluster_image::{
     ClusterImageReference, ContentDigest, ImagePlatform, ImageRepository,
@@ -42,10 +42,10 @@ pub struct BuildRequest<'a> {
 
 /// Something that builds images, such as the user's Docker Engine.
 pub trait ImageBuilder: Send {
-    /// Returns the digest of the files and arguments of a build, so that a running image with the same inputs is kept.
-    /// Returns `None` if the builder's own cache makes an unchanged build give the same image.
-    fn input_digest(&self, _spec: &BuildSpec) -> anyhow::Result<Option<ContentDigest>> {
-        Ok(None)
+    /// Returns digests of the files and arguments of a build, so that a running image with the same inputs is kept. The first
+    /// is recorded for a new image. Returns none if the builder's own cache makes an unchanged build give the same image.
+    fn input_digests(&self, _spec: &BuildSpec) -> anyhow::Result<Vec<ContentDigest>> {
+        Ok(Vec::new())
     }
 
     /// Builds an image, and returns where it can be read for the push.
@@ -82,13 +82,18 @@ pub(super) async fn build_images(
         if wanted.is_empty() {
             wanted = platforms::of_nodes(&nodes, service.and_then(|it| it.placement.as_ref()))?;
         }
-        let digest = builder.input_digest(spec).with_context(|| container.build_failed())?;
-        let inputs = digest.map(|digest| BuildInputs { digest, platforms: wanted.clone() });
-        if let Some(image) = inputs.as_ref().and_then(|it| it.running_image(container)) {
-            images.push(((container, inputs), image));
+        let digests = builder.input_digests(spec).with_context(|| container.build_failed())?;
+        let mut keys: Vec<_> = digests
+            .into_iter()
+            .map(|digest| BuildKey { digest, platforms: wanted.clone() })
+            .collect();
+        let may_keep =
+            !keys.is_empty() && reuse::is_running_image_held(session.client, container).await?;
+        let find_running = |key: &BuildKey| key.find_running(container).filter(|_| may_keep);
+        if let Some((image, record)) = keys.iter().find_map(find_running) {
+            images.push((container, image, record));
             continue;
         }
-        pushed.push((container, inputs));
         let mut platforms = Vec::new();
         for platform in wanted {
             if let Some((.., image)) = built.iter().find(|it| it.0 == spec && it.1 == platform) {
@@ -101,13 +106,29 @@ pub(super) async fn build_images(
             platforms.push(image.clone());
             built.push((spec, platform, image));
         }
+        keys.truncate(1);
+        keys.extend(BuildKey::of_content(&platforms).await);
+        if let Some((image, _)) = keys.last().and_then(find_running) {
+            let name = &container.name;
+            session
+                .out
+                .line(format_args!("Keeping the image of {name}, whose content is unchanged"))?;
+            let record = reuse::record_of(&keys, &image);
+            images.push((container, image, record));
+            continue;
+        }
+        pushed.push((container, keys));
         pushes.push(ImagePush { repository: repository.clone(), tag: None, platforms });
     }
     let references = push::push_images(session, &pushes).await;
     let references = references.context("cannot push the images, and nothing was changed")?;
-    images.extend(pushed.into_iter().zip(references.iter().map(ToString::to_string)));
-    for ((container, inputs), image) in images {
-        inputs.iter().for_each(|inputs| inputs.record(stack, container, &image));
+    for ((container, keys), reference) in pushed.into_iter().zip(references) {
+        let image = reference.to_string();
+        let record = reuse::record_of(&keys, &image);
+        images.push((container, image, record));
+    }
+    for (container, image, record) in images {
+        reuse::add_record(stack, container, &record);
         set_image(stack, container, image);
     }
     Ok(())

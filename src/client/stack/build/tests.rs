@@ -6,6 +6,7 @@ use swarm_domain::cluster_image::{ContentDigest, ImagePlatform};
 use swarm_domain::service::placement::Placement;
 
 use super::docker_builder::{BuildCommand, DockerBuilderKind};
+use super::reuse::{BuildKey, record_of};
 use super::selection::{ImageChoice, candidates};
 use super::{BuildPolicy, BuildRequest, check_selection, keep_running_images, platforms};
 use crate::reply::{ApiNode, ApiService};
@@ -115,4 +116,21 @@ secrets: {npm: {content: hidden}}",
     assert_eq!(command.input.as_deref(), Some("FROM a"));
     let error = BuildCommand::new(request, DockerBuilderKind::Legacy, "local").unwrap_err();
     assert!(error.to_string().starts_with("`secrets` in `build` needs Docker's Buildx"));
+}
+
+#[test]
+fn a_running_image_is_found_by_the_inputs_or_the_content_of_its_build() {
+    let key =
+        |text: &str| BuildKey { digest: ContentDigest::of(text.as_bytes()), platforms: Vec::new() };
+    let record = record_of(&[key("inputs"), key("content")], &built_image());
+    let stack = stack("services: {web: {build: .}}");
+    let mut container = candidates("t", &stack, &running("", &built_image())).unwrap().remove(0);
+    container.running_fingerprints = format!("other {record}");
+    for name in ["inputs", "content"] {
+        assert_eq!(key(name).find_running(&container), Some((built_image(), record.clone())));
+    }
+    assert_eq!(key("changed").find_running(&container), None);
+    container.running_build =
+        Some(format!("swarm.invalid/t/web@{}", ContentDigest::of(b"by hand")));
+    assert_eq!(key("inputs").find_running(&container), None);
 }

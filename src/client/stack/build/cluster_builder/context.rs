@@ -10,6 +10,7 @@ use tar::{Builder, Header, HeaderMode};
 
 use super::dockerfile;
 use super::dockerignore::DockerIgnore;
+use super::sources::CopiedPaths;
 use crate::os;
 
 /// The name of the Dockerfile in the archive. The Dockerfile itself may be inline, ignored or outside the context.
@@ -22,6 +23,7 @@ const TEXT_BYTES_MAX: usize = 1 << 20;
 pub(super) struct BuildContextFiles<'a> {
     directory: &'a Path,
     dockerfile: String,
+    instructions: Vec<String>,
     ignored: DockerIgnore,
 }
 
@@ -52,15 +54,43 @@ impl<'a> BuildContextFiles<'a> {
             DockerfileSource::File(path) => read_text(&directory.join(path))?,
             DockerfileSource::Inline(text) => text.clone(),
         };
-        dockerfile::check(&dockerfile).map_err(anyhow::Error::msg)?;
+        let instructions = dockerfile::instructions(&dockerfile).map_err(anyhow::Error::msg)?;
         let ignore_file = directory.join(IGNORE_FILE_NAME);
         let patterns = if ignore_file.exists() { read_text(&ignore_file)? } else { String::new() };
         let ignored = DockerIgnore::parse(&patterns).map_err(anyhow::Error::msg)?;
-        Ok(Self { directory, dockerfile, ignored })
+        Ok(Self { directory, dockerfile, instructions, ignored })
     }
 
-    /// Writes the context as a tar archive in which all files have the given Unix time. Equal files give equal bytes.
-    pub(super) fn write_archive(&self, out: impl Write, mtime: u64) -> anyhow::Result<()> {
+    /// Returns the files that the Dockerfile can read.
+    pub(super) fn copied_paths(&self) -> CopiedPaths {
+        let copied = CopiedPaths::of(self.instructions.iter().map(String::as_str));
+        // The engine follows a symbolic link in the path of a source, which may lead to any file.
+        match self.has_link_in_source(Path::new(""), &copied) {
+            Ok(false) => copied,
+            Ok(true) | Err(_) => CopiedPaths::everything(),
+        }
+    }
+
+    fn has_link_in_source(&self, relative: &Path, copied: &CopiedPaths) -> io::Result<bool> {
+        for entry in fs::read_dir(self.directory.join(relative))? {
+            let entry = entry?;
+            let (name, kind) = (relative.join(entry.file_name()), entry.file_type()?);
+            if copied.passes_through(&name.to_string_lossy())
+                && (kind.is_symlink() || kind.is_dir() && self.has_link_in_source(&name, copied)?)
+            {
+                return Ok(true);
+            }
+        }
+        Ok(false)
+    }
+
+    /// Writes the selected files as a tar archive in which all have the given Unix time. Equal files give equal bytes.
+    pub(super) fn write_archive(
+        &self,
+        out: impl Write,
+        selected: &CopiedPaths,
+        mtime: u64,
+    ) -> anyhow::Result<()> {
         let mut archive = Builder::new(io::BufWriter::new(out));
         // The engine removes these two files from the context, because the second one lists them.
         let own_files = format!("{DOCKERFILE_NAME}\n{IGNORE_FILE_NAME}\n");
@@ -70,7 +100,7 @@ impl<'a> BuildContextFiles<'a> {
             header.set_size(u64::try_from(text.len())?);
             archive.append_data(&mut header, name, text.as_bytes())?;
         }
-        self.append_directory(&mut archive, Path::new(""), mtime).with_context(|| {
+        self.append_directory(&mut archive, Path::new(""), selected, mtime).with_context(|| {
             format!("cannot read the build context {}", self.directory.display())
         })?;
         Ok(archive.into_inner()?.flush()?)
@@ -80,6 +110,7 @@ impl<'a> BuildContextFiles<'a> {
         &self,
         archive: &mut Builder<impl Write>,
         relative: &Path,
+        selected: &CopiedPaths,
         mtime: u64,
     ) -> io::Result<()> {
         let entries = fs::read_dir(self.directory.join(relative))?;
@@ -88,7 +119,8 @@ impl<'a> BuildContextFiles<'a> {
         for entry in entries {
             let (name, metadata) = (relative.join(entry.file_name()), entry.metadata()?);
             let text = name.to_string_lossy();
-            if !self.ignored.excludes(&text)
+            if selected.contains(&text)
+                && !self.ignored.excludes(&text)
                 && ![DOCKERFILE_NAME, IGNORE_FILE_NAME].contains(&&*text)
             {
                 let mut header = Header::new_gnu();
@@ -104,7 +136,7 @@ impl<'a> BuildContextFiles<'a> {
             }
             // An exception may name a file in an excluded directory.
             if metadata.is_dir() {
-                self.append_directory(archive, &name, mtime)?;
+                self.append_directory(archive, &name, selected, mtime)?;
             }
         }
         Ok(())

@@ -1,10 +1,10 @@
 //! Refuses Dockerfiles that make the engine download a URL, which it does from the network of its host.
 
-/// Checks that no `ADD` instruction of a Dockerfile can have a URL as its source.
+/// Splits a Dockerfile into its instructions, and checks that no `ADD` can have a URL as its source.
 ///
 /// # Errors
 /// Names the line of the instruction.
-pub(super) fn check(dockerfile: &str) -> Result<(), String> {
+pub(super) fn instructions(dockerfile: &str) -> Result<Vec<String>, String> {
     let lines = dockerfile.trim_start_matches('\u{feff}').split('\n');
     // The engine ignores only these characters after the backslash that continues a line.
     let lines =
@@ -19,7 +19,7 @@ pub(super) fn check(dockerfile: &str) -> Result<(), String> {
             "builds in the cluster do not support the Dockerfile directive `escape`".to_owned()
         );
     }
-    let mut instruction = String::new();
+    let (mut all, mut instruction) = (Vec::new(), String::new());
     for (line, number) in lines {
         instruction += line.strip_suffix('\\').unwrap_or(line);
         // Engines differ in whether a line that ends with two backslashes is continued.
@@ -29,10 +29,13 @@ pub(super) fn check(dockerfile: &str) -> Result<(), String> {
             ));
         }
         if !line.ends_with('\\') {
-            check_instruction(&std::mem::take(&mut instruction), number)?;
+            check_instruction(&instruction, number)?;
+            all.push(std::mem::take(&mut instruction));
         }
     }
-    check_instruction(&instruction, u32::try_from(dockerfile.lines().count()).unwrap_or_default())
+    check_instruction(&instruction, u32::try_from(dockerfile.lines().count()).unwrap_or_default())?;
+    all.push(instruction);
+    Ok(all)
 }
 
 fn check_instruction(instruction: &str, line: u32) -> Result<(), String> {
@@ -58,7 +61,7 @@ mod tests {
     #[test]
     fn add_is_refused_wherever_its_source_may_be_a_url() {
         let plain = "FROM a:1\nADD --chown=1:1 root.tar /\nRUN apk \\\n  add curl=$V\nCOPY $A /";
-        assert_eq!(check(plain), Ok(()));
+        assert_eq!(instructions(plain).unwrap()[2], "RUN apk   add curl=$V");
         for text in [
             "ADD http://a.test/ /x",
             "\u{feff}add $URL /x",
@@ -68,7 +71,7 @@ mod tests {
             "RUN a \\\\\nADD http://a.test/ /x",
             "# escape=`\nAD`\nD http://a.test/ /x",
         ] {
-            assert!(check(text).is_err(), "{text}");
+            assert!(instructions(text).is_err(), "{text}");
         }
     }
 }
