@@ -1,10 +1,11 @@
 //! The bodies below `/x/v1/git-sources`, and the request with which the daemon has a checkout deployed.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
-use swarm_domain::git_source::{GitCommit, GitPauseReason, GitSourceSpec, GitSourceStatus};
+use swarm_domain::git_source::{
+    GitCommit, GitPauseReason, GitSourceSpec, GitSourceStatus, UnfinishedDeploys,
+};
 
 /// The maximum size of a webhook request's body, in bytes.
 pub const MAX_WEBHOOK_BYTES: usize = 1 << 20;
@@ -71,8 +72,8 @@ pub struct CheckoutDeployRequest {
     pub stack: String,
     pub spec: GitSourceSpec,
     pub commit: GitCommit,
-    /// The services that an interrupted deployment of the same commit has already changed.
-    pub changed_services: BTreeSet<String>,
+    /// The changes of the superseded and interrupted deployments before this one.
+    pub unfinished: UnfinishedDeploys,
     /// The API socket that has a deployer's rights for the stack.
     pub socket: PathBuf,
     /// The maximum size of all images that the deployment builds, in bytes.

@@ -2,11 +2,13 @@
 
 mod names;
 mod spec;
+mod unfinished;
 
 use serde::{Deserialize, Serialize};
 
 pub use names::{GitBranch, GitCommit, GitTransport, GitUrl};
 pub use spec::{DEFAULT_POLL_INTERVAL, GitSourceSpec};
+pub use unfinished::UnfinishedDeploys;
 
 use super::access::{AccessRole, Account, AccountOrigin, RoleGrant};
 use super::secret::Sensitive;
@@ -75,10 +77,14 @@ pub enum GitPauseReason {
 pub struct RunningGitDeploy {
     /// The commit that is being deployed.
     pub commit: GitCommit,
-    /// The Raft log index at which the deployment began. Services with a later spec revision were changed by it.
+    /// The Raft log index at which the deployment, or the first one that it has superseded, began. Services with a later
+    /// spec revision were changed by them.
     pub since: u64,
     /// The number of the latest check request that the deployment answers.
     pub check: u64,
+    /// Whether the commit is the one that the stack runs, and is deployed again to restore images that no node has.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_repair: bool,
 }
 
 /// The deployment of a commit that has succeeded or failed.
@@ -144,7 +150,31 @@ impl GitSourceStatus {
         if was_tried && !is_forced {
             self.completed_check = self.completed_check.max(check);
         } else if self.paused.is_none() {
-            self.running = Some(RunningGitDeploy { commit, since: now.0, check });
+            self.running = Some(RunningGitDeploy { commit, since: now.0, check, is_repair: false });
+        }
+    }
+
+    /// Like [`Self::record_tip`], for a stack that has lost images. Unless the tip is deployed, the commit that the stack
+    /// runs is deployed again, and the check waits for that.
+    pub fn record_tip_and_repair(&mut self, tip: GitCommit, check: u64, now: Revision) {
+        let completed_check = self.completed_check;
+        self.record_tip(tip, check, now);
+        if let (None, None, Some(commit)) = (&self.running, self.paused, self.deployed.clone()) {
+            self.completed_check = completed_check;
+            self.running = Some(RunningGitDeploy { commit, since: now.0, check, is_repair: true });
+        }
+    }
+
+    /// Records the tip of the branch during a deployment. Another commit supersedes the deployment, and answers its checks.
+    pub fn record_tip_during_deploy(&mut self, tip: GitCommit, check: u64) {
+        let Some(running) = self.running.as_mut().filter(|_| self.paused.is_none()) else { return };
+        // A repair of an older commit runs while the tip is a commit that has failed.
+        let has_failed =
+            running.is_repair && self.finished.as_ref().is_some_and(|it| it.commit == tip);
+        if running.commit != tip && !has_failed {
+            *running =
+                RunningGitDeploy { commit: tip, since: running.since, check, is_repair: false };
+            self.fetch_error = None;
         }
     }
 
@@ -165,7 +195,12 @@ impl GitSourceStatus {
             self.deployed = Some(outcome.commit.clone());
         }
         self.completed_check = self.completed_check.max(running.check);
-        (self.fetch_error, self.finished) = (None, Some(outcome));
+        self.fetch_error = None;
+        // The failure of a newer commit stays, so that the commit keeps its alarm and is not tried again.
+        if !running.is_repair || self.finished.as_ref().is_none_or(|it| it.commit == outcome.commit)
+        {
+            self.finished = Some(outcome);
+        }
     }
 }
 
@@ -216,5 +251,21 @@ mod tests {
         assert!(status.running.is_some());
         status.pause(GitPauseReason::Rollback);
         assert!(status.running.is_none() && !tries(&mut status, "b"));
+    }
+
+    #[test]
+    fn another_commit_supersedes_a_deployment_unless_the_source_is_paused() {
+        let mut status = GitSourceStatus::default();
+        status.record_tip(commit("a"), 1, Revision(7));
+        let first = status.running.clone();
+        status.record_tip_during_deploy(commit("a"), 2);
+        assert_eq!(status.running, first);
+        status.record_tip_during_deploy(commit("b"), 3);
+        let second =
+            Some(RunningGitDeploy { commit: commit("b"), since: 7, check: 3, is_repair: false });
+        assert_eq!(status.running, second);
+        status.pause(GitPauseReason::User);
+        status.record_tip_during_deploy(commit("c"), 4);
+        assert_eq!(status.running, second);
     }
 }

@@ -30,7 +30,7 @@ pub(super) fn perform(
     .and_then(|()| sandbox::end_with_daemon())
     .and_then(|()| GitRepository::configure(&request))
     .map_err(|error| sandbox_error(&error))?;
-    let Some(GitJobDeploy { stack, commit, changed_services, image_bytes_max, .. }) = deploy else {
+    let Some(GitJobDeploy { stack, commit, unfinished, image_bytes_max, .. }) = deploy else {
         return repository.tip().map(GitJobReport::Tip);
     };
     let failed = |commit, error| GitJobReport::Finished {
@@ -55,7 +55,7 @@ pub(super) fn perform(
         stack,
         spec: request.spec,
         commit: commit.clone(),
-        changed_services,
+        unfinished,
         image_bytes_max,
         socket: API_SOCKET.into(),
     });

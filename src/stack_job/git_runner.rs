@@ -55,7 +55,7 @@ impl GitJobRunner for StackJobProcessRunner {
             let deploy = GitJobDeploy {
                 stack: job.stack.clone(),
                 commit: job.deploy.commit.clone(),
-                changed_services: job.changed_services.clone(),
+                unfinished: job.unfinished.clone(),
                 socket: created.socket.clone(),
                 scratch_dir: created.scratch_dir.clone(),
                 image_bytes_max: free_bytes / 8,

@@ -1,11 +1,10 @@
 //! The messages between the daemon and a stack job: one line of JSON on its standard input, and lines on its standard output.
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 use swarm_api_types::stack_jobs::StackJob;
-use swarm_domain::git_source::{GitCommit, GitSourceSpec};
+use swarm_domain::git_source::{GitCommit, GitSourceSpec, UnfinishedDeploys};
 
 /// The work of one stack job.
 #[derive(Serialize, Deserialize)]
@@ -33,8 +32,8 @@ pub(super) struct GitJobRequest {
 pub(super) struct GitJobDeploy {
     pub(super) stack: String,
     pub(super) commit: GitCommit,
-    /// The services that an interrupted deployment of the same commit has already changed.
-    pub(super) changed_services: BTreeSet<String>,
+    /// The changes of the superseded and interrupted deployments before this one.
+    pub(super) unfinished: UnfinishedDeploys,
     /// The daemon's socket that has a deployer's rights for the stack.
     pub(super) socket: PathBuf,
     /// The empty directory on disk for the temporary files of uploads and built images.

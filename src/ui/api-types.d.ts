@@ -777,6 +777,7 @@ export type RunningGitDeploy = {
   Commit: string;
   Since: number;
   Check: number;
+  IsRepair?: boolean;
 };
 
 export type ScalingSchedule = {

@@ -102,3 +102,39 @@ fn a_followed_repository_reads_no_file_of_the_manager() {
     shop.run("stack rm shop");
     assert_eq!(shop.run("stack git ls -q"), "");
 }
+
+#[test]
+fn a_newer_commit_supersedes_one_whose_tasks_never_become_ready() {
+    let shop = FollowedShop::start(1);
+    let start_stuck_commit = || {
+        let deploy = json!({"labels": {"swarm.probe.readiness": "tcp://:80"}});
+        let mut file: Value =
+            serde_json::from_str(&compose("stuck", &json!({"deploy": deploy}))).unwrap();
+        file["services"]["extra"] = file["services"]["web"].clone();
+        shop.push(&file.to_string());
+        let check = [env!("CARGO_BIN_EXE_swarm"), "stack", "git", "check", "shop"];
+        let check = shop.lab.command(1, &check).spawn().unwrap();
+        shop.lab.until("the commit is applied", || {
+            shop.version(1) == "[VERSION=stuck]" && shop.run("service ls").contains("shop_extra")
+        });
+        check
+    };
+    let mut waiting = start_stuck_commit();
+    let fix = shop.push(&compose("fixed", &Value::Null));
+    assert!(shop.run("stack git check shop").contains(&format!("is at commit {fix}")));
+    assert!(waiting.wait().unwrap().success());
+    assert!(shop.run("stack history shop").contains("interrupted"));
+    shop.lab
+        .until("its other service is removed", || !shop.run("service ls").contains("shop_extra"));
+
+    let mut waiting = start_stuck_commit();
+    shop.push(
+        "services:\n  web: {image: a, environment: {DB_PASSWORD: confidential}, read_only: ture}\n",
+    );
+    assert!(shop.refusal("stack git check shop").contains("returns to deployment"));
+    assert!(!waiting.wait().unwrap().success());
+    assert_eq!(shop.version(1), "[VERSION=fixed]");
+    let status = || shop.lab.try_swarm(1, &["status"]).out;
+    shop.lab.until("the alarm is raised", || status().contains("git-deploy-failed"));
+    assert!(!status().contains("DB_PASSWORD") && !shop.lab.log(1).contains("DB_PASSWORD"));
+}

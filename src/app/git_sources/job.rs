@@ -1,10 +1,10 @@
 //! Git jobs: the work on a repository that the leader hands to a sandboxed process.
 
-use std::collections::BTreeSet;
-
 use futures::future::BoxFuture;
 use swarm_domain::access::Account;
-use swarm_domain::git_source::{GitCommit, GitSource, GitSourceSpec, RunningGitDeploy};
+use swarm_domain::git_source::{
+    GitCommit, GitSource, GitSourceSpec, RunningGitDeploy, UnfinishedDeploys,
+};
 use swarm_domain::secret::Sensitive;
 use swarm_state::State;
 
@@ -37,8 +37,8 @@ pub struct GitRemote {
 pub struct GitDeployJob {
     pub stack: String,
     pub deploy: RunningGitDeploy,
-    /// The services that an earlier attempt at the same deployment has changed.
-    pub changed_services: BTreeSet<String>,
+    /// The changes of earlier attempts, and of the deployments that this one has superseded.
+    pub unfinished: UnfinishedDeploys,
 }
 
 /// The outcome of deploying a commit that could be fetched.
@@ -72,13 +72,16 @@ impl GitRemote {
 
 impl GitDeployJob {
     /// Returns the next attempt at a running deployment.
-    pub(super) fn of(state: &State, stack: &str, deploy: &RunningGitDeploy) -> Self {
+    pub(super) fn of(state: &State, source: &GitSource, deploy: &RunningGitDeploy) -> Self {
+        let (stack, author) = (source.stack.as_str(), source.deployer_account().name);
+        let history = state.stack_named(stack).map(|it| it.deploys.as_slice()).unwrap_or_default();
+        let mut unfinished = UnfinishedDeploys::from_history(history, &author, &deploy.commit);
         let changed = state.user_services().filter(|service| {
             service.meta.spec_revision.0 > deploy.since
                 && state.stack_of_service(service.id) == stack
         });
-        let changed_services = changed.map(|service| service.name.clone()).collect();
-        Self { stack: stack.to_owned(), deploy: deploy.clone(), changed_services }
+        unfinished.changed_services.extend(changed.map(|service| service.name.clone()));
+        Self { stack: stack.to_owned(), deploy: deploy.clone(), unfinished }
     }
 
     /// Returns the account with which this job makes API requests.

@@ -2,6 +2,7 @@
 
 pub mod job;
 pub mod poller;
+mod repair;
 pub mod webhook;
 
 use std::sync::Arc;
@@ -35,7 +36,8 @@ pub fn find<'a>(state: &'a State, stack: &str) -> Result<&'a Arc<GitSource>, Err
     })
 }
 
-/// Makes a stack follow a repository, or replaces its settings. Returns the number of the check that deploys the branch.
+/// Makes a stack follow a repository, or replaces its settings, which supersedes a running deployment. Returns the number of
+/// the check that deploys the branch.
 pub async fn follow(
     app: &App,
     by: &ChangeOrigin,
@@ -63,11 +65,6 @@ pub async fn follow(
             )));
         }
         let mut status = old.map_or_else(GitSourceStatus::default, |it| it.status.clone());
-        if status.running.is_some() && status.fetch_error.is_none() {
-            return Err(Error::conflict(format!(
-                "stack {stack} is deploying a commit: wait with `swarm stack git check {stack}`, or cancel with `swarm stack unfollow {stack}`"
-            )));
-        }
         (status.paused, status.running, status.fetch_error) = (None, None, None);
         status.request_deploy();
         check = status.requested_check;

@@ -1,25 +1,30 @@
 //! The leader's duty that polls the repositories of all git sources and deploys their new commits.
 //!
 //! A deployment is recorded before it begins and after it ends, so a new leader repeats one that has no outcome. Only the
-//! times of the next polls are kept in memory.
+//! times of the next polls and repairs are kept in memory. Polling goes on during a deployment, and a newer commit supersedes it.
 //!
 //! `stack_job` runs the command line's deployment on a socket with a deployer's rights, and `api/git_builds` runs its builds.
-//! A repeated deployment includes the services that the first attempt has changed in its wait and its rollback.
+//! A deployment includes what interrupted and superseded ones have changed in its wait and its rollback.
 
 use std::collections::BTreeSet;
+use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use swarm_domain::git_source::{FinishedGitDeploy, GitSource, GitSourceStatus, RunningGitDeploy};
-use swarm_domain::{GitSourceId, Revision};
+use swarm_domain::git_source::{
+    FinishedGitDeploy, GitCommit, GitSource, GitSourceStatus, RunningGitDeploy,
+};
+use swarm_domain::{ClusterImageId, Format, GitSourceId, Revision};
 use swarm_env::ExponentialBackoff;
 use swarm_raft::Store;
 use swarm_state::State;
 use tokio::sync::Semaphore;
 
 use super::job::{GitDeployJob, GitJobRunner, GitRemote};
+use super::repair::{self, REPAIR_DELAY, RepairSchedule};
 use super::{App, ChangeOrigin, edit};
+use crate::stack_history;
 
 /// The maximum number of repositories that are polled at a time.
 const MAX_CONCURRENT_POLLS: usize = 8;
@@ -30,6 +35,8 @@ const RETRY_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_secs(10), Duration::from_secs(600));
 /// The minimum interval between two looks at the cluster state, which changes all the time in a large cluster.
 const STATE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
+/// The interval between two looks for a stack's lost images.
+const IMAGE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// The maximum number of characters of a stored error message.
 const ERROR_CHARS_MAX: usize = 1000;
 
@@ -132,7 +139,7 @@ impl GitPoller<'_> {
 
     /// Works on one git source until it is removed, and then returns its ID.
     async fn follow(&self, id: GitSourceId) -> GitSourceId {
-        let (env, mut failures) = (&self.app.env, 0);
+        let (env, mut failures, mut repairs) = (&self.app.env, 0, RepairSchedule::default());
         loop {
             let view = self.store.view();
             let Some(source) = view.git_sources.get(&id).cloned() else { return id };
@@ -148,25 +155,36 @@ impl GitPoller<'_> {
                 let requested = state.git_sources.get(&id).map(|it| it.status.requested_check);
                 requested != Some(source.status.requested_check)
             };
+            let may_repair = work == GitSourceWork::Poll && failures == 0;
             tokio::select! {
                 biased;
                 () = self.wait_until(|it| is_obsolete(it) || is_requested(it)) => continue,
                 () = env.clock.sleep(env.entropy.jitter(delay_before_work(&source, failures))) => {}
+                () = self.check_images_until(|| self.is_repair_due(&source, &repairs)), if may_repair => {}
             }
             tokio::select! {
                 biased;
-                is_done = self.perform(&source, &work) => failures = if is_done { 0 } else { failures + 1 },
+                is_done = self.perform(&source, &work, &mut repairs) => failures = if is_done { 0 } else { failures + 1 },
                 () = self.wait_until(is_obsolete) => failures = 0,
             }
         }
     }
 
     /// Does the work and records its result. Returns whether the repository could be read.
-    async fn perform(&self, source: &GitSource, work: &GitSourceWork) -> bool {
+    async fn perform(
+        &self,
+        source: &GitSource,
+        work: &GitSourceWork,
+        repairs: &mut RepairSchedule,
+    ) -> bool {
         let result = match work {
             GitSourceWork::Nothing => std::future::pending().await,
-            GitSourceWork::Poll => self.poll(source).await,
-            GitSourceWork::Deploy(deploy) => self.deploy(source, deploy).await,
+            GitSourceWork::Poll => self.poll(source, repairs).await,
+            GitSourceWork::Deploy(deploy) => tokio::select! {
+                biased;
+                result = self.deploy(source, deploy, repairs) => result,
+                never = self.poll_during_deploy(source, deploy) => match never {},
+            },
         };
         let Err(error) = result else { return true };
         let (error, check) = (stored_error(source, &error), source.status.requested_check);
@@ -175,35 +193,117 @@ impl GitPoller<'_> {
         false
     }
 
-    async fn poll(&self, source: &GitSource) -> Result<(), String> {
-        let permit = self.polls.acquire().await;
+    async fn resolve_tip(&self, source: &GitSource) -> Result<GitCommit, String> {
+        let _permit = self.polls.acquire().await;
         let remote = GitRemote::of(&self.store.view(), source)?;
-        let commit = self.runner.resolve_tip(&remote).await?;
-        drop(permit);
-        let check = source.status.requested_check;
-        self.record(source, |status, now| status.record_tip(commit.clone(), check, now)).await;
+        self.runner.resolve_tip(&remote).await
+    }
+
+    async fn poll(&self, source: &GitSource, repairs: &RepairSchedule) -> Result<(), String> {
+        let (tip, check) = (self.resolve_tip(source).await?, source.status.requested_check);
+        let record_tip = if self.is_repair_due(source, repairs) {
+            GitSourceStatus::record_tip_and_repair
+        } else {
+            GitSourceStatus::record_tip
+        };
+        self.record(source, |status, now| record_tip(status, tip.clone(), check, now)).await;
         Ok(())
     }
 
-    async fn deploy(&self, source: &GitSource, deploy: &RunningGitDeploy) -> Result<(), String> {
+    /// Polls the repository at its interval and at each request, so that a newer commit supersedes the deployment.
+    async fn poll_during_deploy(
+        &self,
+        source: &GitSource,
+        deploy: &RunningGitDeploy,
+    ) -> Infallible {
+        let (env, interval) = (&self.app.env, source.spec.interval.duration());
+        let requested = |state: &State| {
+            state.git_sources.get(&source.id).map_or(0, |it| it.status.requested_check)
+        };
+        let (mut check, mut delay, mut failures) = (deploy.check, interval, 0);
+        loop {
+            let next_request = self.wait_until(move |state| requested(state) > check);
+            env.clock.timeout(env.entropy.jitter(delay), next_request).await.ok();
+            check = check.max(requested(&self.store.view()));
+            if let Ok(tip) = self.resolve_tip(source).await {
+                (delay, failures) = (interval, 0);
+                self.record(source, |status, _| {
+                    status.record_tip_during_deploy(tip.clone(), check)
+                })
+                .await;
+            } else {
+                (delay, failures) =
+                    (RETRY_BACKOFF.delay_after(failures).min(interval), failures + 1);
+            }
+        }
+    }
+
+    /// Makes one attempt at a deployment. The attempt ends without an outcome if the stack loses an image meanwhile, because
+    /// the job may have decided to keep that image.
+    async fn deploy(
+        &self,
+        source: &GitSource,
+        deploy: &RunningGitDeploy,
+        repairs: &mut RepairSchedule,
+    ) -> Result<(), String> {
+        let (stack, author) = (&source.stack, source.deployer_account().name);
+        let reason = format!("superseded by a deployment of commit {}", deploy.commit.short());
+        if let Err(error) = stack_history::interrupt_deploy(self.app, stack, &author, &reason).await
+        {
+            tracing::debug!(stack, %error, "cannot end a superseded deployment in the history");
+        }
         let _permit = self.deploys.acquire().await;
-        let (stack, view) = (&source.stack, self.store.view());
-        let (remote, job) = (GitRemote::of(&view, source)?, GitDeployJob::of(&view, stack, deploy));
+        let view = self.store.view();
+        let (remote, job) =
+            (GitRemote::of(&view, source)?, GitDeployJob::of(&view, source, deploy));
         drop(view);
-        tracing::info!(stack, commit = %deploy.commit, "deploying a commit");
-        let outcome = self.runner.deploy(&remote, &job).await?;
+        let lost = self.lost_images(source, Duration::ZERO);
+        tracing::info!(stack, commit = %deploy.commit, is_repair = deploy.is_repair, "deploying a commit");
+        let outcome = tokio::select! {
+            biased;
+            outcome = self.runner.deploy(&remote, &job) => outcome?,
+            () = self.check_images_until(|| !self.lost_images(source, REPAIR_DELAY).is_subset(&lost)) => return Ok(()),
+        };
         let mut output = source.spec.mask_variables(&outcome.output);
         output.retain(|it| it == '\n' || !it.is_control());
+        let purpose =
+            if deploy.is_repair { "cannot restore the images that no node has: " } else { "" };
         let finished = FinishedGitDeploy {
             commit: outcome.commit,
             at: self.app.env.clock.now(),
-            error: outcome.error.map(|error| stored_error(source, &error)),
+            error: outcome.error.map(|error| stored_error(source, &format!("{purpose}{error}"))),
             output,
         };
         let is_success = finished.error.is_none();
+        let unrepaired = &lost & &self.lost_images(source, Duration::ZERO);
+        if is_success {
+            repairs.record_success(unrepaired);
+        } else {
+            repairs.record_failure(unrepaired, self.app.env.clock.instant());
+        }
         tracing::info!(stack, commit = %finished.commit, is_success, "finished deploying a commit");
         self.record(source, |status, _| status.record_outcome(finished.clone())).await;
         Ok(())
+    }
+
+    fn lost_images(&self, source: &GitSource, down_for: Duration) -> BTreeSet<ClusterImageId> {
+        repair::lost_images(&self.store.view(), &source.stack, self.app.env.clock.now(), down_for)
+    }
+
+    fn is_repair_due(&self, source: &GitSource, repairs: &RepairSchedule) -> bool {
+        source.status.deployed.is_some()
+            && self.store.view().format().has(Format::GIT_REPAIRS)
+            && repairs.is_due(&self.lost_images(source, REPAIR_DELAY), self.app.env.clock.instant())
+    }
+
+    /// Waits for a condition on lost images, which time alone can make true.
+    async fn check_images_until(&self, is_reached: impl Fn() -> bool) {
+        loop {
+            self.app.env.clock.sleep(IMAGE_CHECK_INTERVAL).await;
+            if is_reached() {
+                return;
+            }
+        }
     }
 
     /// Writes a result to the status of a git source, unless its settings or its running deployment have changed

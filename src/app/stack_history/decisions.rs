@@ -93,6 +93,19 @@ pub(super) fn report(edit: &mut StackHistoryEdit<'_>, progress: &DeployProgress,
     }
 }
 
+/// Ends the running deployment if it is one of `author` whose client has not reported its end. Its changes are recorded.
+pub(super) fn interrupt(
+    edit: &mut StackHistoryEdit<'_>,
+    author: &str,
+    reason: &str,
+    now: Timestamp,
+) {
+    if running(edit).is_some_and(|it| it.author == author && it.lease_expires_at.is_some()) {
+        take_snapshot(edit);
+        end(edit, DeployOutcome::Interrupted, reason, now);
+    }
+}
+
 /// Decides the outcome of a running deployment whose client has detached or is lost, as soon as it is known.
 pub(super) fn settle(edit: &mut StackHistoryEdit<'_>, now: Timestamp) {
     let Some(record) = running(edit).filter(|it| !it.has_live_client(now)) else { return };

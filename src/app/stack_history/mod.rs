@@ -72,6 +72,20 @@ pub async fn report_progress(
     .await
 }
 
+/// Ends the running deployment of a stack if it is one of `author`, whose client the caller has stopped.
+pub(crate) async fn interrupt_deploy(
+    app: &App,
+    stack: &str,
+    author: &str,
+    reason: &str,
+) -> Result<(), Error> {
+    edit_history(app, stack, |edit, now| {
+        decisions::interrupt(edit, author, reason, now);
+        Ok(())
+    })
+    .await
+}
+
 /// Removes the history of a stack whose services have been removed.
 pub async fn remove_history(app: &App, by: &ChangeOrigin, stack: &str) -> Result<(), Error> {
     authorize(by, stack)?;

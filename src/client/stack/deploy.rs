@@ -54,6 +54,8 @@ pub struct PlannedDeploy {
     history_head: HistoryHead,
     /// The services that an interrupted attempt at this deployment has changed, and that are awaited and rolled back with it.
     pub(super) unfinished: BTreeSet<String>,
+    /// All services that superseded or interrupted deployments have changed. Their running jobs get time to finish.
+    pub(super) inherited: BTreeSet<String>,
     /// The images with the files of relative paths, which are pushed before the plan is applied.
     pub(super) images: Vec<DirectoryImage>,
     /// The inputs from the stack's folder that stay as they are deployed.
@@ -75,6 +77,7 @@ impl PlannedDeploy {
             has_new_files: false,
             history_head,
             unfinished: BTreeSet::new(),
+            inherited: BTreeSet::new(),
             images: Vec::new(),
             kept_inputs: Vec::new(),
         }
@@ -110,6 +113,7 @@ impl PlannedDeploy {
             recorder: &recorder,
             source,
             unfinished,
+            inherited: &self.inherited,
             options,
             timeout: options.timeout.map(DeployTimeout::start),
             stack,
@@ -139,6 +143,7 @@ struct DeploymentInProgress<'a> {
     recorder: &'a DeployRecorder,
     source: &'a DeploySource,
     unfinished: &'a BTreeSet<String>,
+    inherited: &'a BTreeSet<String>,
     options: DeployOptions,
     timeout: Option<DeployTimeout>,
     stack: &'a Stack,
@@ -167,6 +172,9 @@ impl DeploymentInProgress<'_> {
             {
                 self.wait_before_hook(session, *phase, &applied).await?;
                 has_waited_for_services = true;
+            }
+            if self.inherited.contains(&step.name) {
+                super::unfinished::let_job_finish(session, self.stack, step).await?;
             }
             self.apply_step(session, step).await?;
             if hook.is_some() {

@@ -63,7 +63,8 @@ pub(super) fn schedule(plan: &mut StackPlan, stack: &Stack, present: &DeployedSt
         return;
     }
     let is_first = is_first_deploy(stack, present);
-    let is_installing = is_first || has_failed_install_hook(stack, present);
+    let is_installing =
+        is_first || present.is_partly_installed || has_failed_install_hook(stack, present);
     let is_upgrading = !is_first && is_upgrade(plan, stack, present);
     let mut positions = BTreeMap::new();
     for step in plan.steps.iter_mut().filter(|step| step.kind == ObjectKind::Service) {

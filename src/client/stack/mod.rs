@@ -38,6 +38,7 @@ pub(crate) mod storage_classes;
 #[cfg(test)]
 mod tests;
 mod timeout;
+pub mod unfinished;
 mod wildcard;
 
 use swarm_manifest::NAMESPACE;

@@ -43,6 +43,8 @@ pub struct DeployedStackState {
     pub in_use: BTreeSet<String>,
     /// The names of the services whose tasks have failed and are not restarted.
     pub failed_services: BTreeSet<String>,
+    /// Whether all services come from deployments that were superseded or interrupted, so that the installation goes on.
+    pub is_partly_installed: bool,
 }
 
 /// The ordered steps of a stack's deployment.

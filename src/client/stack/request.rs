@@ -2,11 +2,12 @@
 //!
 //! Nothing that runs changes before the plan exists.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use swarm_api_types::stack_jobs::{KeptStackInput, KeptStackInputKind};
 use swarm_domain::ServiceSpec;
 use swarm_domain::container::RegistryAuth;
+use swarm_domain::git_source::UnfinishedDeploys;
 use swarm_domain::stack::DeploySource;
 use swarm_manifest::{IMAGE, Stack};
 
@@ -16,6 +17,7 @@ use super::deploy::{DeployOptions, PlannedDeploy};
 use super::history::HistoryHead;
 use super::plan::{OrphanedServicePolicy, StackPlan};
 use super::relative_paths::{self, RelativePathOptions};
+use super::unfinished::remove_abandoned;
 use super::{checks, dry_run, list_with_canaries, mutations, preserve, routes, storage_classes};
 use crate::observer::ClientWithOutputObserver;
 use crate::{Client, image, reply};
@@ -33,8 +35,8 @@ pub struct DeployRequest {
     pub paths: RelativePathOptions,
     /// What has started the deployment, for the stack's history.
     pub source: DeploySource,
-    /// The services that an interrupted attempt at this deployment has changed.
-    pub unfinished: BTreeSet<String>,
+    /// The changes of superseded and interrupted deployments, which this one takes over.
+    pub unfinished: UnfinishedDeploys,
 }
 
 /// What a deployment does about the services that have a `build` section.
@@ -69,7 +71,7 @@ impl DeployRequest {
             orphans: OrphanedServicePolicy::Kept,
             paths: RelativePathOptions::for_client(client, None),
             source: DeploySource::CommandLine,
-            unfinished: BTreeSet::new(),
+            unfinished: UnfinishedDeploys::default(),
         }
     }
 
@@ -99,7 +101,8 @@ impl DeployRequest {
         builds: BuildMode<'_>,
     ) -> anyhow::Result<PlannedDeploy> {
         let kept_inputs = Box::pin(self.build(session, builds)).await?;
-        let Self { mut stack, resolution, orphans, paths, source, mut unfinished } = self;
+        let Self { mut stack, resolution, orphans, paths, source, unfinished } = self;
+        let UnfinishedDeploys { changed_services, created_services, restore_to } = unfinished;
         let client = session.client;
         Box::pin(storage_classes::resolve(client, &mut stack)).await?;
         let paths = relative_paths::resolve(client, &mut stack, &paths).await?;
@@ -110,6 +113,8 @@ impl DeployRequest {
         // The services are read again, because resolving an image without a registry makes the daemon detect a newer
         // local build.
         present.services = list_with_canaries(client, &stack.name).await?;
+        present.is_partly_installed = !created_services.is_empty()
+            && present.services.iter().all(|it| created_services.contains(&it.spec.name));
         let cluster = client.inspect_swarm().await?;
         // The manager makes the same substitution; without it here, the next plan would show a difference.
         specs(&mut stack).for_each(|spec| spec.exchange_socket(&cluster.spec));
@@ -118,15 +123,18 @@ impl DeployRequest {
         let mut plan =
             Box::pin(mutations::plan_with_mutations(client, &stack, &present, orphans)).await?;
         plan.paths = paths.outcomes;
+        remove_abandoned(&mut plan, &stack, &created_services);
         checks::check_policy(&plan, &cluster.spec.spec_policy())?;
         dry_run::check(client, &stack.name, &mut plan).await?;
         routes::add_route_notes(client, &mut plan).await?;
+        let mut unfinished = changed_services.clone();
         unfinished.retain(|name| {
             stack.services.values().any(|it| it.spec.name == *name)
                 && plan.changing_steps().all(|step| step.name != *name)
         });
         let mut planned = PlannedDeploy::new(stack, plan, source, history_head);
-        planned.unfinished = unfinished;
+        (planned.unfinished, planned.inherited) = (unfinished, changed_services);
+        planned.has_new_files = restore_to.is_some();
         planned.images = paths.images;
         planned.kept_inputs = kept_inputs;
         Ok(planned)

@@ -124,6 +124,8 @@ impl Format {
     pub const ADMISSION_WEBHOOKS: Self = Self(5);
     /// The first data format version in which a stack can follow a git repository.
     pub const GIT_SOURCES: Self = Self(5);
+    /// The first data format version in which a deployment from git can have the purpose of restoring lost images.
+    pub const GIT_REPAIRS: Self = Self(6);
     /// The first data format version in which the reverse proxy can serve the dashboard at a host name.
     pub const DASHBOARD_ROUTE: Self = Self(5);
     /// The first data format version in which nodes report their devices, and tasks record those that they are assigned.

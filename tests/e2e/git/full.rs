@@ -78,11 +78,52 @@ fn images_are_built_on_chosen_nodes_with_limits_and_only_when_their_context_chan
     assert!(limit <= memory.parse::<u64>().unwrap() / 2, "{limit} of {memory}");
 
     let containers = shop.lab.containers(1, "shop_web");
-    shop.server.commit(&[("README", "unrelated")]);
+    shop.server.commit(&[("README", "unrelated"), ("app/README", "not copied")]);
     assert!(!shop.run("stack git check shop").contains("Building"));
     build(&format!("{steps}RUN echo broken step; exit 7\n"));
     assert!(shop.refusal("stack git check shop").contains("broken step"));
     assert_eq!(shop.lab.containers(1, "shop_web"), containers);
     let dangling = || shop.lab.docker(1, &["images", "--quiet", "--filter", "dangling=true"]);
     shop.lab.until("the images of the builds are removed", || dangling().is_empty());
+}
+
+#[test]
+fn equal_content_keeps_an_image_a_lost_one_is_built_again_and_a_failed_build_moves_on() {
+    let shop = FollowedShop::start(2);
+    for host in [1, 2] {
+        shop.run(&format!("node update --label-add swarm.builder=true host-{host}"));
+    }
+    let mut file: Value = serde_json::from_str(&compose("2", &json!({"build": "."}))).unwrap();
+    file["services"]["web"].as_object_mut().unwrap().remove("image");
+    let steps = "FROM scratch AS source\nCOPY . /source\nFROM scratch\nADD root.tar /\nCOPY --from=source /source/page /page\n";
+    std::fs::copy(image_tar(), shop.server.directory.join("root.tar")).unwrap();
+    shop.server.commit(&[
+        ("compose.yaml", &file.to_string()),
+        ("Dockerfile", steps),
+        ("page", "1"),
+    ]);
+    shop.run("stack git check shop");
+    let image =
+        || shop.run("service inspect --format {{.Spec.TaskTemplate.ContainerSpec.Image}} shop_web");
+    let first = image();
+    shop.server.commit(&[("README", "only in the first stage")]);
+    assert!(shop.run("stack git check shop").contains("Keeping the image"));
+    assert_eq!(image(), first);
+
+    shop.server.commit(&[("Dockerfile", &format!("{steps}RUN exit 7\n"))]);
+    let refusal = shop.refusal("stack git check shop");
+    assert!(refusal.contains("node host-1") && refusal.contains("node host-2"), "{refusal}");
+
+    for host in [1, 2] {
+        assert!(
+            shop.lab
+                .exec(host, &["find", "/var/lib/swarm/agent/blobs", "-type", "f", "-delete"])
+                .ok
+        );
+    }
+    // A change of a node makes the leader ask for the blobs at once.
+    shop.run("node update --label-add changed=true host-2");
+    shop.lab.until("the image is built again", || image() != first);
+    let page = || shop.lab.try_swarm(1, &["exec", "shop_web", "cat", "/page"]).out;
+    shop.lab.until("a task runs", || page().trim() == "1");
 }

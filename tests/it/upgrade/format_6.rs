@@ -1,3 +1,4 @@
 //! The fields that format 6 added to stored objects, with their bytes.
 
 mod restricted_images;
+mod git_repairs;

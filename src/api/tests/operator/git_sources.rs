@@ -1,7 +1,9 @@
 //! A stack that follows a git repository, amid pushes, commands, outages of the git server and changes of leader.
 //!
 //! The use cases, the leader's duty and the alarms are the real ones. The repository and the process that deploys it are
-//! simulated: every third commit fails.
+//! simulated: every third commit fails, every second of these only when its time is up.
+
+mod recovery;
 
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
@@ -22,6 +24,8 @@ const SEEDS: std::ops::Range<u64> = 0..40;
 const COMMANDS_PER_SEED: usize = 25;
 /// The time that a simulated deployment takes.
 const DEPLOY_DURATION: Duration = Duration::from_secs(20);
+/// The time after which the deployment of a commit fails whose tasks never become ready.
+const STUCK_DEPLOY_DURATION: Duration = Duration::from_secs(1800);
 
 /// The state of the git server, and the deployments that have run to their end.
 #[derive(Debug, Default)]
@@ -63,8 +67,9 @@ impl GitJobRunner for SimulatedGit {
     ) -> BoxFuture<'a, Result<GitDeployOutcome, String>> {
         Box::pin(async move {
             self.tip()?;
-            self.env.clock.sleep(DEPLOY_DURATION).await;
             let number: u64 = job.deploy.commit.as_str().parse().unwrap();
+            let duration = if number % 6 == 2 { STUCK_DEPLOY_DURATION } else { DEPLOY_DURATION };
+            self.env.clock.sleep(duration).await;
             self.history.lock().unwrap().deployed.push(number);
             let error = (number % 3 == 2).then(|| "a task has failed".to_owned());
             Ok(GitDeployOutcome { commit: commit(number), error, output: String::new() })
@@ -147,9 +152,12 @@ impl GitOperator {
         if self.command(4).await.is_err() {
             self.follow().await.unwrap();
         }
-        self.cluster.env.clock.sleep(Duration::from_secs(1200)).await;
+        // Only the newest commit may take its time: twice, if a forced check has arrived during its deployment.
+        let tip = self.git.history.lock().unwrap().tip;
+        let stuck = if tip % 6 == 2 { STUCK_DEPLOY_DURATION * 2 } else { Duration::ZERO };
+        self.cluster.env.clock.sleep(Duration::from_secs(1200) + stuck).await;
         self.check_rules(seed);
-        let (view, tip) = (self.cluster.view(), self.git.history.lock().unwrap().tip);
+        let view = self.cluster.view();
         assert_eq!(self.git.deployed().last(), Some(&tip), "seed {seed}");
         assert!(!view.git_source("shop").unwrap().status.has_pending_check(), "seed {seed}");
         let alarms: Vec<_> = swarm_health::git_sources::alarms(&view).map(|it| it.name).collect();

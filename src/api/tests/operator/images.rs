@@ -121,6 +121,14 @@ impl Operator {
         self.commit(&ChangeOrigin::daemon(), name, image).await
     }
 
+    /// Pushes an image with this content, and deploys it as the service `shop_web` of the stack `shop`.
+    pub(super) async fn deploy_built_image(&self, content: &str) -> Result<(), Error> {
+        let image = self.push("shop/web", &TestImage::new(&[content])).await?;
+        let mut spec = service_spec("shop_web", &image.reference());
+        spec.labels.insert(swarm_domain::access::STACK.to_owned(), "shop".to_owned());
+        self.put(spec).await
+    }
+
     async fn wait_minutes(&self, minutes: u64) {
         self.cluster.env.clock.sleep(Duration::from_secs(minutes * 60 + 5)).await;
     }
@@ -129,7 +137,7 @@ impl Operator {
         self.cluster.world().hosts[host].blob_store.blobs.keys().copied().collect()
     }
 
-    fn wipe_blobs(&self, host: usize) {
+    pub(super) fn wipe_blobs(&self, host: usize) {
         self.cluster.world().hosts[host].blob_store = SimulatedBlobStore::default();
     }
 

@@ -19,6 +19,7 @@ use swarm_client::stack::plan::OrphanedServicePolicy;
 use swarm_client::stack::relative_paths::{RelativePathOptions, StackFilesLocation};
 use swarm_client::stack::request::{BuildMode, DeployRequest, ImageResolution};
 use swarm_client::stack::rollback::DeployRolledBack;
+use swarm_client::stack::unfinished;
 use swarm_domain::stack::DeploySource;
 use swarm_manifest::StackLoadOptions;
 
@@ -59,14 +60,34 @@ pub fn deploy_checkout(request: CheckoutDeployRequest) -> CheckoutDeployResult {
         .enable_all()
         .build()
         .context("cannot start the async runtime")
-        .and_then(|executor| executor.block_on(deploy(request, &mut output)));
+        .and_then(|executor| executor.block_on(deploy_or_restore(request, &mut output)));
     let error =
         result.err().map(|error| format!("{error:#}").chars().take(ERROR_CHARS_MAX).collect());
     CheckoutDeployResult { error, output: output.0.into_iter().collect() }
 }
 
+/// Deploys the checkout. If that fails in any phase, the changes of the commits that it has superseded are undone too.
+async fn deploy_or_restore(
+    request: CheckoutDeployRequest,
+    out: &mut OutputTail,
+) -> anyhow::Result<()> {
+    let Some(to) = request.unfinished.restore_to else {
+        return Box::pin(deploy(request, out)).await;
+    };
+    let client = Client::new(Address::Socket(request.socket.clone()));
+    let (stack, changed) = (request.stack.clone(), request.unfinished.changed_services.clone());
+    let Err(error) = Box::pin(deploy(request, out)).await else { return Ok(()) };
+    let mut session = ClientWithOutputObserver { client: &client, out };
+    Err(match unfinished::restore(&mut session, &stack, to, changed).await {
+        Ok(()) => error.context(format!(
+            "the stack returns to deployment {to}, from before the superseded commits"
+        )),
+        Err(other) => anyhow!("{error:#}\nthe stack cannot return to deployment {to}: {other:#}"),
+    })
+}
+
 async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow::Result<()> {
-    let CheckoutDeployRequest { stack, spec, commit, changed_services, socket, image_bytes_max } =
+    let CheckoutDeployRequest { stack, spec, commit, unfinished, socket, image_bytes_max } =
         request;
     let load = StackLoadOptions {
         files: stack_files(&spec.files)?,
@@ -92,13 +113,12 @@ async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow:
     let paths =
         RelativePathOptions { location: StackFilesLocation::Checkout(checkout), chosen_mode: None };
     let source = DeploySource::Git { url: spec.url.to_string(), commit: commit.to_string() };
-    let request =
-        DeployRequest { stack, resolution, orphans, paths, source, unfinished: changed_services };
     let options = DeployOptions {
-        atomic: true,
+        atomic: unfinished.restore_to.is_none(),
         timeout: Some(CONVERGENCE_TIMEOUT),
         ..DeployOptions::default()
     };
+    let request = DeployRequest { stack, resolution, orphans, paths, source, unfinished };
     let deployed = request.deploy(&mut session, BuildMode::Build(policy, &mut builder), options);
     deployed.await.map(drop).map_err(|error| match error.downcast_ref() {
         Some(DeployRolledBack { reason, .. }) => {

@@ -179,7 +179,10 @@ async fn wait_for_completion(
         }
         match &status.running {
             Some(running) if announced.as_ref() != Some(running) => {
-                shell.out.line(format_args!("Deploying commit {}", running.commit.short()))?;
+                let purpose = if running.is_repair { " again, to restore lost images" } else { "" };
+                shell
+                    .out
+                    .line(format_args!("Deploying commit {}{purpose}", running.commit.short()))?;
                 announced = Some(running.clone());
             }
             None if status.paused.is_some() => {

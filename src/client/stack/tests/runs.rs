@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::{compared, plan_for, stack, state_after};
 use crate::stack::plan::{DeployedStackState, ObjectKind, StackPlan};
 use crate::stack::rollback::previous::undo_plan;
-use crate::stack::show;
+use crate::stack::{show, unfinished};
 
 /// Plans a deployment of a file, and changes the state as if the plan was applied.
 fn deploy(text: &str, present: &mut DeployedStackState) -> StackPlan {
@@ -143,5 +143,46 @@ fn plan_says_whether_a_changed_job_runs() {
     ] {
         let text = show::text(&deploy(&file(image, labels), present));
         assert!(text.contains(note) && !text.contains("replaced"), "{text}");
+    }
+}
+
+#[test]
+fn the_successor_of_a_superseded_installation_runs_the_remaining_install_hooks() {
+    let present = &mut DeployedStackState::default();
+    deploy(&chart(1), present);
+    present.services.retain(|it| !["t_seed", "t_announce"].contains(&it.spec.name.as_str()));
+    present.is_partly_installed = true;
+    assert_eq!(services(&deploy(&chart(2), present)), "migrate backup app seed announce");
+}
+
+#[test]
+fn a_service_that_only_a_superseded_commit_had_is_removed_without_prune() {
+    let present = &mut DeployedStackState::default();
+    deploy("services: {web: {image: a}, old: {image: a}, new: {image: a}}", present);
+    let fixed = stack("services: {web: {image: a}}");
+    let mut plan = plan_for(&fixed, present);
+    unfinished::remove_abandoned(
+        &mut plan,
+        &fixed,
+        &["t_web".to_owned(), "t_new".to_owned()].into(),
+    );
+    assert_eq!(services(&plan), "new");
+}
+
+#[test]
+fn a_running_job_gets_less_time_if_the_newer_commit_corrects_it() {
+    let file =
+        |job: &str| format!("services: {{job: {{{job}, deploy: {{mode: replicated-job}}}}}}");
+    let present = &mut DeployedStackState::default();
+    deploy(&file("image: a, command: [x]"), present);
+    for (job, seconds) in [
+        ("image: a, command: [x]", None),
+        ("image: b, command: [x]", Some(600)),
+        ("image: a, command: [y]", Some(60)),
+        ("image: a, command: [x], environment: {A: b}", Some(60)),
+    ] {
+        let plan = plan_for(&stack(&file(job)), present);
+        let step = plan.steps.iter().find(|it| it.name == "t_job").unwrap();
+        assert_eq!(unfinished::job_grace_period(step).map(|it| it.as_secs()), seconds, "{job}");
     }
 }
