@@ -118,8 +118,12 @@ pub struct StandbyCopyStatus {
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct FailoverStatus {
-    /// The longest period of writes that a failover may lose, in seconds.
+    /// The oldest that the standby copy may be when the volume's node is found to be down, in seconds.
     pub max_age: u64,
+    /// The longest period of writes that a failover may lose, in seconds: the maximum age, plus the time that a disconnected
+    /// node needs to stop its tasks. `None` if it would not stop them.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_missing_seconds: Option<u64>,
     /// Whether the volume would fail over if its node were lost now.
     pub ready: bool,
     /// Why the volume is not ready to fail over.
@@ -136,8 +140,11 @@ pub struct LastFailover {
     pub from: String,
     /// The point in time whose data the standby copy had.
     pub as_of: String,
-    /// The length of the period whose writes are missing.
+    /// The length of the period that includes all missing writes: until the lost node had certainly stopped writing.
     pub missing_seconds: u64,
+    /// The part of that period before the node was found to be down, which the maximum age limits.
+    #[serde(default)]
+    pub copy_age_seconds: u64,
 }
 
 /// A volume in the response to `GET /x/v1/volumes/unused`.

@@ -40,10 +40,12 @@ fn failed_over(claim: &VolumeClaim, now: Timestamp) -> Option<Alarm> {
         subject: format!("{}/{}", claim.host, claim.volume),
         text: format!(
             "the volume failed over from {0} to its standby copy of {1}: up to {2}s of writes are \
-             missing, which remain in the superseded copy on {0}",
+             missing ({3}s until the node was found to be down, and the rest until it had \
+             certainly stopped writing), which remain in the superseded copy on {0}",
             record.from_host,
             record.copied.brief(),
-            record.missing_seconds()
+            record.missing_seconds(),
+            record.copy_age_seconds()
         ),
     })
 }
@@ -58,9 +60,11 @@ pub(super) fn outlook(state: &State, copy: &CurrentVolumeCopy) -> String {
         Err(FailoverObstacle::NotRequested) => String::new(),
         Err(obstacle) => format!("it does not fail over, because {obstacle}; to recover, "),
         Ok(plan) => format!(
-            "it fails over to {} at {}, when the old task has certainly stopped{}; otherwise ",
+            "it fails over to {} at {}, when the old task has certainly stopped, and loses up to \
+             {}s of writes{}; otherwise ",
             state.node(plan.to).map(|it| it.title()).unwrap_or_default(),
             plan.fenced_at.brief(),
+            plan.missing_seconds(),
             last_error(&group)
         ),
     }

@@ -386,6 +386,7 @@ export type EvictedTaskRow = {
 
 export type FailoverStatus = {
   MaxAge: number;
+  MaxMissingSeconds?: number;
   Ready: boolean;
   Reason?: string;
 };
@@ -487,6 +488,7 @@ export type LastFailover = {
   From: string;
   AsOf: string;
   MissingSeconds: number;
+  CopyAgeSeconds: number;
 };
 
 export type ListedBackup = {

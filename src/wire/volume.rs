@@ -65,6 +65,7 @@ impl From<&VolumeClaim> for types::Claim {
                 from_host: it.from_host.clone(),
                 copied: it.copied.0,
                 lost_at: it.lost_at.0,
+                fenced_at: it.fenced_at.unwrap_or_default().0,
             }),
         }
     }
@@ -104,6 +105,7 @@ impl TryFrom<types::Claim> for VolumeClaim {
                 from_host: it.from_host,
                 copied: Timestamp(it.copied),
                 lost_at: Timestamp(it.lost_at),
+                fenced_at: (it.fenced_at > 0).then_some(Timestamp(it.fenced_at)),
             }),
         })
     }

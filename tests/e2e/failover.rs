@@ -4,10 +4,11 @@ mod full;
 
 use crate::lab::{IMAGE, Lab};
 
-/// Writes the same increasing number to two volumes, first to `a`.
+/// Writes the same increasing number to two volumes, first to `a`, and then the time.
 const COUNTER: &str = "
-    n=$(cat /b/n || echo 0); echo $n $(cat /a/n) >/b/found
-    while :; do n=$((n + 1)); for v in a b; do echo $n >/$v/next; mv /$v/next /$v/n; done; sleep 0.01; done";
+    cp /b/time /b/found-time; n=$(cat /b/n || echo 0); echo $n $(cat /a/n) >/b/found
+    while :; do n=$((n + 1)); for v in a b; do echo $n >/$v/next; mv /$v/next /$v/n; done
+        date +%s >/b/next; mv /b/next /b/time; sleep 0.01; done";
 
 fn swarm(lab: &Lab, line: &str) -> String {
     lab.swarm(1, &line.split(' ').collect::<Vec<_>>())
@@ -52,6 +53,16 @@ fn two_volumes_fail_over_together_when_their_host_is_cut_off() {
         numbers[0] > 0 && [0, 1].contains(&(numbers[1] - numbers[0])),
         "one moment: {numbers:?}"
     );
+
+    let last_write = |host: usize, file: &str| -> u64 {
+        let directory = lab.docker(host, &["volume", "inspect", "-f", "{{.Mountpoint}}", "db-b"]);
+        lab.exec(host, &["cat", &format!("{directory}/{file}")]).out.parse().unwrap()
+    };
+    let lost = last_write(2, "time") - last_write(3, "found-time");
+    let stated =
+        swarm(&lab, "volume inspect host-3/db-b --format {{.LastFailover.MissingSeconds}}");
+    assert!(lost >= 15, "the host writes until it fences itself, but only {lost}s are lost");
+    assert!(lost <= stated.parse::<u64>().unwrap(), "{lost}s are lost, and {stated}s stated");
 
     let listed = || swarm(&lab, "volume ls --format {{.Node}}/{{.Name}}:{{.Copy}}");
     assert!(listed().contains("host-3/db-a:current, failed over "), "{}", listed());

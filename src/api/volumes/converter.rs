@@ -95,8 +95,10 @@ impl<'a> VolumeConverter<'a> {
         let group =
             groups.find(|it| it.node == row.node && it.volumes().contains(row.name.as_str()))?;
         let reason = group.plan(self.now).err().map(|it| it.to_string());
+        let max_age = group.policy()?.max_age.as_secs();
         Some(FailoverStatus {
-            max_age: group.policy()?.max_age.as_secs(),
+            max_age,
+            max_missing_seconds: group.fencing_seconds().map(|it| it.saturating_add(max_age)),
             ready: reason.is_none(),
             reason,
         })
@@ -109,6 +111,7 @@ impl<'a> VolumeConverter<'a> {
             from: record.from_host.clone(),
             as_of: record.copied.to_string(),
             missing_seconds: record.missing_seconds(),
+            copy_age_seconds: record.copy_age_seconds(),
         })
     }
 

@@ -15,7 +15,7 @@ use swarm_domain::access::audit::AuditEvent;
 use swarm_domain::volume::claim::{StandbyCopy, VolumeCutover};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::failover::FailoverRecord;
-use swarm_domain::{NodeId, VolumeClaim};
+use swarm_domain::{Format, NodeId, VolumeClaim};
 use swarm_env::AsyncTaskScope;
 use swarm_raft::Store;
 use swarm_state::data::failover::{FailoverGroup, FailoverPlan, FailoverStep, standby_on};
@@ -195,7 +195,9 @@ fn failover_changes(
     let (mut changes, mut events) = (Vec::new(), Vec::new());
     for copy in group.copies() {
         let (at, from_host) = (app.env.clock.now(), view.data().host(copy));
-        let record = FailoverRecord { at, from_host, copied: plan.copied, lost_at: plan.lost_at };
+        let FailoverPlan { copied, lost_at, fenced_at, .. } = plan;
+        let fenced_at = view.format().has(Format::FAILOVER_FENCING_TIME).then_some(fenced_at);
+        let record = FailoverRecord { at, from_host, copied, lost_at, fenced_at };
         // The lost node has writes that the standby copy lacks, so neither copy may be updated from the other.
         let data_set = VolumeDataSetId::new(VolumeDataOrigin::Copy, app.env.entropy.id());
         let moved = |claim: &Arc<VolumeClaim>| VolumeClaim {
@@ -222,6 +224,7 @@ fn audit_event(volume: &str, to_host: &str, record: &FailoverRecord) -> AuditEve
         ("from".to_owned(), record.from_host.clone()),
         ("to".to_owned(), to_host.to_owned()),
         ("missing-seconds".to_owned(), record.missing_seconds().to_string()),
+        ("copy-age-seconds".to_owned(), record.copy_age_seconds().to_string()),
     ]);
     let [action, what, name] = ["failover", "volume", volume].map(str::to_owned);
     AuditEvent { action, what, name, values, ..AuditEvent::default() }

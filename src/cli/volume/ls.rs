@@ -71,7 +71,7 @@ pub(super) fn copy_status(volume: &ApiVolume) -> String {
     match (&volume.as_of, &volume.last_failover) {
         (Some(at), _) => format!("{word}, of {}", ago(at)),
         (None, Some(last)) => {
-            format!("{word}, failed over {}, lost {}s", ago(&last.at), last.missing_seconds)
+            format!("{word}, failed over {}, lost up to {}s", ago(&last.at), last.missing_seconds)
         }
         (None, None) => word,
     }

@@ -46,7 +46,7 @@ pub(crate) struct VolumeCopyArgs {
     /// Switch to the copy automatically when the volume's node is lost
     #[arg(long, requires = "every")]
     failover: bool,
-    /// Fail over only to a copy of at most this age [default: 3 intervals, at least 1m]
+    /// Oldest that the copy may be when its node is lost [default: 3 intervals, at least 1m]
     #[arg(long, value_name = "TIME", value_parser = duration::parse_extended, requires = "failover")]
     max_age: Option<Nanos>,
 }

@@ -134,6 +134,8 @@ impl Format {
     pub const CLUSTER_VOLUMES: Self = Self(5);
     /// The first data format version in which volumes fail over automatically, and whose agents stage standby copies.
     pub const VOLUME_FAILOVER: Self = Self(5);
+    /// The first data format version that records by when the lost node of a failover had stopped writing.
+    pub const FAILOVER_FENCING_TIME: Self = Self(6);
     /// The first data format version whose managers tell the nodes which calls between services to proxy.
     pub const SERVICE_TRAFFIC: Self = Self(5);
     /// The newest data format version that this release supports.

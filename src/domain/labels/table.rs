@@ -113,7 +113,7 @@ label_table! {
     }
     Failover "swarm.failover" {
         FAILOVER_EVERY = "swarm.failover.every": "Keeps a standby copy of the service's volumes on another node, updated at this interval, and fails over to it when their node is lost. Needs `swarm.once`.",
-        FAILOVER_MAX_AGE = "swarm.failover.max-age": "The longest period of writes that an automatic failover may lose; default three intervals, and at least `1m`.",
+        FAILOVER_MAX_AGE = "swarm.failover.max-age": "The oldest that the standby copy may be when its node is lost; default three intervals, and at least `1m`. A failover also loses what a disconnected node writes until it has stopped the service.",
     }
     Front "swarm.front" {
         FRONT = "swarm.front": "Carries the reverse proxy's settings to the nodes.",

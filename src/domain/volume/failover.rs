@@ -17,7 +17,8 @@ const MIN_DEFAULT_MAX_AGE: Duration = Duration::from_secs(60);
 pub struct FailoverPolicy {
     /// The interval between two updates of the standby copy, in whole seconds.
     pub every: Duration,
-    /// The longest period of writes that an automatic failover may lose, in whole seconds.
+    /// The oldest that the standby copy may be when its node is found to be down, in whole seconds. A failover also loses
+    /// what a disconnected node writes from then until it has stopped its tasks.
     pub max_age: Duration,
     /// The bandwidth limit of the updates in bytes per second; 0 means unlimited.
     pub rate: u64,
@@ -120,12 +121,21 @@ pub struct FailoverRecord {
     pub copied: Timestamp,
     /// When the node was found to be down; for a removed node, the time of the failover.
     pub lost_at: Timestamp,
+    /// The time by which the lost node had certainly stopped writing; `None` in records of data format version 5.
+    pub fenced_at: Option<Timestamp>,
 }
 
 impl FailoverRecord {
-    /// The length of the period whose writes are missing, in seconds and rounded up.
+    /// The length of the period that includes all missing writes, in seconds and rounded up. It lasts until the lost node
+    /// had certainly stopped writing, which no failover precedes.
     #[must_use]
     pub fn missing_seconds(&self) -> u64 {
+        seconds_rounded_up(self.fenced_at.unwrap_or(self.at).since(self.copied))
+    }
+
+    /// The age of the standby copy when the node was found to be down, in seconds and rounded up.
+    #[must_use]
+    pub fn copy_age_seconds(&self) -> u64 {
         seconds_rounded_up(self.lost_at.since(self.copied))
     }
 }
@@ -157,6 +167,16 @@ mod tests {
         assert_eq!(read(json!({ONCE: "true", FAILOVER_EVERY: "5m"})), Ok(Some((300, 900))));
         let both = json!({ONCE: "true", FAILOVER_EVERY: "30", FAILOVER_MAX_AGE: "1d"});
         assert_eq!(read(both), Ok(Some((30, 86_400))));
+    }
+
+    #[test]
+    fn the_missing_period_includes_the_writes_of_a_disconnected_node() {
+        let second = |it| Timestamp::default().after(Duration::from_secs(it));
+        let [copied, lost_at, fenced_at, at] = [100, 108, 146, 150].map(second);
+        let (from_host, fenced_at) = ("n1".to_owned(), Some(fenced_at));
+        let record = FailoverRecord { at, from_host, copied, lost_at, fenced_at };
+        assert_eq!((record.copy_age_seconds(), record.missing_seconds()), (8, 46));
+        assert_eq!(FailoverRecord { fenced_at: None, ..record }.missing_seconds(), 50);
     }
 
     #[test]

@@ -42,7 +42,7 @@ pub(super) fn size(object: &Object) -> usize {
         Object::Claim(claim) => {
             let standby = claim.standby.as_ref().map_or(0, |it| 256 + it.error.len());
             let names = claim.service.len() + claim.source.len() + claim.volume.len();
-            let failover = claim.last_failover.as_ref().map_or(0, |it| 40 + it.from_host.len());
+            let failover = claim.last_failover.as_ref().map_or(0, |it| 52 + it.from_host.len());
             360 + names + standby + failover + 64 * claim.superseded.len()
         }
         Object::Cluster(_)

@@ -16,7 +16,7 @@ use swarm_domain::cluster::timing::Timing;
 use swarm_domain::node::{NodeStatus, Reachability};
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::{StandbyCopy, VolumeExistenceCertainty};
-use swarm_domain::volume::failover::FailoverPolicy;
+use swarm_domain::volume::failover::{FailoverPolicy, seconds_rounded_up};
 use swarm_domain::volume::mount::NodeBoundVolume;
 use swarm_domain::{Format, Node, NodeId, ServiceSpec, Timestamp, VolumeClaim};
 
@@ -59,6 +59,14 @@ pub struct FailoverPlan {
     pub lost_at: Timestamp,
     /// The time by which all writers on the lost node have certainly stopped.
     pub fenced_at: Timestamp,
+}
+
+impl FailoverPlan {
+    /// The length of the period that includes all writes that the failover would lose, in seconds and rounded up.
+    #[must_use]
+    pub fn missing_seconds(&self) -> u64 {
+        seconds_rounded_up(self.fenced_at.since(self.copied))
+    }
 }
 
 fn labelled_policy(spec: &ServiceSpec) -> Option<FailoverPolicy> {
@@ -243,6 +251,14 @@ impl<'a> FailoverGroup<'a> {
             let marker = reported.and_then(|it| it.marker);
             marker.is_some_and(|it| it.data_set.is_none() || it.data_set == copy.data_set())
         })
+    }
+
+    /// The longest time for which the group's node could go on writing after it was found to be down, in seconds and rounded
+    /// up; `None` if nothing limits it.
+    #[must_use]
+    pub fn fencing_seconds(&self) -> Option<u64> {
+        self.check_services().ok()?;
+        self.fencing_delay(self.state.node(self.node)?).ok().map(seconds_rounded_up)
     }
 
     /// The time after a node was found to be down by which it has certainly stopped the writers of the group.

@@ -43,6 +43,16 @@ struct Database<'a> {
     is_over: AtomicBool,
 }
 
+/// The measurements of one failover.
+struct Loss {
+    /// The time from the loss of the host to the first write on the new one.
+    downtime: Duration,
+    /// The time from the first to the last acknowledged row that is missing.
+    lost: Duration,
+    /// The figure that the cluster states for the missing writes.
+    stated: Duration,
+}
+
 /// Ends the background threads also if the test fails.
 struct EndGuard<'a>(&'a AtomicBool);
 
@@ -105,6 +115,13 @@ impl Database<'_> {
         }
     }
 
+    /// Returns a number of seconds that `volume inspect` shows for a host's volume.
+    fn seconds(&self, host: usize, field: &str) -> Duration {
+        let inspect = format!("volume inspect host-{host}/shop_data --format {{{{.{field}}}}}");
+        let seconds = self.lab.until_some(field, || self.swarm(&inspect).parse().ok());
+        Duration::from_secs(seconds)
+    }
+
     fn last_acknowledged(&self) -> Option<Instant> {
         self.acknowledged.lock().unwrap().last().map(|(_, at)| *at)
     }
@@ -120,8 +137,8 @@ impl Database<'_> {
         host
     }
 
-    /// Checks the rows after a failover, and returns the age of the oldest missing one at the time of the loss.
-    fn check_rows(&self, lost_at: Instant) -> Duration {
+    /// Checks the rows after a failover, and returns when the first and the last missing one were acknowledged.
+    fn check_rows(&self) -> Option<(Instant, Instant)> {
         let expected = self.acknowledged.lock().unwrap().clone();
         // The index and the table must agree, and every row must be intact.
         let query = "set enable_seqscan = off; select n from rows where n >= 0 and text = repeat(md5(n::text), 8)";
@@ -132,40 +149,77 @@ impl Database<'_> {
         let missing: Vec<_> = expected.iter().filter(|(n, _)| !stored.contains(n)).collect();
         let missing_rows: BTreeSet<u64> = missing.iter().map(|(n, _)| *n).collect();
         self.acknowledged.lock().unwrap().retain(|(n, _)| !missing_rows.contains(n));
-        missing.first().map_or(Duration::ZERO, |(_, at)| lost_at.saturating_duration_since(*at))
+        Some((missing.first()?.1, missing.last()?.1))
+    }
+
+    /// Inserts rows as a client on a cut-off host until that has stopped the database, and returns when the last one was
+    /// acknowledged. All of them are lost.
+    fn write_until_fenced(&self, host: usize) -> Option<Instant> {
+        let insert = "/usr/lib/postgresql/*/bin/psql -h 127.0.0.1 -U postgres \
+                      -c \"insert into rows select least(min(n), 0) - 1, '' from rows\"";
+        let mut last = None;
+        self.lab.until("the host has stopped the database", || {
+            let Some((id, _)) = self.lab.containers(host, "shop_db").pop() else { return true };
+            if self.lab.try_docker(host, &["exec", &id, "sh", "-c", insert]).ok {
+                last = Some(now());
+            }
+            false
+        });
+        last
     }
 
     /// Cuts off or switches off the host of the database, and checks the failover.
     #[expect(clippy::print_stdout, reason = "the output has the measurements")]
-    fn lose_host(&self, round: u64, random: &mut SeededRng) {
+    fn lose_host(&self, round: u64, random: &mut SeededRng) -> Loss {
         let (lab, host) = (self.lab, self.await_ready());
         self.entry.store(host % HOSTS.len() + 1, Ordering::Relaxed);
         sleep(random.millis(4_000, 14_000));
         let (victim, is_switched_off) = (host.to_string(), random.percent(50));
+        let bound = self.seconds(host, "Failover.MaxMissingSeconds");
         let lost_at = now();
         lab.act(&[if is_switched_off { "stop" } else { "cut" }, &victim]);
+        let last_local_write = (!is_switched_off).then(|| self.write_until_fenced(host)).flatten();
         // No row can be acknowledged by the old host after this time.
         sleep(Duration::from_secs(5));
         let down = Some(now());
         lab.until("the database is back", || self.last_acknowledged() > down);
         let (downtime, new_host) = (lost_at.elapsed(), self.hosts_with_container()[0]);
-        let oldest_missing = self.check_rows(lost_at);
-        let inspect = format!(
-            "volume inspect host-{new_host}/shop_data --format {{{{.LastFailover.MissingSeconds}}}}"
-        );
-        let reported = Duration::from_secs(self.swarm(&inspect).parse().unwrap());
+        let (first, last) = self.check_rows().unwrap_or((lost_at, lost_at));
+        let lost = last_local_write.unwrap_or(last).max(last).duration_since(first);
+        let stated = self.seconds(new_host, "LastFailover.MissingSeconds");
+        let copy_age = self.seconds(new_host, "LastFailover.CopyAgeSeconds");
         println!(
-            "round {round}: host {host} {}; back after {downtime:.1?}; lost {oldest_missing:.1?} of writes, reported {reported:?}",
+            "round {round}: host {host} {}; back after {downtime:.1?}; lost {lost:.1?} of writes, stated {stated:?}",
             if is_switched_off { "switched off" } else { "cut off" },
         );
         assert!(!self.had_two_writers.load(Ordering::Relaxed), "two containers ran at a time");
-        assert!(oldest_missing <= reported && reported <= MAX_AGE, "too many rows are missing");
+        let lost_before = lost_at.saturating_duration_since(first);
+        assert!(lost_before <= copy_age && copy_age <= MAX_AGE, "the copy was too old");
+        assert!(lost <= stated && stated <= bound, "more rows are missing than stated");
         assert!(downtime <= MAX_DOWNTIME && new_host != host);
         lab.act(&[if is_switched_off { "start" } else { "mend" }, &victim]);
         lab.until("the host is back", || lab.ready_by(new_host) == HOSTS.len());
         let old_copy = format!("volume inspect host-{host}/shop_data --format {{{{.Standing}}}}");
         lab.until("the old data is kept", || self.swarm(&old_copy) == "superseded");
+        Loss { downtime, lost, stated }
     }
+}
+
+#[expect(clippy::print_stdout, reason = "the output has the measurements")]
+fn print_summary(losses: &[Loss]) {
+    let range = |of: fn(&Loss) -> Duration| {
+        let (min, max) = (losses.iter().map(of).min(), losses.iter().map(of).max());
+        let [min, max] = [min, max].map(|it| it.unwrap_or_default().as_secs_f64());
+        format!("{min:.1}-{max:.1} s")
+    };
+    println!(
+        "summary: {} losses; first write after {}; lost {} of writes, stated {}, which is {} more",
+        losses.len(),
+        range(|it| it.downtime),
+        range(|it| it.lost),
+        range(|it| it.stated),
+        range(|it| it.stated - it.lost),
+    );
 }
 
 fn deploy(lab: &Lab) {
@@ -210,8 +264,8 @@ fn postgres_survives_the_loss_of_its_host() {
         let _end = EndGuard(&database.is_over);
         threads.spawn(|| database.load());
         threads.spawn(|| database.watch_writers());
-        for round in 1..=setting("SWARM_FAILOVER_ROUNDS", 3) {
-            database.lose_host(round, random);
-        }
+        let rounds = 1..=setting("SWARM_FAILOVER_ROUNDS", 3);
+        let losses: Vec<_> = rounds.map(|round| database.lose_host(round, random)).collect();
+        print_summary(&losses);
     });
 }

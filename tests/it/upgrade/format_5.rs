@@ -69,7 +69,13 @@ fn a_claim_stores_its_failover_policy_and_its_last_failover() {
     let [at, copied, lost_at] = [9, 7, 8].map(Timestamp);
     let claim = VolumeClaim {
         failover: Some(FailoverPolicy { every, max_age, rate: 5 }),
-        last_failover: Some(FailoverRecord { at, from_host: "n1".to_owned(), copied, lost_at }),
+        last_failover: Some(FailoverRecord {
+            at,
+            from_host: "n1".to_owned(),
+            copied,
+            lost_at,
+            fenced_at: None,
+        }),
         ..format_4_claim()
     };
     let record = [vec![0x08, 9], field(&[0x12], b"n1"), vec![0x18, 7, 0x20, 8]];

@@ -2,3 +2,4 @@
 
 mod restricted_images;
 mod git_repairs;
+mod failover;

@@ -68,8 +68,13 @@ impl World {
             return Err("a volume fails over to other data");
         }
         let reported = claim.last_failover.as_ref().map_or(0, |it| it.missing_seconds());
-        if off_since.since(as_of) > MAX_AGE.min(Duration::from_secs(reported)) {
-            return Err("a failover loses more writes than it may, or than it reports");
+        if off_since.since(as_of) > MAX_AGE {
+            return Err("a volume fails over to a copy beyond the maximum age");
+        }
+        // The managers cannot tell a host that is off from one that is cut off, and writes until it has stopped its tasks.
+        let last_write = off_since.after(Timing::DEFAULT.fence_timeout + STOP_TIME);
+        if last_write.since(as_of) > Duration::from_secs(reported) {
+            return Err("a failover may lose more writes than it reports");
         }
         let former = copy.content;
         copy.content = self.oracle.begin(&claim.volume, former.writes, Standing::Current);

@@ -78,7 +78,8 @@ impl fmt::Display for FailoverObstacle {
             Self::NoCopy(host) => write!(f, "{host} has no complete standby copy"),
             Self::TooOld { host, age, max_age } => write!(
                 f,
-                "the standby copy on {host} lacks {}s of writes, and the maximum age is {}s",
+                "the standby copy on {host} lacks {}s of writes, plus any that a disconnected node \
+                 accepts until it has stopped its tasks, and the maximum age is {}s",
                 seconds_rounded_up(*age),
                 max_age.as_secs()
             ),

@@ -161,13 +161,15 @@ fn volumes_fail_over_only_after_the_fencing_delay() {
     let FailoverStep::FailOver(plan) = fixture.step(159) else { panic!("no failover") };
     assert_eq!((plan.to, plan.copied, plan.lost_at), (node_id(2), at(100), at(120)));
     assert_eq!(fixture.step(9_000), FailoverStep::FailOver(plan), "the age counts up to the loss");
+    assert_eq!((fixture.group().fencing_seconds(), plan.missing_seconds()), (Some(39), 20 + 39));
 }
 
 #[test]
 fn a_copy_beyond_the_maximum_age_is_not_used() {
     let mut fixture = Fixture::with_standby(&failover_labels());
     fixture.lose(1, at(191));
-    let expected = "the standby copy on n2 lacks 91s of writes, and the maximum age is 90s";
+    let expected = "the standby copy on n2 lacks 91s of writes, plus any that a disconnected node \
+                    accepts until it has stopped its tasks, and the maximum age is 90s";
     assert_eq!(fixture.obstacle().to_string(), expected);
 }
 

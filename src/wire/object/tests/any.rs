@@ -573,6 +573,7 @@ fn claim() -> impl Strategy<Value = VolumeClaim> {
                     from_host: volume.clone(),
                     copied: Timestamp(generation),
                     lost_at: Timestamp(7),
+                    fenced_at: (choice % 2 == 0).then_some(Timestamp(8)),
                 }),
                 id,
                 meta,
