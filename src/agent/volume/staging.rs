@@ -68,6 +68,10 @@ fn prepare(root: &Path, committed: NonCurrentCopyMarker) -> Result<PathBuf, Volu
         Ok(()) | Err(_) => {}
     }
     marker::write(&staging, NonCurrentCopyMarker::INCOMPLETE)?;
+    // A file system that cannot exchange directories must fail before the managers commit a version that it cannot install.
+    if marker::read(root) == Some(NonCurrentCopyMarker::INCOMPLETE) {
+        swap(root, &staging).and_then(|()| swap(root, &staging))?;
+    }
     Ok(staging)
 }
 

@@ -18,8 +18,11 @@ use swarm_domain::volume::failover::FailoverRecord;
 use swarm_domain::{Format, NodeId, VolumeClaim};
 use swarm_env::AsyncTaskScope;
 use swarm_raft::Store;
-use swarm_state::data::failover::{FailoverGroup, FailoverPlan, FailoverStep, standby_on};
+use swarm_state::data::failover::{
+    FailoverGroup, FailoverPlan, FailoverStep, StandbyAttempts, standby_on,
+};
 use swarm_state::{Change, Object, Precondition, State, View};
+use tokio::sync::watch;
 
 use super::put_claims;
 use super::staging::{changed_meanwhile, install};
@@ -32,7 +35,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 
 /// Identifies a group of volumes in any state, by its node and one of its volumes.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct FailoverGroupKey {
     node: NodeId,
     volume: String,
@@ -60,20 +63,22 @@ pub async fn run(app: App) {
 
 async fn reconcile(app: &App, store: Store) {
     let term = TermScope(app.scope.child("volume-failover"));
+    let mut attempts: BTreeMap<FailoverGroupKey, watch::Sender<StandbyAttempts>> = BTreeMap::new();
     loop {
         app.env.clock.sleep(POLL_INTERVAL).await;
-        let view = store.view();
+        let (view, mut earlier) = (store.view(), std::mem::take(&mut attempts));
         for group in FailoverGroup::all(&view) {
-            let step = group.next_step(app.env.clock.now());
             let key = FailoverGroupKey {
                 node: group.node,
                 volume: group.copies()[0].volume().to_owned(),
             };
-            match step {
+            let of_group = earlier.remove(&key).unwrap_or_default();
+            attempts.insert(key.clone(), of_group.clone());
+            match next_step(app, &group, &of_group) {
                 FailoverStep::Wait => {}
                 // One after the other, so that two replicas with volumes of the same name do not get the same node.
                 FailoverStep::SetStandby(_) | FailoverStep::RemoveStandby => {
-                    if let Err(error) = assign_standby(app, &key).await {
+                    if let Err(error) = assign_standby(app, &key, &of_group).await {
                         tracing::warn!(volume = key.volume, %error, "failed to assign a standby node");
                     }
                 }
@@ -83,7 +88,7 @@ async fn reconcile(app: &App, store: Store) {
                     let Some(lock) = app.volume_locks.lock(group.node, &names) else { continue };
                     let app = app.clone();
                     term.0.spawn("standby", async move {
-                        update_or_fail_over(&app, &key).await;
+                        update_or_fail_over(&app, &key, &of_group).await;
                         drop(lock);
                     });
                 }
@@ -92,10 +97,22 @@ async fn reconcile(app: &App, store: Store) {
     }
 }
 
-async fn assign_standby(app: &App, key: &FailoverGroupKey) -> Result<(), Error> {
+fn next_step(
+    app: &App,
+    group: &FailoverGroup<'_>,
+    attempts: &watch::Sender<StandbyAttempts>,
+) -> FailoverStep {
+    group.next_step(&attempts.borrow(), app.env.clock.now())
+}
+
+async fn assign_standby(
+    app: &App,
+    key: &FailoverGroupKey,
+    attempts: &watch::Sender<StandbyAttempts>,
+) -> Result<(), Error> {
     app.change(&ChangeOrigin::daemon(), |read| {
         let group = key.find(&read.view)?;
-        let node = match group.next_step(app.env.clock.now()) {
+        let node = match next_step(app, &group, attempts) {
             FailoverStep::SetStandby(node) => read.view.node(node),
             FailoverStep::RemoveStandby => None,
             FailoverStep::Wait | FailoverStep::UpdateStandby(_) | FailoverStep::FailOver(_) => {
@@ -112,11 +129,23 @@ async fn assign_standby(app: &App, key: &FailoverGroupKey) -> Result<(), Error> 
 }
 
 /// Carries out a step that needs the nodes, and records its error in the claims.
-async fn update_or_fail_over(app: &App, key: &FailoverGroupKey) {
+async fn update_or_fail_over(
+    app: &App,
+    key: &FailoverGroupKey,
+    attempts: &watch::Sender<StandbyAttempts>,
+) {
     let Ok(read) = app.read_to_change().await else { return };
     let Ok(group) = key.find(&read.view) else { return };
-    let (to, outcome) = match group.next_step(app.env.clock.now()) {
-        FailoverStep::UpdateStandby(to) => (to, update::run(app, key, &group, to).await),
+    let (to, outcome) = match next_step(app, &group, attempts) {
+        FailoverStep::UpdateStandby(update) => {
+            let outcome = update::run(app, key, &group, update).await;
+            attempts.send_modify(|it| match (&outcome, group.policy()) {
+                (Ok(()), _) => it.succeeded(update),
+                (Err(_), Some(policy)) => it.failed(update, policy, app.env.clock.now()),
+                (Err(_), None) => {}
+            });
+            (update.replaces.unwrap_or(update.to), outcome)
+        }
         FailoverStep::FailOver(plan) => (plan.to, fail_over(app, key, &group, plan).await),
         FailoverStep::Wait | FailoverStep::SetStandby(_) | FailoverStep::RemoveStandby => return,
     };
@@ -170,7 +199,7 @@ async fn fail_over(
     install(app, group.copies(), plan.to, plan.copied).await?;
     app.change(&ChangeOrigin::daemon(), |read| {
         let group = key.find(&read.view)?;
-        match group.next_step(app.env.clock.now()) {
+        match group.next_step(&StandbyAttempts::default(), app.env.clock.now()) {
             FailoverStep::FailOver(now) if (now.to, now.copied) == (plan.to, plan.copied) => {
                 failover_changes(app, &read.view, &group, now)
             }

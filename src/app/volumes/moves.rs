@@ -22,6 +22,7 @@ use swarm_domain::{Format, Node, NodeId, TaskState, VolumeClaim};
 use swarm_state::data::group::{VolumeGroup, VolumeGroupMember};
 use swarm_state::{Change, State};
 
+use super::destination::{self, DestinationChoice};
 use super::maintenance::{self, busy, check_jobs, check_users, has_tasks};
 use super::put_claims;
 use super::relocation::{self, VolumeGroupSplitPolicy};
@@ -43,6 +44,8 @@ const RETRY_DELAY: Duration = Duration::from_millis(700);
 pub(super) struct MovePlan {
     pub(super) from: NodeId,
     pub(super) to: NodeId,
+    /// The name of the destination node.
+    pub(super) host: String,
     /// The volumes that move together; the requested volume comes first.
     pub(super) volumes: Vec<String>,
     pub(super) services: Vec<String>,
@@ -77,17 +80,33 @@ impl MovePlan {
         let moved: Vec<_> = claims.iter().map(|it| it.moved(to, state.clock)).collect();
         relocation::check(state, to, &moved, VolumeGroupSplitPolicy::AcceptIfStopped)?;
         let images = images_of(&group.members);
-        Ok(Self { from, to: to.id, volumes, services: group.services(), images, claims })
+        Ok(Self {
+            from,
+            to: to.id,
+            host: to.title(),
+            volumes,
+            services: group.services(),
+            images,
+            claims,
+        })
     }
 
     /// Plans a volume move to the best node that can take the volume. Nodes that have an earlier copy to update are
-    /// preferred, then nodes with the fewest tasks.
+    /// preferred, then nodes with the fewest tasks. The nodes in `except` are left out.
     ///
     /// # Errors
     /// Fails if no node can take the volume. The error gives the reason for the best node.
-    pub(super) fn to_best_node(state: &State, volume: &str, from: NodeId) -> Result<Self, Error> {
-        let mut nodes: Vec<_> =
-            state.nodes.values().filter(|it| it.id != from && it.takes_tasks()).collect();
+    pub(super) fn to_best_node(
+        state: &State,
+        volume: &str,
+        from: NodeId,
+        except: &[NodeId],
+    ) -> Result<Self, Error> {
+        let mut nodes: Vec<_> = state
+            .nodes
+            .values()
+            .filter(|it| it.id != from && !except.contains(&it.id) && it.takes_tasks())
+            .collect();
         nodes.sort_by_cached_key(|node| {
             let tasks = state.tasks_on(node.id).filter(|it| it.is_live()).count();
             (state.data().other_copy(node.id, volume).is_none(), tasks)
@@ -130,23 +149,38 @@ pub(super) struct RunningVolumeMove {
     steps: ProgressSender,
 }
 
-/// Executes a move plan.
-pub(super) async fn run(
-    app: App,
-    plan: MovePlan,
+/// Copies the images and volumes of a move while its services run, and returns the open transfers.
+pub(super) async fn copy_while_running(
+    app: &App,
+    plan: &MovePlan,
     rate: u64,
-    steps: ProgressSender,
-) -> Result<(), Error> {
+    steps: &ProgressSender,
+) -> Result<Vec<VolumeTransfer>, Error> {
     let MovePlan { from, to, volumes, images, .. } = plan.clone();
-    let work = RunningVolumeMove { app, from, to, volumes, rate, steps };
+    let work =
+        RunningVolumeMove { app: app.clone(), from, to, volumes, rate, steps: steps.clone() };
     let (mut sessions, mut images) = (Vec::new(), Some(images));
     for volume in &work.volumes {
         let transfer = NodeToNodeVolumeTransfer {
             images: images.take().unwrap_or_default(),
             ..work.transfer(volume)
         };
-        sessions.push(Some(transfer.live_passes().await?));
+        sessions.push(transfer.live_passes().await?);
     }
+    Ok(sessions)
+}
+
+/// Executes a move plan.
+pub(super) async fn run(
+    app: App,
+    plan: (MovePlan, DestinationChoice),
+    rate: u64,
+    steps: ProgressSender,
+) -> Result<(), Error> {
+    let (plan, sessions) = destination::fill(&app, plan, rate, &steps).await?;
+    let sessions: Vec<_> = sessions.into_iter().map(Some).collect();
+    let MovePlan { from, to, volumes, .. } = plan.clone();
+    let work = RunningVolumeMove { app, from, to, volumes, rate, steps };
     maintenance::await_jobs(&work.app, from, &work.volumes).await?;
     let lock =
         work.app.volume_locks.lock(from, &work.volumes).ok_or_else(|| busy(&work.volumes[0]))?;

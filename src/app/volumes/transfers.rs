@@ -17,6 +17,7 @@ use swarm_state::data::copies::CurrentVolumeCopy;
 use swarm_state::{State, View};
 
 use super::choices::source_node;
+use super::destination::{DestinationChoice, announce};
 use super::maintenance::{busy, is_lost};
 use super::moves::{self, MovePlan, await_end, is_under_way};
 use super::steps::{self, ProgressEvent, ProgressReceiver, ProgressSender};
@@ -157,23 +158,21 @@ fn begin_move(
     if to.is_some_and(has_arrived) {
         return Ok(steps::begin(app, |_| async { Ok(()) }));
     }
-    let plan = match to {
-        Some(to) => MovePlan::new(view, &volume, from, to)?,
-        None => MovePlan::to_best_node(view, &volume, from)?,
+    let (plan, choice) = match to {
+        Some(to) => (MovePlan::new(view, &volume, from, to)?, DestinationChoice::User),
+        None => (MovePlan::to_best_node(view, &volume, from, &[])?, DestinationChoice::Manager),
     };
     let is_busy =
         |it: &&String| data.claimed_copy(from, it).is_some_and(|it| it.is_in_maintenance());
     if let Some(volume) = plan.volumes.iter().find(is_busy) {
         return Err(busy(volume));
     }
-    let host = view.node(plan.to).map(|it| it.title()).unwrap_or_default();
     Ok(steps::begin(app, |steps| async move {
-        steps.report(ProgressEvent::Planned {
-            host,
-            volumes: plan.volumes.clone(),
-            services: plan.services.clone(),
-        });
-        if is_real { moves::run(own, plan, rate, steps).await } else { Ok(()) }
+        if is_real {
+            return moves::run(own, (plan, choice), rate, steps).await;
+        }
+        announce(&plan, &steps).await;
+        Ok(())
     }))
 }
 

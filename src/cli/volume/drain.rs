@@ -44,7 +44,7 @@ pub(crate) async fn confirm_stop(shell: &mut CommandContext, node: &str) -> anyh
 }
 
 /// Moves away every volume that pins a service to the node that is about to be drained. The destination is the node named
-/// by `to`, or the best available node for each volume if `to` is `*`. All moves are validated before the first one
+/// by `to`, or for each volume the best node that can take it if `to` is `*`. All moves are validated before the first one
 /// starts. A move restarts the tasks that use the volume, so it first waits until their disruption budgets allow that.
 pub(crate) async fn move_away(
     shell: &mut CommandContext,
@@ -65,10 +65,10 @@ pub(crate) async fn move_away(
         if !moved.contains(&volume.name) {
             let allowed = until_stop_is_allowed(shell, &volume.node, &volume.tied, deadline).await;
             allowed.context("the node was not drained")?;
-            // Earlier moves have used disk space, so the destination is chosen again now.
+            // The volumes that move together may have changed during the wait.
             let from = VolumeOnNode { node: &volume.node, name: &volume.name };
             let plan = plan_move(shell, from, to).await?;
-            relocate(shell, from, &plan.node).await.context("the node was not drained")?;
+            relocate(shell, from, to).await.context("the node was not drained")?;
             moved.extend(plan.volumes);
         }
     }

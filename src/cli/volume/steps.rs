@@ -32,10 +32,22 @@ pub(super) async fn planned(mut steps: VolumeProgressStream) -> anyhow::Result<M
 /// message, since that one holds the operation's result.
 pub(super) async fn follow(
     shell: &mut CommandContext,
+    steps: VolumeProgressStream,
+) -> anyhow::Result<Option<VolumeProgressEvent>> {
+    follow_transfer(shell, steps, &mut None).await
+}
+
+/// Like [`follow`], and keeps the last destination that the daemon has announced, also if the operation fails.
+pub(super) async fn follow_transfer(
+    shell: &mut CommandContext,
     mut steps: VolumeProgressStream,
+    destination: &mut Option<String>,
 ) -> anyhow::Result<Option<VolumeProgressEvent>> {
     let (mut said, mut last) = (String::new(), None);
     while let Some(step) = steps.next().await.context(ConnectionLost)? {
+        if let VolumeProgressEvent::Planned(plan) = &step {
+            *destination = Some(plan.node.clone());
+        }
         if matches!(step, VolumeProgressEvent::Done | VolumeProgressEvent::Failed { .. }) {
             if !said.is_empty() && matches!(shell.out.screen(), StdoutKind::Terminal(_)) {
                 shell.out.line("")?;

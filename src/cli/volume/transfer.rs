@@ -12,7 +12,7 @@ use swarm_domain::text::duration;
 use swarm_domain::volume::short_duration;
 use swarm_values::number;
 
-use super::steps::{ConnectionLost, follow, planned};
+use super::steps::{ConnectionLost, follow_transfer, planned};
 use crate::os;
 use crate::shell::CommandContext;
 
@@ -20,6 +20,8 @@ use crate::shell::CommandContext;
 /// `RETRY_DELAY` apart, since a daemon restarts within seconds.
 const MAX_RETRIES: u32 = 10;
 const RETRY_DELAY: Duration = Duration::from_secs(2);
+/// The destination of a move for which the daemon chooses the node.
+const BEST_NODE: &str = "*";
 
 /// The volume, the destination node and the bandwidth limit of a copy or move.
 #[derive(Args, Clone, Debug)]
@@ -101,37 +103,42 @@ pub(super) async fn relocate(
     let VolumeOnNode { node: from, name } = volume;
     let flags =
         VolumeTransferArgs { volume: format!("{from}/{name}"), node: to.to_owned(), limit: None };
-    flags.transfer(shell, VolumeTransferKind::Move).await?;
+    let to = flags.transfer(shell, VolumeTransferKind::Move).await?;
     Ok(shell.out.note(format!("{name} is on {to} now"))?)
 }
 
 impl VolumeTransferArgs {
     /// Runs `swarm volume move`, which moves a volume and its services to another node.
     pub(super) async fn relocate(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        self.transfer(shell, VolumeTransferKind::Move).await?;
-        let Self { volume, node, .. } = self;
+        let node = self.transfer(shell, VolumeTransferKind::Move).await?;
+        let volume = self.volume;
         let text =
             format!("{volume} is on {node} now; the previous copy is kept until you remove it");
         Ok(shell.out.line(text)?)
     }
 
+    /// Runs a transfer, and returns the name of its destination.
     async fn transfer(
         &self,
         shell: &mut CommandContext,
         kind: VolumeTransferKind,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<String> {
         let source = VolumeOnNode::parse(&self.volume);
         let (volume, limit) = (source.name, self.limit.unwrap_or_default());
-        let mut tries = 0;
+        let (mut tries, mut node) = (0, self.node.clone());
         loop {
-            let followed = match shell.client.transfer_volume(source, &self.node, kind, limit).await
-            {
-                Ok(steps) => follow(shell, steps).await.map(drop),
+            let mut announced = None;
+            let followed = match shell.client.transfer_volume(source, &node, kind, limit).await {
+                Ok(steps) => follow_transfer(shell, steps, &mut announced).await.map(drop),
                 Err(error) if tries > 0 && !is_permanent_error(&error) => {
                     Err(error.context(ConnectionLost))
                 }
                 Err(error) => return Err(error),
             };
+            // A retry resumes the move to the node that the daemon has chosen.
+            if let Some(chosen) = announced.filter(|_| node == BEST_NODE) {
+                node = chosen;
+            }
             match followed {
                 Err(error) if error.is::<ConnectionLost>() && tries < MAX_RETRIES => {
                     tries += 1;
@@ -139,8 +146,8 @@ impl VolumeTransferArgs {
                     os::sleep(RETRY_DELAY).await;
                 }
                 ended => {
-                    return ended
-                        .with_context(|| format!("cannot transfer {volume} to {}", self.node));
+                    ended.with_context(|| format!("cannot transfer {volume} to {node}"))?;
+                    return Ok(node);
                 }
             }
         }

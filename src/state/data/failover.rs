@@ -4,6 +4,7 @@
 //! The volumes of a [`VolumeGroup`] have their standby copies on one node and of one point in time, and fail over together.
 //! The decision moves only the data. The planner's fence (`planner/fence`) also holds back the next task of each slot.
 
+mod attempts;
 mod obstacle;
 mod standby_node;
 
@@ -11,6 +12,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
+pub use self::attempts::{StandbyAttempts, StandbyUpdate};
 pub use self::obstacle::FailoverObstacle;
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::node::{NodeStatus, Reachability};
@@ -42,8 +44,8 @@ pub enum FailoverStep {
     SetStandby(NodeId),
     /// Stop updating the standby copies, because nobody asks for failover any more.
     RemoveStandby,
-    /// Send the changes to the standby copies on this node.
-    UpdateStandby(NodeId),
+    /// Send the changes to the standby node, or to a node that is to replace it.
+    UpdateStandby(StandbyUpdate),
     /// Make the standby copies the current ones.
     FailOver(FailoverPlan),
 }
@@ -178,7 +180,7 @@ impl<'a> FailoverGroup<'a> {
 
     /// Decides what the leader does next.
     #[must_use]
-    pub fn next_step(&self, now: Timestamp) -> FailoverStep {
+    pub fn next_step(&self, attempts: &StandbyAttempts, now: Timestamp) -> FailoverStep {
         if self.is_in_transition() || !self.state.format().has(Format::VOLUME_FAILOVER) {
             return FailoverStep::Wait;
         }
@@ -189,15 +191,24 @@ impl<'a> FailoverGroup<'a> {
         let Some(policy) = self.policy() else {
             return self.standby().map_or(FailoverStep::Wait, |_| FailoverStep::RemoveStandby);
         };
-        let Some(node) = self.choose_standby_node(policy, now) else { return FailoverStep::Wait };
+        let Some(node) = self.choose_standby_node(policy, attempts, now) else {
+            return FailoverStep::Wait;
+        };
         if self.claims().any(|it| it.standby != Some(standby_on(it, node, policy))) {
             return FailoverStep::SetStandby(node.id);
+        }
+        if attempts.is_unfit(node.id)
+            && let Some(other) = self.best_standby_node(attempts, Some(node.id))
+        {
+            let update =
+                StandbyUpdate { to: other.id, pulls_images: true, replaces: Some(node.id) };
+            return FailoverStep::UpdateStandby(update);
         }
         // A copy from the future is due too: the leader's clock was set back.
         let is_due =
             self.copied().is_none_or(|at| now.since(at).max(at.since(now)) >= policy.every);
         if is_due && node.status.reachability == Reachability::Reachable {
-            return FailoverStep::UpdateStandby(node.id);
+            return FailoverStep::UpdateStandby(attempts.update_of(node.id, now));
         }
         FailoverStep::Wait
     }

@@ -55,6 +55,7 @@ pub(super) struct Host {
     pub(super) staged: BTreeMap<String, Volume>,
     /// Whether the agent is of format 4, which writes every copy in place.
     pub(super) ignores_staging: bool,
+    pub(super) defect: Option<HostDefect>,
     /// Data that an agent has kept under another name.
     pub(super) kept: Vec<Content>,
     /// The histories of volumes that the engine has removed.
@@ -65,6 +66,13 @@ pub(super) struct Host {
     pub(super) blob_store: SimulatedBlobStore,
     /// Whether the agent lists its volumes again. As on real hosts, not every change causes that.
     pub(super) is_report_due: bool,
+}
+
+/// Why a host cannot take the copy of a volume, although it is up.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum HostDefect {
+    DiskFull,
+    CannotPull,
 }
 
 #[derive(Clone, Copy, Debug)]

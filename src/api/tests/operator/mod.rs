@@ -29,6 +29,7 @@ mod stack;
 mod stack_history;
 mod standby;
 mod transfers;
+mod unfit_hosts;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -21,7 +21,7 @@ use swarm_wire::node::{
     VolumeFrame, VolumeProgress, VolumeRestore, VolumeSupersession, VolumeTarget,
 };
 
-use super::hosts::{Volume, World, host_name};
+use super::hosts::{HostDefect, Volume, World, host_name};
 use super::oracle::{Content, Standing};
 
 /// How long each piece of work takes, so that other things happen meanwhile.
@@ -157,6 +157,14 @@ impl VolumeAgent {
         let _lock = self.lock(name)?;
         if self.is_in_use(name) {
             return Err(refused("a container uses its volume"));
+        }
+        let defect = self.world().hosts[self.host].defect;
+        match defect {
+            Some(HostDefect::DiskFull) => return Err(refused("its disk is full")),
+            Some(HostDefect::CannotPull) if !wanted.images.is_empty() => {
+                return Err(refused("No such image"));
+            }
+            Some(HostDefect::CannotPull) | None => {}
         }
         let data_set = wanted.data_set.parse().ok();
         let present = self.volume(name);

@@ -2,34 +2,67 @@
 //!
 //! The time of the new version is committed between its [staging](crate::volumes::staging) and its installation. After the
 //! commit, the standby node has the new version of every volume, and whoever needs the copies first has it installed.
+//!
+//! A node that replaces an unfit standby node installs its copies before the commit, which then makes it the standby node.
 
-use swarm_domain::NodeId;
+use std::sync::Arc;
+
 use swarm_domain::volume::claim::StandbyCopy;
-use swarm_state::View;
+use swarm_domain::{NodeId, Timestamp, VolumeClaim};
 use swarm_state::data::copies::CurrentVolumeCopy;
-use swarm_state::data::failover::FailoverGroup;
+use swarm_state::data::failover::{FailoverGroup, StandbyUpdate, standby_on};
+use swarm_state::{Change, State, View};
 
 use super::{FailoverGroupKey, edit_standby};
 use crate::volumes::maintenance::is_lost;
 use crate::volumes::moves::images_of;
+use crate::volumes::put_claims;
 use crate::volumes::staging::{changed_meanwhile, install, stage};
 use crate::volumes::steps::ProgressSender;
 use crate::volumes::transfers::NodeToNodeVolumeTransfer;
 use crate::{App, ChangeOrigin, Error};
 
-/// Sends the changes of a group's volumes to their standby copies on the node `to`.
+/// Sends the changes of a group's volumes to the standby node, or to the node that replaces it.
 pub(super) async fn run(
     app: &App,
     key: &FailoverGroupKey,
     group: &FailoverGroup<'_>,
-    to: NodeId,
+    update: StandbyUpdate,
 ) -> Result<(), Error> {
+    let (to, origin) = (update.to, ChangeOrigin::daemon());
+    let as_of = stage_all(app, key, group, update).await?;
+    let Some(unfit) = update.replaces else {
+        app.change(&origin, |read| {
+            let now = find_unchanged(&read.view, key, group, to)?;
+            let updated = |it| StandbyCopy { copied: as_of, error: String::new(), ..it };
+            Ok(edit_standby(&read.view, &now, to, updated))
+        })
+        .await?;
+        return install(app, group.copies(), to, as_of).await;
+    };
+    let decide = |state: &State| {
+        replacement_changes(state, &find_unchanged(state, key, group, unfit)?, to, as_of)
+    };
+    let view = app.read_to_change().await?.view;
+    decide(&view)?;
+    install(app, group.copies(), to, as_of).await?;
+    app.change(&origin, |read| decide(&read.view)).await?;
+    tracing::warn!(volume = key.volume, node.id = %to, "replaced a standby node whose updates kept failing");
+    Ok(())
+}
+
+/// Stages a new version of all volumes of a group, and returns its point in time.
+async fn stage_all(
+    app: &App,
+    key: &FailoverGroupKey,
+    group: &FailoverGroup<'_>,
+    StandbyUpdate { to, pulls_images, .. }: StandbyUpdate,
+) -> Result<Timestamp, Error> {
     let standby = group.standby().ok_or_else(changed_meanwhile)?;
     let (steps, _unread) = ProgressSender::new();
-    // An image that cannot be pulled must not keep the data from being copied: the retry goes without the images.
-    let is_first_attempt = group.copied().is_none() && standby.error.is_empty();
-    let mut images = is_first_attempt.then(|| images_of(group.members()));
+    let mut images = pulls_images.then(|| images_of(group.members()));
     let transfer = |copy: &CurrentVolumeCopy| NodeToNodeVolumeTransfer {
+        to,
         images: images.take().unwrap_or_default(),
         ..NodeToNodeVolumeTransfer::staged(app, copy, standby, steps.clone())
     };
@@ -38,31 +71,49 @@ pub(super) async fn run(
     let is_pointless = |view: &View| {
         let mut standbys =
             view.claims_on(key.node, &key.volume).filter_map(|it| it.standby.as_ref());
-        is_lost(view, key.node) || is_lost(view, to) || !standbys.any(|it| it.node == to)
+        is_lost(view, key.node) || is_lost(view, to) || !standbys.any(|it| it.node == standby.node)
     };
     // A connection to a lost node takes a minute to time out, during which the containers would stay paused.
-    let as_of = tokio::select! {
+    tokio::select! {
         biased;
-        staged = stage(app, &transfers, standby.copied) => staged?,
+        staged = stage(app, &transfers, standby.copied) => staged,
         () = async { drop(views.wait_for(is_pointless).await) } => {
-            return Err(Error::unavailable("the update was interrupted, because a node went down or the volume moved"));
+            Err(Error::unavailable("the update was interrupted, because a node went down or the volume moved"))
         }
+    }
+}
+
+/// Returns a group in a later state, if it still has the same data and the given standby node.
+fn find_unchanged<'a>(
+    state: &'a State,
+    key: &FailoverGroupKey,
+    before: &FailoverGroup<'_>,
+    standby: NodeId,
+) -> Result<FailoverGroup<'a>, Error> {
+    let now = key.find(state)?;
+    let is_unchanged = |copy: &CurrentVolumeCopy| {
+        let mut copies = before.copies().iter();
+        copies.any(|it| (it.volume(), it.data_set()) == (copy.volume(), copy.data_set()))
+            && copy.standby().is_some_and(|it| it.node == standby)
     };
-    app.change(&ChangeOrigin::daemon(), |read| {
-        let now = key.find(&read.view)?;
-        let is_unchanged = |copy: &CurrentVolumeCopy| {
-            group
-                .copies()
-                .iter()
-                .any(|it| (it.volume(), it.data_set()) == (copy.volume(), copy.data_set()))
-                && copy.standby().is_some_and(|it| it.node == to)
-        };
-        if now.is_in_transition() || !now.copies().iter().all(is_unchanged) {
-            return Err(changed_meanwhile());
-        }
-        let updated = |it| StandbyCopy { copied: as_of, error: String::new(), ..it };
-        Ok(edit_standby(&read.view, &now, to, updated))
-    })
-    .await?;
-    install(app, group.copies(), to, as_of).await
+    if now.is_in_transition() || !now.copies().iter().all(is_unchanged) {
+        return Err(changed_meanwhile());
+    }
+    Ok(now)
+}
+
+/// Returns the changes that make `to`, which has copies of the given time, the standby node of a group.
+fn replacement_changes(
+    state: &State,
+    group: &FailoverGroup<'_>,
+    to: NodeId,
+    copied: Timestamp,
+) -> Result<Vec<Change>, Error> {
+    let (node, policy) = state.node(to).zip(group.policy()).ok_or_else(changed_meanwhile)?;
+    group.check_standby_node(node).map_err(Error::conflict)?;
+    let replaced = |claim: &Arc<VolumeClaim>| VolumeClaim {
+        standby: Some(StandbyCopy { copied, ..standby_on(claim, node, policy) }),
+        ..VolumeClaim::clone(claim)
+    };
+    Ok(put_claims(state, group.claims().map(replaced)))
 }

@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use swarm_domain::node::Availability;
 use swarm_domain::volume::failover::FailoverPolicy;
-use swarm_domain::{Format, Node, Timestamp};
+use swarm_domain::{Format, Node, NodeId, Timestamp};
 
-use super::{FailoverGroup, FailoverObstacle, down_since};
+use super::{FailoverGroup, FailoverObstacle, StandbyAttempts, down_since};
 use crate::data::group::refusal_to_run;
 
 impl<'a> FailoverGroup<'a> {
@@ -15,6 +15,7 @@ impl<'a> FailoverGroup<'a> {
     pub(super) fn choose_standby_node(
         &self,
         policy: FailoverPolicy,
+        attempts: &StandbyAttempts,
         now: Timestamp,
     ) -> Option<&'a Node> {
         let present = self.standby().and_then(|it| self.state.node(it.node)).map(Arc::as_ref);
@@ -26,11 +27,18 @@ impl<'a> FailoverGroup<'a> {
             }
             None => self.check_standby_node(node).is_ok(),
         };
-        let best = || {
-            let suitable = self.other_nodes().filter(|it| self.check_standby_node(it).is_ok());
-            suitable.min_by_key(|node| self.rank(node))
-        };
-        present.filter(stays).or_else(best).or(present)
+        present.filter(stays).or_else(|| self.best_standby_node(attempts, None)).or(present)
+    }
+
+    /// Returns the best suitable node. Those to which a transfer has failed come last, in the order of their failures.
+    pub(super) fn best_standby_node(
+        &self,
+        attempts: &StandbyAttempts,
+        except: Option<NodeId>,
+    ) -> Option<&'a Node> {
+        let others = self.other_nodes().filter(|it| Some(it.id) != except);
+        let suitable = others.filter(|it| self.check_standby_node(it).is_ok());
+        suitable.min_by_key(|node| (attempts.last_failure(node.id), self.rank(node)))
     }
 
     fn other_nodes(&self) -> impl Iterator<Item = &'a Node> + use<'a> {

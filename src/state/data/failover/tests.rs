@@ -113,7 +113,7 @@ impl Fixture {
     }
 
     fn step(&self, second: u64) -> FailoverStep {
-        self.group().next_step(at(second))
+        self.group().next_step(&StandbyAttempts::default(), at(second))
     }
 
     /// The reason why the volumes never fail over.
@@ -136,7 +136,8 @@ fn a_standby_is_chosen_updated_and_given_up_with_the_labels() {
 
     let mut fixture = Fixture::with_standby(&failover_labels());
     assert_eq!(fixture.step(129), FailoverStep::Wait);
-    assert_eq!(fixture.step(130), FailoverStep::UpdateStandby(node_id(2)));
+    let first = StandbyUpdate { to: node_id(2), pulls_images: true, replaces: None };
+    assert_eq!(fixture.step(130), FailoverStep::UpdateStandby(first));
     fixture.deploy(3, &json!({"swarm.once": "true"}));
     assert_eq!(fixture.step(130), FailoverStep::RemoveStandby);
 }
@@ -151,6 +152,32 @@ fn a_standby_that_stays_down_or_is_drained_is_replaced() {
     let mut fixture = Fixture::with_standby(&failover_labels());
     fixture.edit_node(2, |node| node.spec.availability = Availability::Drain);
     assert_eq!(fixture.step(101), FailoverStep::SetStandby(node_id(3)));
+}
+
+/// Makes an attempt every 10 s from second 130 on, and returns the seconds at which another node than n2 was tried.
+fn trials(fixture: &Fixture, succeeds: impl Fn(u64, StandbyUpdate) -> bool) -> Vec<u64> {
+    let (mut attempts, mut trials) = (StandbyAttempts::default(), Vec::new());
+    for second in (130..700).step_by(10) {
+        let step = fixture.group().next_step(&attempts, at(second));
+        let FailoverStep::UpdateStandby(update) = step else { panic!("{step:?} at {second}") };
+        trials.extend(update.replaces.map(|_| second));
+        match succeeds(second, update) {
+            true => attempts.succeeded(update),
+            false => attempts.failed(update, policy(), at(second)),
+        }
+    }
+    trials
+}
+
+#[test]
+fn other_nodes_are_tried_with_a_backoff_while_updates_keep_failing() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    assert_eq!(trials(&fixture, |_, _| false), [170, 240, 370, 620]);
+    assert_eq!(trials(&fixture, |_, it| !it.pulls_images), [170, 240, 370, 620]);
+    assert_eq!(trials(&fixture, |second, _| second > 150), [0; 0], "a short outage");
+    assert_eq!(trials(&fixture, |second, _| second % 30 == 10), [0; 0], "occasional failures");
+    fixture.edit_node(3, |node| node.spec.availability = Availability::Drain);
+    assert_eq!(trials(&fixture, |_, _| false), [0; 0], "no other node is suitable");
 }
 
 #[test]
