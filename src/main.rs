@@ -16,6 +16,9 @@ fn main() -> ExitCode {
         Ok(ProgramMode::Tunnel) => swarm_overlay::run_tunnel(),
         Ok(ProgramMode::TunnelRelay) => swarm_overlay::run_relay(),
         Ok(ProgramMode::PortProxy) => swarm_overlay::run_port_proxy(),
+        Ok(ProgramMode::PauseWatchdog(arguments)) => {
+            swarm_runtime::docker::pause_watchdog::run(arguments)
+        }
         Ok(ProgramMode::PortCheck) => swarm_overlay::port_check::run(),
         Ok(ProgramMode::Relay(socket)) => swarm_node::relay(&socket),
         Ok(ProgramMode::Verify(verify)) => {

@@ -279,7 +279,7 @@ impl AgentHandle {
         work.spawn("fencing", contact.run());
         work.spawn(
             "unpause",
-            self.volume_manager().unpause_leftovers_with_retries(UNPAUSE_TIMEOUT),
+            self.container_pauser().unpause_leftovers_with_retries(UNPAUSE_TIMEOUT),
         );
         work.spawn("volume-backups", self.volume_manager().run_scheduled_backups());
         let addrs = (settings.data_path, settings.is_behind_nat.then_some(settings.addr));
@@ -333,21 +333,15 @@ impl AgentHandle {
             shared: Arc::clone(&self.shared),
             node_policy: self.settings.node_policy.clone(),
             scope: self.scope.child("volumes"),
+            pauser: self.container_pauser(),
             state_dir: self.settings.data_dir.clone(),
         }
     }
 
     /// Unpauses the containers that are paused for a volume copy; called when the agent stops.
     pub async fn unpause_containers(&self) {
-        let volume_manager = self.volume_manager();
-        if self
-            .deps
-            .env
-            .clock
-            .timeout(UNPAUSE_TIMEOUT, volume_manager.unpause_leftovers())
-            .await
-            .is_err()
-        {
+        let pauser = self.container_pauser();
+        if self.deps.env.clock.timeout(UNPAUSE_TIMEOUT, pauser.unpause_leftovers()).await.is_err() {
             tracing::warn!(
                 "containers may still be paused: the container engine is not responding"
             );

@@ -18,6 +18,7 @@ mod restart_delay;
 mod start_queue;
 mod status;
 mod time_limit;
+mod user_pause;
 mod volumes;
 
 use std::cmp::Ordering;

@@ -25,6 +25,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 use super::fencing::LeaderContact;
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
 use super::volume::digest_cache::DigestCaches;
+use super::volume::pause::ContainerPauses;
 
 /// Capacity of the queue of journal entries; writers wait while the queue is full.
 const JOURNAL_QUEUE_CAPACITY: usize = 1024;
@@ -146,6 +147,8 @@ pub(super) struct SharedState {
     pub(super) volume_checks: watch::Sender<u64>,
     /// The volumes that are currently locked, because a copy, backup or restore is in progress.
     pub(super) locked_volumes: watch::Sender<BTreeSet<String>>,
+    /// The containers that are paused for volume copies.
+    pub(super) container_pauses: Arc<ContainerPauses>,
     /// The block digests of the volumes that this node sends or receives for failover.
     pub(super) volume_digests: DigestCaches,
     /// Counter that is incremented whenever a task on this node reports a status, starts or ends, to wake up watchers.
@@ -231,6 +234,7 @@ impl SharedState {
             started: watch::Sender::default(),
             volume_changes: watch::Sender::default(),
             volume_checks: watch::Sender::default(),
+            container_pauses: Arc::default(),
             locked_volumes: watch::Sender::default(),
             volume_digests: DigestCaches::default(),
             task_changes: watch::Sender::default(),

@@ -109,6 +109,8 @@ pub enum ProgramMode {
     TunnelRelay,
     /// `swarm port-proxy`, which the daemon runs to start the proxy that accepts IPv6 clients on published ports.
     PortProxy,
+    /// `swarm pause-watchdog SOCKET CONTAINER RECORD`, which the daemon runs to pause a container for a volume copy.
+    PauseWatchdog([OsString; 3]),
     /// `swarm port-check`, which `swarm node add` runs on hosts to test the ports between them.
     PortCheck,
     /// The internal command `swarm relay SOCKET`, which the daemon runs to start a helper process. That process keeps the
@@ -144,6 +146,9 @@ pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
         (Some("tunnel"), Some([])) => return Ok(ProgramMode::Tunnel),
         (Some("tunnel-relay"), Some([])) => return Ok(ProgramMode::TunnelRelay),
         (Some("port-proxy"), Some([])) => return Ok(ProgramMode::PortProxy),
+        (Some("pause-watchdog"), Some([socket, container, record])) => {
+            return Ok(ProgramMode::PauseWatchdog([socket, container, record].map(Clone::clone)));
+        }
         (Some("port-check"), Some([])) => return Ok(ProgramMode::PortCheck),
         (Some("relay"), Some([socket])) => return Ok(ProgramMode::Relay(socket.clone())),
         _ => {}

@@ -14,6 +14,7 @@ mod group;
 mod image;
 mod network;
 mod non_root;
+pub mod pause_watchdog;
 mod process_tree;
 mod pull_record;
 mod resolv_conf;

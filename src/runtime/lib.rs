@@ -25,6 +25,7 @@ mod request;
 pub mod spec;
 mod stream;
 pub mod template;
+mod temporary_pause;
 mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,6 +45,7 @@ pub use self::container::{AuxiliaryContainer, Container, ContainerHealth, Contai
 pub use self::error::Error;
 pub use self::image::EngineImageIds;
 pub use self::loopback_registry::ClusterImageSource;
+pub use self::temporary_pause::{TemporaryPause, TemporaryPauseStatus};
 pub use self::volume::EngineVolume;
 use swarm_domain::cluster_image::ContentDigest;
 use swarm_domain::container::RegistryAuth;
@@ -173,15 +175,6 @@ pub enum SwarmMode {
     Inactive,
     /// The engine is a node of a Docker Swarm.
     Active,
-}
-
-/// Whether to pause or unpause containers.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PauseAction {
-    /// Freeze all processes of the containers.
-    Freeze,
-    /// Resume the processes.
-    Resume,
 }
 
 /// The agent's interface to a container engine. Every call is idempotent by task ID.
@@ -372,12 +365,21 @@ pub trait Runtime: Send + Sync + Debug {
         Box::pin(async move { Ok(Vec::new()) })
     }
 
-    /// Pauses or unpauses containers by ID. Succeeds for containers that have exited.
-    fn pause<'a>(
+    /// Pauses a container, and returns when that pause has ended. If its record still exists then, the caller must unpause it.
+    fn pause_temporarily<'a>(
         &'a self,
-        _ids: &'a [String],
-        _to: PauseAction,
+        _pause: &'a TemporaryPause,
     ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move { Err(Error::Missing) })
+    }
+
+    /// Whether the container with this ID is paused.
+    fn is_container_paused<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { Ok(false) })
+    }
+
+    /// Unpauses a container by ID. Succeeds if it is not paused, or has exited.
+    fn unpause<'a>(&'a self, _id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { Ok(()) })
     }
 

@@ -44,6 +44,8 @@ struct FakeRuntimeState {
     /// The images that can be pulled, with the credentials that they require.
     registry: BTreeMap<String, Option<RegistryAuth>>,
     foreign_ports: BTreeSet<u16>,
+    /// The IDs of the containers in a temporary pause.
+    paused: BTreeSet<String>,
     /// The probe commands that are set up to fail, keyed by their last argument, with their error messages.
     check_failures: BTreeMap<String, String>,
     hints: Vec<mpsc::Sender<ContainerChangeHint>>,

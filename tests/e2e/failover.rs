@@ -1,6 +1,7 @@
 //! Automatic failover of volumes, with real daemons and engines.
 
 mod full;
+mod pause;
 
 use crate::lab::{IMAGE, Lab};
 

@@ -9,7 +9,7 @@ use swarm_domain::{TaskCondition, TaskState, TaskStatus};
 use swarm_env::{Env, Failpoint};
 use swarm_runtime::{
     Container, ContainerCreationInput, ContainerHealth, ContainerPhase, DesiredBridgeNetwork,
-    Error, NodeInfo, PauseState,
+    Error, NodeInfo,
 };
 
 use super::TaskRunner;
@@ -348,35 +348,6 @@ impl TaskRunner {
                 self.handle_error(Error::Permanent(text)).await;
             }
             Err(error) => self.handle_error(error).await,
-        }
-    }
-
-    /// Whether the task's container must be paused or unpaused to match its desired state. The agent notes in the task's
-    /// status message when it pauses a container, and unpauses only such containers. So a container that a user paused
-    /// directly on this host stays paused.
-    pub(super) fn pause_change(&self, wanted: &TaskAssignment) -> Option<PauseState> {
-        match (wanted.is_paused, self.status.message == TaskStatus::PAUSED) {
-            (true, false) => Some(PauseState::Paused),
-            (false, true) => Some(PauseState::Resumed),
-            (true, true) | (false, false) => None,
-        }
-    }
-
-    pub(super) async fn set_paused(&mut self, motion: PauseState) {
-        let done = {
-            let _permit = self.context.operation_permits.acquire().await;
-            self.context.runtime.set_paused(self.task, motion).await
-        };
-        match (done, motion) {
-            (Ok(()), PauseState::Paused) => {
-                let message = TaskStatus::PAUSED.to_owned();
-                let status = self.status_now(TaskState::Running, message, String::new());
-                self.publish(status).await;
-            }
-            (Ok(()), PauseState::Resumed) => self.report_state(TaskState::Running).await,
-            (Err(Error::Missing), _) => self.seen = ObservedContainer::Unknown,
-            // A container that cannot be paused keeps running.
-            (Err(error), _) => self.retry_later(error.to_string()).await,
         }
     }
 

@@ -6,15 +6,13 @@ use std::time::Duration;
 use bytes::Bytes;
 use prost::Message as _;
 use swarm_env::BufferPool;
-use swarm_runtime::PauseAction;
 use swarm_transport::{TunnelError, TunnelReceiver, TunnelSender};
 use swarm_wire::node::VolumeFrame;
 use swarm_wire::node::volume_frame::Kind as Frame;
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, Notify, mpsc};
 
-use super::{
-    IDLE_TIMEOUT, MIN_THROTTLE_DELAY, PausedContainers, QUEUE_CAPACITY, VolumeManager, refused,
-};
+use super::pause::PausedContainers;
+use super::{IDLE_TIMEOUT, MIN_THROTTLE_DELAY, QUEUE_CAPACITY, VolumeManager, refused};
 
 /// Relays the frames (protocol messages) of the sending or receiving side of a volume transfer, and limits their rate. A
 /// transfer copies the changed files in several rounds; the relay pauses the volume's containers for the rounds that
@@ -28,6 +26,8 @@ pub(super) struct TransferFrameRelay<'a> {
     pub(super) paused: Mutex<Option<PausedContainers>>,
     /// Whether the containers stay paused after the volume is read, until the manager resumes them.
     pub(super) holds_pause: AtomicBool,
+    /// Stops the reading side, and with it the worker thread, once the writing side has failed for this reason.
+    pub(super) pause_ended_early: Notify,
 }
 
 impl TransferFrameRelay<'_> {
@@ -40,6 +40,9 @@ impl TransferFrameRelay<'_> {
     ) -> Result<(), TunnelError> {
         let (mut owed, buffers) = (0_u64, BufferPool::new(2 * QUEUE_CAPACITY));
         while let Some(kind) = outgoing.recv().await {
+            if matches!(kind, Frame::Over(_) | Frame::Passed(_)) {
+                self.verify_pause().await?;
+            }
             if matches!(kind, Frame::Over(_)) && !self.holds_pause.load(Ordering::Relaxed) {
                 self.unpause().await;
             }
@@ -90,13 +93,8 @@ impl TransferFrameRelay<'_> {
                         .await?;
                 }
                 if pass.freeze {
-                    let paused = self.volume_manager.record_paused_containers(self.volume).await?;
-                    let users = paused.users.clone();
-                    // If the copy is aborted while they are being paused, they are unpaused too.
-                    *self.paused.lock().await = Some(paused);
-                    let begun =
-                        self.volume_manager.runtime.pause(&users, PauseAction::Freeze).await;
-                    begun.map_err(refused)?;
+                    let paused = self.volume_manager.pauser.pause_users(self.volume).await;
+                    *self.paused.lock().await = Some(paused.map_err(refused)?);
                 }
             }
             if frames.send(kind).await.is_err() {
@@ -105,12 +103,16 @@ impl TransferFrameRelay<'_> {
         }
     }
 
+    async fn verify_pause(&self) -> Result<(), TunnelError> {
+        let Some(paused) = &*self.paused.lock().await else { return Ok(()) };
+        let verified = paused.verify().await.map_err(TunnelError::Refused);
+        verified.inspect_err(|_| self.pause_ended_early.notify_one())
+    }
+
     pub(super) async fn unpause(&self) {
-        // The record stays until the containers run, so that the end of the transfer repeats a call that it has cancelled.
-        let mut record = self.paused.lock().await;
-        if let Some(paused) = record.clone() {
-            self.volume_manager.unpause_with_retries(paused).await;
-            *record = None;
+        let paused = self.paused.lock().await.take();
+        if let Some(paused) = paused {
+            paused.resume().await;
         }
     }
 }

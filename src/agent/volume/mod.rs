@@ -22,6 +22,7 @@ mod inventory;
 mod lookup;
 pub(super) mod marker;
 mod pack;
+pub(super) mod pause;
 mod pax;
 mod restore;
 mod route;
@@ -50,16 +51,17 @@ use swarm_domain::backup::plan::is_bucket;
 use swarm_domain::volume::copy::{
     ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind,
 };
-use swarm_env::{AsyncTaskScope, Env, files};
-use swarm_runtime::{Error, PauseAction, Runtime};
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_runtime::{Error, Runtime};
 use swarm_transport::{ManagerLink, Tunnel, TunnelError};
 use swarm_wire::node::volume_frame::Kind as Frame;
 use swarm_wire::node::{VolumeFrame, VolumeSource, VolumeTarget};
-use tokio::sync::{Mutex, mpsc};
+use tokio::sync::{Mutex, Notify, mpsc};
 
 use self::blocks::BlockHasher;
 use self::digest_cache::VolumeDigestCache;
 use self::frame_relay::TransferFrameRelay;
+use self::pause::ContainerPauser;
 use self::route::VolumeTransferPath;
 use self::source::VolumeCopySource;
 use self::target::VolumeCopyTarget;
@@ -77,29 +79,12 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// timeout applies to containers that no manager will stop.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How long an operation that copies a volume waits while another such operation has the volume's containers paused.
-const PAUSE_LOCK_TIMEOUT: Duration = Duration::from_secs(600);
-/// Maximum number of attempts, `UNPAUSE_RETRY_DELAY` apart, to unpause the containers that were paused while their volume
-/// was copied.
-const MAX_UNPAUSE_ATTEMPTS: u32 = 120;
-const UNPAUSE_RETRY_DELAY: Duration = Duration::from_secs(1);
-
 /// How long a volume transfer waits for an earlier, interrupted transfer to release its lock on the volume.
 const VOLUME_LOCK_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The shortest sleep with which a volume transfer enforces its bandwidth limit; shorter delays accumulate until they
 /// reach this length.
 const MIN_THROTTLE_DELAY: Duration = Duration::from_millis(50);
-
-/// Name prefix of the state files that list paused containers.
-const PAUSED_FILE_PREFIX: &str = "paused-";
-
-/// Containers that are paused while their volume is read, and the state file that lists them.
-#[derive(Clone, Debug)]
-struct PausedContainers {
-    users: Vec<String>,
-    state_file: PathBuf,
-}
 
 /// An exclusive lock on a volume that is being written; dropping it releases the lock.
 #[derive(Debug)]
@@ -126,7 +111,8 @@ pub(super) struct VolumeManager {
     /// This node's admission policy, which restricts the host paths at which backups may be read and written.
     pub(super) node_policy: NodeAdmissionPolicyEnforcer,
     pub(super) scope: AsyncTaskScope,
-    /// The directory of state files, such as the lists of paused containers, which let a restarted process unpause them.
+    pub(super) pauser: ContainerPauser,
+    /// The directory of state files.
     pub(super) state_dir: PathBuf,
 }
 
@@ -316,6 +302,7 @@ impl VolumeManager {
             rate: AtomicU64::new(0),
             paused: Mutex::default(),
             holds_pause: AtomicBool::new(false),
+            pause_ended_early: Notify::new(),
         };
         let worked = self.scope.blocking(move || work(hasher, inbox, &outbox));
         let done = async {
@@ -332,6 +319,7 @@ impl VolumeManager {
             tokio::select! {
                 ended = traffic.read((first, from), frames) => ended,
                 ended = self.receive_direct(heard, &to, far) => ended,
+                () = traffic.pause_ended_early.notified() => Ok(()),
             }
         };
         tokio::pin!(done, reading);
@@ -366,81 +354,6 @@ impl VolumeManager {
             self.env.clock.sleep(POLL_INTERVAL).await;
         }
         Ok(())
-    }
-
-    /// Records the containers that use a volume in a state file, before they are paused.
-    async fn record_paused_containers(
-        &self,
-        volume: &str,
-    ) -> Result<PausedContainers, TunnelError> {
-        let state_file = self.state_dir.join(format!("{PAUSED_FILE_PREFIX}{volume}"));
-        // Otherwise the copy that finishes first would unpause the containers while the other one still reads.
-        let alone = async {
-            while state_file.exists() {
-                self.env.clock.sleep(POLL_INTERVAL).await;
-            }
-        };
-        let alone = self.env.clock.timeout(PAUSE_LOCK_TIMEOUT, alone).await;
-        alone.map_err(|_| {
-            TunnelError::Unavailable(format!(
-                "the containers that use its volume {volume} are paused for another copy"
-            ))
-        })?;
-        let users = self.containers_using(volume).await?;
-        let paused = PausedContainers { users, state_file };
-        let written = files::replace(&paused.state_file, paused.users.join("\n").as_bytes());
-        written.map_err(|error| TunnelError::Refused(error.to_string()))?;
-        Ok(paused)
-    }
-
-    /// Pauses the containers that use a volume, so that its files are crash-consistent.
-    async fn pause_containers(&self, volume: &str) -> Result<PausedContainers, TunnelError> {
-        let paused = self.record_paused_containers(volume).await?;
-        if let Err(error) = self.runtime.pause(&paused.users, PauseAction::Freeze).await {
-            self.unpause_with_retries(paused).await;
-            return Err(refused(error));
-        }
-        Ok(paused)
-    }
-
-    /// Unpauses containers, and retries if the engine does not respond for a while.
-    async fn unpause_with_retries(&self, paused: PausedContainers) {
-        for _ in 0..MAX_UNPAUSE_ATTEMPTS {
-            if self.unpause(paused.clone()).await {
-                return;
-            }
-            self.env.clock.sleep(UNPAUSE_RETRY_DELAY).await;
-        }
-    }
-
-    /// Unpauses containers. Returns whether that succeeded.
-    async fn unpause(&self, paused: PausedContainers) -> bool {
-        let PausedContainers { users, state_file } = paused;
-        match self.runtime.pause(&users, PauseAction::Resume).await {
-            Ok(()) => files::remove(&state_file).is_ok(),
-            Err(error) => {
-                tracing::error!(%error, ?users, "cannot unpause the containers that were paused for a volume copy");
-                false
-            }
-        }
-    }
-
-    /// Unpauses the containers that a previous agent process left paused, and retries until that succeeds.
-    pub(super) async fn unpause_leftovers_with_retries(self, pause: Duration) {
-        while !self.unpause_leftovers().await {
-            self.env.clock.sleep(pause).await;
-        }
-    }
-
-    /// Unpauses the containers that an interrupted volume copy has left paused. Returns whether all were unpaused.
-    pub(super) async fn unpause_leftovers(&self) -> bool {
-        let mut all = true;
-        for state_file in files::list(&self.state_dir, PAUSED_FILE_PREFIX).unwrap_or_default() {
-            let users = std::fs::read_to_string(&state_file).unwrap_or_default();
-            let users = users.lines().map(str::to_owned).collect();
-            all &= self.unpause(PausedContainers { users, state_file }).await;
-        }
-        all
     }
 }
 

@@ -11,6 +11,7 @@ use swarm_wire::node::{VolumeEnd, VolumePass};
 use tokio::sync::mpsc;
 
 use super::blocks::BlockHasher;
+use super::pause::PausedContainers;
 use super::source::VolumeCopySource;
 use super::storage::{blocking, failed_at};
 use super::target::VolumeCopyTarget;
@@ -146,12 +147,14 @@ impl VolumeManager {
     ) -> Result<(), VolumeError> {
         let clock = &self.env.clock;
         let (mut began, mut passes) = (clock.instant(), 1);
-        let (mut paused, mut is_last) = (None, false);
+        let (mut paused, mut is_last) = (None::<PausedContainers>, false);
         while let Some(frame) = from_source.recv().await {
             if matches!(frame, Frame::Over(_))
                 && let Some(paused) = paused.take()
             {
-                self.unpause_with_retries(paused).await;
+                let verified = paused.verify().await;
+                paused.resume().await;
+                verified?;
             }
             let next = match frame {
                 Frame::Progress(_) => continue,
@@ -169,7 +172,7 @@ impl VolumeManager {
                     is_last = passes >= MAX_LIVE_COPY_PASSES
                         || clock.instant().since(began) < SHORT_PASS_THRESHOLD;
                     if is_last {
-                        let frozen = self.pause_containers(volume).await;
+                        let frozen = self.pauser.pause_users(volume).await;
                         paused = Some(frozen.map_err(|error| error.to_string())?);
                     }
                     (began, passes) = (clock.instant(), passes + 1);
@@ -182,7 +185,7 @@ impl VolumeManager {
             }
         }
         if let Some(paused) = paused.take() {
-            self.unpause_with_retries(paused).await;
+            paused.resume().await;
         }
         Ok(())
     }

@@ -32,7 +32,7 @@ use crate::platform::ImageContentAvailability;
 use crate::{
     ClusterImageSource, Container, ContainerChangeHint, ContainerCreationInput,
     ContainerLogOptions, ContainerPhase, DesiredBridgeNetwork, EngineImageIds, EngineVolume, Error,
-    LogLine, NameServerChange, PauseAction, PauseState, RootUserMapping, Runtime, SwarmMode,
+    LogLine, NameServerChange, PauseState, RootUserMapping, Runtime, SwarmMode, TemporaryPause,
     docker_models, group, spec, stream,
 };
 
@@ -292,8 +292,19 @@ impl Runtime for DockerRuntime {
         Box::pin(self.find_volume_users(name))
     }
 
-    fn pause<'a>(&'a self, ids: &'a [String], to: PauseAction) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(self.pause_all(ids, to))
+    fn pause_temporarily<'a>(
+        &'a self,
+        pause: &'a TemporaryPause,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.pause_with_watchdog(pause))
+    }
+
+    fn is_container_paused<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(self.inspect_paused(id))
+    }
+
+    fn unpause<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.unpause_container(id))
     }
 
     fn exec<'a>(
@@ -330,14 +341,7 @@ impl Runtime for DockerRuntime {
     }
 
     fn is_paused(&self, task: TaskId) -> BoxFuture<'_, Result<bool, Error>> {
-        Box::pin(async move {
-            let found = self.with_container(task, |id| {
-                self.call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move {
-                    docker.inspect_container(&id, None).await
-                })
-            });
-            Ok(found.await?.state.and_then(|state| state.paused).unwrap_or_default())
-        })
+        Box::pin(self.with_container(task, move |id| async move { self.inspect_paused(&id).await }))
     }
 
     fn create<'a>(

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use bollard::models::{ContainerSummary, Volume, VolumeCreateRequest};
 
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT};
-use crate::{EngineVolume, Error, PauseAction, group, spec};
+use crate::{EngineVolume, Error, group, spec};
 
 impl DockerRuntime {
     /// The options of a volume, if it belongs to the `local` driver.
@@ -163,32 +163,6 @@ impl DockerRuntime {
             users.extend(container.id);
         }
         Ok(users.into_iter().collect())
-    }
-
-    pub(super) async fn pause_all(&self, ids: &[String], to: PauseAction) -> Result<(), Error> {
-        let mut ended = Ok(());
-        for id in ids {
-            let done = self
-                .call(Act::Stop, FAST_REQUEST_TIMEOUT, |docker| async move {
-                    match to {
-                        PauseAction::Freeze => docker.pause_container(id).await,
-                        PauseAction::Resume => docker.unpause_container(id).await,
-                    }
-                })
-                .await;
-            // A container that has exited, or was already in the requested state.
-            let is_so = |text: &str| {
-                ["not running", "already paused", "not paused"].iter().any(|it| text.contains(it))
-            };
-            match done {
-                Err(Error::Transient(text) | Error::Permanent(text)) if is_so(&text) => {}
-                Ok(()) | Err(Error::Missing) => {}
-                // The remaining containers are still unpaused.
-                Err(error) if matches!(to, PauseAction::Resume) => ended = Err(error),
-                Err(error) => return Err(error),
-            }
-        }
-        ended
     }
 }
 

@@ -19,7 +19,7 @@ use super::{
 use crate::{
     Container, ContainerChangeHint, ContainerCreationInput, ContainerHealth, ContainerLogOptions,
     ContainerPhase, DesiredBridgeNetwork, EngineVolume, Error, LogLine, PauseState, Runtime,
-    SwarmMode, group, spec,
+    SwarmMode, TemporaryPause, TemporaryPauseStatus, group, spec,
 };
 
 impl Runtime for FakeRuntime {
@@ -279,6 +279,29 @@ impl Runtime for FakeRuntime {
             let mut inner = self.lock();
             inner.exit(task, 137);
             inner.end_auxiliaries(task);
+            Ok(())
+        })
+    }
+
+    fn pause_temporarily<'a>(
+        &'a self,
+        pause: &'a TemporaryPause,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            self.lock().paused.insert(pause.container.clone());
+            pause.status.send_replace(TemporaryPauseStatus::Paused);
+            pause.status.closed().await;
+            self.unpause(&pause.container).await
+        })
+    }
+
+    fn is_container_paused<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { Ok(self.lock().paused.contains(id)) })
+    }
+
+    fn unpause<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            self.lock().paused.remove(id);
             Ok(())
         })
     }

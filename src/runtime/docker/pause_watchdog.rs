@@ -1,0 +1,207 @@
+//! `swarm pause-watchdog`: a process that keeps one container paused for as long as the daemon sends heartbeats.
+//!
+//! ```text
+//!   writes the record ─▶ pauses ─▶ reports ─▶ waits for end-of-file, silence or a signal ─▶ unpauses ─▶ removes the record
+//! ```
+//!
+//! The watchdog makes both calls to the engine, so a daemon that dies at any moment leaves no pause behind. If both
+//! processes die, the next daemon finds the record. The watchdog has its own process group, and systemd's
+//! `KillMode=process` spares it. It is started from `/proc/self/exe`, so it is of the daemon's release.
+
+use std::ffi::OsString;
+use std::io;
+use std::os::fd::{AsFd as _, OwnedFd};
+use std::os::unix::net::UnixStream as StdUnixStream;
+use std::path::Path;
+use std::process::{ExitCode, Stdio};
+use std::time::Duration;
+
+use serde::{Deserialize, Serialize};
+use swarm_domain::NodeId;
+use swarm_env::{AsyncTaskScope, Env, files};
+use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::UnixStream;
+use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
+
+use super::{Act, DockerRuntime, DockerRuntimeSettings, FAST_REQUEST_TIMEOUT};
+use crate::{Error, TemporaryPause, TemporaryPauseStatus};
+
+const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
+/// The time without a heartbeat after which the watchdog takes the daemon for hung.
+const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the daemon waits for the watchdog's report, and for its exit. Each needs up to two requests to the engine.
+const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(30);
+/// How often the watchdog tries to unpause the container, `UNPAUSE_RETRY_DELAY` apart.
+const MAX_UNPAUSE_ATTEMPTS: u32 = 120;
+const UNPAUSE_RETRY_DELAY: Duration = Duration::from_secs(1);
+
+/// The outcome of the request to pause a container, which the watchdog sends to the daemon as a line of JSON.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+enum PauseReport {
+    Paused,
+    /// A user has paused the container, so it stays paused.
+    AlreadyPaused,
+    NotRunning,
+    Failed(String),
+}
+
+/// Runs the watchdog process. Its arguments are the engine's socket, the container's ID and the path of the record; its
+/// standard input is a socket to the daemon.
+#[must_use]
+pub fn run([socket, container, record]: [OsString; 3]) -> ExitCode {
+    let work = async {
+        let daemon = StdUnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let node = NodeId::default();
+        let settings = DockerRuntimeSettings { socket: socket.into(), node, pull_record: None };
+        let engine = super::start(settings, Env::system(), &AsyncTaskScope::root("watchdog"));
+        let mut terminate = signal(SignalKind::terminate())?;
+        let terminated = async {
+            terminate.recv().await;
+        };
+        let container = container.to_string_lossy();
+        engine.guard_pause(&container, Path::new(&record), registered(daemon)?, terminated).await
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    match runtime.and_then(|runtime| runtime.block_on(work)) {
+        Ok(()) => ExitCode::SUCCESS,
+        Err(_) => ExitCode::FAILURE,
+    }
+}
+
+fn registered(stream: StdUnixStream) -> io::Result<UnixStream> {
+    stream.set_nonblocking(true)?;
+    UnixStream::from_std(stream)
+}
+
+impl DockerRuntime {
+    /// The watchdog's side of a temporary pause.
+    async fn guard_pause(
+        &self,
+        container: &str,
+        record: &Path,
+        mut daemon: UnixStream,
+        terminated: impl Future<Output = ()>,
+    ) -> io::Result<()> {
+        let report = match files::replace(record, container.as_bytes()) {
+            Ok(()) => self.pause_container(container).await,
+            Err(error) => PauseReport::Failed(format!("{}: {error}", record.display())),
+        };
+        // The engine may carry out a request that has timed out.
+        let may_have_paused =
+            matches!(report, PauseReport::Paused | PauseReport::Failed(_)) && record.exists();
+        if !may_have_paused {
+            files::remove(record).ok();
+        }
+        let heartbeats = async {
+            let line = serde_json::to_string(&report).unwrap_or_default() + "\n";
+            daemon.write_all(line.as_bytes()).await.ok();
+            while let Ok(Ok(_)) = self.env.clock.timeout(HEARTBEAT_TIMEOUT, daemon.read_u8()).await
+            {
+            }
+        };
+        tokio::select! {
+            biased;
+            () = terminated => {}
+            () = heartbeats => {}
+        }
+        if !may_have_paused {
+            return Ok(());
+        }
+        for _ in 0..MAX_UNPAUSE_ATTEMPTS {
+            if self.unpause_container(container).await.is_ok() {
+                return files::remove(record);
+            }
+            self.env.clock.sleep(UNPAUSE_RETRY_DELAY).await;
+        }
+        Err(io::ErrorKind::TimedOut.into())
+    }
+
+    async fn pause_container(&self, id: &str) -> PauseReport {
+        let pause = |docker: bollard::Docker| async move { docker.pause_container(id).await };
+        match self.call(Act::Stop, FAST_REQUEST_TIMEOUT, pause).await {
+            Ok(()) => PauseReport::Paused,
+            Err(error) if says(&error, "already paused") => PauseReport::AlreadyPaused,
+            Err(error) if has_exited(&error) => PauseReport::NotRunning,
+            Err(error) => PauseReport::Failed(error.to_string()),
+        }
+    }
+
+    pub(super) async fn unpause_container(&self, id: &str) -> Result<(), Error> {
+        let unpause = |docker: bollard::Docker| async move { docker.unpause_container(id).await };
+        match self.call(Act::Stop, FAST_REQUEST_TIMEOUT, unpause).await {
+            Err(error) if says(&error, "not paused") || has_exited(&error) => Ok(()),
+            other => other,
+        }
+    }
+
+    pub(super) async fn inspect_paused(&self, id: &str) -> Result<bool, Error> {
+        let inspect =
+            |docker: bollard::Docker| async move { docker.inspect_container(id, None).await };
+        let found = self.call(Act::Query, FAST_REQUEST_TIMEOUT, inspect).await?;
+        Ok(found.state.and_then(|state| state.paused).unwrap_or_default())
+    }
+
+    /// The daemon's side of a temporary pause: starts the watchdog, and returns when that has exited.
+    pub(super) async fn pause_with_watchdog(&self, pause: &TemporaryPause) -> Result<(), Error> {
+        let failed = |error| Error::Transient(format!("cannot run the pause watchdog: {error}"));
+        let (mut process, watchdog) = self.start_watchdog(pause).map_err(failed)?;
+        let held = self.send_heartbeats(watchdog, pause).await;
+        if self.env.clock.timeout(WATCHDOG_TIMEOUT, process.wait()).await.is_err() {
+            process.kill().await.map_err(failed)?;
+        }
+        held.map_err(failed)
+    }
+
+    fn start_watchdog(&self, pause: &TemporaryPause) -> io::Result<(Child, UnixStream)> {
+        let (own, other) = StdUnixStream::pair()?;
+        let process = Command::new("/proc/self/exe")
+            .arg("pause-watchdog")
+            .arg(&self.settings.socket)
+            .arg(&pause.container)
+            .arg(&pause.record)
+            .stdin(Stdio::from(OwnedFd::from(other)))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .process_group(0)
+            .spawn()?;
+        Ok((process, registered(own)?))
+    }
+
+    /// Publishes the watchdog's report, and sends heartbeats until the pause is no longer needed or the watchdog has gone.
+    async fn send_heartbeats(
+        &self,
+        watchdog: UnixStream,
+        pause: &TemporaryPause,
+    ) -> io::Result<()> {
+        let (clock, mut watchdog, mut line) =
+            (&self.env.clock, BufReader::new(watchdog), String::new());
+        let read = clock.timeout(WATCHDOG_TIMEOUT, watchdog.read_line(&mut line)).await;
+        if read.map_err(|_| io::ErrorKind::TimedOut)?? == 0 {
+            return Err(io::Error::other("it has exited"));
+        }
+        pause.status.send_replace(match serde_json::from_str(&line)? {
+            PauseReport::Paused | PauseReport::AlreadyPaused => TemporaryPauseStatus::Paused,
+            PauseReport::NotRunning => TemporaryPauseStatus::NotRunning,
+            PauseReport::Failed(text) => TemporaryPauseStatus::Failed(Error::Transient(text)),
+        });
+        loop {
+            tokio::select! {
+                biased;
+                () = pause.status.closed() => return Ok(()),
+                () = clock.sleep(HEARTBEAT_INTERVAL) => watchdog.write_u8(0).await?,
+            }
+        }
+    }
+}
+
+fn says(error: &Error, words: &str) -> bool {
+    matches!(error, Error::Transient(text) | Error::Permanent(text) if text.contains(words))
+}
+
+fn has_exited(error: &Error) -> bool {
+    *error == Error::Missing || says(error, "not running")
+}
+
+#[cfg(test)]
+mod tests;
