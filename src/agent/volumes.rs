@@ -5,8 +5,9 @@
 //! machine has restarted, a disk is not mounted or the engine was reinstalled: then they are reported as missing, and no
 //! task starts with an empty volume. A file keeps the names for that comparison.
 
+mod last_use;
+
 use std::collections::BTreeSet;
-use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
@@ -18,6 +19,7 @@ use swarm_domain::volume::{
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_runtime::{EngineVolume, Runtime};
 
+use self::last_use::{VolumeUseByTasks, last_change, volumes_in_use};
 use super::shared_state::SharedState;
 
 /// Interval between two listings of the engine's volumes, which find volumes that were created or removed directly in the
@@ -26,13 +28,10 @@ const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay between a container's start and the next listing of the volumes, so that one listing covers several containers
 /// that start together.
 const DEBOUNCE_DELAY: Duration = Duration::from_millis(500);
-/// Resolution of a volume's reported last-use time, in seconds. It is coarse because each change of that time causes an
-/// entry in the Raft log.
-const LAST_USE_RESOLUTION_SECS: u64 = 3600;
-/// Maximum number of files per volume whose modification times are read.
-const MAX_SAMPLED_FILES: usize = 1_000;
 /// Name of the file in the data directory that stores the names of this node's volumes.
 const VOLUME_NAMES_FILE: &str = "volumes";
+/// Name of the file in the data directory that stores when a task last used each volume.
+const LAST_USE_FILE: &str = "volume-use";
 
 /// Whether the engine has run without interruption since its volumes were last listed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,7 +53,9 @@ impl VolumeMonitor {
     /// Keeps the list of this node's volumes up to date for as long as the agent runs.
     pub(super) async fn run(self) {
         let path = self.data_dir.join(VOLUME_NAMES_FILE);
-        let mut known = self.read(&path).await;
+        let mut known: BTreeSet<_> = self.read(&path).await.lines().map(str::to_owned).collect();
+        let saved = self.read(&self.data_dir.join(LAST_USE_FILE)).await;
+        let mut usage = VolumeUseByTasks::from_saved(saved);
         let mut missing = BTreeSet::new();
         let (mut engine, mut started) =
             (self.shared.engine.subscribe(), self.shared.started.subscribe());
@@ -64,12 +65,7 @@ impl VolumeMonitor {
         // The first list follows a start of this process, perhaps of the whole machine.
         let mut engine_run = EngineRestartSinceVolumeListing::Restarted;
         loop {
-            if let Ok(volumes) = self.runtime.volumes().await {
-                let found = self
-                    .scope
-                    .blocking(move || describe_volumes(volumes))
-                    .await
-                    .unwrap_or_default();
+            if let Some(found) = self.list(&mut usage).await {
                 let names: BTreeSet<String> = found.iter().map(|it| it.name.clone()).collect();
                 self.shared.volume_digests.retain(|volume| names.contains(volume));
                 missing = vanished(&known, &names, &missing, engine_run);
@@ -77,7 +73,8 @@ impl VolumeMonitor {
                 let all: BTreeSet<String> = names.union(&missing).cloned().collect();
                 if all != known {
                     known = all;
-                    self.write(&path, &known).await;
+                    self.write(&path, known.iter().fold(String::new(), |all, it| all + it + "\n"))
+                        .await;
                 }
                 self.publish(found, &missing);
             }
@@ -113,9 +110,33 @@ impl VolumeMonitor {
                     self.env.clock.sleep(DEBOUNCE_DELAY).await;
                     checks.mark_unchanged();
                 }
+                () = self.await_change_of_use(&mut usage) => {}
                 () = self.env.clock.sleep(POLL_INTERVAL) => {}
             }
         }
+    }
+
+    /// Describes the engine's volumes; `None` if it does not respond.
+    async fn list(&self, usage: &mut VolumeUseByTasks) -> Option<Vec<ReportedVolume>> {
+        usage.observe(volumes_in_use(&self.shared), self.env.clock.now());
+        let (volumes, in_use) = (self.runtime.volumes().await.ok()?, usage.current.clone());
+        let described = self.scope.blocking(move || describe_volumes(volumes, &in_use));
+        let (mut found, now) = (described.await.unwrap_or_default(), self.env.clock.now());
+        for volume in &mut found {
+            volume.last_use = usage.time_to_report(volume, now);
+        }
+        if let Some(last) = usage.take_unsaved(&found) {
+            self.write(&self.data_dir.join(LAST_USE_FILE), last).await;
+        }
+        Some(found)
+    }
+
+    /// Returns when a volume has got its first running task or has lost its last one.
+    async fn await_change_of_use(&self, usage: &mut VolumeUseByTasks) {
+        let mut changes = self.shared.task_changes.subscribe();
+        while volumes_in_use(&self.shared) == usage.current && changes.changed().await.is_ok() {}
+        usage.observe(volumes_in_use(&self.shared), self.env.clock.now());
+        self.env.clock.sleep(DEBOUNCE_DELAY).await;
     }
 
     fn publish(&self, mut volumes: Vec<ReportedVolume>, missing: &BTreeSet<String>) {
@@ -140,20 +161,19 @@ impl VolumeMonitor {
         });
     }
 
-    async fn read(&self, path: &Path) -> BTreeSet<String> {
+    async fn read(&self, path: &Path) -> String {
         let (path, device) = (path.to_owned(), Arc::clone(&self.env.device));
         let read = self.scope.blocking(move || device.read(&path)).await;
         let content = read.and_then(Result::ok).flatten().unwrap_or_default();
-        String::from_utf8_lossy(&content).lines().map(str::to_owned).collect()
+        String::from_utf8_lossy(&content).into_owned()
     }
 
-    async fn write(&self, path: &Path, names: &BTreeSet<String>) {
+    async fn write(&self, path: &Path, text: String) {
         let (path, device) = (path.to_owned(), Arc::clone(&self.env.device));
-        let text = names.iter().fold(String::new(), |all, it| all + it + "\n");
         let write = move || device.replace(&path, &mut |file| file.write_all(text.as_bytes()));
         let written = self.scope.blocking(write).await;
         if let Some(Err(error)) = written {
-            tracing::warn!(%error, "cannot write the list of volume names");
+            tracing::warn!(%error, "cannot write a state file about volumes");
         }
     }
 }
@@ -172,18 +192,19 @@ fn vanished(
 }
 
 /// Builds the report of this node's named volumes for the managers, using the content of the volumes' directories.
-fn describe_volumes(volumes: Vec<EngineVolume>) -> Vec<ReportedVolume> {
+fn describe_volumes(volumes: Vec<EngineVolume>, in_use: &BTreeSet<String>) -> Vec<ReportedVolume> {
     let named = volumes.into_iter().filter(|volume| !is_anonymous_name(&volume.name));
-    named.map(|volume| describe_volume(&volume)).collect()
+    named.map(|volume| describe_volume(&volume, in_use)).collect()
 }
 
-fn describe_volume(volume: &EngineVolume) -> ReportedVolume {
+fn describe_volume(volume: &EngineVolume, in_use: &BTreeSet<String>) -> ReportedVolume {
     let share = volume.is_global || volume.has_device();
     // The directory of a network share may hang, and that of a plugin has no useful content.
     let is_local = !share && volume.driver == "local";
-    let (empty, last_use) = match is_local {
-        true => inspect_directory(&volume.mountpoint),
-        false => (false, Timestamp::default()),
+    let empty = is_local && is_empty(&volume.mountpoint);
+    let last_use = match is_local && !in_use.contains(&volume.name) {
+        true => last_change(&volume.mountpoint),
+        false => Timestamp::default(),
     };
     ReportedVolume {
         name: volume.name.clone(),
@@ -197,16 +218,8 @@ fn describe_volume(volume: &EngineVolume) -> ReportedVolume {
     }
 }
 
-/// Whether a directory is empty, and roughly when something in it last changed.
-fn inspect_directory(path: &Path) -> (bool, Timestamp) {
-    let Ok(entries) = std::fs::read_dir(path) else { return (false, Timestamp::default()) };
-    let (mut empty, mut newest) = (true, 0);
-    for entry in entries.take(MAX_SAMPLED_FILES).flatten() {
-        empty = false;
-        newest = newest.max(entry.metadata().map_or(0, |it| it.mtime()));
-    }
-    let seconds = u64::try_from(newest).unwrap_or_default();
-    (empty, Timestamp((seconds - seconds % LAST_USE_RESOLUTION_SECS).saturating_mul(1_000_000_000)))
+fn is_empty(directory: &Path) -> bool {
+    std::fs::read_dir(directory).is_ok_and(|mut entries| entries.next().is_none())
 }
 
 #[cfg(test)]
@@ -245,15 +258,5 @@ mod tests {
             none,
             "the disk is mounted"
         );
-    }
-
-    #[test]
-    fn directory_content_shows_last_use() {
-        let dir = tempfile::tempdir().unwrap();
-        assert_eq!(inspect_directory(dir.path()), (true, Timestamp::default()));
-        std::fs::write(dir.path().join("a"), "x").unwrap();
-        let (empty, used) = inspect_directory(dir.path());
-        assert!(!empty && used > Timestamp::default());
-        assert_eq!(used.0 % (LAST_USE_RESOLUTION_SECS * 1_000_000_000), 0);
     }
 }

@@ -38,7 +38,8 @@ pub const VOLUMES_MAX: usize = 1_000;
 pub struct ReportedVolume {
     /// The volume's name.
     pub name: String,
-    /// When a task of the cluster last used the volume; zero if never or unknown.
+    /// When a task last ran with the volume, or a file in it last changed; zero if never or unknown. While the use lasts, it
+    /// is a time up to an hour ahead, so that it rarely changes: read it with [`Self::last_use_on`].
     #[serde(skip_serializing_if = "is_never")]
     pub last_use: Timestamp,
     /// A digest of the driver and the options with which the volume was created.
@@ -60,6 +61,16 @@ pub struct ReportedVolume {
     /// The status of the volume's scheduled backups.
     #[serde(skip_serializing_if = "BackupState::is_none")]
     pub backup: BackupState,
+}
+
+impl ReportedVolume {
+    /// The last use that is known at the time `now` of this volume of `node`; `None` if none is.
+    #[must_use]
+    pub fn last_use_on(&self, node: &Node, now: Timestamp) -> Option<Timestamp> {
+        let is_down = node.status.reachability == Reachability::Unreachable;
+        let known_until = if is_down { node.status.since.min(now) } else { now };
+        (!is_never(&self.last_use)).then(|| self.last_use.min(known_until))
+    }
 }
 
 /// The status of a volume's scheduled backups.
@@ -218,6 +229,17 @@ pub type HeldVolume = ReportedVolume;
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_lasting_use_ends_at_the_present_or_with_its_node() {
+        let mut node = Node::new(crate::NodeId::default(), crate::node::Role::Worker);
+        let volume = ReportedVolume { last_use: Timestamp(60), ..ReportedVolume::default() };
+        assert_eq!(ReportedVolume::default().last_use_on(&node, Timestamp(43)), None);
+        assert_eq!(volume.last_use_on(&node, Timestamp(43)), Some(Timestamp(43)));
+        assert_eq!(volume.last_use_on(&node, Timestamp(99)), Some(Timestamp(60)));
+        (node.status.reachability, node.status.since) = (Reachability::Unreachable, Timestamp(42));
+        assert_eq!(volume.last_use_on(&node, Timestamp(43)), Some(Timestamp(42)));
+    }
 
     #[test]
     fn the_digest_changes_with_options_but_not_with_passwords() {

@@ -25,8 +25,6 @@ pub struct VolumeRow {
     pub name: String,
     /// The service replicas (slots) whose data the volume holds, such as `shop_db.1`.
     pub owners: Vec<String>,
-    /// When the volume was used last; `None` if not known.
-    pub last_use: Option<Timestamp>,
     /// The volume's state.
     pub state: VolumeState,
     /// Whether this is the current copy of the volume, or a standby, incomplete or outdated one; `None` if it holds no
@@ -131,7 +129,6 @@ pub fn volumes(state: &State) -> Vec<VolumeRow> {
     let claimed = |name: &str| state.claim_table.on_volume(name).any(|it| !it.detached);
     let row = |((name, node), found): ((&str, NodeId), VolumeWithClaims<'_>)| {
         let VolumeWithClaims { held, claims } = found;
-        let last_use = held.map(|it| it.last_use).filter(|at| at.0 > 0);
         let host = state.node(node).map(|node| name_of(node));
         let removed = || claims.first().map(|claim| claim.host.clone());
         let mut verdict = volume_state(state, (node, name), held, &claims);
@@ -143,7 +140,6 @@ pub fn volumes(state: &State) -> Vec<VolumeRow> {
             host: host.or_else(removed).unwrap_or_default(),
             name: name.to_owned(),
             owners: claims.iter().filter_map(|it| it.owner()).collect(),
-            last_use,
             state: verdict,
             standing: copy_status(state, node, name),
             tied: tied(state, &claims),
@@ -307,7 +303,6 @@ mod tests {
             host: host.into(),
             name: name.into(),
             owners: Vec::new(),
-            last_use: None,
             state: VolumeState::Unused,
             standing: None,
             tied: Vec::new(),

@@ -69,6 +69,12 @@ fn two_volumes_fail_over_together_when_their_host_is_cut_off() {
     assert!(listed().contains("host-3/db-a:current, failed over "), "{}", listed());
     let status = || lab.try_swarm(1, &["status"]).out;
     lab.until("an alarm names the loss", || status().contains("of writes are missing"));
+    let last_use =
+        swarm(&lab, "volume ls --filter node=host-2 --filter name=db-a --format {{.LastUse}}");
+    assert!(
+        ["second", "a minute", "2 minutes"].iter().any(|it| last_use.contains(it)),
+        "{last_use}"
+    );
     lab.until("there is a new standby", || listed().contains("host-1/db-b:standby"));
     lab.act(&["mend", "2"]);
     lab.until("the old host is back", || lab.ready() == 3);

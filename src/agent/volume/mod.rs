@@ -65,6 +65,7 @@ use self::pause::ContainerPauser;
 use self::route::VolumeTransferPath;
 use self::source::VolumeCopySource;
 use self::target::VolumeCopyTarget;
+pub(super) use self::tree::MARKER_FILE;
 use self::tree::{VolumeError, VolumeTree};
 use super::blobs::ClusterImageFetcher;
 use super::node_policy::NodeAdmissionPolicyEnforcer;

@@ -24,7 +24,7 @@ use super::blocks::BLOCK_SIZE;
 
 /// Name of the marker file in a volume's root directory. The file marks the volume as a standby, incomplete or outdated
 /// copy, which no container may use.
-pub(super) const MARKER_FILE: &str = ".swarm-copy";
+pub(crate) const MARKER_FILE: &str = ".swarm-copy";
 /// The SELinux label of a file, which is specific to its host and is not copied.
 const SELINUX_XATTR: &[u8] = b"security.selinux";
 /// Maximum number of files that are flushed one by one with `fsync`. For more files, the whole file system is flushed

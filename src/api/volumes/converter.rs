@@ -59,6 +59,7 @@ impl<'a> VolumeConverter<'a> {
         let current = view.data().claimed_copy(row.node, &row.name).and_then(|it| it.data_set());
         let held =
             view.node(row.node).and_then(|it| it.volumes().iter().find(|it| it.name == row.name));
+        let last_use = view.node(row.node).and_then(|node| held?.last_use_on(node, self.now));
         let backup = held.map(|it| &it.backup).filter(|it| **it != BackupState::default());
         let copy = view.claims_on(row.node, &row.name).find_map(|claim| claim.standby.as_ref());
         ApiVolume {
@@ -66,7 +67,7 @@ impl<'a> VolumeConverter<'a> {
             hostname: row.host.clone(),
             name: row.name.clone(),
             services: row.owners.clone(),
-            last_use: row.last_use.map(|at| at.to_string()),
+            last_use: last_use.map(|at| at.to_string()),
             state: row.state.as_str().to_owned(),
             standing: row.standing.map(|it| it.as_str().to_owned()),
             tied: row.tied.clone(),

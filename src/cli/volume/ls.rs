@@ -1,10 +1,7 @@
 //! `swarm volume ls`: lists the volumes of all nodes.
 
-use std::time::Duration;
-
 use clap::Args;
 use swarm_api_types::volumes::ApiVolume;
-use swarm_domain::Timestamp;
 
 use crate::os;
 use crate::shell::CommandContext;
@@ -12,7 +9,6 @@ use crate::text::list::{FilterMatch, ListArgs, ListDefinition};
 use crate::text::rows::{OutputRow, TableLayout};
 use crate::text::units;
 
-const HOUR: Duration = Duration::from_secs(3600);
 const HEADINGS: &[(&str, &str)] = &[
     ("Node", "NODE"),
     ("Name", "VOLUME"),
@@ -55,14 +51,6 @@ pub(crate) struct VolumeListArgs {
     cluster: bool,
 }
 
-/// Formats the time of a volume's last use, which nodes report with a resolution of one hour.
-fn last_use(at: &str, now: Timestamp) -> String {
-    match units::parse_time(at) {
-        Some(then) if now.since(then) < HOUR => "less than an hour ago".to_owned(),
-        _ => units::ago(at, now),
-    }
-}
-
 /// Describes whether a node's copy of a volume is the current one, which services use. For any other copy, such as a
 /// standby copy kept for failover, it adds the age of the data: `standby, of 5 minutes ago`.
 pub(super) fn copy_status(volume: &ApiVolume) -> String {
@@ -86,7 +74,7 @@ pub(super) async fn run(shell: &mut CommandContext, args: &VolumeListArgs) -> an
     let rows = found.iter().map(|volume| {
         let last_use = match (volume.state.as_str(), &volume.last_use) {
             ("in use", _) => "now".to_owned(),
-            (_, Some(at)) => last_use(at, os::now()),
+            (_, Some(at)) => units::ago(at, os::now()),
             (_, None) => String::new(),
         };
         OutputRow::default()

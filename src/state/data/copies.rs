@@ -300,7 +300,7 @@ impl<'a> VolumeOwnershipLookup<'a> {
         is_other.then(|| InactiveVolumeCopy {
             node,
             kind,
-            as_of: known(held.last_use),
+            as_of: self.state.node(node).and_then(|it| held.last_use_on(it, it.meta.updated_at)),
             data_set: None,
         })
     }

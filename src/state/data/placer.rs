@@ -22,7 +22,7 @@ use std::sync::Arc;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::VolumeClaimRole;
 use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
-use swarm_domain::{Node, NodeId, ServiceSpec, Task, VolumeClaim};
+use swarm_domain::{Node, NodeId, ServiceSpec, Task, Timestamp, VolumeClaim};
 
 use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, VolumeOwnershipLookup};
 use super::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError, allows};
@@ -269,8 +269,10 @@ impl VolumePlacementResolver {
                     .claims
                     .on_copy(*id, volume)
                     .any(|it| data.role(it) > VolumeClaimRole::Replaceable);
-                (!is_claimed && allows(spec, data.state.node(*id)?))
-                    .then_some((Reverse(held.last_use), *id))
+                let node = data.state.node(*id)?;
+                // Without a present time, a volume that is in use comes before all whose use has ended.
+                let last_use = held.last_use_on(node, Timestamp(u64::MAX));
+                (!is_claimed && allows(spec, node)).then_some((Reverse(last_use), *id))
             })
             .collect();
         found.sort_unstable();
