@@ -648,6 +648,9 @@ pub struct FailoverRecord {
     pub copied: u64,
     #[prost(uint64, tag = "4")]
     pub lost_at: u64,
+    /// 0: not recorded
+    #[prost(uint64, tag = "5")]
+    pub fenced_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SupersededCopy {
