@@ -62,19 +62,17 @@ fn two_volumes_fail_over_together_when_their_host_is_cut_off() {
     let lost = last_write(2, "time") - last_write(3, "found-time");
     let stated =
         swarm(&lab, "volume inspect host-3/db-b --format {{.LastFailover.MissingSeconds}}");
-    assert!(lost >= 15, "the host writes until it fences itself, but only {lost}s are lost");
-    assert!(lost <= stated.parse::<u64>().unwrap(), "{lost}s are lost, and {stated}s stated");
+    let stated: u64 = stated.parse().unwrap();
+    // The host may write for 20 s and the stop grace period, unless it was cut off during a pause.
+    assert!(lost.max(21) <= stated, "{lost}s of writes are lost, and {stated}s are stated");
 
     let listed = || swarm(&lab, "volume ls --format {{.Node}}/{{.Name}}:{{.Copy}}");
     assert!(listed().contains("host-3/db-a:current, failed over "), "{}", listed());
     let status = || lab.try_swarm(1, &["status"]).out;
     lab.until("an alarm names the loss", || status().contains("of writes are missing"));
-    let last_use =
-        swarm(&lab, "volume ls --filter node=host-2 --filter name=db-a --format {{.LastUse}}");
-    assert!(
-        ["second", "a minute", "2 minutes"].iter().any(|it| last_use.contains(it)),
-        "{last_use}"
-    );
+    let uses = swarm(&lab, "volume ls --format {{.Node}}:{{.LastUse}}");
+    let last_use = uses.lines().find(|it| it.starts_with("host-2:")).unwrap();
+    assert!(["second", "a minute"].iter().any(|it| last_use.contains(it)), "{last_use}");
     lab.until("there is a new standby", || listed().contains("host-1/db-b:standby"));
     lab.act(&["mend", "2"]);
     lab.until("the old host is back", || lab.ready() == 3);

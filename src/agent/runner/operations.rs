@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::task::exit_status::SIGKILL_EXIT_CODE;
-use swarm_domain::{TaskCondition, TaskState, TaskStatus};
+use swarm_domain::{TaskCondition, TaskState};
 use swarm_env::{Env, Failpoint};
 use swarm_runtime::{
     Container, ContainerCreationInput, ContainerHealth, ContainerPhase, DesiredBridgeNetwork,
