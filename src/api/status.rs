@@ -6,11 +6,13 @@ use axum::response::{IntoResponse, Response};
 use http::{StatusCode, header};
 use swarm_api_types::status::{
     AppliedLogPosition, ClusterStatus, ClusterStatusHint, FormatUpgradeStatus,
-    ManagerBlockingUpgrade, ManagerCounts, NodeCounts, RaftStatus, ServiceCounts, StatusAlarm,
+    ManagerBlockingUpgrade, ManagerCounts, NodeCounts, RaftStatus, SelfFencingStatus,
+    ServiceCounts, StatusAlarm, StatusAlarmKey, StatusFinding, StatusProblem, StatusRemedy,
     StatusResponse, TaskCounts, UnconvergedService,
 };
+use swarm_health::problems::{Problem, Risk};
 use swarm_health::report::{DataFormatUpgrade, DataFormatUpgradeBlocker, member_name};
-use swarm_health::{ClusterSummary, NodeLifecyclePhase, REMOVED, RaisedAlarm};
+use swarm_health::{ClusterSummary, NodeLifecyclePhase, REMOVED, RaisedAlarm, Severity};
 use swarm_raft::Store;
 use swarm_state::View;
 
@@ -106,8 +108,34 @@ pub(super) async fn status(State(ctx): State<HandlerContext>, req: ApiRequest) -
         cluster: report.cluster.as_ref().map(|summary| cluster(&check, summary, store.as_ref())),
         upgrade: report.upgrade.as_ref().map(upgrade),
         alarms: check.raised.iter().map(|it| alarm(it, check.view.as_ref())).collect(),
+        problems: Some(report.problems.into_iter().map(problem).collect()),
+        omitted_problems: report.omitted_problems,
     };
     json(StatusCode::OK, &shown)
+}
+
+fn problem(problem: Problem) -> StatusProblem {
+    let findings = problem.findings.into_iter().map(|it| StatusFinding {
+        text: it.text,
+        service: it.service,
+        alarm: it
+            .alarm
+            .map(|it| StatusAlarmKey { name: it.name.as_str().to_owned(), subject: it.subject }),
+    });
+    let remedies = problem.remedies.into_iter();
+    let remedies =
+        remedies.map(|it| StatusRemedy { text: it.text, destructive: it.risk != Risk::Safe });
+    StatusProblem {
+        cause: problem.cause.kind().to_owned(),
+        subject: problem.cause.subject().to_owned(),
+        node_id: problem.node.map(|node| node.to_string()),
+        title: problem.title,
+        severity: problem.severity.map_or("info", Severity::as_str).to_owned(),
+        since: problem.since.map(|since| since.to_string()),
+        findings: findings.collect(),
+        omitted_services: problem.omitted_services,
+        remedies: remedies.collect(),
+    }
 }
 
 fn raft(store: &Store) -> RaftStatus {
@@ -151,6 +179,12 @@ fn cluster(
         .hints
         .iter()
         .map(|it| ClusterStatusHint { service: it.service.clone(), text: it.text.clone() });
+    let fencing = Some(&summary.self_fencing).filter(|it| !it.services.is_empty());
+    let self_fencing = fencing.map(|it| SelfFencingStatus {
+        services: it.services.iter().cloned().collect(),
+        running: it.running,
+        text: it.outlook(),
+    });
     ClusterStatus {
         leader: name,
         managers: ManagerCounts {
@@ -168,6 +202,7 @@ fn cluster(
         services: ServiceCounts { total: summary.services, behind: summary.behind_count },
         tasks: TaskCounts { wanted: summary.wanted, running: summary.running },
         encryption: summary.encryption.clone(),
+        self_fencing,
         behind: behind.collect(),
         hints: hints.collect(),
         omitted_hints: Some(summary.omitted_hints).filter(|count| *count > 0),

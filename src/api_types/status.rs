@@ -36,6 +36,76 @@ pub struct StatusResponse {
     /// field.
     pub upgrade: Option<FormatUpgradeStatus>,
     pub alarms: Vec<StatusAlarm>,
+    /// The alarms and the services that have not converged, grouped by cause; the most urgent first. Older daemons omit this
+    /// field.
+    pub problems: Option<Vec<StatusProblem>>,
+    /// The number of further services with a problem of their own, which are not listed.
+    #[serde(default)]
+    pub omitted_problems: usize,
+}
+
+/// One cause, with what follows from it and the ways to resolve it.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct StatusProblem {
+    /// The kind of cause, such as `node-down`, `no-quorum` or `service`; `alarm` for an alarm without a known cause.
+    pub cause: String,
+    /// The name of the node, service or other object that is the cause; empty for the whole cluster.
+    pub subject: String,
+    /// The node that is the cause.
+    #[serde(rename = "NodeID")]
+    pub node_id: Option<String>,
+    /// The cause as a sentence, such as `host-2 is down`.
+    pub title: String,
+    /// `critical`, `warning`, or `info` for tasks that are only starting.
+    pub severity: String,
+    pub since: Option<String>,
+    /// What is known about the cause, followed by its effects on services.
+    pub findings: Vec<StatusFinding>,
+    /// The number of further affected services, which are not listed.
+    pub omitted_services: usize,
+    /// The remedies, the safest first.
+    pub remedies: Vec<StatusRemedy>,
+}
+
+/// A symptom or an effect of a problem.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct StatusFinding {
+    pub text: String,
+    /// The name of the affected service.
+    pub service: Option<String>,
+    /// The alarm that reports the finding.
+    pub alarm: Option<StatusAlarmKey>,
+}
+
+/// The name and the subject that identify an alarm.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct StatusAlarmKey {
+    pub name: String,
+    pub subject: String,
+}
+
+/// One way to resolve a problem.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct StatusRemedy {
+    pub text: String,
+    /// Whether the remedy loses data or removes a node.
+    pub destructive: bool,
+}
+
+/// The tasks that their nodes stop when they reach no leader. The cluster state then still lists them as running.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SelfFencingStatus {
+    /// The names of their services.
+    pub services: Vec<String>,
+    /// The number of them among the running tasks.
+    pub running: u64,
+    /// A sentence that says which services stop, and when.
+    pub text: String,
 }
 
 /// A manager's view of the Raft group.
@@ -97,6 +167,9 @@ pub struct ClusterStatus {
     /// `None` if no network is encrypted. Daemons that predate version 4 of the cluster state's data format omit this
     /// field.
     pub encryption: Option<String>,
+    /// The tasks that stop without a leader; absent if there are none.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub self_fencing: Option<SelfFencingStatus>,
     /// The first few services that have not converged.
     pub behind: Vec<UnconvergedService>,
     /// Advice to the operator about individual services. Daemons that predate version 3 of the cluster state's data

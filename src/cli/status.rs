@@ -3,7 +3,7 @@
 use clap::Args;
 use swarm_api_types::status::{
     ClusterStatus, FormatUpgradeStatus, ManagerBlockingUpgrade, ManagerCounts, StatusAlarm,
-    StatusResponse, UnconvergedService,
+    StatusAlarmKey, StatusProblem, StatusResponse, UnconvergedService,
 };
 use swarm_domain::Timestamp;
 
@@ -13,7 +13,7 @@ use super::shell::CommandContext;
 use super::text::report::ReportArgs;
 use super::text::units;
 
-/// The arguments of `swarm status`, which shows the health of the swarm and lists its problems.
+/// The arguments of `swarm status`, which shows the health of the swarm and its problems, grouped by cause.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm status
@@ -57,8 +57,38 @@ fn pretty(reply: &StatusResponse, now: Timestamp) -> String {
         0 => lines.push("alarms:   none".to_owned()),
         count => lines.push(format!("alarms:   {count}")),
     }
-    lines.extend(reply.alarms.iter().map(|alarm| alarm_line(alarm, now)));
+    match &reply.problems {
+        Some(problems) => problems.iter().for_each(|it| push_problem_lines(it, now, &mut lines)),
+        // An older daemon does not group its alarms.
+        None => lines.extend(reply.alarms.iter().map(|alarm| alarm_line(alarm, now))),
+    }
+    if reply.omitted_problems > 0 {
+        lines.push(format!("\nand {} more: `swarm service ls`", reply.omitted_problems));
+    }
     lines.join("\n") + "\n"
+}
+
+fn push_problem_lines(problem: &StatusProblem, now: Timestamp, lines: &mut Vec<String>) {
+    let lasted = problem.since.as_ref().map(|since| format!(" (for {})", age(since, now)));
+    lines.push(format!("\n{}: {}{}", problem.severity, problem.title, lasted.unwrap_or_default()));
+    for finding in &problem.findings {
+        let alarm = finding
+            .alarm
+            .as_ref()
+            .map(|StatusAlarmKey { name, subject }| format!(" [{}]", alarm_title(name, subject)));
+        lines.push(format!("  - {}{}", finding.text, alarm.unwrap_or_default()));
+    }
+    if problem.omitted_services > 0 {
+        lines.push(format!("  - and {} more: `swarm service ls`", problem.omitted_services));
+    }
+    for group in problem.remedies.chunk_by(|a, b| a.destructive == b.destructive) {
+        let heading = match group.iter().any(|remedy| remedy.destructive) {
+            true => "  destructive, only as a last resort:",
+            false => "  what to do:",
+        };
+        lines.push(heading.to_owned());
+        lines.extend(group.iter().map(|remedy| format!("    - {}", remedy.text)));
+    }
 }
 
 fn push_cluster_lines(reply: &StatusResponse, cluster: &ClusterStatus, lines: &mut Vec<String>) {
@@ -86,23 +116,19 @@ fn push_cluster_lines(reply: &StatusResponse, cluster: &ClusterStatus, lines: &m
     lines.push(line);
     lines.extend(cluster.encryption.as_ref().map(|text| format!("networks: {text}")));
     let (services, tasks) = (&cluster.services, &cluster.tasks);
+    let fencing = cluster.self_fencing.as_ref().filter(|it| !last.is_empty() && it.running > 0);
+    let stopped =
+        fencing.map(|it| format!(", of which nodes stop {} without a leader", it.running));
     lines.push(format!(
-        "services: {} of {} converged, {} of {} tasks running{last}",
+        "services: {} of {} converged, {} of {} tasks running{last}{}",
         services.total.saturating_sub(services.behind),
         services.total,
         tasks.running,
-        tasks.wanted
+        tasks.wanted,
+        stopped.unwrap_or_default()
     ));
-    for behind in &cluster.behind {
-        let reason = Some(behind.reason.as_str()).filter(|reason| !reason.is_empty());
-        let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
-        let UnconvergedService { service, running, wanted, progress, .. } = behind;
-        let progress = progress.clone().unwrap_or_else(|| format!("{running}/{wanted}"));
-        lines.push(format!("  {service} {progress}{reason}"));
-    }
-    let named = cluster.behind.len();
-    if services.behind > named {
-        lines.push(format!("  and {} more: `swarm service ls`", services.behind - named));
+    if reply.problems.is_none() {
+        push_unconverged_services(cluster, lines);
     }
     lines.extend(cluster.hints.iter().map(|it| format!("  hint: {}: {}", it.service, it.text)));
     lines.extend(
@@ -110,6 +136,21 @@ fn push_cluster_lines(reply: &StatusResponse, cluster: &ClusterStatus, lines: &m
             .omitted_hints
             .map(|count| format!("  and {count} more similar hints about services")),
     );
+}
+
+/// Lists the services that have not converged, for an older daemon, which reports no problems.
+fn push_unconverged_services(cluster: &ClusterStatus, lines: &mut Vec<String>) {
+    for behind in &cluster.behind {
+        let reason = Some(behind.reason.as_str()).filter(|reason| !reason.is_empty());
+        let reason = reason.map(|reason| format!(": {reason}")).unwrap_or_default();
+        let UnconvergedService { service, running, wanted, progress, .. } = behind;
+        let progress = progress.clone().unwrap_or_else(|| format!("{running}/{wanted}"));
+        lines.push(format!("  {service} {progress}{reason}"));
+    }
+    let (all, named) = (cluster.services.behind, cluster.behind.len());
+    if all > named {
+        lines.push(format!("  and {} more: `swarm service ls`", all - named));
+    }
 }
 
 /// Describes a pending upgrade of the data format version (the schema version of the replicated cluster state), and the
@@ -161,11 +202,17 @@ fn push_node_lines(reply: &StatusResponse, lines: &mut Vec<String>) {
 }
 
 fn alarm_line(alarm: &StatusAlarm, now: Timestamp) -> String {
-    let since = units::parse_time(&alarm.since).unwrap_or(now);
-    let lasted = units::human_duration(now.since(since)).to_lowercase();
-    let StatusAlarm { name, subject, severity, text, .. } = alarm;
-    let of = if subject.is_empty() { String::new() } else { format!(" of {subject}") };
-    format!("  {severity}: {name}{of} for {lasted}: {text}")
+    let StatusAlarm { name, subject, severity, since, text, .. } = alarm;
+    format!("  {severity}: {} for {}: {text}", alarm_title(name, subject), age(since, now))
+}
+
+fn alarm_title(name: &str, subject: &str) -> String {
+    if subject.is_empty() { name.to_owned() } else { format!("{name} of {subject}") }
+}
+
+fn age(since: &str, now: Timestamp) -> String {
+    let since = units::parse_time(since).unwrap_or(now);
+    units::human_duration(now.since(since)).to_lowercase()
 }
 
 #[cfg(test)]
@@ -218,7 +265,53 @@ mod tests {
     }
 
     #[test]
-    fn problems_are_listed_with_remedies() {
+    fn problems_are_shown_by_cause_with_destructive_remedies_last() {
+        let mut reply = manager();
+        reply["Verdict"] = json!("1 alarm, 14 services are not in their desired state");
+        reply["Cluster"]["Behind"] =
+            json!([{"Service": "db", "Wanted": 1, "Running": 0, "Reason": ""}]);
+        reply["Cluster"]["SelfFencing"] = json!({"Services": ["db"], "Running": 1, "Text": ""});
+        reply["Alarms"] = json!([
+            {"Name": "data-away", "Subject": "db", "Severity": "critical",
+             "Since": "2026-01-31T12:00:00Z", "Text": "abandon it"},
+        ]);
+        reply["Problems"] = json!([
+            {"Cause": "node-down", "Subject": "host-2", "Title": "host-2 is down", "Severity": "critical",
+             "Since": "2026-01-31T12:00:00Z", "OmittedServices": 2,
+             "Findings": [{"Text": "db waits", "Alarm": {"Name": "data-away", "Subject": "db"}}],
+             "Remedies": [{"Text": "start host-2", "Destructive": false}, {"Text": "abandon it", "Destructive": true}]},
+            {"Cause": "service", "Subject": "web", "Title": "web runs 1 of 2 tasks", "Severity": "info",
+             "OmittedServices": 0, "Findings": [{"Text": "preparing"}], "Remedies": []},
+        ]);
+        reply["OmittedProblems"] = json!(10);
+        expect_test::expect![[r#"
+            swarm:    1 alarm, 14 services are not in their desired state
+            managers: 3 of 3 reachable, 2 needed; leader: host-1
+            nodes:    4 of 4 ready
+            services: 2 of 2 converged, 6 of 6 tasks running
+            alarms:   1
+
+            critical: host-2 is down (for 5 minutes)
+              - db waits [data-away of db]
+              - and 2 more: `swarm service ls`
+              what to do:
+                - start host-2
+              destructive, only as a last resort:
+                - abandon it
+
+            info: web runs 1 of 2 tasks
+              - preparing
+
+            and 10 more: `swarm service ls`
+        "#]]
+        .assert_eq(&shown(reply.clone()));
+        reply["Raft"]["Leader"] = json!(null);
+        let counts = "6 of 6 tasks running (last known), of which nodes stop 1 without a leader\n";
+        assert!(shown(reply).contains(counts));
+    }
+
+    #[test]
+    fn alarms_and_services_of_an_older_daemon_are_listed_one_by_one() {
         let mut reply = manager();
         reply["Verdict"] = json!("1 alarm, 11 services are not as wanted");
         reply["Cluster"]["Leader"] = json!(null);

@@ -1,6 +1,5 @@
 //! Alarms: a fixed set of conditions, each with a message that tells users what to do.
 
-use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +8,7 @@ use swarm_domain::{NodeId, Timestamp};
 use swarm_state::State;
 
 use super::facts::{CertificateValidity, HealthInputs, NodeLifecyclePhase, name_of};
-use super::nodes::is_voter;
+use super::quorum;
 
 /// How far a node's clock may lag behind the latest timestamp in the replicated state. The limit is well below the hour
 /// by which certificates are backdated, and more than a machine without time synchronisation drifts in weeks.
@@ -240,20 +239,23 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         | NodeLifecyclePhase::Manager => {}
     }
     if local.has_leader == Some(false) {
-        let text = if local.is_removed { REMOVED.to_owned() } else { no_quorum(facts) };
+        let text = if local.is_removed { REMOVED.to_owned() } else { quorum::alarm_text(facts) };
         alarm(AlarmName::NoQuorum, text);
     }
     if local.is_connected == Some(false)
         && matches!(local.phase, NodeLifecyclePhase::Worker | NodeLifecyclePhase::Manager)
     {
         let text = if local.is_removed {
-            REMOVED
+            REMOVED.to_owned()
         } else {
-            "this node cannot reach any manager: containers and DNS keep working, but no new \
-             tasks start; check `session` in the daemon's log, TCP port 2377 and the managers; \
-             if their addresses have changed, run `swarm recover --manager ADDRESS` here"
+            format!(
+                "this node cannot reach any manager, so no new tasks start; {}; check `session` in \
+                 the daemon's log, TCP port 2377 and the managers; if their addresses have \
+                 changed, run `swarm recover --manager ADDRESS` here",
+                local.self_fencing.outlook()
+            )
         };
-        alarm(AlarmName::NoSession, text.to_owned());
+        alarm(AlarmName::NoSession, text);
     }
     if !local.degraded.is_empty() {
         alarm(AlarmName::NodeDegraded, format!("this node cannot run tasks: {}", local.degraded));
@@ -337,35 +339,6 @@ fn certificate_problem(valid: CertificateValidity, now: Timestamp) -> Option<Str
              again"
         )
     })
-}
-
-fn no_quorum(facts: &HealthInputs<'_>) -> String {
-    let voters: Vec<String> = facts.state.map_or_else(Vec::new, |state| {
-        let all = state.nodes.values().filter(|node| is_voter(node));
-        all.map(|node| name_of(node)).collect()
-    });
-    if let Some(addr) = changed_address(facts) {
-        return format!(
-            "run `swarm recover --manager ADDRESS` here with the current address of another \
-             manager: this host's address has changed to {addr}, and too few of the {} managers \
-             ({}) are reachable at their known addresses",
-            voters.len(),
-            voters.join(", ")
-        );
-    }
-    format!(
-        "this manager has no leader, so nothing can be changed: start managers until more than \
-         half of {} ({}) are up; if they are permanently lost, run `swarm recover`",
-        voters.len(),
-        voters.join(", ")
-    )
-}
-
-/// Returns this manager's current IP address if it differs from the address in the cluster state, which the other
-/// managers use to reach it.
-fn changed_address(facts: &HealthInputs<'_>) -> Option<IpAddr> {
-    let known = facts.state?.node(facts.local.node?)?.manager?.addr.ip();
-    facts.local.addr.filter(|addr| *addr != known)
 }
 
 /// Returns the alarm for an even number of managers, which tolerates no more failures than one manager fewer, but needs

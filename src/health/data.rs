@@ -452,5 +452,7 @@ fn empty(data: VolumeOwnershipLookup<'_>, copy: &CurrentVolumeCopy) -> String {
     )
 }
 
+pub(super) mod unavailable;
+
 #[cfg(test)]
 mod tests;

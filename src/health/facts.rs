@@ -8,6 +8,8 @@ use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::{Format, NodeId, Timestamp};
 use swarm_state::State;
 
+use super::quorum::SelfFencingTasks;
+
 /// A snapshot of everything that this node's health checks evaluate.
 #[derive(Clone, Copy, Debug)]
 pub struct HealthInputs<'a> {
@@ -97,6 +99,8 @@ pub struct LocalNodeStatus {
     pub is_connected: Option<bool>,
     /// Whether the managers report that this node was removed from the swarm.
     pub is_removed: bool,
+    /// The node's tasks that it stops when it reaches no leader.
+    pub self_fencing: SelfFencingTasks,
     /// Why the node cannot run tasks; empty if it can.
     pub degraded: String,
     /// Why the node's reverse proxy serves no requests although there are routes.

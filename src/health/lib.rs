@@ -26,7 +26,9 @@ pub mod images;
 mod jobs;
 mod nodes;
 pub mod overlay;
+pub mod problems;
 pub mod progress;
+mod quorum;
 pub mod registries;
 pub mod report;
 mod reported;
@@ -52,6 +54,7 @@ pub use facts::{
 pub use image_volumes::{image_volume_warnings, reported_image_volumes};
 pub use images::{different_images, newer_images};
 pub use nodes::raised_alarms_of_node;
+pub use quorum::SelfFencingTasks;
 pub use report::{ClusterSummary, HealthRecommendation, HealthReport, report, report_on_services};
 pub use reported::alarms_to_report;
 pub use route_conflicts::RouteConflictWarnings;

@@ -148,6 +148,6 @@ fn node_returned_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
     })
 }
 
-fn in_parentheses(message: &str) -> String {
+pub(super) fn in_parentheses(message: &str) -> String {
     if message.is_empty() { String::new() } else { format!(" ({message})") }
 }

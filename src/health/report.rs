@@ -11,13 +11,15 @@ use swarm_state::State;
 
 use super::facts::{HealthInputs, NodeLifecyclePhase, name_of};
 use super::hints::{self, StatusHintKind};
+use super::problems::{self, Problem};
+use super::quorum::SelfFencingTasks;
 use super::route_findings::RouteDiagnostics;
 use super::services::{ServiceHealth, problem, service_health};
 use super::tracker::RaisedAlarm;
 use super::tunnels::encryption;
 
 /// The maximum number of services that the report lists by name; the others are only counted.
-const MAX_LISTED_SERVICES: usize = 10;
+pub(super) const MAX_LISTED_SERVICES: usize = 10;
 
 /// The health of the swarm, as seen from one node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -26,6 +28,10 @@ pub struct HealthReport {
     pub is_healthy: bool,
     /// All problems in one line; `all is well` if there are none.
     pub verdict: String,
+    /// The alarms and the services that are not in their desired state, grouped by cause; the most urgent first.
+    pub problems: Vec<Problem>,
+    /// The number of further services that have a problem of their own without an alarm, and are not listed.
+    pub omitted_problems: usize,
     /// Cluster statistics; only present on a manager that can read the replicated state.
     pub cluster: Option<ClusterSummary>,
     /// The pending upgrade of the cluster's data format version, if a manager supports a newer version than the one in
@@ -82,6 +88,8 @@ pub struct ClusterSummary {
     pub wanted: u64,
     /// The number of desired tasks that are running.
     pub running: u64,
+    /// The tasks that their nodes stop when they reach no leader.
+    pub self_fencing: SelfFencingTasks,
     /// Services with missing tasks or another problem, with a reason; at most ten of them.
     pub behind: Vec<ServiceHealth>,
     /// The number of all services with missing tasks or another problem.
@@ -140,7 +148,7 @@ pub fn report_on_services(
 fn with_verdict(
     facts: &HealthInputs<'_>,
     raised: &[RaisedAlarm],
-    cluster: Option<ClusterSummary>,
+    mut cluster: Option<ClusterSummary>,
 ) -> HealthReport {
     let mut problems = Vec::new();
     match facts.local.phase {
@@ -179,7 +187,14 @@ fn with_verdict(
         (true, count) => format!("everything runs, with {count} hints"),
         (false, _) => problems.join(", "),
     };
-    HealthReport { is_healthy: problems.is_empty(), verdict, cluster, upgrade: None }
+    let is_healthy = problems.is_empty();
+    let mut problems = problems::group(facts, raised, cluster.as_ref());
+    let omitted_problems = problems::limit(&mut problems);
+    if let Some(summary) = &mut cluster {
+        summary.behind.truncate(MAX_LISTED_SERVICES);
+        summary.behind.sort_by(|a, b| a.service.cmp(&b.service));
+    }
+    HealthReport { is_healthy, verdict, problems, omitted_problems, cluster, upgrade: None }
 }
 
 /// Returns the pending upgrade of the cluster's data format version, with the managers that do not support the new
@@ -208,6 +223,7 @@ fn upgrade(state: &State, formats: Option<&BTreeMap<NodeId, Format>>) -> Option<
     Some(DataFormatUpgrade { used, known, blockers })
 }
 
+/// Counts the nodes and the included services. The summary lists all services that are not in their desired state.
 fn summarize(
     state: &State,
     now: Timestamp,
@@ -236,9 +252,7 @@ fn summarize(
             let reasons: Vec<_> = reason.into_iter().chain(findings.problems).collect();
             let behind = ServiceHealth { reason: reasons.join("; "), is_failing, ..behind };
             summary.behind_count += 1;
-            if summary.behind.len() < MAX_LISTED_SERVICES {
-                summary.behind.push(behind);
-            }
+            summary.behind.push(behind);
         }
         let of_routes = findings.hints.into_iter().map(|text| (StatusHintKind::Route, text));
         // Tasks that are still starting or being replaced are expected to be spread unevenly.
@@ -254,7 +268,7 @@ fn summarize(
             }
         }
     }
-    summary.behind.sort_by(|a, b| a.service.cmp(&b.service));
+    summary.self_fencing = SelfFencingTasks::in_cluster(state, is_included);
     summary
 }
 

@@ -20,12 +20,12 @@ use super::report::{DataFormatUpgrade, DataFormatUpgradeBlocker};
 use super::services::service_health;
 use super::*;
 
-fn at(seconds: u64) -> Timestamp {
+pub(crate) fn at(seconds: u64) -> Timestamp {
     Timestamp(seconds * 1_000_000_000)
 }
 
 /// The local status of a healthy manager.
-fn healthy_status() -> LocalNodeStatus {
+pub(crate) fn healthy_status() -> LocalNodeStatus {
     LocalNodeStatus {
         node: Some(node_id(1)),
         name: "n1".into(),
@@ -38,7 +38,7 @@ fn healthy_status() -> LocalNodeStatus {
     }
 }
 
-fn voter(number: u8) -> Node {
+pub(crate) fn voter(number: u8) -> Node {
     let mut voter = node(number);
     voter.spec.role = Role::Manager;
     voter.manager = Some(ManagerStatus {
@@ -51,7 +51,7 @@ fn voter(number: u8) -> Node {
 }
 
 /// A state with three managers and one service with one running task.
-fn managers() -> State {
+pub(crate) fn managers() -> State {
     let mut state = small();
     let mut changes: Vec<_> = (1..=3).map(|number| put(voter(number), Precondition::Any)).collect();
     changes.push(put(placed(1, 1, 1, TaskState::Running), Precondition::Any));
@@ -390,8 +390,9 @@ fn managers_that_block_a_format_upgrade_are_listed_if_known() {
         let put = put(Cluster { format: Format(format), ..cluster }, Precondition::Any);
         commit(state, vec![put]).0.unwrap();
     };
+    let (own, next) = (Format::NEWEST.0, Format::NEWEST.0 + 1);
     used(&mut state, 3);
-    let only_leader = DataFormatUpgrade { used: Format(3), known: Format(5), blockers: None };
+    let only_leader = DataFormatUpgrade { used: Format(3), known: Format(own), blockers: None };
     assert_eq!(upgrade(&state, None), Some(only_leader));
     let hold = |node: u8, knows: Option<u32>| DataFormatUpgradeBlocker {
         node: format!("n{node}"),
@@ -400,13 +401,13 @@ fn managers_that_block_a_format_upgrade_are_listed_if_known() {
     };
     let holds = |heard: &[(u8, u32)], state: &State| upgrade(state, Some(heard)).unwrap().blockers;
     let waits = vec![hold(2, Some(3)), hold(3, None)];
-    assert_eq!(holds(&[(1, 5), (2, 3), (9, 3)], &state), Some(waits));
-    assert_eq!(holds(&[(1, 5), (2, 5), (3, 5)], &state), Some(vec![]), "soon");
-    used(&mut state, 5);
-    assert_eq!(upgrade(&state, Some(&[(1, 5), (2, 5), (3, 5)])), None);
-    assert_eq!(upgrade(&state, Some(&[(1, 5)])), None, "nothing newer is known");
-    let newer = upgrade(&state, Some(&[(1, 5), (2, 6), (3, 6)])).unwrap();
-    assert_eq!((newer.known, newer.blockers), (Format(6), Some(vec![hold(1, Some(5))])));
+    assert_eq!(holds(&[(1, own), (2, 3), (9, 3)], &state), Some(waits));
+    assert_eq!(holds(&[(1, own), (2, own), (3, own)], &state), Some(vec![]), "soon");
+    used(&mut state, own);
+    assert_eq!(upgrade(&state, Some(&[(1, own), (2, own), (3, own)])), None);
+    assert_eq!(upgrade(&state, Some(&[(1, own)])), None, "nothing newer is known");
+    let newer = upgrade(&state, Some(&[(1, own), (2, next), (3, next)])).unwrap();
+    assert_eq!((newer.known, newer.blockers), (Format(next), Some(vec![hold(1, Some(own))])));
 }
 
 #[test]

@@ -85,7 +85,9 @@ impl NodeHandle {
     /// Starts a locked manager node. Only the worker components start, since they need no key; `swarm unlock` starts the
     /// rest.
     pub(super) async fn start_locked(&self, record: MembershipRecord) -> anyhow::Result<()> {
-        tracing::warn!("this manager is locked: run `swarm unlock`; containers keep running");
+        tracing::warn!(
+            "this manager is locked: run `swarm unlock`; containers keep running, but at-most-once tasks stop without a leader"
+        );
         self.inner.local.send_modify(|local| {
             local.participation = LocalNodeState::Locked;
             local.node = Some(record.node);

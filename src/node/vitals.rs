@@ -2,7 +2,9 @@
 //! engine, so the node can respond while those hang.
 
 use swarm_api::NodeDiagnostics;
-use swarm_health::{CertificateValidity, DataDiskFreeSpace, LocalNodeStatus, RaftLogDiskSpace};
+use swarm_health::{
+    CertificateValidity, DataDiskFreeSpace, LocalNodeStatus, RaftLogDiskSpace, SelfFencingTasks,
+};
 use swarm_identity::TlsIdentityHandle;
 use swarm_leader::LeaseTable;
 
@@ -48,6 +50,11 @@ impl NodeHandle {
             has_leader: leadership.map(|now| now.leader.is_some()),
             is_connected: parts.agent.as_ref().map(|it| it.connected().borrow().is_some()),
             is_removed: parts.agent.as_ref().is_some_and(|it| *it.removed().borrow()),
+            self_fencing: parts
+                .agent
+                .as_ref()
+                .map(|it| SelfFencingTasks::on_node(&it.assignments().borrow()))
+                .unwrap_or_default(),
             degraded: parts.agent.as_ref().map(|it| it.describe().degraded).unwrap_or_default(),
             proxy_error: parts.agent.as_ref().and_then(swarm_agent::AgentHandle::proxy_error),
             log_disk,

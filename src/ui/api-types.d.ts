@@ -254,6 +254,7 @@ export type ClusterStatus = {
   Services: ServiceCounts;
   Tasks: TaskCounts;
   Encryption: string | null;
+  SelfFencing?: SelfFencingStatus;
   Behind: UnconvergedService[];
   Hints: ClusterStatusHint[];
   OmittedHints?: number;
@@ -832,6 +833,12 @@ export type SecretOrConfigSummary = {
   ConsumersHidden: boolean;
 };
 
+export type SelfFencingStatus = {
+  Services: string[];
+  Running: number;
+  Text: string;
+};
+
 export type SeriesChange = {
   At: number;
   Text: string;
@@ -1055,6 +1062,34 @@ export type StatusAlarm = {
   Service?: string;
 };
 
+export type StatusAlarmKey = {
+  Name: string;
+  Subject: string;
+};
+
+export type StatusFinding = {
+  Text: string;
+  Service: string | null;
+  Alarm: StatusAlarmKey | null;
+};
+
+export type StatusProblem = {
+  Cause: string;
+  Subject: string;
+  NodeID: string | null;
+  Title: string;
+  Severity: string;
+  Since: string | null;
+  Findings: StatusFinding[];
+  OmittedServices: number;
+  Remedies: StatusRemedy[];
+};
+
+export type StatusRemedy = {
+  Text: string;
+  Destructive: boolean;
+};
+
 export type StatusResponse = {
   Version: string;
   NodeID: string | null;
@@ -1074,6 +1109,8 @@ export type StatusResponse = {
   Cluster: ClusterStatus | null;
   Upgrade: FormatUpgradeStatus | null;
   Alarms: StatusAlarm[];
+  Problems: StatusProblem[] | null;
+  OmittedProblems: number;
 };
 
 export type TaskAction =

@@ -96,7 +96,8 @@ fn managers_reconnect_when_one_address_changes_and_need_recover_when_all_do() {
     let way = "run `swarm recover --manager ADDRESS` here";
     lab.until("the way out is told first", || {
         let said = lab.try_swarm(1, &["status"]).out;
-        said.lines().find(|line| line.contains("critical: ")).is_some_and(|it| it.contains(way))
+        let first_remedy = said.lines().skip_while(|line| !line.contains("what to do:")).nth(1);
+        first_remedy.is_some_and(|it| it.contains(way))
     });
     lab.swarm(1, &["recover", "--manager", "10.99.0.102", "--manager", "10.99.0.203"]);
     lab.until("all know where all are", || {

@@ -36,7 +36,14 @@ pub(crate) fn check_service_waits_for_lost_host(lab: &Lab, host: usize) {
     let way = format!("swarm volume detach host-{host}/db-data");
     lab.until("the status names the ways out", || {
         let status = lab.try_swarm(1, &["status"]).out;
-        status.contains("data-away of db") && status.contains(&way)
+        let Some((safe, destructive)) = status.split_once("destructive, only as a last resort")
+        else {
+            return false;
+        };
+        safe.contains(&format!("critical: host-{host} is down"))
+            && safe.contains("data-away of db")
+            && safe.contains(&format!("start host-{host}"))
+            && destructive.contains(&way)
     });
 }
 

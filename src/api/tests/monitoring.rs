@@ -1,6 +1,7 @@
 //! Tests of metrics, health, alarms and status.
 
 mod exposition;
+mod problems;
 
 use std::collections::BTreeSet;
 

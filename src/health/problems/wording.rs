@@ -1,0 +1,174 @@
+//! The sentences of problems: titles, findings and remedies.
+
+use swarm_domain::node::Reachability;
+use swarm_domain::service::progress::ReplicaCounts;
+use swarm_domain::{Node, TaskState};
+use swarm_state::State;
+
+use super::{Cause, NodeFault, Remedy, Risk};
+use crate::alarm::{Alarm, AlarmName};
+use crate::data::unavailable::UnavailableVolume;
+use crate::nodes::{in_parentheses, is_voter};
+use crate::report::ClusterSummary;
+use crate::services::ServiceHealth;
+
+pub(super) const NO_CHANGES: &str =
+    "nothing can be changed, and failed tasks and nodes are not replaced";
+
+/// Returns the title of a problem. `condition` describes the service that is the cause, if it is not in its desired state.
+pub(super) fn title(cause: &Cause, condition: Option<String>) -> String {
+    match cause {
+        Cause::NoLeader => "the swarm does not have a leader".to_owned(),
+        Cause::Node(NodeFault::Down, node) => format!("{node} is down"),
+        Cause::Node(NodeFault::Removed, node) => format!("{node} was removed from the swarm"),
+        Cause::Node(NodeFault::Unresponsive, node) => format!("{node} does not respond"),
+        Cause::Node(NodeFault::DiskFull, node) => format!("{node} has a full disk"),
+        Cause::Node(NodeFault::Degraded, node) => format!("{node} cannot run tasks"),
+        Cause::Node(NodeFault::Drained, node) => format!("{node} is drained"),
+        Cause::Node(NodeFault::Paused, node) => format!("{node} is paused"),
+        Cause::Alarm(name, subject) => title_of_alarm(*name, subject),
+        Cause::Service(name) => condition.unwrap_or_else(|| format!("{name} needs attention")),
+    }
+}
+
+fn title_of_alarm(name: AlarmName, subject: &str) -> String {
+    match name {
+        AlarmName::NodeBroken => format!("{subject} cannot work in its role"),
+        AlarmName::ManagerLocked => format!("{subject} is locked"),
+        AlarmName::IdentityTwice => format!("two hosts claim to be {subject}"),
+        AlarmName::OverlayBlocked => format!("nodes do not reach each other on {subject}"),
+        AlarmName::ProxyDown => format!("the reverse proxy on {subject} is down"),
+        AlarmName::CertificateExpiring => format!("{subject} needs a new certificate"),
+        AlarmName::LeaderUnfit => format!("{subject} is too unhealthy to lead"),
+        AlarmName::ImageSingleCopy => "some images have only one copy".to_owned(),
+        AlarmName::NoSession => format!("{subject} reaches no manager"),
+        AlarmName::Alert => format!("the alert {subject} is firing"),
+        AlarmName::EvenManagers => "the number of managers is even".to_owned(),
+        AlarmName::DiskLow => format!("{subject} is running out of disk space"),
+        AlarmName::ClockStepped => format!("the clock of {subject} is wrong"),
+        AlarmName::BackupOverdue => format!("the cluster backup on {subject} is overdue"),
+        AlarmName::GitDeployFailed => {
+            format!("the newest commit of {subject} has failed to deploy")
+        }
+        AlarmName::GitUnreachable => format!("the repository of {subject} cannot be read"),
+        AlarmName::GitSuspended => format!("{subject} does not follow its repository"),
+        AlarmName::RegistryRefuses => format!("the registry {subject} rejects credentials"),
+        AlarmName::AccessSuspended => "access to the cluster is suspended".to_owned(),
+        AlarmName::RotationStuck => "the rotation of the root certificate is stuck".to_owned(),
+        _ if subject.is_empty() => "the swarm needs attention".to_owned(),
+        _ => format!("{subject} needs attention"),
+    }
+}
+
+/// Returns the remedy that removes the cause itself.
+pub(super) fn first_remedy(cause: &Cause) -> Option<Remedy> {
+    let Cause::Node(fault, node) = cause else { return None };
+    let text = match fault {
+        NodeFault::Down => format!(
+            "start {node}; if its machine is up, check its daemon (`swarm status` there) and TCP \
+             port 2377"
+        ),
+        NodeFault::DiskFull => format!("free space on {node}"),
+        NodeFault::Degraded => format!(
+            "fix the cause on {node}, for example by starting its container engine; the daemon \
+             needs no restart"
+        ),
+        NodeFault::Drained | NodeFault::Paused => activate(node),
+        NodeFault::Removed | NodeFault::Unresponsive => return None,
+    };
+    Some(Remedy::safe(text))
+}
+
+pub(crate) fn activate(node: &str) -> String {
+    format!("let {node} take tasks again: `swarm node update --availability active {node}`")
+}
+
+/// Returns the finding and the remedies of an alarm. For most alarms, the message has both. `managers` is `None` if the counts
+/// are out of date.
+pub(super) fn of_alarm(
+    alarm: &Alarm,
+    cause: &Cause,
+    node: Option<&Node>,
+    managers: Option<&ClusterSummary>,
+) -> (String, Vec<Remedy>) {
+    let node = node.filter(|node| node.status.reachability != Reachability::Unknown);
+    let text = match (alarm.name, cause, node) {
+        (AlarmName::NodeDown | AlarmName::ManagerUnreachable, _, Some(node)) => {
+            return of_unreachable_node(node, managers);
+        }
+        (AlarmName::NoQuorum, Cause::NoLeader, _) => {
+            "all counts and states are the last known ones, from when there was a leader"
+        }
+        (AlarmName::NoSession, Cause::NoLeader, _) => "this node starts no new tasks",
+        _ => &alarm.text,
+    };
+    (text.to_owned(), Vec::new())
+}
+
+fn of_unreachable_node(node: &Node, managers: Option<&ClusterSummary>) -> (String, Vec<Remedy>) {
+    let (name, id, reason) = (node.title(), node.id, in_parentheses(&node.status.message));
+    let is_down = node.status.reachability == Reachability::Unreachable;
+    let mut text = match is_down {
+        true => format!("it is unreachable{reason}, so its tasks move to other nodes if they can"),
+        false => "it runs its tasks, but does not respond as a manager".to_owned(),
+    };
+    if let Some(it) = managers.filter(|_| is_voter(node)) {
+        let (reachable, total, quorum) = (it.managers_reachable, it.managers, it.quorum);
+        text.push_str(&format!(
+            "; {reachable} of {total} managers are left, and the swarm needs {quorum}"
+        ));
+    }
+    let check = (!is_down).then(|| {
+        Remedy::safe(format!("check the daemon of {name} (`swarm status` there) and TCP port 2377"))
+    });
+    let command = if is_voter(node) { "replace" } else { "rm --force" };
+    let removal = Remedy {
+        risk: Risk::RemovesNode,
+        text: format!("if {name} is permanently lost, remove it: `swarm node {command} {id}`"),
+    };
+    (text, check.into_iter().chain([removal]).collect())
+}
+
+pub(super) fn of_volume(service: &str, volume: &UnavailableVolume) -> String {
+    let UnavailableVolume { name, host, reason, failover, .. } = volume;
+    let failover = failover.as_ref().map(|it| format!("; {it}")).unwrap_or_default();
+    match reason {
+        Some(_) => format!("{service} waits for its volume {name}, which is on {host}{failover}"),
+        None => format!(
+            "its volume {name} is missing on {host}, because it was removed or its disk is not \
+             mounted"
+        ),
+    }
+}
+
+/// Describes the task counts of a service that is not in its desired state.
+pub(super) fn condition(state: Option<&State>, health: &ServiceHealth) -> String {
+    let (name, ReplicaCounts { running, wanted, completed, total, is_job, .. }) =
+        (&health.service, &health.progress);
+    let is_external =
+        state.and_then(|it| it.service_named(name)).is_some_and(|it| it.is_external());
+    let plural = if *wanted == 1 { "" } else { "s" };
+    if !health.lacks_tasks() {
+        format!("{name} needs attention")
+    } else if is_external {
+        format!("{name} has {running} of {wanted} instance{plural} healthy")
+    } else if *is_job {
+        format!(
+            "{name} runs {running} of {wanted} task{plural}, with {completed} of {total} completed"
+        )
+    } else {
+        format!("{name} runs {running} of {wanted} task{plural}")
+    }
+}
+
+/// Returns the command that tells more about a service's missing tasks.
+pub(super) fn how_to_investigate(state: &State, name: &str) -> Option<Remedy> {
+    let service = state.service_named(name).filter(|service| !service.is_external())?;
+    let is_unplaced = state.tasks_of(service.id).any(|task| {
+        task.is_live() && task.status.state <= TaskState::Pending && !task.status.error.is_empty()
+    });
+    Some(Remedy::safe(match is_unplaced {
+        true => format!("see why no node takes its tasks: `swarm service explain {name}`"),
+        false => format!("see the errors of its tasks: `swarm service ps --no-trunc {name}`"),
+    }))
+}

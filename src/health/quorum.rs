@@ -1,0 +1,121 @@
+//! What happens without a leader, and how to get one back.
+//!
+//! Nodes that reach no leader stop some of their tasks (`agent/fencing`), and cannot report that: the replicated state still
+//! lists these tasks as running.
+
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::{AssignmentSet, ServiceId, ServiceSpec, Task};
+use swarm_state::State;
+
+use super::facts::{HealthInputs, name_of};
+use super::nodes::is_voter;
+use super::problems::{Remedy, Risk};
+
+/// The maximum number of services that a message lists by name; the others are only counted.
+const MAX_NAMED_SERVICES: usize = 10;
+
+/// The tasks that their nodes stop when they reach no leader: those of at-most-once services, and those whose cluster volumes
+/// may move.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SelfFencingTasks {
+    /// The names of the tasks' services.
+    pub services: BTreeSet<String>,
+    /// The number of the tasks that were last known to serve.
+    pub running: u64,
+}
+
+impl SelfFencingTasks {
+    /// Finds them among the assignments of one node.
+    #[must_use]
+    pub fn on_node(set: &AssignmentSet) -> Self {
+        let mut found = Self::default();
+        for task in set.tasks() {
+            if let Some(version) = set.spec(task.service, task.spec) {
+                found.add(&version.spec.name, task, &version.spec);
+            }
+        }
+        found
+    }
+
+    /// Finds them among the tasks of some services.
+    pub(super) fn in_cluster(state: &State, is_included: &dyn Fn(ServiceId) -> bool) -> Self {
+        let mut found = Self::default();
+        for service in state.user_services().filter(|service| is_included(service.id)) {
+            for task in state.tasks_of(service.id).filter(|it| !state.is_on_unreachable_node(it)) {
+                if let Some(version) = state.spec(task.service, task.spec) {
+                    found.add(&service.name, task, &version.spec);
+                }
+            }
+        }
+        found
+    }
+
+    fn add(&mut self, service: &str, task: &Task, spec: &ServiceSpec) {
+        if task.is_live() && task.may_run() && (spec.is_once() || task.has_self_fencing_volume()) {
+            self.services.insert(service.to_owned());
+            self.running += u64::from(task.status.serves());
+        }
+    }
+
+    /// Says what happens to containers while their nodes reach no leader.
+    #[must_use]
+    pub fn outlook(&self) -> String {
+        if self.services.is_empty() {
+            return "containers and DNS keep working".to_owned();
+        }
+        let mut names: Vec<_> = self.services.iter().take(MAX_NAMED_SERVICES).cloned().collect();
+        if self.services.len() > names.len() {
+            names.push(format!("{} more", self.services.len() - names.len()));
+        }
+        format!(
+            "a node that has reached no leader for {} s stops the tasks that must never run twice, \
+             until there is one again: {}; other containers and DNS keep working",
+            Timing::DEFAULT.fence_timeout.as_secs(),
+            names.join(", ")
+        )
+    }
+}
+
+/// Returns the message of the alarm `no-quorum`.
+pub(super) fn alarm_text(facts: &HealthInputs<'_>) -> String {
+    let fencing = facts.state.map(|state| SelfFencingTasks::in_cluster(state, &|_| true));
+    let outlook = fencing.unwrap_or_default().outlook();
+    let remedies: Vec<_> = remedies(facts).into_iter().map(|remedy| remedy.text).collect();
+    match changed_address(facts) {
+        Some(_) => format!("{}; {outlook}", remedies.join("; ")),
+        None => format!(
+            "this manager has no leader, so nothing can be changed: {}; {outlook}",
+            remedies.join("; ")
+        ),
+    }
+}
+
+/// Returns the ways to get a leader, the safest first.
+pub(super) fn remedies(facts: &HealthInputs<'_>) -> Vec<Remedy> {
+    let nodes = facts.state.iter().flat_map(|state| state.nodes.values());
+    let voters: Vec<_> = nodes.filter(|node| is_voter(node)).map(|node| name_of(node)).collect();
+    let (count, voters) = (voters.len(), voters.join(", "));
+    if let Some(addr) = changed_address(facts) {
+        return vec![Remedy::safe(format!(
+            "run `swarm recover --manager ADDRESS` here with the current address of another \
+             manager: this host's address has changed to {addr}, and too few of the {count} \
+             managers ({voters}) are reachable at their known addresses"
+        ))];
+    }
+    let recover = "if they are permanently lost, run `swarm recover` to continue with one manager, \
+                   without the changes that it has not received";
+    vec![
+        Remedy::safe(format!("start managers until more than half of {count} ({voters}) are up")),
+        Remedy { risk: Risk::LosesRecentWrites, text: recover.to_owned() },
+    ]
+}
+
+/// Returns this manager's current IP address if it differs from the address in the cluster state, which the other
+/// managers use to reach it.
+fn changed_address(facts: &HealthInputs<'_>) -> Option<IpAddr> {
+    let known = facts.state?.node(facts.local.node?)?.manager?.addr.ip();
+    facts.local.addr.filter(|addr| *addr != known)
+}
