@@ -4,7 +4,11 @@ import type { ClusterOverviewNode, ClusterOverviewService, ClusterOverviewTask }
 
 // The rows of `GET /x/v1/map`, each with its key in the stream.
 export type ClusterNode = ClusterOverviewNode & { ID: string };
-export type Service = ClusterOverviewService & { ID: string };
+export type Service = ClusterOverviewService & {
+  ID: string;
+  /** The state is outdated, and nodes stop this service's tasks when they reach no leader. */
+  MayBeStopped?: boolean;
+};
 export type Task = ClusterOverviewTask & { ID: string };
 
 /** The present condition of something, which selects its colour. */

@@ -56,8 +56,15 @@ function StaleDataWarning() {
   if (!isStale) return null;
   const title = currentAt === null ? "This is the last known state" : `This picture is ${formatDuration(Date.now() - currentAt)} old`;
   const cause = error || (status?.Raft?.Leader ? "The manager is not responding."
-    : "The cluster has no leader. Containers keep running, but nothing can be changed, and failures are not noticed.");
-  return html`<div class="stale-warning" role="alert"><${Notice} tone="bad" title=${title}><${Message} text=${cause} /><//></div>`;
+    : "The cluster has no leader, so nothing can be changed, and failures are not noticed.");
+  const fencing = status?.Cluster?.SelfFencing;
+  return html`
+    <div class="stale-warning" role="alert">
+      <${Notice} tone="bad" title=${title}>
+        <p><${Message} text=${cause} /></p>
+        ${fencing && html`<p><${Message} text=${capitalize(fencing.Text)} />.</p>`}
+      <//>
+    </div>`;
 }
 
 /** Greys out the page while its data may be outdated, so that nothing looks healthy. */

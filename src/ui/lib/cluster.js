@@ -5,7 +5,7 @@ import { compareNames } from "./format.js";
 import { loadAccount } from "./session.js";
 import { Store, useStore } from "./store.js";
 
-/** @import { ClusterOverviewUpdate, StatusResponse } from "../api-types.js" */
+/** @import { ClusterOverviewService, ClusterOverviewUpdate, StatusResponse } from "../api-types.js" */
 /** @import { ClusterNode, Service, Task } from "../types.js" */
 
 /**
@@ -52,6 +52,17 @@ function applyRows(known, changes, isSnapshot) {
   return rows;
 }
 
+/** Marks the services whose task counts cannot be trusted, because nodes may have stopped their tasks without reporting it. */
+function markStoppedServices() {
+  const { status, isStale } = connection.value, { services } = cluster.value;
+  const names = new Set(isStale ? status?.Cluster?.SelfFencing?.Services : []);
+  const changed = [...services.values()].filter((service) => names.has(service.Name) !== Boolean(service.MayBeStopped));
+  if (changed.length === 0) return;
+  const marked = new Map(services);
+  for (const service of changed) marked.set(service.ID, { ...service, MayBeStopped: !service.MayBeStopped });
+  cluster.set({ ...cluster.value, services: marked });
+}
+
 async function followChanges() {
   /** @type {number | undefined} */
   let revision;
@@ -64,9 +75,10 @@ async function followChanges() {
     cluster.set({
       isLoaded: true,
       nodes: applyRows(nodes, update.Nodes, update.Whole),
-      services: applyRows(services, update.Services, update.Whole),
+      services: applyRows(/** @type {Map<string, ClusterOverviewService & { ID: string }>} */ (services), update.Services, update.Whole),
       tasks: applyRows(tasks, update.Tasks, update.Whole),
     });
+    markStoppedServices();
   };
   while (!loginRequired.value) {
     await readStream("/x/v1/map", { since: revision }, (updates) => updates.forEach(apply)).catch((error) => { streamError = messageOf(error); });
@@ -95,6 +107,7 @@ async function pollStatus() {
 
 /** Keeps `cluster` and `connection` current until the session ends. */
 export function followCluster() {
+  connection.subscribe(markStoppedServices);
   followChanges();
   pollStatus();
 }

@@ -29,6 +29,7 @@ export const hasCompleted = (service) => service.Wanted === 0 && (service.Replic
  */
 export function serviceTone(service) {
   if (service.Failing || /paused/.test(service.Update ?? "")) return "bad";
+  if (service.MayBeStopped) return "warning";
   if (service.Running < service.Wanted) return "busy";
   if (service.Completed) return service.Running > 0 ? "busy" : "good";
   if (service.Wanted === 0) return "idle";

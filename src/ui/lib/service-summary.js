@@ -23,6 +23,7 @@ export const kindOf = (service) => (service.CanaryOf ? "canary" : service.Schedu
  */
 export function stateOf(service, hasProblem) {
   const tone = serviceTone(service);
+  if (service.MayBeStopped) return { tone, label: "stops without a leader" };
   if (/paused/.test(service.Update ?? "")) return { tone, label: UPDATE_NAMES[service.Update ?? ""] };
   if (tone === "bad") return { tone, label: service.Running > 0 ? "degraded" : service.Completed ? "failing" : "down" };
   if (hasProblem) return { tone: "warning", label: "needs attention" };
@@ -32,11 +33,14 @@ export function stateOf(service, hasProblem) {
   return { tone, label: tone === "good" ? "healthy" : service.Replicas === 0 ? "stopped" : hasCompleted(service) ? "completed" : "no tasks" };
 }
 
+/** @param {Service} service */
+export const runningCount = (service) => (service.MayBeStopped ? "?" : String(service.Running));
+
 /**
  * Returns how many tasks run or have completed; nothing for a cron job between its runs.
  * @param {Service} service
  */
 export function taskCounts(service) {
-  if (!service.Completed) return `${service.Running}/${service.Wanted}`;
+  if (!service.Completed) return `${runningCount(service)}/${service.Wanted}`;
   return service.Schedule && service.Wanted === 0 ? "" : `${service.Completed[0]}/${service.Completed[1]} done`;
 }

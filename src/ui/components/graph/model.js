@@ -5,6 +5,7 @@ import { compareNames, formatDuration, formatNumber, plural } from "../../lib/fo
 import { hasCompleted, serviceTone, toneRank } from "../../lib/health.js";
 import { FAILING_ERROR_SHARE, summarizeRoute } from "../../lib/route-summary.js";
 import { href } from "../../lib/router.js";
+import { runningCount } from "../../lib/service-summary.js";
 
 /** @import { ListedRoute, ServiceConnectionRate } from "../../api-types.js" */
 /** @import { Service, Tone } from "../../types.js" */
@@ -38,7 +39,7 @@ const MAX_CONNECTED_SERVICES = 40;
  */
 function serviceVertex(service) {
   const unit = service.Mode === "external" ? "healthy" : "running", tone = serviceTone(service);
-  const note = service.Wanted > 0 ? `${service.Running} of ${service.Wanted} ${unit}` : service.Completed ? "idle job"
+  const note = service.Wanted > 0 ? `${runningCount(service)} of ${service.Wanted} ${unit}` : service.Completed ? "idle job"
     : hasCompleted(service) ? "completed" : "stopped";
   return { id: service.ID, icon: "service", name: service.Name, note, tone, href: href(["services", service.Name]) };
 }

@@ -21,12 +21,13 @@ const USAGE_INTERVAL_MS = 10000;
 const sum = (items, valueOf) => items.reduce((total, item) => total + valueOf(item), 0);
 
 export function KeyFigures() {
-  const state = useCluster(), managers = useConnection().status?.Cluster?.Managers;
+  const state = useCluster(), { status, isStale } = useConnection(), managers = status?.Cluster?.Managers;
   /** @type {Resource<UsageResponse>} */
   const usage = useResource("/x/v1/usage", {}, { intervalMs: USAGE_INTERVAL_MS });
   const services = [...state.services.values()], nodes = [...state.nodes.values()];
   const failing = services.map(serviceTone).filter(isTroubled).length, ready = nodes.filter((node) => node.State === "ready").length;
   const running = sum(services, (it) => it.Running), wanted = sum(services, (it) => it.Wanted);
+  const mayBeStopped = sum(services.filter((it) => it.MayBeStopped), (it) => it.Running), lastKnown = isStale ? ", last known" : "";
   // The capacity is that of the nodes that have reported their usage.
   const measured = (usage.data?.Nodes ?? []).flatMap(({ ID: id, Usage: samples }) => {
     const node = state.nodes.get(id), used = samples.at(-1);
@@ -45,8 +46,10 @@ export function KeyFigures() {
       <${Stat} label="Services" href="#/services" value=${services.length} tone=${failing > 0 ? "bad" : undefined}>
         ${failing > 0 ? `${failing} failing` : "none failing"}
       <//>
-      <${Stat} label="Tasks running" href="#/services" value=${running.toLocaleString("en")}>of ${wanted.toLocaleString("en")} wanted<//>
-      <${Stat} label="Nodes ready" href="#/nodes" value=${`${ready} of ${nodes.length}`} tone=${ready < nodes.length ? "bad" : undefined}>
+      <${Stat} label=${`Tasks running${lastKnown}`} href="#/services" value=${running.toLocaleString("en")}>
+        of ${wanted.toLocaleString("en")} wanted${mayBeStopped > 0 && `; ${mayBeStopped} may be stopped`}
+      <//>
+      <${Stat} label=${`Nodes ready${lastKnown}`} href="#/nodes" value=${`${ready} of ${nodes.length}`} tone=${ready < nodes.length ? "bad" : undefined}>
         ${managers && `${managers.Reachable} of ${plural(managers.Total, "manager")}`}
       <//>
       ${load("CPU", "NanoCPUs", formatCores)}
