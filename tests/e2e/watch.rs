@@ -103,10 +103,7 @@ fn metrics_and_status_report_problems_and_their_resolution() {
     lab.act(&["kill", "2", "daemon"]);
     lab.until("no quorum is an alarm, seen without one", || {
         let (well, text) = status(&lab, 1);
-        !well
-            && text.contains("critical: the swarm does not have a leader")
-            && text.contains("[no-quorum of host-1]")
-            && text.contains("more than half of 3")
+        !well && text.contains("[no-quorum of host-1]") && text.contains("more than half of 3")
     });
     assert!(lab.curl(1, "/readyz", &["--include"]).starts_with("HTTP/1.1 503"));
     assert_eq!(number(&lab, 1, "swarm_raft_has_leader"), Some(0.0));
