@@ -6,7 +6,7 @@ import type { ClusterOverviewNode, ClusterOverviewService, ClusterOverviewTask }
 export type ClusterNode = ClusterOverviewNode & { ID: string };
 export type Service = ClusterOverviewService & {
   ID: string;
-  /** The state is outdated, and nodes stop this service's tasks when they reach no leader. */
+  /** The cluster may have no leader, and nodes stop this service's tasks when they reach no leader. */
   MayBeStopped?: boolean;
 };
 export type Task = ClusterOverviewTask & { ID: string };

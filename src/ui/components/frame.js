@@ -51,13 +51,13 @@ function Verdict() {
 }
 
 function StaleDataWarning() {
-  const { status, error, isStale, currentAt } = useConnection();
+  const { status, error, isStale, mayLackLeader, currentAt } = useConnection();
   useStore(clock);
   if (!isStale) return null;
   const title = currentAt === null ? "This is the last known state" : `This picture is ${formatDuration(Date.now() - currentAt)} old`;
   const cause = error || (status?.Raft?.Leader ? "The manager is not responding."
     : "The cluster has no leader, so nothing can be changed, and failures are not noticed.");
-  const fencing = status?.Cluster?.SelfFencing;
+  const fencing = mayLackLeader && status?.Cluster?.SelfFencing;
   return html`
     <div class="stale-warning" role="alert">
       <${Notice} tone="bad" title=${title}>

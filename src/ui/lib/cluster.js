@@ -21,6 +21,7 @@ import { Store, useStore } from "./store.js";
  * @property {StatusResponse | null} status The last response of `swarm status`.
  * @property {string} error Why the status or the stream of changes cannot be read.
  * @property {boolean} isStale Whether the data may be outdated: there is no connection, or no leader.
+ * @property {boolean} mayLackLeader Whether the manager reports no leader, or does not report its status.
  * @property {number | null} currentAt When the data was last known to be current, in milliseconds since the epoch.
  */
 
@@ -30,7 +31,7 @@ const RECONNECT_DELAY_MS = 1000;
 const STALE_AFTER_MS = 8000;
 
 export const cluster = new Store(/** @type {Cluster} */ ({ isLoaded: false, nodes: new Map(), services: new Map(), tasks: new Map() }));
-export const connection = new Store(/** @type {Connection} */ ({ status: null, error: "", isStale: false, currentAt: null }));
+export const connection = new Store(/** @type {Connection} */ ({ status: null, error: "", isStale: false, mayLackLeader: false, currentAt: null }));
 let streamError = "";
 
 export const useCluster = () => useStore(cluster);
@@ -54,8 +55,8 @@ function applyRows(known, changes, isSnapshot) {
 
 /** Marks the services whose task counts cannot be trusted, because nodes may have stopped their tasks without reporting it. */
 function markStoppedServices() {
-  const { status, isStale } = connection.value, { services } = cluster.value;
-  const names = new Set(isStale ? status?.Cluster?.SelfFencing?.Services : []);
+  const { status, mayLackLeader } = connection.value, { services } = cluster.value;
+  const names = new Set(mayLackLeader ? status?.Cluster?.SelfFencing?.Services : []);
   const changed = [...services.values()].filter((service) => names.has(service.Name) !== Boolean(service.MayBeStopped));
   if (changed.length === 0) return;
   const marked = new Map(services);
@@ -90,15 +91,15 @@ async function followChanges() {
 
 async function pollStatus() {
   while (!loginRequired.value) {
-    const timeout = setTimeout(() => connection.set({ ...connection.value, isStale: true }), STALE_AFTER_MS - STATUS_INTERVAL_MS);
+    const timeout = setTimeout(() => connection.set({ ...connection.value, isStale: true, mayLackLeader: true }), STALE_AFTER_MS - STATUS_INTERVAL_MS);
     try {
       /** @type {StatusResponse} */
       const status = await get("/x/v1/status");
       // The states of nodes are only current while there is a leader.
-      const isStale = !status.Raft?.Leader || streamError !== "";
-      connection.set({ status, error: streamError, isStale, currentAt: isStale ? connection.value.currentAt : Date.now() });
+      const mayLackLeader = !status.Raft?.Leader, isStale = mayLackLeader || streamError !== "";
+      connection.set({ status, error: streamError, isStale, mayLackLeader, currentAt: isStale ? connection.value.currentAt : Date.now() });
     } catch (error) {
-      connection.set({ ...connection.value, error: messageOf(error), isStale: true });
+      connection.set({ ...connection.value, error: messageOf(error), isStale: true, mayLackLeader: true });
     }
     clearTimeout(timeout);
     await sleep(STATUS_INTERVAL_MS);
