@@ -57,6 +57,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "cli/hosts/program.rs",
             "client/push",
             "client/stack/build/cluster_builder",
+            "runtime/docker/cluster_volume",
             "runtime/pause.rs",
         ],
     ),

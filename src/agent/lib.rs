@@ -69,6 +69,7 @@ pub use node_policy::NodeAdmissionPolicyEnforcer;
 pub use overlay_driver::OverlayDriver;
 
 use swarm_domain::cluster::timing::Timing;
+use swarm_domain::cluster_volume::csi::CsiSockets;
 use swarm_domain::node::connectivity::ProxyStatus;
 use swarm_domain::node::usage::{ProxyTraffic, Usage};
 use swarm_domain::node::{Description, ReportedAlarm, Role};
@@ -120,7 +121,7 @@ pub struct AgentSettings {
     /// Policy of this node for mounts and privileges of containers.
     pub node_policy: NodeAdmissionPolicyEnforcer,
     /// The sockets of the CSI plugins on this node, by the plugins' names.
-    pub csi_plugins: BTreeMap<String, PathBuf>,
+    pub csi_plugins: BTreeMap<String, CsiSockets>,
 }
 
 /// The agent's dependencies: the host environment, the container engine, the manager connections and the overlay network.

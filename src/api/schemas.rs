@@ -323,6 +323,7 @@ pub(super) const CLUSTER: Schema = &[
     ("EncryptNetworks", Leaf),
     ("GuardHosts", Leaf),
     ("WorkerReads", Leaf),
+    ("FencingCsiPlugins", Leaf),
     (
         "Front",
         Struct(&[

@@ -25,6 +25,7 @@ pub async fn init(app: &App, mut request: InitRequest) -> Result<NodeId, Error> 
     request.spec.dashboard_host = None;
     request.spec.admission_webhooks.clear();
     request.spec.storage_classes.clear();
+    request.spec.fencing_csi_plugins = None;
     check_data_path(request.data_path_port)?;
     let availability = request.availability;
     let overrides = request.force_new_cluster.then(|| (request.spec.clone(), availability));
@@ -180,6 +181,7 @@ pub async fn update(
     check_name(&spec)?;
     "default".clone_into(&mut spec.name);
     check_spec(cluster, &spec)?;
+    super::cluster_volumes::check_fencing_plugins(&read.view, &spec, &cluster.spec)?;
     if spec.acme != cluster.spec.acme {
         check_acme_secrets(&read.view, &spec)?;
     }
@@ -222,6 +224,8 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.access.clone_from(&known.access);
     spec.admission_webhooks.clone_from(&known.admission_webhooks);
     spec.storage_classes.clone_from(&known.storage_classes);
+    spec.fencing_csi_plugins =
+        spec.fencing_csi_plugins.take().or_else(|| known.fencing_csi_plugins.clone());
     spec.dashboard_host.clone_from(&known.dashboard_host);
 }
 

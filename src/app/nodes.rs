@@ -159,6 +159,9 @@ pub async fn remove(
     let remove = |read: &RequestStateSnapshot| {
         let node = lookup::node(&read.view, text)?;
         check_removal(node, removal)?;
+        if removal == NodeRemovalMode::IfDown {
+            super::cluster_volumes::check_node_removal(&read.view, node)?;
+        }
         let key = ObjectKey::Node(node.id);
         // The node may come back or be promoted in between: the check must hold at the removal.
         Ok(vec![Change::Delete { key, expect: Precondition::At(node.meta.revision) }])
@@ -166,7 +169,7 @@ pub async fn remove(
     app.change(by, remove).await
 }
 
-/// Whether a node may be removed while it is reachable.
+/// Whether a node may be removed while it is reachable, or may still write to a cluster volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeRemovalMode {
     IfDown,

@@ -13,6 +13,7 @@ use clap::{Args, CommandFactory as _, Parser};
 use serde::Deserialize;
 use swarm_domain::SpecPolicy;
 use swarm_domain::cluster::timing::Timing;
+use swarm_domain::cluster_volume::csi::{CsiService, CsiSockets};
 use swarm_domain::cluster_volume::spec::check_name;
 use swarm_domain::network::rule::ProtectedDestinations;
 use swarm_domain::text::duration::DurationSyntax;
@@ -130,7 +131,7 @@ struct SettingsFile {
     policy: PolicySection,
     format_hold: Option<DurationSetting>,
     backup: Option<BackupSettingsSection>,
-    csi_plugins: BTreeMap<String, PathBuf>,
+    csi_plugins: BTreeMap<String, CsiSockets>,
 }
 
 /// The `[policy]` section of the settings file: the privileged container options that this node refuses even if the
@@ -255,7 +256,7 @@ pub struct Settings {
     /// The schedule of the backups that this node writes while it is a manager.
     pub backup: Option<BackupSchedule>,
     /// The sockets of the CSI plugins on this node, by the plugins' names.
-    pub csi_plugins: BTreeMap<String, PathBuf>,
+    pub csi_plugins: BTreeMap<String, CsiSockets>,
 }
 
 impl Settings {
@@ -288,9 +289,10 @@ impl Settings {
             backup: file.backup.map(BackupSettingsSection::validate).transpose()?,
             csi_plugins: file.csi_plugins,
         };
-        for (name, socket) in &settings.csi_plugins {
+        for (name, sockets) in &settings.csi_plugins {
             check_name("csi-plugins", name).map_err(anyhow::Error::msg)?;
-            if name == "local" || !socket.is_absolute() {
+            let paths = [CsiService::Node, CsiService::Controller].map(|it| sockets.of(it));
+            if name == "local" || !paths.iter().all(|it| it.is_absolute()) {
                 bail!(
                     "csi-plugins.{name}: expected a name other than local, and the absolute path of a socket"
                 );
@@ -415,6 +417,22 @@ mod tests {
         let all: String = file.lines().map(example).collect();
         let settings = load(&all);
         assert!(settings.backup.is_some() && settings.metrics_addr.is_some());
+    }
+
+    #[test]
+    fn a_csi_plugin_has_one_socket_or_one_for_each_service() {
+        let dir = tempfile::tempdir().unwrap();
+        let path = dir.path().join("config.toml");
+        let load = |sockets: &str| {
+            std::fs::write(&path, format!("[csi-plugins]\nebs = {sockets}")).unwrap();
+            let args = DaemonArgs { config: Some(path.clone()), ..DaemonArgs::default() };
+            let settings = Settings::load(&args).map_err(|error| format!("{error:#}"))?;
+            Ok::<_, String>(settings.csi_plugins["ebs"].of(CsiService::Controller).clone())
+        };
+        assert_eq!(load("'/a'"), Ok("/a".into()));
+        assert_eq!(load("{node = '/a', controller = '/b'}"), Ok("/b".into()));
+        assert!(load("{node = '/a', controller = 'b'}").unwrap_err().contains("absolute"));
+        assert!(load("{node = '/a', control = '/b'}").unwrap_err().contains("controller = PATH"));
     }
 
     #[test]

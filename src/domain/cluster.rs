@@ -7,6 +7,7 @@ pub mod stack_limits;
 pub mod timing;
 pub mod unlock;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::Ipv4Addr;
 use std::time::Duration;
@@ -194,6 +195,9 @@ pub struct ClusterSpec {
     /// The storage classes, sorted by name. The API shows and changes them through dedicated endpoints.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_default")]
     pub storage_classes: Vec<StorageClass>,
+    /// The CSI plugins of which an admin has declared that detaching a volume ends a node's access to it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub fencing_csi_plugins: Option<BTreeSet<String>>,
     /// The limits that admins have set for stacks (`swarm stack limit`); read them with [`Self::limits_of_stack`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stacks: Option<Vec<StackLimits>>,
@@ -251,6 +255,7 @@ impl Default for ClusterSpec {
             access: None,
             admission_webhooks: Vec::new(),
             storage_classes: Vec::new(),
+            fencing_csi_plugins: None,
             stacks: None,
             clean_above: None,
             former_managers: Vec::new(),

@@ -16,7 +16,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use self::csi::{CsiError, ProvisionedSnapshot, ProvisionedVolume};
-use self::spec::{ClusterVolumeSpec, Topology, VolumeSharing, VolumeUsage};
+use self::spec::{ClusterVolumeSpec, Topology, TopologyRequirement, VolumeSharing, VolumeUsage};
 use super::{ClusterVolumeId, Labels, Meta, NodeId, TaskId, Timestamp};
 
 /// A volume of a CSI plugin.
@@ -46,6 +46,13 @@ pub struct ClusterVolumeStatus {
     pub failures: Vec<OperationFailure>,
     /// Whether a user has asked to delete the volume.
     pub removing: bool,
+    /// Where the cluster asks the plugin to create a volume whose spec names no topology. It is recorded until the volume
+    /// exists, because a plugin refuses a repeated call that asks for another place.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub default_topology: Option<TopologyRequirement>,
+    /// The name of a node that a recovery has removed while it had the volume, which is paused for that reason.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub paused_for_host: Option<String>,
 }
 
 /// The attachment of a cluster volume to one node. It is recorded before the first CSI call, and removed after the last.
@@ -178,6 +185,13 @@ impl fmt::Display for SnapshotReference {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}@{}", self.volume, self.snapshot)
     }
+}
+
+/// Returns the name by which a plugin knows a volume, and with which the names of its snapshots begin. The ID, unlike the
+/// volume's name, is not reused by a later volume or by another cluster on the same storage.
+#[must_use]
+pub fn name_in_storage(id: impl fmt::Display) -> String {
+    format!("swarm-{id}")
 }
 
 impl ClusterVolume {

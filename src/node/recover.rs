@@ -294,6 +294,7 @@ fn single_manager_changes(
     let mut changes: Vec<Change> = others
         .map(|node| Change::Delete { key: ObjectKey::Node(node.id), expect: Precondition::Any })
         .collect();
+    changes.extend(state.pause_cluster_volumes_of(|node| node.id != me && is_manager(node)));
     let known = state.node(me).map(|node| (**node).clone());
     let mut node = known.unwrap_or_else(|| Machine {
         trust: state.cluster.as_ref().map_or(0, |cluster| cluster.trust.generation),

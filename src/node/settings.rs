@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use swarm_agent::NodeAdmissionPolicyEnforcer;
 use swarm_domain::SpecPolicy;
+use swarm_domain::cluster_volume::csi::CsiSockets;
 use swarm_domain::network::rule::ProtectedDestinations;
 use swarm_runtime::spec::csi_directory;
 
@@ -53,7 +54,7 @@ pub struct NodeSettings {
     /// The schedule of the backups that this node writes while it is a manager.
     pub backup: Option<BackupSchedule>,
     /// The sockets of the CSI plugins on this node, by the plugins' names.
-    pub csi_plugins: BTreeMap<String, PathBuf>,
+    pub csi_plugins: BTreeMap<String, CsiSockets>,
 }
 
 impl NodeSettings {

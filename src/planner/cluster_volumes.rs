@@ -2,7 +2,8 @@
 //!
 //! The scheduler records a task as a user of its volumes when it assigns the task. The user is removed once the task's
 //! containers have certainly stopped, and an attachment without users is released. Only this module adds users and releases
-//! attachments, so a volume is never detached from under a task.
+//! attachments, so a volume is never detached from under a task. A node that does not respond keeps its users and
+//! attachments, unless the plugin can fence it (`state/cluster_volumes/fencing`).
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -28,7 +29,7 @@ pub(super) fn remove_stopped_users(pass: &mut PlanningPass<'_>) {
     for volume in view.cluster_volumes.values() {
         for (node, attachment) in &volume.status.attachments {
             for (task, user) in &attachment.users {
-                if has_stopped(pass, (volume.id, *node), *task, user) {
+                if has_stopped(pass, volume, (*node, attachment), *task, user) {
                     edit_attachment(pass, (volume.id, *node), |it| {
                         it.users.remove(task);
                     });
@@ -40,7 +41,8 @@ pub(super) fn remove_stopped_users(pass: &mut PlanningPass<'_>) {
 
 fn has_stopped(
     pass: &mut PlanningPass<'_>,
-    (volume, node): (ClusterVolumeId, NodeId),
+    volume: &ClusterVolume,
+    (node, attachment): (NodeId, &VolumeAttachment),
     task: TaskId,
     user: &VolumeUser,
 ) -> bool {
@@ -52,7 +54,7 @@ fn has_stopped(
     if record.is_some_and(|it| it.node != Some(node) || it.status.state.is_terminal()) {
         return true;
     }
-    let key = ObjectKey::ClusterVolume(volume);
+    let key = ObjectKey::ClusterVolume(volume.id);
     match status.reachability {
         Reachability::Reachable => {
             // A node that returns stops the tasks that the cluster has forgotten meanwhile, but does not report them.
@@ -61,7 +63,8 @@ fn has_stopped(
         }
         Reachability::Unknown => false,
         Reachability::Unreachable => {
-            user.is_self_fencing && fence::has_fenced_itself(pass, node, user.stop_time, key)
+            pass.view.can_fence(volume, attachment)
+                && fence::has_fenced_itself(pass, node, user.stop_time, key)
         }
     }
 }
@@ -122,6 +125,7 @@ impl ClusterVolumeNeeds {
         ClusterVolumeCandidates::new(
             pass.view,
             &pass.cluster_volumes,
+            |id| pass.nodes.get(id).map(Arc::as_ref),
             &self.requests,
             &self.previous,
         )
@@ -182,7 +186,8 @@ pub(super) fn release_unused(pass: &mut PlanningPass<'_>, _: &mut [ServicePlan])
                 AttachmentState::Published | AttachmentState::PendingNodeUnpublish => {
                     // A node that is cut off unmounts unused volumes by itself, and gets the time for that.
                     let cannot_unmount = pass.nodes.get(*node).is_none()
-                        || fence::is_silent_for_fencing_delay(pass, *node, Duration::ZERO, key);
+                        || pass.view.can_fence(volume, attachment)
+                            && fence::is_silent_for_fencing_delay(pass, *node, Duration::ZERO, key);
                     match cannot_unmount {
                         true => AttachmentState::PendingControllerUnpublish,
                         false => AttachmentState::PendingNodeUnpublish,

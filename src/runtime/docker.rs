@@ -6,6 +6,7 @@
 
 mod calls;
 mod cluster_image;
+mod cluster_volume;
 mod command;
 mod devices;
 mod errors;
@@ -22,7 +23,7 @@ mod stale_containers;
 mod version;
 mod volume;
 
-pub use self::volume::make_writable;
+pub use self::cluster_volume::prepare_cluster_volume;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::future::Future;

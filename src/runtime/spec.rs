@@ -32,6 +32,7 @@ use swarm_domain::{Extra, Nanos, Task, TaskId};
 
 use super::template::{expand, expand_confidential};
 use super::{ContainerCreationInput, DesiredBridgeNetwork, Error, group};
+pub(super) use cluster_volumes::writable_cluster_volumes;
 pub use cluster_volumes::{csi_directory, csi_target_path};
 pub(super) use devices::devices_of_label;
 pub use image_mounts::{ImageMount, image_mounts};

@@ -10,7 +10,11 @@ use super::lab::{self, IMAGE, Lab};
 
 /// Starts a cluster with one manager, in which every host has the plugin `test`.
 fn cluster(hosts: usize) -> (Lab, TestPlugin) {
-    let lab = Lab::hosts_of(hosts, Path::new(env!("CARGO_BIN_EXE_swarm")), TestPlugin::SETTINGS);
+    cluster_with(hosts, TestPlugin::SETTINGS)
+}
+
+fn cluster_with(hosts: usize, settings: &str) -> (Lab, TestPlugin) {
+    let lab = Lab::hosts_of(hosts, Path::new(env!("CARGO_BIN_EXE_swarm")), settings);
     let plugin = TestPlugin::start(&lab, hosts);
     lab.form(1);
     (lab, plugin)
@@ -55,6 +59,11 @@ fn data_follows_its_task_off_a_host_that_is_cut_off() {
 
     plugin.storage().lost_nodes.insert("host-2".to_owned());
     lab.act(&["isolate", "2"]);
+    lab.until("the task waits for the host", || {
+        swarm(&lab, "service ps --no-trunc shop_db").contains("is not declared to fence")
+    });
+    assert!(lab.try_swarm(1, &["node", "rm", "host-2"]).err.contains("start or reconnect"));
+    swarm(&lab, "update --fencing-csi-plugins test");
     lab.until("the task runs on the other host", || !lab.containers(1, "shop_db").is_empty());
     assert_eq!(lab.containers(2, "shop_db"), []);
     assert!(
@@ -69,4 +78,17 @@ fn data_follows_its_task_off_a_host_that_is_cut_off() {
     lab.stock(1, &["volume", "rm", "shop_data"]);
     let storage = plugin.storage();
     assert_eq!((storage.volumes.len(), &storage.violations), (0, &Vec::new()));
+}
+
+#[test]
+fn a_new_volume_of_a_split_plugin_is_empty_and_has_its_owner_from_the_image() {
+    let (lab, plugin) = cluster_with(1, TestPlugin::SPLIT_SETTINGS);
+    let script = "mkdir /data && chown 1000:1001 /data && chmod 750 /data";
+    lab.docker(1, &["run", "--name", "base", "--network", "none", IMAGE, "sh", "-c", script]);
+    lab.docker(1, &["commit", "--change", "USER 1000", "base", "owned:1"]);
+    deploy(&lab, "shop", &STACK.replace("IMAGE", "owned:1"));
+    let command = "touch /data/table && ls -A /data && stat -c %u:%g:%a /data";
+    assert_eq!(shell(&lab, 1, "shop_db", command), "table\n1000:1001:750");
+    assert_eq!(lab.docker(1, &["ps", "--all", "--quiet", "--filter", "name=[.]image$"]), "");
+    assert_eq!(plugin.storage().violations, Vec::<String>::new());
 }

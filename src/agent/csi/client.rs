@@ -4,8 +4,8 @@ use std::path::Path;
 
 use swarm_domain::Labels;
 use swarm_domain::cluster_volume::csi::{
-    AttachmentCall, CreateVolumeCall, CsiError, CsiErrorKind, CsiPluginInfo, ProvisionedSnapshot,
-    ProvisionedVolume,
+    AttachmentCall, CreateVolumeCall, CsiError, CsiErrorKind, CsiPluginInfo, CsiService,
+    ProvisionedSnapshot, ProvisionedVolume,
 };
 use swarm_domain::cluster_volume::spec::{
     CapacityRange, Topology, TopologyRequirement, VolumeAccessMode, VolumeScope, VolumeSharing,
@@ -49,7 +49,11 @@ fn checked<T>(rpc: &str, result: Result<Response<T>, Status>) -> Result<T, CsiEr
             | Code::ResourceExhausted => CsiErrorKind::Rejected,
             _ => CsiErrorKind::Indeterminate,
         };
-        CsiError { kind, message: format!("{rpc}: {:?}: {}", status.code(), status.message()) }
+        let message = format!("{rpc}: {:?}: {}", status.code(), status.message());
+        // The client gives a broken connection the same codes, but with the cause as the source.
+        let is_plugin_failure = matches!(status.code(), Code::Internal | Code::Unknown)
+            && std::error::Error::source(&status).is_none();
+        CsiError { kind, message, is_plugin_failure }
     })
 }
 
@@ -62,10 +66,7 @@ fn checked_unmount<T>(rpc: &str, result: Result<Response<T>, Status>) -> Result<
 }
 
 fn unsupported(feature: &str) -> CsiError {
-    CsiError {
-        kind: CsiErrorKind::Invalid,
-        message: format!("the plugin does not support {feature}"),
-    }
+    CsiError::new(CsiErrorKind::Invalid, format!("the plugin does not support {feature}"))
 }
 
 fn capability(access: &VolumeAccessMode) -> csi::VolumeCapability {
@@ -136,20 +137,47 @@ impl CsiClient {
             .any(|it| it.r#type() == NodeCapability::StageUnstageVolume))
     }
 
-    /// Checks that the plugin is ready, and asks it about this node.
-    pub(super) async fn describe(&self, name: &str) -> Result<CsiPluginInfo, CsiError> {
+    /// Asks the node service about this node; `None` if this instance of the plugin has no such service.
+    async fn node_info(&self) -> Result<Option<csi::NodeGetInfoResponse>, CsiError> {
+        match self.node().node_get_info(csi::NodeGetInfoRequest {}).await {
+            Err(status) if status.code() == Code::Unimplemented => Ok(None),
+            result => checked("NodeGetInfo", result).map(Some),
+        }
+    }
+
+    async fn has_controller(&self) -> Result<bool, CsiError> {
+        // An instance that serves only the node may still announce the controller of the plugin as a whole.
+        Ok(self.plugin_has(PluginCapability::ControllerService).await?
+            && match self.controller_has(ControllerCapability::CreateDeleteVolume).await {
+                Err(error) if error.kind == CsiErrorKind::Invalid => false,
+                result => result?,
+            })
+    }
+
+    /// Checks that the plugin is ready and has one of the services, and asks it about these.
+    pub(super) async fn describe(
+        &self,
+        name: &str,
+        services: &[CsiService],
+    ) -> Result<CsiPluginInfo, CsiError> {
         let probe = IdentityClient::new(self.channel.clone()).probe(csi::ProbeRequest {}).await;
         if checked("Probe", probe)?.ready.is_some_and(|it| !it.value) {
             return Err(CsiError::indeterminate("the plugin is not ready yet"));
         }
-        let node =
-            checked("NodeGetInfo", self.node().node_get_info(csi::NodeGetInfoRequest {}).await)?;
-        // An instance that serves only the node may still announce the controller of the plugin as a whole.
-        let has_controller = self.plugin_has(PluginCapability::ControllerService).await?
-            && match self.controller_has(ControllerCapability::CreateDeleteVolume).await {
-                Err(error) if error.kind == CsiErrorKind::Invalid => false,
-                result => result?,
-            };
+        let node = match services.contains(&CsiService::Node) {
+            true => self.node_info().await?,
+            false => None,
+        };
+        let has_controller =
+            services.contains(&CsiService::Controller) && self.has_controller().await?;
+        if node.is_none() && !has_controller {
+            return Err(unsupported(match services {
+                [CsiService::Node] => "the node service at its node socket",
+                [CsiService::Controller] => "creating volumes at its controller socket",
+                _ => "the node service or creating volumes",
+            }));
+        }
+        let node = node.unwrap_or_default();
         let segments = node.accessible_topology.unwrap_or_default().segments;
         Ok(CsiPluginInfo {
             plugin_name: name.to_owned(),
@@ -165,12 +193,13 @@ impl CsiClient {
         &self,
         call: CreateVolumeCall,
     ) -> Result<ProvisionedVolume, CsiError> {
-        let has_topology = call.topology != TopologyRequirement::default();
-        if has_topology
-            && !self.plugin_has(PluginCapability::VolumeAccessibilityConstraints).await?
-        {
+        let required = Some(call.topology).filter(|it| *it != TopologyRequirement::default());
+        let has_topologies =
+            self.plugin_has(PluginCapability::VolumeAccessibilityConstraints).await?;
+        if required.is_some() && !has_topologies {
             return Err(unsupported("topology requirements"));
         }
+        let topology = required.or(call.default_topology).filter(|_| has_topologies);
         let CapacityRange { required_bytes, limit_bytes } = call.capacity;
         let request = csi::CreateVolumeRequest {
             name: call.name,
@@ -182,9 +211,9 @@ impl CsiClient {
             volume_content_source: call.snapshot_id.map(|snapshot_id| csi::VolumeContentSource {
                 snapshot: Some(csi::volume_content_source::SnapshotSource { snapshot_id }),
             }),
-            accessibility_requirements: has_topology.then(|| csi::TopologyRequirement {
-                requisite: topologies(call.topology.requisite),
-                preferred: topologies(call.topology.preferred),
+            accessibility_requirements: topology.map(|it| csi::TopologyRequirement {
+                requisite: topologies(it.requisite),
+                preferred: topologies(it.preferred),
             }),
         };
         let response = checked("CreateVolume", self.controller().create_volume(request).await)?;
@@ -304,3 +333,6 @@ impl CsiClient {
         checked("DeleteSnapshot", self.controller().delete_snapshot(request).await).map(drop)
     }
 }
+
+#[cfg(test)]
+mod tests;

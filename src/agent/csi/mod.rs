@@ -1,7 +1,7 @@
 //! The CSI plugins of this node: reports them to the managers, passes on the leader's requests, and tracks the mounts.
 //!
 //! The leader decides every call but one. The node unmounts a volume by itself when none of its tasks needs it, because the
-//! leader cannot reach a node that is cut off, and detaches the volume without it.
+//! leader cannot reach a node that is cut off, and may detach the volume without it.
 //!
 //! A task waits until its volumes are mounted for the attachments that it was assigned, so it never starts on a mount that is
 //! left from before a partition.
@@ -11,7 +11,6 @@ mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -19,12 +18,12 @@ use bytes::Bytes;
 use futures::future::join_all;
 use swarm_domain::cluster_volume::csi::{
     AttachmentCall, CSI_REQUEST_TIMEOUT, CsiCall, CsiError, CsiPluginInfo, CsiRequest, CsiResponse,
-    MountedClusterVolumes,
+    CsiService, CsiSockets, MountedClusterVolumes,
 };
 use swarm_domain::cluster_volume::spec::VolumeSharing;
 use swarm_domain::{ClusterVolumeId, Labels};
 use swarm_env::{AsyncTaskScope, Env};
-use swarm_runtime::docker::make_writable;
+use swarm_runtime::docker::prepare_cluster_volume;
 use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::CsiPluginRequest;
 use swarm_wire::parts::encode_json;
@@ -44,7 +43,8 @@ const UNUSED_MOUNT_INTERVAL: Duration = Duration::from_secs(2);
 /// What a node reports about its CSI plugins and cluster volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct CsiReport {
-    pub(super) plugins: BTreeMap<String, CsiPluginInfo>,
+    /// The report on each socket, by the plugin's name and the first service that the socket is for.
+    pub(super) plugins: BTreeMap<(String, CsiService), CsiPluginInfo>,
     /// The mounts that tasks may use.
     pub(super) mounted: MountedClusterVolumes,
 }
@@ -55,7 +55,7 @@ pub(super) struct CsiPlugins {
     env: Env,
     shared: Arc<SharedState>,
     scope: AsyncTaskScope,
-    sockets: BTreeMap<String, PathBuf>,
+    sockets: BTreeMap<String, CsiSockets>,
     directory: MountDirectory,
     records: watch::Sender<BTreeMap<ClusterVolumeId, MountRecord>>,
     /// The volumes with a call in progress. CSI allows one at a time for each.
@@ -93,8 +93,14 @@ impl CsiPlugins {
             records: watch::Sender::new(records),
             busy: watch::Sender::default(),
         });
-        for name in settings.csi_plugins.keys() {
-            scope.spawn("csi-probe", Arc::clone(&plugins).probe(name.clone()));
+        for (name, sockets) in &settings.csi_plugins {
+            let instances: &[&[CsiService]] = match sockets {
+                CsiSockets::Unified(_) => &[&[CsiService::Node, CsiService::Controller]],
+                CsiSockets::Split { .. } => &[&[CsiService::Node], &[CsiService::Controller]],
+            };
+            for services in instances {
+                scope.spawn("csi-probe", Arc::clone(&plugins).probe(name.clone(), services));
+            }
         }
         if !settings.csi_plugins.is_empty() {
             scope.spawn("csi-unused-mounts", Arc::clone(&plugins).unmount_unused());
@@ -102,9 +108,14 @@ impl CsiPlugins {
         plugins
     }
 
-    async fn connect(&self, plugin: &str, secrets: Labels) -> Result<CsiClient, CsiError> {
+    async fn connect(
+        &self,
+        plugin: &str,
+        service: CsiService,
+        secrets: Labels,
+    ) -> Result<CsiClient, CsiError> {
         let unknown = || CsiError::indeterminate(format!("the node has no CSI plugin {plugin}"));
-        CsiClient::connect(self.sockets.get(plugin).ok_or_else(unknown)?, secrets).await
+        CsiClient::connect(self.sockets.get(plugin).ok_or_else(unknown)?.of(service), secrets).await
     }
 
     async fn with_timeout<T>(
@@ -118,17 +129,23 @@ impl CsiPlugins {
         })
     }
 
-    async fn probe(self: Arc<Self>, name: String) {
+    /// Keeps the report on the socket for these services up to date.
+    async fn probe(self: Arc<Self>, name: String, services: &'static [CsiService]) {
         let mut info = CsiPluginInfo { plugin_name: name.clone(), ..CsiPluginInfo::default() };
         loop {
-            let describe =
-                async { self.connect(&name, Labels::new()).await?.describe(&name).await };
+            let describe = async {
+                self.connect(&name, services[0], Labels::new())
+                    .await?
+                    .describe(&name, services)
+                    .await
+            };
             match self.with_timeout(PROBE_TIMEOUT, describe).await {
                 Ok(found) => info = found,
                 Err(error) => info.error = Some(error.message),
             }
             self.shared.csi.send_if_modified(|report| {
-                report.plugins.insert(name.clone(), info.clone()).as_ref() != Some(&info)
+                report.plugins.insert((name.clone(), services[0]), info.clone()).as_ref()
+                    != Some(&info)
             });
             self.env.clock.sleep(PROBE_INTERVAL).await;
         }
@@ -159,7 +176,7 @@ impl CsiPlugins {
     async fn call(&self, request: CsiRequest) -> Result<CsiResponse, CsiError> {
         let CsiRequest { plugin, volume, secrets, call } = request;
         let _lock = self.lock(volume).await;
-        let client = self.connect(&plugin, secrets.0).await?;
+        let client = self.connect(&plugin, call.service(), secrets.0).await?;
         match call {
             CsiCall::Create(call) => return client.create(call).await.map(CsiResponse::Created),
             CsiCall::Attach(call) => return client.attach(call).await.map(CsiResponse::Attached),
@@ -204,12 +221,13 @@ impl CsiPlugins {
         }
         let record = pending_record(plugin, &call);
         self.store(volume, record.clone()).await?;
-        let writable_group =
-            call.writable_group.filter(|_| call.access_mode.sharing != VolumeSharing::ReadOnly);
+        let (group, sharing) = (call.writable_group, call.access_mode.sharing);
         client.mount(call, self.directory.paths(volume)).await?;
-        if let Some(group) = writable_group {
-            self.change_files(move |it| make_writable(it.paths(volume).target.as_ref(), group))
-                .await?;
+        if sharing != VolumeSharing::ReadOnly {
+            self.change_files(move |it| {
+                prepare_cluster_volume(it.paths(volume).target.as_ref(), group)
+            })
+            .await?;
         }
         self.store(volume, MountRecord { is_mounted: true, ..record }).await
     }
@@ -295,7 +313,7 @@ impl CsiPlugins {
             if is_needed {
                 return Ok(());
             }
-            let client = self.connect(&record.plugin, Labels::new()).await?;
+            let client = self.connect(&record.plugin, CsiService::Node, Labels::new()).await?;
             self.unmount(&client, volume, record).await
         };
         if let Err(error) = self.with_timeout(CSI_REQUEST_TIMEOUT, unmount).await {
@@ -307,7 +325,7 @@ impl CsiPlugins {
     pub(super) async fn unmount_all(&self) {
         for (volume, record) in self.directory.read_all() {
             let unmount = async {
-                let client = self.connect(&record.plugin, Labels::new()).await?;
+                let client = self.connect(&record.plugin, CsiService::Node, Labels::new()).await?;
                 client.unmount(record.volume_id.clone(), self.directory.paths(volume)).await
             };
             let unmounted =

@@ -8,10 +8,12 @@ pub mod storage_classes;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability, VolumeSecret};
 use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus};
 use swarm_domain::secret::masking::HIDDEN;
-use swarm_domain::{ClusterVolumeId, Format, Meta, Revision};
+use swarm_domain::{ClusterVolumeId, Format, Meta, Node, Revision};
+use swarm_state::cluster_volumes::fencing::wait_for_removed_node;
 use swarm_state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
 
 use super::admit::require_format;
@@ -94,7 +96,8 @@ pub async fn create(app: &App, by: &ChangeOrigin, spec: &ClusterVolumeSpec) -> R
             ))),
             None => {
                 check_name_and_driver(state, &spec)?;
-                let (meta, status) = (Meta::default(), ClusterVolumeStatus::default());
+                let (meta, default_topology) = (Meta::default(), state.default_topology(&spec));
+                let status = ClusterVolumeStatus { default_topology, ..Default::default() };
                 let object =
                     Object::ClusterVolume(Arc::new(ClusterVolume { id, meta, spec, status }));
                 Ok(vec![Change::Put { object, expect: Precondition::Absent }])
@@ -153,6 +156,39 @@ fn check_driver(state: &State, driver: &str) -> Result<(), Error> {
     Ok(())
 }
 
+/// Checks a change of the CSI plugins that are declared to fence.
+pub(super) fn check_fencing_plugins(
+    state: &State,
+    new: &ClusterSpec,
+    old: &ClusterSpec,
+) -> Result<(), Error> {
+    if new.fencing_csi_plugins == old.fencing_csi_plugins {
+        return Ok(());
+    }
+    require_format(state, Format::CSI_FENCING, "declarations that a CSI plugin fences")?;
+    let is_known = |name: &String| {
+        old.fencing_csi_plugins.iter().any(|it| it.contains(name))
+            || state.nodes.values().any(|it| it.csi_plugin(name).is_some())
+    };
+    new.fencing_csi_plugins.iter().flatten().find(|it| !is_known(it)).map_or(Ok(()), |name| {
+        Err(Error::invalid(format!(
+            "FencingCsiPlugins: no node has a CSI plugin {name:?}: use its key in the section [csi-plugins] of the nodes' \
+             settings"
+        )))
+    })
+}
+
+/// Refuses to remove a node without force if that would let a volume move to which the node may still write.
+pub(super) fn check_node_removal(state: &State, node: &Node) -> Result<(), Error> {
+    for volume in state.cluster_volumes.values() {
+        if let Some(wait) = state.wait_for_lost_node(volume, node) {
+            let name = &volume.spec.name;
+            return Err(Error::conflict(format!("cluster volume {name} waits for {wait}")));
+        }
+    }
+    Ok(())
+}
+
 /// Sets whether tasks may use a cluster volume. With a `version`, fails if the volume's settings have changed since.
 pub async fn set_availability(
     app: &App,
@@ -165,6 +201,12 @@ pub async fn set_availability(
         let actual = volume.meta.spec_revision;
         if let Some(expected) = version.filter(|it| *it != actual) {
             return Err(Rejection::Stale { expected, actual }.into());
+        }
+        if availability == VolumeAvailability::Active {
+            if let Some(wait) = wait_for_removed_node(&volume).filter(|_| !by.caller.is_admin()) {
+                return Err(Error::conflict(format!("cluster volume {name} waits for {wait}")));
+            }
+            volume.status.paused_for_host = None;
         }
         volume.spec.options.availability = availability;
         Ok(vec![Change::update_cluster_volume(volume)])
@@ -239,4 +281,23 @@ async fn wait_for_removal(
     };
     let problem = view.cluster_volume_problems(volume).into_iter().next();
     Ok(Some(problem.unwrap_or_else(|| "a task or the plugin has not finished".to_owned())))
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_domain::Cluster;
+    use swarm_state::fixtures;
+
+    use super::*;
+
+    #[test]
+    fn fencing_cannot_be_declared_at_format_5() {
+        let (mut state, old) = (State::default(), ClusterSpec::default());
+        let cluster = Cluster { format: Format(5), ..fixtures::cluster() };
+        fixtures::commit(&mut state, vec![fixtures::create(cluster)]).0.unwrap();
+        let new = ClusterSpec { fencing_csi_plugins: Some(["ebs".into()].into()), ..old.clone() };
+        let error = check_fencing_plugins(&state, &new, &old).unwrap_err();
+        assert!(error.message.contains("upgrade all managers"), "{error}");
+        assert!(check_fencing_plugins(&state, &old, &old).is_ok());
+    }
 }

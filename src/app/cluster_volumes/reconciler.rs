@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use swarm_domain::cluster_volume::ClusterVolumeOperation;
 use swarm_domain::cluster_volume::csi::{CsiError, CsiErrorKind, CsiResponse};
+use swarm_domain::cluster_volume::{ClusterVolumeOperation, name_in_storage};
 use swarm_domain::node::Reachability;
 use swarm_domain::{ClusterVolumeId, NodeId};
 use swarm_env::{ExponentialBackoff, Instant};
@@ -139,7 +139,7 @@ async fn call_and_record(
         Err(error) => Err(error),
     };
     if let Err(error) = &result
-        && volume.failure(operation) != Some(error)
+        && volume.failure(operation).is_none_or(|it| it.message != error.message)
     {
         tracing::warn!(volume.name = volume.spec.name, ?operation, %error, "a CSI call failed: will retry");
     }
@@ -151,6 +151,16 @@ async fn call_and_record(
             .collect())
     };
     app.change(&ChangeOrigin::daemon(), record).await?;
+    if result.as_ref().is_err_and(|it| !it.is_definite())
+        && store.view().cluster_volumes.get(&id).is_none()
+    {
+        let storage_name = name_in_storage(id);
+        tracing::warn!(
+            volume.name = volume.spec.name,
+            storage_name,
+            "a removed cluster volume may remain in the storage system"
+        );
+    }
     Ok(result.err())
 }
 

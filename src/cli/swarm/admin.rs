@@ -229,6 +229,10 @@ pub(crate) struct SwarmUpdateArgs {
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true,
           default_missing_value = "true")]
     autolock: Option<bool>,
+    /// CSI plugins whose detach ends a node's access, so that their volumes may leave a node that is
+    /// down (comma-separated; empty for none)
+    #[arg(long, value_name = "PLUGINS")]
+    fencing_csi_plugins: Option<String>,
     #[command(flatten)]
     spec: ClusterSpecFlags,
 }
@@ -352,7 +356,7 @@ pub(crate) fn print_unlock_command(shell: &mut CommandContext, key: &str) -> any
 impl SwarmUpdateArgs {
     /// Changes settings of the cluster.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        if self.autolock.is_none() && self.spec.is_empty() {
+        if self.autolock.is_none() && self.fencing_csi_plugins.is_none() && self.spec.is_empty() {
             let text = "nothing to update: specify at least one setting, such as `swarm update \
                  --autolock`; see --help";
             bail!(UsageError(text.to_owned()));
@@ -367,6 +371,10 @@ impl SwarmUpdateArgs {
         self.spec.apply(&mut spec);
         if let Some(autolock) = self.autolock {
             spec.encryption_config.auto_lock_managers = autolock;
+        }
+        if let Some(names) = &self.fencing_csi_plugins {
+            let names = names.split([',', ' ']).filter(|it| !it.is_empty());
+            spec.fencing_csi_plugins = Some(names.map(str::to_owned).collect());
         }
         let locks = spec.encryption_config.auto_lock_managers && !was_locked;
         update(shell, &cluster, &spec, None).await?;

@@ -6,7 +6,8 @@ use anyhow::bail;
 use clap::Args;
 use swarm_api_types::volumes::{UnusedVolume, VolumeRemoval};
 use swarm_client::is_not_found;
-use swarm_domain::cluster_volume::SnapshotReference;
+use swarm_domain::cluster_volume::csi::CsiError;
+use swarm_domain::cluster_volume::{SnapshotReference, name_in_storage};
 
 use crate::os;
 use crate::shell::CommandContext;
@@ -65,29 +66,45 @@ enum MissingVolumePolicy {
 }
 
 async fn remove(
-    shell: &CommandContext,
+    shell: &mut CommandContext,
     volume: &str,
     if_missing: MissingVolumePolicy,
 ) -> anyhow::Result<()> {
     if let Ok(snapshot) = volume.parse::<SnapshotReference>() {
-        return match shell.client.remove_volume_snapshot(&snapshot).await {
-            Err(error) if if_missing == MissingVolumePolicy::Ignore && is_not_found(&error) => {
-                Ok(())
-            }
-            result => result,
-        };
+        let found = shell.client.find_cluster_volume(&snapshot.volume).await?;
+        match shell.client.remove_volume_snapshot(&snapshot).await {
+            Err(error) if if_missing == MissingVolumePolicy::Ignore && is_not_found(&error) => {}
+            result => result?,
+        }
+        let warning = found.map(|it| it.cluster_volume).and_then(|details| {
+            let taken = details.snapshots.iter().find(|it| it.name == snapshot.snapshot)?;
+            uncertain_creation(volume, &details.id, taken.creation_error.as_ref())
+        });
+        return Ok(warning.map_or(Ok(()), |it| shell.out.note(format_args!("{it}")))?);
     }
-    if shell.client.find_cluster_volume(volume).await?.is_some() {
-        return match if_missing {
-            MissingVolumePolicy::Fail => shell.client.remove_cluster_volume(volume).await,
-            MissingVolumePolicy::Ignore => shell.client.force_remove_cluster_volume(volume).await,
-        };
+    if let Some(found) = shell.client.find_cluster_volume(volume).await? {
+        match if_missing {
+            MissingVolumePolicy::Fail => shell.client.remove_cluster_volume(volume).await?,
+            MissingVolumePolicy::Ignore => shell.client.force_remove_cluster_volume(volume).await?,
+        }
+        let details = found.cluster_volume;
+        let warning = uncertain_creation(volume, &details.id, details.creation_error.as_ref());
+        return Ok(warning.map_or(Ok(()), |it| shell.out.note(format_args!("{it}")))?);
     }
     let request = VolumeRemoval {
         volume: volume.to_owned(),
         force: if_missing == MissingVolumePolicy::Ignore,
     };
     shell.client.remove_volume(&request).await
+}
+
+/// Returns the warning for a removed cluster volume or snapshot whose creation had failed without a clear result.
+fn uncertain_creation(name: &str, volume_id: &str, error: Option<&CsiError>) -> Option<String> {
+    let (error, prefix) = (error.filter(|it| !it.is_definite())?, name_in_storage(volume_id));
+    Some(format!(
+        "WARNING: the cluster no longer tries to create {name}, but cannot tell whether an attempt has left it in the \
+         storage system ({error}): look there for a name that begins with {prefix}"
+    ))
 }
 
 pub(super) async fn prune(
@@ -162,7 +179,18 @@ fn prune_summary(found: &[UnusedVolume]) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
+    use swarm_domain::cluster_volume::csi::CsiErrorKind;
+
     use super::*;
+
+    #[test]
+    fn only_an_uncertain_creation_is_reported_with_its_name_in_the_storage() {
+        let failed = CsiError::indeterminate("CreateVolume: Internal: quota");
+        let text = uncertain_creation("db", "x1", Some(&failed)).unwrap();
+        assert!(text.contains("Internal: quota") && text.contains("with swarm-x1"), "{text}");
+        let refused = CsiError { kind: CsiErrorKind::Invalid, ..failed };
+        assert_eq!(uncertain_creation("db", "x1", Some(&refused)), None);
+    }
 
     #[test]
     fn prune_summary_lists_volumes_and_their_services() {

@@ -132,6 +132,10 @@ impl Format {
     pub const DEVICE_ASSIGNMENTS: Self = Self(5);
     /// The first data format version with cluster volumes, and in which nodes report their CSI plugins.
     pub const CLUSTER_VOLUMES: Self = Self(5);
+    /// The first data format version that records which CSI plugins fence, and which cluster volumes a recovery has paused.
+    pub const CSI_FENCING: Self = Self(6);
+    /// The first data format version in which the cluster chooses the topology of a new cluster volume.
+    pub const CSI_DEFAULT_TOPOLOGY: Self = Self(6);
     /// The first data format version in which volumes fail over automatically, and whose agents stage standby copies.
     pub const VOLUME_FAILOVER: Self = Self(5);
     /// The first data format version that records by when the lost node of a failover had stopped writing.

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
@@ -16,13 +17,50 @@ pub const CSI_REQUEST_TIMEOUT: Duration = Duration::from_secs(120);
 /// The cluster volumes that a node has mounted, each with the attachment for which it did so.
 pub type MountedClusterVolumes = BTreeMap<ClusterVolumeId, AttachmentGeneration>;
 
-/// A node's report on one of its CSI plugins (Docker: `NodeCSIInfo`).
+/// Where a node's settings say that a CSI plugin listens.
+#[derive(Clone, Debug, PartialEq, Eq, Deserialize)]
+#[serde(untagged, deny_unknown_fields)]
+#[serde(expecting = "expected the path of a socket, or { node = PATH, controller = PATH }")]
+pub enum CsiSockets {
+    /// One process has the node service, the controller service, or both.
+    Unified(PathBuf),
+    /// Each service has a process of its own.
+    Split {
+        /// The socket of the node service.
+        node: PathBuf,
+        /// The socket of the controller service.
+        controller: PathBuf,
+    },
+}
+
+/// One of the two parts of a CSI plugin.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum CsiService {
+    /// The service that mounts volumes on its node.
+    Node,
+    /// The service that creates, attaches and deletes volumes.
+    Controller,
+}
+
+impl CsiSockets {
+    /// Returns the socket that gets the calls to a service.
+    #[must_use]
+    pub fn of(&self, service: CsiService) -> &PathBuf {
+        match (self, service) {
+            (Self::Unified(path), _)
+            | (Self::Split { node: path, .. }, CsiService::Node)
+            | (Self::Split { controller: path, .. }, CsiService::Controller) => path,
+        }
+    }
+}
+
+/// A node's report on one socket of a CSI plugin (Docker: `NodeCSIInfo`). A split plugin has two, the node service's first.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CsiPluginInfo {
     /// The name that the node's settings give the plugin.
     pub plugin_name: String,
-    /// The plugin's ID for the node.
+    /// The plugin's ID for the node; empty if this instance cannot mount volumes.
     #[serde(rename = "NodeID")]
     pub node_id: String,
     /// The maximum number of the plugin's volumes that can be attached to the node; 0 for no limit.
@@ -36,8 +74,23 @@ pub struct CsiPluginInfo {
     pub error: Option<String>,
 }
 
+impl CsiPluginInfo {
+    /// Whether this instance of the plugin can mount volumes, as far as it has ever responded.
+    #[must_use]
+    pub fn has_node_service(&self) -> bool {
+        !self.node_id.is_empty()
+    }
+}
+
 impl Node {
-    /// Returns the node's report on the CSI plugin with this name.
+    /// Returns the node's report on the controller of the CSI plugin with this name.
+    #[must_use]
+    pub fn csi_controller(&self, name: &str) -> Option<&CsiPluginInfo> {
+        let mut plugins = self.description.as_ref()?.csi_plugins.iter();
+        plugins.find(|it| it.plugin_name == name && it.has_controller)
+    }
+
+    /// Returns the node's report on the CSI plugin with this name; of a split plugin, that on its node service.
     #[must_use]
     pub fn csi_plugin(&self, name: &str) -> Option<&CsiPluginInfo> {
         self.description.as_ref()?.csi_plugins.iter().find(|it| it.plugin_name == name)
@@ -94,6 +147,22 @@ pub enum CsiCall {
     Delete(String),
 }
 
+impl CsiCall {
+    /// Returns the part of the plugin that gets the call.
+    #[must_use]
+    pub const fn service(&self) -> CsiService {
+        match self {
+            Self::Mount(_) | Self::Unmount(_) => CsiService::Node,
+            Self::Create(_)
+            | Self::Attach(_)
+            | Self::Detach(_)
+            | Self::CreateSnapshot { .. }
+            | Self::DeleteSnapshot(_)
+            | Self::Delete(_) => CsiService::Controller,
+        }
+    }
+}
+
 /// The arguments for provisioning a volume.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct CreateVolumeCall {
@@ -107,6 +176,9 @@ pub struct CreateVolumeCall {
     pub capacity: CapacityRange,
     /// Where the volume must be accessible.
     pub topology: TopologyRequirement,
+    /// The topology that the cluster has chosen in place of the user. A plugin without topologies does not get it.
+    #[serde(default)]
+    pub default_topology: Option<TopologyRequirement>,
     /// The plugin's ID for the snapshot whose data the volume gets.
     pub snapshot_id: Option<String>,
 }
@@ -178,6 +250,9 @@ pub struct CsiError {
     pub kind: CsiErrorKind,
     /// The message for users.
     pub message: String,
+    /// Whether the plugin itself has ended an indeterminate call, so that the call is not still in progress. This is not stored.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_plugin_failure: bool,
 }
 
 /// What the failure of a CSI call says about its effect.
@@ -193,10 +268,16 @@ pub enum CsiErrorKind {
 }
 
 impl CsiError {
+    /// Creates an error of the given kind.
+    #[must_use]
+    pub fn new(kind: CsiErrorKind, message: impl Into<String>) -> Self {
+        Self { kind, message: message.into(), is_plugin_failure: false }
+    }
+
     /// Creates the error for a call whose effect is unknown.
     #[must_use]
     pub fn indeterminate(message: impl Into<String>) -> Self {
-        Self { kind: CsiErrorKind::Indeterminate, message: message.into() }
+        Self::new(CsiErrorKind::Indeterminate, message)
     }
 
     /// Whether the call has certainly had no effect.

@@ -46,6 +46,7 @@ impl DockerRuntime {
         let task = plan.task.id;
         let body = spec::create_body(plan)?;
         self.check_non_root(&plan.spec.task_template.container_spec).await?;
+        Box::pin(self.copy_owners_from_image(plan, &body)).await?;
         let writable = spec::writable_mounts(&body);
         let name = spec::container_name(plan);
         let options = query::CreateContainerOptionsBuilder::default().name(&name).build();
@@ -240,7 +241,7 @@ impl DockerRuntime {
         Ok(())
     }
 
-    async fn remove_one(&self, id: String) -> Result<(), Error> {
+    pub(super) async fn remove_one(&self, id: String) -> Result<(), Error> {
         let options = query::RemoveContainerOptionsBuilder::default().v(true).force(true).build();
         let removed = self
             .call(Act::Stop, SLOW_REQUEST_TIMEOUT, |docker| async move {

@@ -173,10 +173,7 @@ fn has_volume(it: &ContainerSummary, name: &str) -> bool {
 }
 
 /// Makes a directory world-writable, unless the image or an earlier task has set its owner or mode.
-///
-/// # Errors
-/// Fails if the directory cannot be read or changed.
-pub fn make_writable(dir: &Path, group: u32) -> io::Result<()> {
+pub(super) fn make_writable(dir: &Path, group: u32) -> io::Result<()> {
     let known = std::fs::symlink_metadata(dir)?;
     let is_new =
         known.is_dir() && (known.uid(), known.gid(), known.mode() & 0o7777) == (0, 0, 0o755);

@@ -7,7 +7,7 @@ use swarm_domain::ClusterVolumeId;
 use swarm_domain::container::Mount;
 
 use super::subpaths::run_directory;
-use super::{ContainerCreationInput, Error};
+use super::{ContainerCreationInput, Error, user_mount};
 
 /// The directory in which CSI plugins mount volumes. It lies next to the daemon's run directory, not in it, so that
 /// `rm -r` of the run directory cannot delete data in volumes.
@@ -29,4 +29,13 @@ pub(super) fn host_path(plan: &ContainerCreationInput, mount: &Mount) -> Result<
     let assigned = plan.task.cluster_volumes.iter().find(|it| it.source == mount.source);
     let missing = || Error::Permanent(format!("the task has no cluster volume {}", mount.source));
     Ok(csi_target_path(&csi_directory(run_directory(plan)), assigned.ok_or_else(missing)?.volume))
+}
+
+/// Returns the cluster volumes that a container may write to, each as its path on the host and its path in the container.
+pub(crate) fn writable_cluster_volumes(
+    plan: &ContainerCreationInput,
+) -> Result<Vec<(PathBuf, String)>, Error> {
+    let mounts = plan.spec.task_template.container_spec.mounts.iter();
+    let paths = |it| Ok((host_path(plan, it)?, user_mount(it, plan)?.target.unwrap_or_default()));
+    mounts.filter(|it| it.is_cluster_volume() && !it.read_only).map(paths).collect()
 }

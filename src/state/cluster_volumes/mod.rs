@@ -1,17 +1,21 @@
 //! Cluster volumes in the replicated state: lookups, the services that mount them, and why one is stuck.
 
+pub mod fencing;
 pub mod operations;
 pub mod placement;
+#[cfg(test)]
+mod tests;
+mod topology;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swarm_domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
+use swarm_domain::cluster_volume::spec::VolumeUsage;
 use swarm_domain::cluster_volume::storage_class::StorageClass;
 use swarm_domain::cluster_volume::{
     ClusterVolume, ClusterVolumeOperation, OperationFailure, SnapshotReference, VolumeSnapshot,
 };
-use swarm_domain::node::{NodeStatus, Reachability};
 use swarm_domain::task::Slot;
 use swarm_domain::{ClusterVolumeId, NodeId, Service, ServiceSpec};
 
@@ -120,21 +124,16 @@ impl State {
         let due = self.due_operations(volume);
         let failures = volume.status.failures.iter().filter(|it| due.contains(&it.operation));
         let mut problems: Vec<_> = failures.map(|it| self.describe_failure(it)).collect();
-        let blocks_others =
-            volume.status.removing || volume.users().any(|it| volume.is_exclusive_user(it.1));
-        for (id, attachment) in volume.status.attachments.iter().filter(|_| blocks_others) {
-            let Some(node) = self.node(*id) else { continue };
-            let is_fenced_soon = node.status.message != NodeStatus::DAEMON_CLOSED
-                && attachment.users.values().all(|it| it.is_self_fencing);
-            let is_down = node.status.reachability == Reachability::Unreachable;
-            if is_down && !attachment.users.is_empty() && !is_fenced_soon {
-                let host = node.title();
-                problems.push(format!(
-                    "a task on {host}, which is down, may still be using the volume: start that node, or make sure \
-                     that it is off and run `swarm node rm --force {host}`"
-                ));
-            }
-        }
+        let has_one_writer =
+            volume.spec.options.access_mode.is_exclusive_for(VolumeUsage::ReadWrite);
+        let blocking = volume.status.attachments.iter().filter(|(_, it)| {
+            volume.status.removing
+                || it.users.values().any(|user| volume.is_exclusive_user(user))
+                || it.users.is_empty() && has_one_writer
+        });
+        let waits = blocking.filter_map(|(id, _)| self.wait_for_lost_node(volume, self.node(*id)?));
+        let waits = waits.chain(fencing::wait_for_removed_node(volume));
+        problems.extend(waits.map(|it| format!("the volume waits for {it}")));
         problems
     }
 

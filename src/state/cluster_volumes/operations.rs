@@ -4,16 +4,15 @@
 //! what the previous one may have left unfinished, which the CSI specification allows for every call.
 
 use swarm_domain::cluster_volume::csi::{
-    AttachmentCall, CreateVolumeCall, CsiCall, CsiError, CsiErrorKind, CsiPluginInfo, CsiRequest,
-    CsiResponse, CsiSecrets,
+    AttachmentCall, CreateVolumeCall, CsiCall, CsiError, CsiErrorKind, CsiRequest, CsiResponse,
+    CsiSecrets,
 };
-use swarm_domain::cluster_volume::spec::Topology;
 use swarm_domain::cluster_volume::{
     AttachmentState, ClusterVolume, ClusterVolumeOperation as Operation, ClusterVolumeStatus,
-    OperationFailure, VolumeAttachment,
+    OperationFailure, VolumeAttachment, name_in_storage,
 };
 use swarm_domain::node::Reachability;
-use swarm_domain::{Labels, Node, NodeId};
+use swarm_domain::{Labels, NodeId};
 
 use crate::{Change, ObjectKey, Precondition, State};
 
@@ -108,7 +107,11 @@ impl State {
             Operation::Detach(node, _) => CsiCall::Detach(on(node)?),
             Operation::CreateSnapshot(name) => CsiCall::CreateSnapshot {
                 volume_id: volume_id()?,
-                name: format!("swarm-{}-{}", volume.id, status.snapshots.get(name)?.created_at.0),
+                name: format!(
+                    "{}-{}",
+                    name_in_storage(volume.id),
+                    status.snapshots.get(name)?.created_at.0
+                ),
             },
             Operation::DeleteSnapshot(name) => {
                 let snapshot = status.snapshots.get(name)?.provisioned.as_ref()?;
@@ -122,18 +125,20 @@ impl State {
         let spec = &volume.spec;
         let snapshot_id = spec.from_snapshot.as_ref().map(|reference| {
             let taken = self.volume_snapshot(reference).and_then(|it| it.1.provisioned.as_ref());
-            taken.map(|it| it.snapshot_id.clone()).ok_or_else(|| CsiError {
-                kind: CsiErrorKind::Invalid,
-                message: format!("the snapshot {reference} no longer exists"),
+            taken.map(|it| it.snapshot_id.clone()).ok_or_else(|| {
+                CsiError::new(
+                    CsiErrorKind::Invalid,
+                    format!("the snapshot {reference} no longer exists"),
+                )
             })
         });
         Ok(CreateVolumeCall {
-            // The ID, unlike the name, is not reused by a later volume or by another cluster on the same storage.
-            name: format!("swarm-{}", volume.id),
+            name: name_in_storage(volume.id),
             parameters: spec.driver_opts.clone(),
             access_mode: spec.options.access_mode.clone(),
             capacity: spec.options.capacity_range,
             topology: spec.options.accessibility_requirements.clone(),
+            default_topology: volume.status.default_topology.clone(),
             snapshot_id: snapshot_id.transpose()?,
         })
     }
@@ -154,42 +159,6 @@ impl State {
         Ok(CsiSecrets(contents))
     }
 
-    /// Chooses the node whose plugin gets the controller calls for a volume. A controller within the volume's topology is
-    /// required if there is one, because some plugins manage only the storage of their own node.
-    fn controller_node(&self, volume: &ClusterVolume) -> Result<NodeId, CsiError> {
-        let (driver, options) = (&volume.spec.driver, &volume.spec.options);
-        let source = volume.spec.from_snapshot.as_ref().and_then(|it| self.volume_snapshot(it));
-        let areas: &[Topology] = match (&volume.status.provisioned, source) {
-            (Some(provisioned), _) => &provisioned.accessible_topology,
-            (None, Some((source, _)))
-                if options.accessibility_requirements.requisite.is_empty() =>
-            {
-                source.accessible_topology()
-            }
-            (None, _) => &options.accessibility_requirements.requisite,
-        };
-        let all: Vec<(&Node, &CsiPluginInfo)> =
-            self.nodes.values().filter_map(|it| Some((&**it, it.csi_plugin(driver)?))).collect();
-        let is_near = |plugin: &CsiPluginInfo| plugin.accessible_topology.is_within(areas);
-        let may_be_remote = all.iter().any(|it| is_near(it.1))
-            && !all.iter().any(|it| is_near(it.1) && it.1.has_controller);
-        let usable = all.iter().filter(|(node, plugin)| {
-            node.status.reachability == Reachability::Reachable
-                && plugin.has_controller
-                && plugin.error.is_none()
-                && (may_be_remote || is_near(plugin))
-        });
-        let preferred = &options.accessibility_requirements.preferred;
-        let best =
-            usable.min_by_key(|it| (!it.1.accessible_topology.is_within(preferred), it.0.id));
-        best.map(|it| it.0.id).ok_or_else(|| {
-            let place = if areas.is_empty() { "" } else { " in the volume's topology" };
-            CsiError::indeterminate(format!(
-                "no reachable node{place} has a working controller of the CSI plugin {driver}"
-            ))
-        })
-    }
-
     /// Returns the change that records the result of an operation; `None` if the record is up to date.
     #[must_use]
     pub fn record_csi_result(
@@ -201,14 +170,17 @@ impl State {
         let due = self.due_operations(volume);
         let mut next = volume.clone();
         next.status.failures.retain(|it| it.operation != *operation && due.contains(&it.operation));
+        // Some plugins report every refusal as an internal error. To go on asking would create, at some later time, what
+        // the user has removed. CSI lets the caller give up, at the risk that an earlier call has left something behind.
+        let is_refusal = |error: &CsiError| {
+            error.is_definite() || error.is_plugin_failure && volume.failure(operation).is_some()
+        };
         let is_gone = match (operation, result) {
             _ if !due.contains(operation) => false,
             (Operation::Delete, Ok(_)) => true,
-            (Operation::Create, Err(error)) if error.is_definite() && volume.status.removing => {
-                true
-            }
+            (Operation::Create, Err(error)) if is_refusal(error) && volume.status.removing => true,
             (Operation::CreateSnapshot(name), Err(error))
-                if error.is_definite() && volume.status.snapshots.get(name)?.removing =>
+                if is_refusal(error) && volume.status.snapshots.get(name)?.removing =>
             {
                 next.status.snapshots.remove(name);
                 false
@@ -219,8 +191,8 @@ impl State {
             }
             (_, Err(error)) => {
                 let failures = &mut next.status.failures;
-                failures
-                    .push(OperationFailure { operation: operation.clone(), error: error.clone() });
+                let error = CsiError::new(error.kind, &error.message);
+                failures.push(OperationFailure { operation: operation.clone(), error });
                 failures.sort_by(|a, b| a.operation.cmp(&b.operation));
                 false
             }
@@ -236,7 +208,9 @@ impl State {
 /// Changes the status of a volume after a due operation has succeeded.
 fn advance(status: &mut ClusterVolumeStatus, operation: &Operation, response: &CsiResponse) {
     match (operation, response) {
-        (Operation::Create, CsiResponse::Created(it)) => status.provisioned = Some(it.clone()),
+        (Operation::Create, CsiResponse::Created(it)) => {
+            (status.provisioned, status.default_topology) = (Some(it.clone()), None);
+        }
         (Operation::Attach(node, _), CsiResponse::Attached(context)) => {
             status.attachments.entry(*node).and_modify(|it| {
                 (it.state, it.publish_context) = (AttachmentState::Published, context.clone());

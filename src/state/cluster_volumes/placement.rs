@@ -1,5 +1,6 @@
 //! Decides which cluster volumes a task gets on a node, or why it cannot run there.
 
+use std::collections::BTreeMap;
 use std::fmt;
 
 use swarm_domain::cluster_volume::mount::{ClusterVolumeRequest, ClusterVolumeSelector};
@@ -9,6 +10,7 @@ use swarm_domain::cluster_volume::spec::{
 use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeOperation};
 use swarm_domain::{ClusterVolumeId, Node, NodeId, Table};
 
+use super::fencing::wait_for_removed_node;
 use crate::State;
 
 /// The reason why a task cannot get a cluster volume on a node.
@@ -34,6 +36,8 @@ enum Cause {
     Attached(String),
     /// A task on the node with this name excludes another one.
     InUse(String),
+    /// A node that may still write has the volume. The text names the node and the remedy.
+    LostNode(String),
 }
 
 impl fmt::Display for ClusterVolumeObstacle {
@@ -60,6 +64,7 @@ impl fmt::Display for ClusterVolumeObstacle {
             Cause::ReadOnly => f.write_str("is read-only: mount it with `readonly`"),
             Cause::Attached(host) => write!(f, "is still attached to {host}"),
             Cause::InUse(host) => write!(f, "is in use by a task on {host}"),
+            Cause::LostNode(text) => write!(f, "waits for {text}"),
         }
     }
 }
@@ -69,17 +74,20 @@ impl fmt::Display for ClusterVolumeObstacle {
 pub struct ClusterVolumeCandidates<'a> {
     state: &'a State,
     volumes: &'a Table<ClusterVolumeId, ClusterVolume>,
+    /// The nodes to which the matching volumes are attached.
+    holders: BTreeMap<NodeId, &'a Node>,
     /// The volumes that match each request, best first.
     matches: Vec<(&'a ClusterVolumeRequest, Vec<&'a ClusterVolume>)>,
 }
 
 impl<'a> ClusterVolumeCandidates<'a> {
-    /// Collects the volumes that match a task's requests. `volumes` includes the changes of the planning pass. Within a
-    /// group, the task prefers the volumes that its slot has had (`previous`).
+    /// Collects the volumes that match a task's requests. `volumes` and `node` include the changes of the planning pass.
+    /// Within a group, the task prefers the volumes that its slot has had (`previous`).
     #[must_use]
     pub fn new(
         state: &'a State,
         volumes: &'a Table<ClusterVolumeId, ClusterVolume>,
+        node: impl Fn(NodeId) -> Option<&'a Node>,
         requests: &'a [ClusterVolumeRequest],
         previous: &[ClusterVolumeId],
     ) -> Self {
@@ -89,7 +97,10 @@ impl<'a> ClusterVolumeCandidates<'a> {
             found.sort_by_key(|it| (!previous.contains(&it.id), it.users().count()));
             (request, found)
         });
-        Self { state, volumes, matches: matches.collect() }
+        let matches: Vec<_> = matches.collect();
+        let ids = matches.iter().flat_map(|it| &it.1).flat_map(|it| it.status.attachments.keys());
+        let holders = ids.filter_map(|id| Some((*id, node(*id)?))).collect();
+        Self { state, volumes, holders, matches }
     }
 
     /// Chooses a volume for each request, in order, for a task on this node.
@@ -106,7 +117,7 @@ impl<'a> ClusterVolumeCandidates<'a> {
             let found = candidates.find(|volume| {
                 let checked = self
                     .check_volume(volume, request.usage)
-                    .and_then(|()| self.check_node(volume, node, &chosen));
+                    .and_then(|()| self.check_node(volume, request.usage, node, &chosen));
                 checked.map_err(|other| cause = other.max(cause.clone())).is_ok()
             });
             let selector = request.selector.clone();
@@ -121,6 +132,9 @@ impl<'a> ClusterVolumeCandidates<'a> {
         if volume.status.removing {
             return Err(Cause::Removing);
         }
+        if let Some(text) = wait_for_removed_node(volume) {
+            return Err(Cause::LostNode(text));
+        }
         if options.availability != VolumeAvailability::Active {
             return Err(Cause::Unavailable(options.availability.as_str()));
         }
@@ -132,13 +146,16 @@ impl<'a> ClusterVolumeCandidates<'a> {
         {
             return Err(Cause::ReadOnly);
         }
-        volume.conflicting_user(usage).map_or(Ok(()), |node| Err(Cause::InUse(self.host(node))))
+        volume
+            .conflicting_user(usage)
+            .map_or(Ok(()), |node| Err(self.held(volume, node, Cause::InUse)))
     }
 
     /// Checks that a volume is attached to a node, or can be attached in addition to the task's other volumes (`chosen`).
     fn check_node(
         &self,
         volume: &ClusterVolume,
+        usage: VolumeUsage,
         node: &Node,
         chosen: &[&ClusterVolume],
     ) -> Result<(), Cause> {
@@ -147,21 +164,21 @@ impl<'a> ClusterVolumeCandidates<'a> {
         if plugin.error.is_some() {
             return Err(Cause::PluginDown(driver.clone()));
         }
+        if !plugin.has_node_service() {
+            return Err(Cause::NoPlugin(driver.clone()));
+        }
         if !plugin.accessible_topology.is_within(volume.accessible_topology()) {
             return Err(Cause::OutsideTopology);
         }
         let is_single = volume.spec.options.access_mode.scope == VolumeScope::Single;
         // A released attachment of a former writer may be that of a fenced node, which must lose the volume first.
-        let has_one_writer = matches!(
-            volume.spec.options.access_mode.sharing,
-            VolumeSharing::None | VolumeSharing::OneWriter
-        );
+        let is_exclusive = volume.spec.options.access_mode.is_exclusive_for(usage);
         let blocking = attachments.iter().find(|(id, it)| match **id == node.id {
             true => it.state.is_released(),
-            false => is_single || has_one_writer && it.users.is_empty(),
+            false => is_single || is_exclusive && it.users.is_empty(),
         });
         if let Some((id, _)) = blocking {
-            return Err(Cause::Attached(self.host(*id)));
+            return Err(self.held(volume, *id, Cause::Attached));
         }
         let counts = |it: &ClusterVolume| {
             let is_chosen = || it.id == volume.id || chosen.iter().any(|other| other.id == it.id);
@@ -176,7 +193,12 @@ impl<'a> ClusterVolumeCandidates<'a> {
         Ok(())
     }
 
-    fn host(&self, node: NodeId) -> String {
-        self.state.node(node).map_or_else(|| "a removed node".to_owned(), |it| it.title())
+    /// Returns the cause for a volume that a node holds: `passing`, with the node's name, unless a person must act.
+    fn held(&self, volume: &ClusterVolume, node: NodeId, passing: fn(String) -> Cause) -> Cause {
+        let Some(node) = self.holders.get(&node) else {
+            return passing("a removed node".to_owned());
+        };
+        let wait = self.state.wait_for_lost_node(volume, node);
+        wait.map_or_else(|| passing(node.title()), Cause::LostNode)
     }
 }

@@ -39,8 +39,8 @@ struct Instance {
     failed_calls: Arc<Mutex<BTreeSet<String>>>,
 }
 
-fn socket(host: usize) -> PathBuf {
-    lab::disk(host).join("csi.sock")
+fn socket(host: usize, name: &str) -> PathBuf {
+    lab::disk(host).join(format!("{name}.sock"))
 }
 
 fn directory(id: &str) -> PathBuf {
@@ -55,6 +55,9 @@ fn copy(from: &str, to: &str) {
 impl TestPlugin {
     /// The settings with which each host finds its instance.
     pub(super) const SETTINGS: &str = "[csi-plugins]\ntest = \"/run/csi.sock\"\n";
+    /// The same, with a socket for each of the two services.
+    pub(super) const SPLIT_SETTINGS: &str =
+        "[csi-plugins]\ntest = { node = \"/run/csi-n.sock\", controller = \"/run/csi-c.sock\" }\n";
 
     pub(super) fn start(lab: &Lab, hosts: usize) -> Self {
         std::fs::remove_dir_all(directory("")).ok();
@@ -65,20 +68,23 @@ impl TestPlugin {
             .unwrap();
         let (storage, failed_calls) = (Arc::default(), Arc::default());
         for host in 1..=hosts {
-            std::fs::remove_file(socket(host)).ok();
-            let listener =
-                runtime.block_on(async { tokio::net::UnixListener::bind(socket(host)) }).unwrap();
-            assert!(
-                lab.exec(host, &["ln", "-s", socket(host).to_str().unwrap(), "/run/csi.sock"]).ok
-            );
             let (storage, failed_calls) = (Arc::clone(&storage), Arc::clone(&failed_calls));
             let instance =
                 Instance { host, enter: Arc::new(lab.command(host, &[])), storage, failed_calls };
-            let server = tonic::transport::Server::builder()
-                .add_service(IdentityServer::new(instance.clone()))
-                .add_service(ControllerServer::new(instance.clone()))
-                .add_service(NodeServer::new(instance));
-            runtime.spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
+            for name in ["csi", "csi-n", "csi-c"] {
+                let (path, link) = (socket(host, name), format!("/run/{name}.sock"));
+                std::fs::remove_file(&path).ok();
+                let listener =
+                    runtime.block_on(async { tokio::net::UnixListener::bind(&path) }).unwrap();
+                assert!(lab.exec(host, &["ln", "-s", path.to_str().unwrap(), &link]).ok);
+                let controller = (name != "csi-n").then(|| ControllerServer::new(instance.clone()));
+                let node = (name != "csi-c").then(|| NodeServer::new(instance.clone()));
+                let server = tonic::transport::Server::builder()
+                    .add_service(IdentityServer::new(instance.clone()))
+                    .add_optional_service(controller)
+                    .add_optional_service(node);
+                runtime.spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
+            }
         }
         Self { storage, _runtime: runtime }
     }
@@ -162,7 +168,8 @@ impl Controller for Instance {
         if capacity_bytes > MAX_VOLUME_BYTES {
             return Err(Status::out_of_range("too large"));
         }
-        std::fs::create_dir_all(directory(&name)).unwrap();
+        // As on a new ext4 file system.
+        std::fs::create_dir_all(directory(&name).join("lost+found")).unwrap();
         if let Some(snapshot) = volume_content_source.and_then(|it| it.snapshot) {
             copy(&snapshot.snapshot_id, &name);
         }

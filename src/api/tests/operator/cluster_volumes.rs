@@ -1,6 +1,8 @@
 //! Services with cluster volumes, amid failing CSI calls, updates, drains, lost hosts and changes of leader. `csi_plugin`
 //! judges every call. In the end a task must be able to use each volume, and removing them all must leave nothing behind.
 
+mod lost_hosts;
+
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -81,6 +83,28 @@ impl Operator {
         operator
     }
 
+    async fn declare_fencing(&self, by: &ChangeOrigin, plugin: &str) -> Result<(), Error> {
+        let cluster = self.cluster.view().cluster.clone().unwrap();
+        let mut spec = cluster.spec.clone();
+        spec.fencing_csi_plugins = Some([plugin.to_owned()].into());
+        let request = (spec, cluster.meta.spec_revision);
+        swarm_app::cluster::update(&self.cluster.app(), by, request, &[]).await
+    }
+
+    /// Gives the plugin a detach that ends a host's access, and declares that.
+    async fn use_fencing(&self) {
+        self.cluster.world().csi.fences = true;
+        self.declare_fencing(&ChangeOrigin::daemon(), "test").await.unwrap();
+    }
+
+    /// Cuts a host off from the cluster and from the storage, unless it is down already.
+    fn cut_off_from_storage(&self, host: usize) {
+        if self.cluster.world().hosts[host].off_since.is_none() {
+            self.cluster.switch_off(host);
+            self.cluster.world().keep_cached_writes(host);
+        }
+    }
+
     async fn pause(&self, seconds: u64) {
         self.cluster.env.clock.sleep(Duration::from_secs(seconds)).await;
     }
@@ -129,7 +153,11 @@ impl Operator {
             14 => Command::RunLike(name, OneOffClient::Stays),
             15 => Command::Drain(host),
             16 => Command::Activate(host),
-            17..20 => Command::HostOff(host),
+            17 => Command::HostOff(host),
+            18..20 => {
+                self.cut_off_from_storage(host);
+                return Ok(());
+            }
             20..22 => Command::HostOn(host),
             _ => Command::LeaderChange,
         };
@@ -181,6 +209,9 @@ fn block_on<T>(future: impl Future<Output = T>) -> T {
 async fn play(seed: u64) -> usize {
     let (operator, mut random) = (Operator::with_csi_plugin(seed).await, Random(seed));
     operator.cluster.world().csi.failure_rate = random.pick(&[0, 20, 50]);
+    if seed.is_multiple_of(2) {
+        operator.use_fencing().await;
+    }
     for name in VOLUMES {
         let spec = random_volume(name, &mut random);
         operator.create_cluster_volume(&ChangeOrigin::daemon(), spec).await.unwrap();
@@ -213,6 +244,7 @@ fn no_sequence_of_commands_shares_or_leaks_a_cluster_volume() {
 fn a_volume_follows_its_task_within_its_topology_once_the_lost_host_is_fenced() {
     block_on(async {
         let (operator, root) = (Operator::with_csi_plugin(0).await, ChangeOrigin::daemon());
+        operator.use_fencing().await;
         let options =
             json!({"AccessibilityRequirements": {"Requisite": [{"Segments": {"zone": "a"}}]}});
         operator.create_cluster_volume(&root, volume("v1", &options)).await.unwrap();
@@ -248,6 +280,7 @@ fn a_volume_follows_its_task_within_its_topology_once_the_lost_host_is_fenced() 
 fn a_volume_stays_on_a_lost_host_whose_task_does_not_fence_itself() {
     block_on(async {
         let operator = Operator::with_csi_plugin(0).await;
+        operator.use_fencing().await;
         operator
             .create_cluster_volume(&ChangeOrigin::daemon(), volume("v1", &json!({})))
             .await
@@ -259,10 +292,26 @@ fn a_volume_stays_on_a_lost_host_whose_task_does_not_fence_itself() {
         let host = (0..HOSTS).find(|it| operator.task_summary("db") == [host_name(*it)]).unwrap();
         operator.cluster.switch_off(host);
         operator.pause(25 * 3600).await;
-        assert!(operator.task_summary("db")[0].contains("is in use by a task"));
+        assert!(operator.task_summary("db")[0].contains("a task may still run there"));
         let view = operator.cluster.view();
         let problems = view.cluster_volume_problems(view.cluster_volume_named("v1").unwrap());
         assert!(problems[0].ends_with(&format!("`swarm node rm --force {}`", host_name(host))));
+    });
+}
+
+#[test]
+fn a_volume_that_the_plugin_keeps_refusing_is_removed_and_never_created() {
+    block_on(async {
+        let (operator, root) = (Operator::with_csi_plugin(0).await, ChangeOrigin::daemon());
+        operator.cluster.world().csi.is_over_quota = true;
+        operator.create_cluster_volume(&root, volume("v1", &json!({}))).await.unwrap();
+        operator.pause(60).await;
+        let app = operator.cluster.app();
+        cluster_volumes::remove(&app, &root, "v1", StuckRemovalPolicy::Wait).await.unwrap();
+        operator.cluster.world().csi.is_over_quota = false;
+        operator.pause(600).await;
+        assert!(operator.cluster.view().cluster_volumes.is_empty());
+        assert!(operator.cluster.world().csi.storage.volumes.is_empty());
     });
 }
 

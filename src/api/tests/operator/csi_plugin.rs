@@ -1,5 +1,5 @@
 //! The CSI plugin of the simulated hosts. It fails calls before and after their effect, and checks that no volume is taken
-//! from a container or shared against its access mode.
+//! from a container, shared against its access mode, or used elsewhere while a host that is cut off can still write to it.
 
 #[path = "../../../../tests/support/csi_storage.rs"]
 mod storage;
@@ -12,7 +12,9 @@ use swarm_domain::cluster_volume::csi::{
     CsiCall, CsiError, CsiRequest, CsiResponse, MountedClusterVolumes, ProvisionedSnapshot,
     ProvisionedVolume,
 };
-use swarm_domain::cluster_volume::spec::{VolumeScope, VolumeSharing};
+use swarm_domain::cluster_volume::spec::{
+    Topology, VolumeAccessMode, VolumeScope, VolumeSharing, VolumeUsage,
+};
 use swarm_domain::{ClusterVolumeId, ServiceSpec, Task, TaskId, Timestamp};
 use swarm_transport::Tunnel;
 
@@ -32,8 +34,15 @@ pub(super) struct SimulatedCsi {
     pub(super) mounted: [MountedClusterVolumes; HOSTS],
     /// How many volumes were detached from hosts that were off.
     pub(super) forced_detachments: usize,
+    /// Whether a detach ends a host's access to the volume.
+    pub(super) fences: bool,
+    /// Whether the plugin fails to create volumes, with an error that does not say whether it has.
+    pub(super) is_over_quota: bool,
     seed: u64,
-    sharing: BTreeMap<ClusterVolumeId, VolumeSharing>,
+    access_modes: BTreeMap<ClusterVolumeId, VolumeAccessMode>,
+    topologies: BTreeMap<ClusterVolumeId, Vec<Topology>>,
+    /// The volumes to which hosts write their cached blocks when they return, each with the time at which its host was cut off.
+    cached_writes: BTreeMap<(ClusterVolumeId, usize), Timestamp>,
     users: Vec<ContainerUse>,
 }
 
@@ -71,6 +80,17 @@ impl World {
         self.csi.users.iter().filter(|it| it.volume == volume).filter(may_run).collect()
     }
 
+    /// Makes a host that has just gone down one that is only cut off: its tasks stop, but their last writes stay in its cache.
+    pub(super) fn keep_cached_writes(&mut self, host: usize) {
+        let Some(since) = self.hosts[host].off_since else { return };
+        let was_running = |it: &&ContainerUse| {
+            it.host == host && it.is_writer && self.hosts[host].containers.contains_key(&it.task)
+        };
+        let written =
+            self.csi.users.iter().filter(was_running).map(|it| ((it.volume, host), since));
+        self.csi.cached_writes.extend(written);
+    }
+
     /// Whether a host has mounted the cluster volumes of a task.
     pub(super) fn has_cluster_volumes(&self, host: usize, task: &Task) -> bool {
         task.cluster_volumes
@@ -90,7 +110,14 @@ impl World {
             let assigned = task.cluster_volumes.iter().find(|it| it.source == mount.source);
             let (volume, is_writer) = (assigned.unwrap().volume, !mount.read_only);
             let others = self.users_of(volume, now);
-            let is_allowed = match self.csi.sharing[&volume] {
+            let access = &self.csi.access_modes[&volume];
+            let usage = if is_writer { VolumeUsage::ReadWrite } else { VolumeUsage::ReadOnly };
+            let can_write = |other: usize| {
+                let since = self.csi.cached_writes.get(&(volume, other));
+                since.is_some_and(|it| self.hosts[other].off_since == Some(*it))
+            };
+            let is_overwritten = access.is_exclusive_for(usage) && (0..HOSTS).any(can_write);
+            let is_allowed = match access.sharing {
                 VolumeSharing::None => others.is_empty(),
                 VolumeSharing::ReadOnly => !is_writer,
                 VolumeSharing::OneWriter => !is_writer || others.iter().all(|it| !it.is_writer),
@@ -100,6 +127,9 @@ impl World {
                 let text =
                     format!("a volume is shared against its mode: {task:?} beside {others:?}");
                 self.oracle.report(text);
+            }
+            if is_overwritten {
+                self.oracle.report(format!("a host that is cut off can still write: {task:?}"));
             }
             self.csi.users.push(ContainerUse { task: task.id, host, volume, is_writer });
         }
@@ -116,11 +146,17 @@ impl World {
         let (hosts, csi) = (&self.hosts, &mut self.csi);
         let (steps, on): (&[NodeCall], _) = match call {
             CsiCall::Create(it) => {
-                csi.sharing.insert(volume, it.access_mode.sharing);
+                csi.access_modes.insert(volume, it.access_mode.clone());
                 csi.storage.volumes.entry(it.name.clone()).or_default().is_multi_node =
                     it.access_mode.scope == VolumeScope::Multi
                         && it.access_mode.sharing != VolumeSharing::None;
-                let (volume_id, accessible_topology) = (it.name, it.topology.requisite);
+                let first_preferred = it.default_topology.map(|it| it.preferred[..1].to_vec());
+                let (volume_id, accessible_topology) =
+                    (it.name, first_preferred.unwrap_or(it.topology.requisite));
+                let earlier = csi.topologies.insert(volume, accessible_topology.clone());
+                if earlier.is_some_and(|it| it != accessible_topology) {
+                    csi.storage.violations.push(format!("{volume_id} is created in two places"));
+                }
                 return CsiResponse::Created(ProvisionedVolume {
                     volume_id,
                     accessible_topology,
@@ -160,6 +196,9 @@ impl World {
                     host_name(other) == it.node_id && hosts[other].off_since.is_some()
                 };
                 csi.forced_detachments += usize::from((0..HOSTS).any(is_off));
+                let is_fenced = |other: usize| csi.fences && host_name(other) == it.node_id;
+                let fenced = (0..HOSTS).find(|other| is_fenced(*other));
+                csi.cached_writes.retain(|key, _| (key.0, Some(key.1)) != (volume, fenced));
                 (&[NodeCall::Detach], it)
             }
         };
@@ -179,8 +218,19 @@ impl VolumeAgent {
             let has_effect = !fails || random.below(2) == 0;
             world.csi.seed = random.0;
             let (request, now) = (serde_json::from_slice(request).unwrap(), self.env.clock.now());
-            let response = has_effect.then(|| world.call_plugin(self.host, request, now));
-            response.filter(|_| !fails).ok_or_else(|| CsiError::indeterminate("injected timeout"))
+            if world.csi.is_over_quota
+                && matches!(request, CsiRequest { call: CsiCall::Create(_), .. })
+            {
+                Err(CsiError {
+                    is_plugin_failure: true,
+                    ..CsiError::indeterminate("quota exceeded")
+                })
+            } else {
+                let response = has_effect.then(|| world.call_plugin(self.host, request, now));
+                response
+                    .filter(|_| !fails)
+                    .ok_or_else(|| CsiError::indeterminate("injected timeout"))
+            }
         };
         self.changed.notify_one();
         line.to.send(serde_json::to_vec(&result).unwrap().into()).await.ok();

@@ -41,10 +41,10 @@ enum Progress {
     Pending(Option<CsiError>),
 }
 
-/// Polls a volume until the plugin's work is done. Returns the plugin's error if it has refused the work.
+/// Polls a volume until the plugin's work on `subject` is done. Returns the plugin's error if it has refused the work.
 async fn wait_for_plugin(
     shell: &mut CommandContext,
-    name: &str,
+    (name, subject): (&str, &str),
     progress: impl Fn(ClusterVolumeDetails) -> Progress,
 ) -> anyhow::Result<Option<CsiError>> {
     let (started, mut reported) = (os::now(), None);
@@ -62,7 +62,8 @@ async fn wait_for_plugin(
         }
         if os::now().since(started) > PLUGIN_TIMEOUT {
             bail!(
-                "the plugin has not finished, and the cluster keeps trying: see `swarm volume ls --cluster`"
+                "the plugin has not finished, and the cluster keeps trying: see `swarm volume ls --cluster`, or \
+                 cancel with `swarm volume rm {subject}`"
             );
         }
         os::sleep(POLL_INTERVAL).await;
@@ -105,7 +106,7 @@ pub(super) async fn create(
         Some(_) => Progress::Done,
         None => Progress::Pending(it.creation_error),
     };
-    if let Some(error) = wait_for_plugin(shell, name, progress).await? {
+    if let Some(error) = wait_for_plugin(shell, (name, name), progress).await? {
         if let Err(other) = shell.client.remove_cluster_volume(name).await {
             shell.out.note(format_args!("{other}"))?;
         }
@@ -128,7 +129,8 @@ pub(super) async fn snapshot(
         Some(it) if it.ready => Progress::Done,
         found => Progress::Pending(found.and_then(|it| it.creation_error)),
     };
-    if let Some(error) = wait_for_plugin(shell, &reference.volume, progress).await? {
+    let names = (reference.volume.as_str(), &*reference.to_string());
+    if let Some(error) = wait_for_plugin(shell, names, progress).await? {
         if let Err(other) = shell.client.remove_volume_snapshot(reference).await {
             shell.out.note(format_args!("{other}"))?;
         }
