@@ -42,6 +42,11 @@ pub fn text_of_any_size(bytes: &[u8]) -> Result<String, String> {
     }
 }
 
+/// Converts the line endings of Windows, or else those of the classic Mac OS, to line feeds.
+pub(crate) fn with_unix_line_endings(text: &str) -> String {
+    text.replace(if text.contains('\n') { "\r\n" } else { "\r" }, "\n")
+}
+
 fn utf8(bytes: &[u8]) -> Result<String, String> {
     std::str::from_utf8(bytes).map(str::to_owned).map_err(|error| {
         let line = bytes[..error.valid_up_to()].iter().filter(|byte| **byte == b'\n').count() + 1;

@@ -122,7 +122,7 @@ impl<'a> SampleMutator<'a> {
         let original = ConversionOutcome::new(&stack, &log);
         let mut mutator = Self { project, original, readers, unconverted, claims };
         match project {
-            Project::Compose(root) => mutator.visit(root, &[0], "Compose"),
+            Project::Compose(root, _) => mutator.visit(root, &[0], "Compose"),
             Project::Kubernetes(documents) => {
                 for (index, document) in documents.iter().enumerate() {
                     let kind = document.get("kind").and_then(YamlNode::text).unwrap();
@@ -136,7 +136,7 @@ impl<'a> SampleMutator<'a> {
     /// followed by the child index at each level.
     fn outcome(&self, address: &[usize], change: impl FnOnce(&mut YamlValue)) -> ConversionOutcome {
         let mut documents = match self.project {
-            Project::Compose(root) => vec![root.clone()],
+            Project::Compose(root, _) => vec![root.clone()],
             Project::Kubernetes(documents) => documents.clone(),
         };
         let mut node = &mut documents[address[0]];
@@ -149,7 +149,9 @@ impl<'a> SampleMutator<'a> {
         }
         change(&mut node.value);
         let (stack, log) = convert(&match self.project {
-            Project::Compose(_) => Project::Compose(documents.remove(0)),
+            Project::Compose(_, variables) => {
+                Project::Compose(documents.remove(0), variables.clone())
+            }
             Project::Kubernetes(_) => Project::Kubernetes(documents),
         });
         ConversionOutcome::new(&stack, &log)

@@ -32,10 +32,11 @@ use serde_json::Value;
 
 pub(crate) use build_spec::BuildSecret;
 pub use build_spec::{BuildContext, BuildSpec, DockerfileSource};
-pub use compose::StackSecretOrConfig;
+use compose::ProjectInputs;
 pub(crate) use compose::VariableLookup;
 #[cfg(any(test, feature = "test-util"))]
 pub use compose::fuzz;
+pub use compose::{ProjectVariables, StackSecretOrConfig, VariableScope};
 pub use decode::text_of_any_size;
 pub use deploy_hook::{DeployHook, DeployHookPhase};
 use diagnostics::SourcePosition;
@@ -80,7 +81,10 @@ impl Debug for ClientEnvironment<'_> {
 pub struct StackLoadOptions {
     /// Stack files; each is merged over those before it.
     pub files: Vec<PathBuf>,
-    /// The env files from which interpolation variables are read instead of `.env`.
+    /// Whether the files were found from the working directory instead of being named. Its `.env` then counts too, before
+    /// the one next to the first file.
+    pub has_default_files: bool,
+    /// The env files from which variables are read instead of `.env`.
     pub env_files: Vec<PathBuf>,
     /// The active profiles; a service with profiles is deployed only if one of them is active.
     pub profiles: Vec<String>,
@@ -89,8 +93,8 @@ pub struct StackLoadOptions {
 /// All files of a stack, parsed and merged.
 #[derive(Debug)]
 pub enum Project {
-    /// Compose files merged into one, with variables replaced.
-    Compose(YamlNode),
+    /// Compose files merged into one, with variables replaced, and the variables for the keys that only name one.
+    Compose(YamlNode, ProjectVariables),
     /// The objects of Kubernetes manifests.
     Kubernetes(Vec<YamlNode>),
 }
@@ -195,25 +199,35 @@ pub fn load(
         Some((_, Ok(bytes))) => Ok(bytes.clone()),
         Some((_, Err(_))) | None => (outside.read)(path, max_bytes),
     };
-    Project::Compose(compose::load(request, &ClientEnvironment { read: &again, ..*outside }, log))
+    let outside = ClientEnvironment { read: &again, ..*outside };
+    let (root, variables) = compose::load(request, &outside, log);
+    Project::Compose(root, variables)
 }
 
 impl Project {
     /// Returns the stack's name, if the files specify one.
     pub fn name(&self) -> Option<&str> {
         match self {
-            Self::Compose(root) => {
+            Self::Compose(root, _) => {
                 root.get("name").and_then(YamlNode::text).filter(|name| !name.is_empty())
             }
             Self::Kubernetes(documents) => kubernetes::namespace(documents),
         }
     }
 
+    /// Returns the project name that the variable `COMPOSE_PROJECT_NAME` gives to Compose files.
+    pub fn name_from_variable(&self, outside: &ClientEnvironment<'_>) -> Option<String> {
+        let Self::Compose(_, variables) = self else { return None };
+        variables.top_level.get("COMPOSE_PROJECT_NAME", outside).filter(|name| !name.is_empty())
+    }
+
     /// Renders the files as one YAML text; Compose files in a form that Docker's client also accepts. The files must be
     /// free of errors.
     pub fn to_yaml(&self, outside: &ClientEnvironment<'_>) -> String {
         match self {
-            Self::Compose(root) => render::yaml(&compose::portable(root, outside)),
+            Self::Compose(root, variables) => {
+                render::yaml(&compose::portable(root, ProjectInputs::new(outside, variables)))
+            }
             Self::Kubernetes(documents) => render::documents(documents),
         }
     }
@@ -221,7 +235,9 @@ impl Project {
     /// Returns the content of [`Self::to_yaml`] as JSON. Kubernetes manifests become the items of one `List`.
     pub fn to_json(&self, outside: &ClientEnvironment<'_>) -> serde_json::Value {
         match self {
-            Self::Compose(root) => render::json(&compose::portable(root, outside), "$$"),
+            Self::Compose(root, variables) => {
+                render::json(&compose::portable(root, ProjectInputs::new(outside, variables)), "$$")
+            }
             Self::Kubernetes(documents) => {
                 let items: Vec<_> = documents.iter().map(|it| render::json(it, "$")).collect();
                 serde_json::json!({"apiVersion": "v1", "kind": "List", "items": items})
@@ -232,7 +248,9 @@ impl Project {
     /// Converts the files to a stack named `name`. Errors are collected in the diagnostics.
     pub fn stack(&self, name: &str, outside: &ClientEnvironment<'_>, log: &Diagnostics) -> Stack {
         let mut stack = match self {
-            Self::Compose(root) => compose::stack(root, name, outside, log),
+            Self::Compose(root, variables) => {
+                compose::stack(root, name, ProjectInputs::new(outside, variables), log)
+            }
             Self::Kubernetes(documents) => kubernetes::stack(documents, name, log),
         };
         check_dependencies(&stack.services, log);

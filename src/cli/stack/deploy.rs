@@ -22,7 +22,7 @@ use crate::text::report::ReportArgs;
 struct StackDeployInput {
     #[command(flatten)]
     files: StackFileFlags,
-    /// Stack name [default: `name` in the file]
+    /// Stack name [default: `name` in the file, or else COMPOSE_PROJECT_NAME]
     #[arg(value_name = "STACK")]
     stack: Option<String>,
     /// Remove services that are no longer in the files

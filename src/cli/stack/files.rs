@@ -2,10 +2,11 @@
 
 use std::path::PathBuf;
 
+use anyhow::bail;
 use clap::Args;
-use swarm_client::stack::default_files;
 use swarm_client::stack::files::{MergedStackFiles, StackFiles};
 use swarm_manifest::{Stack, StackLoadOptions};
+use swarm_values::UsageError;
 
 use crate::shell::CommandContext;
 use crate::text::report::ReportArgs;
@@ -58,14 +59,23 @@ impl StackConfigArgs {
 
 impl StackFileFlags {
     fn to_stack_files(&self, shell: &mut CommandContext) -> anyhow::Result<StackFiles> {
-        let Self { mut files, env_files, profiles, traefik_file, strict } = self.clone();
-        if files.is_empty() {
-            files = default_files::find()?;
-            let names: Vec<String> = files.iter().map(|file| file.display().to_string()).collect();
-            shell.out.note(format_args!("Using {}", names.join(" and ")))?;
+        let Self { files, env_files, profiles, traefik_file, strict } = self.clone();
+        let request = StackLoadOptions { files, env_files, profiles, has_default_files: false };
+        let mut files =
+            StackFiles { request, traefik_files: traefik_file, strict, ..StackFiles::default() };
+        if !self.files.is_empty() {
+            return Ok(files);
         }
-        let request = StackLoadOptions { files, env_files, profiles };
-        Ok(StackFiles { request, traefik_files: traefik_file, strict, ..StackFiles::default() })
+        if !files.select_default_files()? {
+            bail!(UsageError(format!(
+                "there is no compose.yaml or docker-compose.yml in {} or above it: name the \
+                 stack's file with -c FILE",
+                std::env::current_dir()?.display()
+            )));
+        }
+        let names: Vec<_> = files.request.files.iter().map(|it| it.display().to_string()).collect();
+        shell.out.note(format_args!("Using {}", names.join(" and ")))?;
+        Ok(files)
     }
 
     /// Loads the stack under the given name, or else under the name in the files.

@@ -14,6 +14,7 @@ use swarm_manifest::{
 };
 use swarm_values::{UsageError, env};
 
+use super::default_files;
 use crate::observer::Observer;
 use crate::os;
 
@@ -41,11 +42,22 @@ pub struct MergedStackFiles {
 }
 
 impl StackFiles {
+    /// Selects the files that Docker Compose would use in the working directory. Returns whether there are any.
+    ///
+    /// # Errors
+    /// Fails if an env file, which may name the files, is invalid.
+    pub fn select_default_files(&mut self) -> anyhow::Result<bool> {
+        self.request.files = with_outside(&self.variables, |outside| {
+            default_files::find(&self.request.env_files, outside)
+        })?;
+        self.request.has_default_files = true;
+        Ok(!self.request.files.is_empty())
+    }
+
     fn load(&self, outside: &ClientEnvironment<'_>, log: &Diagnostics) -> anyhow::Result<Project> {
-        let StackLoadOptions { files, env_files, profiles } = self.request.clone();
-        let files = files.into_iter().map(manifests);
+        let files = self.request.files.iter().cloned().map(manifests);
         let files = files.collect::<anyhow::Result<Vec<_>>>()?.concat();
-        Ok(swarm_manifest::load(&StackLoadOptions { files, env_files, profiles }, outside, log))
+        Ok(swarm_manifest::load(&StackLoadOptions { files, ..self.request.clone() }, outside, log))
     }
 
     fn report_diagnostics(&self, out: &mut dyn Observer, log: &Diagnostics) -> anyhow::Result<()> {
@@ -66,7 +78,17 @@ impl StackFiles {
             let log = Diagnostics::default();
             let project = self.load(outside, &log)?;
             let name = given.or_else(|| project.name()).or(self.fallback.as_deref());
-            let Some(name) = name.map(str::to_owned) else {
+            // Compose prefers the variable to `name`, but a stack that changed its name would start on empty volumes.
+            let from_variable = project.name_from_variable(outside);
+            if let (None, Some(name), Some(other)) = (given, name, &from_variable)
+                && name != other
+            {
+                out.note(format_args!(
+                    "the stack is named {name}, although COMPOSE_PROJECT_NAME is {other}: give \
+                     the name as an argument to choose"
+                ))?;
+            }
+            let Some(name) = name.map(str::to_owned).or(from_variable) else {
                 log.finish()?;
                 let text = "a stack name is required: use `swarm stack deploy -c FILE NAME`, or set \
                      `name:` in the file";

@@ -13,7 +13,7 @@ mod canaries;
 mod checks;
 mod cluster_volumes;
 mod current_state;
-pub mod default_files;
+mod default_files;
 pub mod deploy;
 pub mod diff;
 mod dry_run;

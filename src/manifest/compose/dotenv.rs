@@ -11,16 +11,16 @@ use super::interpolate::{self, UnsetVariablePolicy, VariableLookup};
 /// The maximum total size of all values in a `.env` file, in bytes.
 const MAX_TOTAL_SIZE: usize = 8 << 20;
 
-/// Parses the variables of a `.env` file. When a value refers to another variable, the result of the `lookup` function
-/// takes precedence over the file's own variables.
+/// Adds the variables of a `.env` file to those of earlier files. When a value refers to another variable, the result of the
+/// `lookup` function takes precedence over the files' own variables.
 ///
 /// # Errors
 /// Returns the line number and an error message if a line is invalid.
 pub(super) fn parse(
     text: &str,
     lookup: VariableLookup<'_>,
+    mut variables: BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, (usize, String)> {
-    let mut variables: BTreeMap<String, String> = BTreeMap::new();
     let (mut rest, mut size) = (text, 0);
     while !rest.is_empty() {
         // Computed only on error, because counting lines scans all preceding text.
@@ -32,7 +32,8 @@ pub(super) fn parse(
             rest = next;
             continue;
         }
-        let assignment = shown.strip_prefix("export ").unwrap_or(shown).trim_start();
+        let assignment = shown.strip_prefix("export").filter(|it| it.starts_with([' ', '\t']));
+        let assignment = assignment.unwrap_or(shown).trim_start();
         let name = assignment.split(['=', ':']).next().unwrap_or_default().trim_end();
         let is_name = |c: char| c.is_alphanumeric() || matches!(c, '_' | '.' | '-' | '[' | ']');
         if name.is_empty() || !name.chars().all(is_name) {
@@ -118,7 +119,7 @@ mod tests {
         let text = "# comment\r\nA=1\r\nexport B = two words # said\n\nC='$A #'\nD=\"$A\\n${X:-x} \\$A\" # end\n\
                     E=\"a\nb\"\nF=$A$B\nG\nH=\nI=p#q\nSHELL=file\nJ=$SHELL";
         let shell = |name: &str| (name == "SHELL").then(|| "sh".to_owned());
-        let variables = parse(text, &shell).unwrap();
+        let variables = parse(text, &shell, BTreeMap::new()).unwrap();
         for (name, value) in [
             ("A", "1"),
             ("B", "two words"),
@@ -134,10 +135,13 @@ mod tests {
         }
         assert!(!variables.contains_key("G"));
         let text = "A=abc$Def1\nB=$2y$05$x \nC=\"p\\d$E\\\\\"\nD='it\\'s'\nE: a=b\nF=$$A${A}";
-        let variables = parse(text, &shell).unwrap();
+        let variables = parse(text, &shell, BTreeMap::new()).unwrap();
         let values: Vec<&str> = variables.values().map(String::as_str).collect();
         assert_eq!(values, ["abc$Def1", "$2y$05$x", "p\\d$E\\", "it's", "a=b", "$Aabc$Def1"]);
-        assert_eq!(parse("A=1\nB='x", &shell).unwrap_err(), (2, "missing closing '".to_owned()));
-        assert_eq!(parse("A=1\n\nsome words", &shell).unwrap_err().0, 3);
+        assert_eq!(
+            parse("A=1\nB='x", &shell, BTreeMap::new()).unwrap_err(),
+            (2, "missing closing '".to_owned())
+        );
+        assert_eq!(parse("A=1\n\nsome words", &shell, BTreeMap::new()).unwrap_err().0, 3);
     }
 }

@@ -10,6 +10,7 @@ mod cluster_volumes;
 mod deploy;
 mod devices;
 mod dotenv;
+mod environment;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
 mod hooks;
@@ -26,27 +27,28 @@ mod service;
 mod shared_memory;
 #[cfg(test)]
 mod tests;
+mod variables;
 
 use std::collections::BTreeMap;
 
 pub(crate) use interpolate::VariableLookup;
 pub use objects::StackSecretOrConfig;
 pub(super) use project::{load, normalize_path};
+pub(crate) use variables::{LOADER_VARIABLES, ProjectInputs};
+pub use variables::{ProjectVariables, VariableScope};
 
 use swarm_domain::service::policy::{RestartCondition, RestartPolicy};
 
 use super::fields::YamlMappingReader;
 use super::tree::YamlNode;
 use super::unconverted::compose as unconverted;
-use super::{
-    ClientEnvironment, DependencyCondition, Diagnostics, Stack, StackService, network_policy,
-};
+use super::{DependencyCondition, Diagnostics, Stack, StackService, network_policy};
 
 /// Returns the merged files in a form that Docker's client also accepts.
-pub(super) fn portable(root: &YamlNode, outside: &ClientEnvironment<'_>) -> YamlNode {
+pub(super) fn portable(root: &YamlNode, inputs: ProjectInputs<'_>) -> YamlNode {
     let mut root = root.clone();
     build::shorten(&mut root);
-    portable::rewrite(&mut root, outside);
+    portable::rewrite(&mut root, inputs);
     root
 }
 
@@ -54,15 +56,15 @@ pub(super) fn portable(root: &YamlNode, outside: &ClientEnvironment<'_>) -> Yaml
 pub(super) fn stack(
     root: &YamlNode,
     name: &str,
-    outside: &ClientEnvironment<'_>,
+    inputs: ProjectInputs<'_>,
     log: &Diagnostics,
 ) -> Stack {
     let file = YamlMappingReader::new(root, String::new(), log);
-    let mut objects = objects::DeclaredObjects::read(&file, name, outside);
+    let mut objects = objects::DeclaredObjects::read(&file, name, inputs);
     let mut services: BTreeMap<String, StackService> = file
         .entries("services")
         .map(|(key, member)| {
-            let service = service::read(key, &member.node, &objects, (&file, name, outside));
+            let service = service::read(key, &member.node, &objects, (&file, name, inputs));
             (key.clone(), service)
         })
         .collect();

@@ -3,17 +3,17 @@
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::path::Path;
 
 use serde_json::{Map, Value, json};
 use swarm_domain::Labels;
 use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
 use swarm_domain::secret::{CONFIG_BYTES_MAX, SECRET_BYTES_MAX};
 
+use super::variables::ProjectInputs;
 use super::{cluster_volumes, portable};
+use crate::NAMESPACE;
 use crate::fields::YamlMappingReader;
 use crate::unconverted::compose as unconverted;
-use crate::{ClientEnvironment, NAMESPACE};
 
 /// A secret or config that the stack creates.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -77,10 +77,10 @@ impl DeclaredObjects {
     pub(super) fn read(
         file: &YamlMappingReader<'_>,
         stack: &str,
-        outside: &ClientEnvironment<'_>,
+        inputs: ProjectInputs<'_>,
     ) -> Self {
         let payloads = |section, kind| {
-            let of = |fields: &YamlMappingReader<'_>| payload(fields, kind, stack, outside);
+            let of = |fields: &YamlMappingReader<'_>| payload(fields, kind, stack, inputs);
             read(file, section, stack, of)
         };
         let networks = read(file, "networks", stack, |fields| network(fields, stack));
@@ -259,7 +259,7 @@ fn payload(
     fields: &YamlMappingReader<'_>,
     kind: SecretOrConfigKind,
     stack: &str,
-    outside: &ClientEnvironment<'_>,
+    inputs: ProjectInputs<'_>,
 ) -> StackSecretOrConfig {
     let labels = with_stack_label(fields.pairs("labels"), stack);
     let template_driver = fields.text("template_driver");
@@ -269,7 +269,8 @@ fn payload(
     };
     let sources = [fields.text("file"), fields.text("content"), fields.text("environment")];
     let data = match &sources {
-        [Some(path), None, None] => (outside.read)(Path::new(path), max_bytes)
+        [Some(path), None, None] => inputs
+            .read(path, max_bytes)
             .map_err(|error| {
                 let hint = match error.kind() {
                     io::ErrorKind::NotFound => kind.missing_file_hint(),
@@ -279,13 +280,15 @@ fn payload(
             })
             .unwrap_or_else(|()| vec![0]),
         [None, Some(text), None] => text.clone().into_bytes(),
-        [None, None, Some(name)] => (outside.variable)(name).map_or_else(
-            || {
-                fields.error("environment", format_args!("the variable {name} is not set"));
-                vec![0]
-            },
-            String::into_bytes,
-        ),
+        [None, None, Some(name)] => {
+            inputs.variable(name, fields.position_of("environment")).map_or_else(
+                || {
+                    fields.error("environment", format_args!("the variable {name} is not set"));
+                    vec![0]
+                },
+                String::into_bytes,
+            )
+        }
         _ => {
             let message = format!(
                 "{}: one of `file`, `content`, `environment` or `external: true` is required",

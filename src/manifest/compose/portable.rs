@@ -5,18 +5,17 @@
 //! the conditions in `depends_on`, and hooks. Settings that no other client supports, such as `group_add`, are left
 //! unchanged.
 
-use std::path::Path;
-
 use swarm_domain::labels::extensions;
 use swarm_values::device::short_syntax;
 use swarm_values::local_path::PathSyntax;
 use swarm_values::number;
 
-use super::{hooks, mounts};
+use super::variables::ProjectInputs;
+use super::{environment, hooks, mounts};
+use crate::decode;
 use crate::diagnostics::SourcePosition;
 use crate::tree::{Map, MappingEntry, YamlNode, YamlValue};
 use crate::unconverted::compose as unconverted;
-use crate::{ClientEnvironment, decode};
 
 /// The `x-` key that holds the stack's name in the output of `swarm stack config`.
 pub(super) const NAME: &str = extensions::NAME;
@@ -111,7 +110,7 @@ const NON_STRING_SCALARS: [(&str, ScalarKind); 35] = [
 ];
 
 /// Rewrites the merged Compose files in place so that Docker's client accepts them. The files must be free of errors.
-pub(super) fn rewrite(root: &mut YamlNode, outside: &ClientEnvironment<'_>) {
+pub(super) fn rewrite(root: &mut YamlNode, inputs: ProjectInputs<'_>) {
     if let Some(map) = root.map_mut() {
         map.remove("models");
         map.remove("version");
@@ -120,7 +119,7 @@ pub(super) fn rewrite(root: &mut YamlNode, outside: &ClientEnvironment<'_>) {
             map.insert(NAME.to_owned(), name);
         }
     }
-    for_each_at_path(root, &["services", "*"], &mut |service| rewrite_service(service, outside));
+    for_each_at_path(root, &["services", "*"], &mut |service| rewrite_service(service, inputs));
     declare_volumes(root);
     for section in ["networks", "volumes", "secrets", "configs"] {
         for_each_at_path(root, &[section, "*"], &mut rewrite_object);
@@ -259,7 +258,8 @@ fn rewrite_object(object: &mut YamlNode) {
     }
 }
 
-fn rewrite_service(service: &mut YamlNode, outside: &ClientEnvironment<'_>) {
+fn rewrite_service(service: &mut YamlNode, inputs: ProjectInputs<'_>) {
+    environment::write_dotenv_values(service, inputs);
     let Some(map) = service.map_mut() else { return };
     map.retain(|name, member| {
         let is_unconverted = unconverted::SERVICE.iter().any(|field| field.name == name);
@@ -298,8 +298,7 @@ fn rewrite_service(service: &mut YamlNode, outside: &ClientEnvironment<'_>) {
     });
     if let Some(YamlValue::List(files)) = service.get_mut("env_file").map(|it| &mut it.value) {
         let is_there = |path: &YamlNode| {
-            path.text()
-                .is_some_and(|path| (outside.read)(Path::new(path), decode::MAX_FILE_SIZE).is_ok())
+            path.text().is_some_and(|path| inputs.read(path, decode::MAX_FILE_SIZE).is_ok())
         };
         files.retain(|file| file.get("path").is_none_or(is_there));
         for file in files {

@@ -7,7 +7,8 @@ use std::sync::Arc;
 
 use super::interpolate::{self, InterpolationError, UnsetVariablePolicy};
 use super::paths::PathResolver;
-use super::{build, dotenv, merge, portable, ports};
+use super::variables::{PROFILES_VARIABLE, ProjectVariables, VariableScope};
+use super::{build, merge, portable, ports};
 use crate::diagnostics::{Diagnostics, SourcePosition, VariableUse};
 use crate::fields::YamlMappingReader;
 use crate::tree::{Map, YamlNode, YamlValue};
@@ -24,7 +25,7 @@ const MAX_INTERPOLATED_BYTES: usize = 32 << 20;
 #[derive(Clone)]
 struct ComposeFileContext {
     dir: PathBuf,
-    variables: BTreeMap<String, String>,
+    variables: VariableScope,
 }
 
 struct ComposeProjectReader<'a> {
@@ -34,16 +35,18 @@ struct ComposeProjectReader<'a> {
     project_dir: PathBuf,
     /// A cache of the Compose files that services refer to with `extends`, so that each is read only once.
     extended: RefCell<BTreeMap<PathBuf, YamlNode>>,
+    /// The variable scope of each file that was read, by its number.
+    scopes: RefCell<BTreeMap<usize, VariableScope>>,
     files: Cell<usize>,
     interpolated_bytes: Cell<usize>,
 }
 
-/// Reads all Compose files of a stack and merges them.
+/// Reads all Compose files of a stack and merges them. Also returns the variables that each file sees.
 pub(crate) fn load(
     request: &StackLoadOptions,
     outside: &ClientEnvironment<'_>,
     log: &Diagnostics,
-) -> YamlNode {
+) -> (YamlNode, ProjectVariables) {
     let first = request.files.first().map(PathBuf::as_path).unwrap_or_else(|| Path::new("-"));
     let dir = normalize_path(outside.dir, parent_dir(first));
     let reader = ComposeProjectReader {
@@ -51,17 +54,19 @@ pub(crate) fn load(
         log,
         project_dir: dir.clone(),
         extended: RefCell::default(),
+        scopes: RefCell::default(),
         files: Cell::default(),
         interpolated_bytes: Cell::default(),
     };
-    let variables = reader.variables(&dir, &request.env_files, &BTreeMap::new());
+    let first_dir = if request.has_default_files { outside.dir } else { &dir };
+    let variables = VariableScope::of_project(&request.env_files, &[first_dir, &dir], outside, log);
     let scope = ComposeFileContext { dir, variables };
     let mut root = YamlNode { value: YamlValue::Map(Map::new()), ..YamlNode::default() };
     for path in &request.files {
         merge::merge(&mut root, reader.load_file(path, &scope, 0));
     }
     build::set_default_context(&mut root, &scope.dir.display().to_string());
-    let from_environment = || reader.variable(&scope, "COMPOSE_PROFILES").unwrap_or_default();
+    let from_environment = || reader.variable(&scope, PROFILES_VARIABLE).unwrap_or_default();
     let profiles = if request.profiles.is_empty() {
         from_environment().split(',').map(|profile| profile.trim().to_owned()).collect()
     } else {
@@ -69,7 +74,7 @@ pub(crate) fn load(
     };
     apply_profiles(&mut root, &profiles);
     ports::resolve_ranges(&mut root);
-    root
+    (root, ProjectVariables { top_level: scope.variables, by_file: reader.scopes.take() })
 }
 
 /// Removes services that have profiles but no active one, and the secrets and configs that only those services use.
@@ -128,47 +133,7 @@ pub(crate) fn normalize_path(dir: &Path, path: &Path) -> PathBuf {
 
 impl ComposeProjectReader<'_> {
     fn variable(&self, scope: &ComposeFileContext, name: &str) -> Option<String> {
-        (self.outside.variable)(name).or_else(|| scope.variables.get(name).cloned())
-    }
-
-    /// Returns the interpolation variables from `.env`, or from the env files that are given instead of it. They override
-    /// the variables of the including Compose file (`outer`).
-    fn variables(
-        &self,
-        dir: &Path,
-        files: &[PathBuf],
-        outer: &BTreeMap<String, String>,
-    ) -> BTreeMap<String, String> {
-        let mut variables = outer.clone();
-        let default = [dir.join(".env")];
-        let is_default = files.is_empty();
-        for path in if is_default { &default } else { files } {
-            let path = normalize_path(self.outside.dir, path);
-            let bytes = match (self.outside.read)(&path, decode::MAX_FILE_SIZE) {
-                Ok(bytes) => bytes,
-                Err(error) if is_default && error.kind() == std::io::ErrorKind::NotFound => {
-                    continue;
-                }
-                Err(error) => {
-                    let message = format!("cannot read {}: {error}", path.display());
-                    self.log.error(SourcePosition::default(), message);
-                    continue;
-                }
-            };
-            let known =
-                |name: &str| (self.outside.variable)(name).or_else(|| variables.get(name).cloned());
-            let read = decode::text(&bytes)
-                .map_err(|message| (1, message))
-                .and_then(|text| dotenv::parse(&text, &known));
-            match read {
-                Ok(read) => variables.extend(read),
-                Err((line, message)) => {
-                    let message = format!("{}:{line}: {message}", path.display());
-                    self.log.error(SourcePosition::default(), message);
-                }
-            }
-        }
-        variables
+        scope.variables.get(name, self.outside)
     }
 
     /// Reads a file with all files that it includes or extends.
@@ -241,7 +206,8 @@ impl ComposeProjectReader<'_> {
             return;
         };
         let dir = list(directory).pop().unwrap_or_else(|| parent_dir(first).to_owned());
-        let variables = self.variables(&dir, &list(env_files), &scope.variables);
+        let variables =
+            scope.variables.with_env_files(&list(env_files), &dir, self.outside, self.log);
         let inner = ComposeFileContext { dir, variables };
         for path in &paths {
             merge::merge(base, self.load_file(path, &inner, depth + 1));
@@ -334,6 +300,7 @@ impl ComposeProjectReader<'_> {
             }
         };
         let number = self.log.add_file(&shown, text.clone());
+        self.scopes.borrow_mut().insert(number, scope.variables.clone());
         let paths =
             PathResolver { outside: self.outside, dir: &scope.dir, project_dir: &self.project_dir };
         for mut document in yaml::parse(&text, number, self.log) {

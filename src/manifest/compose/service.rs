@@ -1,7 +1,6 @@
 //! Converts a service of a file to the spec that Docker's client would send.
 
 use std::collections::BTreeMap;
-use std::path::Path;
 
 use swarm_domain::ServiceSpec;
 use swarm_domain::access::swarm_api::{LABEL_API, SOCKET, is_socket};
@@ -14,18 +13,19 @@ use swarm_values::{env, number, port, words};
 
 use super::objects::{DeclaredObjects, with_stack_label};
 use super::references::references;
-use super::{auxiliary_containers, build, deploy, devices, hooks, mounts, portable};
+use super::variables::ProjectInputs;
+use super::{auxiliary_containers, build, deploy, devices, environment, hooks, mounts, portable};
 use crate::fields::YamlMappingReader;
 use crate::tree::{YamlNode, YamlValue};
 use crate::unconverted::compose as unconverted;
-use crate::{ClientEnvironment, Dependency, DependencyCondition, IMAGE, StackService, decode};
+use crate::{Dependency, DependencyCondition, IMAGE, StackService};
 
 /// Converts one service of a Compose file to a swarm service.
 pub(super) fn read(
     name: &str,
     node: &YamlNode,
     objects: &DeclaredObjects,
-    (file, stack, outside): (&YamlMappingReader<'_>, &str, &ClientEnvironment<'_>),
+    (file, stack, inputs): (&YamlMappingReader<'_>, &str, ProjectInputs<'_>),
 ) -> StackService {
     let fields = YamlMappingReader::new(node, format!("services.{name}"), file.log);
     let image = fields.text("image").unwrap_or_default();
@@ -51,7 +51,7 @@ pub(super) fn read(
     }
     spec.task_template.log_driver = log_driver(&fields);
     let container = &mut spec.task_template.container_spec;
-    *container = read_container(&fields, outside);
+    *container = read_container(&fields, inputs);
     container.image = image;
     container.labels = with_stack_label(fields.pairs("labels"), stack);
     let relative_mounts;
@@ -106,10 +106,7 @@ fn reject_network_rules(name: &str, fields: &YamlMappingReader<'_>) {
     }
 }
 
-fn read_container(
-    fields: &YamlMappingReader<'_>,
-    outside: &ClientEnvironment<'_>,
-) -> ContainerSpec {
+fn read_container(fields: &YamlMappingReader<'_>, inputs: ProjectInputs<'_>) -> ContainerSpec {
     let capabilities = |name| env::capabilities(&fields.texts(name));
     let (add, drop) = (capabilities("cap_add"), capabilities("cap_drop"));
     let dns = DnsConfig {
@@ -120,7 +117,7 @@ fn read_container(
     ContainerSpec {
         command: command(fields, "entrypoint"),
         args: command(fields, "command"),
-        env: environment(fields, outside),
+        env: environment::read(fields, inputs),
         hostname: fields.text("hostname").unwrap_or_default(),
         dir: fields.text("working_dir").unwrap_or_default(),
         user: fields.text("user").unwrap_or_default(),
@@ -156,68 +153,6 @@ pub(super) fn command(fields: &YamlMappingReader<'_>, name: &'static str) -> Vec
         Some(_) => fields.texts(name),
         None => Vec::new(),
     }
-}
-
-/// Reads the variables of `env_file`, then those of `environment`. A variable without a value takes its value from the
-/// client's environment.
-fn environment(fields: &YamlMappingReader<'_>, outside: &ClientEnvironment<'_>) -> Vec<String> {
-    let mut variables: BTreeMap<String, Option<String>> = BTreeMap::new();
-    for item in fields.list("env_file") {
-        let (path, is_required) = match item.text() {
-            Some(path) => (path.to_owned(), true),
-            None => {
-                let file = YamlMappingReader::new(item, fields.path_of("env_file"), fields.log);
-                let given =
-                    (file.text("path").unwrap_or_default(), file.flag("required") != Some(false));
-                file.report_unconverted(unconverted::ENV_FILE);
-                file.reject_unknown();
-                given
-            }
-        };
-        match (outside.read)(Path::new(&path), decode::MAX_FILE_SIZE) {
-            Ok(bytes) => match decode::text(&bytes).and_then(|text| env_file(&text, outside)) {
-                Ok(read) => variables.extend(read),
-                Err(message) => fields.log.error(item.position, format!("{path}: {message}")),
-            },
-            Err(error) if is_required => {
-                fields.log.error(item.position, format!("cannot read {path}: {error}"));
-            }
-            Err(_) => {}
-        }
-    }
-    variables.extend(fields.values("environment"));
-    let with_value = variables.into_iter().map(|(name, value)| {
-        let is_open = value.as_ref().is_none_or(String::is_empty);
-        let value = is_open.then(|| (outside.variable)(&name)).flatten().or(value);
-        value.map_or_else(|| name.clone(), |value| format!("{name}={value}"))
-    });
-    let mut environment: Vec<String> = with_value.collect();
-    environment.sort();
-    environment
-}
-
-/// Parses `NAME=value` lines literally: quotes, spaces and `$` are kept, as by Docker's client.
-fn env_file(
-    text: &str,
-    outside: &ClientEnvironment<'_>,
-) -> Result<Vec<(String, Option<String>)>, String> {
-    let mut variables = Vec::new();
-    for (number, line) in text.lines().map(str::trim_start).enumerate() {
-        if line.is_empty() || line.starts_with('#') {
-            continue;
-        }
-        let (name, value) =
-            line.split_once('=').map_or((line, None), |(name, value)| (name, Some(value)));
-        if name.is_empty() || name.contains(char::is_whitespace) {
-            return Err(format!("line {}: `{line}` is not of the form NAME=value", number + 1));
-        }
-        let value = value.map(str::to_owned).or_else(|| (outside.variable)(name));
-        // A name without a value is omitted if the caller has no such variable.
-        if value.is_some() {
-            variables.push((name.to_owned(), value));
-        }
-    }
-    Ok(variables)
 }
 
 fn healthcheck(fields: &YamlMappingReader<'_>) -> Healthcheck {

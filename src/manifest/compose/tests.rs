@@ -4,6 +4,7 @@ mod auxiliary_containers;
 mod build;
 mod docker;
 mod mounts;
+mod variables;
 
 use std::collections::BTreeMap;
 use std::io;

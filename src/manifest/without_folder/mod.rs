@@ -22,7 +22,7 @@ use swarm_domain::container::ContainerSpec;
 use swarm_domain::secret::masking::HIDDEN;
 use swarm_domain::stack::{DeployFile, StackSnapshot};
 
-use super::compose::normalize_path;
+use super::compose::{LOADER_VARIABLES, normalize_path};
 use super::diagnostics::{LocatedMessage, SourcePosition, VariableUse};
 use super::tree::{Map, YamlNode};
 use super::{ClientEnvironment, Diagnostics, Project, Stack, StackLoadOptions, VariableLookup};
@@ -89,7 +89,7 @@ pub fn convert(
     variables.classify(&log.variable_uses());
     let mut inputs = FolderInputs::new(deployed, [&before, &after], &mut variables, &log);
     match &mut project {
-        Project::Compose(root) => inputs.replace(root),
+        Project::Compose(root, _) => inputs.replace(root),
         Project::Kubernetes(documents) => documents.iter().for_each(|it| refuse_masked(it, &log)),
     }
     let (kept_secrets, kept_configs, kept_env_files) = inputs.finish();
@@ -133,7 +133,7 @@ impl ComposeTemplate {
             let log = Diagnostics::default();
             let project = load(files, (&template.top_level, &["*".to_owned()]), &marker, &log);
             read.extend(log.files().iter().map(|(name, _)| in_folder(Path::new(name))));
-            if let Project::Compose(root) = project {
+            if let Project::Compose(root, _) = project {
                 (template.root, template.uses) = (root, log.variable_uses());
             }
         }
@@ -184,10 +184,10 @@ fn load(
     log: &Diagnostics,
 ) -> Project {
     let (paths, profiles) = (top_level.iter().map(Into::into).collect(), profiles.to_vec());
-    let request = StackLoadOptions { files: paths, env_files: Vec::new(), profiles };
+    let request = StackLoadOptions { files: paths, profiles, ..StackLoadOptions::default() };
     let variable = |name: &str| match name {
         "PWD" => Some(FOLDER.to_owned()),
-        "COMPOSE_PROFILES" => None,
+        _ if LOADER_VARIABLES.contains(&name) => None,
         _ => variable(name),
     };
     with_files(files, &variable, |outside| super::load(&request, outside, log))

@@ -3,7 +3,7 @@
 use std::collections::VecDeque;
 use std::fmt::Arguments;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
@@ -12,7 +12,6 @@ use swarm_client::Client;
 use swarm_client::address::Address;
 use swarm_client::observer::{ClientWithOutputObserver, Observer};
 use swarm_client::stack::build::{BuildPolicy, RemoteImageBuilder};
-use swarm_client::stack::default_files;
 use swarm_client::stack::deploy::DeployOptions;
 use swarm_client::stack::files::StackFiles;
 use swarm_client::stack::plan::OrphanedServicePolicy;
@@ -90,11 +89,16 @@ async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow:
     let CheckoutDeployRequest { stack, spec, commit, unfinished, socket, image_bytes_max } =
         request;
     let load = StackLoadOptions {
-        files: stack_files(&spec.files)?,
+        files: spec.files.iter().map(PathBuf::from).collect(),
         profiles: spec.profiles,
         ..StackLoadOptions::default()
     };
-    let files = StackFiles { request: load, variables: spec.variables, ..StackFiles::default() };
+    let mut files =
+        StackFiles { request: load, variables: spec.variables, ..StackFiles::default() };
+    ensure!(
+        !spec.files.is_empty() || files.select_default_files()?,
+        "the repository has no compose.yaml, so nothing was changed: add the file, or name another with `swarm stack follow -c FILE`"
+    );
     let stack = files.stack(out, Some(&stack))?;
     // With --prune, a file that was emptied by accident would remove the whole stack.
     ensure!(
@@ -126,13 +130,4 @@ async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow:
         }
         None => error,
     })
-}
-
-/// Returns the files to deploy: those that the git source names, or else the Compose file at the root of the repository.
-fn stack_files(named: &[String]) -> anyhow::Result<Vec<PathBuf>> {
-    if !named.is_empty() {
-        return Ok(named.iter().map(PathBuf::from).collect());
-    }
-    let error = "the repository has no compose.yaml, so nothing was changed: add the file, or name another with `swarm stack follow -c FILE`";
-    default_files::in_directory(Path::new("")).context(error)
 }
