@@ -8,6 +8,7 @@ use swarm_domain::route::has_routing_labels;
 use swarm_domain::service::policy::{RestartCondition, UpdatePolicy};
 use swarm_values::units;
 
+use super::crash_loop::{CrashLoopDetector, OtherServices};
 use super::filters::FilterArgs;
 use super::os::{self, MonotonicInstant};
 use super::progress::{self, ServiceProgress};
@@ -47,6 +48,12 @@ pub struct ObservedServiceState {
     pub progress: ServiceProgress,
     /// The most recent error of a task; empty if no task has one.
     pub(super) last_error: String,
+    /// The tasks that have failed or were rejected. Evicted tasks are not among them.
+    failed_tasks: Vec<reply::ApiTask>,
+    /// The task that has last failed, or completed although it should keep running.
+    pub(super) last_ended_task: Option<reply::ApiTask>,
+    /// Whether a node is preparing or running a task of the service.
+    has_active_task: bool,
     /// The IDs of the tasks that have exited with status 0.
     completed_tasks: BTreeSet<String>,
     /// Whether all of the service's tasks have completed or have the desired state `shutdown`, and at least one of the
@@ -71,7 +78,37 @@ impl ObservedServiceState {
         let is_stopped = |task: &reply::ApiTask| task.desired_state == "shutdown";
         let has_only_ended_tasks = tasks.iter().any(|it| is_stopped(it) && !it.node_id.is_empty())
             && tasks.iter().all(|it| is_stopped(it) || is_complete(&it));
-        Self { service, progress: picture, last_error, completed_tasks, has_only_ended_tasks }
+        let has_failed = |task: &&reply::ApiTask| {
+            matches!(task.status.state.as_str(), "failed" | "rejected")
+                && task.status.eviction.is_empty()
+        };
+        let failed_tasks = tasks.iter().filter(has_failed).cloned().collect();
+        let must_run = !service.spec.mode.is_job()
+            && service.spec.restart_policy().condition.unwrap_or_default() == RestartCondition::Any;
+        let ended = tasks.iter().filter(|it| has_failed(it) || must_run && is_complete(it));
+        let last_ended_task = ended.max_by_key(|task| units::parse_time(&task.updated_at)).cloned();
+        let has_active_task = tasks.iter().any(|task| {
+            !is_stopped(task)
+                && matches!(task.status.state.as_str(), "preparing" | "starting" | "running")
+        });
+        Self {
+            service,
+            progress: picture,
+            last_error,
+            failed_tasks,
+            last_ended_task,
+            has_active_task,
+            completed_tasks,
+            has_only_ended_tasks,
+        }
+    }
+
+    /// Whether the service is on its way to converging, and none of its tasks has failed.
+    pub(crate) fn is_starting(&self) -> bool {
+        self.has_active_task
+            && self.failed_tasks.is_empty()
+            && self.service.schedule.is_none()
+            && !self.progress.converged()
     }
 
     /// Whether a task that is never restarted has ended without completing, for example because its node was lost.
@@ -176,6 +213,7 @@ pub struct ServiceConvergenceTracker {
     pub converged: Option<MonotonicInstant>,
     begun: MonotonicInstant,
     progress_deadline: ProgressDeadline,
+    crash_loop: CrashLoopDetector,
     /// The IDs of the service's completed tasks that any poll has seen so far; `None` before the first poll.
     completed_tasks: Option<BTreeSet<String>>,
     /// The number of the service's tasks that have exited with status 0 since the client began to wait for the service.
@@ -192,6 +230,7 @@ impl ServiceConvergenceTracker {
             converged: None,
             begun,
             progress_deadline,
+            crash_loop: CrashLoopDetector::default(),
             completed_tasks: None,
             new_completions: 0,
         }
@@ -242,6 +281,15 @@ impl ServiceConvergenceTracker {
     /// Processes the latest polled state of the service and its tasks. Returns whether the service has converged, or an
     /// error if it cannot converge.
     pub fn step(&mut self, snapshot: &ObservedServiceState) -> anyhow::Result<bool> {
+        self.step_in_stack(snapshot, OtherServices::Settled)
+    }
+
+    /// Like [`Self::step`], for a service that may need the other services of its stack.
+    pub(crate) fn step_in_stack(
+        &mut self,
+        snapshot: &ObservedServiceState,
+        others: OtherServices,
+    ) -> anyhow::Result<bool> {
         if snapshot.service.is_cron_job_without_manual_run() {
             return self.finish_cron_job(&snapshot.service);
         }
@@ -283,6 +331,7 @@ impl ServiceConvergenceTracker {
             );
         }
         let waited = self.begun.elapsed();
+        self.crash_loop.check(&snapshot.service.spec, &snapshot.failed_tasks, others, waited)?;
         // An update replaces tasks one at a time, so the number of running tasks says nothing about its progress.
         let last_error = if snapshot.is_updating() { "" } else { snapshot.last_error.as_str() };
         let is_over =
@@ -374,6 +423,15 @@ mod tests {
         let mut tracker = ServiceConvergenceTracker::new(AwaitedServiceChange::Update);
         assert!(!tracker.step(&after(4)).unwrap() && !tracker.step(&after(6)).unwrap());
         assert!(tracker.step(&after(7)).unwrap_err().to_string().contains("status 0"));
+    }
+
+    #[test]
+    fn a_service_is_starting_only_while_a_node_works_on_a_task_and_none_has_failed() {
+        let service = json!({"Spec": {"Mode": {"Replicated": {"Replicas": 1}}}});
+        let is_starting = |tasks: &[(&str, &str)]| snapshot(service.clone(), tasks).is_starting();
+        assert!(is_starting(&[("running", "preparing")]));
+        assert!(!is_starting(&[("running", "pending")]) && !is_starting(&[("running", "running")]));
+        assert!(!is_starting(&[("shutdown", "rejected"), ("running", "preparing")]));
     }
 
     #[test]

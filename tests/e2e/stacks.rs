@@ -1,5 +1,7 @@
 //! Typical stack files, deployed by the stock `docker` clients on three hosts.
 
+mod full;
+
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::process::Command;

@@ -20,10 +20,12 @@ fn failed_update_and_drain_stop_no_healthy_task() {
     let before = lab.all_containers(&[1, 2], "app");
     assert_eq!(before.len(), 3);
     for (action, words) in [("pause", "update paused"), ("rollback", "was rolled back")] {
-        let broken = ["--args", "sh -c 'sleep 1; exit 3'", "--update-failure-action", action];
+        let script = "sh -c 'echo last words; sleep 1; exit 3'";
+        let broken = ["--args", script, "--update-failure-action", action];
         let said = lab.try_swarm(1, &[&["service", "update"], &broken[..], &["app"]].concat());
         assert!(!said.ok, "{}", said.out);
         assert!(said.err.contains(words) && said.err.contains("exit (3)"), "{}", said.err);
+        assert!(said.err.contains("  | last words"), "{}", said.err);
         lab.until("all old containers go on, and only they", || {
             let now = lab.all_containers(&[1, 2], "app");
             assert!(before.iter().all(|old| now.contains(old)), "{before:?} became {now:?}");

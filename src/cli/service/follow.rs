@@ -8,15 +8,16 @@ use std::fmt::Arguments;
 use std::io;
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::anyhow;
 use clap::Args;
 use futures::future::BoxFuture;
-use swarm_client::auth;
+use swarm_client::crash_loop::CrashLoopError;
 use swarm_client::follow::{
     self, AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
 };
 use swarm_client::observer::{ByteProgress, Observer};
 use swarm_client::progress::{self, ServiceProgress};
+use swarm_client::{auth, task_output};
 use swarm_domain::service::Mode;
 use swarm_domain::text::duration;
 use swarm_domain::{Nanos, ServiceSpec};
@@ -68,7 +69,8 @@ impl SubmitAndWaitFlags {
 /// Waits until the service has converged, unless the user has given `--detach`.
 ///
 /// # Errors
-/// Fails if the update was paused or rolled back, no further task will be started, or the daemon is unreachable.
+/// Fails if the update was paused or rolled back, tasks keep failing, no further task will be started, or the daemon is
+/// unreachable.
 pub(super) async fn wait_for_convergence(
     shell: &mut CommandContext,
     id: &str,
@@ -109,15 +111,43 @@ pub(super) async fn wait_for_convergence(
         let done = follower.step(&step);
         // The last state is drawn even after a failure, so that the user sees the tasks' errors.
         display.draw(&mut shell.out, &progress_lines(&follower, &step))?;
-        if done? {
-            display.finish(&mut shell.out)?;
-            return Ok(step.service.warnings.iter().try_for_each(|it| shell.out.warn(it))?);
+        let expired = flags.timeout.filter(|limit| begun.elapsed() >= limit.duration());
+        let error = match (done, expired) {
+            (Ok(true), _) => {
+                display.finish(&mut shell.out)?;
+                return Ok(step.service.warnings.iter().try_for_each(|it| shell.out.warn(it))?);
+            }
+            (Ok(false), None) => {
+                pause = POLL_INTERVAL;
+                continue;
+            }
+            (Ok(false), Some(limit)) => anyhow!(step.timeout_message(limit.duration())),
+            (Err(error), _) => with_next_step(error, &step, options),
+        };
+        if let Some(output) = task_output::of_failed_task(&shell.client, &step).await {
+            shell.out.note(output)?;
         }
-        if let Some(limit) = flags.timeout.filter(|limit| begun.elapsed() >= limit.duration()) {
-            bail!(step.timeout_message(limit.duration()));
-        }
-        pause = POLL_INTERVAL;
+        return Err(error);
     }
+}
+
+/// Adds to the error about a crash loop in which state the command leaves the service, and what to do next.
+fn with_next_step(
+    error: anyhow::Error,
+    snapshot: &ObservedServiceState,
+    change: AwaitedServiceChange,
+) -> anyhow::Error {
+    if !error.is::<CrashLoopError>() {
+        return error;
+    }
+    let service = &snapshot.service;
+    let can_revert = change == AwaitedServiceChange::Update && service.previous_spec.is_some();
+    let (verb, command) = if can_revert { ("revert", "rollback") } else { ("remove", "rm") };
+    anyhow!(
+        "{error}\nthe swarm keeps restarting the tasks: fix the service with `swarm service \
+         update`, or {verb} it with `swarm service {command} {}`",
+        service.spec.name
+    )
 }
 
 /// Returns the lines that show a service's progress while a command waits for the service to converge. Each line has

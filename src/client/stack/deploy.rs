@@ -17,6 +17,7 @@ use super::plan::{
 };
 use super::timeout::DeployTimeout;
 use super::{relative_paths, rollback, scaling, stack_filter};
+use crate::crash_loop::CrashLoopError;
 use crate::engine_api::services::ServiceUpdateOptions;
 use crate::observer::ClientWithOutputObserver;
 use crate::push::DirectoryImage;
@@ -132,10 +133,28 @@ impl PlannedDeploy {
                     DeployProgress::Finished
                 };
                 recorder.finish(&outcome, success).await;
-                outcome
+                outcome.map_err(|error| with_next_step(error, name, plan))
             }
         }
     }
+}
+
+/// Adds to the error about a crash loop in which state the deployment leaves the stack, and what to do next.
+fn with_next_step(error: anyhow::Error, stack: &str, plan: &StackPlan) -> anyhow::Error {
+    if !error.is::<CrashLoopError>() {
+        return error;
+    }
+    let other = if plan.deploy > 1 {
+        format!(
+            "return to a deployment in `swarm stack history {stack}` with `swarm stack rollback`"
+        )
+    } else {
+        format!("remove the stack with `swarm stack rm {stack}`")
+    };
+    anyhow!(
+        "{error:#}\nthe changes so far stay in place, and the swarm keeps restarting the tasks: \
+         deploy a fix, or {other}"
+    )
 }
 
 /// The state of a deployment in progress.

@@ -4,16 +4,20 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 
 use super::timeout::{DeployTimeout, unready_reason};
 use super::{hooks, stack_filter};
+use crate::crash_loop::{CrashLoopError, OtherServices};
 use crate::filters::FilterArgs;
 use crate::follow::{
     AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
 };
 use crate::observer::ClientWithOutputObserver;
-use crate::{Client, os, reply};
+use crate::{Client, os, reply, task_output};
+
+/// The maximum number of services whose output is shown after a failed wait.
+const MAX_SERVICES_WITH_OUTPUT: usize = 5;
 
 /// The services to wait for, and the condition that ends the wait.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -56,12 +60,13 @@ impl WaitCondition {
         &self,
         tracker: &mut ServiceConvergenceTracker,
         snapshot: &ObservedServiceState,
+        others: OtherServices,
     ) -> anyhow::Result<bool> {
         // A deployment schedules a cron job, and does not depend on its runs.
         if snapshot.service.schedule.is_some() {
             return Ok(true);
         }
-        let (is_stable, progress) = (tracker.step(snapshot)?, &snapshot.progress);
+        let (is_stable, progress) = (tracker.step_in_stack(snapshot, others)?, &snapshot.progress);
         Ok(match self {
             Self::Stable(_) | Self::RolledBack(_) => is_stable,
             Self::Running(_) => progress.converged(),
@@ -86,13 +91,14 @@ pub(super) struct DeployInterrupted(String);
 struct AwaitedServiceState {
     follower: ServiceConvergenceTracker,
     /// The result of waiting for the service to converge; `None` while the client is still waiting.
-    end: Option<Result<(), String>>,
+    end: Option<anyhow::Result<()>>,
 }
 
 /// Waits for services of a stack.
 ///
 /// # Errors
-/// Fails if a service does not converge, after the wait for the other services has finished, or if the timeout expires.
+/// Fails if a service does not converge, after the wait for the other services has finished. A crash loop and the timeout end
+/// the wait at once, since the other services may be waiting for the failing one.
 pub(super) async fn wait_for_stack(
     session: &mut ClientWithOutputObserver<'_>,
     name: &str,
@@ -132,9 +138,14 @@ pub(super) async fn wait_for_stack(
                 awaited.insert(snapshot.service.spec.name.clone(), awaiting);
             }
         }
+        let others = if snapshots.iter().any(ObservedServiceState::is_starting) {
+            OtherServices::Starting
+        } else {
+            OtherServices::Settled
+        };
         for snapshot in &snapshots {
             if let Some(one) = awaited.get_mut(&snapshot.service.spec.name) {
-                one.step(snapshot, until);
+                one.step(snapshot, until, others);
             }
         }
         // A service that was removed meanwhile is not waited for any more.
@@ -143,10 +154,13 @@ pub(super) async fn wait_for_stack(
         session.out.progress(&lines(&snapshots, &awaited))?;
         let is_finished = awaited.values().all(|one| one.end.is_some());
         let expired = timeout.filter(|it| !is_finished && it.has_expired());
-        if is_finished || expired.is_some() {
+        let has_crash_loop = awaited.values().any(AwaitedServiceState::is_crash_looping);
+        if is_finished || has_crash_loop || expired.is_some() {
             session.out.wait_finished()?;
+            show_task_output(session, &snapshots, &awaited).await?;
             let mut failures = failures(&snapshots, &awaited);
             failures.splice(..0, expired.map(|it| it.message(name)));
+            ensure!(!has_crash_loop, CrashLoopError(failures.join("\n")));
             return crate::combine_failures(&failures);
         }
         pause = POLL_INTERVAL;
@@ -154,15 +168,42 @@ pub(super) async fn wait_for_stack(
 }
 
 impl AwaitedServiceState {
-    fn step(&mut self, snapshot: &ObservedServiceState, until: &WaitCondition) {
+    fn step(
+        &mut self,
+        snapshot: &ObservedServiceState,
+        until: &WaitCondition,
+        others: OtherServices,
+    ) {
         if self.end.is_some() {
             return;
         }
-        self.end = match until.is_met(&mut self.follower, snapshot) {
+        self.end = match until.is_met(&mut self.follower, snapshot, others) {
             Ok(is_met) => is_met.then_some(Ok(())),
-            Err(error) => Some(Err(format!("{error:#}"))),
+            Err(error) => Some(Err(error)),
         };
     }
+
+    fn is_crash_looping(&self) -> bool {
+        matches!(&self.end, Some(Err(error)) if error.is::<CrashLoopError>())
+    }
+}
+
+/// Shows the last output of a failed task for the awaited services that have failed or have not converged.
+async fn show_task_output(
+    session: &mut ClientWithOutputObserver<'_>,
+    snapshots: &[ObservedServiceState],
+    awaited: &BTreeMap<String, AwaitedServiceState>,
+) -> anyhow::Result<()> {
+    let mut outputs = Vec::new();
+    for snapshot in snapshots {
+        let is_failing = awaited.get(&snapshot.service.spec.name).is_some_and(|one| {
+            one.end.as_ref().map_or_else(|| !snapshot.progress.converged(), Result::is_err)
+        });
+        if is_failing && outputs.len() < MAX_SERVICES_WITH_OUTPUT {
+            outputs.extend(task_output::of_failed_task(session.client, snapshot).await);
+        }
+    }
+    Ok(outputs.iter().try_for_each(|output| session.out.note(format_args!("{output}")))?)
 }
 
 /// Returns one message for each awaited service that has failed or is not ready yet.
@@ -172,7 +213,7 @@ fn failures(
 ) -> Vec<String> {
     let failure =
         |snapshot: &ObservedServiceState| match &awaited.get(&snapshot.service.spec.name)?.end {
-            Some(end) => end.clone().err(),
+            Some(end) => end.as_ref().err().map(|error| format!("{error:#}")),
             None => Some(unready_reason(snapshot)),
         };
     snapshots.iter().filter_map(failure).collect()

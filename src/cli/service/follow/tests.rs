@@ -60,11 +60,16 @@ async fn respond(
     let _body = request.into_body().collect().await?;
     let mut script = script.lock().unwrap();
     script.asked.push(format!("{method} {path}"));
+    if path.starts_with("/v1.41/tasks/t2/logs?") {
+        let frame = [&[2, 0, 0, 0, 0, 0, 0, 16], &b"\x1b[2Jno database\n"[..]].concat();
+        return Ok(Response::new(Full::new(Bytes::from(frame))));
+    }
     let (status, body) = match path.split('?').next().unwrap() {
         "/v1.41/services/web" => (200, next_response(&mut script.services)),
         "/v1.41/services/web/update" => (200, json!({"Warnings": null})),
         "/v1.41/tasks" => (200, next_response(&mut script.tasks)),
         "/v1.41/nodes" => (200, json!([{"ID": "n", "Status": {"State": "ready"}}])),
+        "/v1.41/tasks/private/logs" => (403, json!({"message": "permission denied"})),
         _ => (404, json!({"message": "page not found"})),
     };
     let body = Full::new(Bytes::from(body.to_string()));
@@ -108,6 +113,7 @@ fn tasks(first: &str, second: &str, error: &str) -> Value {
 struct CommandResult {
     outcome: anyhow::Result<()>,
     stdout: String,
+    stderr: String,
     asked: Vec<String>,
 }
 
@@ -119,7 +125,7 @@ fn run_command(words: &str, services: Vec<Value>, tasks: Vec<Value>) -> CommandR
         ScriptedResponses { services: services.into(), tasks: tasks.into(), asked: Vec::new() };
     let script = Arc::new(Mutex::new(script));
     let (stdout, stderr) = (CapturedOutput::default(), CapturedOutput::default());
-    let out = OutputStreams::to(Box::new(stdout.clone()), Box::new(stderr));
+    let out = OutputStreams::to(Box::new(stdout.clone()), Box::new(stderr.clone()));
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
     let outcome = executor.block_on(async {
         serve(&socket, Arc::clone(&script));
@@ -130,7 +136,7 @@ fn run_command(words: &str, services: Vec<Value>, tasks: Vec<Value>) -> CommandR
         command.run(&mut shell).await
     });
     let asked = script.lock().unwrap().asked.clone();
-    CommandResult { outcome, stdout: stdout.text(), asked }
+    CommandResult { outcome, stdout: stdout.text(), stderr: stderr.text(), asked }
 }
 
 #[derive(clap::Parser)]
@@ -219,6 +225,22 @@ fn wait_fails_when_the_restart_policy_is_exhausted() {
     let error = play.outcome.unwrap_err().to_string();
     assert!(error.contains(&format!("allows no more attempts: {reason}; see")), "{error}");
     assert!(play.stdout.contains(&format!("2/2: {reason}\n")), "{}", play.stdout);
+}
+
+#[test]
+fn a_failed_wait_shows_the_output_of_the_task_if_the_caller_may_read_it() {
+    let run = |id: &str| {
+        let message = format!("rollback completed: failure of task {id}");
+        let status = json!({"State": "rollback_completed", "Message": message});
+        let outdated = json!([{"ID": id, "Slot": 2, "Status": {"State": "failed"}}]);
+        run_command("scale web=2", vec![service(&status)], vec![json!([]), outdated])
+    };
+    let play = run("t2");
+    assert_eq!(play.stderr, "Last output of web.2:\n  | no database\n");
+    assert!(!play.outcome.unwrap_err().to_string().contains("no database"));
+    let play = run("private");
+    assert_eq!(play.stderr, "");
+    assert!(play.outcome.unwrap_err().to_string().contains("was rolled back"));
 }
 
 #[test]
