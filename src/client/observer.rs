@@ -25,6 +25,11 @@ pub trait Observer: Send {
         Ok(())
     }
 
+    /// Reports the step that a build has reached, or `None` when the build has ended.
+    fn build_step(&mut self, _step: Option<&str>) -> io::Result<()> {
+        Ok(())
+    }
+
     /// Reports how far a transfer has come. The observer decides how often it shows that.
     fn transfer(&mut self, _progress: ByteProgress<'_>) -> io::Result<()> {
         Ok(())

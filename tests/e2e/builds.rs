@@ -89,10 +89,12 @@ fn a_deployer_builds_and_sends_only_what_has_changed() {
     let output = laptop.run("swarm stack deploy --build shop");
     assert_contains(&output, "2 of 2 layers uploaded");
     assert_eq!(output.matches("Building shop/").count(), 1, "{output}");
+    assert!(!output.contains("COPY page"), "{output}");
     assert_eq!(pages(), ["hello one"; 2]);
 
     let first = containers();
-    let output = laptop.run("swarm stack deploy shop");
+    let output = laptop.run("swarm stack deploy --progress plain shop");
+    assert_contains(&output, "COPY page");
     assert_contains(&output, "0 of 2 layers uploaded");
     assert_contains(&output, "stack shop is up to date");
 
@@ -102,6 +104,7 @@ fn a_deployer_builds_and_sends_only_what_has_changed() {
     assert!(!failed.ok);
     assert_contains(&failed.err, "cannot build the image of service web, and nothing was changed");
     assert_contains(&failed.err, "absent");
+    assert_contains(&laptop.try_run("swarm stack deploy shop").err, "COPY absent");
     assert_contains(&laptop.run("swarm stack deploy --no-build shop"), "is up to date");
     assert_eq!(containers(), first);
 

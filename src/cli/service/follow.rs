@@ -25,6 +25,7 @@ use swarm_domain::{Nanos, ServiceSpec};
 use super::schedule;
 use crate::os::{self, MonotonicInstant};
 use crate::shell::{CommandContext, OutputStreams, StdoutKind};
+use crate::text::transfer_progress::ERASE_LINE;
 use crate::text::units;
 
 /// The update status message that the daemon reports for a rolling update when it has no further details.
@@ -326,6 +327,13 @@ impl Observer for ConsoleObserver<'_> {
         self.display.finish(self.out)?;
         self.display = ProgressDisplay::new(self.screen);
         Ok(())
+    }
+
+    fn build_step(&mut self, step: Option<&str>) -> io::Result<()> {
+        let Some(StdoutKind::Terminal(columns)) = self.screen else { return Ok(()) };
+        let line = step.map(|step| format!("  {}", step.replace('\t', " "))).unwrap_or_default();
+        self.out
+            .text(format_args!("{ERASE_LINE}{}", units::ellipsis(&line, columns.saturating_sub(1))))
     }
 
     fn transfer(&mut self, progress: ByteProgress<'_>) -> io::Result<()> {

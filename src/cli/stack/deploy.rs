@@ -52,6 +52,15 @@ enum RelativePathsFlag {
     Host,
 }
 
+/// The values of `--progress`.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
+enum BuildProgressFlag {
+    /// Show the current step, and the whole output only if the build fails.
+    Auto,
+    /// Show the whole output while the build runs.
+    Plain,
+}
+
 /// When image tags are resolved to digests in the registry.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 enum ImageResolutionPolicy {
@@ -83,6 +92,9 @@ pub(crate) struct StackDeployArgs {
     /// Suppress progress output
     #[arg(short, long)]
     quiet: bool,
+    /// How to show the output of builds
+    #[arg(long, value_name = "MODE", default_value = "auto")]
+    progress: BuildProgressFlag,
     /// Roll back the whole deployment if a service fails to converge
     #[arg(long, conflicts_with = "detach")]
     atomic: bool,
@@ -147,7 +159,11 @@ impl StackDeployArgs {
         let screen = (!self.quiet).then(|| shell.out.screen());
         let mut console = ConsoleObserver::new(&mut shell.out, screen);
         let mut session = ClientWithOutputObserver { client: &shell.client, out: &mut console };
-        let output = if self.quiet { BuildOutput::Captured } else { BuildOutput::Shown };
+        let output = match self.progress {
+            BuildProgressFlag::Plain => BuildOutput::Shown,
+            BuildProgressFlag::Auto if self.quiet => BuildOutput::Captured,
+            BuildProgressFlag::Auto => BuildOutput::Folded,
+        };
         let mut builder = DockerBuilder::new(output);
         let builds = BuildMode::Build(self.target.build_policy(), &mut builder);
         let timeout = self.timeout.map(|it| it.duration()).filter(|it| !it.is_zero());

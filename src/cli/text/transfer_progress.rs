@@ -18,7 +18,7 @@ const REDRAW_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between two lines that are not written to a terminal.
 const PLAIN_INTERVAL: Duration = Duration::from_secs(2);
 /// Returns the cursor to the start of its line, and erases the line.
-const ERASE_LINE: &str = "\r\x1b[2K";
+pub(crate) const ERASE_LINE: &str = "\r\x1b[2K";
 
 /// Produces the text that shows the progress of one transfer.
 #[derive(Debug, Default)]

@@ -1,7 +1,6 @@
 //! Builds images with the user's `docker` program: with Buildx if it is installed, otherwise with `docker build`.
 
 use std::collections::BTreeMap;
-use std::io;
 use std::process::Stdio;
 
 use anyhow::{Context as _, bail, ensure};
@@ -12,24 +11,14 @@ use swarm_values::env;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::Command;
 
+use super::output::BuildOutput;
 use super::{BuildRequest, ImageBuilder};
-use crate::observer::ClientWithOutputObserver;
+use crate::observer::{ClientWithOutputObserver, Observer};
 use crate::push::SourceImage;
 use crate::push::local_docker::{LocalDocker, not_started};
 
 /// The first major version of Docker's client that needs the Buildx plugin in order to use BuildKit.
 const FIRST_CLIENT_WITHOUT_BUILDKIT: u32 = 23;
-/// The number of lines from the end of a failed build's captured output that its error shows.
-const ERROR_OUTPUT_LINES: usize = 40;
-
-/// What becomes of the output of a build.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum BuildOutput {
-    /// The output goes to this process's standard error while the build runs.
-    Shown,
-    /// The output appears only in the error of a failed build.
-    Captured,
-}
 
 /// The builder that the user's `docker` program offers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,7 +68,7 @@ impl ImageBuilder for DockerBuilder {
                     docker.architecture
                 ))?;
             }
-            command.run(docker.command(), self.output).await?;
+            command.run(docker.command(), self.output, session.out).await?;
             let image = docker.image(&name).await?;
             ensure!(
                 image.platform.architecture == platform.architecture,
@@ -197,12 +186,14 @@ impl BuildCommand {
         Ok(())
     }
 
-    async fn run(self, mut docker: Command, output: BuildOutput) -> anyhow::Result<()> {
+    async fn run(
+        self,
+        mut docker: Command,
+        output: BuildOutput,
+        out: &mut dyn Observer,
+    ) -> anyhow::Result<()> {
         docker.args(&self.arguments).envs(&self.variables);
-        match output {
-            BuildOutput::Shown => docker.stdout(io::stderr()).stderr(Stdio::inherit()),
-            BuildOutput::Captured => docker.stdout(Stdio::piped()).stderr(Stdio::piped()),
-        };
+        output.configure(&mut docker);
         if self.input.is_some() {
             docker.stdin(Stdio::piped());
         }
@@ -211,17 +202,7 @@ impl BuildCommand {
             // If `docker` exits without reading its input, its own error says why.
             pipe.write_all(text.as_bytes()).await.ok();
         }
-        let ended = process.wait_with_output().await.context("cannot wait for `docker build`")?;
-        if ended.status.success() {
-            return Ok(());
-        }
-        let captured = [ended.stdout, ended.stderr].concat();
-        let captured = String::from_utf8_lossy(&captured);
-        let lines: Vec<&str> = captured.lines().collect();
-        match lines[lines.len().saturating_sub(ERROR_OUTPUT_LINES)..].join("\n") {
-            tail if tail.is_empty() => bail!("`docker build` failed; see its output above"),
-            tail => bail!("`docker build` failed:\n{tail}"),
-        }
+        output.follow(process, out).await
     }
 }
 

@@ -5,6 +5,7 @@
 
 mod cluster_builder;
 mod docker_builder;
+mod output;
 pub mod platforms;
 mod reuse;
 mod selection;
@@ -15,7 +16,8 @@ use anyhow::{Context as _, bail};
 use futures::future::BoxFuture;
 
 pub use self::cluster_builder::RemoteImageBuilder;
-pub use self::docker_builder::{BuildOutput, DockerBuilder};
+pub use self::docker_builder::DockerBuilder;
+pub use self::output::BuildOutput;
 use self::reuse::BuildKey;
 pub use self::selection::BuildPolicy;
 use swarm_domain::cluster_image::{
