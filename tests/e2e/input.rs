@@ -56,6 +56,7 @@ fn invalid_input_is_rejected_with_a_clear_error() {
             vec!["Placement.Constraints", "\"\"", "==, !="],
         ),
         (vec!["--name", "a", "--mount", "type=bind,source=x,target=/y", IMAGE], vec!["mount"]),
+        (vec!["--name", "a", "--mount", "source=x,target=/y", IMAGE], vec!["volume name"]),
     ] {
         let mut create = vec!["service", "create", "--detach"];
         create.extend(arguments);

@@ -98,7 +98,7 @@ fn every_member_that_was_ever_seen_is_kept() {
                     "Timeout": 2_000_000_000u64, "Retries": 3, "StartPeriod": 4_000_000_000u64,
                     "StartInterval": 5_000_000_000u64},
                 "Mounts": [
-                    {"Type": "volume", "Source": "v", "Target": "/v", "VolumeOptions": {"NoCopy": true,
+                    {"Type": "volume", "Source": "vol", "Target": "/v", "VolumeOptions": {"NoCopy": true,
                         "Labels": {"l": "m"}, "DriverConfig": {"Name": "local", "Options": {"o": "p"}}}},
                     {"Type": "bind", "Source": "/b", "Target": "/c", "ReadOnly": true,
                         "BindOptions": {"Propagation": "rprivate"}},
