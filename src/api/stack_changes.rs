@@ -12,10 +12,10 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use futures::StreamExt as _;
 use http::{StatusCode, header};
-use swarm_api_types::stack_history::last_in_effect;
+use swarm_api_types::stack_history::{HIDDEN_DIFFERENCE_NOTE, last_in_effect};
 use swarm_api_types::stack_jobs::{
     ApplyStackChangeRequest, DeployChangesResponse, StackChange, StackJob, StackJobEvent,
-    StackJobOperation, StackPlanResponse,
+    StackJobOperation, StackObjectChange, StackPlanResponse,
 };
 use swarm_app::stack_history;
 use swarm_domain::stack::{DeployFile, MAX_DEPLOY_FILES_BYTES, StackSnapshot};
@@ -27,7 +27,7 @@ use super::context::{HandlerContext, json};
 use super::error::Error;
 use super::extract::ApiRequest;
 use super::json_response::SnapshotResponse as _;
-use super::stack_history::{decode, deploy_number, summary};
+use super::stack_history::{changed_services, decode, deploy_number, summary};
 use super::stack_job_runner::{StackJobCaller, StackJobPermit};
 
 /// The time after which a job that only computes a plan or a difference is killed.
@@ -110,14 +110,24 @@ pub(super) async fn of_deploy(
     let (read, number) = (ctx.read(&req).await?, deploy_number(&number)?);
     let deploys: Vec<_> =
         stack_history::deploys(&read.view, &stack)?.into_iter().map(summary).collect();
-    let visible = |number| -> Result<StackSnapshot, Error> {
-        let snapshot = stack_history::snapshot(&read.view, &stack, number)?;
+    let snapshot = |number| stack_history::snapshot(&read.view, &stack, number);
+    let (to, earlier) = (snapshot(number)?, last_in_effect(&deploys, number));
+    let from = earlier.map(snapshot).transpose()?.unwrap_or_default();
+    let mut changed = changed_services(&from, &to);
+    let visible = |snapshot: StackSnapshot| {
         if req.by.caller.deploys_stack(&stack) { Ok(snapshot) } else { redacted(&snapshot) }
     };
-    let (to, earlier) = (visible(number)?, last_in_effect(&deploys, number));
-    let from = earlier.map(visible).transpose()?.unwrap_or_default();
-    let job = StackJob { stack, operation: StackJobOperation::Compare { from, to } };
-    let objects = AdmittedStackJob::new(&ctx, job, caller, &req)?.compute(&ctx).await?.objects;
+    let operation = StackJobOperation::Compare { from: visible(from)?, to: visible(to)? };
+    let job = StackJob { stack, operation };
+    let mut objects = AdmittedStackJob::new(&ctx, job, caller, &req)?.compute(&ctx).await?.objects;
+    changed.retain(|name| objects.iter().all(|it| it.name != *name));
+    objects.extend(changed.into_iter().map(|name| StackObjectChange {
+        kind: "service".to_owned(),
+        name,
+        action: "update".to_owned(),
+        changes: Vec::new(),
+        notes: vec![HIDDEN_DIFFERENCE_NOTE.to_owned()],
+    }));
     Ok(read.json(&DeployChangesResponse { from: earlier, objects }))
 }
 

@@ -16,7 +16,9 @@ use swarm_app::stack_history::{self, NewDeploy};
 use swarm_domain::Labels;
 use swarm_domain::access::STACK;
 use swarm_domain::secret::masking::HIDDEN;
-use swarm_domain::stack::{DeployNumber, DeployRecord, RecordedFiles};
+use swarm_domain::service::changes::changes;
+use swarm_domain::stack::{DeployNumber, DeployRecord, RecordedFiles, StackSnapshot};
+use swarm_state::View;
 
 use super::context::HandlerContext;
 use super::error::Error;
@@ -123,7 +125,8 @@ pub(super) async fn inspect(
     let read = ctx.read(&req).await?;
     let snapshot = stack_history::snapshot(&read.view, &stack, deploy_number(&number)?)?;
     let obstacles = read.view.rollback_obstacles(&snapshot);
-    Ok(read.json(&StackSnapshotResponse { snapshot, obstacles }))
+    let changed_services = changed_since(&read.view, &stack, &snapshot, &req)?;
+    Ok(read.json(&StackSnapshotResponse { snapshot, obstacles, changed_services }))
 }
 
 /// `GET /x/v1/stacks/{name}/current`: returns the services and networks of a stack as they are now.
@@ -134,7 +137,28 @@ pub(super) async fn current(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let snapshot = read.view.stack_snapshot(&stack);
-    Ok(read.json(&StackSnapshotResponse { snapshot, obstacles: BTreeMap::new() }))
+    let changed_services = changed_since(&read.view, &stack, &snapshot, &req)?;
+    Ok(read.json(&StackSnapshotResponse { snapshot, obstacles: BTreeMap::new(), changed_services }))
+}
+
+/// Returns the services of a snapshot that have changed since the deployment in the request's parameter `since`, if it has one.
+fn changed_since(
+    view: &View,
+    stack: &str,
+    snapshot: &StackSnapshot,
+    req: &ApiRequest,
+) -> Result<Vec<String>, Error> {
+    let Some(number) = req.params.non_empty("since") else { return Ok(Vec::new()) };
+    Ok(changed_services(&stack_history::snapshot(view, stack, deploy_number(number)?)?, snapshot))
+}
+
+/// Returns the services that have different specs in two snapshots. A viewer cannot tell that from the masked specs.
+pub(super) fn changed_services(from: &StackSnapshot, to: &StackSnapshot) -> Vec<String> {
+    let changed = to.services.iter().filter(|(name, service)| {
+        let before = from.services.get(*name);
+        before.is_some_and(|it| !changes(&it.spec, &service.spec, &BTreeMap::new()).is_empty())
+    });
+    changed.map(|(name, _)| name.clone()).collect()
 }
 
 /// `GET /x/v1/stacks/{name}/history/{number}/files`: returns the files of a deployment.

@@ -91,7 +91,13 @@ pub struct StackSnapshotResponse {
     pub snapshot: StackSnapshot,
     /// The reasons why services cannot be rolled back to this snapshot, by service name.
     pub obstacles: BTreeMap<String, Vec<String>>,
+    /// With `?since=N`: the services whose specs differ from those of deployment N, also in values that the caller may not see.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub changed_services: Vec<String>,
 }
+
+/// The note for a service whose only differences are in values that are masked for the caller.
+pub const HIDDEN_DIFFERENCE_NOTE: &str = "it differs in a value that your role may not see";
 
 /// The response to `GET /x/v1/stacks/{name}/history/{number}/files`.
 #[derive(Clone, Debug, Serialize, Deserialize)]

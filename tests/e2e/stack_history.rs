@@ -53,4 +53,11 @@ fn a_rollback_without_files_restores_a_removed_service_on_its_data() {
          4 root rollback to 1 succeeded +shop_db -shop_idle"
     );
     assert_eq!(lab.swarm(1, &["stack", "diff", "--exit-code", "shop"]), "no differences");
+
+    lab.swarm(1, &["service", "update", "--detach", "--label-add", "by=hand", "shop_db"]);
+    lab.until("the change is recorded", || {
+        lab.swarm(1, &["stack", "history", "shop"]).contains("external change")
+    });
+    let drift = lab.try_swarm(1, &["stack", "diff", "--exit-code", "shop"]);
+    assert!(!drift.ok && drift.out.contains("Labels.by: (none) → hand"), "{drift:?}");
 }

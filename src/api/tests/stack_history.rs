@@ -304,6 +304,40 @@ async fn a_stack_of_another_client_is_taken_over_and_its_drift_is_recorded() {
 }
 
 #[tokio::test]
+async fn a_change_by_hand_is_drift_for_every_role_until_a_deployment_has_it() {
+    let api = TestApi::manager().await;
+    api.deploy_shop(SHOP, "one").await;
+    let client = api.client();
+    let drift = async || {
+        let deploys = client.stack_history("shop").await.unwrap();
+        show::text(&diff::compare(&client, "shop", &deploys, None, None).await.unwrap())
+    };
+    let by_hand = |spec: &mut ServiceSpec| {
+        spec.task_template.container_spec.env[0] = "LITERAL=by-hand".to_owned();
+    };
+    client.update("shop_web", by_hand).await.unwrap();
+    // The beginning of a deployment records the external change, as the leader does after ten seconds.
+    let begin = json!({"Source": {"Kind": "command-line"}, "Files": [], "PlannedAfter": 1});
+    api.post("/x/v1/stacks/shop/deploy", &begin).await;
+    api.post("/x/v1/stacks/shop/history/3", &json!({"Event": "rolled-back", "Reason": ""})).await;
+    assert_eq!(api.sources().await[1], "2 external change");
+    assert!(drift().await.contains("Env.LITERAL: written-value → by-hand"));
+
+    let viewer = api.account("viewer", json!({"Role": "viewer"})).await;
+    let path = "/x/v1/stacks/shop/current?since=1";
+    let seen = api.remote_request(&viewer, Method::GET, path, &Value::Null).await.json();
+    assert_eq!(seen["ChangedServices"], json!(["shop_web"]));
+    assert!(!seen.to_string().contains("by-hand"), "{seen}");
+
+    let version = api.spec_of("shop_web");
+    for _ in 0..2 {
+        api.deploy_shop(&SHOP.replace("written-value", "by-hand"), "one").await;
+    }
+    assert_eq!((api.spec_of("shop_web"), api.sources().await.len()), (version, 4));
+    assert_eq!(drift().await, "nothing to do");
+}
+
+#[tokio::test]
 async fn each_role_sees_of_the_history_what_it_sees_of_the_services() {
     let api = TestApi::manager().await;
     api.deploy_shop(SHOP, "secret-value").await;

@@ -3,10 +3,10 @@
 use anyhow::bail;
 use clap::Args;
 use swarm_api_types::stack_history::{DeploySummary, last_in_effect};
-use swarm_client::stack::plan::PlanAction;
+use swarm_client::stack::plan::{PlanAction, StackPlan};
 use swarm_client::stack::{diff, show};
 use swarm_client::{Client, is_not_found, os};
-use swarm_domain::stack::{DeployNumber, DeploySource, ServiceChanges, StackSnapshot};
+use swarm_domain::stack::{DeployNumber, DeploySource, ServiceChanges};
 use swarm_values::units;
 
 use super::PlanHasChangesError;
@@ -73,7 +73,7 @@ Without numbers, shows the drift: what was changed since the last deployment by 
 pub(crate) struct StackDiffArgs {
     /// Stack name
     stack: String,
-    /// The deployment to compare from [default: the last one that was not rolled back]
+    /// The deployment to compare from [default: the last one, without external changes and rolled-back ones]
     #[arg(value_name = "N")]
     from: Option<DeployNumber>,
     /// The deployment to compare to [default: the stack as it is now]
@@ -120,16 +120,8 @@ impl StackDiffArgs {
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
         let (client, stack) = (&shell.client, &self.stack);
         let deploys = history(client, stack).await?;
-        let from = match self.from.or_else(|| last_in_effect(&deploys, DeployNumber::MAX)) {
-            Some(number) => client.recorded_snapshot(stack, number).await?.snapshot,
-            None => StackSnapshot::default(),
-        };
-        let to = match self.to {
-            Some(number) => client.recorded_snapshot(stack, number).await?.snapshot,
-            None => client.current_snapshot(stack).await?,
-        };
-        let text = differences(&from, &to);
-        let plan = diff::between(&from, &to);
+        let plan = diff::compare(client, stack, &deploys, self.from, self.to).await?;
+        let text = differences(plan.clone());
         self.report.print(&mut shell.out, &show::json(&plan), || text)?;
         if self.exit_code && plan.changing_steps().next().is_some() {
             return Err(PlanHasChangesError.into());
@@ -153,8 +145,7 @@ pub(super) async fn history(client: &Client, stack: &str) -> anyhow::Result<Vec<
 }
 
 /// Formats the differences between two snapshots of a stack, with a final newline.
-fn differences(from: &StackSnapshot, to: &StackSnapshot) -> String {
-    let mut plan = diff::between(from, to);
+fn differences(mut plan: StackPlan) -> String {
     // A difference is not an action, so it does not announce that tasks are replaced.
     let restarts = plan.steps.iter_mut().filter(|it| it.action == PlanAction::Restart);
     restarts.for_each(|it| it.action = PlanAction::Update);
@@ -169,14 +160,13 @@ async fn print_changes(
     from: DeployNumber,
     to: DeployNumber,
 ) -> anyhow::Result<()> {
-    let before = shell.client.recorded_snapshot(stack, from).await;
-    match (before, shell.client.recorded_snapshot(stack, to).await) {
-        (Ok(before), Ok(after)) => {
-            let text = differences(&before.snapshot, &after.snapshot);
+    match diff::compare(&shell.client, stack, &[], Some(from), Some(to)).await {
+        Ok(plan) => {
+            let text = differences(plan);
             Ok(shell.out.text(format_args!("\nCompared with deployment {from}:\n{text}"))?)
         }
-        (Err(error), _) | (_, Err(error)) if is_not_found(&error) => Ok(()),
-        (Err(error), _) | (_, Err(error)) => Err(error),
+        Err(error) if is_not_found(&error) => Ok(()),
+        Err(error) => Err(error),
     }
 }
 

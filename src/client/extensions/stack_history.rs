@@ -45,6 +45,18 @@ impl Client {
         Ok(response.snapshot)
     }
 
+    /// Returns a stack as a deployment has specified it, or else as it is now, and names the services that have changed
+    /// since the deployment `since`.
+    pub(crate) async fn snapshot_since(
+        &self,
+        stack: &str,
+        number: Option<DeployNumber>,
+        since: Option<DeployNumber>,
+    ) -> anyhow::Result<StackSnapshotResponse> {
+        let path = number.map_or_else(|| stack_path(stack, "current"), |it| deploy_path(stack, it));
+        self.get(&path.optional_query("since", since.map(|it| it.to_string()).as_deref())).await
+    }
+
     /// Returns the files of a deployment.
     pub async fn deploy_files(
         &self,

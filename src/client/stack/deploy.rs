@@ -16,7 +16,7 @@ use super::plan::{
     DesiredStackObject, LABEL_LAST_DEPLOY, ObjectKind, PlanAction, PlanStep, StackPlan,
 };
 use super::timeout::DeployTimeout;
-use super::{relative_paths, rollback, scaling, stack_filter};
+use super::{diff, relative_paths, rollback, scaling, stack_filter};
 use crate::crash_loop::CrashLoopError;
 use crate::engine_api::services::ServiceUpdateOptions;
 use crate::observer::ClientWithOutputObserver;
@@ -104,7 +104,11 @@ impl PlannedDeploy {
         if plan.changing_steps().next().is_none() {
             session.out.line(format_args!("stack {name} is up to date"))?;
         }
-        let recorder = if plan.changes_stack() || !unfinished.is_empty() || self.has_new_files {
+        let is_recorded = plan.changes_stack()
+            || !unfinished.is_empty()
+            || self.has_new_files
+            || diff::lacks_deployment(session.client, name).await?;
+        let recorder = if is_recorded {
             let history = (name.as_str(), history_head);
             DeployRecorder::begin(session, history, source.clone(), &stack.source_files).await?
         } else {

@@ -35,7 +35,7 @@ pub(super) async fn plan(
     mut present: DeployedStackState,
 ) -> anyhow::Result<StackPlan> {
     let client = session.client;
-    let StackSnapshotResponse { snapshot: mut target, mut obstacles } =
+    let StackSnapshotResponse { snapshot: mut target, mut obstacles, .. } =
         client.recorded_snapshot(stack, number).await?;
     present.secrets = client.list_objects(ObjectKind::Secret, &FilterArgs::default()).await?;
     present.configs = client.list_objects(ObjectKind::Config, &FilterArgs::default()).await?;
