@@ -195,6 +195,20 @@ mod tests {
     }
 
     #[test]
+    fn ports_with_the_same_target_do_not_hide_each_others_changes() {
+        let service = |published: [u16; 2]| -> RecordedService {
+            let ports = published.map(|it| json!({"TargetPort": 80, "PublishedPort": it}));
+            let spec = json!({"Name": "web", "EndpointSpec": {"Ports": ports}});
+            serde_json::from_value(json!({"Spec": spec, "ManualRules": [], "RunsOnce": false}))
+                .unwrap()
+        };
+        for changed in [[8000, 8081], [8080, 8082]] {
+            let step = service_step(Some(&service([8080, 8081])), &service(changed));
+            assert_eq!(step.changes.len(), 1, "{changed:?}");
+        }
+    }
+
+    #[test]
     fn a_rule_by_command_and_a_secret_that_was_created_again_are_differences() {
         let snapshot = |id: u8, rules: &[&str]| {
             let id = SecretId::from_bytes([id; 16]).to_string();

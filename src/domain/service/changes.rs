@@ -127,9 +127,14 @@ fn flatten(value: &Value, path: &str, fields: &mut BTreeMap<String, String>) {
             }
         }
         Value::Array(items) if items.iter().any(Value::is_object) => {
+            let mut uses: BTreeMap<String, usize> = BTreeMap::new();
             for (number, item) in items.iter().enumerate() {
                 let key = ITEM_KEY_FIELDS.iter().find_map(|key| key_text(item.get(key)?));
-                flatten(item, &below(&key.unwrap_or_else(|| number.to_string())), fields);
+                let key = key.unwrap_or_else(|| number.to_string());
+                // Items may share a key, such as the ports 53/tcp and 53/udp, and must not hide each other.
+                let nth = *uses.entry(key.clone()).and_modify(|it| *it += 1).or_insert(1);
+                let key = if nth == 1 { key } else { format!("{key}#{nth}") };
+                flatten(item, &below(&key), fields);
             }
         }
         Value::Array(items) if items.is_empty() => {}
