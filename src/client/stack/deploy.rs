@@ -137,21 +137,27 @@ impl PlannedDeploy {
                     DeployProgress::Finished
                 };
                 recorder.finish(&outcome, success).await;
-                outcome.map_err(|error| with_next_step(error, name, plan))
+                outcome.map_err(|error| with_next_step(error, name, plan, source))
             }
         }
     }
 }
 
 /// Adds to the error about a crash loop in which state the deployment leaves the stack, and what to do next.
-fn with_next_step(error: anyhow::Error, stack: &str, plan: &StackPlan) -> anyhow::Error {
-    if !error.is::<CrashLoopError>() {
+fn with_next_step(
+    error: anyhow::Error,
+    stack: &str,
+    plan: &StackPlan,
+    source: &DeploySource,
+) -> anyhow::Error {
+    // A failed deployment from git is always undone.
+    if !error.is::<CrashLoopError>() || matches!(source, DeploySource::Git { .. }) {
         return error;
     }
-    let other = if plan.deploy > 1 {
-        format!(
-            "return to a deployment in `swarm stack history {stack}` with `swarm stack rollback`"
-        )
+    let other = if matches!(source, DeploySource::Rollback { .. }) {
+        format!("choose another deployment from `swarm stack history {stack}`")
+    } else if plan.deploy > 1 {
+        format!("go back with `swarm stack rollback {stack}`")
     } else {
         format!("remove the stack with `swarm stack rm {stack}`")
     };
