@@ -97,7 +97,8 @@ fn step_of(line: &str) -> Option<&str> {
     (text.starts_with('[') || text.starts_with("exporting ")).then_some(text)
 }
 
-#[cfg(all(test, unix))]
+#[cfg(test)]
+#[cfg(unix)]
 mod tests {
     use super::*;
     use crate::DeployReport;
