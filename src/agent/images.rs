@@ -148,6 +148,7 @@ mod tests {
             volume_limits: VolumeLimits::new(),
             restricted_images: [].into(),
             route_claims: swarm_domain::route::RouteHostOwnership::default(),
+            unmounted: Vec::new(),
         };
         let task = Task {
             id: TaskId::from_bytes([number; 16]),

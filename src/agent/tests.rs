@@ -78,6 +78,7 @@ fn set(index: u64, tasks: &[(Task, Value)]) -> AssignmentSet {
             volume_limits: VolumeLimits::new(),
             restricted_images: [].into(),
             route_claims: swarm_domain::route::RouteHostOwnership::default(),
+            unmounted: Vec::new(),
         })));
     }
     set

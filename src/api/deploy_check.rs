@@ -45,13 +45,23 @@ pub(super) async fn check(
         if rejections.last().is_some_and(|last| last.name == step.name) {
             continue;
         }
+        let before = app.read_to_change().await?.view;
         let result = Box::pin(try_step(&app, &by, step)).await;
         let warning = |message| DeployStepWarning { name: step.name.clone(), message };
         warnings.extend(app.take_webhook_warnings().into_iter().map(warning));
-        let Err(error) = result else { continue };
+        let is_service =
+            matches!(step.change, DeployChange::CreateService(_) | DeployChange::UpdateService(_));
+        let Err(error) = result else {
+            if is_service {
+                let after = app.read_to_change().await?.view;
+                let found = swarm_health::mount_change_warnings(&before, &after, &step.name);
+                warnings.extend(found.into_iter().map(warning));
+            }
+            continue;
+        };
         rejections.push(DeployStepRejection { name: step.name.clone(), message: error.message });
         // Later steps may need a network, secret or config, but never another service.
-        if !matches!(step.change, DeployChange::CreateService(_) | DeployChange::UpdateService(_)) {
+        if !is_service {
             break;
         }
     }

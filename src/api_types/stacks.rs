@@ -44,7 +44,7 @@ pub enum DeployChange {
     RemoveService,
 }
 
-/// The steps of a deployment that the daemon would reject, and the warnings of admission webhooks.
+/// The steps of a deployment that the daemon would reject, and the warnings about the others.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DeployCheckResponse {
@@ -53,7 +53,7 @@ pub struct DeployCheckResponse {
     pub warnings: Vec<DeployStepWarning>,
 }
 
-/// A warning of an admission webhook about a step of a deployment.
+/// A warning about a step of a deployment: from an admission webhook, or about data that a service would not mount.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DeployStepWarning {

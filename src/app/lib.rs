@@ -264,6 +264,7 @@ impl App {
         view.record_authorship(by.caller.author(), &mut changes).map_err(Error::conflict)?;
         view.record_restricted_images(by.caller.image_access(), &mut changes);
         view.record_route_claims(&mut changes, |spec| by.caller.route_author(spec));
+        view.record_unmounted_data(&mut changes);
         time_zones::check_time_zones(&view, &changes, &self.env.time_zones.database())?;
         view.check_one_off_conflicts(&changes)
             .map_err(|text| Error::control(GrpcStatusCode::FailedPrecondition, text))?;

@@ -8,7 +8,7 @@ use swarm_domain::container::RegistryAuth;
 use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use swarm_domain::service::{Service, ServiceSpec, VersionNumber};
 use swarm_domain::{Revision, ServiceId, SpecVersion};
-use swarm_health::RouteConflictWarnings;
+use swarm_health::{RouteConflictWarnings, mount_change_warnings};
 use swarm_raft::Store;
 use swarm_state::fit::ServiceCapacity;
 use swarm_state::{Change, Object, Precondition, State};
@@ -93,6 +93,7 @@ async fn admit_and_create(
     warnings.extend(swarm_health::web_port_conflicts(&store.view(), &spec));
     warnings.extend(RouteConflictWarnings::new(&store.view()).of(&spec));
     warnings.extend(volumes::admission::warnings(&store.view(), &spec));
+    warnings.extend(mount_change_warnings(view, &app.proposal_view(store), &spec.name));
     Ok(warnings)
 }
 
@@ -320,6 +321,7 @@ async fn commit_update(
     warnings.extend(swarm_health::web_port_conflicts(&read.store.view(), &spec));
     warnings.extend(RouteConflictWarnings::new(&read.store.view()).of(&spec));
     warnings.extend(volumes::admission::warnings(&read.store.view(), &spec));
+    warnings.extend(mount_change_warnings(&read.view, &app.proposal_view(&read.store), &spec.name));
     Ok(warnings)
 }
 

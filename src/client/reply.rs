@@ -198,6 +198,8 @@ pub struct ApiService {
     /// The IDs of the nodes that a global service is restricted to. The restriction applies if the service reads a volume
     /// whose up-to-date data is only on those nodes.
     pub data_nodes: Option<Vec<String>>,
+    /// The volumes and host paths with data that the service no longer mounts, unless a user has confirmed that.
+    pub unmounted_sources: Vec<String>,
     /// Warnings about the service that the nodes have reported after pulling its images.
     pub warnings: Vec<String>,
     /// Why the reverse proxy cannot forward the requests of the service's route to its running tasks.

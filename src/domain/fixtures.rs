@@ -39,6 +39,7 @@ pub fn version(service: u8, number: VersionNumber, spec: ServiceSpec) -> SpecVer
         volume_limits: VolumeLimits::new(),
         restricted_images: [].into(),
         route_claims: crate::route::RouteHostOwnership::default(),
+        unmounted: Vec::new(),
     }
 }
 

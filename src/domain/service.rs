@@ -213,6 +213,8 @@ pub struct SpecVersion {
     pub restricted_images: crate::cluster_image::RestrictedImages,
     /// Who wrote the routing labels of this spec version, and the service's precedence for owning each host name.
     pub route_claims: RouteHostOwnership,
+    /// The data that the service had in earlier versions and no longer mounts, unless a user has confirmed that.
+    pub unmounted: Vec<crate::volume::unmounted::UnmountedData>,
 }
 
 /// A service and its recorded state. The spec itself is a [`SpecVersion`].

@@ -10,6 +10,7 @@ pub mod image_volume;
 pub mod mount;
 pub mod subpath;
 mod task_volume;
+pub mod unmounted;
 
 use std::time::Duration;
 

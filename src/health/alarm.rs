@@ -105,6 +105,8 @@ names! {
     NodeDown = "node-down", Warning, 0;
     /// A service cannot start because the node with its data is drained or paused.
     DataDrained = "data-drained", Warning, 0;
+    /// An update has taken a service off its data, and nobody has confirmed that.
+    DataUnmounted = "data-unmounted", Warning, 0;
     /// A service writes to a `VOLUME` of its image instead of the volume that it mounts.
     ImageVolume = "image-volume", Warning, 0;
     /// Only one reachable node has a cluster image, although the cluster has several nodes.
@@ -204,6 +206,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         found.extend(super::accounts::suspension_alarm(state));
         found.extend(state.cluster.iter().flat_map(|cluster| super::alerts::alarms(cluster)));
         found.extend(super::image_volumes::alarms(state));
+        found.extend(super::unmounted_data::alarms(state));
         found.extend(super::cluster_images::alarms(state));
         found.extend(super::cluster_volumes::alarms(state));
         let others = state.nodes.values().filter(|node| Some(node.id) != facts.local.node);

@@ -16,6 +16,7 @@ impl Alarm {
             | AlarmName::DataMissing
             | AlarmName::DataBlocked
             | AlarmName::DataDrained
+            | AlarmName::DataUnmounted
             | AlarmName::ImageMissing
             | AlarmName::ImageVolume
             | AlarmName::RouteUnreachable

@@ -39,6 +39,7 @@ pub mod services;
 pub mod task_failures;
 pub mod tracker;
 mod tunnels;
+mod unmounted_data;
 pub mod volumes;
 mod web_ports;
 
@@ -60,4 +61,5 @@ pub use reported::alarms_to_report;
 pub use route_conflicts::RouteConflictWarnings;
 pub use services::ServiceHealth;
 pub use tracker::{AlarmTracker, AlarmTransition, RaisedAlarm};
+pub use unmounted_data::{mount_change_warnings, unmounted_data_warning};
 pub use web_ports::web_port_conflicts;

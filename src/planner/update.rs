@@ -301,6 +301,7 @@ fn roll_back(
     let mut version = SpecVersion { mount_scope, route_claims, volume_limits, ..version };
     version.restricted_images = earlier.map(|it| it.restricted_images.clone()).unwrap_or_default();
     version.route_claims = pass.view.route_claims(&version, version.route_claims.author);
+    version.unmounted = pass.view.unmounted_after(version.service, &version.spec);
     plan.edit_service(|it| *it = service);
     plan.adopt(pass, &version);
     pass.versions.push(version);

@@ -190,6 +190,7 @@ fn check_spec_immutable(
         && new.mount_scope == old.mount_scope
         && new.route_claims == old.route_claims
         && new.restricted_images == old.restricted_images
+        && new.unmounted == old.unmounted
         && new.volume_limits == old.volume_limits;
     ensure!(is_same, "only the registry credentials of a stored spec version may change");
     Ok(())

@@ -297,6 +297,11 @@ impl From<&SpecVersion> for types::SpecVersion {
             } else {
                 encode_json(&it.route_claims)
             },
+            unmounted_json: if it.unmounted.is_empty() {
+                Bytes::new()
+            } else {
+                encode_json(&it.unmounted)
+            },
         }
     }
 }
@@ -324,6 +329,11 @@ impl TryFrom<types::SpecVersion> for SpecVersion {
                 RouteHostOwnership::default()
             } else {
                 json("route_claims_json", &it.route_claims_json)?
+            },
+            unmounted: if it.unmounted_json.is_empty() {
+                Vec::new()
+            } else {
+                json("unmounted_json", &it.unmounted_json)?
             },
         })
     }

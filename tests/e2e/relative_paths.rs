@@ -85,3 +85,32 @@ fn files_are_uploaded_and_data_survives_a_deploy_on_the_manager() {
     assert!(local.ok, "{}", local.err);
     assert_eq!(shop.in_web("cat /app.conf /srv/index.html /data/rows"), "conf two rows");
 }
+
+#[test]
+fn a_deploy_by_docker_raises_an_alarm_and_the_next_deploy_returns_to_the_volume() {
+    let lab = Lab::cluster(1, 1);
+    let shop = ShopProject::new(&lab, "./data:/data", "");
+    let file = shop.directory.join("compose.yml");
+    // Docker's client needs a version, and the directory on the node.
+    let text = std::fs::read_to_string(&file).unwrap();
+    shop.write("compose.yml", &format!("version: '3.8'\n{text}"));
+    shop.write("data/.gitkeep", "");
+    shop.remote(DEPLOY);
+    shop.in_web("echo precious >/data/row");
+
+    let file = file.display().to_string();
+    let said =
+        lab.try_stock(1, &["stack", "deploy", "--resolve-image", "never", "-c", &file, "shop"]);
+    let warning = "shop_web no longer mounts the volume shop_data-";
+    assert!(said.ok && said.err.contains(warning), "{}\n{}", said.out, said.err);
+    let status = || lab.try_swarm(1, &["status"]).out;
+    lab.until("the alarm is raised", || status().contains(warning));
+    lab.until("the task has the host path", || {
+        lab.try_swarm(1, &["exec", "shop_web.1", "test", "-e", "/data/.gitkeep"]).ok
+    });
+
+    let back = shop.on_manager(&format!("$SWARM {DEPLOY}"));
+    assert!(back.ok && !back.out.contains("up to date"), "{}\n{}", back.out, back.err);
+    assert_eq!(shop.in_web("cat /data/row"), "precious");
+    lab.until("the alarm has ended", || !status().contains(warning));
+}

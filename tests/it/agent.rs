@@ -214,6 +214,7 @@ fn assignments(node: NodeId, task: &Task) -> AssignmentSet {
             volume_limits: VolumeLimits::new(),
             restricted_images: [].into(),
             route_claims: swarm_domain::route::RouteHostOwnership::default(),
+            unmounted: Vec::new(),
         })),
         AssignmentItem::Secret(Arc::new(Secret {
             id: SECRET,

@@ -69,6 +69,7 @@ fn set(index: u64, tasks: &[u8]) -> AssignmentSet {
         volume_limits: VolumeLimits::new(),
         restricted_images: [].into(),
         route_claims: swarm_domain::route::RouteHostOwnership::default(),
+        unmounted: Vec::new(),
     })));
     set.insert(AssignmentItem::Secret(Arc::new(Secret {
         id: SecretId::from_bytes([7; 16]),

@@ -73,9 +73,15 @@ pub(crate) fn service(
     if let Some(nodes) = state.current_spec(service).and_then(|spec| state.data_nodes(spec)) {
         put(&mut members, "DataNodes", nodes.iter().map(ToString::to_string).collect());
     }
+    let unmounted = state.unmounted_data(service);
+    if !unmounted.is_empty() {
+        let sources = unmounted.iter().map(|it| it.location.source.as_str());
+        put(&mut members, "UnmountedSources", sources.collect());
+    }
     let warnings = state.current_spec(service).map(|spec| {
         let mut warnings = swarm_health::image_volume_warnings(state, spec);
         warnings.extend(spec.label_warnings());
+        warnings.extend(swarm_health::unmounted_data_warning(state, service));
         warnings.extend(route_conflicts.of(spec));
         warnings
     });

@@ -103,6 +103,7 @@ async fn undecodable_members_from_earlier_releases_are_omitted() {
         volume_limits_json: Bytes::new(),
         restricted_images: Vec::new(),
         route_claims_json: Bytes::new(),
+        unmounted_json: Bytes::new(),
     };
     let secret: Secret = swarm_wire::types::Payload {
         id: id(7).to_vec().into(),

@@ -42,7 +42,13 @@ pub async fn plan(
     let after = dry_run.read_to_change().await?.view;
     let mut plan = ServiceActionPlan::new(&request.action, service, spec, &before.view, &after);
     // The use case of a rollback words its warnings for a change that has been made.
-    if request.action != ServiceAction::Rollback {
+    if request.action == ServiceAction::Rollback {
+        plan.warnings.extend(swarm_health::mount_change_warnings(
+            &before.view,
+            &after,
+            &service.name,
+        ));
+    } else {
         plan.warnings.extend(warnings);
     }
     if request.action == ServiceAction::Remove {

@@ -9,7 +9,7 @@ use super::plan::{DesiredStackObject, ObjectKind, PlanStep, StackPlan};
 use crate::Client;
 
 /// Sends the requests of a stack's deployment plan to the daemon as a dry run, to check whether the daemon would reject
-/// any. The warnings of admission webhooks become notes of the plan's steps.
+/// any. The warnings of admission webhooks and about unmounted data become notes of the plan's steps.
 ///
 /// # Errors
 /// The error lists the steps that the daemon would reject.

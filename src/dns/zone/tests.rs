@@ -286,6 +286,7 @@ fn standalone_container_resolves_all_its_networks_from_each_address() {
             volume_limits: swarm_domain::admission::VolumeLimits::new(),
             restricted_images: [].into(),
             route_claims: swarm_domain::route::RouteHostOwnership::default(),
+            unmounted: Vec::new(),
         };
         set.insert(AssignmentItem::SpecVersion(Arc::new(version)));
     }

@@ -45,6 +45,8 @@ impl Format {
     pub const START_PERIOD: Self = Self(4);
     /// The first data format version with volume claims, which record the node that holds a service's data.
     pub const CLAIMS: Self = Self(4);
+    /// The first data format version in which a spec version records the data that its service no longer mounts.
+    pub const UNMOUNTED_DATA: Self = Self(6);
     /// The first data format version with user and service accounts.
     pub const ACCESS: Self = Self(4);
     /// The first data format version in which the state holds the newest records of the audit log.

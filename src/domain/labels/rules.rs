@@ -82,6 +82,7 @@ impl LabelFamily {
             ],
             Self::Balance
             | Self::DataGroup
+            | Self::DataUnmounted
             | Self::Disruption
             | Self::Dns
             | Self::Failover
@@ -131,6 +132,7 @@ impl LabelFamily {
             Self::Balance
             | Self::Data
             | Self::DataGroup
+            | Self::DataUnmounted
             | Self::Disruption
             | Self::Dns
             | Self::Failover
@@ -180,7 +182,7 @@ impl LabelFamily {
             Self::Timeout => spec.time_limit().map(drop),
             Self::Traffic => TrafficSettings::validate(spec),
             // `app::admit` validates these labels, because it must accept invalid values that the service already has.
-            Self::Data | Self::Route => Ok(()),
+            Self::Data | Self::DataUnmounted | Self::Route => Ok(()),
             // Every value is accepted.
             Self::DataGroup | Self::Shared | Self::Stopped | Self::Tolerate => Ok(()),
             // These are not for users to set on a service.
@@ -218,6 +220,7 @@ impl LabelFamily {
             | Self::Container
             | Self::Data
             | Self::DataGroup
+            | Self::DataUnmounted
             | Self::Disruption
             | Self::Dns
             | Self::Failover
@@ -278,6 +281,7 @@ impl LabelFamily {
             | Self::Container
             | Self::Data
             | Self::DataGroup
+            | Self::DataUnmounted
             | Self::Disruption
             | Self::Dns
             | Self::Failover
@@ -329,6 +333,7 @@ impl LabelFamily {
             | Self::Container
             | Self::Data
             | Self::DataGroup
+            | Self::DataUnmounted
             | Self::Disruption
             | Self::Dns
             | Self::Front
@@ -386,6 +391,7 @@ impl LabelFamily {
             | Self::Container
             | Self::Data
             | Self::DataGroup
+            | Self::DataUnmounted
             | Self::Disruption
             | Self::Dns
             | Self::Front
@@ -432,6 +438,7 @@ impl LabelFamily {
             | Self::Container
             | Self::Data
             | Self::DataGroup
+            | Self::DataUnmounted
             | Self::Disruption
             | Self::Dns
             | Self::Failover

@@ -100,6 +100,9 @@ label_table! {
     DataGroup "swarm.data.group" {
         DATA_GROUP = "swarm.data.group": "Volumes, separated by commas, that must be on the same node as the service's own.",
     }
+    DataUnmounted "swarm.data.unmounted" {
+        DATA_UNMOUNTED = "swarm.data.unmounted": "Confirms that the service no longer mounts these data: `SOURCE:TARGET`, separated by commas.",
+    }
     Devices "swarm.devices" {
         DEVICES = "swarm.devices": "The devices that are assigned to the task of a container.",
     }

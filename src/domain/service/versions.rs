@@ -220,6 +220,7 @@ impl Service {
             volume_limits: VolumeLimits::new(),
             restricted_images: crate::cluster_image::RestrictedImages::new(),
             route_claims: RouteHostOwnership::default(),
+            unmounted: Vec::new(),
         };
         (Self { current: number, ..self }, version)
     }

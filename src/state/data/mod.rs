@@ -9,6 +9,7 @@ pub mod group;
 pub mod placement;
 pub mod placer;
 mod table;
+pub mod unmounted;
 mod waits;
 
 pub use table::VolumeClaimTable;

@@ -337,6 +337,9 @@ pub struct SpecVersion {
     /// as domain/route/claims writes it; empty: none are recorded
     #[prost(bytes = "bytes", tag = "10")]
     pub route_claims_json: ::prost::bytes::Bytes,
+    /// as domain/volume/unmounted writes it; empty: the service mounts all its data
+    #[prost(bytes = "bytes", tag = "11")]
+    pub unmounted_json: ::prost::bytes::Bytes,
     /// chosen by an account that may not run the images of all stacks
     #[prost(string, repeated, tag = "15")]
     pub restricted_images: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,

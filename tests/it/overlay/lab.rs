@@ -132,6 +132,7 @@ pub(super) fn publish(set: &mut AssignmentSet, port: u16) {
         volume_limits: swarm_domain::admission::VolumeLimits::new(),
         restricted_images: [].into(),
         route_claims: swarm_domain::route::RouteHostOwnership::default(),
+        unmounted: Vec::new(),
     })));
     set.insert(AssignmentItem::Task(Arc::new(Task {
         id: TaskId::from_bytes([9; 16]),

@@ -4,3 +4,4 @@ mod restricted_images;
 mod git_repairs;
 mod failover;
 mod cluster_volumes;
+mod unmounted_data;

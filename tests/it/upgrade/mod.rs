@@ -167,6 +167,7 @@ fn unrestricted_mounts_encoding_is_stable() {
         volume_limits: VolumeLimits::new(),
         restricted_images: [].into(),
         route_claims: swarm_domain::route::RouteHostOwnership::default(),
+        unmounted: Vec::new(),
     };
     let object = Object::SpecVersion(std::sync::Arc::new(version));
     let bytes = encode_object(&object);
@@ -208,6 +209,7 @@ fn route_claims_encoding_is_stable() {
         spec,
         mount_scope,
         route_claims,
+        unmounted: Vec::new(),
         volume_limits: VolumeLimits::new(),
         restricted_images: [].into(),
     };

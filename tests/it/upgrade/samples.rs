@@ -173,6 +173,7 @@ fn version() -> SpecVersion {
         volume_limits: VolumeLimits::new(),
         restricted_images: [].into(),
         route_claims: swarm_domain::route::RouteHostOwnership::default(),
+        unmounted: Vec::new(),
     }
 }
 

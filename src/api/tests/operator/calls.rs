@@ -156,11 +156,15 @@ impl Operator {
     }
 
     pub(super) async fn put(&self, spec: ServiceSpec) -> Result<(), Error> {
+        self.put_with_warnings(spec).await.map(drop)
+    }
+
+    pub(super) async fn put_with_warnings(&self, spec: ServiceSpec) -> Result<Vec<String>, Error> {
         spec.validate().map_err(|error| Error::invalid(error.to_string()))?;
         let (app, view) = (&self.cluster.app(), self.cluster.view());
         let Some(service) = view.service_named(&spec.name).filter(|it| !it.removing) else {
             let draft = services::draft(app, &root()).await?;
-            return services::create(app, &root(), &draft, spec).await.map(drop);
+            return services::create(app, &root(), &draft, spec).await.map(|it| it.warnings);
         };
         let open = services::read_for_update(app, &spec.name, service.meta.spec_revision).await?;
         let update = ServiceUpdate {
@@ -168,7 +172,7 @@ impl Operator {
             credentials: PullCredentials::FromCurrentSpec,
             use_latest_build: false,
         };
-        services::update(app, &root(), &open, update).await.map(drop)
+        services::update(app, &root(), &open, update).await
     }
 
     pub(super) fn spec(&self, name: &str) -> Result<ServiceSpec, Error> {

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_domain::backup::name::BackupName;
-use swarm_domain::container::Mount;
+use swarm_domain::container::{Mount, MountKind};
 use swarm_domain::task::ContainerStatus;
 use swarm_domain::volume::copy::NonCurrentCopyMarker;
 use swarm_domain::volume::{ReportedVolume, volume_name};
@@ -139,7 +139,7 @@ fn uses(spec: &ServiceSpec, task: &Task) -> Vec<VolumeUse> {
             || spec.is_one_off() && !spec.is_once(),
     };
     let mounts = spec.task_template.container_spec.mounts.iter();
-    mounts.filter(|it| !it.is_cluster_volume()).map(of_mount).collect()
+    mounts.filter(|it| it.kind == MountKind::Volume).map(of_mount).collect()
 }
 
 impl World {

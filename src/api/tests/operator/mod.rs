@@ -21,6 +21,7 @@ mod failover;
 mod git_sources;
 mod hosts;
 mod images;
+mod mounts;
 mod one_offs;
 mod oracle;
 mod player;

@@ -89,7 +89,14 @@ impl Operator {
         world.oracle.violation.clone().map_or(Ok(()), Err)
     }
 
+    /// The alarms, except those about unmounted data: an operator who changes a mount means to, and they would hide a
+    /// status that is content for no reason.
     pub(super) fn alarms(&self, view: &View) -> Vec<swarm_health::Alarm> {
+        let all = self.all_alarms(view).into_iter();
+        all.filter(|it| it.name != swarm_health::AlarmName::DataUnmounted).collect()
+    }
+
+    pub(super) fn all_alarms(&self, view: &View) -> Vec<swarm_health::Alarm> {
         let local = LocalNodeStatus::default();
         swarm_health::alarms(&HealthInputs {
             now: self.cluster.env.clock.now(),

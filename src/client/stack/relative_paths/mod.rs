@@ -30,13 +30,13 @@ use self::decisions::PathDecision;
 use self::local_files::FileModeOrigin;
 pub use self::mode::{RelativePathMode, RelativePathOptions, StackFilesLocation};
 use self::mounts::{RelativeMountUse, RunningStack};
-pub(super) use self::names::is_path_volume;
 pub(crate) use self::outcome::RelativePathOutcome;
 use self::outcome::RelativePathOutcomeKind;
 use self::replacement::PreparedPath;
 pub(super) use self::upload::upload;
 use swarm_manifest::{Stack, volume_groups};
 
+use super::plan::LABEL_LAST_DEPLOY;
 use super::stack_filter;
 use crate::Client;
 use crate::address::Address;
@@ -139,7 +139,7 @@ pub(super) async fn keep(client: &Client, stack: &mut Stack) -> anyhow::Result<V
     // A canary may run other uploads than its primary service.
     let snapshot = client.current_snapshot(&stack.name).await?;
     let services = snapshot.services.values().map(|it| it.spec.clone()).collect();
-    let running = RunningStack { name: stack.name.clone(), services, volumes: BTreeSet::new() };
+    let running = RunningStack { name: stack.name.clone(), services, ..RunningStack::default() };
     deployed::keep(stack, &running).map_err(|it| refusal(&running.name, &it))
 }
 
@@ -147,8 +147,10 @@ async fn read_running(client: &Client, name: &str) -> anyhow::Result<RunningStac
     let services = client.list_services(&stack_filter(name)).await?;
     let of_stack = FilterArgs::default().with("name", &format!("{name}_"));
     let volumes = client.list_volumes(&of_stack, false).await?;
+    let of_others = services.iter().filter(|it| !it.spec.labels.contains_key(LABEL_LAST_DEPLOY));
     Ok(RunningStack {
         name: name.to_owned(),
+        unmounted_by_others: of_others.flat_map(|it| it.unmounted_sources.clone()).collect(),
         services: services.into_iter().map(|it| it.spec).collect(),
         volumes: volumes.into_iter().map(|it| it.name).collect(),
     })
@@ -171,6 +173,7 @@ fn plan(
     options: &RelativePathOptions,
 ) -> Result<RelativePathsPlan, Vec<String>> {
     let uses = mounts::uses(stack);
+    let options = &mode::returning_to_volumes(&uses, running, options);
     if mode::choose(&uses, running, options).map_err(|it| vec![it])? == RelativePathMode::Host {
         return Ok(RelativePathsPlan::Host(host_outcomes(&uses, options)));
     }

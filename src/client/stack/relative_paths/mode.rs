@@ -41,6 +41,22 @@ pub struct RelativePathOptions {
     pub chosen_mode: Option<RelativePathMode>,
 }
 
+/// Returns the options with [`RelativePathMode::Upload`] chosen if another client has taken a service off the volume of
+/// a relative path. A deployment from git leaves that choice to a user, since nobody reads its warnings.
+pub(super) fn returning_to_volumes(
+    uses: &[RelativeMountUse],
+    running: &RunningStack,
+    options: &RelativePathOptions,
+) -> RelativePathOptions {
+    let is_unmounted = |it: &RelativeMountUse| {
+        running.unmounted_by_others.contains(&names::object(&running.name, &it.mount.path))
+    };
+    let returns = !matches!(options.location, StackFilesLocation::Checkout(_))
+        && uses.iter().any(is_unmounted);
+    let chosen_mode = options.chosen_mode.or_else(|| returns.then_some(RelativePathMode::Upload));
+    RelativePathOptions { chosen_mode, ..options.clone() }
+}
+
 /// Returns the mode of a deployment.
 ///
 /// # Errors

@@ -50,6 +50,8 @@ pub(super) struct RunningStack {
     pub(super) services: Vec<ServiceSpec>,
     /// The names of the volumes that the nodes have, whether or not a service mounts them.
     pub(super) volumes: BTreeSet<String>,
+    /// The volumes and host paths that another client, such as `docker stack deploy`, has taken from their services.
+    pub(super) unmounted_by_others: BTreeSet<String>,
 }
 
 impl RunningStack {

@@ -27,7 +27,7 @@ pub(super) fn repository(
 }
 
 /// Whether a mount is a volume that stands for a relative path.
-pub(in crate::stack) fn is_path_volume(mount: &Mount) -> bool {
+pub(super) fn is_path_volume(mount: &Mount) -> bool {
     mount.extra.get("VolumeOptions").is_some_and(|it| it["Labels"][LABEL_PATH].is_string())
 }
 

@@ -219,6 +219,24 @@ fn a_volume_is_never_left_without_the_users_choice() {
 }
 
 #[test]
+fn a_deploy_returns_to_the_volume_that_another_client_has_unmounted() {
+    let (laptop, server) = (ProjectDirectory::with(&[]), ProjectDirectory::with(&[]));
+    let first = laptop.deploy("./data:/d", None, REMOTE).unwrap();
+    let like_docker = (Manager, Some(RelativePathMode::Host));
+    let mut second = server.deploy("./data:/d", Some(&first), like_docker.clone()).unwrap();
+    second.running.unmounted_by_others.insert(first.mounts()[0].source.clone());
+    for (project, from) in [(&server, LOCAL), (&server, REMOTE), (&laptop, REMOTE)] {
+        let third = project.deploy("./data:/d", Some(&second), from).unwrap();
+        assert_eq!(third.mounts(), first.mounts());
+        assert!(third.notes().contains("no longer mounts the host path"));
+    }
+    let chosen = server.deploy("./data:/d", Some(&second), like_docker).unwrap();
+    assert_eq!(chosen.mounts(), second.mounts());
+    let checkout = (Checkout(laptop.0.path().to_owned()), None);
+    assert!(laptop.deploy("./data:/d", Some(&second), checkout).is_err());
+}
+
+#[test]
 fn uploaded_files_stay_uploaded_and_do_not_turn_into_volumes() {
     let project = ProjectDirectory::with(&[("conf", "a", 0o644)]);
     let first = project.deploy("./conf:/conf", None, REMOTE).unwrap();

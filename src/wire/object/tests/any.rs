@@ -436,6 +436,7 @@ fn version() -> impl Strategy<Value = SpecVersion> {
             mount_scope,
             route_claims: swarm_domain::route::RouteHostOwnership::default(),
             restricted_images: (number % 3 == 0).then(|| "web".to_owned()).into_iter().collect(),
+            unmounted: Vec::new(),
             volume_limits: limit.into_iter().collect(),
         }
     })
