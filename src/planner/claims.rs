@@ -15,7 +15,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty, is_same_host};
 use swarm_domain::volume::data_set::{TaskVolume, VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
-use swarm_domain::{ClaimId, Format, Node, NodeId, Task, TaskState, VolumeClaim};
+use swarm_domain::{ClaimId, Format, Node, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
 use swarm_state::data::VolumeClaimTable;
 use swarm_state::data::copies::CurrentVolumeCopy;
 use swarm_state::{Precondition, View};
@@ -129,6 +129,9 @@ fn claim_volumes(
     let Some(node) = node.and_then(|id| pass.nodes.get(id)).map(Arc::clone) else { return };
     let is_new = origin == VolumeDataOrigin::Empty;
     for volume in tied_volumes(pass, plan, task) {
+        if !is_new && volume.tie.is_writer() && is_leftover_cache(pass, plan, task, &volume) {
+            continue;
+        }
         let data = pass.data();
         let own = data.claims.find((&plan.service.name, task.slot), &volume.name).cloned();
         let held = data.reported(node.id, &volume.name);
@@ -178,6 +181,21 @@ fn claim_volumes(
             put_claim(pass, &new_claim, own.as_deref(), (role, origin));
         }
     }
+}
+
+/// Whether a volume is the cache of an old task, and the service's current spec does not write to it. A label of that
+/// spec must not turn it into data, or the volume's readers would take it for a current copy.
+fn is_leftover_cache(
+    pass: &PlanningPass<'_>,
+    plan: &ServicePlan,
+    task: &Task,
+    volume: &NodeBoundVolume,
+) -> bool {
+    let writes = |spec: &ServiceSpec| {
+        spec.tied_volumes(task.slot).iter().any(|it| it.name == volume.name && it.tie.is_writer())
+    };
+    !writes(&plan.spec)
+        && pass.view.spec(task.service, task.spec).is_some_and(|it| !writes(&it.spec))
 }
 
 /// The inputs for a new volume claim, which records that a service replica (slot) has its data in a volume on a certain

@@ -145,8 +145,11 @@ fn is_outdated_copy(
     task: &Task,
     (node, volume): (NodeId, &NodeBoundVolume),
 ) -> bool {
+    let has_started = task.status.state >= TaskState::Running;
     if data.is_written_on(node, &volume.name) {
-        return false;
+        // A replica may have been assigned just before the writer whose copy it would have followed.
+        let is_replica = matches!(task.slot, Slot::Number(_));
+        return is_replica && !has_started && data.yields_to_replicas(node, &volume.name);
     }
     let mut claims = data.claims.on_copy(node, &volume.name);
     if claims.any(|it| it.detached && task.meta.created_at < it.since) {
@@ -163,8 +166,11 @@ fn is_outdated_copy(
         claim.generation == 1
             && claim.data_set.is_none_or(|it| it.origin == VolumeDataOrigin::Existing)
     };
-    copies.iter().all(|it| it.node() != node)
-        && !copies.iter().flat_map(|it| it.claims()).all(is_as_found)
+    // Nobody synchronizes a copy that is empty, or that the task is only about to create.
+    let has_own_files = has_started && data.reported(node, &volume.name).is_none_or(|it| !it.empty);
+    let may_stay = (has_own_files || !data.is_written(&volume.name))
+        && copies.iter().flat_map(|it| it.claims()).all(is_as_found);
+    copies.iter().all(|it| it.node() != node) && !may_stay
 }
 
 /// Whether an earlier task of a slot may still write to the volume of the next task. The next task then waits for it to end,

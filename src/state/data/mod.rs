@@ -8,6 +8,7 @@ pub mod failover;
 pub mod group;
 pub mod placement;
 pub mod placer;
+mod slots;
 mod table;
 pub mod unmounted;
 mod waits;

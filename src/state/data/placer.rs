@@ -26,6 +26,7 @@ use swarm_domain::{Node, NodeId, ServiceSpec, Task, Timestamp, VolumeClaim};
 
 use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, VolumeOwnershipLookup};
 use super::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError, allows};
+use super::slots::{is_open_to, node_kept_for_first_slot};
 use crate::State;
 
 /// The number of searches after which an index of all nodes' volumes is cheaper than another scan of the nodes.
@@ -67,7 +68,7 @@ impl VolumePlacementResolver {
         request: SlotPlacementRequest<'_>,
     ) -> VolumePlacement {
         let mut found = VolumePlacement::default();
-        let mut other_copies = Vec::new();
+        let (mut other_copies, mut kept) = (Vec::new(), Vec::new());
         for volume in request.volumes {
             let in_maintenance =
                 data.claims.on_volume(&volume.name).filter(|it| it.is_in_maintenance());
@@ -86,6 +87,7 @@ impl VolumePlacementResolver {
                 VolumeNodeRequirement::New => {
                     other_copies.extend(self.other_copies(data, volume));
                     found.barred.extend(unusable_nodes(data, request, volume));
+                    kept.extend(node_kept_for_first_slot(data, request, volume));
                     found.begins_volume |= volume.tie.is_writer();
                     found.begins_shared_volume |= volume.tie.is_writer()
                         && (request.spec.is_once()
@@ -111,6 +113,9 @@ impl VolumePlacementResolver {
             }
         }
         found.barred.extend(other_copies.iter().map(|(_, copy)| copy.node));
+        if found.only.is_none() {
+            found.barred.extend(kept);
+        }
         if found.only.is_none() && found.begins_volume {
             let mut nodes = self.nodes_of_bound_readers(data, request);
             if nodes.is_empty() {
@@ -226,11 +231,9 @@ impl VolumePlacementResolver {
             detached.is_none_or(|own| copy.claims().iter().any(|it| it.since > own.since))
         });
         if spec.separates_slots() || !self.is_shared(data.state, spec, &volume.name) {
-            copies.retain(|copy| {
-                let mut claims =
-                    copy.claims().iter().filter(|it| data.role(it) > VolumeClaimRole::Replaceable);
-                claims.all(|it| it.service != spec.name || it.slot == request.slot)
-            });
+            copies.retain(|copy| is_open_to(data, request, copy));
+            let kept = node_kept_for_first_slot(data, request, volume);
+            copies.retain(|copy| Some(copy.node()) != kept);
         }
         // The per-node volumes of a global service do not bind a task to a node that its constraints exclude.
         copies.retain(|copy| {
@@ -410,7 +413,10 @@ impl VolumePlacementResolver {
 /// Selects which of several copies of a volume a new replica uses. Copies of replicated services rank before those of
 /// global services, then copies of existing services before those of removed ones. Among the rest, the lowest slot number
 /// wins, since scaling down removes it last.
-fn highest_ranked(state: &State, mut copies: Vec<CurrentVolumeCopy>) -> Vec<CurrentVolumeCopy> {
+pub(super) fn highest_ranked(
+    state: &State,
+    mut copies: Vec<CurrentVolumeCopy>,
+) -> Vec<CurrentVolumeCopy> {
     let rank = |copy: &CurrentVolumeCopy| {
         let of_claim = |claim: &Arc<VolumeClaim>| {
             let is_gone = state.service_named(&claim.service).is_none_or(|it| it.removing);

@@ -41,9 +41,9 @@ use self::player::Operator;
 
 const SEEDS: Range<u64> = 0..400;
 /// Seeds beyond [`SEEDS`] whose sequences reach rare cases, one for each. They run with the default seeds.
-const RARE_SEEDS: [u64; 16] = [
+const RARE_SEEDS: [u64; 23] = [
     1245, 1272, 2295, 4003, 4095, 4511, 4708, 5032, 7491, 11482, 12521, 16313, 25984, 31784, 37509,
-    43093,
+    43093, 9772, 20110, 41272, 48560, 70798, 81912, 99235,
 ];
 /// The simulated time after which a sequence counts as hanging.
 const SEQUENCE_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
