@@ -11,6 +11,7 @@ use std::time::Duration;
 use swarm_domain::Format;
 use swarm_domain::container::resources::Resources;
 use swarm_domain::node::{Description, Platform};
+use swarm_domain::volume::ReportedVolume;
 use swarm_env::Env;
 use swarm_runtime::Runtime;
 
@@ -73,8 +74,7 @@ pub(super) async fn run(
                 image_prefetches: Some(prefetches.borrow_and_update().clone()),
                 alarms: alarms.borrow_and_update().clone(),
                 connectivity: connectivity.borrow_and_update().clone(),
-                volumes: volumes.borrow_and_update().to_vec(),
-                ..description.clone()
+                ..with_volumes(&description, volumes.borrow_and_update().as_deref().cloned())
             };
             publish(&shared, &whole, &problem);
             let rest = due.since(env.clock.instant());
@@ -119,6 +119,12 @@ fn publish(shared: &SharedState, description: &Description, problem: &str) {
         }
         changed
     });
+}
+
+/// Adds the volumes to a description, or says that they are not listed yet.
+fn with_volumes(description: &Description, listed: Option<Vec<ReportedVolume>>) -> Description {
+    let are_volumes_pending = listed.is_none();
+    Description { volumes: listed.unwrap_or_default(), are_volumes_pending, ..description.clone() }
 }
 
 /// Adds the host name and the agent's version to the engine's description.

@@ -236,6 +236,7 @@ impl<'a> ManagerSession<'a> {
         let known = shared.description.borrow().clone();
         let description = known.unwrap_or_else(|| Description {
             degraded: "the container engine has not responded yet".to_owned(),
+            are_volumes_pending: true,
             ..super::describe::machine(&self.connector.env)
         });
         self.trusted = *shared.trusted.borrow();

@@ -124,8 +124,8 @@ pub(super) struct SharedState {
     /// The node's progress in leaving the cluster; written through the agent's `Handle`.
     pub(super) leaving: watch::Sender<ClusterLeaveProgress>,
     pub(super) description: watch::Sender<Option<Description>>,
-    /// The named volumes in this node's Docker Engine, as they are reported to the managers.
-    pub(super) volumes: watch::Sender<Arc<Vec<ReportedVolume>>>,
+    /// The named volumes in this node's Docker Engine, as they are reported to the managers; `None` until they are listed.
+    pub(super) volumes: watch::Sender<Option<Arc<Vec<ReportedVolume>>>>,
     /// State of the scheduled backups, by volume; written by `volume/schedule`.
     pub(super) backups: watch::Sender<BTreeMap<String, BackupState>>,
     /// Image IDs of the tasks whose images are specified by a tag only; written by `images`.

@@ -13,6 +13,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::Timestamp;
+use swarm_domain::volume::data_set::TaskVolume;
+use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::volume::{
     BackupState, ReportedVolume, VOLUMES_MAX, is_anonymous_name, options_digest,
 };
@@ -21,6 +23,7 @@ use swarm_runtime::{EngineVolume, Runtime};
 
 use self::last_use::{VolumeUseByTasks, last_change, volumes_in_use};
 use super::shared_state::SharedState;
+use super::volume::lineage;
 
 /// Interval between two listings of the engine's volumes, which find volumes that were created or removed directly in the
 /// engine.
@@ -120,7 +123,11 @@ impl VolumeMonitor {
     async fn list(&self, usage: &mut VolumeUseByTasks) -> Option<Vec<ReportedVolume>> {
         usage.observe(volumes_in_use(&self.shared), self.env.clock.now());
         let (volumes, in_use) = (self.runtime.volumes().await.ok()?, usage.current.clone());
-        let described = self.scope.blocking(move || describe_volumes(volumes, &in_use));
+        let tracked = self.tracked_volumes();
+        let described = self.scope.blocking(move || {
+            record_lineage(&volumes, &tracked);
+            describe_volumes(volumes, &in_use)
+        });
         let (mut found, now) = (described.await.unwrap_or_default(), self.env.clock.now());
         for volume in &mut found {
             volume.last_use = usage.time_to_report(volume, now);
@@ -139,6 +146,14 @@ impl VolumeMonitor {
         self.env.clock.sleep(DEBOUNCE_DELAY).await;
     }
 
+    /// The tracked volumes of the running tasks.
+    fn tracked_volumes(&self) -> Vec<TaskVolume> {
+        let assignments = Arc::clone(&self.shared.assignments.borrow());
+        let running = self.shared.containers();
+        let tasks = assignments.tasks().filter(|it| it.is_live() && running.contains_key(&it.id));
+        tasks.flat_map(|it| it.volumes.clone()).collect()
+    }
+
     fn publish(&self, mut volumes: Vec<ReportedVolume>, missing: &BTreeSet<String>) {
         let gone = |name: &String| ReportedVolume {
             name: name.clone(),
@@ -153,9 +168,9 @@ impl VolumeMonitor {
             volume.backup = backups.get(&volume.name).cloned().unwrap_or_default();
         }
         self.shared.volumes.send_if_modified(|known| {
-            let is_news = **known != volumes;
+            let is_news = known.as_deref() != Some(&volumes);
             if is_news {
-                *known = Arc::new(volumes);
+                *known = Some(Arc::new(volumes));
             }
             is_news
         });
@@ -191,6 +206,22 @@ fn vanished(
     missing.difference(found).cloned().collect()
 }
 
+/// Records the lineage that volumes have got after their tasks started, as by `volume use` or an upgrade.
+fn record_lineage(volumes: &[EngineVolume], in_use: &[TaskVolume]) {
+    for TaskVolume { name, lineage, .. } in in_use.iter().filter(|it| !it.lineage.is_empty()) {
+        if let Some(volume) = volumes.iter().find(|it| it.name == *name && is_local(it))
+            && let Err(error) = lineage::advance(&volume.mountpoint, lineage)
+        {
+            tracing::warn!(volume = name, %error, "cannot record the lineage of a volume");
+        }
+    }
+}
+
+/// Whether a volume's directory can be read. That of a network share may hang, and that of a plugin has no useful content.
+fn is_local(volume: &EngineVolume) -> bool {
+    !volume.is_global && !volume.has_device() && volume.driver == "local"
+}
+
 /// Builds the report of this node's named volumes for the managers, using the content of the volumes' directories.
 fn describe_volumes(volumes: Vec<EngineVolume>, in_use: &BTreeSet<String>) -> Vec<ReportedVolume> {
     let named = volumes.into_iter().filter(|volume| !is_anonymous_name(&volume.name));
@@ -199,8 +230,7 @@ fn describe_volumes(volumes: Vec<EngineVolume>, in_use: &BTreeSet<String>) -> Ve
 
 fn describe_volume(volume: &EngineVolume, in_use: &BTreeSet<String>) -> ReportedVolume {
     let share = volume.is_global || volume.has_device();
-    // The directory of a network share may hang, and that of a plugin has no useful content.
-    let is_local = !share && volume.driver == "local";
+    let is_local = is_local(volume);
     let empty = is_local && is_empty(&volume.mountpoint);
     let last_use = match is_local && !in_use.contains(&volume.name) {
         true => last_change(&volume.mountpoint),
@@ -214,6 +244,11 @@ fn describe_volume(volume: &EngineVolume, in_use: &BTreeSet<String>) -> Reported
         share,
         missing: false,
         marker: is_local.then(|| super::volume::marker::read(&volume.mountpoint)).flatten(),
+        lineage: if is_local {
+            lineage::read(&volume.mountpoint)
+        } else {
+            VolumeLineage::default()
+        },
         backup: BackupState::default(),
     }
 }

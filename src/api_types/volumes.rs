@@ -20,8 +20,8 @@ pub struct ApiVolume {
     pub last_use: Option<String>,
     pub state: String,
     /// The role of this node's copy of the volume: `current` (the live data), `standby` (synced periodically for
-    /// failover), `superseded` (replaced by a copy on another node) or `incomplete`. `None` if the cluster does not track
-    /// the volume's data.
+    /// failover), `superseded` (replaced by a copy on another node), `incomplete`, or `newer` (than the current one, after a
+    /// restore of the cluster). `None` if the cluster does not track the volume's data.
     #[serde(default)]
     pub standing: Option<String>,
     /// The service replicas (slots) that are pinned to the volume's node.

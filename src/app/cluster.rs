@@ -22,6 +22,7 @@ const STORE_OPEN_TIMEOUT: Duration = Duration::from_secs(5);
 pub async fn init(app: &App, mut request: InitRequest) -> Result<NodeId, Error> {
     check_name(&request.spec)?;
     request.spec.access = None;
+    request.spec.last_restore = None;
     request.spec.dashboard_host = None;
     request.spec.admission_webhooks.clear();
     request.spec.storage_classes.clear();
@@ -221,6 +222,7 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.guard_hosts = spec.guard_hosts.or(known.guard_hosts);
     spec.worker_reads = spec.worker_reads.or(known.worker_reads);
     spec.former_managers.clone_from(&known.former_managers);
+    spec.last_restore.clone_from(&known.last_restore);
     spec.access.clone_from(&known.access);
     spec.admission_webhooks.clone_from(&known.admission_webhooks);
     spec.storage_classes.clone_from(&known.storage_classes);

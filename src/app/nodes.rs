@@ -157,7 +157,10 @@ pub async fn remove(
     removal: NodeRemovalMode,
 ) -> Result<(), Error> {
     let remove = |read: &RequestStateSnapshot| {
-        let node = lookup::node(&read.view, text)?;
+        let node = match lookup::node(&read.view, text) {
+            Ok(node) => node,
+            Err(error) => return give_up_manager(&read.view, text).map(|it| vec![it]).ok_or(error),
+        };
         check_removal(node, removal)?;
         if removal == NodeRemovalMode::IfDown {
             super::cluster_volumes::check_node_removal(&read.view, node)?;
@@ -167,6 +170,15 @@ pub async fn remove(
         Ok(vec![Change::Delete { key, expect: Precondition::At(node.meta.revision) }])
     };
     app.change(by, remove).await
+}
+
+/// Returns the change that ends the wait for the volumes of a manager that a restore has removed, if the host is one.
+fn give_up_manager(state: &State, hostname: &str) -> Option<Change> {
+    let mut cluster = Arc::clone(state.cluster.as_ref()?);
+    let expect = Precondition::At(cluster.meta.revision);
+    let restore = Arc::make_mut(&mut cluster).spec.last_restore.as_mut()?;
+    let was_awaited = restore.awaited_managers.remove(hostname);
+    was_awaited.then_some(Change::Put { object: Object::Cluster(cluster), expect })
 }
 
 /// Whether a node may be removed while it is reachable, or may still write to a cluster volume.

@@ -3,11 +3,13 @@
 
 use std::net::IpAddr;
 
+use swarm_domain::cluster::ClusterRestore;
 use swarm_domain::network::nat;
 use swarm_domain::node::Description;
 use swarm_domain::node::connectivity::ConnectivityFailures;
 use swarm_domain::node::device::MAX_NODE_DEVICES;
 use swarm_domain::volume::VOLUMES_MAX;
+use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::{Format, Node, NodeId};
 use swarm_state::Change;
 use tonic::Status;
@@ -57,6 +59,23 @@ impl NodeReport {
         Self { description: Description { nat_addr, ..reported }, addr, amendments: 0 }
     }
 
+    /// Notes that the volumes were reported after the cluster's last restore. If the agent has not listed them yet, the stored
+    /// list stays: an empty one would hide copies that are newer than the current ones.
+    pub(super) fn with_volume_list(
+        mut self,
+        known: Option<&Node>,
+        restore: Option<&ClusterRestore>,
+    ) -> Self {
+        let reported = &mut self.description;
+        reported.volumes_after_restore = restore.map(|it| it.at);
+        if std::mem::take(&mut reported.are_volumes_pending) {
+            let stored = known.and_then(|node| node.description.as_ref());
+            reported.volumes = stored.map(|it| it.volumes.clone()).unwrap_or_default();
+            reported.volumes_after_restore = stored.and_then(|it| it.volumes_after_restore);
+        }
+        self
+    }
+
     /// If the node description in the cluster state differs from the one that the agent has reported, returns the state
     /// change that rewrites it. This happens at most `MAX_DESCRIPTION_REWRITES` times per agent session.
     pub(super) fn amendment(&mut self, node: &Node, format: Format) -> Option<Change> {
@@ -96,6 +115,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     }
     if !format.has(Format::DATA_SETS) {
         known.volumes.iter_mut().for_each(|volume| volume.marker = None);
+    }
+    if !format.has(Format::VOLUME_LINEAGE) {
+        known.volumes.iter_mut().for_each(|volume| volume.lineage = VolumeLineage::default());
     }
     if !format.has(Format::VISITORS) {
         known.addresses.clear();
@@ -192,6 +214,22 @@ mod tests {
     use serde_json::json;
 
     use super::*;
+
+    #[test]
+    fn only_a_node_that_has_listed_its_volumes_has_reported_after_a_restore() {
+        let parsed = |it: serde_json::Value| parse_description(it.to_string().as_bytes()).unwrap();
+        let listed = parsed(json!({"Volumes": [{"Name": "db", "Lineage": {"db.1": 5}}]}));
+        let node = Node { description: Some(listed.clone()), ..swarm_state::fixtures::node(1) };
+        let restore =
+            ClusterRestore { at: swarm_domain::Timestamp(7), ..ClusterRestore::default() };
+        let stored = |reported| {
+            let report = NodeReport::new(reported, ([192, 0, 2, 1].into(), None), Some(&node));
+            report.with_volume_list(Some(&node), Some(&restore)).description
+        };
+        assert_eq!(stored(parsed(json!({"VolumesPending": true}))), listed);
+        assert_eq!(stored(listed.clone()).volumes_after_restore, Some(restore.at));
+        assert!(restrict_to_format(Format(5), &listed).volumes[0].lineage.is_empty());
+    }
 
     #[test]
     fn alarms_and_image_volumes_are_stored_from_their_format_on() {

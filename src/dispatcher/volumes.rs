@@ -12,6 +12,7 @@ use prost::Message as _;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::volume::claim::SupersededCopy;
 use swarm_domain::volume::data_set::VolumeDataSetId;
+use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::{Labels, NodeId, Timestamp};
 use swarm_env::AsyncTaskScope;
 use swarm_transport::{Tunnel, TunnelError, TunnelSender};
@@ -41,6 +42,8 @@ pub struct TransferRequest {
     pub to: NodeId,
     /// The ID that all copies of the volume's data share across nodes (its data set), if it is known.
     pub data_set: Option<VolumeDataSetId>,
+    /// The lineage of the volume, which the target node records for its copy.
+    pub lineage: VolumeLineage,
     /// Whether a volume of the same name that already exists on the target node counts as an outdated copy of the
     /// transferred volume. This applies only if no marker file in that volume already says what kind of copy it is.
     pub is_target_superseded: bool,
@@ -214,6 +217,7 @@ impl NodeTunnels {
             peer: id(from),
             images: needed,
             data_set: data_set.map(String::from).unwrap_or_default(),
+            lineage: transfer_request.lineage.clone().into(),
             superseded: transfer_request.is_target_superseded,
             staged,
             committed: staged_beside.unwrap_or_default().0,

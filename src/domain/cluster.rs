@@ -24,7 +24,9 @@ use super::container::null_default;
 use super::node::NodeSpec;
 use super::route::ProxySpec;
 use super::secret::Sensitive;
-use super::{Autolock, ClusterId, Extra, Format, Labels, Meta, Nanos, NetworkId, SpecPolicy};
+use super::{
+    Autolock, ClusterId, Extra, Format, Labels, Meta, Nanos, NetworkId, SpecPolicy, Timestamp,
+};
 
 /// The largest number of managers: more managers make writes slower, not safer (Raft §5.3).
 pub const MANAGERS_MAX: usize = 7;
@@ -208,9 +210,22 @@ pub struct ClusterSpec {
     /// Releases that do not know this field preserve it as an unknown JSON field.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_default")]
     pub former_managers: Vec<FormerManager>,
+    /// The last restore or recovery, by which the state may have lost changes.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_restore: Option<ClusterRestore>,
     /// Unknown JSON fields, preserved for forward compatibility.
     #[serde(flatten)]
     pub extra: Extra,
+}
+
+/// A restore from a backup, or a recovery from one of several managers.
+#[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ClusterRestore {
+    /// When it happened; later than every time in the restored state.
+    pub at: Timestamp,
+    /// The host names of the managers that it removed, until they have joined again and reported their volumes.
+    pub awaited_managers: BTreeSet<String>,
 }
 
 /// The saved node spec of a manager that a restore or recovery removed.
@@ -259,6 +274,7 @@ impl Default for ClusterSpec {
             stacks: None,
             clean_above: None,
             former_managers: Vec::new(),
+            last_restore: None,
             extra: Extra::new(),
         }
     }

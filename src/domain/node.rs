@@ -214,6 +214,12 @@ pub struct Description {
     /// The named volumes of the engine.
     #[serde(rename = "Volumes", skip_serializing_if = "Vec::is_empty")]
     pub volumes: Vec<ReportedVolume>,
+    /// Whether the agent has yet to list the volumes. Managers do not store this: they keep the previous list.
+    #[serde(rename = "VolumesPending", skip_serializing_if = "is_false")]
+    pub are_volumes_pending: bool,
+    /// The time of the cluster's last restore, if the node has reported its volumes since. Managers set it.
+    #[serde(rename = "VolumesAfterRestore", skip_serializing_if = "Option::is_none")]
+    pub volumes_after_restore: Option<Timestamp>,
     /// The local images of services whose image is referenced by tag only.
     #[serde(rename = "LocalImages", skip_serializing_if = "LocalImages::is_empty")]
     pub local_images: LocalImages,
@@ -279,6 +285,8 @@ impl Description {
             engine,
             agent_format: None,
             volumes: Vec::new(),
+            are_volumes_pending: false,
+            volumes_after_restore: None,
             local_images: LocalImages::new(),
             alarms: Vec::new(),
             image_volumes: ImageVolumes::new(),

@@ -7,6 +7,7 @@ pub mod failover;
 pub mod host_path;
 pub mod image_mount;
 pub mod image_volume;
+pub mod lineage;
 pub mod mount;
 pub mod subpath;
 mod task_volume;
@@ -17,6 +18,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use self::copy::NonCurrentCopyMarker;
+use self::lineage::VolumeLineage;
 use super::container::is_false;
 use super::node::{Availability, Reachability};
 use super::task::Slot;
@@ -59,6 +61,9 @@ pub struct ReportedVolume {
     /// for failover, an incomplete copy or an outdated copy. `None` if the copy has no such file.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub marker: Option<NonCurrentCopyMarker>,
+    /// Whose data this copy has, and since when.
+    #[serde(skip_serializing_if = "VolumeLineage::is_empty")]
+    pub lineage: VolumeLineage,
     /// The status of the volume's scheduled backups.
     #[serde(skip_serializing_if = "BackupState::is_none")]
     pub backup: BackupState,

@@ -14,10 +14,12 @@ use swarm_domain::{Node, NodeId, ServiceSpec, Task, TaskState, Timestamp, Volume
 use swarm_state::State;
 use swarm_state::data::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
 use swarm_state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
+use swarm_state::data::lineage::ClaimUncertainty;
 use swarm_state::data::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError};
 use swarm_state::data::placer::VolumePlacementResolver;
 
 use super::alarm::{Alarm, AlarmName};
+use super::lineage;
 
 /// Returns one alarm for each service that cannot start because its volume is unavailable or missing.
 pub(super) fn alarms(state: &State) -> Vec<Alarm> {
@@ -43,10 +45,10 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
             let exclusion = || excluded(data, (spec, task.slot), &placement);
             problem(data, spec, &placement).or_else(|| task.node.is_none().then(exclusion)?)
         };
-        let problem = state
-            .tasks_of(service.id)
-            .filter(is_held)
-            .find_map(of_task)
+        let newer = lineage::newer_copy(data, &placer, spec);
+        let problem = newer
+            .map(|it| (AlarmName::DataBlocked, lineage::advice(data, &it)))
+            .or_else(|| state.tasks_of(service.id).filter(is_held).find_map(of_task))
             .or_else(|| without_task(data, spec));
         found.extend(problem.map(|(name, text)| Alarm {
             name,
@@ -83,13 +85,21 @@ fn problem(
     spec: &ServiceSpec,
     placement: &VolumePlacement,
 ) -> Option<VolumeProblem> {
-    if let Some((copy, away)) = placement.away(data) {
-        return Some(node_away(data, spec, copy, away));
+    // If only the host with the data is absent, the alarm about that host has the better remedies.
+    let is_elsewhere =
+        |it: &ClaimUncertainty, copy| !it.newer.is_empty() || it.awaited != [data.host(copy)];
+    match (placement.away(data), &placement.obstacle) {
+        (Some((copy, _)), Some(VolumePlacementError::Uncertain(it))) if is_elsewhere(it, copy) => {}
+        (Some((copy, away)), _) => return Some(node_away(data, spec, copy, away)),
+        (None, _) => {}
     }
     let mut marked =
         placement.copies.iter().filter_map(|it| Some((it, data.contradicting_marker(it)?)));
     match (&placement.obstacle, marked.next()) {
         (Some(VolumePlacementError::Maintenance(_) | VolumePlacementError::Stopping(_)), _) => None,
+        (Some(VolumePlacementError::Uncertain(uncertainty)), _) => {
+            Some((AlarmName::DataBlocked, lineage::advice(data, uncertainty)))
+        }
         (Some(VolumePlacementError::Missing(copy)), _) => Some(missing(data, spec, copy)),
         (_, Some((copy, kind))) => Some(contradicted(data, spec, copy, kind)),
         (Some(VolumePlacementError::Split(one, other)), _) => Some(
@@ -217,7 +227,12 @@ fn contradicted(
     let as_of = data.other_copy(copy.node(), copy.volume()).and_then(|it| it.as_of);
     let own = (kind != InactiveVolumeCopyKind::Incomplete)
         .then(|| format!("; or continue with this copy: `swarm volume use {name}`"));
-    let ways = [with_copy(data, copy), own, with_backup(data, spec, copy), Some(empty(data, copy))];
+    let mut ways =
+        [with_copy(data, copy), own, with_backup(data, spec, copy), Some(empty(data, copy))];
+    // No other copy is newer than one that was current again after the backup.
+    if copy.claims().iter().any(|it| data.is_succeeded_on(it, copy.node())) {
+        ways.swap(0, 1);
+    }
     let ways: String = ways.into_iter().flatten().collect();
     let text = format!(
         "{host} reports that its volume {} is not the current one ({}): see `swarm volume \

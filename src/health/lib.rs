@@ -24,6 +24,7 @@ mod hints;
 mod image_volumes;
 pub mod images;
 mod jobs;
+pub mod lineage;
 mod nodes;
 pub mod overlay;
 pub mod problems;

@@ -121,6 +121,7 @@ pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport 
         summary.encryption = encryption(state);
         let former_managers = state.cluster.iter().flat_map(|it| &it.spec.former_managers);
         summary.hints.extend(former_managers.map(former_manager_hint));
+        summary.hints.extend(super::lineage::hints(state));
         let expiring_keys = super::accounts::expiry_warnings(state, facts.now);
         summary
             .hints

@@ -40,6 +40,8 @@ pub struct VolumeRow {
 pub enum VolumeCopyStatus {
     /// The up-to-date copy of the volume, which tasks use.
     Current,
+    /// A copy that is newer than the current one, because the cluster was restored to an earlier time.
+    Newer,
     /// A standby, outdated or incomplete copy of the volume, which no task may use. Holds the time at which the copy's
     /// data was up to date, if known.
     Other(InactiveVolumeCopyKind, Option<Timestamp>),
@@ -51,6 +53,7 @@ impl VolumeCopyStatus {
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Current => "current",
+            Self::Newer => "newer",
             Self::Other(kind, _) => kind.as_str(),
         }
     }
@@ -152,6 +155,7 @@ fn copy_status(state: &State, node: NodeId, name: &str) -> Option<VolumeCopyStat
     let data = state.data();
     let current = data.current_copy(node, name);
     match data.other_copy(node, name) {
+        _ if current.is_none() && data.is_newer(node, name) => Some(VolumeCopyStatus::Newer),
         // Ignore the marker file of a copy that is being moved or restored, since the file is about to be removed.
         Some(other) if !current.as_ref().is_some_and(|it| it.is_in_maintenance()) => {
             Some(VolumeCopyStatus::Other(other.kind, other.as_of))

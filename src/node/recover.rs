@@ -310,14 +310,20 @@ fn single_manager_changes(
 }
 
 /// Returns the cluster object with the node specs of the managers that a restore or recovery removes saved in it. When a
-/// node with the same host name joins again, the leader applies the saved spec to it.
+/// node with the same host name joins again, the leader applies the saved spec to it. The object also records the restore, so
+/// that tasks wait for copies of their volumes that are newer than this state (`state/data/lineage`).
 fn with_former_managers(
     state: &State,
     cluster: &Cluster,
     (me, now): (NodeId, Timestamp),
 ) -> Cluster {
     let mut cluster = cluster.clone();
-    let removed = state.nodes.values().filter(|node| node.id != me && is_manager(node));
+    let removed: Vec<_> =
+        state.nodes.values().filter(|node| node.id != me && is_manager(node)).collect();
+    // The only manager of a cluster has every change, and a restore of a backup removes at least one.
+    if !removed.is_empty() {
+        cluster.spec.last_restore = state.restore_record(now, removed.iter().copied());
+    }
     for node in removed {
         let hostname = node.description.as_ref().map(|it| it.hostname.clone()).unwrap_or_default();
         let is_plain =
@@ -423,6 +429,9 @@ mod tests {
         let known = with_former_managers(&state, &cluster, (node_id(1), Timestamp(7_000_000_000)));
         let former = FormerManager { hostname: "n2".to_owned(), spec, removed_at: 7 };
         assert_eq!(known.spec.former_managers, [former]);
+        Arc::make_mut(state.cluster.as_mut().unwrap()).format = swarm_domain::Format::NEWEST;
+        let known = with_former_managers(&state, &cluster, (node_id(1), Timestamp(7)));
+        assert_eq!(known.spec.last_restore.unwrap().awaited_managers, ["n2".to_owned()].into());
     }
 
     #[test]

@@ -330,12 +330,24 @@ fn assign_task_volumes(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, memb
         let copy = pass.data().claimed_copy(node, &volume.name)?;
         let must_exist =
             volume.tie.needs_current_copy() && copy.presence() > VolumeExistenceCertainty::Reserved;
-        Some(TaskVolume { name: volume.name, data_set: copy.data_set()?, must_exist })
+        Some(TaskVolume {
+            name: volume.name,
+            data_set: copy.data_set()?,
+            must_exist,
+            lineage: pass.data().lineage(&copy),
+        })
     };
     let volumes: Vec<_> =
         tied_volumes(pass, plan, &task).into_iter().filter_map(task_volume).collect();
     let data = |all: &[TaskVolume]| all.iter().map(|it| it.data_set).collect::<Vec<_>>();
-    if data(&volumes) != data(&task.volumes) && !must_leave(pass, plan, &task) {
+    // Other slots that join a copy change its lineage too, but are no reason to edit this task.
+    let slot = format!("{}.{}", plan.service.name, task.slot);
+    let is_later = |(new, old): (&TaskVolume, &TaskVolume)| {
+        new.lineage.since(&slot) > old.lineage.since(&slot)
+    };
+    let has_changed =
+        data(&volumes) != data(&task.volumes) || volumes.iter().zip(&task.volumes).any(is_later);
+    if has_changed && !must_leave(pass, plan, &task) {
         plan.edit(pass, member, |task| task.volumes = volumes);
     }
 }

@@ -117,6 +117,7 @@ pub(super) fn must_leave(pass: &PlanningPass<'_>, plan: &mut ServicePlan, task: 
         }
         match volume.tie {
             VolumeAffinity::Free | VolumeAffinity::Prefers => false,
+            _ if super::rejoin::may_have_old_data(pass, task, (node, &volume.name)) => true,
             // Check both the stored and the planned volume claims, because a task assigned in this planning pass was
             // placed by the planned ones.
             VolumeAffinity::Guessed | VolumeAffinity::Reads => {

@@ -116,7 +116,10 @@ fn readers_of_changed_volumes<'a>(
         Object::Claim(claim) => Some(claim.volume.as_str()),
         _ => None,
     };
-    let volumes: BTreeSet<&str> = events.iter().filter_map(of_claim).collect();
+    let mut volumes: BTreeSet<&str> = events.iter().filter_map(of_claim).collect();
+    if view.last_restore().is_some() {
+        volumes.extend(events.iter().flat_map(volumes_with_changed_lineage));
+    }
     let versions = (!volumes.is_empty()).then(|| view.specs.values()).into_iter().flatten();
     let may_mount = move |version: &&Arc<SpecVersion>| {
         let mut mounts = version.spec.task_template.containers().flat_map(|it| &it.mounts);
@@ -129,6 +132,17 @@ fn readers_of_changed_volumes<'a>(
         })
     };
     versions.filter(may_mount).map(|version| version.service)
+}
+
+/// The volumes whose copy on a node may have turned out to be newer than the current one, by an event of that node.
+fn volumes_with_changed_lineage(event: &Event) -> Vec<&str> {
+    let Object::Node(node) = &event.object else { return Vec::new() };
+    let before = match &event.before {
+        Some(Object::Node(before)) => before.volumes(),
+        _ => &[],
+    };
+    let changed = node.volumes().iter().filter(|it| !it.lineage.is_empty() && !before.contains(it));
+    changed.map(|it| it.name.as_str()).collect()
 }
 
 /// Whether a state change event only advanced a network's IP address allocation cursor, which affects no service.

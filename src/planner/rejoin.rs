@@ -1,5 +1,6 @@
 //! Handles hosts that have rejoined the cluster. Their old node is deleted, since its identity never returns, and a
-//! manager that a restore or recovery removed gets its labels, name and availability back.
+//! manager that a restore or recovery removed gets its labels, name and availability back. Until hosts have reported
+//! after a restore, their volumes may be newer than those of a task (`state/data/lineage`).
 //!
 //! Labels decide where services run, so they are restored only for managers: a user who may add a manager may set any
 //! label, whereas a user who may add a worker could give it any host name.
@@ -13,8 +14,9 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::cluster::ClusterRestore;
 use swarm_domain::node::{Availability, Membership, Reachability, Role};
-use swarm_domain::{Node, Timestamp};
+use swarm_domain::{Node, NodeId, Task, TaskState, Timestamp};
 use swarm_state::ObjectKey;
 
 use super::pass::PlanningPass;
@@ -25,6 +27,33 @@ const FORMER_MANAGER_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
 pub(super) fn decide(pass: &mut PlanningPass<'_>) {
     restore_manager_settings(pass);
     remove_stale_nodes(pass);
+    forget_reported_managers(pass);
+}
+
+/// Whether a task must stop because the cluster was restored, and a newer copy of one of its volumes exists or may exist.
+///
+/// A running task stops only if it is older than such a copy. A younger one has its own writes, so that a user must choose.
+pub(super) fn may_have_old_data(
+    pass: &PlanningPass<'_>,
+    task: &Task,
+    (node, volume): (NodeId, &str),
+) -> bool {
+    let data = pass.data();
+    let copy = pass.view.last_restore().and_then(|_| data.claimed_copy(node, volume));
+    copy.and_then(|copy| pass.placer.uncertainty(data, &copy)).is_some_and(|uncertainty| {
+        task.status.state < TaskState::Running
+            || uncertainty.newer.iter().any(|it| it.since > task.meta.created_at)
+    })
+}
+
+/// Stops waiting for the removed managers that have reported as new nodes, even if these nodes leave again.
+fn forget_reported_managers(pass: &mut PlanningPass<'_>) {
+    let awaited = pass.view.awaited_managers();
+    let Some(restore) = pass.view.last_restore().filter(|it| it.awaited_managers != awaited) else {
+        return;
+    };
+    let restore = ClusterRestore { at: restore.at, awaited_managers: awaited };
+    pass.edit_cluster(|cluster| cluster.spec.last_restore = Some(restore));
 }
 
 /// Restores the user-defined settings of managers that have rejoined.

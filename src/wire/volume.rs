@@ -177,7 +177,12 @@ fn maintenance(it: &types::VolumeMaintenance) -> Result<VolumeMaintenance, Decod
 
 impl From<&TaskVolume> for types::TaskVolume {
     fn from(it: &TaskVolume) -> Self {
-        Self { name: it.name.clone(), data_set: it.data_set.to_string(), must_exist: it.must_exist }
+        Self {
+            name: it.name.clone(),
+            data_set: it.data_set.to_string(),
+            must_exist: it.must_exist,
+            lineage: it.lineage.clone().into(),
+        }
     }
 }
 
@@ -187,6 +192,6 @@ impl TryFrom<types::TaskVolume> for TaskVolume {
     fn try_from(it: types::TaskVolume) -> Result<Self, DecodeError> {
         let data_set =
             it.data_set.parse().map_err(|text: String| invalid_field("data_set", text))?;
-        Ok(Self { name: it.name, data_set, must_exist: it.must_exist })
+        Ok(Self { name: it.name, data_set, must_exist: it.must_exist, lineage: it.lineage.into() })
     }
 }

@@ -312,6 +312,7 @@ impl TaskRunner {
         let begin = async {
             if let Some(plan) = &plan {
                 let container = other.as_ref().map_or("", |(_, name)| name);
+                crate::volume::lineage::record(&*context.runtime, &context.scope, &plan.task).await;
                 mount_subpaths(&context, plan, container).await?;
                 mount_images(&context, plan, container).await?;
             }

@@ -19,6 +19,7 @@ mod dump;
 mod exchange;
 mod frame_relay;
 mod inventory;
+pub(super) mod lineage;
 mod lookup;
 pub(super) mod marker;
 mod pack;
@@ -183,6 +184,7 @@ impl VolumeManager {
             superseded,
             staged,
             committed,
+            lineage,
             ..
         } = wanted;
         let data_set = data_set.parse().ok();
@@ -198,24 +200,16 @@ impl VolumeManager {
             None => self.runtime.create_volume(&volume, &labels).await.map_err(refused)?,
         };
         let mut tree = self.tree(root).await?;
+        let (root, lineage) = (tree.root.clone(), lineage.into());
+        lineage::check_incoming(&root, &lineage).map_err(TunnelError::Refused)?;
         let unmarked =
             if superseded { ExistingVolumeCopy::Superseded } else { ExistingVolumeCopy::Unknown };
-        let kept = match marker::action(&tree.root, data_set, unmarked)
-            .map_err(TunnelError::Refused)?
-        {
-            ExistingVolumeCopyAction::Update => None,
-            ExistingVolumeCopyAction::KeepAside => {
-                self.move_to_new_volume(&volume, &tree.root).await.map_err(TunnelError::Refused)?
-            }
-            ExistingVolumeCopyAction::Refuse => {
-                return Err(TunnelError::Refused(format!(
-                    "it has a volume {volume} with data of its own: remove that first, or choose another node"
-                )));
-            }
-        };
+        let action = marker::action(&root, data_set, unmarked).map_err(TunnelError::Refused)?;
+        let kept = self.handle_existing_data(&volume, &root, action).await?;
         let committed = staged.then(|| staging::version(Timestamp(committed), data_set));
         tree.root =
             self.prepare_target(tree.root, committed).await.map_err(TunnelError::Refused)?;
+        lineage::inherit(&root, lineage).map_err(TunnelError::Refused)?;
         self.shared.volume_changes.send_modify(|count| *count += 1);
         tunnel.to.send(Bytes::new()).await?;
         // Managers of format 4, which name no data set, would forward this frame to the source.
@@ -247,6 +241,24 @@ impl VolumeManager {
         // Containers may wait for the end of the copy.
         self.shared.volume_changes.send_modify(|count| *count += 1);
         ended
+    }
+
+    /// Makes way for an incoming copy. Returns the name of the volume that keeps the existing data, if it was moved there.
+    async fn handle_existing_data(
+        &self,
+        volume: &str,
+        root: &std::path::Path,
+        action: ExistingVolumeCopyAction,
+    ) -> Result<Option<String>, TunnelError> {
+        match action {
+            ExistingVolumeCopyAction::Update => Ok(None),
+            ExistingVolumeCopyAction::KeepAside => {
+                self.move_to_new_volume(volume, root).await.map_err(TunnelError::Refused)
+            }
+            ExistingVolumeCopyAction::Refuse => Err(TunnelError::Refused(format!(
+                "it has a volume {volume} with data of its own: remove that first, or choose another node"
+            ))),
+        }
     }
 
     /// Locks a volume for writing, after waiting for any earlier transfer into that volume to end.

@@ -58,7 +58,8 @@ pub async fn detach(app: &App, by: &ChangeOrigin, volume: &str) -> Result<Vec<St
             copy.presence()
         };
         let give_up = |claim: &Arc<VolumeClaim>| {
-            VolumeClaim { presence, ..VolumeClaim::clone(claim) }.to_detached(state.clock)
+            VolumeClaim { presence, ..VolumeClaim::clone(claim) }
+                .to_detached(state.time_of_choice(&row.name))
         };
         Ok(put_claims(state, copy.claims().iter().map(give_up)))
     })
@@ -150,19 +151,30 @@ fn adopted_claims(
     if marker.is_some() {
         return Ok(with_new_data(state, current.claims(), node, data_set));
     }
+    let mut chosen = Vec::new();
+    if data.uncertainty(&current).is_some() {
+        chosen = with_new_data(state, current.claims(), node, data_set);
+    }
+    let data_set = chosen.first().map_or_else(|| current.data_set(), |it| it.data_set);
     // Services of an earlier release may each have a copy of one volume; they all switch to this copy.
     let is_here =
         |claim: &Arc<VolumeClaim>| current.claims().iter().any(|it| it.service == claim.service);
     let mut others = data.current_copies(volume);
+    // So do the slots that had joined this copy after the backup from which the cluster was restored.
+    let has_joined = |claim: &Arc<VolumeClaim>| data.is_succeeded_on(claim, node.id);
     others.retain(|copy| {
         !copy.claims().iter().any(|it| is_here(it) || matches!(it.slot, Slot::Node(_)))
+            || copy.node() != node.id && copy.claims().iter().any(has_joined)
     });
-    let joined = others.iter().flat_map(|it| it.claims()).map(|claim| VolumeClaim {
-        data_set: current.data_set(),
-        standby: current.standby().cloned(),
-        ..claim.moved(node, state.clock)
-    });
-    Ok(joined.collect())
+    let detached = data.claims.on_volume(volume).filter(|it| it.detached && has_joined(it));
+    let joined =
+        others.iter().flat_map(|it| it.claims()).chain(detached).map(|claim| VolumeClaim {
+            data_set,
+            standby: current.standby().cloned(),
+            ..claim.moved(node, state.time_of_choice(volume))
+        });
+    chosen.extend(joined);
+    Ok(chosen)
 }
 
 /// The source node of a transfer: the node that the user named, or else the node with the volume.

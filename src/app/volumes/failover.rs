@@ -182,7 +182,7 @@ pub(super) async fn complete_update(app: &App, view: &View, node: NodeId, volume
     for group in FailoverGroup::all(view) {
         let is_meant =
             group.volumes().contains(volume) && group.standby().is_some_and(|it| it.node == node);
-        if let Some(copied) = group.copied().filter(|_| is_meant)
+        if let Some(copied) = group.copied().filter(|_| is_meant && group.uncertainty().is_none())
             && let Err(error) = install(app, group.copies(), node, copied).await
         {
             tracing::debug!(volume, %error, "failed to install the last update of a standby copy");

@@ -271,6 +271,9 @@ fn lacks_marker(state: &State, claim: &VolumeClaim, copy: &SupersededCopy) -> bo
             .reported(copy.node, &claim.volume)
             .is_some_and(|it| it.marker.is_none() && !it.empty)
         && data.claimed_copy(copy.node, &claim.volume).is_none()
+        // The copy may have become current again after the backup from which the cluster was restored.
+        && data.uncertainties(&claim.volume).is_empty()
+        && !data.has_lost_claims(copy.node, &claim.volume)
 }
 
 /// Instructs a node to mark its copy of a volume as outdated, by writing a marker into the copy. Returns whether that

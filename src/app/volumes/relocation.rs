@@ -133,6 +133,9 @@ fn explain(
                  that copy as well, or first remove it with `swarm volume rm {name}`"
             ));
         }
+        Some(VolumePlacementError::Uncertain(uncertainty)) => {
+            return Some(swarm_health::lineage::advice(data, uncertainty));
+        }
         Some(VolumePlacementError::Missing(copy)) => copy,
         Some(VolumePlacementError::Split(one, other)) => {
             if one.node() == node.id {
@@ -196,8 +199,14 @@ pub(super) fn claims_to_replace(
         CurrentVolumeCopy::of([claim].into_iter())
             .is_none_or(|it| data.unavailability(&it).is_some() || data.is_missing(&it))
     };
-    let criteria: [VolumeClaimFilter<'_>; 4] =
-        [&|it| has_its_data(it) || was_there(it), &has_its_data, &is_unusable, &|_| true];
+    let is_succeeded = |claim: &Arc<VolumeClaim>| data.is_succeeded_on(claim, node.id);
+    let criteria: [VolumeClaimFilter<'_>; 5] = [
+        &is_succeeded,
+        &|it| has_its_data(it) || was_there(it),
+        &has_its_data,
+        &is_unusable,
+        &|_| true,
+    ];
     for is_meant in criteria {
         let meant: Vec<_> = by_node.values().filter(|claims| claims.iter().any(is_meant)).collect();
         if !meant.is_empty() && !has_service_twice(&meant) {
@@ -241,7 +250,7 @@ pub(super) fn with_new_data(
     let moved = |claim: &Arc<VolumeClaim>| VolumeClaim {
         data_set: Some(data_set),
         standby: standby.clone(),
-        ..claim.moved(node, state.clock)
+        ..claim.moved(node, state.time_of_choice(&claim.volume))
     };
     claims.iter().map(moved).collect()
 }

@@ -100,10 +100,14 @@ fn is_moving(view: &View, node: NodeId, name: &str) -> bool {
     })
 }
 
-/// Whether a node's volume may be the best remaining copy of its data, because the current copy is unusable.
+/// Whether a node's volume may be the best remaining copy of its data, because the current copy is unusable or a restore
+/// of the cluster has lost track of it.
 fn is_last_resort(view: &View, node: NodeId, name: &str) -> bool {
     let data = view.data();
     data.current_copies(name).iter().any(|copy| copy.node() != node && !data.is_usable(copy))
+        || !data.uncertainties(name).is_empty()
+        || data.has_lost_claims(node, name)
+        || !is_anonymous_name(name) && !view.awaited_hosts().is_empty()
 }
 
 /// A volume that no container refers to and no service would use again.
@@ -243,6 +247,11 @@ fn check(view: &View, node: NodeId, name: &str) -> Result<(), Error> {
     let refused = |text| Err(Error::conflict(text));
     if is_moving(view, node, name) {
         return Err(busy(name));
+    }
+    let mut uncertainties = view.data().uncertainties(name).into_iter();
+    if let Some(uncertainty) = uncertainties.find(|it| !it.newer.is_empty()) {
+        let advice = swarm_health::lineage::advice(view.data(), &uncertainty);
+        return refused(format!("first choose the copy of volume {name} to keep: {advice}"));
     }
     if let Some((_, spec)) = tasks_using(view, node, name)
         .find(|(task, _)| task.is_live() && task.status.state >= TaskState::Ready)

@@ -14,6 +14,7 @@ use swarm_domain::container::RegistryAuth;
 use swarm_domain::volume::claim::StandbyCopy;
 use swarm_domain::{Node, NodeId, Timestamp};
 use swarm_state::data::copies::CurrentVolumeCopy;
+use swarm_state::data::lineage::ClaimUncertainty;
 use swarm_state::{State, View};
 
 use super::choices::source_node;
@@ -195,6 +196,13 @@ pub(super) fn check_route(
     if from == to.id {
         return Err(Error::invalid(format!("{volume} is on {} already", to.title())));
     }
+    let is_involved = |it: &ClaimUncertainty| {
+        it.claimed.as_ref().is_some_and(|copy| copy.node() == from)
+            || it.newer.iter().any(|copy| [from, to.id].contains(&copy.node))
+    };
+    if let Some(uncertainty) = data.uncertainties(volume).into_iter().find(is_involved) {
+        return refused(swarm_health::lineage::advice(data, &uncertainty));
+    }
     if data.claimed_copy(from, volume).is_some_and(|it| data.is_missing(&it)) {
         return refused(format!(
             "{here} is missing from its node: `swarm status` lists the recovery options"
@@ -268,13 +276,15 @@ impl NodeToNodeVolumeTransfer {
             });
         };
         check_route(&view, volume, *from, target).map_err(|it| TunnelError::Refused(it.message))?;
+        let copy = view.data().claimed_copy(*from, volume);
         let route = TransferRequest {
             volume: volume.clone(),
             from: *from,
             to: *to,
             images: images.clone(),
             staged_beside: self.staged_beside,
-            data_set: view.data().claimed_copy(*from, volume).and_then(|it| it.data_set()),
+            data_set: copy.as_ref().and_then(CurrentVolumeCopy::data_set),
+            lineage: copy.map(|it| view.data().lineage(&it)).unwrap_or_default(),
             is_target_superseded: view.data().other_copy(*to, volume).is_some_and(|_| {
                 view.data().reported(*to, volume).is_some_and(|it| it.marker.is_none())
             }),

@@ -27,7 +27,13 @@ const VOLUME_LIST: ListDefinition = ListDefinition {
     table: VOLUMES,
     identifier: "{{.Node}}/{{.Name}}",
     filters: &[
-        ("copy", FilterMatch::OneOf("Copy", &["current", "standby", "superseded", "incomplete"])),
+        (
+            "copy",
+            FilterMatch::OneOf(
+                "Copy",
+                &["current", "standby", "superseded", "incomplete", "newer"],
+            ),
+        ),
         ("name", FilterMatch::Daemon),
         ("node", FilterMatch::Daemon),
         ("service", FilterMatch::Daemon),

@@ -142,6 +142,8 @@ impl Format {
     pub const VOLUME_FAILOVER: Self = Self(5);
     /// The first data format version that records by when the lost node of a failover had stopped writing.
     pub const FAILOVER_FENCING_TIME: Self = Self(6);
+    /// The first data format version in which copies of volumes have a lineage, and the cluster records its last restore.
+    pub const VOLUME_LINEAGE: Self = Self(6);
     /// The first data format version whose managers tell the nodes which calls between services to proxy.
     pub const SERVICE_TRAFFIC: Self = Self(5);
     /// The newest data format version that this release supports.

@@ -9,6 +9,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
+use super::lineage::VolumeLineage;
+
 /// The ID of a volume's data: one unbroken history of writes. Moving the volume keeps the ID; detaching or restoring it,
 /// or switching to another copy, starts a new one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -100,6 +102,8 @@ pub struct TaskVolume {
     pub data_set: VolumeDataSetId,
     /// Whether a task has used the volume on this node, so that the node must not create an empty one in its place.
     pub must_exist: bool,
+    /// The lineage that the node records for the volume when the task starts.
+    pub lineage: VolumeLineage,
 }
 
 #[cfg(test)]

@@ -9,7 +9,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::volume::VolumeNodeUnavailableReason;
 use swarm_domain::{NodeId, Task};
 use swarm_state::cluster_volumes::placement::ClusterVolumeObstacle;
-use swarm_state::data::placement::{SlotPlacementRequest, VolumePlacement};
+use swarm_state::data::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError};
 use swarm_state::filter::NodeRejectionCategory;
 
 use super::cluster_volumes::ClusterVolumeAffinity;
@@ -132,6 +132,9 @@ impl TaskVolumeAffinity {
             .only()
             .and_then(|id| VolumeNodeUnavailableReason::of(pass.nodes.get(id).map(Arc::as_ref)));
         match (away, &self.placement.obstacle, host) {
+            (_, Some(VolumePlacementError::Uncertain(it)), _) if !it.newer.is_empty() => {
+                Some(it.text(data.state))
+            }
             (Some(away), _, Some(host)) => Some(away.text(&host, None)),
             (_, Some(obstacle), _) => Some(obstacle.text(data)),
             (_, None, None) => None,

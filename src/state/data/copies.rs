@@ -284,7 +284,7 @@ impl<'a> VolumeOwnershipLookup<'a> {
             let (kind, data_set) = (marker.kind, marker.data_set);
             return Some(InactiveVolumeCopy { node, kind, as_of: known(marker.as_of), data_set });
         }
-        if self.current_copy(node, volume).is_some() {
+        if self.current_copy(node, volume).is_some() || self.has_lost_claims(node, volume) {
             return None;
         }
         let kind = InactiveVolumeCopyKind::Superseded;

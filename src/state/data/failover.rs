@@ -24,6 +24,7 @@ use swarm_domain::{Format, Node, NodeId, ServiceSpec, Timestamp, VolumeClaim};
 
 use super::copies::CurrentVolumeCopy;
 use super::group::{VolumeGroup, VolumeGroupMember};
+use super::lineage::ClaimUncertainty;
 use crate::State;
 
 /// The volumes of one node that fail over together.
@@ -178,10 +179,19 @@ impl<'a> FailoverGroup<'a> {
         self.copies().iter().any(|it| is_new(it) || it.is_in_maintenance())
     }
 
+    /// Returns why one of the volumes may have a newer copy than the group's, after a restore of the cluster.
+    #[must_use]
+    pub fn uncertainty(&self) -> Option<ClaimUncertainty> {
+        self.copies().iter().find_map(|copy| self.state.data().uncertainty(copy))
+    }
+
     /// Decides what the leader does next.
     #[must_use]
     pub fn next_step(&self, attempts: &StandbyAttempts, now: Timestamp) -> FailoverStep {
         if self.is_in_transition() || !self.state.format().has(Format::VOLUME_FAILOVER) {
+            return FailoverStep::Wait;
+        }
+        if self.uncertainty().is_some() {
             return FailoverStep::Wait;
         }
         if self.is_lost() {
@@ -221,6 +231,9 @@ impl<'a> FailoverGroup<'a> {
         let policy = self.policy().filter(|_| !self.members().is_empty());
         let policy = policy.ok_or(FailoverObstacle::NotRequested)?;
         self.check_services()?;
+        if let Some(uncertainty) = self.uncertainty() {
+            return Err(FailoverObstacle::Uncertain(uncertainty.text(self.state)));
+        }
         let standby = self.standby().ok_or_else(|| self.why_no_standby_node())?;
         let to = self.state.node(standby.node).filter(|it| down_since(it).is_none());
         let to = to.ok_or_else(|| FailoverObstacle::StandbyLost(standby.host.clone()))?;

@@ -6,6 +6,7 @@
 pub mod copies;
 pub mod failover;
 pub mod group;
+pub mod lineage;
 pub mod placement;
 pub mod placer;
 mod slots;

@@ -10,6 +10,7 @@ use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use swarm_domain::{Node, NodeId, ServiceSpec};
 
 use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, VolumeOwnershipLookup};
+use super::lineage::ClaimUncertainty;
 use crate::State;
 
 /// A request to place the task of one slot of a service.
@@ -51,6 +52,8 @@ pub enum VolumePlacementError {
     Maintenance(CurrentVolumeCopy),
     /// The node that should hold the task's volume no longer has that volume.
     Missing(CurrentVolumeCopy),
+    /// The cluster was restored, and a newer copy of a volume exists or may exist.
+    Uncertain(ClaimUncertainty),
     /// Two volumes of the task are on different nodes.
     Split(CurrentVolumeCopy, CurrentVolumeCopy),
     /// The task needs a new volume with this name, but the only node where it may run already has a standby, incomplete

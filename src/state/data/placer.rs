@@ -57,6 +57,7 @@ pub struct VolumePlacementResolver {
     /// The nodes that report a volume, by volume name: for the names searched so far, or for all names.
     holders: RefCell<BTreeMap<String, Rc<Vec<NodeId>>>>,
     has_all_holders: OnceCell<()>,
+    pub(super) awaited_hosts: OnceCell<Vec<String>>,
 }
 
 impl VolumePlacementResolver {
@@ -68,12 +69,19 @@ impl VolumePlacementResolver {
         request: SlotPlacementRequest<'_>,
     ) -> VolumePlacement {
         let mut found = VolumePlacement::default();
-        let (mut other_copies, mut kept) = (Vec::new(), Vec::new());
+        let (mut other_copies, mut kept, mut uncertainty) = (Vec::new(), Vec::new(), None);
         for volume in request.volumes {
             let in_maintenance =
                 data.claims.on_volume(&volume.name).filter(|it| it.is_in_maintenance());
             found.barred.extend(in_maintenance.map(|it| it.node));
-            match self.requirement(data, request, volume) {
+            let requirement = self.requirement(data, request, volume);
+            let copies = match &requirement {
+                VolumeNodeRequirement::Copies(copies) => copies.as_slice(),
+                _ => &[],
+            };
+            uncertainty =
+                uncertainty.or_else(|| self.uncertainty_of_slot(data, (request, volume), copies));
+            match requirement {
                 VolumeNodeRequirement::Copies(copies) => {
                     found.require(data, (request, volume), copies)
                 }
@@ -125,8 +133,12 @@ impl VolumePlacementResolver {
                 found.preferred = nodes;
             }
         }
+        if let Some(uncertainty) = uncertainty {
+            found.obstacle = Some(VolumePlacementError::Uncertain(uncertainty));
+        }
         if found.obstacle.is_none() {
-            found.obstacle = found.blocking_copy(data.state, request, other_copies);
+            let blocking = found.blocking_copy(data.state, request, other_copies);
+            found.obstacle = blocking.map(|it| data.unless_uncertain(it));
         }
         found
     }
@@ -193,6 +205,10 @@ impl VolumePlacementResolver {
         request: SlotPlacementRequest<'_>,
         volume: &NodeBoundVolume,
     ) -> VolumeNodeRequirement {
+        let nodes = self.nodes_of_lost_claims(data, &volume.name);
+        if !nodes.is_empty() {
+            return VolumeNodeRequirement::Unclaimed(nodes);
+        }
         if volume.tie == VolumeAffinity::Guessed && data.is_unmoved(&volume.name) {
             return VolumeNodeRequirement::Replaceable;
         }
@@ -223,6 +239,9 @@ impl VolumePlacementResolver {
         request: SlotPlacementRequest<'_>,
         (volume, detached): (&NodeBoundVolume, Option<&Arc<VolumeClaim>>),
     ) -> VolumeNodeRequirement {
+        if let Some(node) = self.node_of_lost_claim(data, request, &volume.name) {
+            return VolumeNodeRequirement::Unclaimed([node].into());
+        }
         let spec = request.spec;
         let mut copies = data.current_copies(&volume.name);
         // A replica whose volume claim was detached starts with an empty volume. It only joins copies that were claimed
@@ -272,10 +291,11 @@ impl VolumePlacementResolver {
                     .claims
                     .on_copy(*id, volume)
                     .any(|it| data.role(it) > VolumeClaimRole::Replaceable);
+                let since = data.state.last_restore().and_then(|_| held.lineage.latest());
                 let node = data.state.node(*id)?;
                 // Without a present time, a volume that is in use comes before all whose use has ended.
                 let last_use = held.last_use_on(node, Timestamp(u64::MAX));
-                (!is_claimed && allows(spec, node)).then_some((Reverse(last_use), *id))
+                (!is_claimed && allows(spec, node)).then_some((Reverse((since, last_use)), *id))
             })
             .collect();
         found.sort_unstable();
@@ -391,7 +411,7 @@ impl VolumePlacementResolver {
         })
     }
 
-    fn holders(&self, state: &State, volume: &str) -> Rc<Vec<NodeId>> {
+    pub(super) fn holders(&self, state: &State, volume: &str) -> Rc<Vec<NodeId>> {
         let mut known = self.holders.borrow_mut();
         if known.len() >= SEARCHES_WITHOUT_INDEX && self.has_all_holders.set(()).is_ok() {
             known.clear();

@@ -594,6 +594,12 @@ pub struct VolumeTarget {
     /// with `staged`: the time of the version that must stay intact; 0: none
     #[prost(uint64, tag = "33")]
     pub committed: u64,
+    /// of the original, as in TaskVolume
+    #[prost(btree_map = "string, uint64", tag = "60")]
+    pub lineage: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NeededImage {

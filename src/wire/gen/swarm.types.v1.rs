@@ -421,7 +421,7 @@ pub struct TaskDevice {
     #[prost(string, repeated, tag = "5")]
     pub host_paths: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct TaskVolume {
     #[prost(string, tag = "1")]
     pub name: ::prost::alloc::string::String,
@@ -431,6 +431,12 @@ pub struct TaskVolume {
     /// the node must not create an empty volume in its place
     #[prost(bool, tag = "3")]
     pub must_exist: bool,
+    /// by slot, since when the copy is the current one
+    #[prost(btree_map = "string, uint64", tag = "4")]
+    pub lineage: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskAddress {

@@ -14,6 +14,7 @@ use swarm_domain::volume::claim::{
     VolumeMaintenance,
 };
 use swarm_domain::volume::data_set::{TaskVolume, VolumeDataSetId};
+use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::{NodeId, StackContentId, Task, TaskId, Timestamp, VolumeClaim};
 use swarm_state::Object;
 use swarm_wire::object::{decode_object, encode_object};
@@ -137,7 +138,12 @@ fn a_task_stores_why_it_was_evicted() {
 fn a_task_stores_the_data_sets_of_its_volumes() {
     let (_, object) = samples::objects().into_iter().find(|(name, _)| *name == "task").unwrap();
     let Object::Task(task) = object else { panic!("not a task") };
-    let volume = TaskVolume { name: "a".into(), data_set: data_set(), must_exist: true };
+    let volume = TaskVolume {
+        name: "a".into(),
+        data_set: data_set(),
+        must_exist: true,
+        lineage: VolumeLineage::default(),
+    };
     let task = Task { volumes: vec![volume], ..(*task).clone() };
     let volume = [field(&[0x0a], b"a"), field(&[0x12], DATA_SET.as_bytes()), vec![0x18, 1]];
     assert_ends_with(Object::Task(Arc::new(task)), &field(&[0xca, 2], &volume.concat()));

@@ -10,6 +10,8 @@ use swarm_domain::volume::failover::seconds_rounded_up;
 pub enum FailoverObstacle {
     /// Neither a command nor a label requests failover, or no service uses the volumes.
     NotRequested,
+    /// The cluster was restored. Holds where a newer copy is or may be.
+    Uncertain(String),
     /// The named global service has its own data in one of the volumes.
     GlobalService(String),
     /// The named service writes to one of the volumes, and a disconnected node would not stop it.
@@ -48,6 +50,7 @@ impl fmt::Display for FailoverObstacle {
             |host: &str| format!("once {host} is switched off, run `swarm node rm --force {host}`");
         match self {
             Self::NotRequested => write!(f, "failover is not enabled"),
+            Self::Uncertain(place) => write!(f, "the cluster was restored ({place})"),
             Self::GlobalService(service) => write!(
                 f,
                 "the global service {service} has its own data in one of the volumes, which \

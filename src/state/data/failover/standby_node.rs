@@ -75,6 +75,7 @@ impl<'a> FailoverGroup<'a> {
         }
         for volume in self.volumes() {
             let has_own_data = data.claimed_copy(node.id, volume).is_some()
+                || data.is_newer(node.id, volume)
                 || data.reported(node.id, volume).is_some_and(|it| !it.empty)
                     && data.other_copy(node.id, volume).is_none();
             let is_standby_of_other = data.claims.on_volume(volume).any(|claim| {

@@ -59,7 +59,8 @@ function VolumeCommands({ details, copy, reference, location }) {
   const isAdmin = may("administer"), mayTransfer = isAdmin && isUsable(copy) && !isOnLostNode(copy);
   const others = details.Copies.filter((it) => !isUsable(it));
   const standby = others.find((it) => it.Standing === "standby") ?? others.find((it) => it.Standing === "superseded");
-  const stale = others.find((it) => it.Standing !== "standby");
+  const hasNewer = others.some((it) => it.Standing === "newer");
+  const stale = others.find((it) => it.Standing !== "standby" && !hasNewer);
   /** @type {[purpose: string, words: string[] | false | undefined][]} */
   const commands = [
     ["Restore the newest backup", ["restore", reference, "--from", location || "PLACE", ...(copy.BackupSchedule?.Kind === "dump" ? ["--exec", "COMMAND"] : [])]],
@@ -67,7 +68,7 @@ function VolumeCommands({ details, copy, reference, location }) {
     ["Keep a standby on another node", mayTransfer && !copy.Copy && ["copy", "--every", "15m", reference, "NODE"]],
     [`Continue with the copy on ${standby?.Hostname}, without later writes`, isAdmin && standby && ["use", copyReference(standby)]],
     [`Remove the stale copy on ${stale?.Hostname}`, stale && ["rm", copyReference(stale)]],
-    ["Remove it with its data, once no service needs it", stale !== copy && !isOnLostNode(copy) && ["rm", reference]],
+    ["Remove it with its data, once no service needs it", stale !== copy && !hasNewer && !isOnLostNode(copy) && ["rm", reference]],
   ];
   return html`
     <${Card} title="In a terminal">

@@ -148,7 +148,9 @@ fn task() -> impl Strategy<Value = Task> {
         let (slot, node, addresses) = place;
         let not_before = Timestamp(not_before);
         let data_set = VolumeDataSetId::new(VolumeDataOrigin::Copy, id.to_bytes());
-        let volume = TaskVolume { name: "db".to_owned(), data_set, must_exist: spec % 2 == 0 };
+        let lineage = [("db.1".to_owned(), Timestamp(since))].into_iter().collect();
+        let volume =
+            TaskVolume { name: "db".to_owned(), data_set, must_exist: spec % 2 == 0, lineage };
         Task {
             id,
             meta,
