@@ -44,6 +44,16 @@ impl Store {
         Self::new(Arc::new(InMemoryReplica::new(env, leadership, latency)))
     }
 
+    /// An in-memory store that begins with a state, as after a restore. For tests.
+    #[must_use]
+    pub fn in_memory_with_state(env: Env, state: State) -> Self {
+        let leader = (RaftId(1), SocketAddr::from((Ipv4Addr::LOCALHOST, 2377)));
+        let leadership = Leadership { term: TERM, leader: Some(leader), is_self: true };
+        let replica = InMemoryReplica::new(env, leadership, Duration::ZERO);
+        replica.views.send_replace(View::new(state.clone()));
+        Self::new(Arc::new(InMemoryReplica { state: Mutex::new(state), ..replica }))
+    }
+
     /// An in-memory store that reports the given leadership but accepts proposals as a leader does.
     /// For tests.
     #[must_use]

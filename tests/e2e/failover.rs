@@ -2,6 +2,7 @@
 
 mod full;
 mod pause;
+mod restore;
 
 use crate::lab::{IMAGE, Lab};
 

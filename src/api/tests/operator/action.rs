@@ -64,6 +64,7 @@ impl Action {
         match self {
             Self::Plain(Command::HostOff(host)) => format!("switch off {}", host_name(*host)),
             Self::Plain(Command::HostOn(host)) => format!("switch on {}", host_name(*host)),
+            Self::Plain(Command::Partition(host)) => format!("cut off {}", host_name(*host)),
             Self::Plain(Command::Drain(host)) => format!("drain {}", host_name(*host)),
             Self::Plain(Command::Activate(host)) => format!("activate {}", host_name(*host)),
             Self::Plain(Command::EnginePrune(host)) => format!("docker prune {}", host_name(*host)),

@@ -78,7 +78,7 @@ fn parse(line: &str) -> Option<Action> {
 }
 
 /// The commands that a message names.
-fn named_in(message: &str) -> impl Iterator<Item = Action> {
+pub(super) fn named_in(message: &str) -> impl Iterator<Item = Action> {
     message.split('`').skip(1).step_by(2).filter_map(parse)
 }
 

@@ -131,6 +131,9 @@ impl Operator {
             Command::Prune => return self.prune().await,
             Command::HostOff(host) => cluster.switch_off(*host),
             Command::HostOn(host) => cluster.switch_on(*host),
+            Command::Partition(host) => cluster.partition(*host),
+            Command::BackUpCluster => cluster.back_up(),
+            Command::RestoreCluster => cluster.restore(),
             Command::LeaderChange => cluster.elect(),
             Command::Wait => {
                 cluster.env.clock.sleep(Duration::from_secs(60)).await;

@@ -14,7 +14,7 @@ use swarm_env::{AsyncTaskScope, Clock, Entropy, Env, Instant};
 use swarm_planner::{LeaderObservations, NodeLivenessLease, ObjectsToReplan, Planner};
 use swarm_raft::Store;
 use swarm_state::fixtures::{self, create};
-use swarm_state::{Change, Object, View};
+use swarm_state::{Change, Object, State, View};
 use tokio::sync::Notify;
 
 use super::admission_webhooks::SimulatedWebhooks;
@@ -71,7 +71,8 @@ struct Leader {
 
 pub(super) struct TestCluster {
     pub(super) env: Env,
-    store: Store,
+    /// A restore replaces it.
+    store: Mutex<Store>,
     world: Arc<Mutex<World>>,
     changed: Arc<Notify>,
     leader: Mutex<Option<Leader>>,
@@ -99,7 +100,7 @@ impl TestCluster {
         }
         store.propose(None, objects, TIMEOUT).await.unwrap();
         let (world, changed, leader) = Default::default();
-        let cluster = Self { env, store, world, changed, leader };
+        let cluster = Self { env, store: Mutex::new(store), world, changed, leader };
         cluster.elect();
         cluster
     }
@@ -108,13 +109,23 @@ impl TestCluster {
         self.leader.lock().unwrap().as_ref().unwrap().app.clone()
     }
 
+    fn store(&self) -> Store {
+        self.store.lock().unwrap().clone()
+    }
+
     pub(super) fn view(&self) -> View {
-        self.store.view()
+        self.store().view()
+    }
+
+    /// Starts the managers anew with another state.
+    pub(super) fn replace_state(&self, state: State) {
+        *self.store.lock().unwrap() = Store::in_memory_with_state(self.env.clone(), state);
+        self.elect();
     }
 
     /// Writes changes without a use case, for facts that hosts report or that a test presupposes.
     pub(super) async fn commit(&self, changes: Vec<Change>) {
-        self.store.propose(None, changes, TIMEOUT).await.unwrap();
+        self.store().propose(None, changes, TIMEOUT).await.unwrap();
     }
 
     pub(super) fn world(&self) -> MutexGuard<'_, World> {
@@ -163,8 +174,9 @@ impl TestCluster {
             .find(|host| self.is_on(*host))
             .unwrap();
         let scope = AsyncTaskScope::root("manager");
-        let dispatcher = Dispatcher::simulated(&self.env, &self.store, &scope);
-        let app = app_without_engine(&self.env, (&self.store, dispatcher), host_id(host), &scope);
+        let store = self.store();
+        let dispatcher = Dispatcher::simulated(&self.env, &store, &scope);
+        let app = app_without_engine(&self.env, (&store, dispatcher), host_id(host), &scope);
         let app = App { admission_client: Arc::new(SimulatedWebhooks), ..app };
         swarm_duties::start_volumes(&app);
         swarm_duties::start_one_off_cleanup(&app);
@@ -174,7 +186,7 @@ impl TestCluster {
         swarm_duties::start_cluster_images(&app);
         let control_loop = ControlLoop {
             env: self.env.clone(),
-            store: self.store.clone(),
+            store,
             world: Arc::clone(&self.world),
             changed: Arc::clone(&self.changed),
         };
@@ -207,6 +219,18 @@ impl TestCluster {
         }
         self.world().hosts[host].switch_off(self.env.clock.now());
         self.world().csi.switch_off(host);
+        self.disconnect(host);
+    }
+
+    /// Cuts a host off from the others, unless it is off or the last one.
+    pub(super) fn partition(&self, host: usize) {
+        if self.is_on(host) && (0..HOSTS).any(|other| other != host && self.is_on(other)) {
+            self.world().hosts[host].off_since = Some(self.env.clock.now());
+            self.disconnect(host);
+        }
+    }
+
+    fn disconnect(&self, host: usize) {
         let leads = self.leader.lock().unwrap().as_ref().is_some_and(|leader| {
             leader.sessions[host].cancel();
             leader.host == host

@@ -55,6 +55,12 @@ pub(super) enum Command {
     Activate(usize),
     HostOff(usize),
     HostOn(usize),
+    /// Disconnects a host from the others, until `HostOn`. Its containers go on.
+    Partition(usize),
+    /// `swarm backup create`.
+    BackUpCluster,
+    /// `swarm backup restore`, with the last backup.
+    RestoreCluster,
     LeaderChange,
     /// A minute passes: cron jobs run, standby copies are updated, hosts report their volumes.
     Wait,

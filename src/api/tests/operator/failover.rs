@@ -55,7 +55,10 @@ impl World {
     ) -> Result<Timestamp, &'static str> {
         let off_since =
             self.hosts[from].off_since.ok_or("a volume fails over from a running host")?;
-        if now.since(off_since) < Timing::DEFAULT.fence_timeout + STOP_TIME {
+        let mut uses = self.hosts[from].running().flat_map(|(_, it)| &it.uses);
+        let is_written = uses.any(|it| it.is_writer && it.volume == claim.volume);
+        drop(uses);
+        if is_written || now.since(off_since) < Timing::DEFAULT.fence_timeout + STOP_TIME {
             return Err("a volume fails over while its task may still run");
         }
         let lost = self.hosts[from].history(&claim.volume);
@@ -85,7 +88,7 @@ impl World {
 }
 
 /// Gives the services of a stack file the option, if they are replicated and write to a volume.
-fn with_option(command: Command, option: ServiceOption) -> Command {
+pub(super) fn with_option(command: Command, option: ServiceOption) -> Command {
     let edited = |service: ServiceFile| {
         let is_fit =
             matches!(service.mode, ServiceMode::Replicas(_)) && service.has_written_volume();

@@ -4,9 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_domain::backup::name::BackupName;
+use swarm_domain::cluster::timing::Timing;
 use swarm_domain::container::{Mount, MountKind};
 use swarm_domain::task::ContainerStatus;
 use swarm_domain::volume::copy::NonCurrentCopyMarker;
+use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::volume::{ReportedVolume, volume_name};
 use swarm_domain::{NodeId, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use swarm_state::fixtures::node_id;
@@ -44,13 +46,19 @@ pub(super) struct World {
     pub(super) open_choices: usize,
     /// The automatic failovers that the oracle has judged, by time and volume.
     pub(super) failovers: BTreeSet<(Timestamp, String)>,
+    /// The last backup of the cluster.
+    pub(super) cluster_backup: Option<View>,
+    /// The containers that were there at the last restore of the cluster.
+    pub(super) survivors: BTreeSet<TaskId>,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Host {
-    /// When the host was switched off.
+    /// When the host was switched off, or cut off from the others.
     pub(super) off_since: Option<Timestamp>,
     pub(super) volumes: BTreeMap<String, Volume>,
+    /// The lineage files of the volumes.
+    pub(super) lineages: BTreeMap<String, VolumeLineage>,
     /// The staging directories of standby copies.
     pub(super) staged: BTreeMap<String, Volume>,
     /// Whether the agent is of format 4, which writes every copy in place.
@@ -85,6 +93,8 @@ pub(super) struct Volume {
 pub(super) struct Container {
     pub(super) uses: Vec<VolumeUse>,
     pub(super) phase: Phase,
+    /// Whether the agent stops it when the host is cut off.
+    is_once: bool,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -114,6 +124,26 @@ impl Host {
         self.off_since.get_or_insert(now);
         for container in self.containers.values_mut().filter(|it| it.phase != Phase::Created) {
             container.phase = Phase::Killed;
+        }
+    }
+
+    /// When the agent of a host that is cut off stops the containers that run at most once, if there are any.
+    fn fences_at(&self) -> Option<Timestamp> {
+        let since = self.off_since.filter(|_| self.running().any(|(_, it)| it.is_once))?;
+        Some(since.after(Timing::DEFAULT.fence_timeout))
+    }
+
+    fn fence(&mut self, now: Timestamp) {
+        if self.fences_at().is_some_and(|at| at <= now) {
+            let fenced = self.containers.values_mut().filter(|it| it.is_once);
+            fenced.filter(|it| it.phase != Phase::Created).for_each(|it| it.phase = Phase::Killed);
+        }
+    }
+
+    fn record_lineage(&mut self, task: &Task) {
+        for volume in task.volumes.iter().filter(|it| self.volumes.contains_key(&it.name)) {
+            let known = self.lineages.entry(volume.name.clone()).or_default();
+            *known = known.merged(&volume.lineage);
         }
     }
 
@@ -149,6 +179,7 @@ impl World {
         hosts[host].is_report_due = true;
         if hosts[host].pruned.remove(name).is_some() {
             hosts[host].staged.remove(name);
+            hosts[host].lineages.remove(name);
         }
         hosts[host].volumes.entry(name.to_owned()).or_insert_with(|| Volume {
             content: oracle.begin(name, 0, Standing::Current),
@@ -172,15 +203,17 @@ impl World {
 
     /// When the next container ends.
     pub(super) fn next_end(&self) -> Option<Timestamp> {
-        let ends = self.hosts.iter().flat_map(Host::running).filter_map(|(_, it)| match it.phase {
+        let connected = self.hosts.iter().filter(|it| it.off_since.is_none());
+        let ends = connected.flat_map(Host::running).filter_map(|(_, it)| match it.phase {
             Phase::Running(end) => end,
             Phase::Created | Phase::Killed => None,
         });
-        ends.min()
+        ends.chain(self.hosts.iter().filter_map(Host::fences_at)).min()
     }
 
     /// Lets the agents carry out their assignments, and returns their reports.
     pub(super) fn run_agents(&mut self, view: &View, now: Timestamp) -> Vec<Change> {
+        self.hosts.iter_mut().for_each(|host| host.fence(now));
         self.judge_failovers(view, now);
         for task in view.tasks.values().filter(|it| it.is_live() && it.node.is_some()) {
             let current = view.service(task.service).and_then(|it| view.current_spec(it));
@@ -219,13 +252,17 @@ impl World {
             name: name.clone(),
             empty: volume.content.writes == 0 && volume.marker.is_none(),
             marker: volume.marker,
+            lineage: self.hosts[host].lineages.get(name).cloned().unwrap_or_default(),
             ..ReportedVolume::default()
         };
         let volumes: Vec<_> = self.hosts[host].volumes.iter().map(held).collect();
         let mut description = Box::new(node.description.clone()?);
         let mounted = &self.csi.mounted[host];
-        let is_new =
-            description.volumes != volumes || description.mounted_cluster_volumes != *mounted;
+        let restored_at = view.last_restore().map(|it| it.at);
+        let is_new = description.volumes != volumes
+            || description.mounted_cluster_volumes != *mounted
+            || description.volumes_after_restore != restored_at;
+        description.volumes_after_restore = restored_at;
         description.mounted_cluster_volumes.clone_from(mounted);
         description.volumes = volumes;
         is_new.then_some(Change::ReportNode { node: node.id, description, addr: node.status.addr? })
@@ -259,15 +296,23 @@ impl World {
                 if !is_wanted {
                     let stop = now.after(STOP_TIME);
                     *end = Some(end.map_or(stop, |end| end.min(stop)));
+                } else if self.hosts[host].is_report_due {
+                    self.hosts[host].record_lineage(task);
                 }
-                None
+                // A restored state may be behind.
+                status(TaskState::Running, "").filter(|_| task.status.state < TaskState::Running)
             }
             Some(Phase::Created) | None if !is_wanted => status(TaskState::Shutdown, ""),
+            // Only a restored state has a running task whose container is gone.
+            None if task.status.state == TaskState::Running => {
+                status(TaskState::Failed, "destroyed")
+            }
             _ if self.open_choices > 0 || !has_cluster_volumes => None,
             Some(Phase::Created) if task.desired == TaskState::Ready => None,
             Some(Phase::Created) => {
                 let time = if spec.is_one_off() { ONE_OFF_TIME } else { JOB_TIME };
                 self.use_cluster_volumes(host, task, spec, now);
+                self.hosts[host].record_lineage(task);
                 self.start(host, task.id, spec.mode.is_job().then(|| now.after(time)));
                 status(TaskState::Running, "")
             }
@@ -295,7 +340,9 @@ impl World {
         for user in &uses {
             self.create_volume(host, &user.volume);
         }
-        self.hosts[host].containers.insert(task.id, Container { uses, phase: Phase::Created });
+        self.hosts[host]
+            .containers
+            .insert(task.id, Container { uses, phase: Phase::Created, is_once: spec.is_once() });
         Ok(())
     }
 

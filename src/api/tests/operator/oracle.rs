@@ -126,6 +126,31 @@ impl Oracle {
         owners.map(|((service, ..), _)| service.as_str())
     }
 
+    /// Frees a slot from the history with which it had to go on, and returns that history.
+    pub(super) fn release(&mut self, service: &str, slot: Slot, volume: &str) -> Option<HistoryId> {
+        let written = self.written.remove(&(service.to_owned(), slot, volume.to_owned()));
+        written.map(|it| self.successor(it))
+    }
+
+    /// Takes back the choices after which no task has written, since no disk has a trace of them: tasks may go on with either
+    /// history. `restored` gives the standing that the restored claims imply for a slot's history, if any.
+    pub(super) fn forget_unused_choices(
+        &mut self,
+        restored: impl Fn(&(String, Slot, String), HistoryId) -> Option<Standing>,
+    ) {
+        for (slot, history) in self.written.clone() {
+            let next = self.successor(history);
+            let is_unused = next == history || self.histories[next].writers.is_empty();
+            if let Some(standing) = restored(&slot, history)
+                && is_unused
+                && self.standing(history) != Standing::Current
+            {
+                self.set_standing(next, Standing::Offered);
+                self.set_standing(history, standing);
+            }
+        }
+    }
+
     /// Notes that a person has removed a copy.
     pub(super) fn removed(&mut self, content: Content) {
         if self.is_complete(content) {

@@ -135,10 +135,12 @@ impl Operator {
             return self.call(action).await;
         }
         let before: Vec<_> = chosen.iter().map(|volume| self.claimed_histories(volume)).collect();
+        let view = self.cluster.view();
         self.cluster.world().open_choices += 1;
         let result = self.call(action).await;
         for (volume, before) in chosen.into_iter().zip(before) {
             self.record_choice(volume, &before);
+            self.record_choice_after_restore(volume, &view);
         }
         self.cluster.world().open_choices -= 1;
         result

@@ -31,7 +31,8 @@ impl Operator {
             let service = view.service(task.service).filter(|it| it.job.is_none())?;
             Some((*id, service.name.clone()))
         };
-        world.hosts.iter().flat_map(Host::running).filter_map(|(id, _)| of_service(id)).collect()
+        let connected = world.hosts.iter().filter(|it| it.off_since.is_none());
+        connected.flat_map(Host::running).filter_map(|(id, _)| of_service(id)).collect()
     }
 
     /// Checks that changing or removing the schedule of a job has started no run other than a scheduled one.
@@ -54,9 +55,14 @@ impl Operator {
         self.cluster.env.clock.sleep(SETTLE_TIME).await;
         let (view, running) = (self.cluster.view(), self.running());
         let is_content = self.is_status_content(&view);
+        self.check_advice_after_restore(&view)?;
         let world = &mut *self.cluster.world();
+        // A container that a restore finds running goes on until a host reports a newer copy.
+        let is_host_absent = world.hosts.iter().any(|it| it.off_since.is_some());
+        let is_excused = |id: &TaskId| is_host_absent && world.survivors.contains(id);
         for (index, host) in world.hosts.iter().enumerate() {
-            let wanted = host.running().filter(|(id, _)| running.contains_key(id));
+            let wanted =
+                host.running().filter(|(id, _)| running.contains_key(id) && !is_excused(id));
             for user in wanted.flat_map(|(_, container)| &container.uses) {
                 world.oracle.judge(user, &host_name(index), host.volumes[&user.volume].content);
             }

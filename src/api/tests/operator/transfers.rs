@@ -12,6 +12,7 @@ use swarm_domain::backup::retention::expired_backups;
 use swarm_domain::volume::copy::{
     ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
 };
+use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_env::Env;
 use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::line_request::Kind as Request;
@@ -168,6 +169,11 @@ impl VolumeAgent {
         }
         let data_set = wanted.data_set.parse().ok();
         let present = self.volume(name);
+        let lineage = VolumeLineage::from(wanted.lineage.clone());
+        let known = present.and_then(|_| self.world().hosts[self.host].lineages.get(name).cloned());
+        if known.is_some_and(|it| it.succeeded(&lineage).is_some()) {
+            return Err(refused("its copy is newer"));
+        }
         let existing = match present {
             Some(Volume { marker: Some(marker), .. }) => ExistingVolumeCopy::Marked(marker),
             Some(volume) if volume.content.writes > 0 && wanted.superseded => {
@@ -184,6 +190,8 @@ impl VolumeAgent {
             }
             ExistingVolumeCopyAction::Refuse => return Err(refused("it has data of its own")),
         }
+        self.world().create_volume(self.host, name);
+        self.world().hosts[self.host].lineages.insert(name.clone(), lineage);
         if wanted.staged && self.stages() {
             self.install(name, standby_version(wanted.committed, &wanted.data_set));
             return self.stage(wanted, line).await;

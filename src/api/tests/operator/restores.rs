@@ -1,0 +1,283 @@
+//! Restores of the cluster and network partitions amid the operator's commands.
+//!
+//! The oracle is not restored: tasks must go on with the data that they wrote after the backup, or wait.
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use swarm_domain::{NodeId, VolumeClaim};
+use swarm_state::{State, View};
+
+use super::action::Action;
+use super::advice::named_in;
+use super::cluster::TestCluster;
+use super::commands::{Command, Random, ServiceChange, sequence};
+use super::failover::with_option;
+use super::hosts::{HOSTS, host_id, host_name};
+use super::oracle::Standing;
+use super::stack::{Access, ServiceFile, ServiceMode, ServiceOption, random_stack};
+use super::{Operator, check_sequences, chosen_seeds};
+
+const RESTORE_SEEDS: std::ops::Range<u64> = 0..40;
+const PARTITION_SEEDS: std::ops::Range<u64> = 0..30;
+
+fn host_of(node: NodeId) -> usize {
+    (0..HOSTS).find(|host| host_id(*host) == node).unwrap()
+}
+
+impl TestCluster {
+    pub(super) fn back_up(&self) {
+        self.world().cluster_backup = Some(self.view());
+    }
+
+    /// Restores the last backup, if there is one. All hosts stay members, as workers do.
+    pub(super) fn restore(&self) {
+        let Some(backup) = self.world().cluster_backup.clone() else { return };
+        let mut state = State::clone(&backup);
+        let record = state.restore_record(self.env.clock.now(), std::iter::empty());
+        Arc::make_mut(state.cluster.as_mut().unwrap()).spec.last_restore = record;
+        {
+            let world = &mut *self.world();
+            world.survivors =
+                world.hosts.iter().flat_map(|it| it.containers.keys()).copied().collect();
+            world.hosts.iter_mut().for_each(|host| host.is_report_due = true);
+            world.oracle.forget_unused_choices(|(service, slot, volume), history| {
+                let Some(claim) = state.claim_table.find((service, *slot), volume) else {
+                    return Some(Standing::Offered);
+                };
+                let held = world.hosts[host_of(claim.node)].history(volume);
+                (!claim.detached && held == Some(history)).then_some(Standing::Current)
+            });
+        }
+        self.replace_state(state);
+    }
+}
+
+impl Operator {
+    /// Tells the oracle that a person's choice also replaces the data of which the restored claims knew nothing.
+    pub(super) fn record_choice_after_restore(&self, volume: &str, before: &View) {
+        let (view, world) = (self.cluster.view(), &mut *self.cluster.world());
+        let is_chosen = |claim: &&Arc<VolumeClaim>| {
+            let earlier = before.claims.get(&claim.id);
+            view.last_restore().is_some() && earlier.is_some_and(|it| it.since < claim.since)
+        };
+        let mut renewed = BTreeSet::new();
+        for claim in view.claim_table.on_volume(volume).filter(is_chosen) {
+            let host = &mut world.hosts[host_of(claim.node)];
+            let mut standing = Standing::GivenUp;
+            if let Some(present) = host.volumes.get_mut(volume).filter(|_| !claim.detached) {
+                if renewed.insert(claim.node) {
+                    let former = present.content;
+                    host.kept.push(former);
+                    present.content = world.oracle.begin(volume, former.writes, Standing::Current);
+                    let replaced = Standing::ReplacedBy(present.content.history);
+                    world.oracle.set_standing(former.history, replaced);
+                }
+                standing = Standing::ReplacedBy(present.content.history);
+            }
+            let own = world.oracle.release(&claim.service, claim.slot, volume);
+            // The slot may have shared that history with others, which keep it.
+            let is_claimed = |history| {
+                let mut copies = view.data().current_copies(volume).into_iter();
+                copies.any(|it| world.hosts[host_of(it.node())].history(volume) == Some(history))
+            };
+            if let Some(own) = own.filter(|it| !is_claimed(*it)) {
+                world.oracle.set_standing(own, standing);
+            }
+        }
+    }
+
+    /// Checks that no alarm advises removing the newest copy. Once all hosts are there, no task may wait for one, and a copy that
+    /// is called newer must be the newest.
+    pub(super) fn check_advice_after_restore(&self, view: &View) -> Result<(), String> {
+        if view.last_restore().is_none() {
+            return Ok(());
+        }
+        let (alarms, world) = (self.alarms(view), self.cluster.world());
+        let content = |host: usize, volume: &str| world.hosts[host].volumes.get(volume);
+        let is_newest = |host: usize, volume: &str| {
+            content(host, volume).is_some_and(|it| {
+                world.oracle.is_complete(it.content) && world.oracle.is_binding(it.content.history)
+            })
+        };
+        let removes_newest = |action: Action| {
+            matches!(action, Action::Remove(host, volume)
+                if is_newest(host, &volume) && content(host, &volume).unwrap().marker.is_none())
+        };
+        let is_complete = world.hosts.iter().all(|it| it.off_since.is_none());
+        for text in alarms.iter().map(|it| &it.text) {
+            if named_in(text).any(removes_newest) {
+                return Err(format!("an alarm advises removing the newest copy: {text}"));
+            }
+            if is_complete && text.contains("may have newer data") {
+                return Err(format!("a task waits for a host that is there: {text}"));
+            }
+            let advised = text.split_once("continue with the newer copy").filter(|_| is_complete);
+            let Some(Action::Use(copies)) = advised.and_then(|(_, it)| named_in(it).next()) else {
+                continue;
+            };
+            let (name, volume) = copies[0].split_once('/').unwrap();
+            let named = (0..HOSTS).find(|host| host_name(*host) == name).unwrap();
+            let history = content(named, volume).map(|it| it.content.history);
+            let is_given_up =
+                history.is_some_and(|it| world.oracle.standing(it) == Standing::GivenUp);
+            if !is_newest(named, volume)
+                && !is_given_up
+                && (0..HOSTS).any(|it| is_newest(it, volume))
+            {
+                return Err(format!("an alarm advises a copy that is not the newest: {text}"));
+            }
+        }
+        Ok(())
+    }
+
+    async fn give(&mut self, commands: impl IntoIterator<Item = Command>) {
+        for command in commands {
+            self.step(Action::Plain(command)).await.unwrap();
+        }
+    }
+
+    /// The hosts of the current copy of `a` and of its standby copy.
+    fn hosts_of_data(&self) -> (usize, usize) {
+        let copy = self.cluster.view().data().current_copies("a").remove(0);
+        (host_of(copy.node()), host_of(copy.standby().unwrap().node))
+    }
+
+    fn data_alarm(&self) -> String {
+        let mut alarms = self.alarms(&self.cluster.view()).into_iter();
+        alarms
+            .find(|it| it.name.as_str().starts_with("data-"))
+            .map(|it| it.text)
+            .unwrap_or_default()
+    }
+}
+
+/// Runs a test on a cluster that has a database with failover, and a backup.
+fn with_backup(test: impl AsyncFnOnce(&mut Operator)) {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().start_paused(true).build().unwrap().block_on(async {
+        let mut operator = Operator::new(0).await;
+        let db = ServiceFile {
+            name: "db",
+            mode: ServiceMode::Replicas(1),
+            mounts: vec![("a", Access::Write)],
+            constraint: None,
+            option: Some(ServiceOption::Failover),
+        };
+        operator.give([Command::Deploy(vec![db]), Command::Wait, Command::BackUpCluster]).await;
+        test(&mut operator).await;
+    });
+}
+
+#[test]
+fn after_a_restore_a_task_waits_for_the_copy_to_which_it_had_failed_over() {
+    with_backup(async |operator| {
+        let (old, new) = operator.hosts_of_data();
+        let lose = [Command::Partition(old), Command::Wait, Command::HostOff(old)];
+        operator
+            .give(lose.into_iter().chain([Command::RestoreCluster, Command::HostOn(old)]))
+            .await;
+        operator.give([Command::Wait, Command::Prune]).await;
+        assert!(operator.running().is_empty());
+        let (old, new) = (format!("{}/a", host_name(old)), format!("{}/a", host_name(new)));
+        let alarm = operator.data_alarm();
+        assert!(alarm.contains(&format!("is newer than {old}")), "{alarm}");
+        assert!(alarm.contains(&format!("newer copy: `swarm volume use {new}`")), "{alarm}");
+        for host in 0..HOSTS {
+            assert!(!operator.step(Action::Remove(host, "a".to_owned())).await.unwrap());
+        }
+        assert!(operator.step(Action::Use(vec![new])).await.unwrap());
+        assert_eq!((operator.running().len(), operator.data_alarm()), (1, String::new()));
+    });
+}
+
+#[test]
+fn after_a_restore_a_task_waits_for_an_absent_host_until_a_user_chooses() {
+    with_backup(async |operator| {
+        let (old, new) = operator.hosts_of_data();
+        operator.give([Command::HostOff(old), Command::Wait, Command::HostOff(new)]).await;
+        operator.give([Command::RestoreCluster, Command::HostOn(old), Command::Wait]).await;
+        assert!(operator.running().is_empty());
+        let alarm = operator.data_alarm();
+        assert!(alarm.contains(&format!("swarm node rm --force {}", host_name(new))), "{alarm}");
+        assert!(operator.step(Action::Use(vec![format!("{}/a", host_name(old))])).await.unwrap());
+        assert_eq!(operator.running().len(), 1);
+    });
+}
+
+#[test]
+fn a_restore_that_has_missed_nothing_neither_restarts_nor_delays_a_task() {
+    with_backup(async |operator| {
+        let (before, (_, standby)) = (operator.running(), operator.hosts_of_data());
+        operator.give([Command::HostOff(standby), Command::RestoreCluster]).await;
+        assert_eq!(operator.running(), before);
+        operator.give([Command::HostOn(standby)]).await;
+        assert_eq!(operator.running(), before);
+        operator.give([Command::Update("db", ServiceChange::Image)]).await;
+        assert_eq!((operator.running().len(), operator.data_alarm()), (1, String::new()));
+        assert_ne!(operator.running(), before);
+    });
+}
+
+/// One or more commands that may change which copy is current, or which hosts can tell.
+fn event(random: &mut Random) -> Vec<Command> {
+    let (host, row) = (random.below(HOSTS), random.below(60));
+    match random.below(14) {
+        0 | 1 => vec![Command::HostOff(host), Command::Wait],
+        2 | 3 => vec![Command::Partition(host), Command::Wait],
+        4 | 5 => vec![Command::HostOn(host)],
+        6..9 => vec![Command::Move(row, host)],
+        9 => vec![Command::Standby(row, host), Command::Use(random.below(60))],
+        10 => vec![Command::Detach(row)],
+        11 => vec![Command::Update("db", ServiceChange::Scale(random.pick(&[0, 1, 2])))],
+        12 => vec![Command::Redeploy],
+        _ => vec![Command::Prune],
+    }
+}
+
+fn sequence_with_restore(seed: u64) -> Vec<Command> {
+    let random = &mut Random(seed);
+    let mut deploy = Command::Deploy(random_stack(random));
+    if random.below(2) == 0 {
+        deploy = with_option(deploy, ServiceOption::Failover);
+    }
+    let mut commands = vec![deploy];
+    // Some backups are older than the stack.
+    commands.insert(usize::from(random.below(8) > 0), Command::BackUpCluster);
+    commands.extend((0..2 + random.below(4)).flat_map(|_| event(random)));
+    commands.push(Command::RestoreCluster);
+    commands.extend((0..random.below(4)).flat_map(|_| event(random)));
+    commands.extend([Command::Redeploy, Command::Prune]);
+    commands
+}
+
+/// The ordinary sequence of a seed, in which hosts are also cut off while their containers go on.
+fn sequence_with_partitions(seed: u64) -> Vec<Command> {
+    let random = &mut Random(!seed);
+    let has_failover = random.below(3) == 0;
+    let mut commands = Vec::new();
+    for command in sequence(seed) {
+        commands.push(match command {
+            Command::HostOff(host) => Command::Partition(host),
+            other if has_failover => with_option(other, ServiceOption::Failover),
+            other => other,
+        });
+        if random.below(6) == 0 {
+            commands.push(Command::Partition(random.below(HOSTS)));
+        }
+    }
+    commands
+}
+
+#[test]
+fn no_task_starts_on_old_data_after_a_restore_of_the_cluster() {
+    let seeds = chosen_seeds().unwrap_or(RESTORE_SEEDS);
+    let count = seeds.end - seeds.start;
+    let successes = check_sequences(seeds, sequence_with_restore);
+    assert!(successes.get("use") >= Some(&(count / 4)), "copies are rarely chosen: {successes:?}");
+}
+
+#[test]
+fn no_partition_loses_data() {
+    check_sequences(chosen_seeds().unwrap_or(PARTITION_SEEDS), sequence_with_partitions);
+}
