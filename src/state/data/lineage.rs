@@ -280,7 +280,10 @@ impl VolumePlacementResolver {
         let holders = self.holders(data.state, volume);
         let dated = holders.iter().filter_map(|node| {
             let since = data.reported(*node, volume)?.lineage.since(&slot)?;
-            data.has_lost_claims(*node, volume).then_some((since, *node))
+            // Another slot that shared the copy may have claimed it again.
+            let is_usable =
+                data.has_lost_claims(*node, volume) || data.is_written_on(*node, volume);
+            is_usable.then_some((since, *node))
         });
         dated.max().map(|(_, node)| node)
     }

@@ -239,8 +239,13 @@ impl VolumePlacementResolver {
         request: SlotPlacementRequest<'_>,
         (volume, detached): (&NodeBoundVolume, Option<&Arc<VolumeClaim>>),
     ) -> VolumeNodeRequirement {
-        if let Some(node) = self.node_of_lost_claim(data, request, &volume.name) {
-            return VolumeNodeRequirement::Unclaimed([node].into());
+        if detached.is_none()
+            && let Some(node) = self.node_of_lost_claim(data, request, &volume.name)
+        {
+            return match data.current_copy(node, &volume.name) {
+                Some(copy) => VolumeNodeRequirement::Copies(vec![copy]),
+                None => VolumeNodeRequirement::Unclaimed([node].into()),
+            };
         }
         let spec = request.spec;
         let mut copies = data.current_copies(&volume.name);

@@ -64,25 +64,23 @@ impl Operator {
         let mut renewed = BTreeSet::new();
         for claim in view.claim_table.on_volume(volume).filter(is_chosen) {
             let host = &mut world.hosts[host_of(claim.node)];
-            let mut standing = Standing::GivenUp;
+            let (mut standing, mut replaced) = (Standing::GivenUp, Vec::new());
             if let Some(present) = host.volumes.get_mut(volume).filter(|_| !claim.detached) {
                 if renewed.insert(claim.node) {
                     let former = present.content;
                     host.kept.push(former);
+                    replaced.push(former.history);
                     present.content = world.oracle.begin(volume, former.writes, Standing::Current);
-                    let replaced = Standing::ReplacedBy(present.content.history);
-                    world.oracle.set_standing(former.history, replaced);
                 }
                 standing = Standing::ReplacedBy(present.content.history);
             }
-            let own = world.oracle.release(&claim.service, claim.slot, volume);
-            // The slot may have shared that history with others, which keep it.
-            let is_claimed = |history| {
-                let mut copies = view.data().current_copies(volume).into_iter();
-                copies.any(|it| world.hosts[host_of(it.node())].history(volume) == Some(history))
-            };
-            if let Some(own) = own.filter(|it| !is_claimed(*it)) {
-                world.oracle.set_standing(own, standing);
+            replaced.extend(world.oracle.release(&claim.service, claim.slot, volume));
+            // Other slots keep a history that they have shared with this one.
+            let copies = view.data().current_copies(volume);
+            let held = copies.iter().map(|it| world.hosts[host_of(it.node())].history(volume));
+            let held: BTreeSet<_> = held.flatten().collect();
+            for history in replaced.into_iter().filter(|it| !held.contains(it)) {
+                world.oracle.set_standing(history, standing);
             }
         }
     }
