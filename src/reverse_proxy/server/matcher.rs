@@ -32,6 +32,7 @@ pub(super) struct RouteIndex {
 
 /// A route with its rule and middleware compiled.
 #[derive(Debug)]
+#[expect(clippy::struct_excessive_bools, reason = "independent settings")]
 pub(super) struct CompiledRoute {
     /// The route's name.
     pub(super) name: String,
@@ -277,7 +278,19 @@ mod tests {
         let (names, middlewares, http) = (Vec::new(), Vec::new(), name != "api");
         let (name, service, pool) = (name.to_owned(), "web".to_owned(), "web".to_owned());
         let (priority, https, page) = (1, true, None);
-        Route { name, service, rule, priority, http, https, names, middlewares, pool, page }
+        Route {
+            name,
+            service,
+            rule,
+            priority,
+            http,
+            https,
+            names,
+            middlewares,
+            pool,
+            page,
+            raw_path: false,
+        }
     }
 
     fn found(index: &RouteIndex, uri: &str) -> String {

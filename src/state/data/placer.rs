@@ -123,15 +123,7 @@ impl VolumePlacementResolver {
         found.barred.extend(other_copies.iter().map(|(_, copy)| copy.node));
         if found.only.is_none() {
             found.barred.extend(kept);
-        }
-        if found.only.is_none() && found.begins_volume {
-            let mut nodes = self.nodes_of_bound_readers(data, request);
-            if nodes.is_empty() {
-                nodes = self.nodes_for_group(data, request.spec);
-            }
-            if !nodes.is_empty() {
-                found.preferred = nodes;
-            }
+            self.prefer_nodes_for_new_volume(data, request, &mut found);
         }
         if let Some(uncertainty) = uncertainty {
             found.obstacle = Some(VolumePlacementError::Uncertain(uncertainty));
@@ -141,6 +133,25 @@ impl VolumePlacementResolver {
             found.obstacle = blocking.map(|it| data.unless_uncertain(it));
         }
         found
+    }
+
+    /// Makes a task that begins a volume prefer the nodes that suit the services with which it shares volumes.
+    fn prefer_nodes_for_new_volume(
+        &self,
+        data: VolumeOwnershipLookup<'_>,
+        request: SlotPlacementRequest<'_>,
+        found: &mut VolumePlacement,
+    ) {
+        if !found.begins_volume {
+            return;
+        }
+        let mut nodes = self.nodes_of_bound_readers(data, request);
+        if nodes.is_empty() {
+            nodes = self.nodes_for_group(data, request.spec);
+        }
+        if !nodes.is_empty() {
+            found.preferred = nodes;
+        }
     }
 
     fn requirement(
