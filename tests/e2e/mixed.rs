@@ -119,7 +119,7 @@ fn rolling_upgrade_and_downgrade_do_not_disturb_containers() {
     let programs = [(followers[0], new), (followers[1], &*previous), (old, &*previous)];
     it.make_leader(followers[0], &programs);
     it.upgrade_host(followers[1], HELD);
-    assert_eq!(format(&it.lab, followers[0]), Some(4), "one manager does not know format 5");
+    assert_eq!(format(&it.lab, followers[0]), Some(4), "one manager does not know format 6");
     it.upgrade_host(old, HELD);
     // All managers are new, but the format is held back: any of them may return to the previous
     // release.
@@ -131,7 +131,7 @@ fn rolling_upgrade_and_downgrade_do_not_disturb_containers() {
         it.lab.replace_daemon(host, new, FREE);
         it.check_cluster_works();
     }
-    it.lab.until("the format is raised", || (1..=3).all(|host| format(&it.lab, host) == Some(5)));
+    it.lab.until("the format is raised", || (1..=3).all(|host| format(&it.lab, host) == Some(6)));
     it.check_cluster_works();
     let lab = &it.lab;
 
@@ -141,7 +141,7 @@ fn rolling_upgrade_and_downgrade_do_not_disturb_containers() {
     lab.replace_daemon(downgrade_host, &previous, NONE);
     lab.until("the old release says why it cannot", || {
         // The old release detects the format in the state or in the log, whichever it reads first.
-        let words = ["format 5 is not known to this release", "has format 5, and this release"];
+        let words = ["format 6 is not known to this release", "has format 6, and this release"];
         words.iter().any(|words| lab.log(downgrade_host).contains(words))
     });
     let by = followers[0];
@@ -156,7 +156,7 @@ fn rolling_upgrade_and_downgrade_do_not_disturb_containers() {
     lab.swarm(1, &["node", "promote", "host-4"]);
     lab.until("it is told which release is needed", || {
         lab.log(4)
-            .contains("this cluster uses format 5 and this node's release of swarm knows format 4")
+            .contains("this cluster uses format 6 and this node's release of swarm knows format 4")
     });
     lab.replace_daemon(4, new, FREE);
     lab.until("it is a manager as soon as it is upgraded", || {
@@ -202,7 +202,7 @@ fn moved_volume_and_its_backup_survive_an_upgrade() {
     for host in [3, 2, 1] {
         lab.replace_daemon(host, Path::new(env!("CARGO_BIN_EXE_swarm")), FREE);
     }
-    lab.until("the format is raised", || lab.ready() == 3 && format(&lab, 1) == Some(5));
+    lab.until("the format is raised", || lab.ready() == 3 && format(&lab, 1) == Some(6));
     lab.until("the copies are told apart", || {
         let listed = swarm("volume ls --format {{.Node}}:{{.Copy}}").out;
         listed.contains("host-2:superseded") && listed.contains("host-3:current")
