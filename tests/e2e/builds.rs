@@ -130,7 +130,7 @@ fn a_deployer_cannot_run_the_image_of_another_stack() {
 
     let create = |service: &str, image: &str| {
         laptop.run(&format!(
-            "docker service create --detach --no-resolve-image --init --restart-condition none --name {service} \
+            "swarm service create --detach --no-resolve-image --init --restart-condition none --name {service} \
              --label com.docker.stack.namespace=shop {image} sleep inf"
         ))
     };
