@@ -39,9 +39,9 @@ impl Database {
         said.err
     }
 
-    /// Lists the entries next to the volume's data directory.
+    /// Lists the entries next to the volume's data directory, except its lineage.
     fn beside_the_volume(&self) -> String {
-        self.lab.exec(1, &["ls", "/var/lib/docker/volumes/data"]).out
+        self.lab.exec(1, &["ls", "--ignore=swarm-lineage", "/var/lib/docker/volumes/data"]).out
     }
 }
 
