@@ -128,11 +128,17 @@ fn a_deployer_cannot_run_the_image_of_another_stack() {
     let built = listed.lines().find(|it| it.starts_with("swarm-build.invalid/bank/")).unwrap();
     let (name, id) = built.split_once(' ').unwrap();
 
+    // The command lines would add `:latest` to a prefix of an ID.
     let create = |service: &str, image: &str| {
-        laptop.run(&format!(
-            "swarm service create --detach --no-resolve-image --init --restart-condition none --name {service} \
-             --label com.docker.stack.namespace=shop {image} sleep inf"
-        ))
+        let container = serde_json::json!({"Image": image, "Init": true, "Args": ["sleep", "inf"]});
+        let template =
+            serde_json::json!({"ContainerSpec": container, "RestartPolicy": {"Condition": "none"}});
+        let spec = serde_json::json!({"Name": service, "Labels": {"com.docker.stack.namespace": "shop"}, "TaskTemplate": template});
+        laptop.write("spec.json", spec.to_string());
+        laptop.run(
+            "curl -fsS --noproxy '*' --cacert ca.pem -H \"Authorization: Bearer $SWARM_TOKEN\" \
+             -H 'Content-Type: application/json' -d @spec.json https://10.99.0.1:2376/services/create",
+        )
     };
     for (number, image) in [id, &id["sha256:".len()..][..6], name].into_iter().enumerate() {
         let service = format!("shop_copy{number}");
