@@ -1,7 +1,7 @@
 //! Decides when the tasks of a service have failed so often that a command stops waiting for it.
 //!
 //! Many programs exit until their database accepts connections, so a few failures mean nothing. A replica is in a crash loop
-//! once it has failed [`MIN_FAILURES`] times and still fails after a grace period. A task that its node rejects has failed too.
+//! once it has failed `MIN_FAILURES` times and still fails after a grace period. A task that its node rejects has failed too.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
