@@ -4,7 +4,6 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::service::progress::has_slot_on;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::VolumeExistenceCertainty;
@@ -19,6 +18,7 @@ use swarm_state::data::placement::{SlotPlacementRequest, VolumePlacement, Volume
 use swarm_state::data::placer::VolumePlacementResolver;
 
 use super::alarm::{Alarm, AlarmName};
+use super::failover::FailoverOutlook;
 use super::lineage;
 
 /// Returns one alarm for each service that cannot start because its volume is unavailable or missing.
@@ -179,17 +179,19 @@ fn node_away(
     away: VolumeNodeUnavailableReason,
 ) -> VolumeProblem {
     let (host, volume) = (data.host(copy), copy.volume());
-    let outlook = || super::failover::outlook(data.state, copy);
+    let with_others = |first: String| {
+        let outlook = FailoverOutlook::of(data.state, copy).map(|it| it.before_remedies());
+        let others = recovery::as_alternatives(&recovery::of_unavailable(data, spec, copy));
+        format!("{}{first}{others}", outlook.unwrap_or_default())
+    };
     let (name, state, ways) = match away {
-        VolumeNodeUnavailableReason::Down(_) => (
-            AlarmName::DataAway,
-            "is down",
-            format!("{}start {host}{}", outlook(), recovery_options(data, spec, copy)),
-        ),
+        VolumeNodeUnavailableReason::Down(_) => {
+            (AlarmName::DataAway, "is down", with_others(format!("start {host}")))
+        }
         VolumeNodeUnavailableReason::Removed => (
             AlarmName::DataAway,
             "was removed from the swarm",
-            format!("{}let {host} join again{}", outlook(), recovery_options(data, spec, copy)),
+            with_others(format!("let {host} join again")),
         ),
         VolumeNodeUnavailableReason::Drained | VolumeNodeUnavailableReason::Paused => {
             let ways = format!(
@@ -206,7 +208,8 @@ fn missing(
     spec: &ServiceSpec,
     copy: &CurrentVolumeCopy,
 ) -> VolumeProblem {
-    let (host, volume, ways) = (data.host(copy), copy.volume(), recovery_options(data, spec, copy));
+    let (host, volume) = (data.host(copy), copy.volume());
+    let ways = recovery::as_alternatives(&recovery::of_unavailable(data, spec, copy));
     let text = format!(
         "its volume {volume} is missing on {host}, because it was removed or its disk is not \
          mounted: restore the volume or mount the disk{ways}"
@@ -223,17 +226,9 @@ fn contradicted(
     copy: &CurrentVolumeCopy,
     kind: InactiveVolumeCopyKind,
 ) -> VolumeProblem {
-    let (name, host) = (data.title(copy), data.host(copy));
+    let host = data.host(copy);
     let as_of = data.other_copy(copy.node(), copy.volume()).and_then(|it| it.as_of);
-    let own = (kind != InactiveVolumeCopyKind::Incomplete)
-        .then(|| format!("; or continue with this copy: `swarm volume use {name}`"));
-    let mut ways =
-        [with_copy(data, copy), own, with_backup(data, spec, copy), Some(empty(data, copy))];
-    // No other copy is newer than one that was current again after the backup.
-    if copy.claims().iter().any(|it| data.is_succeeded_on(it, copy.node())) {
-        ways.swap(0, 1);
-    }
-    let ways: String = ways.into_iter().flatten().collect();
+    let ways = recovery::as_alternatives(&recovery::of_contradicted(data, spec, copy, kind));
     let text = format!(
         "{host} reports that its volume {} is not the current one ({}): see `swarm volume \
          ls`{ways}",
@@ -371,102 +366,7 @@ fn excluded(
     Some((AlarmName::DataBlocked, first?))
 }
 
-/// Returns the advice on how a service can continue when its copy of a volume is unavailable. Each option is preceded by
-/// a semicolon.
-fn recovery_options(
-    data: VolumeOwnershipLookup<'_>,
-    spec: &ServiceSpec,
-    copy: &CurrentVolumeCopy,
-) -> String {
-    [with_copy(data, copy), with_backup(data, spec, copy), Some(empty(data, copy))]
-        .into_iter()
-        .flatten()
-        .collect()
-}
-
-/// Returns the text that advises users to switch a service to the newest complete copy of its volume on a reachable node.
-/// The advice also covers the other volumes that must be on the same node.
-fn with_copy(data: VolumeOwnershipLookup<'_>, copy: &CurrentVolumeCopy) -> Option<String> {
-    let group = VolumeGroup::of(data, vec![copy.clone()]);
-    let usable = |node: &Node, volume: &str| {
-        let has_data = data.reported(node.id, volume).is_some_and(|it| !it.empty);
-        let other = data.other_copy(node.id, volume);
-        let is_complete = other.is_none_or(|it| it.kind != InactiveVolumeCopyKind::Incomplete);
-        (has_data && is_complete && data.claimed_copy(node.id, volume).is_none()).then_some(other)
-    };
-    let nodes = data.state.nodes.values().filter(|it| {
-        it.id != copy.node()
-            && !matches!(
-                VolumeNodeUnavailableReason::of(Some(it)),
-                Some(VolumeNodeUnavailableReason::Down(_))
-            )
-    });
-    // `volume use` would give a copy back to the slot that it came from.
-    let is_of_other_slot = |node: NodeId| {
-        let mut others = data.claims.on_volume(copy.volume()).filter(|it| {
-            it.node != copy.node() && copy.claims().iter().any(|own| own.service == it.service)
-        });
-        others.any(|claim| {
-            claim.superseded.iter().any(|it| it.node == node)
-                || claim.standby.as_ref().is_some_and(|it| it.node == node)
-        })
-    };
-    let nodes = nodes.filter(|it| !is_of_other_slot(it.id));
-    let candidates = nodes.filter_map(|node| Some((node, usable(node, copy.volume())?)));
-    // Prefer data without a marker file: it is the result of a move that the restored cluster state has no record of.
-    let (node, other) = candidates
-        .max_by_key(|(_, other)| other.map_or(Some(Timestamp(u64::MAX)), |it| it.as_of))?;
-    let volumes =
-        group.copies.iter().map(CurrentVolumeCopy::volume).filter(|it| usable(node, it).is_some());
-    let names: Vec<_> = volumes.map(|volume| format!("{}/{volume}", node.title())).collect();
-    let what = other.map_or_else(|| "copy".to_owned(), |it| described(it.kind, it.as_of));
-    let loss = if other.is_some() { ", without later writes" } else { "" };
-    let refusal = refusal_to_run(data.state, node, &group.members)
-        .map(|it| format!(" ({it})"))
-        .unwrap_or_default();
-    Some(format!(
-        "; or continue with the {what} on {}{loss}{refusal}: `swarm volume use {}`",
-        node.title(),
-        names.join(" ")
-    ))
-}
-
-fn with_backup(
-    data: VolumeOwnershipLookup<'_>,
-    spec: &ServiceSpec,
-    copy: &CurrentVolumeCopy,
-) -> Option<String> {
-    let (volume, slot) = (copy.volume(), copy.claims().first()?.slot);
-    let is_meant =
-        |source: &str| volume_name(source, &spec.name, slot).is_some_and(|it| it == volume);
-    let (_, plan) = BackupPlan::all(spec).find(|(source, _)| is_meant(source))?;
-    let held = data
-        .state
-        .node(copy.node())
-        .and_then(|it| it.volumes().iter().find(|it| it.name == volume));
-    let last = held.map(|it| it.backup.last).filter(|at| at.0 > 0);
-    let which =
-        last.map_or_else(|| "a backup".to_owned(), |at| format!("the backup of {}", at.brief()));
-    let node =
-        if data.unavailability(copy).is_some() { "NODE".to_owned() } else { data.host(copy) };
-    Some(match plan.dump.is_empty() {
-        true => format!(
-            "; or restore {which}: `swarm volume restore {node}/{volume} --from {}`",
-            plan.to
-        ),
-        false => {
-            format!("; or start with an empty volume and restore {which}, a dump in {}", plan.to)
-        }
-    })
-}
-
-fn empty(data: VolumeOwnershipLookup<'_>, copy: &CurrentVolumeCopy) -> String {
-    format!(
-        "; or, to abandon the data and start with an empty volume, `swarm volume detach {}`",
-        data.title(copy)
-    )
-}
-
+mod recovery;
 pub(super) mod unavailable;
 
 #[cfg(test)]

@@ -50,23 +50,37 @@ fn failed_over(claim: &VolumeClaim, now: Timestamp) -> Option<Alarm> {
     })
 }
 
-/// Returns the text before the recovery options of a volume on a lost node, which tells whether the volume is going to fail
-/// over. It is empty if failover is not enabled.
-pub(super) fn outlook(state: &State, copy: &CurrentVolumeCopy) -> String {
-    let Some(group) = FailoverGroup::of(state, copy.node(), copy.volume()) else {
-        return String::new();
-    };
-    match group.plan(state.clock) {
-        Err(FailoverObstacle::NotRequested) => String::new(),
-        Err(obstacle) => format!("it does not fail over, because {obstacle}; to recover, "),
-        Ok(plan) => format!(
-            "it fails over to {} at {}, when the old task has certainly stopped, and loses up to \
-             {}s of writes{}; otherwise ",
-            state.node(plan.to).map(|it| it.title()).unwrap_or_default(),
-            plan.fenced_at.brief(),
-            plan.missing_seconds(),
-            last_error(&group)
-        ),
+/// Whether a volume on a lost node is going to fail over.
+#[derive(Debug)]
+pub(crate) struct FailoverOutlook {
+    is_planned: bool,
+    /// When the volume fails over, or why it does not.
+    pub(crate) text: String,
+}
+
+impl FailoverOutlook {
+    /// Returns `None` if failover is not enabled for the volume.
+    pub(crate) fn of(state: &State, copy: &CurrentVolumeCopy) -> Option<Self> {
+        let group = FailoverGroup::of(state, copy.node(), copy.volume())?;
+        let plan = group.plan(state.clock);
+        let text = match &plan {
+            Err(FailoverObstacle::NotRequested) => return None,
+            Err(obstacle) => format!("it does not fail over, because {obstacle}"),
+            Ok(plan) => format!(
+                "it fails over to {} at {}, when the old task has certainly stopped, and loses up \
+                 to {}s of writes{}",
+                state.node(plan.to).map(|it| it.title()).unwrap_or_default(),
+                plan.fenced_at.brief(),
+                plan.missing_seconds(),
+                last_error(&group)
+            ),
+        };
+        Some(Self { is_planned: plan.is_ok(), text })
+    }
+
+    /// Returns the outlook as the beginning of a sentence that goes on with the remedies.
+    pub(crate) fn before_remedies(&self) -> String {
+        format!("{}; {} ", self.text, if self.is_planned { "otherwise" } else { "to recover," })
     }
 }
 

@@ -65,6 +65,10 @@ impl Remedy {
     pub(super) const fn safe(text: String) -> Self {
         Self { risk: Risk::Safe, text }
     }
+
+    pub(super) const fn losing_writes(text: String) -> Self {
+        Self { risk: Risk::LosesRecentWrites, text }
+    }
 }
 
 /// What a remedy destroys, from least to most.

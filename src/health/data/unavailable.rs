@@ -9,8 +9,10 @@ use swarm_state::State;
 use swarm_state::data::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
 use swarm_state::data::placer::VolumePlacementResolver;
 
+use super::recovery;
 use crate::alarm::{Alarm, AlarmName};
-use crate::problems::{Remedy, Risk, activate};
+use crate::failover::FailoverOutlook;
+use crate::problems::{Remedy, activate};
 
 /// The maximum number of nodes for which a service's volumes are described. Finding the remedies for one examines all nodes.
 const MAX_NODES: usize = 5;
@@ -85,31 +87,11 @@ fn describe(
     };
     let mut remedies: Vec<_> = safe.into_iter().map(Remedy::safe).collect();
     if is_lost {
-        remedies.extend(recoveries(data, spec, copy));
+        let for_service = |it: Remedy| Remedy { text: format!("for {service}, {}", it.text), ..it };
+        remedies.extend(recovery::of_unavailable(data, spec, copy).into_iter().map(for_service));
     }
-    // The outlook ends with the words that lead to the recovery options.
-    let outlook = if is_lost { crate::failover::outlook(data.state, copy) } else { String::new() };
-    let failover = outlook.rsplit_once("; ").map(|(outlook, _)| outlook.to_owned());
+    let failover = FailoverOutlook::of(data.state, copy).filter(|_| is_lost).map(|it| it.text);
     let node = data.state.node(copy.node());
     let is_node_down = node.is_some_and(|it| it.status.reachability == Reachability::Unreachable);
     UnavailableVolume { name, host, reason, is_node_down, failover, remedies }
-}
-
-/// Returns the recovery options of the alarm's message as separate remedies.
-fn recoveries(
-    data: VolumeOwnershipLookup<'_>,
-    spec: &ServiceSpec,
-    copy: &CurrentVolumeCopy,
-) -> Vec<Remedy> {
-    let options = [
-        (Risk::LosesRecentWrites, super::with_copy(data, copy)),
-        (Risk::LosesRecentWrites, super::with_backup(data, spec, copy)),
-        (Risk::AbandonsData, Some(super::empty(data, copy))),
-    ];
-    let remedy = |(risk, option): (Risk, Option<String>)| {
-        let option = option?;
-        let option = option.trim_start_matches("; or").trim_start_matches([',', ' ']);
-        Some(Remedy { risk, text: format!("for {}, {option}", spec.name) })
-    };
-    options.into_iter().filter_map(remedy).collect()
 }
