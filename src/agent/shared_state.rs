@@ -266,6 +266,12 @@ impl SharedState {
         task_counts
     }
 
+    pub(super) fn running_tasks(&self) -> BTreeSet<TaskId> {
+        let statuses = self.lock();
+        let running = statuses.latest.iter().filter(|(_, it)| it.state == TaskState::Running);
+        running.map(|(task, _)| *task).collect()
+    }
+
     /// The containers of the tasks that run.
     pub(super) fn containers(&self) -> BTreeMap<TaskId, ContainerStatus> {
         let statuses = self.lock();

@@ -13,15 +13,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::Timestamp;
+use swarm_domain::container::MountKind;
 use swarm_domain::volume::data_set::TaskVolume;
 use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::volume::{
-    BackupState, ReportedVolume, VOLUMES_MAX, is_anonymous_name, options_digest,
+    BackupState, ReportedVolume, VOLUMES_MAX, is_anonymous_name, options_digest, volume_name,
 };
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_runtime::{EngineVolume, Runtime};
 
-use self::last_use::{VolumeUseByTasks, last_change, volumes_in_use};
+use self::last_use::{VolumeUseByTasks, last_change};
 use super::shared_state::SharedState;
 use super::volume::lineage;
 
@@ -41,6 +42,14 @@ const LAST_USE_FILE: &str = "volume-use";
 enum EngineRestartSinceVolumeListing {
     Uninterrupted,
     Restarted,
+}
+
+/// The named volumes that this node's running tasks mount.
+#[derive(Debug, Default)]
+struct MountedVolumes {
+    names: BTreeSet<String>,
+    /// Those whose data the cluster tracks, except for the volumes of tasks that are being stopped.
+    tracked: Vec<TaskVolume>,
 }
 
 /// Lists the volumes of the engine.
@@ -121,9 +130,10 @@ impl VolumeMonitor {
 
     /// Describes the engine's volumes; `None` if it does not respond.
     async fn list(&self, usage: &mut VolumeUseByTasks) -> Option<Vec<ReportedVolume>> {
-        usage.observe(volumes_in_use(&self.shared), self.env.clock.now());
-        let (volumes, in_use) = (self.runtime.volumes().await.ok()?, usage.current.clone());
-        let tracked = self.tracked_volumes();
+        let volumes = self.runtime.volumes().await.ok();
+        let MountedVolumes { names: in_use, tracked } = self.mounted_volumes();
+        usage.observe(in_use.clone(), self.env.clock.now());
+        let volumes = volumes?;
         let described = self.scope.blocking(move || {
             record_lineage(&volumes, &tracked);
             describe_volumes(volumes, &in_use)
@@ -141,17 +151,28 @@ impl VolumeMonitor {
     /// Returns when a volume has got its first running task or has lost its last one.
     async fn await_change_of_use(&self, usage: &mut VolumeUseByTasks) {
         let mut changes = self.shared.task_changes.subscribe();
-        while volumes_in_use(&self.shared) == usage.current && changes.changed().await.is_ok() {}
-        usage.observe(volumes_in_use(&self.shared), self.env.clock.now());
+        let mut names = self.mounted_volumes().names;
+        while names == usage.current && changes.changed().await.is_ok() {
+            names = self.mounted_volumes().names;
+        }
+        usage.observe(names, self.env.clock.now());
         self.env.clock.sleep(DEBOUNCE_DELAY).await;
     }
 
-    /// The tracked volumes of the running tasks.
-    fn tracked_volumes(&self) -> Vec<TaskVolume> {
-        let assignments = Arc::clone(&self.shared.assignments.borrow());
-        let running = self.shared.containers();
-        let tasks = assignments.tasks().filter(|it| it.is_live() && running.contains_key(&it.id));
-        tasks.flat_map(|it| it.volumes.clone()).collect()
+    fn mounted_volumes(&self) -> MountedVolumes {
+        let (set, running) =
+            (self.shared.assignments.borrow().clone(), self.shared.running_tasks());
+        let mut found = MountedVolumes::default();
+        for task in set.tasks().filter(|it| running.contains(&it.id)) {
+            found.tracked.extend(task.volumes.iter().filter(|_| task.is_live()).cloned());
+            let Some(version) = set.spec(task.service, task.spec) else { continue };
+            let mounts = version.spec.task_template.containers().flat_map(|it| &it.mounts);
+            let sources = mounts.filter(|it| it.kind == MountKind::Volume).map(|it| &it.source);
+            found
+                .names
+                .extend(sources.filter_map(|it| volume_name(it, &version.spec.name, task.slot)));
+        }
+        found
     }
 
     fn publish(&self, mut volumes: Vec<ReportedVolume>, missing: &BTreeSet<String>) {

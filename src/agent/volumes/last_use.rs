@@ -8,12 +8,10 @@ use std::os::unix::fs::MetadataExt as _;
 use std::path::Path;
 use std::time::Duration;
 
-use swarm_domain::container::MountKind;
-use swarm_domain::volume::{ReportedVolume, volume_name};
-use swarm_domain::{TaskState, Timestamp};
+use swarm_domain::Timestamp;
+use swarm_domain::volume::ReportedVolume;
 
 use super::POLL_INTERVAL;
-use crate::shared_state::SharedState;
 use crate::volume::MARKER_FILE;
 
 const HOUR_SECS: u64 = 3600;
@@ -74,21 +72,6 @@ impl VolumeUseByTasks {
 
 fn from_seconds(seconds: u64) -> Timestamp {
     Timestamp::default().after(Duration::from_secs(seconds))
-}
-
-/// The names of the volumes that this node's running tasks mount.
-pub(super) fn volumes_in_use(shared: &SharedState) -> BTreeSet<String> {
-    let (set, mut names) = (shared.assignments.borrow().clone(), BTreeSet::new());
-    for task in set.tasks() {
-        let Some(version) = set.spec(task.service, task.spec) else { continue };
-        let mounts = version.spec.task_template.containers().flat_map(|it| &it.mounts);
-        let runs = || shared.status(task.id).is_some_and(|it| it.state == TaskState::Running);
-        let volumes = mounts.filter(|it| it.kind == MountKind::Volume && runs());
-        names.extend(
-            volumes.filter_map(|it| volume_name(&it.source, &version.spec.name, task.slot)),
-        );
-    }
-    names
 }
 
 /// The newest modification time among the files that are nearest to the top of a volume; zero if it has none.
