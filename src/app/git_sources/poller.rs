@@ -19,7 +19,7 @@ use swarm_domain::{ClusterImageId, Format, GitSourceId, Revision};
 use swarm_env::ExponentialBackoff;
 use swarm_raft::Store;
 use swarm_state::State;
-use tokio::sync::Semaphore;
+use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::job::{GitDeployJob, GitJobRunner, GitRemote};
 use super::repair::{self, REPAIR_DELAY, RepairSchedule};
@@ -78,7 +78,9 @@ fn delay_before_work(source: &GitSource, failures: u32) -> Duration {
 /// Makes one line of bounded length from an error that a repository or its server has influenced.
 fn stored_error(source: &GitSource, error: &str) -> String {
     let masked = source.spec.mask_variables(error);
-    let lines: Vec<_> = masked.lines().map(str::trim).filter(|it| !it.is_empty()).collect();
+    // A caret under an excerpt of a file points to nothing once the lines are joined.
+    let lines: Vec<_> =
+        masked.lines().map(str::trim).filter(|it| !["", "^"].contains(it)).collect();
     lines.join("; ").chars().filter(|it| !it.is_control()).take(ERROR_CHARS_MAX).collect()
 }
 
@@ -140,11 +142,14 @@ impl GitPoller<'_> {
     /// Works on one git source until it is removed, and then returns its ID.
     async fn follow(&self, id: GitSourceId) -> GitSourceId {
         let (env, mut failures, mut repairs) = (&self.app.env, 0, RepairSchedule::default());
+        let mut permit = None;
         loop {
             let view = self.store.view();
             let Some(source) = view.git_sources.get(&id).cloned() else { return id };
             let work = work_of(&view, &source);
             drop(view);
+            // A commit takes over the permit of the one that it supersedes, so that a fix does not queue behind other stacks.
+            permit = permit.filter(|_| matches!(work, GitSourceWork::Deploy(_)) && failures == 0);
             let is_obsolete = |state: &State| {
                 state.git_sources.get(&id).is_none_or(|now| {
                     now.meta.spec_revision != source.meta.spec_revision
@@ -164,25 +169,26 @@ impl GitPoller<'_> {
             }
             tokio::select! {
                 biased;
-                is_done = self.perform(&source, &work, &mut repairs) => failures = if is_done { 0 } else { failures + 1 },
+                is_done = self.perform(&source, &work, &mut repairs, &mut permit) => failures = if is_done { 0 } else { failures + 1 },
                 () = self.wait_until(is_obsolete) => failures = 0,
             }
         }
     }
 
     /// Does the work and records its result. Returns whether the repository could be read.
-    async fn perform(
-        &self,
+    async fn perform<'a>(
+        &'a self,
         source: &GitSource,
         work: &GitSourceWork,
         repairs: &mut RepairSchedule,
+        permit: &mut Option<SemaphorePermit<'a>>,
     ) -> bool {
         let result = match work {
             GitSourceWork::Nothing => std::future::pending().await,
             GitSourceWork::Poll => self.poll(source, repairs).await,
             GitSourceWork::Deploy(deploy) => tokio::select! {
                 biased;
-                result = self.deploy(source, deploy, repairs) => result,
+                result = self.deploy(source, deploy, repairs, permit) => result,
                 never = self.poll_during_deploy(source, deploy) => match never {},
             },
         };
@@ -240,11 +246,12 @@ impl GitPoller<'_> {
 
     /// Makes one attempt at a deployment. The attempt ends without an outcome if the stack loses an image meanwhile, because
     /// the job may have decided to keep that image.
-    async fn deploy(
-        &self,
+    async fn deploy<'a>(
+        &'a self,
         source: &GitSource,
         deploy: &RunningGitDeploy,
         repairs: &mut RepairSchedule,
+        permit: &mut Option<SemaphorePermit<'a>>,
     ) -> Result<(), String> {
         let (stack, author) = (&source.stack, source.deployer_account().name);
         let reason = format!("superseded by a deployment of commit {}", deploy.commit.short());
@@ -252,7 +259,9 @@ impl GitPoller<'_> {
         {
             tracing::debug!(stack, %error, "cannot end a superseded deployment in the history");
         }
-        let _permit = self.deploys.acquire().await;
+        if permit.is_none() {
+            *permit = self.deploys.acquire().await.ok();
+        }
         let view = self.store.view();
         let (remote, job) =
             (GitRemote::of(&view, source)?, GitDeployJob::of(&view, source, deploy));

@@ -36,6 +36,10 @@ impl GitJobRunner for BuildingGit {
         job: &'a GitDeployJob,
     ) -> BoxFuture<'a, Result<GitDeployOutcome, String>> {
         Box::pin(async move {
+            if job.stack != "shop" {
+                self.wait(STUCK_DEPLOY_DURATION.as_secs()).await;
+                return Err("the tasks of other stacks never become ready".to_owned());
+            }
             let number: u64 = job.deploy.commit.as_str().parse().unwrap();
             self.jobs.lock().unwrap().push((number, job.unfinished.clone()));
             let error = self.build_and_apply(number).await.err().map(|it| it.message);
@@ -56,14 +60,14 @@ impl BuildingGit {
             jobs: Mutex::default(),
         });
         app.scope.spawn("git-polling", poller::run(app.clone(), Arc::<Self>::clone(&git)));
-        git.follow().await;
+        git.follow("shop").await;
         git
     }
 
-    async fn follow(&self) {
+    async fn follow(&self, stack: &str) {
         let spec = json!({"Url": "https://git.test/shop", "Interval": 3_600_000_000_000_u64});
         let (app, spec) = (self.operator.cluster.app(), serde_json::from_value(spec).unwrap());
-        git_sources::follow(&app, &ChangeOrigin::daemon(), "shop", spec).await.unwrap();
+        git_sources::follow(&app, &ChangeOrigin::daemon(), stack, spec).await.unwrap();
         self.wait(10).await;
     }
 
@@ -138,10 +142,21 @@ async fn the_fix_supersedes_a_commit_whose_tasks_never_become_ready() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_fix_does_not_wait_for_the_stuck_deployments_of_other_stacks() {
+    let git = BuildingGit::start().await;
+    git.push_and_check(STUCK).await;
+    for stack in ["blog", "wiki", "mail"] {
+        git.follow(stack).await;
+    }
+    git.push_and_check(2).await;
+    assert_eq!(git.status().deployed, Some(commit(2)));
+}
+
+#[tokio::test(start_paused = true)]
 async fn new_settings_supersede_a_stuck_deployment() {
     let git = BuildingGit::start().await;
     git.push_and_check(STUCK).await;
-    git.follow().await;
+    git.follow("shop").await;
     assert_eq!(git.tried(), [1, STUCK, STUCK]);
     assert!(git.jobs.lock().unwrap()[2].1.changed_services.contains("shop_web"));
 }
