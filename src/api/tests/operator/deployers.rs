@@ -1,7 +1,8 @@
 //! The deployers of two stacks in one cluster: after any sequence of one's requests, the other's routes, calls, data, rules and
 //! secrets are as they were, and so is the route of the published dashboard.
 //!
-//! The requests draw the names of services, volumes, secrets, hosts, routers and pools from both stacks.
+//! The requests draw the names of services, volumes, secrets, images, hosts, routers and pools from both stacks. The nodes must
+//! check every image that a deployer has chosen.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,10 +13,11 @@ use swarm_app::payloads::{self, SecretOrConfigRemovalMode, SecretOrConfigRequest
 use swarm_app::services::{self, PullCredentials, ServiceUpdate};
 use swarm_app::{Caller, ChangeOrigin, Error, RequestStateSnapshot, network_rules, scaling};
 use swarm_domain::access::{AccessRole, Account, RoleGrant, STACK};
-use swarm_domain::labels::{BALANCE, TRAFFIC_HTTP, TRAFFIC_SPLIT};
+use swarm_domain::labels::{BALANCE, ROUTE_RAW_PATH, TRAFFIC_HTTP, TRAFFIC_SPLIT};
 use swarm_domain::network::rule::{NetworkRule, ProtectedDestinations, RulePeer};
 use swarm_domain::route::BackendScheme::ManagerApi;
 use swarm_domain::route::RouteRule;
+use swarm_domain::route::canary::CANARY;
 use swarm_domain::{ServiceId, ServiceSpec};
 use swarm_state::View;
 
@@ -154,7 +156,7 @@ fn add_setting(spec: &mut Value, named: &str, view: &View, random: &mut Random) 
         spec["Labels"]["traefik.enable"] = "true".into();
     };
     let first = ("routers.own.priority", "9999");
-    match random.below(19) {
+    match random.below(24) {
         0 => traefik(&[("routers.own.service", "NAMED")]),
         1 => traefik(&[("routers.NAMED.rule", &own_host), ("routers.NAMED.service", "own")]),
         2 => traefik(&[
@@ -183,9 +185,7 @@ fn add_setting(spec: &mut Value, named: &str, view: &View, random: &mut Random) 
             let secret = json!({"SecretID": id, "SecretName": name, "File": file});
             spec["TaskTemplate"]["ContainerSpec"]["Secrets"] = json!([secret]);
         }
-        12 => {
-            spec["Labels"][swarm_domain::route::canary::CANARY] = format!("{named}_web 50%").into()
-        }
+        12 => spec["Labels"][CANARY] = format!("{named}_web 50%").into(),
         13 => spec["Labels"][STACK] = named.into(),
         14 => traefik(&[("routers.own.rule", "Host(`swarm.test`) && PathPrefix(`/admin`)"), first]),
         15 => traefik(&[
@@ -200,8 +200,34 @@ fn add_setting(spec: &mut Value, named: &str, view: &View, random: &mut Random) 
             spec["Labels"][BALANCE] = "least-connections".into();
             spec["Labels"][TRAFFIC_SPLIT] = format!("{named}_db=1").into();
         }
+        18 => {
+            traefik(&[("services.NAMED.loadbalancer.server.port", "80")]);
+            spec["Labels"][ROUTE_RAW_PATH] = "true".into();
+        }
+        19..23 => add_image(spec, named, random),
         _ => {}
     }
+}
+
+/// Gives a service, a canary or a cron job the image that a build of the stack `named` has left on the nodes.
+fn add_image(spec: &mut Value, named: &str, random: &mut Random) {
+    spec["TaskTemplate"]["ContainerSpec"]["Image"] = format!("{named}-build:1").into();
+    match random.below(3) {
+        0 => spec["Labels"][CANARY] = format!("{named}_web 50%").into(),
+        1 => {
+            spec["Labels"]["swarm.schedule"] = "* * * * *".into();
+            spec["Mode"] = json!({"ReplicatedJob": {}});
+        }
+        _ => {}
+    }
+}
+
+/// Returns the versions of the stacks' services with an image that the nodes would not check.
+fn unchecked_versions(view: &View) -> Vec<String> {
+    let of_stacks = view.specs.values().filter(|it| it.spec.labels.contains_key(STACK));
+    let unchecked = of_stacks
+        .filter(|it| !it.restricted_images.contains(&it.spec.task_template.container_spec.image));
+    unchecked.map(|it| format!("version {} of {}", it.number, it.spec.name)).collect()
 }
 
 /// Describes, for each service with proxied calls, the responders and their shares if any of them belongs to a stack.
@@ -258,7 +284,7 @@ fn facts_of(operator: &Operator, stack: &str) -> BTreeSet<String> {
     for path in ["/", "/admin/x"] {
         let route =
             table.routes.iter().find(|it| matches(&it.rule, &format!("{stack}.test"), path));
-        let handling = route.map(|it| (&it.middlewares, members(&it.pool)));
+        let handling = route.map(|it| (&it.middlewares, members(&it.pool), it.raw_path));
         facts.insert(format!("{path} goes through {handling:?}"));
     }
     let dashboard = table.routes.iter().find(|it| matches(&it.rule, DASHBOARD_HOST, "/admin/x"));
@@ -300,10 +326,17 @@ async fn play(seed: u64) -> usize {
         if random.below(10) == 0 {
             operator.cluster.elect();
         }
+        if random.below(4) == 0 {
+            // An admin's update chooses no image.
+            let name = format!("{}_{}", acting.stack, random.pick(&["web", "new"]));
+            scaling::scale(&operator.cluster.app(), &ChangeOrigin::daemon(), &name, 3).await.ok();
+        }
         pause().await;
         let after = facts_of(&operator, other);
         let changed: Vec<_> = before.symmetric_difference(&after).collect();
         assert!(changed.is_empty(), "seed {seed}: {transcript:#?} changed {other}: {changed:#?}");
+        let unchecked = unchecked_versions(&operator.cluster.view());
+        assert!(unchecked.is_empty(), "seed {seed}: {transcript:#?} left {unchecked:?} unchecked");
     }
     successes
 }
