@@ -16,7 +16,7 @@ use swarm_app::payloads::{
     create_config, create_secret, update_config_labels, update_secret_labels,
 };
 use swarm_app::services::{self, PullCredentials, ServiceUpdate};
-use swarm_app::{App, ChangeOrigin, cluster_volumes, networks, scaling, volumes};
+use swarm_app::{App, ChangeOrigin, cluster_volumes, networks, scaling};
 use swarm_domain::ServiceSpec;
 use swarm_state::View;
 
@@ -99,7 +99,6 @@ async fn try_step(app: &App, by: &ChangeOrigin, step: &DeployStep) -> Result<(),
         DeployChange::CreateService(body) => {
             let draft = services::draft(app, by).await?;
             let spec = decode_spec(&view, body)?;
-            volumes::names::check(&spec, None)?;
             services::create(app, by, &draft, spec).await?;
         }
         DeployChange::UpdateService(body) => {
@@ -110,7 +109,6 @@ async fn try_step(app: &App, by: &ChangeOrigin, step: &DeployStep) -> Result<(),
                 credentials: PullCredentials::FromCurrentSpec,
                 use_latest_build: false,
             };
-            volumes::names::check(&update.spec, Some(service.spec()))?;
             services::update(app, by, &service, update).await?;
         }
         DeployChange::SetAutoscaling(Some(policy)) => {

@@ -109,7 +109,6 @@ pub(super) async fn create(
 ) -> Result<Response, Error> {
     let draft = services::draft(&ctx.app, &req.by).await?;
     let mut spec = service_spec::read(extract::json(&body, schemas::SERVICE)?, Some(draft.name()))?;
-    swarm_app::volumes::names::check(&spec, None)?;
     set_registry_auth(&mut spec, req.registry_auth);
     let created = services::create(&ctx.app, &req.by, &draft, spec).await?;
     Ok(json(StatusCode::CREATED, &convert::created_service(created)))
@@ -128,7 +127,6 @@ pub(super) async fn update(
     let notes = match req.params.get("rollback") {
         None | Some("") => {
             let mut update = decode_update(&ctx, service.spec(), &req, &body)?;
-            swarm_app::volumes::names::check(&update.spec, Some(service.spec()))?;
             let mut warnings = Vec::new();
             if !req.is_own_client {
                 warnings.extend(keep_stack_file_rules(service.spec(), &mut update.spec));

@@ -82,6 +82,7 @@ async fn admit_and_create(
     admit::resolve_engine_network_names(app, view, &mut spec).await?;
     admit::resolve(view, &mut spec)?;
     admit::check_routes(&spec, None)?;
+    volumes::names::check(&spec, None)?;
     let leads = admit::admit(view, &spec, None)?;
     wait_for_name(app, store, &spec.name).await?;
     let mut warnings = spec.without_effect();
@@ -210,6 +211,7 @@ async fn admit_and_update(
     admit::resolve_engine_network_names(app, view, &mut spec).await?;
     admit::resolve(view, &mut spec)?;
     admit::check_routes(&spec, Some(&current.spec))?;
+    volumes::names::check(&spec, Some(&current.spec))?;
     let known = |version: Option<VersionNumber>| {
         let version = version.and_then(|number| view.spec(service.id, number))?;
         version.spec.task_template.container_spec.registry_auth().cloned()

@@ -69,7 +69,6 @@ pub(crate) async fn create(
     let body = CreateContainerBody::decode(&body)?;
     let draft = services::draft(&ctx.app, &req.by).await?;
     let mut spec = body.service(draft.name())?;
-    swarm_app::volumes::names::check(&spec, None)?;
     set_registry_auth(&mut spec, req.registry_auth);
     let created = services::create(&ctx.app, &req.by, &draft, spec).await?;
     Ok(json(StatusCode::CREATED, &convert::created_service(created)))

@@ -19,7 +19,7 @@ pub mod dumps;
 pub mod failover;
 pub mod maintenance;
 mod moves;
-pub mod names;
+pub(crate) mod names;
 mod permissions;
 mod relocation;
 mod replacement;

@@ -10,7 +10,7 @@ use crate::error::GrpcStatusCode;
 
 /// Checks the volume names in a spec that a client has sent. Names that the service's current spec has are accepted, so that
 /// such a service can still be scaled and updated.
-pub fn check(spec: &ServiceSpec, current: Option<&ServiceSpec>) -> Result<(), Error> {
+pub(crate) fn check(spec: &ServiceSpec, current: Option<&ServiceSpec>) -> Result<(), Error> {
     let is_new = |mount: &Mount| {
         current.into_iter().flat_map(local_volumes).all(|it| it.source != mount.source)
     };

@@ -58,7 +58,7 @@ impl Operator {
             }
             let found = fitting.get(row % fitting.len().max(1));
             let host = |node| (0..HOSTS).find(|host| host_id(*host) == node).unwrap();
-            found.map_or_else(|| (0, "a".to_owned()), |it| (host(it.node), it.name.clone()))
+            found.map_or_else(|| (0, "aa".to_owned()), |it| (host(it.node), it.name.clone()))
         };
         let transfer = |row, to: &usize, purpose, every| {
             let (host, volume) = pick(row, true);

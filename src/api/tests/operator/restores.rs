@@ -135,9 +135,9 @@ impl Operator {
         }
     }
 
-    /// The hosts of the current copy of `a` and of its standby copy.
+    /// The hosts of the current copy of `aa` and of its standby copy.
     fn hosts_of_data(&self) -> (usize, usize) {
-        let copy = self.cluster.view().data().current_copies("a").remove(0);
+        let copy = self.cluster.view().data().current_copies("aa").remove(0);
         (host_of(copy.node()), host_of(copy.standby().unwrap().node))
     }
 
@@ -158,7 +158,7 @@ fn with_backup(test: impl AsyncFnOnce(&mut Operator)) {
         let db = ServiceFile {
             name: "db",
             mode: ServiceMode::Replicas(1),
-            mounts: vec![("a", Access::Write)],
+            mounts: vec![("aa", Access::Write)],
             constraint: None,
             option: Some(ServiceOption::Failover),
         };
@@ -177,12 +177,12 @@ fn after_a_restore_a_task_waits_for_the_copy_to_which_it_had_failed_over() {
             .await;
         operator.give([Command::Wait, Command::Prune]).await;
         assert!(operator.running().is_empty());
-        let (old, new) = (format!("{}/a", host_name(old)), format!("{}/a", host_name(new)));
+        let (old, new) = (format!("{}/aa", host_name(old)), format!("{}/aa", host_name(new)));
         let alarm = operator.data_alarm();
         assert!(alarm.contains(&format!("is newer than {old}")), "{alarm}");
         assert!(alarm.contains(&format!("newer copy: `swarm volume use {new}`")), "{alarm}");
         for host in 0..HOSTS {
-            assert!(!operator.step(Action::Remove(host, "a".to_owned())).await.unwrap());
+            assert!(!operator.step(Action::Remove(host, "aa".to_owned())).await.unwrap());
         }
         assert!(operator.step(Action::Use(vec![new])).await.unwrap());
         assert_eq!((operator.running().len(), operator.data_alarm()), (1, String::new()));
@@ -198,7 +198,7 @@ fn after_a_restore_a_task_waits_for_an_absent_host_until_a_user_chooses() {
         assert!(operator.running().is_empty());
         let alarm = operator.data_alarm();
         assert!(alarm.contains(&format!("swarm node rm --force {}", host_name(new))), "{alarm}");
-        assert!(operator.step(Action::Use(vec![format!("{}/a", host_name(old))])).await.unwrap());
+        assert!(operator.step(Action::Use(vec![format!("{}/aa", host_name(old))])).await.unwrap());
         assert_eq!(operator.running().len(), 1);
     });
 }

@@ -9,7 +9,7 @@ use super::hosts::{HOSTS, host_name};
 pub(super) const SERVICES: [&str; 3] = ["db", "web", "job"];
 /// The interval in seconds of standby copies with failover. A `volume copy` with this interval has `--failover`.
 pub(super) const FAILOVER_INTERVAL: &str = "20";
-const VOLUMES: [&str; 6] = ["a", "a", "a", "b", "b", "own-{{.Task.Slot}}"];
+const VOLUMES: [&str; 6] = ["aa", "aa", "aa", "bb", "bb", "own-{{.Task.Slot}}"];
 
 /// A service of a stack file.
 #[derive(Clone, Debug, PartialEq, Eq)]

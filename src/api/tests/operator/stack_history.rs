@@ -158,7 +158,7 @@ async fn a_deployment_without_a_client_gets_its_outcome_from_any_leader() {
 #[tokio::test(start_paused = true)]
 async fn a_rollback_that_would_keep_a_task_from_its_data_is_refused() {
     let operator = Operator::new(1).await;
-    let db = ServiceFile { name: "db", mounts: vec![("a", Access::Write)], ..web() };
+    let db = ServiceFile { name: "db", mounts: vec![("aa", Access::Write)], ..web() };
     let elsewhere =
         ServiceFile { constraint: Some("node.hostname==none".to_owned()), ..db.clone() };
     for file in [elsewhere, db] {

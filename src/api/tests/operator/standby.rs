@@ -14,7 +14,7 @@ use super::commands::Command;
 use super::hosts::{HOSTS, Volume, host_id, host_name};
 use super::stack::{Access, ServiceFile, ServiceMode, ServiceOption};
 
-const VOLUME: &str = "a";
+const VOLUME: &str = "aa";
 /// Less than any piece of an agent's work takes, so that a fault after each multiple meets every phase of an update.
 const PHASE_TIME: Duration = Duration::from_millis(50);
 

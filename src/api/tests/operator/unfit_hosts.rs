@@ -14,7 +14,7 @@ use super::commands::Command;
 use super::hosts::{HOSTS, HostDefect, host_id, host_name};
 use super::stack::{Access, ServiceFile, ServiceMode, ServiceOption};
 
-const VOLUME: &str = "a";
+const VOLUME: &str = "aa";
 
 fn play(option: ServiceOption, scenario: impl AsyncFnOnce(Operator)) {
     let mut builder = tokio::runtime::Builder::new_current_thread();
