@@ -159,7 +159,10 @@ pub async fn remove(
     let remove = |read: &RequestStateSnapshot| {
         let node = match lookup::node(&read.view, text) {
             Ok(node) => node,
-            Err(error) => return give_up_manager(&read.view, text).map(|it| vec![it]).ok_or(error),
+            Err(error) => {
+                let change = give_up_manager(&read.view, text).ok_or(error)?;
+                return check_giving_up(text, removal).map(|()| vec![change]);
+            }
         };
         check_removal(node, removal)?;
         if removal == NodeRemovalMode::IfDown {
@@ -181,7 +184,18 @@ fn give_up_manager(state: &State, hostname: &str) -> Option<Change> {
     was_awaited.then_some(Change::Put { object: Object::Cluster(cluster), expect })
 }
 
-/// Whether a node may be removed while it is reachable, or may still write to a cluster volume.
+fn check_giving_up(hostname: &str, removal: NodeRemovalMode) -> Result<(), Error> {
+    if removal == NodeRemovalMode::Forced {
+        return Ok(());
+    }
+    let text = format!(
+        "{hostname} was a manager before the cluster was restored, and may have newer data of \
+         volumes: let it join again; or, if it is lost for good, `swarm node rm --force {hostname}`"
+    );
+    Err(Error::control(GrpcStatusCode::FailedPrecondition, text))
+}
+
+/// Whether a node may be removed while it is reachable, may still write to a cluster volume, or may have newer data.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NodeRemovalMode {
     IfDown,

@@ -5,6 +5,8 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use swarm_app::ChangeOrigin;
+use swarm_app::nodes::{self, NodeRemovalMode};
 use swarm_domain::{NodeId, VolumeClaim};
 use swarm_state::{State, View};
 
@@ -32,9 +34,16 @@ impl TestCluster {
 
     /// Restores the last backup, if there is one. All hosts stay members, as workers do.
     pub(super) fn restore(&self) {
+        self.restore_without(&[]);
+    }
+
+    /// Restores the last backup, and removes some hosts, as a restore does with the other managers.
+    fn restore_without(&self, managers: &[usize]) {
         let Some(backup) = self.world().cluster_backup.clone() else { return };
         let mut state = State::clone(&backup);
-        let record = state.restore_record(self.env.clock.now(), std::iter::empty());
+        let removed: Vec<_> =
+            managers.iter().filter_map(|it| state.nodes.remove(&host_id(*it))).collect();
+        let record = state.restore_record(self.env.clock.now(), removed.iter());
         Arc::make_mut(state.cluster.as_mut().unwrap()).spec.last_restore = record;
         {
             let world = &mut *self.world();
@@ -200,6 +209,25 @@ fn after_a_restore_a_task_waits_for_an_absent_host_until_a_user_chooses() {
         assert!(alarm.contains(&format!("swarm node rm --force {}", host_name(new))), "{alarm}");
         assert!(operator.step(Action::Use(vec![format!("{}/aa", host_name(old))])).await.unwrap());
         assert_eq!(operator.running().len(), 1);
+    });
+}
+
+#[test]
+fn only_a_forced_removal_ends_the_wait_for_a_former_manager() {
+    with_backup(async |operator| {
+        let (old, new) = operator.hosts_of_data();
+        let manager = (0..HOSTS).find(|it| ![old, new].contains(it)).unwrap();
+        operator.give([Command::HostOff(manager), Command::Wait]).await;
+        let (cluster, name) = (&operator.cluster, host_name(manager));
+        cluster.restore_without(&[manager]);
+        let (app, root) = (cluster.app(), ChangeOrigin::daemon());
+        let remove = |mode| nodes::remove(&app, &root, &name, mode);
+        let refusal = remove(NodeRemovalMode::IfDown).await.unwrap_err().message;
+        assert!(refusal.contains(&format!("`swarm node rm --force {name}`")), "{refusal}");
+        assert_eq!(cluster.view().awaited_managers(), [name.clone()].into());
+        remove(NodeRemovalMode::Forced).await.unwrap();
+        assert!(cluster.view().awaited_managers().is_empty());
+        assert!(remove(NodeRemovalMode::Forced).await.is_err(), "the host is unknown now");
     });
 }
 
