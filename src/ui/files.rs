@@ -28,6 +28,7 @@ pub(super) const FILES: &[(&str, &[u8])] = &[
     ("components/logs/viewport.js", include_bytes!("components/logs/viewport.js")),
     ("components/palette-entries.js", include_bytes!("components/palette-entries.js")),
     ("components/palette.js", include_bytes!("components/palette.js")),
+    ("components/problem.js", include_bytes!("components/problem.js")),
     ("components/recent-deploys.js", include_bytes!("components/recent-deploys.js")),
     ("components/status.js", include_bytes!("components/status.js")),
     ("components/table.js", include_bytes!("components/table.js")),

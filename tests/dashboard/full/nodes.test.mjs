@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import { IMAGE, browserTest, createAccount, deployStack, openDashboard, screenshot, swarm } from "../support.mjs";
+import { IMAGE, browserTest, createAccount, deployStack, openDashboard, screenshot, swarm, until } from "../support.mjs";
 
 const HOST = "host-2";
 
@@ -51,4 +51,21 @@ browserTest("an operator removes a label, and follows a drain until the node is 
   await confirm("Pause");
   await page.getByText("This node is paused").waitFor();
   assert.equal(await swarm("node", "inspect", "--format", "{{.Spec.Availability}}", HOST), "pause");
+});
+
+browserTest("the page of a service that waits for a node has one notice, which names the node", async (t) => {
+  await deployStack(t, "nodes-wait", `
+    services:
+      db: {image: ${IMAGE}, command: sleep inf, stop_signal: SIGKILL, volumes: [data:/data], deploy: {placement: {constraints: [node.hostname == ${HOST}]}}}
+    volumes: {data: {}}`);
+  t.after(async () => {
+    await swarm("node", "update", "--availability", "active", HOST);
+    await until("the volume is removed", () => swarm("volume", "rm", "nodes-wait_data").catch(() => false));
+  });
+  await swarm("node", "update", "--availability", "drain", HOST);
+  const page = await openDashboard(t, "#/services/nodes-wait_db");
+  await page.getByRole("region", { name: "Causes" }).getByText(/waits for its volume nodes-wait_data/).waitFor();
+  const notices = await page.locator("#content .notice").allInnerTexts();
+  assert.equal(notices.length, 1, notices.join("\n"));
+  assert.match(notices[0], new RegExp(`^${HOST} is drained`));
 });

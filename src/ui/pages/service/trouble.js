@@ -5,7 +5,9 @@ import { AlarmNotice } from "../../components/alarm.js";
 import { Card, Notice } from "../../components/layout.js";
 import { NodeLink, TaskLink } from "../../components/links.js";
 import { LastOutput } from "../../components/logs/last-output.js";
+import { ProblemNotice } from "../../components/problem.js";
 import { Message, RelativeTime } from "../../components/text.js";
+import { useCluster, useConnection } from "../../lib/cluster.js";
 import { capitalize, plural } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
@@ -14,9 +16,11 @@ import { rollbackAction } from "./actions.js";
 import { stateOf } from "../../lib/service-summary.js";
 
 /** @import { Service } from "../../types.js" */
-/** @import { ServiceDetailResponse, ServiceTaskRow } from "../../api-types.js" */
+/** @import { ServiceDetailResponse, ServiceTaskRow, StatusProblem } from "../../api-types.js" */
 
 const LAST_OUTPUT_LINES = 12;
+/** The causes of problems that are not nodes. */
+const OTHER_CAUSES = ["service", "alarm", "no-quorum"];
 
 /**
  * How a task has ended, and what it wrote last.
@@ -45,9 +49,24 @@ function titleOf(service, detail) {
   return service.Running === 0 ? `No ${noun} is ${state}` : `${missing} of ${plural(service.Wanted, noun)} ${missing === 1 ? "is" : "are"} not ${state}`;
 }
 
+/**
+ * Returns the problems of nodes that affect a service, without their effects on other services.
+ * @param {StatusProblem[]} problems
+ * @param {string} service
+ * @returns {StatusProblem[]}
+ */
+function nodeProblemsOf(problems, service) {
+  return problems
+    .filter((problem) => !OTHER_CAUSES.includes(problem.Cause) && problem.Findings.some((finding) => finding.Service === service))
+    .map((problem) => ({ ...problem, OmittedServices: 0, Findings: problem.Findings.filter((finding) => [null, service].includes(finding.Service)) }));
+}
+
 /** @param {{ service: Service, detail: ServiceDetailResponse }} props */
 export function Trouble({ service, detail }) {
-  const { Problem: problem, Alarms: alarms, FailedTasks: failedTasks } = detail.Condition;
+  const { Problem: problem, FailedTasks: failedTasks } = detail.Condition;
+  const state = useCluster(), causes = nodeProblemsOf(useConnection().status?.Problems ?? [], service.Name);
+  const shown = causes.flatMap((cause) => cause.Findings.map((finding) => finding.Alarm));
+  const alarms = detail.Condition.Alarms.filter((alarm) => !shown.some((it) => it?.Name === alarm.Name && it.Subject === alarm.Subject));
   const failed = detail.Tasks.find((task) => task.ID === failedTasks[0]);
   // A rollback is a likely remedy only if the failure came with an update.
   const offersRollback = mayOnService(service, "deploy") && detail.Actions.includes("rollback") && /^(updating|paused|completed)$/.test(detail.Rollout?.State ?? "");
@@ -55,7 +74,11 @@ export function Trouble({ service, detail }) {
     ${failed && html`<a class="button" href=${href(["services", service.Name, "logs"])}>All logs</a>`}
     ${offersRollback && html`<${ActionButton} action=${() => rollbackAction(detail)} label="Roll back to the previous version">Roll back<//>`}`;
   return html`
-    ${problem && html`
+    ${causes.length > 0 && html`
+      <section class="problems" aria-label="Causes">
+        ${causes.map((cause) => html`<${ProblemNotice} key=${cause.Cause + cause.Subject} problem=${cause} state=${state} showsOutput=${false} />`)}
+      </section>`}
+    ${problem && (causes.length === 0 || failed || offersRollback) && html`
       <${Notice} tone=${stateOf(service, true).tone} title=${titleOf(service, detail)} actions=${actions}>
         <p><${Message} text=${capitalize(problem)} /></p>
         ${failed && html`<${FailedTask} task=${failed} />`}
