@@ -230,10 +230,8 @@ fn vanished(
 /// Records the lineage that volumes have got after their tasks started, as by `volume use` or an upgrade.
 fn record_lineage(volumes: &[EngineVolume], in_use: &[TaskVolume]) {
     for TaskVolume { name, lineage, .. } in in_use.iter().filter(|it| !it.lineage.is_empty()) {
-        if let Some(volume) = volumes.iter().find(|it| it.name == *name && is_local(it))
-            && let Err(error) = lineage::advance(&volume.mountpoint, lineage)
-        {
-            tracing::warn!(volume = name, %error, "cannot record the lineage of a volume");
+        if let Some(volume) = volumes.iter().find(|it| it.name == *name && is_local(it)) {
+            lineage::advance(name, &volume.mountpoint, lineage);
         }
     }
 }

@@ -47,6 +47,8 @@ pub struct TransferRequest {
     /// Whether a volume of the same name that already exists on the target node counts as an outdated copy of the
     /// transferred volume. This applies only if no marker file in that volume already says what kind of copy it is.
     pub is_target_superseded: bool,
+    /// Whether the target node keeps a copy that is marked as superseded under another name, even if it is of the same data set.
+    pub keeps_superseded: bool,
     /// The images that the target node of a volume transfer needs for the services that move with the volume, each with
     /// its registry credentials.
     pub images: Vec<(String, Option<RegistryAuth>)>,
@@ -219,6 +221,7 @@ impl NodeTunnels {
             data_set: data_set.map(String::from).unwrap_or_default(),
             lineage: transfer_request.lineage.clone().into(),
             superseded: transfer_request.is_target_superseded,
+            keep_superseded: transfer_request.keeps_superseded,
             staged,
             committed: staged_beside.unwrap_or_default().0,
         };
@@ -350,8 +353,10 @@ impl NodeTunnels {
         volume: &str,
         step: VolumeCopyRole,
     ) -> Result<(), TunnelError> {
+        // The node records the lineage now, because no task may start on the copy for a long time.
+        let lineage = self.store.view().data().lineage_on(node, volume).into();
         let (volume, begin) = (volume.to_owned(), step == VolumeCopyRole::Active);
-        let wanted = VolumeAdoption { volume, begin, ..VolumeAdoption::default() };
+        let wanted = VolumeAdoption { volume, begin, lineage, ..VolumeAdoption::default() };
         let kind = Some(Request::VolumeAdoption(wanted));
         self.open(node, LineRequest { kind }).await.map(drop)
     }

@@ -106,6 +106,10 @@ fn problem(
             own_and_shared(data, spec, [one, other])
                 .unwrap_or_else(|| split(data, spec, [one, other])),
         ),
+        (Some(VolumePlacementError::ApartFromLostClaim { volume, holder, other }), _) => Some((
+            AlarmName::DataBlocked,
+            lineage::advice_to_move(data.state, volume, *holder, *other),
+        )),
         (Some(VolumePlacementError::OtherCopy(volume, copy)), _) => {
             let name = format!("{}/{volume}", host(data, copy.node));
             // Do not suggest `volume use` if it would replace the data of another replica.
@@ -363,7 +367,14 @@ fn excluded(
             )
         });
     }
-    Some((AlarmName::DataBlocked, first?))
+    let of_lost_claim = || {
+        let (volume, node) =
+            placement.lost_claim.as_ref().filter(|_| placement.obstacle.is_none())?;
+        let own = [VolumeGroupMember::new(service, state.current_spec(service)?, slot)];
+        let refusal = refusal_to_run(state, state.node(*node)?, &own)?;
+        Some(format!("its volume {volume} is on {}, and {refusal}", host(data, *node)))
+    };
+    Some((AlarmName::DataBlocked, first.or_else(of_lost_claim)?))
 }
 
 mod recovery;

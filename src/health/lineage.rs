@@ -22,11 +22,12 @@ pub fn advice(data: VolumeOwnershipLookup<'_>, uncertainty: &ClaimUncertainty) -
     let group = group.unwrap_or_default();
     let (mut facts, mut ways) = (Vec::new(), Vec::new());
     if let Some(newest) = newer.first() {
-        facts.push(format!(
-            "{}/{volume}, in use from {}, is newer than {recorded}",
-            host(data.state, newest.node),
-            newest.since.brief()
-        ));
+        let rank = match claimed {
+            Some(_) => format!("newer than {recorded}"),
+            None => "the newest copy".to_owned(),
+        };
+        let (host, since) = (host(data.state, newest.node), newest.since.brief());
+        facts.push(format!("{host}/{volume}, in use from {since}, is {rank}"));
     }
     if let Some(first) = awaited.first() {
         let hosts = uncertainty.awaited_names();
@@ -67,6 +68,16 @@ pub fn advice(data: VolumeOwnershipLookup<'_>, uncertainty: &ClaimUncertainty) -
     format!("the cluster was restored, and {}: {}", facts.join(", and "), ways.join("; or "))
 }
 
+/// Says how to bring a volume that was first used after the backup to the node of its task's other volumes.
+#[must_use]
+pub fn advice_to_move(state: &State, volume: &str, holder: NodeId, other: NodeId) -> String {
+    let (copy, other) = (format!("{}/{volume}", host(state, holder)), host(state, other));
+    format!(
+        "the cluster was restored, and {copy} has data of a task whose other volumes are on \
+         {other}: `swarm volume move {copy} {other}`"
+    )
+}
+
 /// Whether `volume use` accepts a claimed copy.
 fn is_choosable(data: VolumeOwnershipLookup<'_>, copy: &CurrentVolumeCopy) -> bool {
     match data.contradicting_marker(copy) {
@@ -100,7 +111,10 @@ pub(super) fn newer_copy(
     let claims = data.claims.of_service(&spec.name).filter(|it| !it.detached);
     let writers = claims.filter(|it| data.role(it) == VolumeClaimRole::Writer).map(Arc::as_ref);
     let copies = writers.filter_map(|it| data.claimed_copy(it.node, &it.volume));
-    copies.filter_map(|copy| placer.uncertainty(data, &copy)).find(|it| !it.newer.is_empty())
+    let all = copies.filter_map(|copy| placer.uncertainty(data, &copy));
+    // A slot can take its newest copy only after the slot that claims that copy has left it.
+    all.filter(|it| !it.newer.is_empty())
+        .min_by_key(|it| has_stale_claim(data, it.newer[0].node, &it.volume))
 }
 
 /// Returns a hint for each host whose absence since a restore would keep the next tasks with volumes from starting.

@@ -89,6 +89,9 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     follow_rejoined_hosts(pass, plan);
     for claim in own_claims(pass, plan) {
         upgrade_claim(pass, &claim);
+        if super::rejoin::is_claim_on_marked_cache(pass, &claim) {
+            pass.claims.delete(&claim);
+        }
     }
     for slot in plan.slots() {
         let is_placed = |member: &usize| {

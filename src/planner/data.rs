@@ -116,6 +116,7 @@ pub(super) fn must_leave(pass: &PlanningPass<'_>, plan: &mut ServicePlan, task: 
             return true;
         }
         match volume.tie {
+            _ if super::rejoin::waits_on_marked_cache(pass, task, (node, volume)) => true,
             VolumeAffinity::Free | VolumeAffinity::Prefers => false,
             _ if super::rejoin::may_have_old_data(pass, task, (node, &volume.name)) => true,
             // Check both the stored and the planned volume claims, because a task assigned in this planning pass was

@@ -16,7 +16,9 @@ use std::time::Duration;
 
 use swarm_domain::cluster::ClusterRestore;
 use swarm_domain::node::{Availability, Membership, Reachability, Role};
-use swarm_domain::{Node, NodeId, Task, TaskState, Timestamp};
+use swarm_domain::volume::claim::VolumeClaimRole;
+use swarm_domain::volume::mount::NodeBoundVolume;
+use swarm_domain::{Node, NodeId, Task, TaskState, Timestamp, VolumeClaim};
 use swarm_state::ObjectKey;
 
 use super::pass::PlanningPass;
@@ -44,6 +46,28 @@ pub(super) fn may_have_old_data(
         task.status.state < TaskState::Running
             || uncertainty.newer.iter().any(|it| it.since > task.meta.created_at)
     })
+}
+
+/// Whether a restored claim names a cache that was moved or overwritten after the backup, so that no task can start on it.
+pub(super) fn is_claim_on_marked_cache(pass: &PlanningPass<'_>, claim: &VolumeClaim) -> bool {
+    let data = pass.data();
+    pass.view.last_restore().is_some_and(|restore| claim.since < restore.at)
+        && data.role(claim) == VolumeClaimRole::Replaceable
+        && data.reported(claim.node, &claim.volume).is_some_and(|it| it.marker.is_some())
+}
+
+/// Whether a task was assigned to a node because of such a claim.
+pub(super) fn waits_on_marked_cache(
+    pass: &PlanningPass<'_>,
+    task: &Task,
+    (node, volume): (NodeId, &NodeBoundVolume),
+) -> bool {
+    let data = pass.data();
+    pass.view.last_restore().is_some()
+        && task.status.state < TaskState::Running
+        && !volume.tie.is_writer()
+        && data.claimed_copy(node, &volume.name).is_none()
+        && data.reported(node, &volume.name).is_some_and(|it| it.marker.is_some())
 }
 
 /// Stops waiting for the removed managers that have reported as new nodes, even if these nodes leave again.

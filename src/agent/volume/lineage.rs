@@ -53,24 +53,25 @@ pub(super) fn inherit(root: &Path, incoming: VolumeLineage) -> Result<(), Volume
     update(root, |_| incoming).map_err(failed_at(&path(root)))
 }
 
-/// Records the lineage of a task's volumes. A failure does not hold up the task: the next listing of the volumes tries again.
+/// Records the lineage of a task's volumes.
 pub(crate) async fn record(runtime: &dyn Runtime, scope: &AsyncTaskScope, task: &Task) {
     for volume in task.volumes.iter().filter(|it| !it.lineage.is_empty()) {
         let Ok(Some(root)) = runtime.volume_dir(&volume.name).await else { continue };
-        let lineage = volume.lineage.clone();
-        if let Some(Err(error)) = scope.blocking(move || advance(&root, &lineage)).await {
-            tracing::warn!(volume = volume.name, %error, "cannot record the lineage of a volume");
-        }
+        let (name, lineage) = (volume.name.clone(), volume.lineage.clone());
+        scope.blocking(move || advance(&name, &root, &lineage)).await;
     }
 }
 
-/// Adds to the lineage of a current copy. It never goes back, although the claims of a restored cluster do.
-pub(crate) fn advance(root: &Path, lineage: &VolumeLineage) -> io::Result<()> {
+/// Adds to the lineage of a current copy. It never goes back, although the claims of a restored cluster do. A failure is only
+/// logged: each listing of the volumes in use tries again.
+pub(crate) fn advance(volume: &str, root: &Path, lineage: &VolumeLineage) {
     // The daemon may have no access to the engine's directory.
-    if !root.is_dir() || marker::read(root).is_some() {
-        return Ok(());
+    if root.is_dir()
+        && marker::read(root).is_none()
+        && let Err(error) = update(root, |known| known.merged(lineage))
+    {
+        tracing::warn!(volume, %error, "cannot record the lineage of a volume");
     }
-    update(root, |known| known.merged(lineage))
 }
 
 #[cfg(test)]
@@ -89,8 +90,8 @@ mod tests {
         let root = volume.path().join("_data");
         std::fs::create_dir(&root).unwrap();
         assert_eq!(check_incoming(&root, &since(1)), Ok(()));
-        advance(&root, &since(5)).unwrap();
-        advance(&root, &since(3)).unwrap();
+        advance("data", &root, &since(5));
+        advance("data", &root, &since(3));
         assert_eq!(read(&root), since(5));
         assert_eq!(std::fs::read_dir(&root).unwrap().count(), 0);
         assert!(check_incoming(&root, &since(4)).is_err());

@@ -10,9 +10,8 @@ use std::time::{Duration, UNIX_EPOCH};
 use bytes::Bytes;
 use swarm_domain::Timestamp;
 use swarm_domain::volume::copy::{
-    ExistingVolumeCopy, ExistingVolumeCopyAction, InactiveVolumeCopyKind, NonCurrentCopyMarker,
+    ExistingVolumeCopy, InactiveVolumeCopyKind, NonCurrentCopyMarker,
 };
-use swarm_domain::volume::data_set::VolumeDataSetId;
 use swarm_env::files;
 use swarm_runtime::{ContainerCreationInput, Error, Runtime, spec};
 use swarm_transport::{Tunnel, TunnelError};
@@ -65,22 +64,19 @@ pub(super) fn remove(root: &Path) -> Result<(), VolumeError> {
         .map_err(failed(root))
 }
 
-/// Decides what to do with a volume's existing data on this node when a copy from another node arrives. A special file in
-/// the volume normally marks it as a standby, incomplete or outdated copy; the argument `unmarked` says how to treat data
-/// without that file.
-pub(super) fn action(
+/// Returns what this node has in a volume for which a copy from another node arrives. `unmarked` stands for data without a
+/// marker file.
+pub(super) fn existing_copy(
     root: &Path,
-    incoming: Option<VolumeDataSetId>,
     unmarked: ExistingVolumeCopy,
-) -> Result<ExistingVolumeCopyAction, VolumeError> {
-    let existing = match read(root) {
+) -> Result<ExistingVolumeCopy, VolumeError> {
+    Ok(match read(root) {
         Some(marker) => ExistingVolumeCopy::Marked(marker),
         None if std::fs::read_dir(root).map_err(failed(root))?.next().is_none() => {
             ExistingVolumeCopy::Nothing
         }
         None => unmarked,
-    };
-    Ok(existing.action(incoming))
+    })
 }
 
 /// Returns the timestamp of the data in an outdated copy of a volume: the later of `until`, when the cluster stopped
@@ -106,7 +102,7 @@ impl VolumeManager {
         wanted: VolumeAdoption,
         tunnel: Tunnel,
     ) -> Result<(), TunnelError> {
-        let VolumeAdoption { volume, begin, as_of, data_set } = wanted;
+        let VolumeAdoption { volume, begin, as_of, data_set, lineage } = wanted;
         let root = self.runtime.volume_dir(&volume).await.map_err(refused)?;
         let root =
             root.ok_or_else(|| TunnelError::Refused(format!("there is no volume {volume}")))?;
@@ -123,10 +119,13 @@ impl VolumeManager {
             }
             Some(_) if begin => {
                 remove(&root).map_err(TunnelError::Refused)?;
-                self.shared.volume_changes.send_modify(|count| *count += 1);
-                self.discard_staging_in_background(volume, root);
+                self.discard_staging_in_background(volume.clone(), root.clone());
             }
             Some(_) | None => {}
+        }
+        if begin {
+            super::lineage::advance(&volume, &root, &lineage.into());
+            self.shared.volume_changes.send_modify(|count| *count += 1);
         }
         tunnel.to.send(Bytes::new()).await?;
         tunnel.to.end().await

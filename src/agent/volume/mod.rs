@@ -185,6 +185,7 @@ impl VolumeManager {
             staged,
             committed,
             lineage,
+            keep_superseded,
             ..
         } = wanted;
         let data_set = data_set.parse().ok();
@@ -204,8 +205,9 @@ impl VolumeManager {
         lineage::check_incoming(&root, &lineage).map_err(TunnelError::Refused)?;
         let unmarked =
             if superseded { ExistingVolumeCopy::Superseded } else { ExistingVolumeCopy::Unknown };
-        let action = marker::action(&root, data_set, unmarked).map_err(TunnelError::Refused)?;
-        let kept = self.handle_existing_data(&volume, &root, action).await?;
+        let existing = marker::existing_copy(&root, unmarked).map_err(TunnelError::Refused)?;
+        let existing = if keep_superseded { existing.keeping_superseded() } else { existing };
+        let kept = self.handle_existing_data(&volume, &root, existing.action(data_set)).await?;
         let committed = staged.then(|| staging::version(Timestamp(committed), data_set));
         tree.root =
             self.prepare_target(tree.root, committed).await.map_err(TunnelError::Refused)?;

@@ -177,7 +177,7 @@ fn an_update_reads_only_files_that_are_not_in_the_digest_caches() {
 fn a_volume_with_data_of_its_own_is_not_overwritten() {
     let to = tempfile::tempdir().unwrap();
     fs::write(to.path().join("PG_VERSION"), b"16").unwrap();
-    let action = |unmarked| marker::action(to.path(), None, unmarked).unwrap();
+    let action = |unmarked| marker::existing_copy(to.path(), unmarked).unwrap().action(None);
     assert_eq!(action(ExistingVolumeCopy::Unknown), ExistingVolumeCopyAction::Refuse);
     assert_eq!(action(ExistingVolumeCopy::Superseded), ExistingVolumeCopyAction::KeepAside);
     let as_of = swarm_domain::Timestamp(1_800_000_000_000_000_000);

@@ -146,6 +146,9 @@ fn adopted_claims(
         if claims.is_empty() && marker.is_none() {
             return Err(Error::conflict(format!("no service has its data in a volume {volume}")));
         }
+        if claims.is_empty() {
+            check_is_ahead_of_lost_claims(state, node, volume)?;
+        }
         return Ok(with_new_data(state, &claims, node, data_set));
     };
     if marker.is_some() {
@@ -175,6 +178,23 @@ fn adopted_claims(
         });
     chosen.extend(joined);
     Ok(chosen)
+}
+
+/// Checks that a slot whose claim was lost in a restore would take a node's copy. Without a claim, only the lineage decides.
+fn check_is_ahead_of_lost_claims(state: &State, node: &Node, volume: &str) -> Result<(), Error> {
+    let data = state.data();
+    let lineage = |node| data.reported(node, volume).map(|it| &it.lineage);
+    let is_rival = |other: &&Arc<Node>| {
+        let (own, theirs) = (lineage(node.id), lineage(other.id));
+        data.has_lost_claims(other.id, volume)
+            && own.zip(theirs).is_none_or(|(own, theirs)| own.succeeded(theirs).is_none())
+    };
+    let Some(other) = state.nodes.values().find(is_rival) else { return Ok(()) };
+    Err(Error::conflict(format!(
+        "the cluster was restored, and the next task with volume {volume} returns to {}: deploy \
+         or run its service, and then choose the copy",
+        qualified_name(other, volume)
+    )))
 }
 
 /// The source node of a transfer: the node that the user named, or else the node with the volume.

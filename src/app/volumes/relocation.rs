@@ -136,6 +136,8 @@ fn explain(
         Some(VolumePlacementError::Uncertain(uncertainty)) => {
             return Some(swarm_health::lineage::advice(data, uncertainty));
         }
+        // The volume without a claim can follow the others afterwards.
+        Some(VolumePlacementError::ApartFromLostClaim { .. }) => return None,
         Some(VolumePlacementError::Missing(copy)) => copy,
         Some(VolumePlacementError::Split(one, other)) => {
             if one.node() == node.id {

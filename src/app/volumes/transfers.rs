@@ -284,7 +284,8 @@ impl NodeToNodeVolumeTransfer {
             images: images.clone(),
             staged_beside: self.staged_beside,
             data_set: copy.as_ref().and_then(CurrentVolumeCopy::data_set),
-            lineage: copy.map(|it| view.data().lineage(&it)).unwrap_or_default(),
+            lineage: view.data().lineage_on(*from, volume),
+            keeps_superseded: view.data().is_superseded_before_restore(*to, volume),
             is_target_superseded: view.data().other_copy(*to, volume).is_some_and(|_| {
                 view.data().reported(*to, volume).is_some_and(|it| it.marker.is_none())
             }),

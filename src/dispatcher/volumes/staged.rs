@@ -44,6 +44,7 @@ impl NodeTunnels {
             begin: false,
             as_of: version.as_of.0,
             data_set: version.data_set.map(String::from).unwrap_or_default(),
+            ..VolumeAdoption::default()
         };
         self.open(node, LineRequest { kind: Some(Request::VolumeAdoption(wanted)) }).await.map(drop)
     }

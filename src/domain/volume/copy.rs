@@ -117,6 +117,15 @@ pub enum ExistingVolumeCopyAction {
 }
 
 impl ExistingVolumeCopy {
+    /// Disregards the data set in the marker of a superseded copy, so that the copy is not overwritten.
+    #[must_use]
+    pub fn keeping_superseded(self) -> Self {
+        match self {
+            Self::Marked(it) if it.kind == InactiveVolumeCopyKind::Superseded => Self::Superseded,
+            other => other,
+        }
+    }
+
     /// Decides how to handle a node's existing volume data when a copy arrives. The existing data may only be overwritten
     /// by newer data of the same data set (the same history of writes).
     #[must_use]

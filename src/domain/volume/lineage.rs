@@ -1,6 +1,6 @@
 //! The lineage of a volume's copy, which its node keeps on disk and reports.
 //!
-//! It repeats what the volume claims said when a task last started on the copy, or when the copy was last written by a transfer.
+//! It repeats what the volume claims said when the copy last became current, got a task, or was written by a transfer.
 //! The time of a claim only advances, so no lineage is ahead of the claims, unless the cluster state was restored from a backup.
 
 use std::cmp::Reverse;

@@ -70,6 +70,10 @@ fn hostname(node: &Node) -> Option<&String> {
     node.description.as_ref().map(|it| &it.hostname)
 }
 
+fn lineage_key(request: SlotPlacementRequest<'_>) -> String {
+    format!("{}.{}", request.spec.name, request.slot)
+}
+
 fn has_reported(node: &Node, restore: &ClusterRestore) -> bool {
     node.description.as_ref().is_some_and(|it| it.volumes_after_restore == Some(restore.at))
 }
@@ -142,6 +146,24 @@ impl VolumeOwnershipLookup<'_> {
             Some(own) => claimed.merged(&own.lineage),
             None => claimed,
         }
+    }
+
+    /// The lineage that a transfer from a node passes on. A volume whose claims were lost in a restore has only its own.
+    #[must_use]
+    pub fn lineage_on(self, node: NodeId, volume: &str) -> VolumeLineage {
+        let own = || self.reported(node, volume).filter(|_| self.has_lost_claims(node, volume));
+        let claimed = self.claimed_copy(node, volume).map(|it| self.lineage(&it));
+        claimed.or_else(|| Some(own()?.lineage.clone())).unwrap_or_default()
+    }
+
+    /// Whether a node's copy was superseded before the last restore of the cluster. It may have writes that the current copy
+    /// lacks, although the restored claims name its data set: they know of no failover after the backup.
+    #[must_use]
+    pub fn is_superseded_before_restore(self, node: NodeId, volume: &str) -> bool {
+        let marker = self.reported(node, volume).and_then(|it| it.marker);
+        marker.zip(self.state.last_restore()).is_some_and(|(marker, restore)| {
+            marker.kind == InactiveVolumeCopyKind::Superseded && marker.as_of < restore.at
+        })
     }
 
     fn claimed_lineage(self, claims: &[Arc<VolumeClaim>]) -> VolumeLineage {
@@ -265,7 +287,35 @@ impl VolumePlacementResolver {
         let detached = own.filter(|it| it.detached);
         let of_new = is_new.then(|| self.uncertainty_of_new(data, &volume.name, detached));
         let of_new = of_new.flatten().filter(|it| copies.is_empty() || !it.newer.is_empty());
+        let of_new = of_new.or_else(|| {
+            let is_unclaimed = is_new && data.claims.on_volume(&volume.name).next().is_none();
+            is_unclaimed.then(|| self.uncertainty_of_lost_claim(data, request, &volume.name))?
+        });
         of_new.or_else(|| copies.iter().find_map(|copy| self.uncertainty(data, copy)))
+    }
+
+    /// Returns why a slot whose claim was lost in a restore must wait: only standby or superseded copies have its newest data.
+    fn uncertainty_of_lost_claim(
+        &self,
+        data: VolumeOwnershipLookup<'_>,
+        request: SlotPlacementRequest<'_>,
+        volume: &str,
+    ) -> Option<ClaimUncertainty> {
+        let restore = data.state.last_restore()?;
+        let (slot, holders) = (lineage_key(request), self.holders(data.state, volume));
+        let held = holders.iter().filter_map(|node| data.reported(*node, volume));
+        let since =
+            held.filter(|it| it.marker.is_none()).filter_map(|it| it.lineage.since(&slot)).max();
+        let lineage = [(slot, since.unwrap_or_default())].into_iter().collect();
+        let mut newer = self.newer_copies(data, volume, &lineage);
+        newer.retain(|it| it.since < restore.at);
+        let volume = volume.to_owned();
+        (!newer.is_empty()).then_some(ClaimUncertainty {
+            volume,
+            claimed: None,
+            newer,
+            awaited: Vec::new(),
+        })
     }
 
     /// Returns the node with the newest data of a slot whose claim was lost in a restore.
@@ -276,8 +326,7 @@ impl VolumePlacementResolver {
         volume: &str,
     ) -> Option<NodeId> {
         data.state.last_restore()?;
-        let slot = format!("{}.{}", request.spec.name, request.slot);
-        let holders = self.holders(data.state, volume);
+        let (slot, holders) = (lineage_key(request), self.holders(data.state, volume));
         let dated = holders.iter().filter_map(|node| {
             let since = data.reported(*node, volume)?.lineage.since(&slot)?;
             // Another slot that shared the copy may have claimed it again.

@@ -31,6 +31,8 @@ pub struct VolumePlacement {
     pub only: Option<BTreeSet<NodeId>>,
     /// The current volume copies that restrict the task to their nodes.
     pub copies: Vec<CurrentVolumeCopy>,
+    /// A volume whose claim was lost in a restore, and which restricts the task to its node.
+    pub lost_claim: Option<(String, NodeId)>,
     /// The nodes on which the task must not start, because their copy of one of its volumes is not usable, for example
     /// outdated or being moved.
     pub barred: BTreeSet<NodeId>,
@@ -56,6 +58,15 @@ pub enum VolumePlacementError {
     Uncertain(ClaimUncertainty),
     /// Two volumes of the task are on different nodes.
     Split(CurrentVolumeCopy, CurrentVolumeCopy),
+    /// The slot has data whose claim was lost in a restore, but its other volumes are on another node.
+    ApartFromLostClaim {
+        /// The volume's name.
+        volume: String,
+        /// The node that holds it.
+        holder: NodeId,
+        /// A node with the other volumes.
+        other: NodeId,
+    },
     /// The task needs a new volume with this name, but the only node where it may run already has a standby, incomplete
     /// or outdated copy of that volume.
     OtherCopy(String, InactiveVolumeCopy),
@@ -161,6 +172,39 @@ impl VolumePlacement {
         self.only =
             Some(copies.iter().filter(|it| is_beside(it)).map(CurrentVolumeCopy::node).collect());
         self.copies.extend(copies);
+    }
+
+    /// Makes the task prefer the node where its slot has last had a volume with replaceable data.
+    pub(super) fn prefer_last_node(
+        &mut self,
+        data: VolumeOwnershipLookup<'_>,
+        (request, volume): (SlotPlacementRequest<'_>, &NodeBoundVolume),
+    ) {
+        let last = data.claims.find((&request.spec.name, request.slot), &volume.name);
+        self.preferred.extend(last.filter(|it| !it.detached).map(|it| it.node));
+        let copy = last.and_then(|it| data.claimed_copy(it.node, &it.volume));
+        if let Some(copy) = copy.filter(CurrentVolumeCopy::is_in_maintenance) {
+            self.obstacle = Some(VolumePlacementError::Maintenance(copy));
+        }
+    }
+
+    /// Adds the requirement that the task runs on the node with a volume whose claim was lost in a restore. It comes after the
+    /// requirements of all claims.
+    pub(super) fn require_lost_claim(&mut self, volume: &str, holder: NodeId) {
+        match self.only.iter().flatten().next().filter(|_| !self.has_data_on(holder)) {
+            Some(&other) => {
+                let volume = volume.to_owned();
+                self.obstacle.get_or_insert(VolumePlacementError::ApartFromLostClaim {
+                    volume,
+                    holder,
+                    other,
+                });
+            }
+            None => {
+                self.only = Some([holder].into());
+                self.lost_claim.get_or_insert_with(|| (volume.to_owned(), holder));
+            }
+        }
     }
 
     /// An outdated, standby or incomplete copy of a volume that blocks the task, if every candidate node is blocked.

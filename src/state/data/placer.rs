@@ -13,6 +13,8 @@
 //! | finds a copy that its service does not use | there |
 //! | is new | with an empty volume, on no node with another copy |
 
+mod new_volumes;
+
 use std::cell::{OnceCell, RefCell};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,7 +24,7 @@ use std::sync::Arc;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::VolumeClaimRole;
 use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
-use swarm_domain::{Node, NodeId, ServiceSpec, Task, Timestamp, VolumeClaim};
+use swarm_domain::{Node, NodeId, ServiceSpec, Timestamp, VolumeClaim};
 
 use super::copies::{CurrentVolumeCopy, InactiveVolumeCopy, VolumeOwnershipLookup};
 use super::placement::{SlotPlacementRequest, VolumePlacement, VolumePlacementError, allows};
@@ -39,6 +41,8 @@ enum VolumeNodeRequirement {
     /// The task must run on one of the listed nodes, which have data in the volume that is not recorded as belonging to
     /// any service replica.
     Unclaimed(BTreeSet<NodeId>),
+    /// The task must run on this node, where its slot has written to the volume after the backup of a restored cluster.
+    LostClaim(NodeId),
     /// The volume is new, so the node must not have a standby, incomplete or outdated copy of it.
     New,
     /// The volume holds replaceable data, such as a cache, so the task may run on any node, except one whose status file
@@ -70,6 +74,7 @@ impl VolumePlacementResolver {
     ) -> VolumePlacement {
         let mut found = VolumePlacement::default();
         let (mut other_copies, mut kept, mut uncertainty) = (Vec::new(), Vec::new(), None);
+        let (mut lost_claims, mut unclaimed) = (Vec::new(), None);
         for volume in request.volumes {
             let in_maintenance =
                 data.claims.on_volume(&volume.name).filter(|it| it.is_in_maintenance());
@@ -86,10 +91,14 @@ impl VolumePlacementResolver {
                     found.require(data, (request, volume), copies)
                 }
                 VolumeNodeRequirement::Unclaimed(nodes) => {
-                    // Data with a volume claim takes precedence over data without one.
                     found.preferred.extend(&nodes);
                     found.begins_shared_volume |= volume.tie.is_writer();
-                    found.only.get_or_insert(nodes);
+                    unclaimed.get_or_insert(nodes);
+                    other_copies.extend(self.other_copies(data, volume));
+                }
+                VolumeNodeRequirement::LostClaim(node) => {
+                    found.begins_shared_volume = true;
+                    lost_claims.push((&volume.name, node));
                     other_copies.extend(self.other_copies(data, volume));
                 }
                 VolumeNodeRequirement::New => {
@@ -102,24 +111,14 @@ impl VolumePlacementResolver {
                             || self.is_shared(data.state, request.spec, &volume.name));
                 }
                 VolumeNodeRequirement::Replaceable => {
-                    // An outdated copy counts even without a marker file, because it is about to get one.
-                    let is_marked = |(_, it): &(String, InactiveVolumeCopy)| {
-                        data.reported(it.node, &volume.name).is_some_and(|it| it.marker.is_some())
-                            || data.superseded(it.node, &volume.name).is_some()
-                    };
-                    other_copies
-                        .extend(self.other_copies(data, volume).into_iter().filter(is_marked));
-                    let last = data.claims.find((&request.spec.name, request.slot), &volume.name);
-                    found.preferred.extend(last.filter(|it| !it.detached).map(|it| it.node));
-                    if let Some(copy) = last
-                        .and_then(|it| data.claimed_copy(it.node, &it.volume))
-                        .filter(CurrentVolumeCopy::is_in_maintenance)
-                    {
-                        found.obstacle = Some(VolumePlacementError::Maintenance(copy));
-                    }
+                    other_copies.extend(self.marked_copies(data, volume));
+                    found.prefer_last_node(data, (request, volume));
                 }
             }
         }
+        lost_claims.into_iter().for_each(|(volume, node)| found.require_lost_claim(volume, node));
+        // Data with a volume claim takes precedence over data without one.
+        found.only = found.only.or(unclaimed);
         found.barred.extend(other_copies.iter().map(|(_, copy)| copy.node));
         if found.only.is_none() {
             found.barred.extend(kept);
@@ -133,25 +132,6 @@ impl VolumePlacementResolver {
             found.obstacle = blocking.map(|it| data.unless_uncertain(it));
         }
         found
-    }
-
-    /// Makes a task that begins a volume prefer the nodes that suit the services with which it shares volumes.
-    fn prefer_nodes_for_new_volume(
-        &self,
-        data: VolumeOwnershipLookup<'_>,
-        request: SlotPlacementRequest<'_>,
-        found: &mut VolumePlacement,
-    ) {
-        if !found.begins_volume {
-            return;
-        }
-        let mut nodes = self.nodes_of_bound_readers(data, request);
-        if nodes.is_empty() {
-            nodes = self.nodes_for_group(data, request.spec);
-        }
-        if !nodes.is_empty() {
-            found.preferred = nodes;
-        }
     }
 
     fn requirement(
@@ -255,7 +235,7 @@ impl VolumePlacementResolver {
         {
             return match data.current_copy(node, &volume.name) {
                 Some(copy) => VolumeNodeRequirement::Copies(vec![copy]),
-                None => VolumeNodeRequirement::Unclaimed([node].into()),
+                None => VolumeNodeRequirement::LostClaim(node),
             };
         }
         let spec = request.spec;
@@ -332,78 +312,19 @@ impl VolumePlacementResolver {
         copies.map(|copy| (volume.name.clone(), copy)).collect()
     }
 
-    /// Returns the nodes of running tasks that meet two conditions: they read a volume that a service's first replica is
-    /// about to create, and they have their own data on their node. Such tasks could not follow the new volume to another
-    /// node.
-    fn nodes_of_bound_readers(
+    /// Returns the copies of a volume with replaceable data on which no task may start. An outdated copy counts even without a
+    /// marker file, because it is about to get one.
+    fn marked_copies(
         &self,
         data: VolumeOwnershipLookup<'_>,
-        request: SlotPlacementRequest<'_>,
-    ) -> BTreeSet<NodeId> {
-        let state = data.state;
-        let is_bound_reader = |task: &Task, volume: &str| {
-            let Some(version) = state.spec(task.service, task.spec) else { return false };
-            let volumes = version.spec.tied_volumes(task.slot);
-            let reads = |it: &NodeBoundVolume| {
-                it.name == volume
-                    && matches!(it.tie, VolumeAffinity::Guessed | VolumeAffinity::Reads)
-            };
-            volumes.iter().any(reads) && volumes.iter().any(|it| it.tie.is_writer())
-        };
-        let is_new = |it: &&NodeBoundVolume| {
-            request.slot == Slot::Number(1) && it.tie.is_writer() && !data.is_written(&it.name)
-        };
-        let mut nodes = BTreeSet::new();
-        for volume in request.volumes.iter().filter(is_new) {
-            nodes.extend(self.holders(state, &volume.name).iter().filter(|node| {
-                let tasks = state.tasks_on(**node).filter(|it| it.is_live());
-                let mut replicas = tasks.filter(|it| matches!(it.slot, Slot::Number(_)));
-                replicas.any(|task| is_bound_reader(task, &volume.name))
-            }));
-        }
-        nodes
-    }
-
-    /// Returns the nodes on which a new volume should preferably be created. These are the nodes that hold other volumes
-    /// which must be on the same node, or else the nodes on which all services that share the volume may run. Empty if
-    /// there is no preference.
-    fn nodes_for_group(
-        &self,
-        data: VolumeOwnershipLookup<'_>,
-        spec: &ServiceSpec,
-    ) -> BTreeSet<NodeId> {
-        let users = self.users(data.state);
-        let mut volumes = spec.common_volumes();
-        volumes.extend(spec.volume_group().map(str::to_owned));
-        let mut unvisited: Vec<String> = volumes.iter().cloned().collect();
-        let mut others: BTreeMap<&str, &ServiceSpec> = BTreeMap::new();
-        while let Some(volume) = unvisited.pop() {
-            for user in users.get(&volume).into_iter().flatten().filter(|it| it.name != spec.name) {
-                if others.insert(&user.name, user).is_none() {
-                    unvisited.extend(
-                        user.common_volumes().into_iter().filter(|it| volumes.insert(it.clone())),
-                    );
-                }
-            }
-        }
-        if others.is_empty() && spec.volume_group().next().is_none() {
-            return BTreeSet::new();
-        }
-        let copies = volumes
-            .iter()
-            .flat_map(|volume| highest_ranked(data.state, data.current_copies(volume)));
-        let of_others =
-            copies.filter(|copy| copy.claims().iter().all(|it| it.service != spec.name));
-        let nodes: BTreeSet<NodeId> = of_others.map(|copy| copy.node()).collect();
-        if !nodes.is_empty() {
-            return nodes;
-        }
-        let suits = |node: &&Arc<Node>| {
-            others.values().all(|it| allows(it, node) && node.spec.is_tolerated_by(it))
-        };
-        let nodes: BTreeSet<NodeId> =
-            data.state.nodes.values().filter(suits).map(|it| it.id).collect();
-        if nodes.len() == data.state.nodes.len() { BTreeSet::new() } else { nodes }
+        volume: &NodeBoundVolume,
+    ) -> Vec<(String, InactiveVolumeCopy)> {
+        let mut copies = self.other_copies(data, volume);
+        copies.retain(|(_, it)| {
+            data.reported(it.node, &volume.name).is_some_and(|it| it.marker.is_some())
+                || data.superseded(it.node, &volume.name).is_some()
+        });
+        copies
     }
 
     /// Whether another service needs a volume of a spec, too.

@@ -18,6 +18,7 @@ impl VolumePlacementError {
     /// Describes why a task's volumes keep it from running, briefly enough for the error column of a table.
     #[must_use]
     pub fn text(&self, data: VolumeOwnershipLookup<'_>) -> String {
+        let host = |node| data.state.node(node).map(|it| it.title()).unwrap_or_default();
         match self {
             Self::Maintenance(copy) => {
                 let restores = |it: &Arc<VolumeClaim>| {
@@ -31,9 +32,11 @@ impl VolumePlacementError {
             Self::Split(one, other) => {
                 format!("data on both {} and {}", data.host(one), data.host(other))
             }
+            Self::ApartFromLostClaim { holder, other, .. } => {
+                format!("data on both {} and {}", host(*holder), host(*other))
+            }
             Self::OtherCopy(volume, copy) => {
-                let host = data.state.node(copy.node).map(|it| it.title()).unwrap_or_default();
-                format!("{} copy of volume {volume} on {host}", copy.kind.as_str())
+                format!("{} copy of volume {volume} on {}", copy.kind.as_str(), host(copy.node))
             }
             Self::Stopping(service) => format!("{service} still uses its volume"),
         }

@@ -600,6 +600,9 @@ pub struct VolumeTarget {
         ::prost::alloc::string::String,
         u64,
     >,
+    /// a copy that is marked as superseded is kept under another name, whatever its data set
+    #[prost(bool, tag = "61")]
+    pub keep_superseded: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NeededImage {
@@ -915,7 +918,7 @@ pub struct CountedVolume {
     pub idle: bool,
 }
 /// A volume that is a copy is to be used from now on: the node refuses if the copy is not whole, or ends the line.
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct VolumeAdoption {
     #[prost(string, tag = "1")]
     pub volume: ::prost::alloc::string::String,
@@ -928,6 +931,12 @@ pub struct VolumeAdoption {
     /// of that version; empty: not known
     #[prost(string, tag = "4")]
     pub data_set: ::prost::alloc::string::String,
+    /// with `begin`: as in TaskVolume
+    #[prost(btree_map = "string, uint64", tag = "60")]
+    pub lineage: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        u64,
+    >,
 }
 /// The node removes a volume, and ends the line.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -141,9 +141,13 @@ impl Host {
     }
 
     fn record_lineage(&mut self, task: &Task) {
-        for volume in task.volumes.iter().filter(|it| self.volumes.contains_key(&it.name)) {
-            let known = self.lineages.entry(volume.name.clone()).or_default();
-            *known = known.merged(&volume.lineage);
+        task.volumes.iter().for_each(|it| self.advance_lineage(&it.name, &it.lineage));
+    }
+
+    pub(super) fn advance_lineage(&mut self, volume: &str, lineage: &VolumeLineage) {
+        if self.volumes.contains_key(volume) {
+            let known = self.lineages.entry(volume.to_owned()).or_default();
+            *known = known.merged(lineage);
         }
     }
 

@@ -162,14 +162,26 @@ impl Operator {
         let after = self.claimed_histories(volume);
         let (view, world) = (self.cluster.view(), &mut *self.cluster.world());
         let mut standing = Standing::GivenUp;
+        let originals = after.iter().filter(|(host, it)| {
+            let held = world.hosts[**host].volumes.get(volume);
+            before.get(host) == Some(it) && held.is_some_and(|it| it.marker.is_none())
+        });
+        let originals: Vec<_> = originals.filter_map(|(_, history)| *history).collect();
+        let is_kept = |history| originals.contains(&history);
+        // The restored claims may name a copy that has other data by now, and may lack slots that have written to the chosen one.
+        let is_restored = view.last_restore().is_some();
         for host in after.keys() {
             let Some(present) = world.hosts[*host].volumes.get_mut(volume) else { continue };
             if before.get(host) != Some(&Some(present.content.history)) {
                 // The copy begins a history of its own; what it was a copy of is kept as it is.
-                world.hosts[*host].kept.push(present.content);
+                let former = present.content;
+                world.hosts[*host].kept.push(former);
                 present.content =
                     world.oracle.begin(volume, present.content.writes, Standing::Current);
                 standing = Standing::ReplacedBy(present.content.history);
+                if is_restored && world.oracle.is_complete(former) && !is_kept(former.history) {
+                    world.oracle.set_standing(former.history, standing);
+                }
             }
         }
         for (host, history) in before {
@@ -180,7 +192,9 @@ impl Operator {
                     || world.hosts[*host].volumes.contains_key(volume)
             });
             let stays = is_claimed && world.hosts[*host].history(volume) == *history;
-            if let Some(history) = history.filter(|it| !stays && world.oracle.has_writes(*it)) {
+            if let Some(history) = history.filter(|it| {
+                !(stays || is_restored && is_kept(*it)) && world.oracle.has_writes(*it)
+            }) {
                 world.oracle.set_standing(history, standing);
             }
         }

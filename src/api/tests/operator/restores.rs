@@ -21,6 +21,8 @@ use super::stack::{Access, ServiceFile, ServiceMode, ServiceOption, random_stack
 use super::{Operator, check_sequences, chosen_seeds};
 
 const RESTORE_SEEDS: std::ops::Range<u64> = 0..40;
+/// Seeds beyond [`RESTORE_SEEDS`] whose sequences reach rare cases, one for each.
+const RARE_RESTORE_SEEDS: [u64; 8] = [148, 291, 398, 435, 448, 459, 735, 747];
 const PARTITION_SEEDS: std::ops::Range<u64> = 0..30;
 
 fn host_of(node: NodeId) -> usize {
@@ -126,12 +128,18 @@ impl Operator {
             let (name, volume) = copies[0].split_once('/').unwrap();
             let named = (0..HOSTS).find(|host| host_name(*host) == name).unwrap();
             let history = content(named, volume).map(|it| it.content.history);
-            let is_given_up =
-                history.is_some_and(|it| world.oracle.standing(it) == Standing::GivenUp);
-            if !is_newest(named, volume)
-                && !is_given_up
-                && (0..HOSTS).any(|it| is_newest(it, volume))
-            {
+            // Tasks may go on with either history after a failover or choice that no task has written to.
+            let is_optional = history.is_some_and(|it| {
+                matches!(world.oracle.standing(it), Standing::GivenUp | Standing::Offered)
+            });
+            // Replicas may each have their own data under one name.
+            let slots = |host: usize| {
+                world.hosts[host].lineages.get(volume).into_iter().flat_map(|it| it.slots())
+            };
+            let is_better = |host| {
+                is_newest(host, volume) && slots(host).any(|slot| slots(named).any(|it| it == slot))
+            };
+            if !is_newest(named, volume) && !is_optional && (0..HOSTS).any(is_better) {
                 return Err(format!("an alarm advises a copy that is not the newest: {text}"));
             }
         }
@@ -159,19 +167,23 @@ impl Operator {
     }
 }
 
+fn deploy_database() -> Command {
+    let db = ServiceFile {
+        name: "db",
+        mode: ServiceMode::Replicas(1),
+        mounts: vec![("aa", Access::Write)],
+        constraint: None,
+        option: Some(ServiceOption::Failover),
+    };
+    Command::Deploy(vec![db])
+}
+
 /// Runs a test on a cluster that has a database with failover, and a backup.
 fn with_backup(test: impl AsyncFnOnce(&mut Operator)) {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().start_paused(true).build().unwrap().block_on(async {
         let mut operator = Operator::new(0).await;
-        let db = ServiceFile {
-            name: "db",
-            mode: ServiceMode::Replicas(1),
-            mounts: vec![("aa", Access::Write)],
-            constraint: None,
-            option: Some(ServiceOption::Failover),
-        };
-        operator.give([Command::Deploy(vec![db]), Command::Wait, Command::BackUpCluster]).await;
+        operator.give([deploy_database(), Command::Wait, Command::BackUpCluster]).await;
         test(&mut operator).await;
     });
 }
@@ -209,6 +221,30 @@ fn after_a_restore_a_task_waits_for_an_absent_host_until_a_user_chooses() {
         assert!(alarm.contains(&format!("swarm node rm --force {}", host_name(new))), "{alarm}");
         assert!(operator.step(Action::Use(vec![format!("{}/aa", host_name(old))])).await.unwrap());
         assert_eq!(operator.running().len(), 1);
+    });
+}
+
+#[test]
+fn a_task_that_is_younger_than_the_backup_waits_if_a_standby_has_its_newest_data() {
+    let mut builder = tokio::runtime::Builder::new_current_thread();
+    builder.enable_all().start_paused(true).build().unwrap().block_on(async {
+        let mut operator = Operator::new(0).await;
+        operator.give([Command::BackUpCluster, deploy_database(), Command::Wait]).await;
+        let (old, new) = operator.hosts_of_data();
+        operator.give([Command::HostOff(old), Command::Wait, Command::Wait]).await;
+        let (_, standby) = operator.hosts_of_data();
+        operator.give([Command::HostOff(new)]).await;
+        operator.cluster.restore_without(&[new]);
+        let (app, root) = (operator.cluster.app(), ChangeOrigin::daemon());
+        nodes::remove(&app, &root, &host_name(new), NodeRemovalMode::Forced).await.unwrap();
+        operator.give([Command::HostOn(old), Command::Redeploy]).await;
+        let (alarm, copy) = (operator.data_alarm(), format!("{}/aa", host_name(standby)));
+        assert!(operator.running().is_empty());
+        assert!(alarm.contains(&format!("`swarm volume use {copy}`")), "{alarm}");
+        operator.perform(&Action::Use(vec![copy])).await.unwrap();
+        operator.cluster.env.clock.sleep(std::time::Duration::from_secs(10)).await;
+        let copies = operator.cluster.view().data().current_copies("aa");
+        assert_eq!((operator.running().len(), copies[0].node()), (1, host_id(standby)));
     });
 }
 
@@ -299,8 +335,12 @@ fn sequence_with_partitions(seed: u64) -> Vec<Command> {
 fn no_task_starts_on_old_data_after_a_restore_of_the_cluster() {
     let seeds = chosen_seeds().unwrap_or(RESTORE_SEEDS);
     let count = seeds.end - seeds.start;
-    let successes = check_sequences(seeds, sequence_with_restore);
-    assert!(successes.get("use") >= Some(&(count / 4)), "copies are rarely chosen: {successes:?}");
+    let rare = RARE_RESTORE_SEEDS.into_iter().filter(|_| chosen_seeds().is_none());
+    let successes = check_sequences(seeds.chain(rare), sequence_with_restore);
+    assert!(
+        successes.get("use").unwrap_or(&0) >= &(count / 4),
+        "copies are rarely chosen: {successes:?}"
+    );
 }
 
 #[test]

@@ -182,6 +182,8 @@ impl VolumeAgent {
             Some(volume) if volume.content.writes > 0 => ExistingVolumeCopy::Unknown,
             _ => ExistingVolumeCopy::Nothing,
         };
+        let existing =
+            if wanted.keep_superseded { existing.keeping_superseded() } else { existing };
         match existing.action(data_set) {
             ExistingVolumeCopyAction::Update => {}
             ExistingVolumeCopyAction::KeepAside => {
@@ -282,6 +284,8 @@ impl VolumeAgent {
             return Err(refused("the copy is incomplete"));
         }
         if wanted.begin {
+            let lineage = VolumeLineage::from(wanted.lineage.clone());
+            self.world().hosts[self.host].advance_lineage(&wanted.volume, &lineage);
             self.edit(&wanted.volume, |volume| volume.marker = None);
         }
         line.to.send(Bytes::new()).await
