@@ -9,7 +9,7 @@ use crate::lab::Lab;
 const HELD: &str = "format-hold = \"1d\"\n";
 /// With this setting, the format rises as soon as all managers support the new one.
 const FREE: &str = "format-hold = \"0s\"\n";
-/// The previous release does not know the setting.
+/// The default settings.
 const NONE: &str = "";
 
 /// The manager that leads, as a host sees it.
@@ -119,11 +119,11 @@ fn rolling_upgrade_and_downgrade_do_not_disturb_containers() {
     let programs = [(followers[0], new), (followers[1], &*previous), (old, &*previous)];
     it.make_leader(followers[0], &programs);
     it.upgrade_host(followers[1], HELD);
-    assert_eq!(format(&it.lab, followers[0]), Some(4), "one manager does not know format 6");
+    assert_eq!(format(&it.lab, followers[0]), Some(5), "one manager does not know format 6");
     it.upgrade_host(old, HELD);
     // All managers are new, but the format is held back: any of them may return to the previous
     // release.
-    assert_eq!(format(&it.lab, 1), Some(4));
+    assert_eq!(format(&it.lab, 1), Some(5));
     it.downgrade_host(followers[1]);
     it.upgrade_host(followers[1], HELD);
     // Every manager gets the setting that permits the new format; the leader's setting counts.
@@ -156,7 +156,7 @@ fn rolling_upgrade_and_downgrade_do_not_disturb_containers() {
     lab.swarm(1, &["node", "promote", "host-4"]);
     lab.until("it is told which release is needed", || {
         lab.log(4)
-            .contains("this cluster uses format 6 and this node's release of swarm knows format 4")
+            .contains("this cluster uses format 6 and this node's release of swarm knows format 5")
     });
     lab.replace_daemon(4, new, FREE);
     lab.until("it is a manager as soon as it is upgraded", || {
