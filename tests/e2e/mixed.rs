@@ -190,6 +190,7 @@ fn moved_volume_and_its_backup_survive_an_upgrade() {
     let place = ["--mount", "source=data,target=/data", "--constraint", "node.hostname==host-2"];
     lab.web(1, "db", 1, &[&place[..], &["--stop-signal", "KILL"]].concat());
     run("echo 1 >>/data/rows");
+    succeeds("service update --constraint-rm node.hostname==host-2 db");
     succeeds("volume move data host-3");
     has(3, "1");
     run("echo 2 >>/data/rows");
