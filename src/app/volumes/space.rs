@@ -107,6 +107,7 @@ fn is_last_resort(view: &View, node: NodeId, name: &str) -> bool {
     data.current_copies(name).iter().any(|copy| copy.node() != node && !data.is_usable(copy))
         || !data.uncertainties(name).is_empty()
         || data.has_lost_claims(node, name)
+        || data.is_copy_of_lost_volume(node, name)
         || !is_anonymous_name(name) && !view.awaited_hosts().is_empty()
 }
 

@@ -210,6 +210,14 @@ impl VolumeOwnershipLookup<'_> {
         held.zip(claim.owner()).and_then(|(it, slot)| it.lineage.since(&slot)) > Some(claim.since)
     }
 
+    /// Whether a node's copy, marked or not, is from before a restore that has left its volume without any claim.
+    #[must_use]
+    pub fn is_copy_of_lost_volume(self, node: NodeId, volume: &str) -> bool {
+        let since = || self.reported(node, volume)?.lineage.latest();
+        self.state.last_restore().is_some_and(|restore| since().is_some_and(|it| it < restore.at))
+            && self.claims.on_volume(volume).next().is_none()
+    }
+
     /// Whether a node's volume has the data of slots whose claims were made after the backup, and are therefore lost.
     #[must_use]
     pub fn has_lost_claims(self, node: NodeId, volume: &str) -> bool {

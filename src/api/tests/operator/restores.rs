@@ -237,7 +237,7 @@ fn a_task_that_is_younger_than_the_backup_waits_if_a_standby_has_its_newest_data
         operator.cluster.restore_without(&[new]);
         let (app, root) = (operator.cluster.app(), ChangeOrigin::daemon());
         nodes::remove(&app, &root, &host_name(new), NodeRemovalMode::Forced).await.unwrap();
-        operator.give([Command::HostOn(old), Command::Redeploy]).await;
+        operator.give([Command::HostOn(old), Command::Prune, Command::Redeploy]).await;
         let (alarm, copy) = (operator.data_alarm(), format!("{}/aa", host_name(standby)));
         assert!(operator.running().is_empty());
         assert!(alarm.contains(&format!("`swarm volume use {copy}`")), "{alarm}");
