@@ -24,7 +24,7 @@ pub struct CrashLoopError(pub(crate) String);
 
 /// The state of the other services of a stack, which a failing service may need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum OtherServices {
+pub(crate) enum OtherServicesState {
     /// One of them is pulling its image, starting or running a job, and has not failed.
     Starting,
     /// Waiting for them would change nothing, or there are none.
@@ -58,7 +58,7 @@ impl CrashLoopDetector {
         &mut self,
         spec: &ServiceSpec,
         failed_tasks: &[ApiTask],
-        others: OtherServices,
+        others: OtherServicesState,
         now: Duration,
     ) -> Result<(), CrashLoopError> {
         let policy = spec.restart_policy();
@@ -82,7 +82,7 @@ impl CrashLoopDetector {
                 return Err(CrashLoopError::new(&spec.name, task, replica.count));
             }
         }
-        if others == OtherServices::Starting {
+        if others == OtherServicesState::Starting {
             self.replicas.values_mut().for_each(|it| it.first_since_settled = None);
         }
         Ok(())
@@ -125,8 +125,11 @@ mod tests {
         let mut detector = CrashLoopDetector::default();
         (0..600).find_map(|second| {
             let ended = failures.partition_point(|(at, _)| *at <= second);
-            let others =
-                if second < settled_at { OtherServices::Starting } else { OtherServices::Settled };
+            let others = if second < settled_at {
+                OtherServicesState::Starting
+            } else {
+                OtherServicesState::Settled
+            };
             let checked =
                 detector.check(&spec, &tasks[..ended], others, Duration::from_secs(second));
             checked.err().map(|error| (second, error.to_string()))

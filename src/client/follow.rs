@@ -8,7 +8,7 @@ use swarm_domain::route::has_routing_labels;
 use swarm_domain::service::policy::{RestartCondition, UpdatePolicy};
 use swarm_values::units;
 
-use super::crash_loop::{CrashLoopDetector, OtherServices};
+use super::crash_loop::{CrashLoopDetector, OtherServicesState};
 use super::filters::FilterArgs;
 use super::os::{self, MonotonicInstant};
 use super::progress::{self, ServiceProgress};
@@ -281,14 +281,14 @@ impl ServiceConvergenceTracker {
     /// Processes the latest polled state of the service and its tasks. Returns whether the service has converged, or an
     /// error if it cannot converge.
     pub fn step(&mut self, snapshot: &ObservedServiceState) -> anyhow::Result<bool> {
-        self.step_in_stack(snapshot, OtherServices::Settled)
+        self.step_in_stack(snapshot, OtherServicesState::Settled)
     }
 
     /// Like [`Self::step`], for a service that may need the other services of its stack.
     pub(crate) fn step_in_stack(
         &mut self,
         snapshot: &ObservedServiceState,
-        others: OtherServices,
+        others: OtherServicesState,
     ) -> anyhow::Result<bool> {
         if snapshot.service.is_cron_job_without_manual_run() {
             return self.finish_cron_job(&snapshot.service);

@@ -8,7 +8,7 @@ use anyhow::{bail, ensure};
 
 use super::timeout::{DeployTimeout, unready_reason};
 use super::{hooks, stack_filter};
-use crate::crash_loop::{CrashLoopError, OtherServices};
+use crate::crash_loop::{CrashLoopError, OtherServicesState};
 use crate::filters::FilterArgs;
 use crate::follow::{
     AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
@@ -60,7 +60,7 @@ impl WaitCondition {
         &self,
         tracker: &mut ServiceConvergenceTracker,
         snapshot: &ObservedServiceState,
-        others: OtherServices,
+        others: OtherServicesState,
     ) -> anyhow::Result<bool> {
         // A deployment schedules a cron job, and does not depend on its runs.
         if snapshot.service.schedule.is_some() {
@@ -139,9 +139,9 @@ pub(super) async fn wait_for_stack(
             }
         }
         let others = if snapshots.iter().any(ObservedServiceState::is_starting) {
-            OtherServices::Starting
+            OtherServicesState::Starting
         } else {
-            OtherServices::Settled
+            OtherServicesState::Settled
         };
         for snapshot in &snapshots {
             if let Some(one) = awaited.get_mut(&snapshot.service.spec.name) {
@@ -172,7 +172,7 @@ impl AwaitedServiceState {
         &mut self,
         snapshot: &ObservedServiceState,
         until: &WaitCondition,
-        others: OtherServices,
+        others: OtherServicesState,
     ) {
         if self.end.is_some() {
             return;
