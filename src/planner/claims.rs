@@ -14,6 +14,7 @@ use std::sync::Arc;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty, is_same_host};
 use swarm_domain::volume::data_set::{TaskVolume, VolumeDataOrigin, VolumeDataSetId};
+use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
 use swarm_domain::{ClaimId, Format, Node, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
 use swarm_state::data::VolumeClaimTable;
@@ -344,7 +345,7 @@ fn assign_task_volumes(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, memb
         tied_volumes(pass, plan, &task).into_iter().filter_map(task_volume).collect();
     let data = |all: &[TaskVolume]| all.iter().map(|it| it.data_set).collect::<Vec<_>>();
     // Other slots that join a copy change its lineage too, but are no reason to edit this task.
-    let slot = format!("{}.{}", plan.service.name, task.slot);
+    let slot = VolumeLineage::key(&plan.service.name, task.slot);
     let is_later = |(new, old): (&TaskVolume, &TaskVolume)| {
         new.lineage.since(&slot) > old.lineage.since(&slot)
     };

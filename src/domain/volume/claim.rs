@@ -249,7 +249,8 @@ impl VolumeClaim {
     /// a chosen node and it belongs to no service.
     #[must_use]
     pub fn owner(&self) -> Option<String> {
-        (!self.service.is_empty()).then(|| format!("{}.{}", self.service, self.slot))
+        (!self.service.is_empty())
+            .then(|| super::lineage::VolumeLineage::key(&self.service, self.slot))
     }
 
     /// Whether a move or a restore keeps tasks from using the volume now.

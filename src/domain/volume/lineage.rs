@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
+use crate::task::Slot;
 
 /// The maximum number of slots in a lineage, which limits the size of a node's report. The slots of a copy move together, so
 /// that any of them tells its age.
@@ -20,6 +21,12 @@ const MAX_SLOTS: usize = 8;
 pub struct VolumeLineage(BTreeMap<String, Timestamp>);
 
 impl VolumeLineage {
+    /// The name under which a lineage records a slot, such as `db.1`.
+    #[must_use]
+    pub fn key(service: &str, slot: Slot) -> String {
+        format!("{service}.{slot}")
+    }
+
     /// Whether nothing is known of the copy.
     #[must_use]
     pub fn is_empty(&self) -> bool {

@@ -70,10 +70,6 @@ fn hostname(node: &Node) -> Option<&String> {
     node.description.as_ref().map(|it| &it.hostname)
 }
 
-fn lineage_key(request: SlotPlacementRequest<'_>) -> String {
-    format!("{}.{}", request.spec.name, request.slot)
-}
-
 fn has_reported(node: &Node, restore: &ClusterRestore) -> bool {
     node.description.as_ref().is_some_and(|it| it.volumes_after_restore == Some(restore.at))
 }
@@ -310,7 +306,8 @@ impl VolumePlacementResolver {
         volume: &str,
     ) -> Option<ClaimUncertainty> {
         let restore = data.state.last_restore()?;
-        let (slot, holders) = (lineage_key(request), self.holders(data.state, volume));
+        let slot = VolumeLineage::key(&request.spec.name, request.slot);
+        let holders = self.holders(data.state, volume);
         let held = holders.iter().filter_map(|node| data.reported(*node, volume));
         let since =
             held.filter(|it| it.marker.is_none()).filter_map(|it| it.lineage.since(&slot)).max();
@@ -334,7 +331,8 @@ impl VolumePlacementResolver {
         volume: &str,
     ) -> Option<NodeId> {
         data.state.last_restore()?;
-        let (slot, holders) = (lineage_key(request), self.holders(data.state, volume));
+        let slot = VolumeLineage::key(&request.spec.name, request.slot);
+        let holders = self.holders(data.state, volume);
         let dated = holders.iter().filter_map(|node| {
             let since = data.reported(*node, volume)?.lineage.since(&slot)?;
             // Another slot that shared the copy may have claimed it again.

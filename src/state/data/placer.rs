@@ -9,6 +9,7 @@
 //! | only reads | on the copy that it wrote before, else on a current copy |
 //! | has a volume claim | on that copy |
 //! | is a node (a global service) | with its node's own volume |
+//! | has lost its claim in a restore | on the copy with its newest lineage |
 //! | shares the volume with other services | on their copy |
 //! | finds a copy that its service does not use | there |
 //! | is new | with an empty volume, on no node with another copy |
