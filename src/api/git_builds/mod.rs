@@ -5,6 +5,7 @@
 //! After a failure it repeats the request with `retry=1`, and gets a node that it has not had yet.
 
 mod build_log;
+mod flatten;
 
 use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
@@ -42,17 +43,21 @@ const CALLER_PARAMETERS: [&str; 4] = ["dockerfile", "target", "buildargs", "labe
 /// Returns the path of the engine's build request. Without the cache, and with every base image pulled from its registry, a
 /// build cannot use the images or layers of other stacks on the node.
 fn build_path(node: &BuilderNode, parameters: &QueryParams) -> String {
+    let given = CALLER_PARAMETERS.iter().filter_map(|name| {
+        parameters.non_empty(name).map(|value| format!("&{name}={}", url::escape(value)))
+    });
+    format!("{}&pull=1{}", confined_build_path(node), given.collect::<String>())
+}
+
+/// Returns the path of a build request with the node's limits.
+fn confined_build_path(node: &BuilderNode) -> String {
     let (memory, quota) = (node.memory_bytes, node.nano_cpus / (1_000_000_000 / CPU_PERIOD_MICROS));
     let network = match node.network {
         BuildNetwork::Bridge => "default",
         BuildNetwork::Offline => "none",
     };
-    let given = CALLER_PARAMETERS.iter().filter_map(|name| {
-        parameters.non_empty(name).map(|value| format!("&{name}={}", url::escape(value)))
-    });
     format!(
-        "/build?version=1&nocache=1&pull=1&forcerm=1&memory={memory}&memswap={memory}&cpuperiod={CPU_PERIOD_MICROS}&cpuquota={quota}&networkmode={network}{}",
-        given.collect::<String>()
+        "/build?version=1&nocache=1&forcerm=1&memory={memory}&memswap={memory}&cpuperiod={CPU_PERIOD_MICROS}&cpuquota={quota}&networkmode={network}"
     )
 }
 
@@ -96,7 +101,10 @@ pub(super) async fn build(
         }
         drop(permit);
     });
-    let built = run_build(&ctx, &node, build_path(&node, &req.params), context);
+    let built = async {
+        let image = run_build(&ctx, &node, build_path(&node, &req.params), context).await?;
+        flatten::exportable(&ctx, &node, image).await
+    };
     let image = tokio::select! {
         built = ctx.deps.env.clock.timeout(BUILD_TIMEOUT, built) => built.unwrap_or_else(|_| {
             Err(Error::bad_request("it was stopped after 20 minutes"))
@@ -179,7 +187,8 @@ async fn unnamed_images(ctx: &HandlerContext, node: NodeId) -> Result<BTreeSet<S
     let is_named = |image: &Value| {
         let names = ["RepoTags", "RepoDigests"].map(|key| image[key].as_array());
         let mut names = names.into_iter().flatten().flatten().filter_map(Value::as_str);
-        names.any(|name| !name.starts_with("<none>"))
+        // The containerd store lists an incomplete image's own digest as a name.
+        names.any(|name| !name.starts_with("<none>") && !name.starts_with("sha256:"))
     };
     let unnamed = images.as_array().into_iter().flatten().filter(|image| !is_named(image));
     Ok(unnamed.filter_map(|image| Some(image["Id"].as_str()?.to_owned())).collect())
@@ -216,8 +225,8 @@ mod tests {
         let query = "target=a%26networkmode%3Dhost&networkmode=host&memory=0&remote=x&t=y";
         assert_eq!(
             build_path(&node, &QueryParams::parse(query)),
-            "/build?version=1&nocache=1&pull=1&forcerm=1&memory=1073741824&memswap=1073741824\
-             &cpuperiod=100000&cpuquota=150000&networkmode=none&target=a%26networkmode%3Dhost"
+            "/build?version=1&nocache=1&forcerm=1&memory=1073741824&memswap=1073741824\
+             &cpuperiod=100000&cpuquota=150000&networkmode=none&pull=1&target=a%26networkmode%3Dhost"
         );
     }
 }

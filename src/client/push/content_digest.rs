@@ -9,6 +9,7 @@ use swarm_domain::cluster_image::{ContentDigest, ContentHasher};
 
 use super::SourceImage;
 use super::extract::{ArchiveFileKind, COPY_BUFFER_BYTES};
+use super::zstd::ZstdReader;
 
 /// A reader that computes the digest of what is read through it.
 struct DigestReader<R>(R, ContentHasher);
@@ -45,7 +46,8 @@ pub(super) fn of_image(
         layers.extend(match ArchiveFileKind::detect(entry.ok()?).ok()? {
             (ArchiveFileKind::Gzip, content) => of_layer(MultiGzDecoder::new(content)).ok(),
             (ArchiveFileKind::Other, content) => of_layer(content).ok(),
-            (ArchiveFileKind::Json | ArchiveFileKind::Zstd, _) => None,
+            (ArchiveFileKind::Zstd, content) => of_layer(ZstdReader::new(content)).ok(),
+            (ArchiveFileKind::Json, _) => None,
         });
     }
     let layers: Vec<_> = image.diff_ids.iter().map(|it| layers.get(it)).collect::<Option<_>>()?;

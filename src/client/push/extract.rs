@@ -15,6 +15,7 @@ use tokio::sync::mpsc;
 use super::documents::{ArchiveDocuments, ArchivedImage, read_document};
 use super::gzip::{GZIP_MAGIC, LayerCompressor};
 use super::spool::{SpoolFile, SpooledBlob};
+use super::zstd::{ZSTD_MAGIC, ZstdReader};
 use super::{AvailableBlobs, SourceImage, legacy_layers};
 
 /// The size of the buffers through which archives and layers are copied.
@@ -22,8 +23,6 @@ pub(super) const COPY_BUFFER_BYTES: usize = 256 << 10;
 /// The error for a stream that cannot be read as a tar archive.
 pub(super) const UNREADABLE_ARCHIVE: &str =
     "the image archive is incomplete, or is not the output of `docker save`";
-/// The first bytes of a zstd frame.
-const ZSTD_MAGIC: [u8; 4] = [0x28, 0xb5, 0x2f, 0xfd];
 
 /// What a file in an image archive contains, judged by its first bytes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -74,8 +73,6 @@ pub(super) struct BlobExtractor {
     pub(super) documents: ArchiveDocuments,
     /// The diff IDs of the layers that were recognised in the format of engines before 25, by file name.
     legacy_names: BTreeMap<String, ContentDigest>,
-    /// Whether a layer was skipped because it is compressed with zstd.
-    has_skipped_zstd: bool,
 }
 
 impl BlobExtractor {
@@ -91,7 +88,6 @@ impl BlobExtractor {
             spool: SpoolFile::create()?,
             documents: ArchiveDocuments::default(),
             legacy_names: BTreeMap::new(),
-            has_skipped_zstd: false,
         })
     }
 
@@ -100,7 +96,7 @@ impl BlobExtractor {
         self.queue_configs()?;
         let mut archive = tar::Archive::new(BufReader::with_capacity(COPY_BUFFER_BYTES, archive));
         let mut entries = archive.entries()?;
-        while self.images.iter().any(|image| self.available.describe(image).is_none()) {
+        while !self.is_complete() {
             let Some(entry) = entries.next() else { return Err(self.missing_blob_error()) };
             let entry = entry.context(UNREADABLE_ARCHIVE)?;
             if entry.header().entry_type().is_file() {
@@ -108,6 +104,25 @@ impl BlobExtractor {
             }
         }
         Ok(self.available)
+    }
+
+    /// Takes what is missing from blobs that are in temporary files. Blocks the thread.
+    pub(super) fn read_blobs(&mut self, blobs: &[SpooledBlob]) -> anyhow::Result<()> {
+        blobs.iter().try_for_each(|blob| {
+            self.read_file(
+                &format!("blobs/sha256/{}", blob.descriptor.digest.hex()),
+                blob.content.clone(),
+            )
+        })
+    }
+
+    /// Returns the blobs that are available so far.
+    pub(super) fn into_available(self) -> AvailableBlobs {
+        self.available
+    }
+
+    fn is_complete(&self) -> bool {
+        self.images.iter().all(|image| self.available.describe(image).is_some())
     }
 
     fn read_file(&mut self, name: &str, file: impl Read) -> anyhow::Result<()> {
@@ -120,7 +135,7 @@ impl BlobExtractor {
         match kind {
             ArchiveFileKind::Json => self.read_json(name, content)?,
             _ if !may_be_missing => {}
-            ArchiveFileKind::Zstd => self.has_skipped_zstd = true,
+            ArchiveFileKind::Zstd => self.read_tar(&mut ZstdReader::new(content), diff_id)?,
             ArchiveFileKind::Gzip => {
                 let blob = copy_to_spool(&mut self.spool, &mut content)?;
                 // The manager checks the diff ID, so one that is known from the name needs no check here.
@@ -128,15 +143,26 @@ impl BlobExtractor {
                 let layer = ImageLayer { diff_id, blob: blob.descriptor };
                 self.queue_layer(layer, SpooledBlob { diff_id: Some(diff_id), ..blob })?;
             }
-            ArchiveFileKind::Other if diff_id.is_some() => self.compress(&mut content)?,
-            ArchiveFileKind::Other => {
-                let mut tar = copy_to_spool(&mut SpoolFile::create()?, &mut content)?;
-                if self.is_missing(tar.descriptor.digest) {
-                    self.compress(&mut tar.content)?;
-                }
-            }
+            ArchiveFileKind::Other => self.read_tar(&mut content, diff_id)?,
         }
         Ok(())
+    }
+
+    /// Compresses an uncompressed layer. Unless its name has revealed that it is missing, its digest is computed first.
+    fn read_tar(
+        &mut self,
+        content: &mut impl Read,
+        diff_id: Option<ContentDigest>,
+    ) -> anyhow::Result<()> {
+        if diff_id.is_some() {
+            return self.compress(content);
+        }
+        let mut tar = copy_to_spool(&mut SpoolFile::create()?, content)?;
+        if self.is_missing(tar.descriptor.digest) {
+            self.compress(&mut tar.content)
+        } else {
+            Ok(())
+        }
     }
 
     fn read_json(&mut self, name: &str, content: impl Read) -> anyhow::Result<()> {
@@ -221,10 +247,6 @@ impl BlobExtractor {
 
     fn missing_blob_error(&self) -> anyhow::Error {
         match self.missing_layer() {
-            Some(diff_id) if self.has_skipped_zstd => anyhow!(
-                "layer {diff_id} is compressed with zstd, which Docker Engine 20.10 cannot read: \
-                 build the image with `--output type=docker,compression=gzip,force-compression=true`"
-            ),
             Some(diff_id) => anyhow!(
                 "the saved image lacks layer {diff_id}: the engine does not have the layer's \
                  content, or the archive is incomplete; pull or build the image again"

@@ -11,13 +11,14 @@ use std::time::Duration;
 use anyhow::{Context as _, anyhow, bail};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use swarm_domain::cluster_image::{ContentDigest, ImagePlatform};
+use swarm_domain::cluster_image::{ContentDigest, ImageLayer, ImagePlatform};
 use swarm_values::env;
 use tokio::process::Command;
 
 use super::extract::BlobExtractor;
-use super::spool::on_thread;
-use super::{AvailableBlobs, ImageOrigin, SourceImage};
+use super::loopback_registry::LoopbackRegistry;
+use super::spool::{SpooledBlob, on_thread};
+use super::{AvailableBlobs, EngineExport, ImageOrigin, SourceImage};
 use crate::os;
 
 /// The environment variable that names the Docker context for builds and pushes.
@@ -66,6 +67,7 @@ struct DockerVersion {
 #[serde(rename_all = "PascalCase")]
 struct InspectedImage {
     id: String,
+    repo_tags: Option<Vec<String>>,
     os: String,
     architecture: String,
     variant: Option<String>,
@@ -189,11 +191,18 @@ impl LocalDocker {
         let [image]: [InspectedImage; 1] = self.query(arguments).await?;
         let id = ContentDigest::from_hex(image.id.trim_start_matches("sha256:"))
             .with_context(|| format!("the image ID {:?} is not a SHA-256 digest", image.id))?;
+        // An engine in a virtual machine cannot reach this machine's loopback address, and the classic store would compress
+        // every layer. Removing the temporary name of an image that has no other would remove the image.
+        let is_named = image.repo_tags.is_some_and(|tags| !tags.is_empty());
+        let can_push = cfg!(target_os = "linux") && image.descriptor.is_some() && is_named;
         // The classic image store names an image by its config. In the containerd store, BuildKit adds this annotation.
         let annotations = image.descriptor.unwrap_or_default().annotations;
         let config_digest = annotations.get("config.digest").and_then(|it| it.parse().ok());
         Ok(SourceImage {
-            origin: ImageOrigin::Engine(self.clone()),
+            origin: ImageOrigin::Engine(
+                self.clone(),
+                if can_push { EngineExport::Push } else { EngineExport::Save },
+            ),
             id,
             config_digest: config_digest.unwrap_or(id),
             platform: ImagePlatform {
@@ -203,6 +212,27 @@ impl LocalDocker {
             },
             diff_ids: image.root_fs.layers.unwrap_or_default(),
         })
+    }
+
+    /// Makes the engine push an image to this process, except for the known layers, and returns the blobs that have arrived.
+    ///
+    /// # Errors
+    /// Fails if the engine cannot reach this process, as a remote or rootless one cannot.
+    pub(super) async fn push(
+        &self,
+        id: ContentDigest,
+        known: Vec<ImageLayer>,
+    ) -> anyhow::Result<Vec<SpooledBlob>> {
+        let registry = LoopbackRegistry::bind(known).await?;
+        let name = registry.image_name();
+        self.output(&["tag", &id.to_string(), &name]).await?;
+        let arguments = ["push", "--quiet", &name];
+        let pushed = tokio::select! {
+            pushed = self.output(&arguments) => pushed,
+            error = registry.serve() => Err(error.into()),
+        };
+        self.output(&["rmi", "--no-prune", &name]).await?;
+        pushed.map(|_| registry.into_blobs())
     }
 
     /// Lets the extractor read the output of `docker save`, and ends that command as soon as nothing is missing.

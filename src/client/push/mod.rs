@@ -5,7 +5,8 @@
 //! ```
 //!
 //! A thread reads the archive and compresses the missing layers into a temporary file, while earlier layers are uploaded.
-//! No archive is read if the cluster has everything, and reading stops after the last missing blob.
+//! No archive is read if the cluster has everything, and reading stops after the last missing blob. Where the engine can, it
+//! pushes the missing blobs to this process instead (`loopback_registry`).
 
 mod archive;
 mod content_digest;
@@ -15,10 +16,12 @@ mod extract;
 mod gzip;
 mod legacy_layers;
 pub mod local_docker;
+mod loopback_registry;
 mod spool;
 #[cfg(test)]
 mod tests;
 mod upload;
+mod zstd;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -44,6 +47,8 @@ use super::observer::ClientWithOutputObserver;
 
 /// The capacity of the queue from the reading thread to the uploads, which take each blob from it at once.
 const BLOB_QUEUE_CAPACITY: usize = 4;
+/// The size of the layers in the cluster from which a push is faster than `docker save`, which needs fewer commands.
+const MIN_SKIPPED_BYTES: u64 = 8 << 20;
 
 /// An image that is to be stored in the cluster under a name.
 #[derive(Clone, Debug)]
@@ -73,7 +78,7 @@ impl SourceImage {
     pub(crate) async fn content_digest(&self) -> Option<ContentDigest> {
         match &self.origin {
             ImageOrigin::Archive(archive) => archive.content_digest(self.clone()).await,
-            ImageOrigin::Engine(_) => None,
+            ImageOrigin::Engine(..) => None,
         }
     }
 }
@@ -81,8 +86,17 @@ impl SourceImage {
 /// Where the config and the layers of a [`SourceImage`] are read from.
 #[derive(Clone, Debug)]
 enum ImageOrigin {
-    Engine(LocalDocker),
+    Engine(LocalDocker, EngineExport),
     Archive(ImageArchive),
+}
+
+/// The best way in which an engine can export an image.
+#[derive(Clone, Copy, Debug)]
+enum EngineExport {
+    /// `docker save`, which exports every layer.
+    Save,
+    /// `docker push` to this process, which leaves out the layers that the cluster has.
+    Push,
 }
 
 /// The configs and layers that the cluster has, or that are being uploaded.
@@ -205,6 +219,9 @@ async fn read_missing_blobs(
     uploads: mpsc::Sender<SpooledBlob>,
 ) -> anyhow::Result<AvailableBlobs> {
     for image in images {
+        available = read_pushed_blobs(image, available, &uploads).await?;
+    }
+    for image in images {
         if available.describe(image).is_some() {
             continue;
         }
@@ -214,9 +231,9 @@ async fn read_missing_blobs(
                     BlobExtractor::new(vec![image.clone()], available, uploads.clone())?;
                 archive.extract(extractor).await?
             }
-            ImageOrigin::Engine(docker) => {
+            ImageOrigin::Engine(docker, _) => {
                 let is_wanted = |it: &&SourceImage| {
-                    matches!(it.origin, ImageOrigin::Engine(_)) && available.describe(it).is_none()
+                    matches!(it.origin, ImageOrigin::Engine(..)) && available.describe(it).is_none()
                 };
                 let wanted: Vec<_> = images.iter().filter(is_wanted).cloned().collect();
                 let ids = wanted.iter().map(|it| it.id).collect();
@@ -225,4 +242,34 @@ async fn read_missing_blobs(
         };
     }
     Ok(available)
+}
+
+/// Reads the missing blobs of an image from a push, if its engine can do that and it saves time. What is still missing
+/// afterwards, for whatever reason, is left to `docker save`.
+async fn read_pushed_blobs(
+    image: &SourceImage,
+    available: AvailableBlobs,
+    uploads: &mpsc::Sender<SpooledBlob>,
+) -> anyhow::Result<AvailableBlobs> {
+    let ImageOrigin::Engine(docker, EngineExport::Push) = &image.origin else {
+        return Ok(available);
+    };
+    // Layers that are still being uploaded count, too.
+    let known: Vec<_> =
+        image.diff_ids.iter().filter_map(|it| available.layers.get(it)).copied().collect();
+    if available.describe(image).is_some()
+        || known.iter().map(|it| it.blob.size).sum::<u64>() < MIN_SKIPPED_BYTES
+    {
+        return Ok(available);
+    }
+    let blobs = match docker.push(image.id, known).await {
+        Ok(blobs) => blobs,
+        Err(error) => {
+            tracing::debug!(error = format!("{error:#}"), "the engine cannot push to this process");
+            return Ok(available);
+        }
+    };
+    let mut extractor = BlobExtractor::new(vec![image.clone()], available, uploads.clone())?;
+    spool::on_thread(move || extractor.read_blobs(&blobs).map(|()| extractor.into_available()))
+        .await
 }

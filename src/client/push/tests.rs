@@ -127,15 +127,22 @@ async fn gzip_layers_of_an_oci_layout_keep_their_bytes_and_attestations_are_left
 }
 
 #[tokio::test]
-async fn an_absent_or_zstd_layer_is_an_error_only_if_the_cluster_lacks_it() {
+async fn zstd_layer_of_several_frames_is_compressed_with_gzip() {
+    let top = layer("top");
+    let stored = zstd::frames(&[&top[..700], &[], &top[700..]]);
+    let blobs = queued(oci_layout(&[&top], std::slice::from_ref(&stored), 1), &[]).await.unwrap();
+    assert_eq!((blobs[1].0, gunzip(&blobs[1].1)), (Some(ContentDigest::of(&top)), top.clone()));
+    let error = queued(oci_layout(&[&top], &[stored[..12].to_vec()], 1), &[]).await.unwrap_err();
+    assert!(error.to_string().contains("cannot decompress a zstd layer"), "{error}");
+}
+
+#[tokio::test]
+async fn an_absent_layer_is_an_error_only_if_the_cluster_lacks_it() {
     let (base, top) = (layer("base"), layer("top"));
-    let stored = [gzip(&base), vec![0x28, 0xb5, 0x2f, 0xfd, 0]];
-    for (present, message) in [(1, "the saved image lacks layer"), (2, "is compressed with zstd")] {
-        let archive = oci_layout(&[&base, &top], &stored, present);
-        let error = queued(archive.clone(), &[]).await.unwrap_err().to_string();
-        assert!(error.contains(message), "{error}");
-        assert_eq!(queued(archive, &[&top]).await.unwrap().len(), 2);
-    }
+    let archive = oci_layout(&[&base, &top], &[gzip(&base), gzip(&top)], 1);
+    let error = queued(archive.clone(), &[]).await.unwrap_err().to_string();
+    assert!(error.contains("the saved image lacks layer"), "{error}");
+    assert_eq!(queued(archive, &[&top]).await.unwrap().len(), 2);
     let error = queued(b"FROM scratch\n".repeat(100), &[]).await.unwrap_err().to_string();
     assert!(error.contains("is not the output of `docker save`"), "{error}");
 }

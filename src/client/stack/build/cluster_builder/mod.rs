@@ -143,7 +143,10 @@ impl ImageBuilder for RemoteImageBuilder {
             )?;
             self.build_on_any_node(session.client, request, &context, &path).await?;
             std::fs::remove_file(&context)?;
-            let archive = ImageArchive::open(path.clone()).await?;
+            let archive = ImageArchive::open(path.clone()).await.context(
+                "the build node has exported an incomplete image, as Docker Engine before 28 can with the containerd image \
+                 store: upgrade its engine, or choose another build node",
+            )?;
             std::fs::remove_file(&path)?;
             let mut images = archive.image(None)?;
             images.retain(|image| image.platform.architecture == platform.architecture);
