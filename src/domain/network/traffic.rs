@@ -24,7 +24,7 @@ use crate::{Labels, ServiceId, ServiceSpec};
 
 const RETRIES_RANGE: RangeInclusive<u32> = 0..=RequestPolicy::MAX_RETRIES;
 const MAX_FAILURES_RANGE: RangeInclusive<u32> = 0..=1_000_000;
-const MAX_REQUESTS_RANGE: RangeInclusive<u32> = 1..=1_000_000;
+const MAX_REQUESTS_RANGE: RangeInclusive<u32> = 1..=RequestPolicy::MAX_REQUESTS;
 
 /// What the nodes need to know about a service whose calls go through their reverse proxies.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -122,6 +122,8 @@ impl RequestPolicy {
         Duration::from_millis(1)..=Duration::from_secs(24 * 3600);
     /// The highest valid number of retries.
     pub const MAX_RETRIES: u32 = 10;
+    /// The highest limit of the requests in flight.
+    pub const MAX_REQUESTS: u32 = 1_000_000;
 
     fn of(labels: &Labels) -> Result<Self, String> {
         let default = Self::default();

@@ -131,7 +131,7 @@ pub(super) fn read(
         secrets: secrets(&fields, file, objects, &mut obstacles),
         ssh: fields.values("ssh"),
         additional_contexts: contexts.into_iter().map(|(name, it)| (name, context(it))).collect(),
-        platforms: platforms(&fields, &mut obstacles),
+        platforms: platforms(service, &fields, &mut obstacles),
         labels: fields.pairs("labels"),
         network: fields.text("network").filter(not_empty),
         no_cache: fields.flag("no_cache").unwrap_or_default(),
@@ -145,9 +145,17 @@ pub(super) fn read(
     Some(spec)
 }
 
-fn platforms(fields: &YamlMappingReader<'_>, obstacles: &mut Vec<String>) -> Vec<ImagePlatform> {
-    let mut platforms = Vec::new();
-    for text in fields.texts("platforms") {
+/// Reads the platforms of a build; without any, the service's `platform` is built.
+fn platforms(
+    service: &YamlMappingReader<'_>,
+    fields: &YamlMappingReader<'_>,
+    obstacles: &mut Vec<String>,
+) -> Vec<ImagePlatform> {
+    let (mut platforms, mut texts) = (Vec::new(), fields.texts("platforms"));
+    if texts.is_empty() {
+        texts.extend(service.text("platform").filter(|text| text.contains('/')));
+    }
+    for text in texts {
         let (os, architecture, variant) = match *text.split('/').collect::<Vec<_>>() {
             [os, architecture] => (os, architecture, ""),
             [os, architecture, variant] => (os, architecture, variant),

@@ -19,6 +19,7 @@ services:
       shm_size: 1gb
       cache_to: [example/cache]
   job:
+    platform: linux/arm64
     build:
       dockerfile_inline: FROM scratch
 secrets:

@@ -34,9 +34,10 @@ impl DestinationRule<'_> {
     }
 }
 
-/// The policy of a host without `outlierDetection`, for which Istio ejects no pods.
+/// The policy of a host without settings, for which Istio ejects no pods, and limits neither the time nor the number of requests.
 pub(super) fn default_policy() -> RequestPolicy {
-    RequestPolicy { max_failures: 0, ..RequestPolicy::default() }
+    let (timeout, max_requests) = (*RequestPolicy::DURATIONS.end(), RequestPolicy::MAX_REQUESTS);
+    RequestPolicy { timeout, max_failures: 0, max_requests, ..RequestPolicy::default() }
 }
 
 /// Reads a rule; `None` if it is invalid or has no effect, which is reported.

@@ -59,15 +59,36 @@ fn subsets_weights_timeout_retries_and_outlier_detection_become_labels() {
         "{{{TO_OLD_AND_NEW}, timeout: 10s, retries: {{attempts: 3, perTryTimeout: 0.5s}}}}"
     );
     let manifests = reviews(HTTP_PORT, "outlierDetection: {consecutive5xxErrors: 7}", &route);
-    let expected = "ejection-time=30s; http=80; max-failures=7; retries=3; split=t_v1=75 t_v2=25; timeout=500ms";
+    let expected = "ejection-time=30s; http=80; max-failures=7; max-requests=1000000; retries=3; split=t_v1=75 t_v2=25; timeout=500ms";
     assert_eq!(traffic_labels(&manifests), (expected.to_owned(), String::new()));
 }
 
 #[test]
 fn a_destination_without_a_subset_is_divided_by_replicas() {
     let manifests = reviews("{port: 9080}", "", "{route: [{destination: {host: reviews}}]}");
-    let expected = "http=9080; max-failures=0; split=t_v1=20 t_v2=60 t_v3=20";
+    let expected = "http=9080; max-failures=0; max-requests=1000000; split=t_v1=20 t_v2=60 t_v3=20; timeout=86400s";
     assert_eq!(traffic_labels(&manifests), (expected.to_owned(), String::new()));
+}
+
+#[test]
+fn a_match_on_the_root_prefix_alone_takes_all_requests() {
+    let labels = |conditions: &str| {
+        traffic_labels(&reviews(
+            HTTP_PORT,
+            "",
+            &format!("{{match: [{conditions}], {TO_OLD_AND_NEW}}}"),
+        ))
+    };
+    for conditions in ["{uri: {prefix: /}}", "{uri: {exact: /a}}, {name: all, uri: {prefix: /}}"] {
+        let (labels, warnings) = labels(conditions);
+        assert!(
+            labels.contains("split=t_v1=75 t_v2=25") && warnings.is_empty(),
+            "{conditions}: {labels} {warnings}"
+        );
+    }
+    for conditions in ["{uri: {exact: /}}", "{uri: {prefix: /}, method: {exact: GET}}"] {
+        assert!(labels(conditions).1.contains("match is not supported"), "{conditions}");
+    }
 }
 
 #[test]

@@ -12,6 +12,7 @@ use super::super::workload::Workload;
 use super::destination_rule::DestinationRule;
 use super::{duration, find_service, warn_ignored};
 use crate::fields::YamlMappingReader;
+use crate::tree::YamlNode;
 use crate::unconverted::istio as unconverted;
 
 /// The gateway name that stands for the calls between services.
@@ -83,7 +84,8 @@ fn read_routes<'a>(
 ) -> Option<HttpRoute<'a>> {
     let mut found = None;
     for fields in spec.items("http") {
-        let is_conditional = !fields.list("match").is_empty();
+        let conditions = fields.list("match");
+        let is_conditional = !conditions.is_empty() && !conditions.iter().any(matches_all_requests);
         let route = read_route(&fields, object, services);
         if is_conditional {
             let message = format!(
@@ -100,6 +102,15 @@ fn read_routes<'a>(
         }
     }
     found
+}
+
+/// Whether an entry of `match` has no condition but the prefix `/`. A route is taken if any of its entries matches.
+fn matches_all_requests(entry: &YamlNode) -> bool {
+    let is_root = |uri: &YamlNode| {
+        uri.children().len() == 1 && uri.get("prefix").and_then(YamlNode::text) == Some("/")
+    };
+    entry.map().is_some_and(|fields| fields.keys().all(|key| key == "name" || key == "uri"))
+        && entry.get("uri").is_none_or(is_root)
 }
 
 fn read_route<'a>(
