@@ -44,22 +44,15 @@ pub async fn report(node: NodeHandle) {
 /// to the container engine or a file system may hang.
 pub async fn measure_disks(node: NodeHandle) {
     let inner = &node.inner;
-    let mut engine_root = None;
+    let mut of_engine = Vec::new();
     loop {
         inner.env.clock.sleep(inner.env.clock.aligned_interval(POLL_INTERVAL)).await;
         let Some(agent) = inner.parts.borrow().agent.clone() else { continue };
-        if engine_root.is_none() {
-            engine_root = agent.engine_data_root().await;
+        if of_engine.is_empty() {
+            of_engine = agent.engine_directories().await;
         }
-        // Volumes often have a disk of their own.
-        let of_engine = engine_root.iter().flat_map(|root| {
-            [
-                (DataDirectoryKind::Engine, root.clone()),
-                (DataDirectoryKind::Volumes, root.join("volumes")),
-            ]
-        });
         let of_daemon = (DataDirectoryKind::Daemon, inner.settings.state_dir.clone());
-        let directories: Vec<_> = of_engine.chain([of_daemon]).collect();
+        let directories: Vec<_> = of_engine.iter().cloned().chain([of_daemon]).collect();
         let machine = Arc::clone(&inner.env.machine);
         let measured = inner.scope.blocking(move || measure(&*machine, &directories)).await;
         let measured = measured.unwrap_or_default();

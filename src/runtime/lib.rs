@@ -7,6 +7,7 @@ mod cdi;
 pub mod command;
 mod container;
 mod credentials;
+mod directories;
 pub mod docker;
 mod docker_models;
 mod error;
@@ -47,6 +48,7 @@ pub use self::image::EngineImageIds;
 pub use self::loopback_registry::ClusterImageSource;
 pub use self::temporary_pause::{TemporaryPause, TemporaryPauseStatus};
 pub use self::volume::EngineVolume;
+pub use directories::DataDirectory;
 use swarm_domain::cluster_image::ContentDigest;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::container::hook::HookCommand;
@@ -249,9 +251,9 @@ pub trait Runtime: Send + Sync + Debug {
         Box::pin(async move { Ok(BTreeSet::new()) })
     }
 
-    /// The directory in which the engine keeps containers and volumes, if it has one.
-    fn data_root(&self) -> BoxFuture<'_, Result<Option<std::path::PathBuf>, Error>> {
-        Box::pin(async move { Ok(None) })
+    /// The directories in which the engine keeps images, containers and volumes.
+    fn data_directories(&self) -> BoxFuture<'_, Result<Vec<DataDirectory>, Error>> {
+        Box::pin(async move { Ok(Vec::new()) })
     }
 
     /// Returns the images that [`Self::pull`] has pulled for the cluster's tasks, except those that a user has built,

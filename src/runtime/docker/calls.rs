@@ -28,6 +28,7 @@ use super::{
     Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT, START_TIMEOUT, cgroups_of,
 };
 use crate::command::{CommandEvent, StreamedCommand};
+use crate::directories::{self, DataDirectory};
 use crate::platform::ImageContentAvailability;
 use crate::{
     ClusterImageSource, Container, ContainerChangeHint, ContainerCreationInput,
@@ -154,12 +155,14 @@ impl Runtime for DockerRuntime {
         Box::pin(self.declared_volumes(image))
     }
 
-    fn data_root(&self) -> BoxFuture<'_, Result<Option<PathBuf>, Error>> {
+    fn data_directories(&self) -> BoxFuture<'_, Result<Vec<DataDirectory>, Error>> {
         Box::pin(async move {
             let info = self
                 .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move { docker.info().await })
                 .await?;
-            Ok(info.docker_root_dir.map(PathBuf::from))
+            let settings =
+                std::fs::read_to_string(directories::CONTAINERD_SETTINGS).unwrap_or_default();
+            Ok(directories::of_engine(info, &settings))
         })
     }
 
