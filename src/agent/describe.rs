@@ -35,7 +35,8 @@ pub(super) async fn run(
     let mut engine = shared.engine.subscribe();
     let mut networks = shared.networks.subscribe();
     let (mut volumes, mut csi) = (shared.volumes.subscribe(), shared.csi.subscribe());
-    let mut prefetches = shared.image_prefetches.subscribe();
+    let (mut prefetches, mut local_addr) =
+        (shared.image_prefetches.subscribe(), shared.local_addr.subscribe());
     let (mut node_problem, mut journal_error) =
         (shared.node_problem.subscribe(), shared.journal_error.subscribe());
     let (mut images, mut connectivity) =
@@ -43,12 +44,7 @@ pub(super) async fn run(
     let (mut image_volumes, mut alarms) =
         (shared.image_volumes.subscribe(), shared.alarms.subscribe());
     loop {
-        let (described, pause) = match runtime.describe().await {
-            Ok(described) => (described, REFRESH_INTERVAL),
-            Err(error) => {
-                (Description { degraded: error.to_string(), ..machine(&env) }, RETRY_INTERVAL)
-            }
-        };
+        let (described, pause) = describe_engine(&env, &*runtime).await;
         let description =
             Description { data_path_addr, nat_addr, ..with_host_details(&env, described) };
         let due = env.clock.instant().after(pause);
@@ -69,6 +65,7 @@ pub(super) async fn run(
                 shut,
                 addresses,
                 tunnel,
+                local_addr: *local_addr.borrow_and_update(),
                 local_images: images.borrow_and_update().clone(),
                 image_volumes: image_volumes.borrow_and_update().clone(),
                 image_prefetches: Some(prefetches.borrow_and_update().clone()),
@@ -94,11 +91,20 @@ pub(super) async fn run(
                 changed = images.changed() => if changed.is_err() { return },
                 changed = image_volumes.changed() => if changed.is_err() { return },
                 changed = prefetches.changed() => if changed.is_err() { return },
+                changed = local_addr.changed() => if changed.is_err() { return },
                 changed = alarms.changed() => if changed.is_err() { return },
                 changed = connectivity.changed() => if changed.is_err() { return },
                 () = env.clock.sleep(rest) => break,
             }
         }
+    }
+}
+
+/// Returns the engine's description, or the machine's with the engine's error, and the time until the next query.
+async fn describe_engine(env: &Env, runtime: &dyn Runtime) -> (Description, Duration) {
+    match runtime.describe().await {
+        Ok(described) => (described, REFRESH_INTERVAL),
+        Err(error) => (Description { degraded: error.to_string(), ..machine(env) }, RETRY_INTERVAL),
     }
 }
 

@@ -108,6 +108,8 @@ pub struct AgentSettings {
     pub node: NodeId,
     /// Address at which other nodes reach this node when the agent starts.
     pub addr: IpAddr,
+    /// The host's own address, if one-to-one NAT maps `addr` to it.
+    pub local_addr: Option<IpAddr>,
     /// The local IP address of the overlay network tunnels (Docker's `--data-path-addr`), if it differs from the node's
     /// advertised address.
     pub data_path: Option<IpAddr>,
@@ -191,6 +193,7 @@ pub async fn start(
     let journal = AssignmentJournal::open(settings.node, &path, &key, &deps.env)?;
     warn_unless_in_memory(&settings);
     let shared = SharedState::new(journal, settings.addr, &settings.managers, &scope);
+    shared.local_addr.send_replace(settings.local_addr);
     let blobs = blobs::BlobService::start(&deps, &shared, &settings.data_dir, &scope);
     let handle = AgentHandle {
         images: blobs::ClusterImageFetcher::start(blobs),
@@ -292,20 +295,6 @@ impl AgentHandle {
         self.scope.spawn("session", connector.run());
     }
 
-    fn spawn_connectivity_checks(&self) {
-        let (env, node, work) = (&self.deps.env, self.settings.node, &self.work);
-        let shared = || Arc::clone(&self.shared);
-        work.spawn(
-            "backend checks",
-            connectivity::backends::run(env.clone(), shared(), node, work.clone()),
-        );
-        let overlay = Arc::clone(&self.deps.overlay);
-        work.spawn(
-            "overlay probes",
-            connectivity::peers::run(env.clone(), overlay, shared(), node),
-        );
-    }
-
     fn runner_context(&self) -> TaskRunnerContext {
         let AgentDependencies { env, runtime, .. } = &self.deps;
         let (work, shared, settings) = (&self.work, &self.shared, &self.settings);
@@ -375,8 +364,9 @@ impl AgentHandle {
         self.shared.managers.subscribe()
     }
 
-    /// Sets a new address at which other nodes reach this node.
-    pub fn set_address(&self, addr: IpAddr) {
+    /// Sets a new address at which other nodes reach this node, and the host's own if one-to-one NAT maps that to it.
+    pub fn set_address(&self, addr: IpAddr, local_addr: Option<IpAddr>) {
+        self.shared.local_addr.send_replace(local_addr);
         self.shared.addr.send_if_modified(|known| std::mem::replace(known, addr) != addr);
     }
 

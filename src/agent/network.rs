@@ -67,6 +67,8 @@ pub(super) fn desired_networks(
     (local, mtu): (IpAddr, u32),
 ) -> NetworkPlans {
     let inside = set.peer(node).filter(|own| own.nat.is_some()).map(|own| own.addr);
+    let mtu =
+        set.peer(node).map_or(mtu, |own| mtu.min(swarm_overlay::inner_mtu(own.max_mtu(), local)));
     set.networks()
         .filter_map(|network| {
             let part = set.network_node(network.id, node)?;
@@ -196,7 +198,8 @@ impl NetworkReconciler {
         later: watch::Receiver<Arc<AssignmentSet>>,
         (ensured, view): (&mut ExistingEngineNetworks, NetworkReconcileScope),
     ) -> Result<(), String> {
-        let local = self.data_path.unwrap_or_else(|| *self.shared.addr.borrow());
+        let local = self.data_path.or_else(|| *self.shared.local_addr.borrow());
+        let local = local.unwrap_or_else(|| *self.shared.addr.borrow());
         let wanted = desired_networks(set, self.node, (local, self.overlay_driver.mtu(local)));
         let mut newest = Arc::clone(set);
         if wanted.values().any(|(_, plan)| plan.dual.is_some()) {

@@ -92,6 +92,8 @@ pub(super) struct SharedState {
     pub(super) managers: watch::Sender<Vec<(NodeId, SocketAddr)>>,
     /// Address at which other nodes reach this node; written through the agent's `Handle`.
     pub(super) addr: watch::Sender<IpAddr>,
+    /// The host's own address, if one-to-one NAT maps `addr` to it.
+    pub(super) local_addr: watch::Sender<Option<IpAddr>>,
     pub(super) role: watch::Sender<Option<Role>>,
     /// Digest of the root CA certificates that the managers require this node to trust.
     pub(super) desired_trust: watch::Sender<Option<[u8; 32]>>,
@@ -208,6 +210,7 @@ impl SharedState {
             local: watch::Sender::default(),
             managers: watch::Sender::new(known),
             addr: watch::Sender::new(addr),
+            local_addr: watch::Sender::default(),
             role: watch::Sender::default(),
             desired_trust: watch::Sender::default(),
             trusted: watch::Sender::default(),

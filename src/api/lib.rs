@@ -45,6 +45,7 @@ mod git_sources;
 mod images;
 mod instances;
 mod json_response;
+mod local_node;
 mod log_merge;
 mod log_selection;
 mod log_source;
@@ -106,9 +107,9 @@ pub use swarm_app::usage::UsageSource;
 use swarm_app::{lookup, node_control};
 
 pub use node_control::{
-    BackupStatus, ClientCertificate, ExecuteOrDryRun, InitRequest, JoinRequest, JoinTokens,
-    LeaveMode, LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl, NodeControlError,
-    NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
+    AdvertiseRequest, BackupStatus, ClientCertificate, ExecuteOrDryRun, InitRequest, JoinRequest,
+    JoinTokens, LeaveMode, LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl,
+    NodeControlError, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
 };
 pub use oidc_client::NodeControlWithHttp;
 pub use server::{ApiListenError, ApiServerHandle, LocalApi, RemoteApi, serve};

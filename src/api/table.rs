@@ -24,10 +24,10 @@ use super::volumes::{self, backups as volume_backups, transfers};
 use super::{
     admission_webhooks, attachments, autoscale, backups, capacity, cluster_images, cluster_volumes,
     dashboard, deploy_check, events, explain, git_builds, git_sources, images, instances,
-    log_stream, map, metrics, network_rules, networks, nodes, one_off, payload_reports, payloads,
-    ports, rebalance, recent_events, recovery, registry_auth, remote, routes, service_actions,
-    service_detail, service_logs, services, stack_changes, stack_history, status, swarm, system,
-    task_details, tasks, terminal, usage,
+    local_node, log_stream, map, metrics, network_rules, networks, nodes, one_off, payload_reports,
+    payloads, ports, rebalance, recent_events, recovery, registry_auth, remote, routes,
+    service_actions, service_detail, service_logs, services, stack_changes, stack_history, status,
+    swarm, system, task_details, tasks, terminal, usage,
 };
 
 /// Returns the table of all API routes.
@@ -405,4 +405,6 @@ const ROUTES: &[ApiRoute] = &[
         .body_limit(recovery::ARCHIVE_BYTES_MAX),
     route!(POST, "/x/v1/recover", recovery::recover, Root, Swarm),
     route!(POST, "/x/v1/meet", recovery::set_manager_addresses, Root, Swarm),
+    route!(POST, "/x/v1/local/address", local_node::advertise, Root, Swarm),
+    route!(POST, "/x/v1/local/probe", local_node::probe, Root, Swarm),
 ];

@@ -43,7 +43,7 @@ fn is_session_path(path: &str) -> bool {
     match segments.iter().map(String::as_str).collect::<Vec<_>>()[..] {
         // These routes give access to an engine, to the cluster's keys, to this node's membership, or to a raw connection.
         ["x", "v1", "nodes", _, "engine", ..]
-        | ["x", "v1", "backup" | "restore" | "recover" | "meet" | "ports", ..] => false,
+        | ["x", "v1", "backup" | "restore" | "recover" | "meet" | "local" | "ports", ..] => false,
         ["x", "v1", _, ..] | ["api", _, ..] => true,
         _ => false,
     }

@@ -3,7 +3,7 @@
 //! The API serves before any cluster exists, on workers and while a manager is locked;
 //! [`NodeControl`], which `node` implements, works in all of these cases.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
@@ -192,6 +192,15 @@ pub enum ExecuteOrDryRun {
     Dry,
     /// Carry out the action.
     Real,
+}
+
+/// A request to change the address that this node advertises.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct AdvertiseRequest {
+    /// An IP address or an interface, with or without a port.
+    pub address: String,
+    /// Whether any address that the host lacks is taken for one-to-one NAT, and not only a public one on a private host.
+    pub is_forced: bool,
 }
 
 /// The parameters of `POST /x/v1/recover`, and of `POST /swarm/init` with `ForceNewCluster`.
@@ -388,6 +397,18 @@ pub trait NodeControl: Send + Sync + Debug {
         &self,
         managers: Vec<String>,
     ) -> BoxFuture<'_, Result<(), NodeControlError>>;
+
+    /// Makes this node advertise another address.
+    fn set_advertised_address(
+        &self,
+        request: AdvertiseRequest,
+    ) -> BoxFuture<'_, Result<(), NodeControlError>>;
+
+    /// Probes nodes through the overlay network, and returns those that respond.
+    fn probe_nodes(
+        &self,
+        nodes: BTreeSet<NodeId>,
+    ) -> BoxFuture<'_, Result<BTreeSet<NodeId>, NodeControlError>>;
 
     /// Unlocks a locked manager's data with the unlock key.
     fn unlock<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), NodeControlError>>;

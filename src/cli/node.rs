@@ -1,5 +1,6 @@
 //! `swarm node`: adds, lists, inspects, updates, drains and removes nodes.
 
+mod advertise;
 mod devices;
 mod reachability;
 mod role;
@@ -28,6 +29,8 @@ use super::text::units;
 pub(crate) enum NodeCommand {
     /// Install swarm on hosts over SSH, and join them to the swarm
     Add(NodeAddArgs),
+    /// Change the address at which the other nodes reach this node
+    Advertise(advertise::NodeAdvertiseArgs),
     /// List nodes in the swarm
     #[command(
         visible_alias = "list",
@@ -206,6 +209,7 @@ impl NodeCommand {
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
         match self {
             Self::Add(args) => args.run(shell).await,
+            Self::Advertise(args) => args.run(shell).await,
             Self::Ls(args) => list(shell, &args).await,
             Self::Inspect(args) => inspect(shell, &args).await,
             Self::Ps { nodes, args } => ps(shell, &nodes, &args).await,
@@ -341,6 +345,9 @@ fn pretty(node: &reply::ApiNode, nodes: &[reply::ApiNode]) -> String {
     }
     line(format!(" Availability:         \t{}", capital(node.spec.availability.as_str())));
     line(format!(" Address:\t\t{}", node.status.addr));
+    if let Some(local) = node.description.machine.local_addr {
+        line(format!(" One-to-one NAT to:\t{local}"));
+    }
     if node.description.machine.nat_addr.is_some() {
         reachability::lines(node, nodes).into_iter().for_each(&mut line);
     }

@@ -154,6 +154,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
         known.csi_plugins.clear();
         known.mounted_cluster_volumes.clear();
     }
+    if !format.has(Format::ONE_TO_ONE_NAT) {
+        known.local_addr = None;
+    }
     known
 }
 

@@ -235,6 +235,9 @@ pub struct Description {
     /// The source address of the node's outbound connections, if NAT or a firewall blocks inbound ones.
     #[serde(rename = "NatAddr", skip_serializing_if = "Option::is_none")]
     pub nat_addr: Option<IpAddr>,
+    /// The host's own address, if one-to-one NAT maps the advertised address to it.
+    #[serde(rename = "LocalAddr", skip_serializing_if = "Option::is_none")]
+    pub local_addr: Option<IpAddr>,
     /// The alarms that can only be detected on this node, such as a full disk.
     #[serde(rename = "Alarms", skip_serializing_if = "Vec::is_empty")]
     pub alarms: Vec<ReportedAlarm>,

@@ -3,7 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_domain::node::Reachability;
-use swarm_domain::node::connectivity::{OverlayTransport, TunnelPortReport, abbreviated_list};
+use swarm_domain::node::connectivity::{
+    OverlayTransport, TunnelPortReport, WIREGUARD_INTERFACE, abbreviated_list,
+};
 use swarm_domain::{Node, NodeId};
 use swarm_state::State;
 
@@ -37,9 +39,15 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
             ),
             OverlayTransport::WireGuard => ("encrypted traffic", ""),
         };
+        let interface = match transport {
+            OverlayTransport::Vxlan => String::new(),
+            OverlayTransport::WireGuard => {
+                format!(", and let the hosts' firewalls accept the interface {WIREGUARD_INTERFACE}")
+            }
+        };
         let text = format!(
             "no {traffic} of tasks passes between these nodes: {}; open UDP port {port} between them \
-             in the firewalls of the hosts and of the network{more}",
+             in the firewalls of the hosts and of the network{interface}{more}",
             abbreviated_list(&pairs)
         );
         Alarm { name: AlarmName::OverlayBlocked, subject: format!("UDP {port}"), text }

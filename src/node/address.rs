@@ -5,6 +5,8 @@ use std::time::Duration;
 
 use nix::ifaddrs::getifaddrs;
 use nix::net::if_::InterfaceFlags;
+use swarm_domain::network::nat::is_public;
+use swarm_domain::node::connectivity::WIREGUARD_INTERFACE;
 
 use super::settings::NODE_PORT;
 
@@ -22,7 +24,7 @@ pub(super) struct HostAddress {
     pub addr: IpAddr,
 }
 
-/// The addresses of this host's interfaces that are up, without loopback and link-local ones.
+/// The addresses of this host's interfaces that are up, without loopback and link-local ones and those inside the tunnel.
 ///
 /// # Errors
 /// When the kernel does not list the interfaces.
@@ -39,7 +41,9 @@ pub(super) fn host_addresses() -> Result<Vec<HostAddress>, AddressError> {
             IpAddr::V4(addr) => addr.is_loopback() || addr.is_link_local(),
             IpAddr::V6(addr) => addr.is_loopback() || addr.is_unicast_link_local(),
         };
-        (up && !local).then_some(HostAddress { interface: interface.interface_name, addr })
+        let is_tunnel = interface.interface_name == WIREGUARD_INTERFACE;
+        (up && !local && !is_tunnel)
+            .then_some(HostAddress { interface: interface.interface_name, addr })
     });
     Ok(usable.collect())
 }
@@ -125,13 +129,67 @@ impl AdvertisedInterface {
 /// The listen address that the Docker CLI sends if its user gives none.
 pub(super) const LISTEN_DEFAULT: &str = "0.0.0.0:2377";
 
+/// The address at which other nodes reach this node.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct AdvertisedAddress {
+    pub(super) addr: SocketAddr,
+    /// The host's own address, if one-to-one NAT maps `addr` to it.
+    pub(super) local: Option<IpAddr>,
+}
+
+impl AdvertisedAddress {
+    /// Returns the address that an interface of the host must have.
+    pub(super) fn own_ip(self) -> IpAddr {
+        self.local.unwrap_or_else(|| self.addr.ip())
+    }
+}
+
 /// Returns the address to advertise to other nodes: the one that the user gave or, if that is empty, the host's only
 /// address. The port is the listening port, unless the user gave another.
 ///
 /// # Errors
-/// When the text names no address or interface of this host, or the host has several addresses to
-/// choose from.
+/// When the text names no interface of this host, or no address at which it can be reached, or the host has several addresses
+/// to choose from.
 pub(super) fn advertise(
+    text: &str,
+    host: &[HostAddress],
+    listen: SocketAddr,
+) -> Result<AdvertisedAddress, AddressError> {
+    let addr = parse_advertised(text, host, listen)?;
+    let is_own = addr.ip().is_loopback() || host.iter().any(|it| it.addr == addr.ip());
+    let local = (!is_own).then(|| translated(addr.ip(), host, listen.ip())).transpose()?;
+    Ok(AdvertisedAddress { addr, local })
+}
+
+/// Returns the host's address to which one-to-one NAT maps an address that is on none of its interfaces. Unless the user names
+/// it as the listen address, only a public address on a host with one private address is taken for NAT, and not for a mistake.
+fn translated(
+    foreign: IpAddr,
+    host: &[HostAddress],
+    listen: IpAddr,
+) -> Result<IpAddr, AddressError> {
+    let named = host.iter().map(|it| it.addr).find(|addr| *addr == listen);
+    let only = || choose(host).ok().filter(|own| is_usual_translation(foreign, *own));
+    let is_unicast = matches!(foreign, IpAddr::V4(it) if !it.is_multicast() && !it.is_link_local() && it.octets()[0] < 240);
+    named.or_else(only).filter(|own| own.is_ipv4() && is_unicast).ok_or_else(|| {
+        let remedy = if is_unicast {
+            "; if one-to-one NAT maps it to one of these, name that with --listen-addr"
+        } else {
+            ""
+        };
+        AddressError(format!(
+            "advertise address {foreign} is not an address of this host ({}){remedy}",
+            format_addresses(host)
+        ))
+    })
+}
+
+/// Whether one-to-one NAT between two addresses is what clouds have: from a public address to a private one.
+pub(super) const fn is_usual_translation(foreign: IpAddr, own: IpAddr) -> bool {
+    is_public(foreign) && !is_public(own)
+}
+
+fn parse_advertised(
     text: &str,
     host: &[HostAddress],
     listen: SocketAddr,
@@ -145,13 +203,6 @@ pub(super) fn advertise(
         if addr.is_unspecified() {
             return Err(AddressError(format!(
                 "advertise address {addr} is not one that other nodes can reach; give an address of this host, such as --advertise-addr 192.0.2.1"
-            )));
-        }
-        if !addr.is_loopback() && host.iter().all(|mine| mine.addr != addr) {
-            return Err(AddressError(format!(
-                "advertise address {addr} is not an address of this host ({}); it is also the \
-                 endpoint of the overlay tunnels, so it must be assigned to a local interface",
-                format_addresses(host)
             )));
         }
         return Ok(SocketAddr::new(addr, port));
@@ -293,9 +344,9 @@ mod tests {
     #[test]
     fn the_only_address_is_chosen_and_engine_bridges_do_not_count() {
         let one = host(&[("eth0", "10.0.0.5"), ("docker0", "172.17.0.1"), ("eth0", "fd00::1")]);
-        assert_eq!(advertise("", &one, LISTEN).unwrap().to_string(), "10.0.0.5:2377");
+        assert_eq!(advertise("", &one, LISTEN).unwrap().addr.to_string(), "10.0.0.5:2377");
         let six = host(&[("eth0", "fd00::1"), ("docker0", "172.17.0.1")]);
-        assert_eq!(advertise("", &six, LISTEN).unwrap().to_string(), "[fd00::1]:2377");
+        assert_eq!(advertise("", &six, LISTEN).unwrap().addr.to_string(), "[fd00::1]:2377");
         let two = host(&[("eth0", "10.0.0.5"), ("eth1", "10.1.0.5")]);
         let error = advertise("", &two, LISTEN).unwrap_err().to_string();
         assert!(error.contains("10.0.0.5 on eth0 and 10.1.0.5 on eth1"), "{error}");
@@ -315,11 +366,15 @@ mod tests {
             ("fd00::1", "[fd00::1]:2377"),
             ("[fd00::1]", "[fd00::1]:2377"),
         ] {
-            assert_eq!(advertise(text, &host, LISTEN).unwrap().to_string(), expected, "{text}");
+            assert_eq!(
+                advertise(text, &host, LISTEN).unwrap().addr.to_string(),
+                expected,
+                "{text}"
+            );
         }
         let other = SocketAddr::from(([0, 0, 0, 0], 2400));
         for (text, expected) in [("fd00::1", "[fd00::1]:2400"), ("eth0:2377", "10.0.0.5:2377")] {
-            assert_eq!(advertise(text, &host, other).unwrap().to_string(), expected, "{text}");
+            assert_eq!(advertise(text, &host, other).unwrap().addr.to_string(), expected, "{text}");
         }
         for text in ["eth7", "10.0.0.1:0", "10.0.0.1:x", "0.0.0.0"] {
             assert!(advertise(text, &host, LISTEN).is_err(), "{text}");
@@ -332,6 +387,28 @@ mod tests {
         assert!(error.contains("10.0.0.5 on eth0 and fd00::1 on eth0 and 10.9.9.9"), "{error}");
         assert_eq!(listen("", &host).unwrap().to_string(), "0.0.0.0:2377");
         assert_eq!(listen("0.0.0.0:2378", &host).unwrap().to_string(), "0.0.0.0:2378");
+    }
+
+    #[test]
+    fn foreign_address_is_taken_for_one_to_one_nat_only_if_it_is_public_or_the_user_says_so() {
+        let local = |text, addresses: &[(&str, &str)], listen_addr| {
+            let host = host(addresses);
+            let advertised = advertise(text, &host, listen(listen_addr, &host).unwrap());
+            advertised.ok().map(|it| it.own_ip().to_string())
+        };
+        let cloud = [("eth0", "172.31.0.5"), ("docker0", "172.17.0.1")];
+        let own = Some("172.31.0.5".to_owned());
+        assert_eq!(local("203.0.113.5", &cloud, ""), own);
+        assert_eq!(local("10.1.1.1", &cloud, "eth0"), own);
+        for text in ["172.31.0.6", "2001:db8::1", "224.0.0.1", "240.0.0.1"] {
+            assert_eq!(local(text, &cloud, ""), None, "{text}");
+        }
+        assert_eq!(local("203.0.113.5", &[("eth0", "203.0.113.6")], ""), None);
+        let two = [("eth0", "172.31.0.5"), ("eth1", "10.1.0.5")];
+        assert_eq!(
+            [local("203.0.113.5", &two, ""), local("203.0.113.5", &two, "eth0")],
+            [None, own]
+        );
     }
 
     #[test]

@@ -3,16 +3,17 @@
 //!
 //! Two steps repeat until neither has anything to do: the membership record is updated to the host's address, and the
 //! cluster state is updated to the record. So a crash in between, or unreachable managers, only delay the change.
-//! `address` decides which address replaces the old one.
+//! `address` decides which address replaces the old one. A public address of one-to-one NAT cannot be observed on the host,
+//! so only the user changes it.
 
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
-use swarm_api::NodeControlError;
-use swarm_domain::NodeId;
+use swarm_api::{AdvertiseRequest, NodeControlError};
+use swarm_domain::{Format, NodeId};
 use swarm_env::{AsyncTaskScope, Instant, LogThrottle};
 
-use super::address::{self, AdvertisedInterface};
+use super::address::{self, AdvertisedAddress, AdvertisedInterface};
 use super::manager::ManagerStartMode;
 use super::membership::{NodeHandle, RunningNode};
 use super::worker::RunningWorker;
@@ -67,7 +68,8 @@ impl NodeHandle {
         // next round.
         let mut slot = self.inner.running.try_lock().ok()?;
         let running = slot.as_mut()?;
-        let lost = running.record.advertise.ip();
+        let before = running.record.advertised();
+        let lost = before.own_ip();
         let host = address::host_addresses().ok()?;
         if lost.is_loopback() {
             return None;
@@ -89,22 +91,64 @@ impl NodeHandle {
             return Some(next);
         }
         tracing::warn!(from = %lost, to = %found, "this host's address has changed");
-        self.relocate(running, found).await;
+        let moved = match before.local {
+            Some(_) => AdvertisedAddress { local: Some(found), ..before },
+            None => {
+                AdvertisedAddress { addr: SocketAddr::new(found, before.addr.port()), local: None }
+            }
+        };
+        self.relocate(running, moved).await;
         None
+    }
+
+    /// Makes this node advertise another address, given as `--advertise-addr` takes it. An address that the host lacks is
+    /// taken to be translated to the host's current one.
+    pub(super) async fn advertise(
+        &self,
+        request: &AdvertiseRequest,
+    ) -> Result<(), NodeControlError> {
+        let invalid = |error: address::AddressError| NodeControlError::Invalid(error.to_string());
+        let mut slot = self.lock_running().await;
+        let running = slot.as_mut().ok_or(NodeControlError::NotInSwarm)?;
+        let own =
+            SocketAddr::new(running.record.advertised().own_ip(), running.record.advertise.port());
+        let to =
+            address::advertise(&request.address, &address::host_addresses().map_err(invalid)?, own)
+                .map_err(invalid)?;
+        if let Some(local) = to
+            .local
+            .filter(|it| !request.is_forced && !address::is_usual_translation(to.addr.ip(), *it))
+        {
+            let ip = to.addr.ip();
+            return Err(NodeControlError::Invalid(format!(
+                "{ip} is not an address of this host: if one-to-one NAT maps it to {local}, pass --force"
+            )));
+        }
+        let format = running.manager.as_ref().map(|it| it.store().view().format());
+        if to.local.is_some() && format.is_some_and(|it| !it.has(Format::ONE_TO_ONE_NAT)) {
+            let text = format!(
+                "one-to-one NAT needs data format {}: upgrade all managers first",
+                Format::ONE_TO_ONE_NAT
+            );
+            return Err(NodeControlError::Invalid(text));
+        }
+        tracing::info!(from = %running.record.advertise, to = %to.addr, "advertising another address");
+        self.relocate(running, to).await;
+        Ok(())
     }
 
     /// Stores this node's new advertised address in its membership record (`node.json`), and restarts the listeners on
     /// that address. The managers are notified later.
-    pub(super) async fn relocate(&self, running: &mut RunningNode, to: IpAddr) {
-        let before = running.record.advertise;
-        let now = SocketAddr::new(to, before.port());
-        running.record.advertise = now;
-        for manager in running.record.managers.iter_mut().filter(|it| **it == before) {
+    pub(super) async fn relocate(&self, running: &mut RunningNode, to: AdvertisedAddress) {
+        let (before, now) = (running.record.advertised(), to.addr);
+        (running.record.advertise, running.record.local) = (now, to.local);
+        for manager in running.record.managers.iter_mut().filter(|it| **it == before.addr) {
             *manager = now;
         }
-        let listened_there = running.record.listen.ip() == before.ip();
+        let listened_there =
+            running.record.listen.ip() == before.own_ip() && to.own_ip() != before.own_ip();
         if listened_there {
-            running.record.listen.set_ip(to);
+            running.record.listen.set_ip(to.own_ip());
         }
         self.save(running);
         if listened_there && running.manager.is_some() {
@@ -120,7 +164,7 @@ impl NodeHandle {
             if running.manager.is_some() {
                 agent.add_manager(now);
             }
-            agent.set_address(to);
+            agent.set_address(now.ip(), to.local);
         }
         self.publish(running);
     }

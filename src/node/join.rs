@@ -9,7 +9,7 @@ use swarm_identity::NodeIdentity;
 use swarm_raft::Store;
 use swarm_transport::{EnrollError, EnrollRequest, enroll};
 
-use super::address;
+use super::address::{self, AdvertisedAddress};
 use super::manager::ManagerStartMode;
 use super::membership::NodeHandle;
 use super::record::MembershipRecord;
@@ -56,7 +56,7 @@ impl NodeHandle {
             // reach.
             None => {
                 let source_ip = address::source_address_for(enrolled.via).await.map_err(invalid)?;
-                SocketAddr::new(source_ip, listen.port())
+                AdvertisedAddress { addr: SocketAddr::new(source_ip, listen.port()), local: None }
             }
         };
         let NodeIdentity { cluster, node, .. } = enrolled.identity;

@@ -1,13 +1,14 @@
 //! The API's requests to this node: init, join, leave, unlock, backup and recovery, tokens.
 
+use std::collections::BTreeSet;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;
 
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use swarm_api::{
-    ClientCertificate, ExecuteOrDryRun, InitRequest, JoinRequest, JoinTokens, LeaveMode,
-    LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl, NodeControlError,
+    AdvertiseRequest, ClientCertificate, ExecuteOrDryRun, InitRequest, JoinRequest, JoinTokens,
+    LeaveMode, LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl, NodeControlError,
     NodeControlWithHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
 };
 use swarm_domain::access::AccountSuspensionAfterRestore;
@@ -78,7 +79,7 @@ impl NodeControl for NodeHandle {
             let bootstrap = NewClusterParameters {
                 cluster,
                 node,
-                addr: advertise,
+                addr: advertise.addr,
                 authority,
                 autolock: autolock.clone(),
                 token_key: env.entropy.key(),
@@ -92,7 +93,7 @@ impl NodeControl for NodeHandle {
                 host: host
                     .iter()
                     .map(|address| address.addr)
-                    .chain([advertise.ip()])
+                    .chain([advertise.addr.ip()])
                     .chain(swarm_dns::host_servers())
                     .chain(address::routes())
                     .collect(),
@@ -100,7 +101,7 @@ impl NodeControl for NodeHandle {
             let changes = bootstrap::changes(bootstrap, &pools).map_err(invalid)?;
             let mut record = MembershipRecord::new(cluster, node, advertise, listen);
             record.data_path = data_path;
-            record.managers = vec![advertise];
+            record.managers = vec![advertise.addr];
             self.persist_and_start(
                 record,
                 &credentials,
@@ -187,6 +188,27 @@ impl NodeControl for NodeHandle {
         managers: Vec<String>,
     ) -> BoxFuture<'_, Result<(), NodeControlError>> {
         Box::pin(async move { self.add_manager_addresses(&managers).await })
+    }
+
+    fn set_advertised_address(
+        &self,
+        request: AdvertiseRequest,
+    ) -> BoxFuture<'_, Result<(), NodeControlError>> {
+        Box::pin(async move { self.advertise(&request).await })
+    }
+
+    fn probe_nodes(
+        &self,
+        nodes: BTreeSet<NodeId>,
+    ) -> BoxFuture<'_, Result<BTreeSet<NodeId>, NodeControlError>> {
+        Box::pin(async move {
+            let agent = {
+                let slot = self.lock_running().await;
+                let worker = slot.as_ref().and_then(|running| running.worker.as_ref());
+                worker.ok_or(NodeControlError::NotInSwarm)?.agent().clone()
+            };
+            Ok(agent.probe_nodes(&nodes).await)
+        })
     }
 
     fn unlock<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), NodeControlError>> {

@@ -8,6 +8,8 @@ use serde::{Deserialize, Serialize};
 use swarm_domain::{ClusterId, NodeId, RaftId};
 use swarm_env::files;
 
+use super::address::AdvertisedAddress;
+
 /// The current format version of `node.json`. A file with a newer version is refused.
 const FORMAT: u32 = 1;
 
@@ -24,6 +26,9 @@ pub(super) struct MembershipRecord {
     pub node: NodeId,
     /// The address at which the other nodes reach this node.
     pub advertise: SocketAddr,
+    /// The host's own address, if one-to-one NAT maps the advertised address to it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub local: Option<IpAddr>,
     /// The address where this node's VXLAN tunnels end, if not the advertised one.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data_path: Option<IpAddr>,
@@ -98,14 +103,15 @@ impl MembershipRecord {
     pub(super) fn new(
         cluster: ClusterId,
         node: NodeId,
-        advertise: SocketAddr,
+        advertise: AdvertisedAddress,
         listen: SocketAddr,
     ) -> Self {
         Self {
             format: FORMAT,
             cluster,
             node,
-            advertise,
+            advertise: advertise.addr,
+            local: advertise.local,
             data_path: None,
             behind_nat: false,
             interface: String::new(),
@@ -115,6 +121,11 @@ impl MembershipRecord {
             managers: Vec::new(),
             is_remnant: false,
         }
+    }
+
+    /// Returns the advertised address together with the host's own.
+    pub(super) const fn advertised(&self) -> AdvertisedAddress {
+        AdvertisedAddress { addr: self.advertise, local: self.local }
     }
 
     /// The default name of the Raft log's directory, which is used until a restore or a recovery from lost quorum creates
@@ -182,7 +193,7 @@ mod tests {
         let mut record = MembershipRecord::new(
             ClusterId::from_bytes([1; 16]),
             NodeId::from_bytes([2; 16]),
-            addr,
+            AdvertisedAddress { addr, local: None },
             SocketAddr::from(([0, 0, 0, 0], 2377)),
         );
         record.managers = vec![addr];

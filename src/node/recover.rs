@@ -27,7 +27,7 @@ use swarm_identity::issue_manager_credentials;
 use swarm_raft::{SalvagedState, archive};
 use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
-use super::address;
+use super::address::{self, AdvertisedAddress};
 use super::manager::{ManagerStartMode, RecoveryInitialState};
 use super::membership::{NodeHandle, NodeMembershipState, RunningNode, internal};
 use super::record::MembershipRecord;
@@ -64,7 +64,7 @@ impl NodeHandle {
         let (identity, credentials) =
             issue_manager_credentials(&cluster, None, now).map_err(internal)?;
         let epoch = RaftId(swarm_raft::epoch(now, summary.term));
-        let mut changes = single_manager_changes(&state, identity.node, advertise, epoch);
+        let mut changes = single_manager_changes(&state, identity.node, advertise.addr, epoch);
         if let Some(Change::Put { object: Object::Node(node), .. }) = changes.last_mut() {
             Arc::make_mut(node).spec.availability = availability;
         }
@@ -76,7 +76,7 @@ impl NodeHandle {
         changes.push(Change::Put { object, expect: Precondition::Any });
         changes.extend(paused_git_sources(&state));
         let mut record = MembershipRecord::new(cluster.id, identity.node, advertise, listen);
-        record.managers = vec![advertise];
+        record.managers = vec![advertise.addr];
         tracing::info!(cluster = %cluster.id, index = summary.index, "restoring a backup");
         let seed = Box::new(RecoveryInitialState { epoch, state, changes });
         let lock = cluster.autolock.clone();
@@ -124,8 +124,8 @@ impl NodeHandle {
         let now = self.inner.env.clock.now();
         let epoch = RaftId(swarm_raft::epoch(now, salvaged.term));
         let mut changes =
-            single_manager_changes(&salvaged.view, running.record.node, advertise, epoch);
-        let report = report(&salvaged, running.record.node, advertise, epoch);
+            single_manager_changes(&salvaged.view, running.record.node, advertise.addr, epoch);
+        let report = report(&salvaged, running.record.node, advertise.addr, epoch);
         if let Some(cluster) = &salvaged.view.cluster {
             // The only manager of a cluster has every change, so it cannot have missed a revocation.
             let access = if report.removed.is_empty() {
@@ -145,9 +145,10 @@ impl NodeHandle {
             return Ok(report);
         }
         let record = MembershipRecord {
-            advertise,
+            advertise: advertise.addr,
+            local: advertise.local,
             listen,
-            managers: vec![advertise],
+            managers: vec![advertise.addr],
             ..running.record.clone()
         };
         let seed = RecoveryInitialState { epoch, state: (*salvaged.view).clone(), changes };
@@ -256,7 +257,7 @@ impl NodeHandle {
 fn resolve_addresses(
     requested: &NodeAddresses,
     record: Option<&MembershipRecord>,
-) -> Result<(SocketAddr, SocketAddr), NodeControlError> {
+) -> Result<(SocketAddr, AdvertisedAddress), NodeControlError> {
     let invalid = |error: address::AddressError| NodeControlError::Invalid(error.to_string());
     let host = address::host_addresses().map_err(invalid)?;
     let listen = match record {
@@ -267,7 +268,10 @@ fn resolve_addresses(
         Some(record) if requested.advertise.is_empty() => {
             let follows = record.advertise.port() == record.listen.port();
             let port = if follows { listen.port() } else { record.advertise.port() };
-            SocketAddr::new(record.advertise.ip(), port)
+            AdvertisedAddress {
+                addr: SocketAddr::new(record.advertise.ip(), port),
+                local: record.local,
+            }
         }
         _ => address::advertise(&requested.advertise, &host, listen).map_err(invalid)?,
     };

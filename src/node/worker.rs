@@ -99,6 +99,7 @@ impl RunningWorker {
             run_dir: settings.run_dir.clone(),
             node: record.node,
             addr: record.advertise.ip(),
+            local_addr: record.local,
             data_path: record.data_path,
             is_behind_nat: record.behind_nat,
             managers,

@@ -46,6 +46,8 @@ pub(super) struct DesiredOverlayNetwork {
     pub(super) outer: IpAddr,
     /// The MTU; 0 derives it from the interface that carries the tunnel.
     pub(super) mtu: u32,
+    /// The largest packet that the node sends on its physical network.
+    pub(super) max_mtu: u32,
     /// Whether the network has no connection to the outside.
     pub(super) is_internal: bool,
     /// The tunnel addresses of the other nodes.
@@ -212,8 +214,10 @@ impl DesiredNetworkState {
         }
         let peers = segments.values().flat_map(|it: &DesiredOverlayNetwork| it.peers.keys());
         let peers = peers.filter_map(|node| set.peer(*node).map(|peer| &**peer)).chain([own]);
-        let hosts =
-            peers.flat_map(|peer| peer.others.iter().copied().chain([peer.underlay_addr()]));
+        let hosts = peers.flat_map(|peer| {
+            let reachable_at = peer.nat.is_none().then_some(peer.addr);
+            peer.others.iter().copied().chain([peer.underlay_addr()]).chain(reachable_at)
+        });
         Self {
             hosts: Arc::new(hosts.collect()),
             policy_context: Arc::new(NetworkPolicyInputs::of(set, own, guarded)),
@@ -459,6 +463,7 @@ fn segment(
         port: if is_encrypted { inner_port(own.port) } else { own.port },
         outer: own.underlay_addr(),
         mtu: u32::from(network.mtu),
+        max_mtu: own.max_mtu(),
         is_internal: network.internal,
         peers: BTreeMap::new(),
         gateways: BTreeMap::new(),

@@ -6,6 +6,8 @@ use std::collections::BTreeSet;
 use swarm_env::Env;
 
 use super::Error;
+use super::desired::DesiredNetworkState;
+use super::plan::{WIREGUARD_INTERFACE, bridge_name};
 use super::program::{first_line, run};
 use super::published::ReverseProxyPorts;
 use super::rules::IPV6_CLIENT_MARK;
@@ -17,34 +19,41 @@ const ACCEPT_SUFFIX: &str = "-m comment --comment swarm-overlay -j ACCEPT";
 
 /// Adds iptables rules that accept the traffic of each overlay bridge, and removes the rules for other bridges. If the
 /// FORWARD chain is filtered, the rules accept packets within a bridge and packets with destination NAT. If the INPUT
-/// chain is filtered, they accept DNS queries from containers and clients of the reverse proxy. Forbidden traffic is
-/// dropped earlier, by the overlay's own nftables table. Returns the number of changed rules, which is 0 on a host
-/// without `iptables`.
-pub(super) async fn open_forward(
-    env: &Env,
-    bridges: &BTreeSet<String>,
-    reverse_proxy: Option<ReverseProxyPorts>,
-) -> Result<usize, Error> {
+/// chain is filtered, they accept DNS queries from containers, clients of the reverse proxy, and what WireGuard has
+/// decrypted. Forbidden traffic is dropped earlier, by the overlay's own nftables table. Returns the number of changed
+/// rules, which is 0 on a host without `iptables`.
+pub(super) async fn open_forward(env: &Env, desired: &DesiredNetworkState) -> Result<usize, Error> {
     let Some(rules) = call(env, "iptables", &["-S"], "").await? else { return Ok(0) };
-    let changes = forward_changes(&rules, bridges, reverse_proxy);
+    let bridges = desired.segments.keys().map(|vni| bridge_name(*vni)).collect();
+    let mut wanted = forward_rules(&rules, &bridges, desired.published.reverse_proxy);
+    wanted.extend(desired.tunnel.as_ref().and_then(|_| tunnel_rule(&rules)));
+    let changes = difference(&rules, wanted);
     restore(env, "iptables-restore", &changes).await
 }
 
 /// Adds `ip6tables` rules that accept the traffic of the bridges of dual-stack networks, as [`open_forward`] does for
-/// IPv4. If the INPUT chain is filtered and the number of published ports (`ports`) is not 0, the rules also accept IPv6
-/// clients of published ports. Those clients are redirected to ephemeral ports, which the host's own firewall rules
-/// cannot list. Returns the number of changed rules; 0 on a host without `ip6tables`.
-pub(super) async fn open_ipv6(
-    env: &Env,
-    bridges: &BTreeSet<String>,
-    ports: usize,
-) -> Result<usize, Error> {
+/// IPv4. If the INPUT chain is filtered, the rules also accept IPv6 clients of published ports. Those clients are redirected
+/// to ephemeral ports, which the host's own firewall rules cannot list. Returns the number of changed rules; 0 on a host
+/// without `ip6tables`.
+pub(super) async fn open_ipv6(env: &Env, desired: &DesiredNetworkState) -> Result<usize, Error> {
     let Some(rules) = call(env, "ip6tables", &["-S"], "").await? else { return Ok(0) };
+    let dual = desired.segments.values().filter(|segment| segment.dual.is_some());
+    let mut wanted = forward_rules(&rules, &dual.map(|it| bridge_name(it.vni)).collect(), None);
+    let has_ports =
+        !desired.published.proxied.is_empty() || desired.published.reverse_proxy.is_some();
     let rule = format!("INPUT -m connmark --mark {IPV6_CLIENT_MARK} {ACCEPT_SUFFIX}");
-    let mut wanted = forward_rules(&rules, bridges, None);
-    wanted.extend((ports > 0 && may_drop(&rules, "INPUT")).then(|| words(&rule)));
+    wanted.extend((has_ports && may_drop(&rules, "INPUT")).then(|| words(&rule)));
+    wanted.extend(
+        desired.tunnel.iter().filter(|it| it.outer.is_ipv6()).filter_map(|_| tunnel_rule(&rules)),
+    );
     let changes = difference(&rules, wanted);
     restore(env, "ip6tables-restore", &changes).await
+}
+
+/// Returns the rule for the VXLAN packets that arrive a second time, on the WireGuard interface, if INPUT is filtered.
+fn tunnel_rule(rules: &str) -> Option<Vec<String>> {
+    may_drop(rules, "INPUT")
+        .then(|| words(&format!("INPUT -i {WIREGUARD_INTERFACE} {ACCEPT_SUFFIX}")))
 }
 
 async fn restore(env: &Env, program: &str, changes: &[Vec<String>]) -> Result<usize, Error> {
@@ -82,15 +91,6 @@ fn difference(rules: &str, mut wanted: BTreeSet<Vec<String>>) -> Vec<Vec<String>
     }
     changes.extend(wanted.into_iter().map(|rule| [vec!["-I".to_owned()], rule].concat()));
     changes
-}
-
-/// Returns the `iptables` commands that turn the current rules (as `-S` prints them) into the desired ones.
-fn forward_changes(
-    rules: &str,
-    bridges: &BTreeSet<String>,
-    reverse_proxy: Option<ReverseProxyPorts>,
-) -> Vec<Vec<String>> {
-    difference(rules, forward_rules(rules, bridges, reverse_proxy))
 }
 
 fn forward_rules(
@@ -153,7 +153,7 @@ mod tests {
     }
 
     fn lines(rules: &str, wanted: &[&str]) -> Vec<String> {
-        let changes = forward_changes(rules, &bridges(wanted), None);
+        let changes = difference(rules, forward_rules(rules, &bridges(wanted), None));
         changes.iter().map(|change| change.join(" ")).collect()
     }
 
@@ -184,6 +184,13 @@ mod tests {
         let closed = "-P INPUT DROP\n-P FORWARD ACCEPT\n";
         assert_eq!(lines(closed, &["ov9"]), [format!("-I {rule}")]);
         assert!(lines(&format!("{closed}-A {rule}\n"), &["ov9"]).is_empty());
+    }
+
+    #[test]
+    fn decrypted_packets_are_accepted_when_input_is_filtered() {
+        let rule = tunnel_rule("-P INPUT DROP\n").unwrap().join(" ");
+        assert_eq!(rule, "INPUT -i swarm-wg -m comment --comment swarm-overlay -j ACCEPT");
+        assert_eq!(tunnel_rule("-P INPUT ACCEPT\n"), None);
     }
 
     #[test]

@@ -61,7 +61,7 @@ pub use listeners::other_tcp_listeners;
 use missing::missing;
 use netlink::RouteSocket;
 use nft::LoadedRuleset;
-use plan::{KernelNetworkState, LinkOp, bridge_name};
+use plan::{KernelNetworkState, LinkOp};
 pub use plan::{encryption_overhead, inner_mtu};
 pub use policy::RejectedFlow;
 pub use port_proxy::run as run_port_proxy;
@@ -426,19 +426,10 @@ impl OverlayHandle {
         loaded: &mut LoadedRuleset,
         report: &mut NetworkApplyReport,
     ) -> Result<(), Error> {
-        let bridges: BTreeSet<String> = next.segments.keys().map(|vni| bridge_name(*vni)).collect();
         let before = loaded.current_generation();
         let env = &self.inner.env;
-        let reverse_proxy = next.published.reverse_proxy;
-        let forward = iptables::open_forward(env, &bridges, reverse_proxy).await;
-        let ipv6_port_count =
-            next.published.proxied.len() + next.published.reverse_proxy.iter().len();
-        let is_dual = |bridge: &&String| {
-            let segment = plan::vni_of(bridge, "ov").and_then(|vni| next.segments.get(&vni));
-            segment.is_some_and(|segment| segment.dual.is_some())
-        };
-        let dual = bridges.iter().filter(is_dual).cloned().collect();
-        match iptables::open_ipv6(env, &dual, ipv6_port_count).await {
+        let forward = iptables::open_forward(env, next).await;
+        match iptables::open_ipv6(env, next).await {
             Ok(changed) => report.operations += changed,
             // The host may have no IPv6.
             Err(error) => {

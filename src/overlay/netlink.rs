@@ -72,8 +72,8 @@ impl RouteSocket {
             // count.
             let is_own = names.get(&message.header.index).is_some_and(|name| name == "lo");
             let mtu = if is_own { mtu.min(1500) } else { mtu };
-            let is_outer =
-                names.get(&message.header.index).is_some_and(|name| is_external_interface(name));
+            let name = names.get(&message.header.index).map_or("", String::as_str);
+            let (is_outer, is_tunnel) = (is_external_interface(name), name == WIREGUARD_INTERFACE);
             for attribute in &message.attributes {
                 let (AddressAttribute::Local(addr) | AddressAttribute::Address(addr)) = attribute
                 else {
@@ -85,6 +85,7 @@ impl RouteSocket {
                     IpAddr::V6(addr) => !addr.is_unicast_link_local(),
                 };
                 observed.outer.extend((is_outer && is_own).then_some(*addr));
+                observed.tunnel_addresses.extend((is_tunnel && is_own).then_some(*addr));
             }
         }
         self.observe_entries(&names, &mut observed).await?;
@@ -190,9 +191,8 @@ impl RouteSocket {
                     _ => self.handle.route().del(route).execute().await,
                 }
             }
-            LinkOp::AddAddress { name, addr } => {
-                let (index, length) = (existing(name, op)?, if addr.is_ipv4() { 32 } else { 128 });
-                self.handle.address().add(index, *addr, length).replace().execute().await
+            LinkOp::AddAddress { name, addr } | LinkOp::DeleteAddress { name, addr } => {
+                self.change_address(existing(name, op)?, *addr, op).await
             }
             LinkOp::AddTunnelRule { rule } => {
                 self.add_tunnel_rule(*rule, existing(WIREGUARD_INTERFACE, op)?).await
@@ -200,6 +200,19 @@ impl RouteSocket {
             LinkOp::DeleteTunnelRule { rule } => self.delete_tunnel_rule(*rule).await,
         };
         done.or_else(|error| map_op_error(op, &error))
+    }
+
+    async fn change_address(
+        &self,
+        index: u32,
+        addr: IpAddr,
+        op: &LinkOp,
+    ) -> Result<(), rtnetlink::Error> {
+        let mut add = self.handle.address().add(index, addr, if addr.is_ipv4() { 32 } else { 128 });
+        if matches!(op, LinkOp::DeleteAddress { .. }) {
+            return self.handle.address().del(add.message_mut().clone()).execute().await;
+        }
+        add.replace().execute().await
     }
 
     async fn change_link(

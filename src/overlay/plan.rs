@@ -117,6 +117,8 @@ pub(super) struct KernelNetworkState {
     pub(super) addresses: BTreeMap<IpAddr, u32>,
     /// The addresses of the host's external interfaces.
     pub(super) outer: BTreeSet<IpAddr>,
+    /// The addresses of the WireGuard interface, without link-local ones.
+    pub(super) tunnel_addresses: BTreeSet<IpAddr>,
     /// The forwarding database (FDB) entries of the VXLAN interfaces, as interface name, MAC address and target. The
     /// interfaces' own permanent addresses are left out.
     pub(super) fdb: BTreeSet<(String, Mac, FdbEntryTarget)>,
@@ -132,6 +134,13 @@ pub(super) struct KernelNetworkState {
     pub(super) return_routes: BTreeSet<ReturnRoute>,
     /// The routing rules for encrypted traffic, and whether each currently routes into the WireGuard tunnel.
     pub(super) tunnel_rules: BTreeMap<WireGuardRoutingRule, bool>,
+}
+
+impl KernelNetworkState {
+    /// Returns the MTU of the interface with an address; Ethernet's if there is none.
+    fn mtu_of(&self, addr: IpAddr) -> u32 {
+        self.addresses.get(&addr).copied().unwrap_or(1500)
+    }
 }
 
 /// The name of the engine's bridge of a network.
@@ -292,7 +301,7 @@ fn is_tunnel_of(link: &KernelNetworkInterface, segment: &DesiredOverlayNetwork) 
     link.kind
         == NetworkInterfaceKind::Vxlan {
             vni: segment.vni,
-            local: Some(segment.local),
+            local: Some(segment.source()).filter(|addr| !addr.is_unspecified()),
             port: segment.port,
             learning: false,
         }
@@ -329,7 +338,7 @@ fn plan_links(
 ) {
     let (bridge, name) = (bridge_name(segment.vni), vxlan_name(segment.vni));
     let Some(bridge_link) = observed.links.get(&bridge) else { return };
-    let underlay = observed.addresses.get(&segment.outer).copied().unwrap_or(1500);
+    let underlay = observed.mtu_of(segment.outer).min(segment.max_mtu);
     let outer = if segment.mtu == 0 { underlay } else { segment.mtu };
     let mtu = inner_mtu(segment.available_mtu(outer), segment.local);
     let mac = mac_of(IpAddr::V4(segment.gateway));
@@ -347,7 +356,7 @@ fn plan_links(
         ops.push(LinkOp::AddVxlan {
             name: name.clone(),
             vni: segment.vni,
-            local: segment.local,
+            local: segment.source(),
             port: segment.port,
             mtu,
         });

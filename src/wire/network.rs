@@ -265,6 +265,7 @@ impl From<&OverlayPeer> for types::Peer {
             key: it.key.map(|key| key.0.to_vec().into()).unwrap_or_default(),
             next_key: it.next_key.map(|key| key.0.to_vec().into()).unwrap_or_default(),
             nat: it.nat.as_ref().map(types::NatPlace::from),
+            local_addr: it.local_addr.map(encode_ip).unwrap_or_default(),
             relay: it.relay.map(|key| key.0.to_vec().into()).unwrap_or_default(),
             guards: it.guards,
         }
@@ -289,6 +290,9 @@ impl TryFrom<types::Peer> for OverlayPeer {
             key: it.key.as_ref().try_into().ok().map(TunnelKey),
             next_key: it.next_key.as_ref().try_into().ok().map(TunnelKey),
             nat: it.nat.map(NatEndpoint::try_from).transpose()?,
+            local_addr: (!it.local_addr.is_empty())
+                .then(|| ip("local_addr", &it.local_addr))
+                .transpose()?,
             relay: it.relay.as_ref().try_into().ok().map(TunnelKey),
             guards: it.guards,
         })

@@ -103,6 +103,7 @@ impl ClusterSize {
                 key,
                 next_key,
                 nat,
+                local_addr: None,
                 relay,
                 guards,
             };

@@ -125,6 +125,7 @@ impl Fixture {
         let (sender, output) = mpsc::channel(64);
         let settings = swarm_agent::AgentSettings {
             csi_plugins: [].into(),
+            local_addr: None,
             data_path: None,
             is_behind_nat: false,
             data_dir: self.dir.path().join("data"),

@@ -3,6 +3,31 @@
 //! `backends`: this node's tasks listen on the ports of their routes · `peers`: other nodes respond through the overlay
 //! network · `tunnel_port`: other nodes reach the WireGuard port, before all networks are encrypted.
 
-pub(super) mod backends;
-pub(super) mod peers;
+mod backends;
+mod peers;
 pub(super) mod tunnel_port;
+
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+use swarm_domain::NodeId;
+
+use super::AgentHandle;
+
+impl AgentHandle {
+    /// Starts the checks that run for as long as the agent does.
+    pub(super) fn spawn_connectivity_checks(&self) {
+        let (env, node, work) = (&self.deps.env, self.settings.node, &self.work);
+        let shared = || Arc::clone(&self.shared);
+        work.spawn("backend checks", backends::run(env.clone(), shared(), node, work.clone()));
+        let overlay = Arc::clone(&self.deps.overlay);
+        work.spawn("overlay probes", peers::run(env.clone(), overlay, shared(), node));
+    }
+
+    /// Probes nodes through the overlay networks that this node shares with them, and returns those that respond on every path.
+    pub async fn probe_nodes(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let set = self.shared.assignments.borrow().clone();
+        let paths = peers::paths(&set, self.settings.node, |_| true);
+        peers::responding(&self.deps.env, &*self.deps.overlay, &paths, nodes).await
+    }
+}

@@ -4,7 +4,7 @@
 //! tasks, no network policy applies to it, and the kernel responds to it under every release. Each round probes a fixed
 //! number of nodes in turn, so a node's cost does not grow with the cluster.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::ops::Bound;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use swarm_domain::node::connectivity::{ConnectivityFailures, OverlayPath, OverlayTransport};
-use swarm_domain::{AssignmentSet, NodeId};
+use swarm_domain::{AssignmentSet, NetworkId, NodeId};
 use swarm_env::Env;
 
 use crate::OverlayDriver;
@@ -89,7 +89,7 @@ enum ProbeOutcome {
     NotSent,
 }
 
-/// Probes the other nodes for as long as the agent runs.
+/// Probes the nodes with which this node shares a network that has a service, for as long as the agent runs.
 pub(crate) async fn run(
     env: Env,
     overlay: Arc<dyn OverlayDriver>,
@@ -103,7 +103,7 @@ pub(crate) async fn run(
         env.clock.sleep(env.clock.aligned_interval(ROUND_INTERVAL)).await;
         if sets.has_changed().unwrap_or_default() {
             let set = Arc::clone(&sets.borrow_and_update());
-            paths = paths_in_use(&set, node);
+            paths = self::paths(&set, node, |it| set.endpoints_in(it).next().is_some());
         }
         let round = schedule.next_round(&paths);
         let outcomes = join_all(round.iter().map(|path| probe(&env, &*overlay, paths[path]))).await;
@@ -117,12 +117,33 @@ pub(crate) async fn run(
     }
 }
 
-/// Returns the overlay network paths to probe: those to the nodes with which this node shares a network that has a
-/// service.
-fn paths_in_use(set: &AssignmentSet, node: NodeId) -> BTreeMap<OverlayPath, Gateways> {
+/// Probes all paths to some nodes once, and returns the nodes that have a path and respond on each.
+pub(super) async fn responding(
+    env: &Env,
+    overlay: &dyn OverlayDriver,
+    paths: &BTreeMap<OverlayPath, Gateways>,
+    nodes: &BTreeSet<NodeId>,
+) -> BTreeSet<NodeId> {
+    let probes = paths.iter().filter(|(path, _)| nodes.contains(&path.node));
+    let outcomes =
+        join_all(probes.map(|(path, it)| async { (path.node, probe(env, overlay, *it).await) }))
+            .await;
+    let mut responding: BTreeSet<_> = outcomes.iter().map(|(node, _)| *node).collect();
+    for (node, _) in outcomes.iter().filter(|(_, outcome)| *outcome != ProbeOutcome::Response) {
+        responding.remove(node);
+    }
+    responding
+}
+
+/// Returns the overlay network paths to the nodes with which this node shares one of the selected networks.
+pub(super) fn paths(
+    set: &AssignmentSet,
+    node: NodeId,
+    is_selected: impl Fn(NetworkId) -> bool,
+) -> BTreeMap<OverlayPath, Gateways> {
     let mut paths = BTreeMap::new();
     let Some(own) = set.peer(node) else { return paths };
-    for network in set.networks().filter(|it| set.endpoints_in(it.id).next().is_some()) {
+    for network in set.networks().filter(|it| is_selected(it.id)) {
         let Some(own_part) = set.network_node(network.id, node) else { continue };
         for part in set.gateways_in(network.id).filter(|part| part.node != node) {
             let Some(peer) = set.peer(part.node) else { continue };
@@ -149,8 +170,6 @@ async fn probe(env: &Env, overlay: &dyn OverlayDriver, (own, other): Gateways) -
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
 
     fn path(number: u8) -> OverlayPath {

@@ -47,15 +47,16 @@ pub(crate) async fn serve(
     let peers = peers.map(|it| (it.node, SocketAddr::new(it.addr, port))).collect();
     let has_wireguard =
         shared.networks.borrow().tunnel.as_ref().is_some_and(|it| it.cipher.is_some());
-    let receiver = match UdpSocket::bind((own.addr, port)).await {
+    let local = own.underlay_addr();
+    let receiver = match UdpSocket::bind((local, port)).await {
         Err(error) if error.kind() == io::ErrorKind::AddrInUse && has_wireguard => {
-            Some(raw_receiver(SocketAddr::new(own.addr, port)).map_err(refused)?)
+            Some(raw_receiver(SocketAddr::new(local, port)).map_err(refused)?)
         }
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => None,
         bound => Some(bound.map_err(refused)?),
     };
     // Datagrams from the WireGuard port itself would open a stateful firewall for the datagrams of the other nodes.
-    let sender = UdpSocket::bind((own.addr, 0)).await.map_err(refused)?;
+    let sender = UdpSocket::bind((local, 0)).await.map_err(refused)?;
     tunnel.to.send(Bytes::new()).await?;
     let start = env.clock.timeout(START_TIMEOUT, tunnel.from.next()).await;
     start.map_err(|late| TunnelError::Broken(late.to_string()))??;

@@ -209,6 +209,7 @@ impl TestNode {
             run_dir: self.dir.path().join("run"),
             node: NODE,
             addr: "10.9.9.1".parse().unwrap(),
+            local_addr: None,
             data_path: None,
             is_behind_nat: false,
             managers: vec!["10.9.9.1:2377".parse().unwrap()],

@@ -235,6 +235,20 @@ impl NodeControl for MockControl {
         })
     }
 
+    fn set_advertised_address(
+        &self,
+        _: crate::AdvertiseRequest,
+    ) -> BoxFuture<'_, Result<(), NodeControlError>> {
+        Box::pin(async move { Ok(()) })
+    }
+
+    fn probe_nodes(
+        &self,
+        _: std::collections::BTreeSet<NodeId>,
+    ) -> BoxFuture<'_, Result<std::collections::BTreeSet<NodeId>, NodeControlError>> {
+        Box::pin(async move { Err(NodeControlError::NotInSwarm) })
+    }
+
     fn unlock<'a>(&'a self, key: &'a str) -> BoxFuture<'a, Result<(), NodeControlError>> {
         Box::pin(async move {
             if key == "SWMKEY-1-slow" {

@@ -8,6 +8,7 @@ pub(crate) mod cluster_images;
 mod cluster_volumes;
 pub(crate) mod git_sources;
 mod images;
+mod local_node;
 mod map;
 mod network_rules;
 mod routes;

@@ -78,6 +78,7 @@ pub(crate) fn set() -> AssignmentSet {
         key: None,
         next_key: None,
         nat: None,
+        local_addr: None,
         relay: None,
         guards: false,
     };

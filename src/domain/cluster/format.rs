@@ -146,6 +146,8 @@ impl Format {
     pub const VOLUME_LINEAGE: Self = Self(6);
     /// The first data format version whose managers tell the nodes which calls between services to proxy.
     pub const SERVICE_TRAFFIC: Self = Self(5);
+    /// The first data format version in which a node may advertise the public address of one-to-one NAT.
+    pub const ONE_TO_ONE_NAT: Self = Self(6);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(6);
 

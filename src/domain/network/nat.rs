@@ -28,6 +28,16 @@ pub const TUNNEL_ADDRESS_RANGES: [(IpAddr, u8); 2] = [
     (IpAddr::V6(Ipv6Addr::new(0xfd73, 0x7761, 0x726d, 0, 0, 0, 0, 0)), 48),
 ];
 
+/// Whether traffic to an address may cross the internet.
+#[must_use]
+pub const fn is_public(ip: IpAddr) -> bool {
+    match ip {
+        // 100.64.0.0/10 is the shared address space of RFC 6598, which VPNs use.
+        IpAddr::V4(ip) => !ip.is_private() && !matches!(ip.octets(), [100, 64..=127, _, _]),
+        IpAddr::V6(ip) => !ip.is_unique_local(),
+    }
+}
+
 /// The addresses and relay of a node behind NAT.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NatEndpoint {

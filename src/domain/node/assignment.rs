@@ -93,6 +93,8 @@ pub struct OverlayPeer {
     pub next_key: Option<TunnelKey>,
     /// Set if the node is behind NAT and accepts no inbound connections. All its traffic then goes through tunnels.
     pub nat: Option<NatEndpoint>,
+    /// The host's own address, if one-to-one NAT maps `addr` to it.
+    pub local_addr: Option<IpAddr>,
     /// The public key of the relay that this node runs for nodes behind NAT; absent if it runs none.
     pub relay: Option<TunnelKey>,
     /// Whether tasks on the node need a network policy rule to reach protected host addresses
@@ -104,7 +106,14 @@ impl OverlayPeer {
     /// The node's address on its own network.
     #[must_use]
     pub fn underlay_addr(&self) -> IpAddr {
-        self.nat.as_ref().map_or(self.addr, |nat| nat.lan)
+        self.nat.as_ref().map(|nat| nat.lan).or(self.local_addr).unwrap_or(self.addr)
+    }
+
+    /// The largest packet that the node sends to other nodes, whatever its interface allows. Clouds have jumbo frames only
+    /// between private addresses.
+    #[must_use]
+    pub const fn max_mtu(&self) -> u32 {
+        if self.local_addr.is_some() { 1500 } else { u32::MAX }
     }
 }
 

@@ -80,6 +80,11 @@ pub enum OverlayTransport {
     WireGuard,
 }
 
+/// The name of a node's WireGuard interface.
+pub const WIREGUARD_INTERFACE: &str = "swarm-wg";
+/// The offset from the cluster's data path port of the UDP port on which relays receive the packets of nodes behind NAT.
+pub const RELAY_PORT_OFFSET: u16 = 4;
+
 impl OverlayTransport {
     /// Returns the protocol's UDP port in a cluster with this data path port.
     #[must_use]

@@ -50,6 +50,8 @@ pub(crate) enum LinkOp {
     DeleteReturnRoute { route: ReturnRoute },
     /// Assign an address to an interface.
     AddAddress { name: String, addr: IpAddr },
+    /// Remove an address of an interface.
+    DeleteAddress { name: String, addr: IpAddr },
     /// Route the packets of encrypted networks into the WireGuard tunnel, and reject them if the tunnel is missing.
     AddTunnelRule { rule: WireGuardRoutingRule },
     /// Remove the routing rules into the WireGuard tunnel.
@@ -87,6 +89,7 @@ pub(crate) fn describe(op: &LinkOp) -> String {
             format!("remove the route via {} from table {}", route.bridge, route.table)
         }
         LinkOp::AddAddress { name, addr } => format!("give {name} the address {addr}"),
+        LinkOp::DeleteAddress { name, addr } => format!("remove the address {addr} of {name}"),
         LinkOp::AddTunnelRule { rule } => {
             format!("route packets for UDP port {} into the tunnel", rule.port)
         }

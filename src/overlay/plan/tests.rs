@@ -59,6 +59,7 @@ fn set() -> AssignmentSet {
             key: Some(TunnelKey([number; 32])),
             next_key: None,
             nat: None,
+            local_addr: None,
             relay: None,
             guards: true,
         })));
@@ -135,7 +136,7 @@ fn perform(mut observed: KernelNetworkState, ops: Vec<LinkOp>) -> KernelNetworkS
             LinkOp::SetMac { name, mac } => observed.links.get_mut(&name).unwrap().mac = Some(mac),
             LinkOp::SetMtu { name, mtu } => observed.links.get_mut(&name).unwrap().mtu = mtu,
             LinkOp::AddVxlan { name, vni, local, port, mtu } => {
-                let (local, learning) = (Some(local), false);
+                let (local, learning) = (Some(local).filter(|it| !it.is_unspecified()), false);
                 let kind = NetworkInterfaceKind::Vxlan { vni, local, port, learning };
                 let (group, rest) = (LINK_GROUP, KernelNetworkInterface::default());
                 let link = KernelNetworkInterface { index: 100 + vni, mtu, kind, group, ..rest };
@@ -188,7 +189,8 @@ fn perform(mut observed: KernelNetworkState, ops: Vec<LinkOp>) -> KernelNetworkS
                 assert!(observed.links[WIREGUARD_INTERFACE].up);
                 observed.tunnel_rules.insert(rule, true);
             }
-            LinkOp::AddAddress { addr, .. } => drop(observed.addresses.insert(addr, 1420)),
+            LinkOp::AddAddress { addr, .. } => assert!(observed.tunnel_addresses.insert(addr)),
+            LinkOp::DeleteAddress { addr, .. } => assert!(observed.tunnel_addresses.remove(&addr)),
             LinkOp::DeleteTunnelRule { rule } => {
                 assert!(observed.tunnel_rules.remove(&rule).is_some())
             }

@@ -8,6 +8,9 @@
 //! The VXLANs of encrypted networks have the same addresses as the others, but their own UDP port. Packets to that port
 //! are routed into the tunnel, and rejected if there is none; nftables drops them on every other interface. A node behind
 //! NAT has an address inside the tunnel (`domain/network/nat`), and packets to that address are routed the same way.
+//!
+//! One-to-one NAT translates only the outer packets. Inside the tunnel, such a node therefore uses its public address, which
+//! the tunnel's interface holds.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -16,7 +19,8 @@ use serde::{Deserialize, Serialize};
 use swarm_domain::network::nat::is_tunnel_address;
 use swarm_domain::network::tunnel::TunnelKey;
 use swarm_domain::node::assignment::OverlayPeer;
-use swarm_domain::node::connectivity::OverlayTransport;
+pub(crate) use swarm_domain::node::connectivity::WIREGUARD_INTERFACE;
+use swarm_domain::node::connectivity::{OverlayTransport, RELAY_PORT_OFFSET};
 use swarm_domain::{AssignmentSet, NodeId};
 
 use super::{
@@ -24,15 +28,11 @@ use super::{
     NetworkInterfaceKind,
 };
 
-/// The name of the tunnel's interface.
-pub(crate) const WIREGUARD_INTERFACE: &str = "swarm-wg";
 /// The offset of the WireGuard port from the VXLAN port.
 const WIREGUARD_PORT_OFFSET: u16 = OverlayTransport::WireGuard.udp_port(0);
 /// The offset of the VXLAN port inside the WireGuard tunnel from the cluster's normal VXLAN port. Offset 2 is skipped,
 /// because RoCE (RDMA over Converged Ethernet) uses that port.
 const INNER_VXLAN_PORT_OFFSET: u16 = 3;
-/// The offset from the cluster's VXLAN port of the UDP port on which relays receive the packets of nodes behind NAT.
-const RELAY_PORT_OFFSET: u16 = 4;
 
 /// A routing rule that forces packets for one UDP port of other nodes through the WireGuard tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -55,6 +55,8 @@ pub(crate) struct DesiredWireGuardTunnel {
     /// This node's IP address inside the WireGuard tunnel, if it differs from its address on the physical network
     /// (`outer`).
     pub(crate) inside: Option<IpAddr>,
+    /// The largest packet that the node sends on its physical network.
+    pub(crate) max_mtu: u32,
     /// The WireGuard peers by public key. A node that is rotating its key has two entries.
     pub(crate) peers: BTreeMap<TunnelKey, DesiredWireGuardPeer>,
     /// The WireGuard public key that this node is rotating to, as the managers have announced it to the other nodes.
@@ -154,22 +156,22 @@ pub(crate) fn tunnel(
             known.flat_map(|it| it.key.into_iter().chain(it.next_key).map(move |key| (key, it)));
         let endpoint = |it: &OverlayPeer| it.nat.is_none().then(|| at(it, WIREGUARD_PORT_OFFSET));
         NatRelayConfig {
-            at: at(own, RELAY_PORT_OFFSET),
+            at: SocketAddr::new(own.underlay_addr(), at(own, RELAY_PORT_OFFSET).port()),
             nodes: known.map(|(key, it)| (key, endpoint(it))).collect(),
         }
     });
-    let any = if own.addr.is_ipv4() {
-        IpAddr::V4(Ipv4Addr::UNSPECIFIED)
-    } else {
-        IpAddr::V6(Ipv6Addr::UNSPECIFIED)
-    };
-    let inside = own.nat.is_some().then_some(own.addr);
-    let endpoint = SocketAddr::new(
-        if inside.is_some() { any } else { own.addr },
-        own.port + WIREGUARD_PORT_OFFSET,
-    );
-    let (outer, announced) = (own.underlay_addr(), own.next_key);
-    Some(DesiredWireGuardTunnel { at: endpoint, outer, inside, peers, announced, relay })
+    let (outer, max_mtu, announced) = (own.underlay_addr(), own.max_mtu(), own.next_key);
+    let inside = Some(own.addr).filter(|addr| *addr != outer);
+    let listen = if own.nat.is_some() { unspecified(outer) } else { outer };
+    let at = SocketAddr::new(listen, own.port + WIREGUARD_PORT_OFFSET);
+    Some(DesiredWireGuardTunnel { at, outer, inside, max_mtu, peers, announced, relay })
+}
+
+const fn unspecified(family: IpAddr) -> IpAddr {
+    match family {
+        IpAddr::V4(_) => IpAddr::V4(Ipv4Addr::UNSPECIFIED),
+        IpAddr::V6(_) => IpAddr::V6(Ipv6Addr::UNSPECIFIED),
+    }
 }
 
 fn at(peer: &OverlayPeer, port: u16) -> SocketAddr {
@@ -212,6 +214,18 @@ fn tunnel_rules(desired: &DesiredNetworkState) -> BTreeSet<WireGuardRoutingRule>
 }
 
 impl DesiredOverlayNetwork {
+    /// Returns the source address of the network's VXLAN packets. Behind one-to-one NAT, it is the public address inside the
+    /// WireGuard tunnel, and the host's own outside. A network that needs both has none, so that each route selects it.
+    pub(super) fn source(&self) -> IpAddr {
+        if self.uses_wireguard || self.local == self.outer {
+            self.local
+        } else if self.peers.values().any(|addr| is_tunnel_address(*addr)) {
+            unspecified(self.outer)
+        } else {
+            self.outer
+        }
+    }
+
     /// Whether the WireGuard interface exists, if the network needs it.
     pub(super) fn has_required_tunnel(&self, observed: &KernelNetworkState) -> bool {
         let is_tunnel = |name| {
@@ -251,7 +265,7 @@ pub(super) fn plan(
         }
         return;
     };
-    let underlay = observed.addresses.get(&tunnel.outer).copied().unwrap_or(1500);
+    let underlay = observed.mtu_of(tunnel.outer).min(tunnel.max_mtu);
     let mtu = underlay.saturating_sub(encryption_overhead(tunnel.inside.unwrap_or(tunnel.outer)));
     if link.mtu != mtu {
         ops.push(LinkOp::SetMtu { name: name(), mtu });
@@ -259,7 +273,10 @@ pub(super) fn plan(
     if link.group != LINK_GROUP {
         ops.push(LinkOp::SetGroup { name: name() });
     }
-    if let Some(addr) = tunnel.inside.filter(|addr| !observed.addresses.contains_key(addr)) {
+    for addr in observed.tunnel_addresses.iter().filter(|addr| Some(**addr) != tunnel.inside) {
+        ops.push(LinkOp::DeleteAddress { name: name(), addr: *addr });
+    }
+    if let Some(addr) = tunnel.inside.filter(|addr| !observed.tunnel_addresses.contains(addr)) {
         ops.push(LinkOp::AddAddress { name: name(), addr });
     }
     if !link.up {

@@ -300,6 +300,21 @@ fn a_node_behind_nat_has_the_endpoint_that_its_relay_observes() {
 }
 
 #[test]
+fn a_node_behind_one_to_one_nat_is_reached_directly_until_its_public_address_changes() {
+    let (public, local) = (node(2).status.addr.unwrap(), "172.31.0.5".parse().unwrap());
+    let peer = |nat_addr: &str| {
+        let (mut state, mut cloud) = (small(), node(2));
+        let described = cloud.description.as_mut().unwrap();
+        (described.local_addr, described.nat_addr) = (Some(local), nat_addr.parse().ok());
+        done(&mut state, vec![put(cloud, Precondition::Present)]);
+        let peer = endpoints::all(&View::new(state), None).peers.get(&node_id(2)).unwrap().clone();
+        (peer.addr, peer.underlay_addr())
+    };
+    assert_eq!(peer(""), (public, local));
+    assert_eq!(peer("192.0.2.9"), (tunnel_address(node_id(2), local), local));
+}
+
+#[test]
 fn a_node_of_an_older_release_gets_no_peers_behind_nat() {
     let (mut state, mut home) = (small(), node(2));
     let described = home.description.as_mut().unwrap();
@@ -391,6 +406,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             key: None,
             next_key: None,
             nat: None,
+            local_addr: None,
             relay: None,
             guards: variant % 2 == 0,
         })),

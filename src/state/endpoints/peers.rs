@@ -84,7 +84,11 @@ fn peer(all: &PeerInputs<'_>, node: &Node) -> Option<OverlayPeer> {
     let described = node.description.as_ref();
     let hostname = described.map(|it| it.hostname.clone()).unwrap_or_default();
     let outer = tunnel_addr(node)?;
-    let nat = nat_addr(node).map(|_| nat_endpoint(all, node, outer));
+    // A data path address is always one of the host's own.
+    let local_addr =
+        described.filter(|it| it.data_path_addr.is_none()).and_then(|it| it.local_addr);
+    let nat = nat_addr(node).map(|_| nat_endpoint(all, node, local_addr.unwrap_or(outer)));
+    let local_addr = local_addr.filter(|_| nat.is_none());
     let addr = if nat.is_some() { nat::tunnel_address(node.id, outer) } else { outer };
     let others = described.into_iter().flat_map(|it| &it.addresses);
     let others = others.copied().filter(|other| *other != addr).collect();
@@ -104,6 +108,7 @@ fn peer(all: &PeerInputs<'_>, node: &Node) -> Option<OverlayPeer> {
         key,
         next_key,
         nat,
+        local_addr,
         relay,
         guards,
     })

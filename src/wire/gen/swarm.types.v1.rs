@@ -852,6 +852,9 @@ pub struct Peer {
     /// the one after key; empty: none yet
     #[prost(bytes = "bytes", tag = "74")]
     pub next_key: ::prost::bytes::Bytes,
+    /// the host's own address, if one-to-one NAT maps addr to it; else empty
+    #[prost(bytes = "bytes", tag = "75")]
+    pub local_addr: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NatPlace {

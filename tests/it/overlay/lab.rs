@@ -78,6 +78,7 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
                 key: None,
                 next_key: None,
                 nat: None,
+                local_addr: None,
                 relay: None,
                 guards: false,
             };

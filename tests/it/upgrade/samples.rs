@@ -318,6 +318,7 @@ fn peer() -> OverlayPeer {
         key: None,
         next_key: None,
         nat: None,
+        local_addr: None,
         relay: None,
         guards: false,
     }

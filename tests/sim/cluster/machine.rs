@@ -225,6 +225,7 @@ impl Server {
         };
         let settings = swarm_agent::AgentSettings {
             csi_plugins: [].into(),
+            local_addr: None,
             data_path: None,
             data_dir: "/a".into(),
             run_dir: self.run_dir.clone(),

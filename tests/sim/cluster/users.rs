@@ -119,6 +119,20 @@ impl NodeControl for Control {
         Box::pin(async move { unsupported() })
     }
 
+    fn set_advertised_address(
+        &self,
+        _: swarm_api::AdvertiseRequest,
+    ) -> BoxFuture<'_, Result<(), NodeControlError>> {
+        Box::pin(async move { unsupported() })
+    }
+
+    fn probe_nodes(
+        &self,
+        _: std::collections::BTreeSet<NodeId>,
+    ) -> BoxFuture<'_, Result<std::collections::BTreeSet<NodeId>, NodeControlError>> {
+        Box::pin(async move { unsupported() })
+    }
+
     fn unlock<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<(), NodeControlError>> {
         Box::pin(async move { unsupported() })
     }

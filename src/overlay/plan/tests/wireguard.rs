@@ -29,6 +29,7 @@ fn encrypted_network_requires_the_wireguard_tunnel() {
         at: at("10.99.0.1:4790"),
         outer: v4("10.99.0.1"),
         inside: None,
+        max_mtu: u32::MAX,
         peers: [(TunnelKey([2; 32]), peer)].into(),
         announced: None,
         relay: None,
@@ -137,11 +138,38 @@ fn a_node_behind_nat_sends_all_through_the_tunnel() {
     let observed = with_tunnel("10.0.0.7");
     let after = perform(observed.clone(), plan(&desired, &observed));
     assert_eq!(plan(&desired, &after), []);
-    assert!(after.addresses.contains_key(&inside));
+    assert!(after.tunnel_addresses.contains(&inside));
     assert_eq!((after.links[WIREGUARD_INTERFACE].mtu, after.links["vx4097"].mtu), (1420, 1370));
     let way = WireGuardRoutingRule { port: 4789, is_ipv4: true, is_for_nat: false };
     assert_eq!(after.tunnel_rules, [(way, true)].into());
     let mut closed = after;
     closed.links.remove(WIREGUARD_INTERFACE);
     assert_eq!(plan(&desired, &closed)[0], LinkOp::DeleteLink { name: "vx4097".to_owned() });
+}
+
+#[test]
+fn node_behind_one_to_one_nat_uses_its_public_address_only_inside_the_tunnel() {
+    let (public, local) = (v4("10.99.0.1"), v4("172.31.0.5"));
+    let translated = |mut set: AssignmentSet| {
+        let own = OverlayPeer { local_addr: Some(local), ..(**set.peer(node(1)).unwrap()).clone() };
+        set.insert(AssignmentItem::Peer(Arc::new(own)));
+        desired(&set, node(1))
+    };
+    let source = |observed: &KernelNetworkState| match observed.links["vx4097"].kind {
+        NetworkInterfaceKind::Vxlan { local, .. } => local,
+        other => panic!("{other:?}"),
+    };
+    let mut observed = with_tunnel("172.31.0.5");
+    observed.addresses.insert(local, 9001);
+    let plain = perform(observed.clone(), plan(&translated(set()), &observed));
+    assert_eq!((source(&plain), plain.links["vx4097"].mtu), (Some(local), 1450));
+
+    observed.tunnel_addresses.insert(v4("192.0.2.77"));
+    let mixed = translated(behind_nat(None));
+    let after = perform(observed.clone(), plan(&mixed, &observed));
+    assert_eq!((source(&after), &after.tunnel_addresses), (None, &[public].into()));
+    assert_eq!(plan(&mixed, &after), []);
+    let tunnel = mixed.tunnel.as_ref().unwrap();
+    let listens = [tunnel.at, tunnel.relay.as_ref().unwrap().at];
+    assert_eq!(listens, [at("172.31.0.5:4790"), at("172.31.0.5:4793")]);
 }

@@ -688,19 +688,22 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
     let seen = (addr(), any::<u16>()).prop_map(|(addr, port)| SocketAddr::new(addr, port));
     let nat = (addr(), option::of(seen), option::of(node_id()));
     let nat = option::of(nat.prop_map(|(lan, seen, relay)| NatEndpoint { lan, seen, relay }));
-    let more = (key, next_key, any::<bool>(), nat, relay);
+    let more = (key, next_key, any::<bool>(), nat, relay, option::of(addr()));
     let peer = (node_id(), text(), addr(), 1..u16::MAX, others, more).prop_map(
-        |(node, hostname, addr, port, others, (key, next_key, guards, nat, relay))| OverlayPeer {
-            node,
-            hostname,
-            addr,
-            port,
-            others,
-            key,
-            next_key,
-            nat,
-            relay,
-            guards,
+        |(node, hostname, addr, port, others, (key, next_key, guards, nat, relay, local_addr))| {
+            OverlayPeer {
+                node,
+                hostname,
+                addr,
+                port,
+                others,
+                key,
+                next_key,
+                nat,
+                local_addr,
+                relay,
+                guards,
+            }
         },
     );
     prop_oneof![
