@@ -50,6 +50,7 @@ pub(super) fn perform(
     if let Err(error) = repository.check_out(&commit) {
         return Ok(failed(commit, if sandbox::is_full() { too_large() } else { error }));
     }
+    let warnings = repository.omissions(&commit);
     sandbox::enter_checkout().map_err(|error| sandbox_error(&error))?;
     let CheckoutDeployResult { error, output } = deploy_checkout(CheckoutDeployRequest {
         stack,
@@ -59,5 +60,5 @@ pub(super) fn perform(
         image_bytes_max,
         socket: API_SOCKET.into(),
     });
-    Ok(GitJobReport::Finished { commit, error, output })
+    Ok(GitJobReport::Finished { commit, error, output: output + &warnings })
 }

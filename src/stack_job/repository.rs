@@ -110,6 +110,24 @@ impl<'a> GitRepository<'a> {
             .map(drop)
     }
 
+    /// Returns a warning for each kind of file that the checkout of a commit lacks.
+    pub(super) fn omissions(&self, commit: &GitCommit) -> String {
+        let finds = |pattern, path| {
+            self.git(&["grep", "--quiet", "-E", "-e", pattern, commit.as_str(), "--", path]).is_ok()
+        };
+        let omitted = [
+            (finds("^\\[submodule ", ".gitmodules"), "submodules, whose directories stay empty"),
+            (
+                finds("^[^#]*filter=lfs", "*.gitattributes"),
+                "Git LFS files, of which only the pointers are checked out",
+            ),
+        ];
+        let warning = |(_, what): (bool, &str)| {
+            format!("WARNING: the repository has {what}: commit the files that the stack needs\n")
+        };
+        omitted.into_iter().filter(|(is_found, _)| *is_found).map(warning).collect()
+    }
+
     fn reference(&self) -> String {
         let branch = self.request.spec.branch.as_ref();
         branch.map_or_else(|| "HEAD".to_owned(), |branch| format!("refs/heads/{branch}"))

@@ -12,8 +12,13 @@ pub(super) use follow::StackFollowArgs;
 
 use swarm_client::tls::DEFAULT_API_PORT;
 use swarm_domain::git_source::GitPauseReason;
+use swarm_domain::network::nat::is_public;
 
 use crate::shell::CommandContext;
+
+/// The note for a webhook whose URLs all have private addresses.
+const PRIVATE_WEBHOOK_NOTE: &str = "The managers' addresses are private, so hosted forges cannot reach them, and GitLab and Gitea refuse \
+    them by default. Give the dashboard a host name (docs/dashboard.md), and repeat this command. Polling works without a webhook.";
 
 /// The subcommands of `swarm stack git`, which show and control the stacks that follow a git repository.
 #[derive(Clone, Debug, Subcommand)]
@@ -93,6 +98,9 @@ impl StackGitCommand {
                     vec![host]
                 } else {
                     crate::access::warn_of_port_error(shell, &webhook.status)?;
+                    if !webhook.managers.iter().copied().any(is_public) {
+                        shell.out.note(PRIVATE_WEBHOOK_NOTE)?;
+                    }
                     let managers = webhook.managers.into_iter();
                     managers.map(|it| SocketAddr::new(it, DEFAULT_API_PORT).to_string()).collect()
                 };
