@@ -224,20 +224,14 @@ mod tests {
         let arguments = |text: &str| {
             let Address::Ssh(remote) = text.parse().unwrap() else { panic!("{text}") };
             assert_eq!(remote.to_string(), text);
-            remote.invocation(&remote.targets()[0]).arguments.join(" ")
+            remote.targets()[0].dial_arguments().join(" ")
         };
-        let always = "-o ConnectTimeout=30 -T";
-        assert_eq!(arguments("ssh://far"), format!("{always} -- far swarm system dial-stdio"));
+        assert_eq!(arguments("ssh://far"), "-T -- far swarm system dial-stdio");
         assert_eq!(
             arguments("ssh://me@[fe80::1]:2222/run/o'n.sock"),
-            format!(
-                r"{always} -l me -p 2222 -- fe80::1 swarm --socket '/run/o'\''n.sock' system dial-stdio"
-            )
+            r"-T -l me -p 2222 -- fe80::1 swarm --socket '/run/o'\''n.sock' system dial-stdio"
         );
-        assert_eq!(
-            arguments("ssh://a,ssh://me@b"),
-            "-o ConnectTimeout=5 -T -- a swarm system dial-stdio"
-        );
+        assert_eq!(arguments("ssh://a,ssh://me@b"), "-T -- a swarm system dial-stdio");
         assert_eq!("unix:///a b".parse(), Ok(Address::Socket("/a b".into())));
         assert_eq!(Address::default().to_string(), "unix:///run/swarm/swarm.sock");
     }

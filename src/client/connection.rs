@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::process::{ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, Once, PoisonError};
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -117,7 +117,10 @@ pub(super) struct ConnectionPool {
     address: Address,
     /// The idle connections to a remote daemon.
     idle: Arc<Mutex<Vec<HttpConnection>>>,
+    /// Limits the `ssh` processes that wait for their first response. The first runs alone, because it opens the connection
+    /// that the others share.
     logins: Arc<Semaphore>,
+    first_login: Arc<Once>,
     /// The manager in use among several that are reached through `ssh`. The client keeps using it until it cannot connect,
     /// because an exec session exists on one manager only.
     ssh_manager: Arc<tokio::sync::Mutex<Option<SshTarget>>>,
@@ -128,7 +131,8 @@ impl ConnectionPool {
         Self {
             address,
             idle: Arc::default(),
-            logins: Arc::new(Semaphore::new(MAX_CONCURRENT_SSH_LOGINS)),
+            logins: Arc::new(Semaphore::new(1)),
+            first_login: Arc::new(Once::new()),
             ssh_manager: Arc::default(),
         }
     }
@@ -189,6 +193,7 @@ impl ConnectionPool {
             first_responding.get_or_insert(target);
             if response.status().is_success() && response.into_body().collect().await.is_ok() {
                 self.release(connection);
+                self.allow_concurrent_logins();
                 return Ok(selected.insert(target.clone()).clone());
             }
         }
@@ -229,7 +234,10 @@ impl ConnectionPool {
         };
         let mut connection = self.open().await?;
         let error = match connection.sender.send_request(request).await {
-            Ok(response) => return Ok((response, connection)),
+            Ok(response) => {
+                self.allow_concurrent_logins();
+                return Ok((response, connection));
+            }
             Err(error) => error,
         };
         if let (Some((remote, _)), Some(ended)) = (remote, connection.ended) {
@@ -238,6 +246,10 @@ impl ConnectionPool {
             return Err(ConnectError::SshExited { remote, status }.into());
         }
         Err(error).context(CLOSED_WITHOUT_RESPONSE)
+    }
+
+    fn allow_concurrent_logins(&self) {
+        self.first_login.call_once(|| self.logins.add_permits(MAX_CONCURRENT_SSH_LOGINS - 1));
     }
 
     /// Sends a request whose body is a stream, on a connection of its own.

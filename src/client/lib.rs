@@ -34,6 +34,7 @@ pub mod push;
 pub mod reply;
 pub mod service_actions;
 pub mod ssh_endpoint;
+pub mod ssh_options;
 pub mod stack;
 pub mod task_output;
 pub mod tls;

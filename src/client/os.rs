@@ -32,6 +32,25 @@ pub(crate) async fn connect_unix_socket(_path: &Path) -> io::Result<LocalStream>
     Err(io::ErrorKind::Unsupported.into())
 }
 
+/// Whether a Unix socket can be created at a path. Creates its directory, for the user alone, if it is missing.
+#[cfg(unix)]
+pub(crate) fn can_create_socket(path: &Path) -> bool {
+    use std::os::unix::fs::DirBuilderExt as _;
+    let probe = path.with_extension(std::process::id().to_string());
+    let mut directories = std::fs::DirBuilder::new();
+    let created =
+        path.parent().is_some_and(|it| directories.recursive(true).mode(0o700).create(it).is_ok());
+    created
+        && std::os::unix::net::UnixListener::bind(&probe).is_ok()
+        && std::fs::remove_file(probe).is_ok()
+}
+
+/// Returns `false`, because OpenSSH for Windows has no control sockets.
+#[cfg(windows)]
+pub(crate) const fn can_create_socket(_path: &Path) -> bool {
+    false
+}
+
 /// An instant of the monotonic clock.
 #[derive(Clone, Copy, Debug)]
 pub struct MonotonicInstant(Instant);

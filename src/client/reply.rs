@@ -404,6 +404,23 @@ pub struct ApiNetwork {
     pub internal: bool,
     pub labels: Option<Labels>,
     pub options: Option<Labels>,
+    #[serde(rename = "IPAM")]
+    pub ipam: ApiIpam,
+}
+
+/// The address ranges of a network.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ApiIpam {
+    pub config: Option<Vec<ApiIpamRange>>,
+}
+
+/// One address range of a network.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ApiIpamRange {
+    /// The subnet in CIDR notation.
+    pub subnet: String,
 }
 
 /// The response to a `prune` request: the objects that were removed.

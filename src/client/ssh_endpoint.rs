@@ -8,6 +8,7 @@ use std::{fmt, io};
 use tokio::io::{AsyncRead, ReadBuf};
 
 use super::address::SshTarget;
+use super::ssh_options::connection_options;
 
 /// The bytes with which the daemon's first response begins.
 const RESPONSE_START: &[u8] = b"HTTP/1.";
@@ -63,8 +64,8 @@ impl SshEndpoint {
         }
         let seconds =
             if self.targets.len() > 1 { FAILOVER_TIMEOUT_SECONDS } else { CONNECT_TIMEOUT_SECONDS };
-        let timeout = vec!["-o".to_owned(), format!("ConnectTimeout={seconds}")];
-        SshInvocation { arguments: [timeout, target.dial_arguments()].concat(), input: Vec::new() }
+        let arguments = [connection_options(target, seconds), target.dial_arguments()].concat();
+        SshInvocation { arguments, input: Vec::new() }
     }
 }
 

@@ -1,34 +1,34 @@
 //! `swarm node add`: installs swarm on hosts and joins them to the cluster.
 
-use std::net::{IpAddr, SocketAddr};
+use std::net::IpAddr;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use swarm_client::Client;
 use swarm_client::address::{Address, SshTarget};
 use swarm_client::context::ContextStore;
 use swarm_client::filters::FilterArgs;
-use swarm_client::reply::{ApiCluster, ApiNode, SwarmInfo};
+use swarm_client::reply::{ApiNode, SwarmInfo};
 use swarm_domain::cluster::MANAGERS_MAX;
+use swarm_domain::network::nat::is_public;
 use swarm_domain::node::{NodeSpec, Role};
 
+use super::connectivity::{ConnectivityCheck, describe_node, goal_of};
+use super::existing::{ExistingCluster, manager_address};
 use super::install::{self, PlannedHost};
-use super::plan::{HostMembership, InstallPlan, NodeGoal};
-use super::port_check::{PortCheck, PortCheckHost, PortCheckStage, PortCheckStanding};
-use super::program::{HostSetupFlags, NodePrograms};
+use super::manager_route::{self, ManagerMove};
+use super::plan::{HostMembership, NodeGoal};
+use super::port_check::{PortCheckFindings, PortCheckStage, PortCheckStanding};
+use super::program::{NodePrograms, NodeSetupFlags};
 use super::survey::{self, SurveyedHost};
-use super::upload::ProgramUpload;
 use super::{
-    READY_TIMEOUT, advertise, check_node_ready, contexts, not_ready_reason, parse_host,
-    record_address, recorded_address, refuse_obstacles, retry_until,
+    READY_TIMEOUT, advertise, check_node_ready, contexts, parse_host, record_address,
+    recorded_address, refuse_obstacles, retry_until,
 };
 use crate::shell::{CommandContext, OutputStreams};
-use crate::swarm::membership::{NODE_PORT, NodeAddressFlags};
+use crate::swarm::membership::NodeAddressFlags;
 
 /// The maximum number of hosts of one command, all pairs of which are tested.
 const MAX_HOSTS: usize = 50;
-/// The maximum number of other nodes, managers first, against which the ports of new hosts are tested.
-const MAX_TESTED_NODES: usize = 10;
 
 /// The arguments of `swarm node add`, which installs swarm on hosts over SSH and joins them to the cluster.
 #[derive(Args, Clone, Debug)]
@@ -36,9 +36,10 @@ const MAX_TESTED_NODES: usize = 10;
   swarm node add --manager ssh://root@host-2 ssh://root@host-3
   swarm node add ssh://ubuntu@203.0.113.7             a worker; the user needs sudo
   swarm node add --dry-run ssh://root@host-4          check the host and print the plan
+  swarm node add --open-ports ssh://root@host-4       also configure ufw or firewalld
 
 Checks all hosts first, installs Docker Engine where it is missing, uploads this program, and tests
-the ports between the nodes. Repeating the command continues where it stopped.")]
+the ports and the network between tasks. Repeating the command continues where it stopped.")]
 pub(crate) struct NodeAddArgs {
     /// SSH addresses of the hosts
     #[arg(value_name = "ssh://[USER@]HOST[:PORT]", required = true, num_args = 1..=MAX_HOSTS, value_parser = parse_host)]
@@ -52,166 +53,248 @@ pub(crate) struct NodeAddArgs {
     #[command(flatten)]
     address: NodeAddressFlags,
     #[command(flatten)]
-    setup: HostSetupFlags,
+    setup: NodeSetupFlags,
 }
 
-/// The cluster that hosts are added to, as it was before the command.
-struct ExistingCluster {
-    cluster: ApiCluster,
-    /// The nodes, managers first.
-    nodes: Vec<ApiNode>,
-    /// The addresses of the reachable managers; never empty.
-    managers: Vec<SocketAddr>,
-    data_path_port: u16,
-}
-
-impl ExistingCluster {
-    async fn read(client: &Client) -> anyhow::Result<Self> {
-        let cluster = client.inspect_swarm().await?;
-        if cluster.join_tokens.worker.is_empty() {
-            bail!("adding nodes needs the join tokens, which only admins may read");
-        }
-        let mut nodes = client.list_nodes(&FilterArgs::default()).await?;
-        nodes.sort_by_key(|node| node.spec.role != Role::Manager);
-        let statuses = nodes.iter().filter_map(|node| node.manager_status.as_ref());
-        let managers: Vec<_> = statuses
-            .filter(|it| it.reachability == "reachable")
-            .filter_map(|it| it.addr.parse().ok())
-            .collect();
-        if managers.is_empty() {
-            bail!("the swarm has no reachable manager: see `swarm status`");
-        }
-        let info =
-            client.system_info().await?.swarm.cluster.context("the daemon is not a manager")?;
-        Ok(Self { cluster, nodes, managers, data_path_port: u16::try_from(info.data_path_port)? })
-    }
-
-    fn is_encrypted(&self) -> bool {
-        self.cluster.spec.encrypt_networks == Some(true)
-    }
-
-    fn node_of(&self, planned: &PlannedHost) -> Option<&ApiNode> {
-        self.nodes.iter().find(|node| planned.membership == HostMembership::Member(node.id.clone()))
-    }
-}
-
-/// The hosts of one `swarm node add`, after their checks have passed.
+/// The hosts of one `swarm node add`, and the cluster that they join.
 struct NodeAddition {
+    existing: ExistingCluster,
     hosts: Vec<PlannedHost>,
     programs: NodePrograms,
-    /// The other nodes to which this command is logged in, for the port check.
+    /// The other nodes to which this command is logged in, for the network checks.
     peers: Vec<SurveyedHost>,
+    manager_move: Option<ManagerMove>,
+}
+
+impl NodeAddition {
+    /// Returns all hosts to which this command is logged in, each with what it needs of its firewall.
+    fn logged_in(&mut self) -> impl Iterator<Item = (&mut SurveyedHost, NodeGoal)> {
+        let existing = &self.existing;
+        let peers = self.peers.iter_mut().filter_map(|host| {
+            let node = existing.nodes.iter().find(|it| host.node_id() == Some(&it.id))?;
+            Some((host, goal_of(node, existing)))
+        });
+        self.hosts.iter_mut().map(|it| (&mut it.host, it.goal)).chain(peers)
+    }
+
+    /// Makes the only manager advertise the address that the new hosts can reach, and waits until the cluster has it.
+    async fn move_manager(&self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        let Some(ManagerMove { node, to, .. }) = &self.manager_move else { return Ok(()) };
+        let mut hosts = self.peers.iter().chain(self.hosts.iter().map(|it| &it.host));
+        let host =
+            hosts.find(|it| it.node_id() == Some(node)).context("the manager's host is unknown")?;
+        host.client.set_advertised_address(&to.to_string(), true).await?;
+        let has_moved = async || {
+            let shown = shell.client.inspect_node(node).await?;
+            if manager_address(&shown) != Some(*to) || shown.status.addr != to.ip().to_string() {
+                bail!("the swarm does not show {} at {to}: see `swarm status`", host.name());
+            }
+            check_node_ready(&shell.client, node).await
+        };
+        retry_until(READY_TIMEOUT, has_moved).await?;
+        Ok(shell.out.line(format_args!("{} now advertises {}", host.name(), to.ip()))?)
+    }
+}
+
+/// Prints the warnings of a network check, and returns its obstacles.
+fn report(findings: PortCheckFindings, out: &mut OutputStreams) -> std::io::Result<Vec<String>> {
+    findings
+        .warnings
+        .iter()
+        .try_for_each(|warning| out.note(format_args!("WARNING: {warning}")))?;
+    Ok(findings.obstacles)
 }
 
 impl NodeAddArgs {
     /// Adds the hosts to the cluster.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
         let existing = ExistingCluster::read(&shell.client).await?;
-        let addition = self.plan(&existing, &mut shell.out).await?;
-        for planned in &addition.hosts {
-            planned.print(&mut shell.out, &self.last_step(planned, &existing))?;
-        }
-        if self.setup.dry_run {
+        let mut addition = self.plan(existing, &mut shell.out).await?;
+        self.print_plan(&mut addition, &mut shell.out)?;
+        if self.setup.program.dry_run {
             return Ok(shell
                 .out
-                .line("Dry run: nothing was changed, and no ports were tested.")?);
+                .line("Dry run: nothing was changed, and only a manager's port was tested.")?);
         }
         install::upload_programs(&addition.hosts, &addition.programs, &mut shell.out).await?;
+        for (host, goal) in addition.logged_in().filter(|_| self.setup.open_ports) {
+            host.open_firewall(goal, &mut shell.out).await?;
+        }
+        let NodeAddition { existing, hosts, programs, peers, .. } = &addition;
+        let check = ConnectivityCheck { hosts, peers, existing, address: &self.address };
         shell.out.line("Testing the ports between the nodes")?;
-        let closed = self
-            .check_ports(PortCheckStage::BeforeJoin, &addition, &existing, &mut shell.out)
-            .await?;
-        refuse_obstacles(&closed)?;
-        install::install_all(&addition.hosts, &addition.programs, &mut shell.out).await?;
-        for planned in &addition.hosts {
-            let joined = self.join(planned, &existing, shell).await;
-            joined.with_context(|| format!("cannot add {}", planned.host.name()))?;
+        refuse_obstacles(&report(
+            check.check_ports(PortCheckStage::BeforeJoin, programs).await?,
+            &mut shell.out,
+        )?)?;
+        install::install_all(hosts, programs, &mut shell.out).await?;
+        addition.move_manager(shell).await?;
+        let mut ids = Vec::new();
+        for planned in hosts {
+            let joined = self.join(planned, existing, shell).await;
+            ids.push(joined.with_context(|| format!("cannot add {}", planned.host.name()))?);
         }
         if self.manager {
             self.extend_context(shell)?;
         }
-        let closed = self
-            .check_ports(PortCheckStage::AfterJoin, &addition, &existing, &mut shell.out)
-            .await?;
-        if !closed.is_empty() {
+        shell.out.line("Testing the network between tasks")?;
+        let mut problems =
+            report(check.check_ports(PortCheckStage::AfterJoin, programs).await?, &mut shell.out)?;
+        if problems.is_empty() {
+            problems = report(check.check_task_network(&ids).await, &mut shell.out)?;
+        }
+        if !problems.is_empty() {
             bail!(
-                "the hosts have joined, but their tasks cannot reach all other tasks:\n  {}",
-                closed.join("\n  ")
+                "the hosts have joined, but their tasks cannot reach all other tasks; solve this and repeat the command:\n  {}",
+                problems.join("\n  ")
             );
         }
-        print_summary(shell, &existing).await
+        print_summary(shell, existing).await
     }
 
     const fn role(&self) -> Role {
         if self.manager { Role::Manager } else { Role::Worker }
     }
 
-    fn listen_port(&self) -> u16 {
-        advertise::port_of(&self.address.listen_addr).unwrap_or(NODE_PORT)
-    }
-
     async fn plan(
         &self,
-        existing: &ExistingCluster,
+        existing: ExistingCluster,
         out: &mut OutputStreams,
     ) -> anyhow::Result<NodeAddition> {
         let names: Vec<_> = self.targets.iter().map(ToString::to_string).collect();
         out.line(format_args!("Checking {}", names.join(", ")))?;
-        let recorded = tested_nodes(existing).filter_map(|node| recorded_address(node)?.ok());
+        let recorded = existing.tested_nodes().filter_map(|node| recorded_address(node)?.ok());
         let all: Vec<_> = self
             .targets
             .iter()
             .cloned()
             .chain(recorded.filter(|it| !self.targets.contains(it)))
             .collect();
-        let manager = existing.managers.first().map(SocketAddr::ip);
-        let mut surveyed = survey::survey(&all, manager, out).await?;
+        let mut surveyed = survey::survey(&all, out).await?;
         let peers = surveyed.split_off(self.targets.len()).into_iter().flatten().collect();
         let architectures: Vec<_> =
             surveyed.iter().flatten().map(|it| it.facts.architecture.as_str()).collect();
-        let programs = NodePrograms::find(&self.setup, architectures, out).await;
+        let programs = NodePrograms::find(&self.setup.program, architectures, out).await;
         let goal = NodeGoal {
             role: self.role(),
-            listen_port: self.listen_port(),
+            listen_port: self.address.request().listen_port(),
             data_path_port: existing.data_path_port,
+            is_behind_nat: self.behind_nat,
         };
         let (mut hosts, mut obstacles) = (Vec::new(), Vec::new());
         for (target, host) in self.targets.iter().zip(surveyed) {
-            let host = match host {
-                Ok(host) => host,
-                Err(error) => {
-                    obstacles.push(format!("{}: {error:#}", target.host()));
-                    continue;
+            match host {
+                Ok(host) => {
+                    let is_own = |report: &SwarmInfo| {
+                        existing.nodes.iter().any(|node| node.id == report.node_id)
+                    };
+                    let membership =
+                        HostMembership::of(&host.facts, host.membership.as_ref(), is_own);
+                    hosts.push(PlannedHost::new(host, membership, &programs, goal));
                 }
-            };
-            let is_own =
-                |report: &SwarmInfo| existing.nodes.iter().any(|node| node.id == report.node_id);
-            let membership = HostMembership::of(&host.facts, host.membership.as_ref(), is_own);
-            let plan = InstallPlan::new(
-                &host.facts,
-                &membership,
-                programs.get(&host.facts.architecture),
-                goal,
-            );
-            let mut planned = PlannedHost { host, membership, plan, address: None };
-            if planned.membership == HostMembership::Outside {
-                planned.choose_address(&self.address.advertise_addr, manager);
-                let conflicts = self.conflicts(&planned, &hosts, &existing.nodes);
-                planned.plan.obstacles.extend(conflicts);
+                Err(error) => obstacles.push(format!("{}: {error:#}", target.host())),
             }
-            obstacles.extend(planned.obstacles());
-            hosts.push(planned);
         }
+        let is_new_manager = |it: &&PlannedHost| {
+            existing.node_of(it).is_none_or(|node| node.spec.role == Role::Worker)
+        };
         let managers = existing.nodes.iter().filter(|node| node.spec.role == Role::Manager).count()
-            + hosts
-                .iter()
-                .filter(|it| existing.node_of(it).is_none_or(|node| node.spec.role == Role::Worker))
-                .count();
+            + hosts.iter().filter(is_new_manager).count();
         if self.manager && managers > MANAGERS_MAX {
             obstacles.push(format!("the swarm would have {managers} managers, but the maximum is {MANAGERS_MAX}: add workers"));
         }
+        let mut addition = NodeAddition { existing, hosts, programs, peers, manager_move: None };
+        // The addresses depend on where a manager can be reached, so the nodes' firewalls are opened first.
+        let may_proceed =
+            obstacles.is_empty() && addition.hosts.iter().all(|it| it.plan.obstacles.is_empty());
+        if self.setup.open_ports && !self.setup.program.dry_run && may_proceed {
+            for (host, goal) in addition
+                .logged_in()
+                .filter(|(host, _)| host.node_id().is_some_and(|id| !id.is_empty()))
+            {
+                host.open_firewall(goal, out).await?;
+            }
+        }
+        self.choose_addresses(&mut addition).await;
+        obstacles.extend(addition.hosts.iter().flat_map(PlannedHost::obstacles));
         refuse_obstacles(&obstacles)?;
-        Ok(NodeAddition { hosts, programs, peers })
+        Ok(addition)
+    }
+
+    /// Finds the address at which the new hosts reach the managers, and chooses their own. Failures become obstacles.
+    async fn choose_addresses(&self, addition: &mut NodeAddition) {
+        let NodeAddition { existing, hosts, peers, manager_move, .. } = addition;
+        let (new, named): (Vec<_>, Vec<_>) =
+            hosts.iter().partition(|it| it.membership == HostMembership::Outside);
+        let nodes: Vec<_> = peers.iter().chain(named.iter().map(|it| &it.host)).collect();
+        let manager = existing.managers[0];
+        let goal = NodeGoal {
+            role: Role::Manager,
+            listen_port: manager.port(),
+            data_path_port: existing.data_path_port,
+            is_behind_nat: false,
+        };
+        let will_open = self.setup.open_ports
+            && nodes.iter().any(|it| it.missing_firewall_rules(goal).is_some());
+        let new: Vec<_> = new.iter().map(|it| &it.host).collect();
+        let routes =
+            manager_route::find(&new, existing, &nodes, |host| host.firewall_remedy(goal)).await;
+        if let Some(change) = &routes.manager_move {
+            existing.move_manager(change.from, change.to);
+        }
+        *manager_move = routes.manager_move;
+        let mut probes = routes.probes.into_iter();
+        for index in 0..hosts.len() {
+            let (earlier, [planned, ..]) = hosts.split_at_mut(index) else { continue };
+            let Some(probe) =
+                (planned.membership == HostMembership::Outside).then(|| probes.next()).flatten()
+            else {
+                continue;
+            };
+            if self.behind_nat {
+                planned.host.facts.network.translated_address = None;
+            }
+            planned.choose_address(self.address.request(), Some(probe.route));
+            let conflicts = match (probe.has_failed, will_open) {
+                (false, _) => self.conflicts(planned, earlier, &existing.nodes),
+                (true, false) => vec![routes.obstacle.clone()],
+                (true, true) => {
+                    planned.plan.warnings.push(
+                        "the address may differ once the manager's firewall is open".to_owned(),
+                    );
+                    Vec::new()
+                }
+            };
+            planned.plan.obstacles.extend(conflicts);
+            planned
+                .plan
+                .obstacles
+                .extend(planned.address.iter().flat_map(|it| existing.address_obstacles(it)));
+        }
+    }
+
+    fn print_plan(
+        &self,
+        addition: &mut NodeAddition,
+        out: &mut OutputStreams,
+    ) -> anyhow::Result<()> {
+        for planned in &addition.hosts {
+            planned.print(out, &self.setup, &self.last_step(planned, &addition.existing))?;
+        }
+        if let Some(ManagerMove { from, to, .. }) = &addition.manager_move {
+            out.line(format_args!(
+                "The manager will advertise {}, because not all hosts can reach {}.",
+                to.ip(),
+                from.ip()
+            ))?;
+        }
+        let named = addition.hosts.len();
+        for (host, goal) in addition.logged_in().skip(named).filter(|_| self.setup.open_ports) {
+            if let Some(change) = host.missing_firewall_rules(goal) {
+                out.line(format_args!("{}:\n  - open {}:{change}", host.name(), change.program()))?;
+            }
+        }
+        Ok(())
     }
 
     /// Returns the obstacles of a new host that come from its flags, or from the earlier hosts and the existing nodes.
@@ -246,7 +329,13 @@ impl NodeAddArgs {
             }
         }
         let data_path = Some(self.address.data_path_addr.as_str()).filter(|flag| !flag.is_empty());
-        conflicts.extend(data_path.and_then(|flag| advertise::resolve(&facts.network, flag).err()));
+        match data_path.map(|flag| advertise::resolve(&facts.network, flag)) {
+            Some(Ok(ip)) if !advertise::is_own(&facts.network, ip) => {
+                conflicts.push(format!("--data-path-addr {ip} is not an address of the host"))
+            }
+            Some(Err(reason)) => conflicts.push(reason),
+            Some(Ok(_)) | None => {}
+        }
         conflicts
     }
 
@@ -261,86 +350,18 @@ impl NodeAddArgs {
         }
     }
 
-    /// Tests the ports, prints the warnings, and returns the closed ports that the cluster needs.
-    async fn check_ports(
-        &self,
-        stage: PortCheckStage,
-        addition: &NodeAddition,
-        existing: &ExistingCluster,
-        out: &mut OutputStreams,
-    ) -> anyhow::Result<Vec<String>> {
-        let (mut hosts, mut runners) = (Vec::new(), Vec::new());
-        for planned in &addition.hosts {
-            let described = match existing.node_of(planned) {
-                Some(node) => describe_node(node, PortCheckStanding::NamedNode)
-                    .map(|it| PortCheckHost { role: it.role.max(self.role()), ..it }),
-                None => self.describe_new_host(planned),
-            };
-            let Some(described) = described else { continue };
-            let upload =
-                planned.upload(&addition.programs).filter(|_| stage == PortCheckStage::BeforeJoin);
-            let program = upload.map_or_else(
-                || planned.host.facts.installation.program.clone(),
-                ProgramUpload::path,
-            );
-            hosts.push(described);
-            runners.push(Some((&planned.host.session, program)));
-        }
-        let is_named = |node: &ApiNode| {
-            addition.hosts.iter().any(|it| it.membership == HostMembership::Member(node.id.clone()))
-        };
-        for node in tested_nodes(existing).filter(|node| !is_named(node)) {
-            let Some(described) = describe_node(node, PortCheckStanding::OtherNode) else {
-                continue;
-            };
-            let peer = addition
-                .peers
-                .iter()
-                .find(|it| it.membership.as_ref().is_some_and(|it| it.node_id == node.id));
-            hosts.push(described);
-            runners.push(peer.map(|peer| (&peer.session, peer.facts.installation.program.clone())));
-        }
-        let check = PortCheck {
-            hosts,
-            data_path_port: existing.data_path_port,
-            is_encrypted: existing.is_encrypted(),
-        };
-        let findings = check.run(stage, &runners).await?;
-        for warning in &findings.warnings {
-            out.note(format_args!("WARNING: {warning}"))?;
-        }
-        Ok(findings.obstacles)
-    }
-
-    fn describe_new_host(&self, planned: &PlannedHost) -> Option<PortCheckHost> {
-        let ip = planned.address.as_ref()?.ip;
-        let port =
-            advertise::port_of(&self.address.advertise_addr).unwrap_or_else(|| self.listen_port());
-        Some(PortCheckHost {
-            name: planned.host.name().to_owned(),
-            role: self.role(),
-            control: SocketAddr::new(ip, port),
-            data_path: advertise::resolve(
-                &planned.host.facts.network,
-                &self.address.data_path_addr,
-            )
-            .unwrap_or(ip),
-            standing: PortCheckStanding::Joining,
-            is_behind_nat: self.behind_nat,
-        })
-    }
-
-    /// Joins or promotes a host, records its SSH address, and waits until it is ready.
+    /// Joins or promotes a host, records its SSH address, and waits until it is ready. Returns the ID of its node.
     async fn join(
         &self,
         planned: &PlannedHost,
         existing: &ExistingCluster,
         shell: &mut CommandContext,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<String> {
         let (host, tokens) = (&planned.host, &existing.cluster.join_tokens);
         if planned.membership == HostMembership::Outside {
-            let advertise_addr = planned.advertise_value(&self.address.advertise_addr);
-            let address = NodeAddressFlags { advertise_addr, ..self.address.clone() };
+            let [advertise_addr, listen_addr] =
+                self.address.request().complete(planned.address.as_ref());
+            let address = NodeAddressFlags { advertise_addr, listen_addr, ..self.address.clone() };
             let managers: Vec<_> = existing.managers.iter().map(ToString::to_string).collect();
             let mut request = address.join_request(
                 &managers,
@@ -356,7 +377,8 @@ impl NodeAddArgs {
             retry_until(READY_TIMEOUT, async || check_node_ready(&shell.client, &id).await).await;
         ready.context("the node did not become ready; see `swarm status`")?;
         let role = shell.client.inspect_node(&id).await?.spec.role.as_str();
-        Ok(shell.out.line(format_args!("{} is ready as a {role}", host.name()))?)
+        shell.out.line(format_args!("{} is ready as a {role}", host.name()))?;
+        Ok(id)
     }
 
     /// Adds the new managers to the SSH context in use, so that it survives the loss of a manager.
@@ -381,26 +403,6 @@ impl NodeAddArgs {
     }
 }
 
-/// Returns the nodes against which the ports of new hosts are tested.
-fn tested_nodes(existing: &ExistingCluster) -> impl Iterator<Item = &ApiNode> {
-    existing.nodes.iter().filter(|node| not_ready_reason(node).is_none()).take(MAX_TESTED_NODES)
-}
-
-fn describe_node(node: &ApiNode, standing: PortCheckStanding) -> Option<PortCheckHost> {
-    let machine = &node.description.machine;
-    let of_manager = node.manager_status.as_ref().and_then(|it| it.addr.parse::<SocketAddr>().ok());
-    let control =
-        of_manager.or_else(|| Some(SocketAddr::new(node.status.addr.parse().ok()?, NODE_PORT)))?;
-    Some(PortCheckHost {
-        name: machine.hostname.clone(),
-        role: node.spec.role,
-        control,
-        data_path: machine.data_path_addr.unwrap_or_else(|| control.ip()),
-        standing,
-        is_behind_nat: machine.nat_addr.is_some(),
-    })
-}
-
 async fn print_summary(
     shell: &mut CommandContext,
     existing: &ExistingCluster,
@@ -418,7 +420,7 @@ async fn print_summary(
     }
     let direct = nodes.iter().filter_map(|node| describe_node(node, PortCheckStanding::OtherNode));
     if !existing.is_encrypted()
-        && direct.filter(|it| !it.is_behind_nat).any(|it| advertise::is_public(it.data_path))
+        && direct.filter(|it| !it.is_behind_nat).any(|it| is_public(it.data_path))
     {
         shell.out.note("WARNING: tasks talk unencrypted between public addresses: run `swarm update --encrypt`")?;
     }

@@ -8,12 +8,15 @@ use ipnet::IpNet;
 use swarm_domain::Format;
 use swarm_domain::cluster_image::ContentDigest;
 
+use super::firewall::HostFirewall;
+
 /// The output of an observing function of `host.sh`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct FactLines<'a>(pub(super) &'a str);
 
 impl<'a> FactLines<'a> {
-    fn all(self, key: &'static str) -> impl Iterator<Item = &'a str> {
+    /// Returns all values of a key.
+    pub(super) fn all(self, key: &'static str) -> impl Iterator<Item = &'a str> {
         self.0.lines().filter_map(move |line| line.strip_prefix(key)?.strip_prefix('='))
     }
 
@@ -22,7 +25,8 @@ impl<'a> FactLines<'a> {
         self.all(key).next().unwrap_or_default()
     }
 
-    fn has(self, key: &'static str) -> bool {
+    /// Whether a key has a value.
+    pub(super) fn has(self, key: &'static str) -> bool {
         !self.text(key).is_empty()
     }
 
@@ -44,6 +48,8 @@ pub(super) struct HostFacts {
     /// The output of `uname -m`.
     pub(super) architecture: String,
     pub(super) kernel: String,
+    /// The kernel modules that nodes need, and that the host lacks.
+    pub(super) missing_modules: Vec<String>,
     pub(super) hostname: String,
     /// The `ID` in `/etc/os-release`.
     pub(super) distribution: String,
@@ -57,6 +63,7 @@ pub(super) struct HostFacts {
     /// The free bytes on the file system of the daemon's state directory.
     pub(super) free_state_bytes: Option<u64>,
     pub(super) network: NetworkFacts,
+    pub(super) firewall: Option<HostFirewall>,
     pub(super) engine: EngineFacts,
     pub(super) installation: InstallationFacts,
 }
@@ -90,12 +97,31 @@ pub(super) struct NetworkFacts {
     pub(super) addresses: Vec<(String, IpNet)>,
     /// The host's own address of the SSH connection.
     pub(super) ssh_address: Option<IpAddr>,
-    /// The source address of the host's route to a manager; for a new cluster, that of its default route.
+    /// The address to which `ssh` connects, if the host does not have it: NAT maps it to `ssh_address`.
+    pub(super) translated_address: Option<IpAddr>,
+    /// The source address of the host's default route.
     pub(super) route_source: Option<IpAddr>,
     pub(super) tcp_ports: BTreeSet<u16>,
     pub(super) udp_ports: BTreeSet<u16>,
     /// The port on which the daemon will serve DNS to tasks.
     pub(super) dns_port: Option<u16>,
+}
+
+impl NetworkFacts {
+    /// Whether an interface of the host has an address.
+    pub(super) fn has_address(&self, ip: IpAddr) -> bool {
+        self.addresses.iter().any(|(_, own)| own.addr() == ip)
+    }
+
+    /// Notes the addresses to which the host's name in its SSH address resolves on this machine.
+    pub(super) fn set_resolved_addresses(&mut self, resolved: &[IpAddr]) {
+        let is_own =
+            |ip: &IpAddr| ip.is_ipv4() && (self.has_address(*ip) || Some(*ip) == self.ssh_address);
+        let is_translated = !self.addresses.is_empty() && !resolved.iter().any(is_own);
+        // A loopback address belongs to a forwarded port of this machine.
+        let outside = resolved.iter().find(|ip| ip.is_ipv4() && !ip.is_loopback());
+        self.translated_address = outside.copied().filter(|_| is_translated);
+    }
 }
 
 /// The state of a host's Docker Engine.
@@ -109,6 +135,8 @@ pub(super) enum EngineFacts {
         is_in_swarm_mode: bool,
         uses_selinux: bool,
         lacks_live_restore: bool,
+        /// The engine's root directory.
+        root: String,
     },
 }
 
@@ -228,6 +256,7 @@ impl HostFacts {
             system: text("system"),
             architecture: text("architecture"),
             kernel: text("kernel"),
+            missing_modules: lines.all("missing_module").map(str::to_owned).collect(),
             hostname: text("hostname"),
             distribution: text("distribution"),
             distribution_name: text("distribution_name"),
@@ -238,11 +267,13 @@ impl HostFacts {
             network: NetworkFacts {
                 addresses: lines.all("address").filter_map(address).collect(),
                 ssh_address: lines.text("ssh_address").parse().ok(),
+                translated_address: None,
                 route_source: lines.text("route_source").parse().ok(),
                 tcp_ports: lines.ports("tcp_port"),
                 udp_ports: lines.ports("udp_port"),
                 dns_port: lines.text("dns_port").parse().ok(),
             },
+            firewall: HostFirewall::parse(lines),
             engine: parse_engine(lines),
             installation: parse_installation(lines),
         }
@@ -275,6 +306,7 @@ fn parse_engine(lines: FactLines<'_>) -> EngineFacts {
             is_in_swarm_mode: !matches!(lines.text("engine_swarm"), "" | "inactive"),
             uses_selinux: lines.all("engine_security").any(|option| option == "name=selinux"),
             lacks_live_restore: lines.text("live_restore") == "false",
+            root: lines.text("engine_root").to_owned(),
         },
     }
 }

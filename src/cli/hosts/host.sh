@@ -1,6 +1,6 @@
 # shellcheck shell=sh
-# The functions that `swarm init ssh://`, `swarm node add` and `swarm upgrade` call on a host. The command line sends this text
-# and one call on standard input, so no argument appears in the host's process list. Every function can be repeated.
+# The functions that the commands which install and upgrade nodes call on a host. The command line sends this text and one call
+# on standard input, so no argument appears in the host's process list. Every function can be repeated.
 set -eu
 umask 022
 export LC_ALL=C PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin:/snap/bin
@@ -20,6 +20,8 @@ state_dir=$(setting state-dir /var/lib/swarm)
 run_dir=$(setting run-dir /run/swarm)
 socket=$(setting socket /run/swarm/swarm.sock)
 group=$(setting group swarm)
+# An address that is reserved for documentation (RFC 5737), so that only a default route leads to it.
+outside=203.0.113.1
 
 # Prints the process ID that a file contains, if it belongs to a running `swarm daemon`.
 daemon_in() {
@@ -45,7 +47,7 @@ observe_login() {
     fi
 }
 
-observe() { # user address-to-route-to
+observe() { # user
     fact time "$(date +%s)"
     fact system "$(uname -s)"
     fact architecture "$(uname -m)"
@@ -59,26 +61,73 @@ observe() { # user address-to-route-to
     ! grep "^$group:" /etc/group >/dev/null || fact socket_group yes
     case " $(id -Gn "$1") " in *" $group "*) fact in_socket_group yes ;; esac
     fact free_state_kib "$(free_kib "$state_dir")"
-    observe_network "$2"
+    observe_modules
+    observe_network
+    observe_firewall
     observe_engine
     observe_program
 }
 
+observe_modules() {
+    # Without the directory, as in a container, nothing is known about the kernel's modules.
+    { has modprobe && [ -d "/lib/modules/$(uname -r)" ]; } || return 0
+    for module in bridge nf_tables veth vxlan; do
+        [ -d "/sys/module/$module" ] || modprobe -n -q $module || fact missing_module $module
+    done
+}
+
+# `ip route get` only reads the routing table.
+route_to() { ip route get "$1" 2>/dev/null | sed -n "s/.* $2 \([^ ]*\).*/\1/p"; } # address field
+
 observe_network() {
     fact dns_port "$(setting dns-port 10053)"
     if has ip; then
-        ip -o address show scope global | awk '!/ (temporary|deprecated) / { print "address=" $2, $4 }'
-        # `ip route get` only reads the routing table.
-        fact route_source "$(ip route get "$1" 2>/dev/null | sed -n 's/.* src \([^ ]*\).*/\1/p')"
+        ip -o address show scope global | awk '!/ (temporary|deprecated) / && $2 != "swarm-wg" { print "address=" $2, $4 }'
+        fact route_source "$(route_to $outside src)"
     fi
     cat /proc/net/tcp /proc/net/tcp6 2>/dev/null | awk '$4 == "0A" { sub(/.*:/, "", $2); print "tcp_port=" $2 }'
     cat /proc/net/udp /proc/net/udp6 2>/dev/null | awk '$4 == "07" { sub(/.*:/, "", $2); print "udp_port=" $2 }'
 }
 
+# Prints the source address of connections to an address, and whether one to its TCP port succeeds, if a program can tell.
+observe_connection() { # address port
+    fact route_source "$(route_to "$1" src)"
+    if has bash && has timeout; then
+        # shellcheck disable=SC2016 # bash expands the arguments.
+        set -- timeout 4 bash -c ': </dev/tcp/"$0"/"$1"' "$@"
+    elif has nc; then
+        set -- nc -z -w 4 "$@"
+    else
+        return 0
+    fi
+    if "$@" </dev/null >/dev/null 2>&1; then fact connects yes; else fact connects no; fi
+}
+
+# Prints the firewall if it refuses connections by default, and the ports that it opens, to whatever source.
+observe_firewall() {
+    if has firewall-cmd && firewall-cmd --state >/dev/null 2>&1; then
+        zone=$(firewall-cmd --get-zone-of-interface="$(route_to $outside dev)" 2>/dev/null) || zone=$(firewall-cmd --get-default-zone)
+        fact firewall firewalld
+        fact firewall_zone "$zone"
+        firewall-cmd --zone="$zone" --list-all | awk '
+            $1 == "target:" && $2 == "ACCEPT" { print "firewall_ports=1-65535" }
+            $1 == "ports:" { for (i = 2; i <= NF; i++) print "firewall_ports=" $i }'
+        case $(firewall-cmd --get-zone-of-interface=swarm-wg 2>/dev/null || firewall-cmd --get-default-zone) in
+        trusted) fact firewall_trusts_tunnel yes ;;
+        esac
+    elif has ufw; then
+        ufw status verbose 2>/dev/null | awk '
+            /^Default: (deny|reject) \(incoming\)/ { print "firewall=ufw" }
+            / (ALLOW|LIMIT) IN / { print "firewall_ports=" ($1 == "Anywhere" && $2 != "on" ? "1-65535" : $1) }'
+    fi
+}
+
+change_firewall() { "$@" >&2 </dev/null; } # command…
+
 observe_engine() {
     engine=$(setting engine /var/run/docker.sock)
     template='engine={{.ServerVersion}}{{"\n"}}engine_swarm={{.Swarm.LocalNodeState}}{{"\n"}}live_restore={{.LiveRestoreEnabled}}'
-    template=$template'{{range .SecurityOptions}}{{"\n"}}engine_security={{.}}{{end}}'
+    template=$template'{{"\n"}}engine_root={{.DockerRootDir}}{{range .SecurityOptions}}{{"\n"}}engine_security={{.}}{{end}}'
     if has docker && timeout 30 docker -H "unix://$engine" info --format "$template" 2>/dev/null; then
         :
     elif ! has docker && has dockerd && [ -S "$engine" ]; then
@@ -160,17 +209,31 @@ install_packages() { # package-manager package…
     fi </dev/null
 }
 
+# Prints the command of the unit on standard input, without the options under which tasks cannot read their secrets. Older units
+# have --selinux-enabled in $OPTIONS, beside options that daemon.json must not repeat.
+engine_command() {
+    awk '/^ExecStart=/ { sub(/^ExecStart=/, ""); text = ""; more = 1 }
+        more {
+            more = sub(/\\$/, "")
+            for (i = 1; i <= NF; i++) if ($i !~ /^(--selinux-enabled|\$OPTIONS)/) text = text " " $i
+        }
+        END { print substr(text, 2) }'
+}
+
 install_engine() { # package-manager package
     mkdir -p /etc/docker
-    [ -e /etc/docker/daemon.json ] ||
-        echo '{"live-restore": true, "log-driver": "json-file", "log-opts": {"max-size": "10m", "max-file": "3"}}' \
-            >/etc/docker/daemon.json
-    if [ "$2" = moby-engine ]; then
-        # Fedora's unit passes --selinux-enabled, under which tasks cannot read their secrets.
-        mkdir -p /etc/systemd/system/docker.service.d
-        printf '[Service]\nExecStart=\nExecStart=/usr/bin/dockerd -H fd://\n' >/etc/systemd/system/docker.service.d/swarm.conf
-    fi
+    # Engines 25 to 28.1 find GPUs only with the feature cdi; the others accept it, too.
+    [ -e /etc/docker/daemon.json ] || echo '{"live-restore": true, "features": {"cdi": true},
+ "log-driver": "json-file", "log-opts": {"max-size": "10m", "max-file": "3"}}' >/etc/docker/daemon.json
     install_packages "$1" "$2"
+    if [ "$2" = moby-engine ]; then
+        systemctl daemon-reload
+        command=$(systemctl cat docker.service | engine_command)
+        [ -n "$command" ] || fail "docker.service has no command"
+        mkdir -p /etc/systemd/system/docker.service.d
+        printf '[Service]\nExecStart=\nExecStart=%s\n' "$command" >/etc/systemd/system/docker.service.d/swarm.conf
+        systemctl daemon-reload
+    fi
     systemctl enable --quiet --now docker.service
 }
 
@@ -249,6 +312,11 @@ back_up() { # program [passphrase]
         "$1" --socket "$socket" backup create --passphrase-file /etc/swarm/backup.key "$file" >&2
     fi
     echo "$file"
+}
+
+# Verifies the backup on standard input. The program removes one line ending from the passphrase.
+verify_backup() { # program passphrase-in-base64
+    { { echo "$2" | base64 -d; printf '\r\n'; } | "$1" backup verify --passphrase-file /dev/fd/3 - 3<&0 <&4; } 4<&0
 }
 
 serve_api() { exec "$1" --socket "$socket" system dial-stdio; }

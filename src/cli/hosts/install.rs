@@ -2,12 +2,12 @@
 
 use anyhow::{Context as _, bail};
 use futures::{StreamExt as _, stream};
-use swarm_client::combine_failures;
+use swarm_client::{combine_failures, ssh_options};
 
-use super::advertise::{self, AdvertisedAddress};
+use super::advertise::{self, AddressRequest, AdvertisedAddress, ManagerRoute};
 use super::facts::EngineFacts;
-use super::plan::{HostMembership, InstallPlan, InstallStep};
-use super::program::NodePrograms;
+use super::plan::{HostMembership, InstallPlan, InstallStep, NodeGoal};
+use super::program::{NodePrograms, NodeSetupFlags};
 use super::survey::SurveyedHost;
 use super::upload::{ProgramUpload, upload_all};
 use super::{MAX_CONCURRENT_HOSTS, READY_TIMEOUT, retry_until};
@@ -25,21 +25,42 @@ pub(super) struct PlannedHost {
     pub(super) plan: InstallPlan,
     /// The address that the host will advertise; `None` if it is a node already, or has no usable address.
     pub(super) address: Option<AdvertisedAddress>,
+    pub(super) goal: NodeGoal,
 }
 
 impl PlannedHost {
+    /// Plans the installation of a host, which has no address yet.
+    pub(super) fn new(
+        host: SurveyedHost,
+        membership: HostMembership,
+        programs: &NodePrograms,
+        goal: NodeGoal,
+    ) -> Self {
+        let plan = InstallPlan::new(
+            &host.facts,
+            &membership,
+            programs.get(&host.facts.architecture),
+            goal,
+        );
+        Self { host, membership, plan, address: None, goal }
+    }
+
     /// Chooses the address of a host that is no node yet. A failure becomes an obstacle.
-    pub(super) fn choose_address(&mut self, flag: &str, manager: Option<std::net::IpAddr>) {
-        match advertise::choose(&self.host.facts.network, flag, manager) {
+    pub(super) fn choose_address(
+        &mut self,
+        request: AddressRequest<'_>,
+        route: Option<ManagerRoute>,
+    ) {
+        match advertise::choose(&self.host.facts.network, request, route) {
             Ok(address) => self.address = Some(address),
             Err(reason) => self.plan.obstacles.push(reason),
         }
     }
 
-    /// Returns the value of `AdvertiseAddr` for the host: the user's flag, or else the chosen address.
-    pub(super) fn advertise_value(&self, flag: &str) -> String {
-        let chosen = self.address.as_ref().filter(|_| flag.is_empty());
-        chosen.map_or_else(|| flag.to_owned(), |address| address.ip.to_string())
+    /// Returns the path of the program that the host will run, once it is uploaded and before it is installed.
+    pub(super) fn staged_program(&self, programs: &NodePrograms) -> String {
+        self.upload(programs)
+            .map_or_else(|| self.host.facts.installation.program.clone(), ProgramUpload::path)
     }
 
     /// Returns the plan's obstacles, each with the host's name.
@@ -48,7 +69,12 @@ impl PlannedHost {
     }
 
     /// Prints the host's system, its steps followed by `last_step`, and its warnings.
-    pub(super) fn print(&self, out: &mut OutputStreams, last_step: &str) -> anyhow::Result<()> {
+    pub(super) fn print(
+        &self,
+        out: &mut OutputStreams,
+        flags: &NodeSetupFlags,
+        last_step: &str,
+    ) -> anyhow::Result<()> {
         let (name, facts) = (self.host.name(), &self.host.facts);
         let system = if facts.distribution_name.is_empty() {
             &facts.system
@@ -60,12 +86,19 @@ impl PlannedHost {
             EngineFacts::Missing | EngineFacts::Stopped => String::new(),
         };
         out.line(format_args!("{name}: {system}, {}{engine}", facts.architecture))?;
+        let firewall = self.host.missing_firewall_rules(self.goal);
+        if let Some(change) = firewall.as_ref().filter(|_| flags.open_ports) {
+            out.line(format_args!("  - open {}:{change}", change.program()))?;
+        }
         for step in &self.plan.steps {
             out.line(format_args!("  - {step}"))?;
         }
         out.line(format_args!("  - {last_step}"))?;
         for warning in &self.plan.warnings {
             out.note(format_args!("  WARNING: {name}: {warning}"))?;
+        }
+        if let Some(change) = firewall.filter(|_| !flags.open_ports) {
+            out.note(format_args!("  WARNING: {name}: {} may block other nodes: pass --open-ports, or run there:{change}", change.program()))?;
         }
         Ok(())
     }
@@ -104,6 +137,9 @@ impl PlannedHost {
                 self.host.session.call(&call).await.with_context(|| format!("cannot {step}"));
             let Some(supervisor) = supervisor else {
                 called?;
+                if matches!(step, InstallStep::AllowUser(_)) {
+                    ssh_options::stop_sharing(&self.host.session.target);
+                }
                 continue;
             };
             let started = match called {

@@ -1,23 +1,30 @@
-//! Installs and upgrades nodes over SSH: `swarm init ssh://`, `swarm node add` and `swarm upgrade`.
+//! Installs and upgrades nodes over SSH: `swarm init ssh://`, `swarm node add`, `swarm backup restore` and `swarm upgrade`.
 //!
 //! ```text
-//! survey ─▶ facts ─▶ plan (pure) ─▶ upload ─▶ port check ─▶ install ─▶ init, join or restart
+//! survey ─▶ facts ─▶ plan (pure) ─▶ upload ─▶ port check ─▶ install ─▶ init, join, restore or restart
 //! ```
 //!
-//! Nothing that runs on any host changes before all hosts have passed their checks and hold a verified program. `host.sh`
-//! contains everything that is executed on a host, and `session` calls its functions.
+//! Nothing that runs on any host changes before all hosts have passed their checks and hold a verified program, except the
+//! firewalls that the user has asked to open. `host.sh` contains everything that is executed on a host, and `session` calls its
+//! functions.
 //!
 //! `init` and `join` are ordinary API requests over SSH.
 
 mod add;
 mod advertise;
+mod connectivity;
 mod contexts;
+mod existing;
 mod facts;
+mod firewall;
+mod first_manager;
 mod init;
 mod install;
+mod manager_route;
 mod plan;
 mod port_check;
 mod program;
+mod restore;
 mod session;
 mod survey;
 #[cfg(test)]
@@ -31,8 +38,10 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 
 pub(crate) use self::add::NodeAddArgs;
+pub(crate) use self::advertise::AddressRequest;
 pub(crate) use self::init::init_over_ssh;
-pub(crate) use self::program::HostSetupFlags;
+pub(crate) use self::program::NodeSetupFlags;
+pub(crate) use self::restore::RestoreHost;
 pub(crate) use self::upgrade::UpgradeArgs;
 use swarm_client::Client;
 use swarm_client::address::SshTarget;

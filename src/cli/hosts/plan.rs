@@ -28,6 +28,8 @@ pub(super) struct NodeGoal {
     pub(super) listen_port: u16,
     /// The cluster's UDP port for overlay networks.
     pub(super) data_path_port: u16,
+    /// Whether the node accepts no inbound connections.
+    pub(super) is_behind_nat: bool,
 }
 
 /// A host's relation to the cluster that a command works on.
@@ -175,6 +177,17 @@ impl InstallPlan {
                 facts.kernel
             ));
         }
+        if !facts.missing_modules.is_empty() {
+            let package = if facts.distribution == "ubuntu" {
+                format!(", from linux-modules-extra-{}", facts.kernel)
+            } else {
+                String::new()
+            };
+            self.obstacles.push(format!(
+                "the kernel lacks the modules {}: install them{package}",
+                facts.missing_modules.join(", ")
+            ));
+        }
         let seconds = facts.clock_offset.unsigned_abs();
         if seconds > MAX_CLOCK_OFFSET_SECONDS {
             let direction = if facts.clock_offset > 0 { "ahead of" } else { "behind" };
@@ -223,7 +236,12 @@ impl InstallPlan {
             EngineFacts::Stopped => self.obstacles.push(
                 "Docker Engine is installed, but does not respond: start it, for example with `systemctl enable --now docker`".to_owned(),
             ),
-            EngineFacts::Running { version, is_in_swarm_mode, uses_selinux, lacks_live_restore } => {
+            EngineFacts::Running { version, is_in_swarm_mode, uses_selinux, lacks_live_restore, root } => {
+                if root.starts_with("/var/snap/") {
+                    self.obstacles.push(
+                        "Docker Engine is a snap, which cannot mount most paths of the host: run `snap remove docker` there, which deletes its volumes".to_owned(),
+                    );
+                }
                 if version_numbers(version) < OLDEST_ENGINE {
                     self.obstacles.push(format!("Docker Engine {version} is too old: upgrade it to 20.10 or newer"));
                 }

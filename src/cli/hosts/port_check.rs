@@ -29,6 +29,8 @@ pub(super) struct PortCheckHost {
     pub(super) data_path: IpAddr,
     pub(super) standing: PortCheckStanding,
     pub(super) is_behind_nat: bool,
+    /// The end of the last message about a closed port of the host, with what else may open it.
+    pub(super) remedy: String,
 }
 
 /// A host's relation to the cluster and to the command that tests ports.
@@ -140,7 +142,10 @@ impl PortCheck {
                 .push(self.hosts[path.from].name.clone());
         }
         let mut findings = PortCheckFindings::default();
+        let last_required: BTreeMap<_, _> =
+            sources.keys().filter(|it| it.2).map(|it| (it.0, it.1)).collect();
         for ((to, transport, is_required), names) in sources {
+            let is_last = is_required && last_required.get(&to) == Some(&transport);
             let address = self.probe(0, CheckedPath { from: to, to, transport }).destination;
             let (protocol, purpose) = match transport {
                 None if is_required => ("TCP", "nodes need it to reach this manager"),
@@ -154,11 +159,12 @@ impl PortCheck {
             };
             let list = if is_required { &mut findings.obstacles } else { &mut findings.warnings };
             list.push(format!(
-                "{}: {protocol} port {} at {} is closed to {}: open it in the firewall; {purpose}",
+                "{}: {protocol} port {} at {} is closed to {}: open it in the firewall; {purpose}{}",
                 self.hosts[to].name,
                 address.port(),
                 address.ip(),
-                abbreviated_list(&names)
+                abbreviated_list(&names),
+                if is_last { self.hosts[to].remedy.as_str() } else { "" }
             ));
         }
         findings

@@ -9,6 +9,7 @@ use std::process::Stdio;
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use swarm_domain::cluster_image::{ContentDigest, ContentHasher};
+use swarm_values::UsageError;
 use tokio::process::Command;
 
 use crate::os;
@@ -35,6 +36,28 @@ pub(crate) struct HostSetupFlags {
     /// Directory or https:// address with the archives of a release and their SHA256SUMS
     #[arg(long, value_name = "DIR|URL")]
     release: Option<String>,
+}
+
+/// The flags of the commands that make hosts nodes.
+#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct NodeSetupFlags {
+    #[command(flatten)]
+    pub(crate) program: HostSetupFlags,
+    /// Open the ports between nodes in the hosts' ufw or firewalld, to all sources
+    #[arg(long)]
+    pub(crate) open_ports: bool,
+}
+
+impl NodeSetupFlags {
+    /// Fails if a flag is given although `command` installs nothing.
+    pub(crate) fn refuse_without_host(&self, command: &str) -> Result<(), UsageError> {
+        if *self == Self::default() {
+            return Ok(());
+        }
+        Err(UsageError(format!(
+            "--dry-run, --binary, --release and --open-ports need a host: {command} ssh://root@HOST"
+        )))
+    }
 }
 
 /// A local file with the program for hosts of one architecture.
@@ -111,9 +134,11 @@ impl NodePrograms {
         if is_own && flags.release.is_none() {
             return std::env::current_exe().context("cannot determine the path of this executable");
         }
-        let Some(release) = flags.release.as_deref().or(OWN_RELEASE_URL) else {
+        let Some(release) =
+            flags.release.as_deref().or_else(|| OWN_RELEASE_URL.filter(|url| !url.is_empty()))
+        else {
             bail!(
-                "this program cannot run a node on Linux {architecture}: pass one that can with --release or --binary"
+                "this program cannot run a node on Linux {architecture}: pass one that can with --release or --binary (docs/client.md#the-program-for-the-hosts)"
             );
         };
         self.unpack_release(release, architecture, out).await

@@ -1,6 +1,5 @@
 //! Calls the functions of `host.sh` on a host, through the user's `ssh` program.
 
-use std::path::PathBuf;
 use std::process::{Output, Stdio};
 use std::time::Duration;
 
@@ -8,6 +7,7 @@ use anyhow::{Context as _, anyhow, bail};
 use swarm_client::Client;
 use swarm_client::address::{Address, SshTarget};
 use swarm_client::ssh_endpoint::{SshEndpoint, SshInvocation};
+use swarm_client::ssh_options::connection_options;
 use tokio::io::AsyncWriteExt as _;
 use tokio::process::{Child, ChildStdin, Command};
 
@@ -23,8 +23,8 @@ pub(super) const OUTPUT_MARKER: &str = "swarm-output-begins";
 const CALL_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The exit status with which `ssh` reports its own errors.
 const SSH_ERROR_STATUS: i32 = 255;
-/// The longest path of a directory for a control socket; the path of a Unix socket has at most 104 bytes on macOS.
-const MAX_CONTROL_DIRECTORY_BYTES: usize = 80;
+/// The timeout for connecting to a host, in seconds.
+const CONNECT_TIMEOUT_SECONDS: u32 = 15;
 /// The number of lines from the end of a failed call's standard error that its error message quotes.
 const ERROR_TAIL_LINES: usize = 6;
 
@@ -88,26 +88,37 @@ pub(super) struct HostSession {
     pub(super) target: SshTarget,
     pub(super) escalation: PrivilegeEscalation,
     pub(super) prompts: SshPrompts,
-    /// The private directory with the control socket of the shared connection.
-    control_directory: Option<PathBuf>,
+    /// The arguments of `ssh` that set the connection's timeouts and share it.
+    connection_options: Vec<String>,
 }
 
 impl HostSession {
     /// Creates a session, which connects with its first call.
     pub(super) fn new(target: SshTarget) -> Self {
         Self {
+            connection_options: connection_options(&target, CONNECT_TIMEOUT_SECONDS),
             target,
             escalation: PrivilegeEscalation::None,
             prompts: SshPrompts::Forbidden,
-            control_directory: create_control_directory(),
         }
     }
 
     /// Calls a function of `host.sh`, and returns its output.
     pub(super) async fn call(&self, words: &[&str]) -> anyhow::Result<String> {
-        let (child, input) = self.start(words).await?;
-        drop(input);
-        let output = os::timeout(CALL_TIMEOUT, self.finish(child)).await;
+        self.call_with_input(words, &[]).await
+    }
+
+    /// Calls a function of `host.sh` that reads standard input, and returns its output.
+    pub(super) async fn call_with_input(
+        &self,
+        words: &[&str],
+        content: &[u8],
+    ) -> anyhow::Result<String> {
+        let (child, mut input) = self.start(words).await?;
+        // The function's own error explains a broken pipe.
+        let write = async move { input.write_all(content).await.and(input.flush().await).ok() };
+        let output =
+            os::timeout(CALL_TIMEOUT, async { tokio::join!(write, self.finish(child)).1 }).await;
         output.with_context(|| {
             format!("the host did not finish within {} s", CALL_TIMEOUT.as_secs())
         })?
@@ -177,18 +188,12 @@ impl HostSession {
     }
 
     fn invocation(&self, words: &[&str]) -> SshInvocation {
-        let mut options = ["ConnectTimeout=15", "ServerAliveInterval=10", "LogLevel=ERROR"]
-            .map(str::to_owned)
-            .to_vec();
+        let mut arguments = self.connection_options.clone();
+        arguments
+            .extend(["-o", "LogLevel=ERROR", "-o", "ServerAliveInterval=10"].map(str::to_owned));
         if self.prompts == SshPrompts::Forbidden {
-            options.push("BatchMode=yes".to_owned());
+            arguments.extend(["-o", "BatchMode=yes"].map(str::to_owned));
         }
-        if let Some(directory) = &self.control_directory {
-            options.extend(["ControlMaster=auto", "ControlPersist=300"].map(str::to_owned));
-            options.push(format!("ControlPath={}/s", directory.display()));
-        }
-        let mut arguments: Vec<_> =
-            options.into_iter().flat_map(|it| ["-o".to_owned(), it]).collect();
         arguments.extend(self.target.login_arguments());
         match self.escalation {
             PrivilegeEscalation::None => {}
@@ -208,30 +213,6 @@ impl HostSession {
             PrivilegeEscalation::None | PrivilegeEscalation::PasswordlessSudo => Vec::new(),
         }
     }
-}
-
-impl Drop for HostSession {
-    fn drop(&mut self) {
-        let Some(directory) = &self.control_directory else { return };
-        let socket = directory.join("s");
-        // A shared connection that cannot be closed here closes itself when it has been idle for `ControlPersist`.
-        if socket.exists() {
-            let mut exit = std::process::Command::new("ssh");
-            exit.args(["-O", "exit", "-S"]).arg(socket).args(self.target.login_arguments());
-            exit.stdin(Stdio::null()).output().ok();
-        }
-        std::fs::remove_dir_all(directory).ok();
-    }
-}
-
-/// Creates a directory for the control socket of a shared connection. Returns `None` where connections cannot be shared.
-fn create_control_directory() -> Option<PathBuf> {
-    let path = std::env::temp_dir().join(format!("swarm-ssh-{}", os::random_hex::<6>().ok()?));
-    let text = path.to_str()?;
-    // `ssh` expands or splits a path with other characters. OpenSSH for Windows cannot share connections.
-    let is_plain = text.chars().all(|c| c.is_ascii_alphanumeric() || "/._-".contains(c));
-    let is_usable = cfg!(unix) && is_plain && text.len() <= MAX_CONTROL_DIRECTORY_BYTES;
-    (is_usable && os::create_private_directory(&path).is_ok()).then_some(path)
 }
 
 /// Encodes `host.sh` and the call of one of its functions as the line that [`BOOTSTRAP_COMMAND`] reads.
@@ -263,18 +244,40 @@ mod tests {
 
     use super::*;
 
-    #[test]
-    fn arguments_and_input_reach_the_function_unchanged_after_an_unread_password() {
-        let argument = "it's $(a) `b` \\n \\\\ \"c\" %s\nsecond line";
+    /// Runs a function of `host.sh` on this machine, and returns its output.
+    fn run(words: &[&str], input: &str) -> String {
         let mut shell = std::process::Command::new("sh")
             .args(["-c", BOOTSTRAP_COMMAND])
             .stdin(Stdio::piped())
             .stdout(Stdio::piped())
             .spawn()
             .unwrap();
-        let call = script_line(&["sh", "-c", "printf '%s|' \"$0\"; cat", argument]);
-        write!(shell.stdin.take().unwrap(), "echo password\n{call}payload").unwrap();
+        write!(shell.stdin.take().unwrap(), "echo password\n{}{input}", script_line(words))
+            .unwrap();
         let output = String::from_utf8(shell.wait_with_output().unwrap().stdout).unwrap();
-        assert_eq!(output, format!("\n{OUTPUT_MARKER}\n{argument}|payload"));
+        output.strip_prefix(&format!("\n{OUTPUT_MARKER}\n")).unwrap().to_owned()
+    }
+
+    #[test]
+    fn command_of_the_engines_unit_loses_only_selinux() {
+        for (start, expected) in [
+            (
+                "/usr/bin/dockerd \\\n  -H fd:// \\\n  --selinux-enabled \\\n  --init-path /usr/bin/tini-static",
+                "/usr/bin/dockerd -H fd:// --init-path /usr/bin/tini-static\n",
+            ),
+            ("/usr/bin/dockerd --host=fd:// \\\n\t$OPTIONS", "/usr/bin/dockerd --host=fd://\n"),
+        ] {
+            let unit = format!(
+                "# docker.service\n[Service]\nExecStart={start}\nExecReload=/bin/kill $MAINPID\n"
+            );
+            assert_eq!(run(&["engine_command"], &unit), expected);
+        }
+    }
+
+    #[test]
+    fn arguments_and_input_reach_the_function_unchanged_after_an_unread_password() {
+        let argument = "it's $(a) `b` \\n \\\\ \"c\" %s\nsecond line";
+        let output = run(&["sh", "-c", "printf '%s|' \"$0\"; cat", argument], "payload");
+        assert_eq!(output, format!("{argument}|payload"));
     }
 }

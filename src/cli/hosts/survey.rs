@@ -1,21 +1,26 @@
 //! Logs in to hosts, gets root privileges there, and observes them without changing anything.
 
-use std::net::{IpAddr, Ipv4Addr};
+use std::net::IpAddr;
+use std::pin::pin;
+use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::{StreamExt as _, stream};
 use swarm_client::Client;
 use swarm_client::address::SshTarget;
 use swarm_client::reply::SwarmInfo;
+use swarm_client::ssh_options::SshConfig;
 
 use super::MAX_CONCURRENT_HOSTS;
 use super::facts::{DaemonSupervisor, FactLines, HostFacts, LoginPrivilege};
+use super::firewall::{FirewallChange, HostFirewall};
+use super::plan::NodeGoal;
 use super::session::{HostSession, PrivilegeEscalation, SshLoginError, SshPrompts};
 use crate::os;
 use crate::shell::OutputStreams;
 
-/// An address that is reserved for documentation (RFC 5737), so that only a default route leads to it.
-const UNROUTED_ADDRESS: IpAddr = IpAddr::V4(Ipv4Addr::new(203, 0, 113, 1));
+/// The time after which the user is told what a login may be waiting for.
+const SLOW_LOGIN: Duration = Duration::from_secs(8);
 
 /// A host to which this command is logged in, with its observed state.
 pub(super) struct SurveyedHost {
@@ -31,6 +36,41 @@ impl SurveyedHost {
     /// Returns the host's name in messages, which is the one in its SSH address.
     pub(super) fn name(&self) -> &str {
         self.session.target.host()
+    }
+
+    /// Returns the ID of the node that the host is, if its daemon runs.
+    pub(super) fn node_id(&self) -> Option<&String> {
+        self.membership.as_ref().map(|it| &it.node_id)
+    }
+
+    /// Returns the end of a message that tells how to open the host's firewall; empty if it has none.
+    pub(super) fn firewall_remedy(&self, goal: NodeGoal) -> String {
+        let Some(firewall) = &self.facts.firewall else { return String::new() };
+        let (flag, change) = match firewall.missing(goal) {
+            Some(missing) => ("pass --open-ports, or ", Some(missing)),
+            None => ("if its rules name other sources, ", firewall.complete(goal)),
+        };
+        change
+            .map(|it| format!("; {} has {}: {flag}run there:{it}", self.name(), it.program()))
+            .unwrap_or_default()
+    }
+
+    /// Opens the host's firewall for a node.
+    pub(super) async fn open_firewall(
+        &mut self,
+        goal: NodeGoal,
+        out: &mut OutputStreams,
+    ) -> anyhow::Result<()> {
+        let Some(change) = self.missing_firewall_rules(goal) else { return Ok(()) };
+        change.apply(&self.session).await?;
+        self.facts.firewall =
+            HostFirewall::parse(FactLines(&self.session.call(&["observe_firewall"]).await?));
+        Ok(out.line(format_args!("Opened {} on {}", change.program(), self.name()))?)
+    }
+
+    /// Returns the commands that the host's firewall needs for a node, if any.
+    pub(super) fn missing_firewall_rules(&self, goal: NodeGoal) -> Option<FirewallChange> {
+        self.facts.firewall.as_ref()?.missing(goal)
     }
 
     /// Returns the path of a file in the directory of the host's program.
@@ -58,11 +98,9 @@ struct HostLogin {
 /// Surveys hosts in parallel, and returns the results in the order of the targets. Prompts appear one at a time.
 pub(super) async fn survey(
     targets: &[SshTarget],
-    manager: Option<IpAddr>,
     out: &mut OutputStreams,
 ) -> anyhow::Result<Vec<anyhow::Result<SurveyedHost>>> {
-    let attempts = stream::iter(targets).map(|target| log_in(target, SshPrompts::Forbidden));
-    let mut logins: Vec<_> = attempts.buffered(MAX_CONCURRENT_HOSTS).collect().await;
+    let mut logins = log_in_to_all(targets, out).await?;
     for (target, login) in targets.iter().zip(&mut logins) {
         let error = login.as_ref().err().and_then(|error| error.downcast_ref::<SshLoginError>());
         if error.is_some_and(|error| error.needs_prompt) && os::is_interactive() {
@@ -70,11 +108,35 @@ pub(super) async fn survey(
         }
     }
     let password = ask_for_sudo_password(&logins, out).await?;
-    let destination = manager.unwrap_or(UNROUTED_ADDRESS).to_string();
-    let (password, destination) = (password.as_deref(), destination.as_str());
-    let surveys = stream::iter(logins)
-        .map(|login| async move { observe(login?, password, destination).await });
+    let password = password.as_deref();
+    let surveys = stream::iter(logins).map(|login| async move { observe(login?, password).await });
     Ok(surveys.buffered(MAX_CONCURRENT_HOSTS).collect().await)
+}
+
+/// Logs in to hosts without prompts. Tailscale SSH can wait for a confirmation in a browser, at a URL that only an interactive
+/// login shows.
+async fn log_in_to_all(
+    targets: &[SshTarget],
+    out: &mut OutputStreams,
+) -> anyhow::Result<Vec<anyhow::Result<HostLogin>>> {
+    let attempts = stream::iter(targets).map(|target| log_in(target, SshPrompts::Forbidden));
+    let mut attempts = pin!(attempts.buffered(MAX_CONCURRENT_HOSTS));
+    let mut logins = Vec::new();
+    for target in targets {
+        let login = match os::timeout(SLOW_LOGIN, attempts.next()).await {
+            Some(login) => login,
+            None => {
+                out.note(format_args!(
+                    "Still logging in to {}. If it waits for a hardware key, touch that; if for a confirmation, run `{}` once.",
+                    target.host(),
+                    target.login_command()
+                ))?;
+                attempts.next().await
+            }
+        };
+        logins.extend(login);
+    }
+    Ok(logins)
 }
 
 async fn log_in(target: &SshTarget, prompts: SshPrompts) -> anyhow::Result<HostLogin> {
@@ -123,21 +185,18 @@ async fn escalate(login: &mut HostLogin, password: Option<&str>) -> LoginPrivile
     }
 }
 
-async fn observe(
-    mut login: HostLogin,
-    password: Option<&str>,
-    destination: &str,
-) -> anyhow::Result<SurveyedHost> {
+async fn observe(mut login: HostLogin, password: Option<&str>) -> anyhow::Result<SurveyedHost> {
     let privilege = escalate(&mut login, password).await;
     let HostLogin { session, output } = login;
     let unix_time = || i64::try_from(os::now().0 / 1_000_000_000).unwrap_or(i64::MAX);
     let before = unix_time();
-    let observed = session.call(&["observe", FactLines(&output).text("user"), destination]).await?;
-    let facts = HostFacts::parse(
+    let observed = session.call(&["observe", FactLines(&output).text("user")]).await?;
+    let mut facts = HostFacts::parse(
         FactLines(&format!("{output}\n{observed}")),
         privilege,
         [before, unix_time()],
     );
+    facts.network.set_resolved_addresses(&resolve(&session.target).await);
     let client = session.client(&facts.installation.program);
     let mut membership = None;
     if facts.installation.daemon.is_some() {
@@ -146,4 +205,13 @@ async fn observe(
         membership = Some(info.swarm);
     }
     Ok(SurveyedHost { session, facts, client, membership })
+}
+
+/// Returns the addresses of the host name to which `ssh` connects; none if only a jump host or a proxy can resolve it.
+async fn resolve(target: &SshTarget) -> Vec<IpAddr> {
+    let config = SshConfig::read(target);
+    let found =
+        tokio::net::lookup_host((config.value("hostname").unwrap_or_else(|| target.host()), 0))
+            .await;
+    found.into_iter().flatten().map(|it| it.ip()).collect()
 }

@@ -5,6 +5,7 @@ use swarm_client::reply::SwarmInfo;
 use swarm_domain::cluster_image::ContentDigest;
 use swarm_domain::node::Role;
 
+use super::advertise::{AddressRequest, ManagerRoute};
 use super::facts::{DaemonSupervisor, FactLines, HostFacts, LoginPrivilege, ProgramRelease};
 use super::plan::{HostMembership, InstallPlan, InstallStep, NodeGoal};
 use super::port_check::{PortCheck, PortCheckHost, PortCheckStage, PortCheckStanding};
@@ -16,7 +17,8 @@ use super::{advertise, contexts, parse_host};
 const READY_HOST: &str = "user=ops\ntime=1000\nsystem=Linux\narchitecture=x86_64\nkernel=6.1.0-9-amd64\nhostname=a\n\
     tool=apt-get\ntool=nft\ntool=git\nsystemd=yes\nfree_state_kib=9000000\ndns_port=10053\nengine=28.5.2\n\
     engine_swarm=inactive\nprogram=/usr/local/bin/swarm\nfree_program_kib=9000000";
-const GOAL: NodeGoal = NodeGoal { role: Role::Manager, listen_port: 2377, data_path_port: 4789 };
+const GOAL: NodeGoal =
+    NodeGoal { role: Role::Manager, listen_port: 2377, data_path_port: 4789, is_behind_nat: false };
 
 /// Returns the facts of a host that is ready for swarm, except for the given lines, which take precedence.
 fn facts(lines: &str) -> HostFacts {
@@ -124,14 +126,90 @@ fn member_of_another_cluster_is_refused() {
     assert!(!is_refused("", Some(report("inactive"))) && !is_refused("", None));
 }
 
+/// Chooses the address of a host whose default route leads to the manager, if there is one.
+fn choose(facts: &HostFacts, flag: &str, manager: &str) -> Result<String, String> {
+    let route = manager
+        .parse()
+        .ok()
+        .map(|manager| ManagerRoute { manager, source: facts.network.route_source });
+    advertise::choose(&facts.network, AddressRequest { advertise: flag, listen: "" }, route)
+        .map(|it| it.to_string())
+}
+
+#[test]
+fn host_behind_one_to_one_nat_advertises_its_public_address_only_to_managers_outside() {
+    let resolved_to = |addresses: &[&str]| {
+        let mut facts =
+            facts("address=eth0 172.31.16.7/20\nssh_address=172.31.16.7\nroute_source=172.31.16.7");
+        facts.network.set_resolved_addresses(
+            &addresses.iter().map(|it| it.parse().unwrap()).collect::<Vec<_>>(),
+        );
+        facts
+    };
+    let cloud = resolved_to(&["2001:db8::7", "203.0.113.7"]);
+    let public = "203.0.113.7 (the address that ssh uses; one-to-one NAT to 172.31.16.7)";
+    assert_eq!(choose(&cloud, "", "198.51.100.1").unwrap(), public);
+    for manager in ["", "172.31.16.9", "172.31.0.5", "10.1.0.5"] {
+        assert!(choose(&cloud, "", manager).unwrap().starts_with("172.31.16.7 "), "{manager}");
+    }
+    for own in ["172.31.16.7", "127.0.0.1"] {
+        assert!(
+            choose(&resolved_to(&[own]), "", "198.51.100.1").unwrap().starts_with("172.31.16.7 "),
+            "{own}"
+        );
+    }
+    assert!(
+        choose(&resolved_to(&["10.99.0.103"]), "", "10.99.0.1")
+            .unwrap()
+            .starts_with("10.99.0.103 ")
+    );
+    for facts in [&cloud, &resolved_to(&[])] {
+        assert!(choose(facts, "203.0.113.7", "").unwrap().ends_with("NAT to 172.31.16.7)"));
+        assert!(choose(facts, "172.31.16.8", "").unwrap_err().contains("--listen-addr"));
+    }
+    assert!(choose(&cloud, "203.0.113.8", "").unwrap_err().contains("nor the one that ssh uses"));
+}
+
+#[test]
+fn firewall_gets_commands_only_for_what_no_rule_opens() {
+    let commands = |lines: &str, goal| {
+        let missing = facts(lines).firewall.and_then(|it| it.missing(goal));
+        missing
+            .map(|it| it.to_string().trim().lines().map(str::trim).collect::<Vec<_>>().join("; "))
+    };
+    assert_eq!(commands("", GOAL), None);
+    let ufw = "firewall=ufw\nfirewall_ports=OpenSSH\nfirewall_ports=22,2377\nfirewall_ports=4789:4790/udp\nfirewall_ports=4793/tcp";
+    assert_eq!(commands(ufw, GOAL).unwrap(), "ufw allow 4793/udp");
+    assert_eq!(commands("firewall=ufw\nfirewall_ports=1-65535", GOAL), None);
+    let firewalld = "firewall=firewalld\nfirewall_zone=public\nfirewall_ports=4789-4793/udp";
+    assert_eq!(
+        commands(&format!("{firewalld}\nfirewall_trusts_tunnel=yes"), GOAL).unwrap(),
+        "firewall-cmd --permanent --zone=public --add-port=2377/tcp; firewall-cmd --zone=public --add-port=2377/tcp"
+    );
+    let behind_nat = commands(firewalld, NodeGoal { is_behind_nat: true, ..GOAL }).unwrap();
+    assert!(
+        behind_nat.contains("--zone=trusted --add-interface=swarm-wg")
+            && !behind_nat.contains("--add-port")
+    );
+}
+
+#[test]
+fn snap_engine_and_missing_kernel_modules_are_obstacles() {
+    let lines = "distribution=ubuntu\nkernel=5.15.0-1061-raspi\nmissing_module=vxlan\nengine_root=/var/snap/docker/common/var-lib-docker";
+    let obstacles = plan(&facts(lines)).obstacles;
+    let [modules, snap] = &obstacles[..] else { panic!("{obstacles:?}") };
+    assert!(
+        modules.ends_with("vxlan: install them, from linux-modules-extra-5.15.0-1061-raspi"),
+        "{modules}"
+    );
+    assert!(snap.contains("snap remove docker"), "{snap}");
+}
+
 #[test]
 fn advertised_address_prefers_a_shared_private_network() {
     let cloud = "address=eth0 203.0.113.5/20\naddress=eth0 10.19.0.5/16\naddress=docker0 172.17.0.1/16\n\
                  address=eth1 10.114.0.2/20\nssh_address=203.0.113.5\nroute_source=203.0.113.5";
-    let choose = |lines, flag, manager: &str| {
-        advertise::choose(&facts(lines).network, flag, manager.parse().ok())
-            .map(|it| it.to_string())
-    };
+    let choose = |lines, flag, manager| choose(&facts(lines), flag, manager);
     assert_eq!(choose(cloud, "", "").unwrap(), "10.114.0.2 (eth1, a private network)");
     assert_eq!(
         choose(cloud, "", "10.114.0.9").unwrap(),
@@ -201,6 +279,7 @@ fn closed_port_is_an_obstacle_only_if_the_cluster_needs_it() {
         data_path: "10.0.0.1".parse().unwrap(),
         standing,
         is_behind_nat: false,
+        remedy: String::new(),
     };
     let hosts = vec![
         host("old", Role::Manager, PortCheckStanding::OtherNode),
@@ -254,7 +333,7 @@ fn upgrade_takes_one_worker_first_and_each_manager_alone() {
 }
 
 #[test]
-fn upgrade_refuses_other_hosts_packages_and_older_releases() {
+fn upgrade_refuses_other_hosts_and_older_releases() {
     let check =
         |id, facts: HostFacts| check_host(id, (&facts, Some(&report("active"))), &program());
     assert_eq!(
@@ -262,7 +341,10 @@ fn upgrade_refuses_other_hosts_packages_and_older_releases() {
         Ok(Some(DaemonSupervisor::Background))
     );
     assert_eq!(check("id", running(b"new", "packaged=yes")), Ok(None));
-    assert!(check("id", running(b"old", "packaged=yes")).unwrap_err().contains("apt install"));
+    assert_eq!(
+        check("id", running(b"old", "packaged=yes\nsupervisor=systemd")),
+        Ok(Some(DaemonSupervisor::Systemd))
+    );
     assert!(check("id", running(b"old", "")).unwrap_err().contains("cannot be restarted"));
     assert!(check("other", running(b"new", "")).unwrap_err().contains("--ssh"));
     let is_older =

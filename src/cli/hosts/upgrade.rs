@@ -12,9 +12,10 @@ use swarm_client::filters::FilterArgs;
 use swarm_client::reply::ApiNode;
 use swarm_client::{Client, combine_failures};
 use swarm_domain::Nanos;
+use swarm_domain::node::connectivity::abbreviated_list;
 use swarm_values::{UsageError, number};
 
-use super::facts::DaemonSupervisor;
+use super::facts::{DaemonSupervisor, ProgramOrigin};
 use super::program::{HostSetupFlags, NodePrograms};
 use super::survey::{self, SurveyedHost};
 use super::upgrade_plan::{UpgradeRank, batch_sizes, check_host, quorum_obstacle};
@@ -102,6 +103,7 @@ impl UpgradeArgs {
             let names: Vec<_> = batch.iter().map(NodeUpgrade::describe).collect();
             shell.out.line(format_args!("  {}. {}", number + 1, names.join(", ")))?;
         }
+        note_packaged_nodes(&upgrades, &mut shell.out)?;
         if !self.setup.dry_run {
             for CheckedNode { node, host, .. } in &nodes {
                 record_address(&shell.client, (&node.id, &host.session.target), |_| {}).await?;
@@ -169,7 +171,7 @@ impl UpgradeArgs {
             }
         }
         shell.out.line("Checking the nodes over SSH")?;
-        let surveyed = survey::survey(&targets, None, &mut shell.out).await?;
+        let surveyed = survey::survey(&targets, &mut shell.out).await?;
         let architectures: Vec<_> =
             surveyed.iter().flatten().map(|it| it.facts.architecture.as_str()).collect();
         let programs = NodePrograms::find(&self.setup, architectures, &mut shell.out).await;
@@ -213,6 +215,24 @@ impl CheckedNode {
         let upload = ProgramUpload { host: &self.host, program };
         Some(NodeUpgrade { node: &self.node, upload, supervisor: self.supervisor? })
     }
+}
+
+/// Tells the user what an upgrade means for the nodes that were installed from the package.
+fn note_packaged_nodes(
+    upgrades: &[NodeUpgrade<'_>],
+    out: &mut OutputStreams,
+) -> std::io::Result<()> {
+    let packaged = upgrades
+        .iter()
+        .filter(|it| it.upload.host.facts.installation.origin == ProgramOrigin::Package);
+    let names: Vec<_> = packaged.map(|it| it.name().to_owned()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    out.note(format_args!(
+        "On {}, the program of the package swarm-node is replaced. Its version and manual stay until you install a newer package.",
+        abbreviated_list(&names)
+    ))
 }
 
 /// Returns the obstacles of the cluster as a whole, and warns about its other problems.

@@ -4,7 +4,7 @@ use swarm_api_types::status::StatusResponse;
 use swarm_client::reply::{ApiNode, SwarmInfo};
 use swarm_domain::node::Role;
 
-use super::facts::{DaemonSupervisor, HostFacts, ProgramOrigin};
+use super::facts::{DaemonSupervisor, HostFacts};
 use super::plan::{UNKNOWN_SUPERVISOR, missing_space_reason};
 use super::program::NodeProgram;
 
@@ -58,9 +58,6 @@ pub(super) fn check_host(
     };
     if daemon.digest == program.digest {
         return Ok(None);
-    }
-    if facts.installation.origin == ProgramOrigin::Package {
-        return Err("the program belongs to the package swarm-node: run `apt install ./swarm-node_*.deb` there, or leave the node out with --skip".to_owned());
     }
     if let Some(reason) = missing_space_reason(facts, program) {
         return Err(reason);

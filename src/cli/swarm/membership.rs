@@ -1,17 +1,15 @@
 //! `swarm init`, `swarm join`, `swarm leave`.
 
-use anyhow::bail;
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use swarm_client::address::SshTarget;
 use swarm_domain::SpecPolicy;
 use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::node::Availability;
-use swarm_values::UsageError;
 
 use super::admin::{self, ClusterSpecFlags};
 use super::start;
-use crate::hosts::{self, HostSetupFlags};
+use crate::hosts::{self, AddressRequest, NodeSetupFlags};
 use crate::shell::CommandContext;
 
 /// The TCP port on which nodes reach each other.
@@ -52,6 +50,11 @@ pub(crate) struct NodeAddressFlags {
 }
 
 impl NodeAddressFlags {
+    /// Returns the addresses that the user has asked for.
+    pub(crate) fn request(&self) -> AddressRequest<'_> {
+        AddressRequest { advertise: &self.advertise_addr, listen: &self.listen_addr }
+    }
+
     /// Returns the body of a request that joins a node with these flags through one of the managers.
     pub(crate) fn join_request(&self, managers: &[String], token: &str) -> serde_json::Value {
         json!({
@@ -101,12 +104,12 @@ pub(crate) struct InitArgs {
     #[arg(value_name = "ssh://[USER@]HOST[:PORT]", value_parser = hosts::parse_host)]
     pub(crate) target: Option<SshTarget>,
     #[command(flatten)]
-    pub(crate) setup: HostSetupFlags,
+    pub(crate) setup: NodeSetupFlags,
     #[command(flatten)]
     pub(crate) address: NodeAddressFlags,
     /// Default address pool in CIDR format, from which networks get their subnets
     #[arg(long, value_name = "CIDR", value_delimiter = ',')]
-    default_addr_pool: Vec<String>,
+    pub(crate) default_addr_pool: Vec<String>,
     /// Default address pool subnet mask length
     #[arg(long, value_name = "BITS", default_value_t = DEFAULT_SUBNET_PREFIX_LENGTH)]
     default_addr_pool_mask_length: u32,
@@ -168,12 +171,7 @@ impl InitArgs {
         if let Some(target) = self.target.clone() {
             return hosts::init_over_ssh(self, &target, shell).await;
         }
-        if self.setup != HostSetupFlags::default() {
-            bail!(UsageError(
-                "--dry-run, --binary and --release need a host: swarm init ssh://root@HOST"
-                    .to_owned()
-            ));
-        }
+        self.setup.refuse_without_host("swarm init")?;
         start::ensure_daemon_running(shell).await?;
         let id = self.create_cluster(shell).await?;
         shell

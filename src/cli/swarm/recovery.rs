@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use clap::{Args, Subcommand};
 use swarm_api_types::cluster_backups::ClusterRecoveryResponse;
+use swarm_client::address::SshTarget;
 use swarm_client::extensions::cluster_backups::ManagerAddresses;
 use swarm_domain::access::AccountSuspensionAfterRestore;
 use swarm_domain::node::Availability;
@@ -16,6 +17,7 @@ use super::admin::{self, JoinRole};
 use super::backups::BackupListArgs;
 use super::membership::availability;
 use super::start;
+use crate::hosts::{self, AddressRequest, NodeSetupFlags, RestoreHost};
 use crate::os;
 use crate::shell::CommandContext;
 use crate::text::report::ReportArgs;
@@ -90,11 +92,13 @@ pub struct VerifyBackupArgs {
 /// The arguments of `swarm backup restore`, which restores a swarm from a backup, with this host as its only manager.
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
+  swarm backup restore --passphrase-file backup.key today.swarm ssh://root@host-1
   swarm backup restore --passphrase-file backup.key --advertise-addr 10.0.0.1 today.swarm
   swarm backup restore --passphrase-file backup.key --availability drain today.swarm    as a test
 
-Run this on a host that is not part of a swarm. If it has the address of an old manager, the workers
-reconnect automatically; otherwise they must join again. The old managers are no longer members.
+The host must not be part of a swarm. Over SSH, swarm is installed there first, as by `swarm init`.
+If it has the address of an old manager, the workers reconnect automatically; otherwise they must
+join again. The old managers are no longer members.
 
 This host starts the backup's services immediately, even if they still run elsewhere. With
 --availability drain it runs no tasks.
@@ -104,6 +108,11 @@ them, then run `swarm user enable` and `swarm provider enable`.")]
 pub(crate) struct BackupRestoreArgs {
     /// Backup file
     file: String,
+    /// Host on which to install swarm and restore the backup [default: the current context]
+    #[arg(value_name = "ssh://[USER@]HOST[:PORT]", value_parser = hosts::parse_host)]
+    target: Option<SshTarget>,
+    #[command(flatten)]
+    pub(crate) setup: NodeSetupFlags,
     #[command(flatten)]
     secret: PassphraseSource,
     #[command(flatten)]
@@ -283,15 +292,49 @@ fn write(file: &Path, content: &[u8]) -> anyhow::Result<()> {
     }
 }
 
+/// The content of a backup file, with its passphrase.
+pub(crate) struct ClusterBackup {
+    pub(crate) content: Vec<u8>,
+    pub(crate) passphrase: Vec<u8>,
+}
+
 impl BackupRestoreArgs {
     async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        let (content, secret) = (read_backup(&self.file)?, self.secret.read_required()?);
+        let backup = ClusterBackup {
+            content: read_backup(&self.file)?,
+            passphrase: self.secret.read_required()?,
+        };
+        if let Some(host) = RestoreHost::find(self.target.as_ref(), shell).await? {
+            return host.restore(&self, backup, shell).await;
+        }
+        self.setup.refuse_without_host("swarm backup restore FILE")?;
         start::ensure_daemon_running(shell).await?;
-        let addresses = self.places.addresses();
-        let (availability, access) = (self.availability, self.access.choice());
+        self.restore(backup, [&self.places.advertise_addr, &self.places.listen_addr], shell)
+            .await
+            .map(drop)
+    }
+
+    /// Returns the addresses that the user has asked for.
+    pub(crate) fn address_request(&self) -> AddressRequest<'_> {
+        AddressRequest { advertise: &self.places.advertise_addr, listen: &self.places.listen_addr }
+    }
+
+    /// Asks a running daemon to restore the backup, with an advertise and a listen address. Returns the ID of its node.
+    pub(crate) async fn restore(
+        &self,
+        backup: ClusterBackup,
+        [advertise, listen]: [&str; 2],
+        shell: &mut CommandContext,
+    ) -> anyhow::Result<String> {
+        let (addresses, access) = (ManagerAddresses { advertise, listen }, self.access.choice());
         let id = shell
             .client
-            .restore_cluster((content, &secret), addresses, availability, access)
+            .restore_cluster(
+                (backup.content, &backup.passphrase),
+                addresses,
+                self.availability,
+                access,
+            )
             .await?;
         shell.out.text(format_args!(
             "Swarm restored: current node ({id}) is its only manager.\n\n\
@@ -299,7 +342,8 @@ impl BackupRestoreArgs {
              again.\n\n"
         ))?;
         admin::print_join_command(shell, &id, JoinRole::Manager).await?;
-        print_access_review(shell).await
+        print_access_review(shell).await?;
+        Ok(id)
     }
 }
 

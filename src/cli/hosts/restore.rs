@@ -1,0 +1,75 @@
+//! `swarm backup restore` over SSH: installs swarm on a host, as `swarm init` does, and restores a backup there.
+
+use anyhow::{Context as _, bail};
+use swarm_client::address::{Address, SshTarget};
+use swarm_domain::cluster::DATA_PATH_PORT;
+use swarm_domain::text::base64;
+
+use super::first_manager::{FirstManager, FirstManagerRequest, survey_host};
+use super::parse_host;
+use super::survey::SurveyedHost;
+use crate::shell::CommandContext;
+use crate::swarm::recovery::{BackupRestoreArgs, ClusterBackup};
+
+/// A host on which a restore installs swarm.
+pub(crate) struct RestoreHost(SurveyedHost);
+
+impl RestoreHost {
+    /// Returns the host that the user has named, or else that of the SSH context in use if it has no daemon and the user can
+    /// install one. `None` if the restore goes to a daemon that is there already.
+    pub(crate) async fn find(
+        named: Option<&SshTarget>,
+        shell: &mut CommandContext,
+    ) -> anyhow::Result<Option<Self>> {
+        if let Some(target) = named {
+            return Ok(Some(Self(survey_host(target, &mut shell.out).await?)));
+        }
+        let Address::Ssh(endpoint) = shell.client.address() else { return Ok(None) };
+        let Ok(target) = parse_host(&endpoint.to_string()) else { return Ok(None) };
+        // A key may be restricted to the daemon's API, so a failed survey is no error.
+        let host = survey_host(&target, &mut shell.out).await.ok();
+        let lacks_daemon =
+            |it: &SurveyedHost| it.membership.is_none() && it.facts.missing_root_reason().is_none();
+        Ok(host.filter(lacks_daemon).map(Self))
+    }
+
+    /// Installs swarm, restores the backup, and makes the host the current context.
+    pub(crate) async fn restore(
+        self,
+        args: &BackupRestoreArgs,
+        backup: ClusterBackup,
+        shell: &mut CommandContext,
+    ) -> anyhow::Result<()> {
+        if self.0.membership.as_ref().is_some_and(|it| it.local_node_state != "inactive") {
+            bail!(
+                "{} is a node already: restore on another host, or run `swarm leave --force` there",
+                self.0.name()
+            );
+        }
+        let address = args.address_request();
+        let request =
+            FirstManagerRequest { flags: &args.setup, address, data_path_port: DATA_PATH_PORT };
+        let mut manager = FirstManager::plan(self.0, request, |_| false, &mut shell.out).await?;
+        let planned = &manager.planned;
+        let chosen = planned.address.clone().context("the host has no address")?;
+        planned.print(&mut shell.out, &args.setup, &format!("restore the swarm at {chosen}"))?;
+        if args.setup.program.dry_run {
+            return Ok(shell
+                .out
+                .line("Dry run: nothing was changed, and the backup was not verified.")?);
+        }
+        manager.upload(&mut shell.out).await?;
+        let call = [
+            "verify_backup",
+            &planned.staged_program(&manager.programs),
+            &base64::encode(&backup.passphrase),
+        ];
+        let verified = planned.host.session.call_with_input(&call, &backup.content).await;
+        verified.context("the backup cannot be restored, so nothing was installed")?;
+        shell.client = manager.install(&mut shell.out).await?;
+        let [advertise, listen] = address.complete(Some(&chosen));
+        let id = args.restore(backup, [&advertise, &listen], shell).await?;
+        manager.wait_until_ready(&id).await?;
+        manager.use_context(&mut shell.out).await
+    }
+}
