@@ -113,21 +113,37 @@ remove_engine() {
 install_laptop() {
     mkdir --mode=700 /root/.ssh
     install --mode=600 "$state/ssh/laptop" /root/.ssh/id_ed25519
-    echo "host-*,10.99.0.* $(cat "$state/ssh/host.pub")" >/root/.ssh/known_hosts
+    echo "host-*,10.99.0.*,198.51.100.* $(cat "$state/ssh/host.pub")" >/root/.ssh/known_hosts
     ln -s "$state/swarm" /usr/local/bin/swarm
 }
 
+address_of() { if [[ " ${LAB_NAT:-} " == *" $1:cloud "* ]]; then echo "198.51.100.$1"; else echo "10.99.0.$1"; fi; } # K
+
+install_firewall() {
+    DEBIAN_FRONTEND=noninteractive dpkg --no-triggers --force-unsafe-io --install "$(cat "$dir/firewall")"/*.deb >/dev/null
+    if is ufw; then
+        ufw logging off; ufw limit ssh
+        sed -i 's/^ENABLED=.*/ENABLED=yes/' /etc/ufw/ufw.conf
+    else
+        service dbus "sh -c 'mkdir -p /run/dbus; exec dbus-daemon --system --nofork --nopidfile'"
+        service firewalld "sh -c 'until [ -S /run/dbus/system_bus_socket ]; do sleep 0.1; done; exec firewalld --nofork --nopid'"
+    fi
+}
+
 first_boot() {
-    local k
+    local k start=''
     rm -rf /usr/{,local/}bin/swarm /var/lib/swarm /etc/swarm /etc/{hosts,resolv.conf,machine-id} /etc/docker/* /etc/ssh/ssh_config.d
     mkdir /etc/lab; : >/etc/resolv.conf; echo "$host" >/etc/hostname
-    { echo 127.0.0.1 localhost; echo 10.99.0.99 laptop; for k in $(seq 98); do echo "10.99.0.$k host-$k"; done; } >/etc/hosts
+    { echo 127.0.0.1 localhost; echo 10.99.0.99 laptop; for k in $(seq 98); do echo "$(address_of "$k") host-$k"; done; } >/etc/hosts
     if is laptop; then install_laptop; else install_sshd; fi
     ! is sudo || install_sudo
+    [ ! -e "$dir/firewall" ] || install_firewall
     if is no-engine; then
         remove_engine
     else
-        service docker "dockerd -H unix:///run/docker.sock -H unix://$dir/sock/docker.sock --exec-opt native.cgroupdriver=cgroupfs \
+        # The engine looks for firewalld only at its start.
+        ! is firewalld || start="sh -c 'until firewall-cmd --state; do sleep 0.2; done; exec \"\$@\"' sh"
+        service docker "$start dockerd -H unix:///run/docker.sock -H unix://$dir/sock/docker.sock --exec-opt native.cgroupdriver=cgroupfs \
             --default-address-pool base=172.31.0.0/16,size=24 ${LAB_DOCKERD---live-restore}"
         [ -z "${LAB_ENGINE:-}" ] || ln -sf "$LAB_ENGINE/docker" /usr/local/bin/docker
     fi
@@ -147,6 +163,7 @@ umask 022
 init=$(command -v docker-init)
 enter_overlay
 [ -e /etc/lab ] || first_boot
+! is ufw || /lib/ufw/ufw-init start
 if is no-systemd || is laptop; then
     # shellcheck disable=SC2016 # The inner shell expands the script.
     exec env -i "$init" -s -- /bin/sh -c 'for service in /etc/lab/*; do "$service" & done; wait'

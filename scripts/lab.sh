@@ -36,15 +36,16 @@
 # of namespaces, so that several labs can run side by side; default swl), LAB_DOCKERD (flags of the engines in place of
 # --live-restore), LAB_ENGINE (directory with the programs of another engine, such as that of tool.sh dockerd), LAB_DISK (size of
 # a disk for each daemon, such as 400M), LAB_CLOCK=1 (enables `clock`; needs libfaketime), LAB_NAT (hosts behind their own NAT
-# router, such as "3 4:random", each at 192.168.1.2; `random` is symmetric NAT, with another port for each destination),
+# router, such as "3 4:random", each at 192.168.1.2; `random` is symmetric NAT, with another port for each destination;
+# `cloud` is one-to-one NAT from 198.51.100.K to 172.30.0.5),
 # LAB_ENGINE_HOSTS (hosts that run the engine of tool.sh dockerd with the containerd image store, such as "2 4"),
 # LAB_LOW_PRIORITY=1 (hosts other than bare ones run at nice 15, so that a load generator on this machine gets enough CPU time).
 #
 # Bare hosts and the laptop have a private overlay as their root file system; they share only LAB_STATE, and can read this
 # repository. The laptop is host 99. It has an engine, `swarm`, and a key for ssh://root@host-K. `kill K`, `stop K` and `start K`
 # apply to whole bare hosts, and `start K` adds one. LAB_BARE selects variants, such as "2:sudo 2:no-systemd 3:no-engine":
-# sudo (the users ops, without a password, and anna, with lab-password), no-systemd, no-engine (apt can install it), and
-# latest-engine (that of tool.sh dockerd).
+# sudo (the users ops, without a password, and anna, with lab-password), no-systemd, no-engine (apt can install it),
+# latest-engine (that of tool.sh dockerd), and ufw or firewalld (which admit only ssh).
 set -euo pipefail
 # Tests run many commands in hosts, so the code before `exec` avoids starting processes.
 case "$0" in /*) here=${0%/*} ;; *) here=$(cd "$(dirname "$0")" && pwd) ;; esac
@@ -80,11 +81,11 @@ binary() {
     fail "no swarm binary: build it with 'cargo build --release' or set SWARM_BIN"
 }
 
-# Prints the NAT mode of host K's router, plain or random, or nothing if the host has no router.
+# Prints the NAT mode of host K's router, plain, random or cloud, or nothing if the host has no router.
 nat_mode() {
     local it
     for it in ${LAB_NAT:-}; do
-        [ "${it%:*}" != "$1" ] || case "$it" in *:random) echo random ;; *) echo plain ;; esac
+        [ "${it%:*}" != "$1" ] || case "$it" in *:random | *:cloud) echo "${it#*:}" ;; *) echo plain ;; esac
     done
 }
 
@@ -124,10 +125,12 @@ router_up() { # K mode
     ip netns add "$r"
     ip link add "h$k" netns "$UL" type veth peer name eth0 address "02:99:00:00:01:$(printf %02x "$k")" netns "$r"
     ip link add lan netns "$r" type veth peer name eth0 address "02:99:00:00:00:$(printf %02x "$k")" netns "$h"
-    ip -n "$r" addr add "10.99.0.$((100 + k))/24" dev eth0
-    ip -n "$r" addr add 192.168.1.1/24 dev lan
     ip -n "$r" link set lo up; ip -n "$r" link set eth0 up; ip -n "$r" link set lan up
     ip netns exec "$r" sysctl -qw net.ipv4.ip_forward=1
+    [ "$2" != cloud ] || { cloud_up "$k"; return; }
+    ip -n "$r" addr add "10.99.0.$((100 + k))/24" dev eth0
+    ip -n "$r" addr add 192.168.1.1/24 dev lan
+    route_to_clouds "$r"
     ip netns exec "$r" nft -f - <<NFT
 table ip router {
     chain out { type nat hook postrouting priority 100; oifname eth0 masquerade $2; }
@@ -137,6 +140,25 @@ table ip router {
 NFT
     ip -n "$h" addr add 192.168.1.2/24 dev eth0
 }
+
+# Makes host K's router map a public address to the host, in both directions. As on EC2, the private network has jumbo frames.
+cloud_up() { # K
+    local h r=$LAB_NAME-r$1; h=$(name "$1")
+    ip -n "$r" addr add "198.51.100.$1/24" dev eth0
+    ip -n "$r" route add 10.99.0.0/24 dev eth0
+    ip -n "$r" addr add 172.30.0.1/24 dev lan
+    ip -n "$r" link set lan mtu 9001; ip -n "$h" link set eth0 mtu 9001
+    ip netns exec "$r" nft -f - <<NFT
+table ip router {
+    chain in { type nat hook prerouting priority -100; iifname eth0 ip daddr 198.51.100.$1 dnat to 172.30.0.5; }
+    chain out { type nat hook postrouting priority 100; oifname eth0 ip saddr 172.30.0.5 snat to 198.51.100.$1; }
+    chain through { type filter hook forward priority 0; policy accept; oifname eth0 ip saddr != 172.30.0.5 drop; }
+}
+NFT
+    ip -n "$h" addr add 172.30.0.5/24 dev eth0
+}
+
+route_to_clouds() { [[ ${LAB_NAT:-} != *:cloud* ]] || ip -n "$1" route add 198.51.100.0/24 dev eth0; } # namespace
 
 host_up() {
     local k=$1 h d up pid deadline gateway=10.99.0.254 nat engine
@@ -148,6 +170,7 @@ host_up() {
         nat=$(nat_mode "$k")
         if [ -n "$nat" ]; then
             gateway=192.168.1.1
+            [ "$nat" != cloud ] || gateway=172.30.0.1
             router_up "$k" "${nat#plain}"
         else
             ip link add "h$k" netns "$UL" type veth peer name eth0 \
@@ -158,6 +181,7 @@ host_up() {
         ip -n "$h" link set lo up
         ip -n "$h" link set eth0 up
         ip -n "$h" route add default via $gateway
+        [ -n "$nat" ] || route_to_clouds "$h"
     fi
     unlock
     rm -f "$d"/sock/* "$d/pid" "$d/stop-dockerd" "$d/stop-daemon"
@@ -203,6 +227,7 @@ bare_host_up() {
     variants=$(cat "$d/variants")
     [[ $variants != *" sudo "* ]] || { it=$("$here/tool.sh" sudo); echo "${it%/usr/bin/sudo}" >"$d/sudo"; }
     [[ $variants != *" no-engine "* ]] || { it=$("$here/tool.sh" packages); echo "${it%/*}" >"$d/packages"; }
+    for it in ufw firewalld; do [[ $variants != *" $it "* ]] || "$here/tool.sh" $it >"$d/firewall"; done
     if [[ $variants == *" latest-engine "* ]]; then
         it=$("$here/tool.sh" dockerd)
         local -x LAB_ENGINE=${it%/*} LAB_DOCKERD="--live-restore --feature containerd-snapshotter=true"
@@ -302,7 +327,7 @@ cluster_up() {
         if [ "$k" -le "$managers" ]; then token=manager; else token=worker; fi
         token=$(inside 1 "$SWARM" join-token --quiet "$token")
         addr=10.99.0.$k
-        [ -z "$(nat_mode "$k")" ] || addr=192.168.1.2
+        case $(nat_mode "$k") in cloud) addr=198.51.100.$k ;; plain | random) addr=192.168.1.2 ;; esac
         inside "$k" "$SWARM" join --token "$token" --advertise-addr "$addr" 10.99.0.1:2377 >/dev/null
     done
     inside 1 "$SWARM" node ls

@@ -4,29 +4,38 @@
 #   scripts/package.sh                 both packages, from a release build
 #   scripts/package.sh deb|tar         only one of them
 #   scripts/package.sh dev             the C library, as the Debian package libcontainerv-dev
-#   scripts/package.sh --binary PATH   from an existing program
+#   scripts/package.sh --binary PATH   from an existing program; with --emulator PATH for one that this machine cannot run
 set -euo pipefail
 umask 022
-binary='' only=''
+binary='' only='' emulator=()
 while [ $# -gt 0 ]; do
     case "$1" in
     deb | tar | dev) only=$1 ;;
     --binary) binary=$(realpath -e "${2:?missing path of the binary}"); shift ;;
+    --emulator) emulator=("$(realpath -e "${2:?missing path of the emulator}")"); shift ;;
     *) sed -n '2,7s/^# \{0,1\}//p' "$0"; [ "$1" = --help ] && exit; exit 2 ;;
     esac
     shift
 done
 cd "$(dirname "$0")/.."
 target=${CARGO_TARGET_DIR:-target}
+swarm() { "${emulator[@]}" "$binary" "$@"; }
 if [ "$only" = dev ]; then
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | sed -n 1p)
 else
     if [ -z "$binary" ]; then cargo build --locked --release; binary=$target/release/swarm; fi
-    version=$("$binary" --version); version=${version#swarm }
+    version=$(swarm --version); version=${version#swarm }
+    # The field e_machine of the ELF header.
+    case $(od --address-radix=n --format=x1 --skip-bytes=18 --read-bytes=2 "$binary") in
+    ' 3e 00') machine=x86_64 architecture=amd64 ;;
+    ' b7 00') machine=aarch64 architecture=arm64 ;;
+    *) machine=$(uname --machine) architecture=$(dpkg --print-architecture 2>/dev/null || true) ;;
+    esac
 fi
 # A fixed date makes the packages reproducible: the same program gives the same packages.
 SOURCE_DATE_EPOCH=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct 2>/dev/null || stat --format=%Y Cargo.toml)}
-export SOURCE_DATE_EPOCH
+# Ubuntu's default is zstd, which Debian 11 cannot read.
+export SOURCE_DATE_EPOCH DPKG_DEB_COMPRESSOR_TYPE=${DPKG_DEB_COMPRESSOR_TYPE:-xz}
 mkdir -p "$target/package"; out=$(realpath "$target/package")
 scratch=$(mktemp -d); trap 'rm -rf "$scratch"' EXIT
 
@@ -37,10 +46,10 @@ tree() { # directory prefix
     mkdir -p "$to"/lib/systemd/system "$to"/share/{man/man{1,7},bash-completion/completions,fish/vendor_completions.d}
     mkdir -p "$to/share/zsh/$3" "$doc/examples"
     sed "s#/usr/bin#$2/bin#" scripts/package/swarm.service >"$to/lib/systemd/system/swarm.service"
-    "$binary" completion bash >"$to/share/bash-completion/completions/swarm"
-    "$binary" completion fish >"$to/share/fish/vendor_completions.d/swarm.fish"
-    "$binary" completion zsh >"$to/share/zsh/$3/_swarm"
-    "$binary" man-pages "$to/share/man/man1" >/dev/null
+    swarm completion bash >"$to/share/bash-completion/completions/swarm"
+    swarm completion fish >"$to/share/fish/vendor_completions.d/swarm.fish"
+    swarm completion zsh >"$to/share/zsh/$3/_swarm"
+    swarm man-pages "$to/share/man/man1" >/dev/null
     # The manual: as text, with links between its pages, and for `man 7 swarm-services`. Developer pages get no man page.
     install --mode=644 docs/*.md "$doc"
     local page name
@@ -57,13 +66,13 @@ tree() { # directory prefix
 }
 
 debian() {
-    local root=$scratch/deb architecture libc
-    architecture=$(dpkg --print-architecture)
+    local root=$scratch/deb libc libgcc=
     tree "$root" /usr vendor-completions
     mkdir -p "$root/DEBIAN" "$root/etc/swarm"
     install --mode=755 scripts/package/{postinst,prerm,postrm} "$root/DEBIAN"
     # A static program depends on no library.
     libc=$(grep --text --only-matching 'GLIBC_2\.[0-9]*' "$binary" | sort --version-sort | tail -1) || libc=
+    ! grep --quiet --text libgcc_s.so "$binary" || libgcc=', libgcc-s1'
     # The name `swarm` is taken in Debian by a program that clusters genes, and both install /usr/bin/swarm.
     cat >"$root/DEBIAN/control" <<CONTROL
 Package: swarm-node
@@ -71,7 +80,7 @@ Version: $version
 Architecture: $architecture
 Maintainer: The swarm project
 Installed-Size: $(du --summarize --apparent-size --block-size=1024 "$root" | cut -f1)
-Depends: docker.io | docker-ce | moby-engine, nftables, passwd${libc:+, libc6 (>= ${libc#GLIBC_}), libgcc-s1}
+Depends: docker.io | docker-ce | moby-engine, nftables, passwd${libc:+, libc6 (>= ${libc#GLIBC_})}$libgcc
 Recommends: ca-certificates, git, openssh-client, tzdata
 Conflicts: swarm
 Section: admin
@@ -111,7 +120,7 @@ CONTROL
 
 archive() {
     local name
-    name=swarm-$version-linux-$(uname --machine)
+    name=swarm-$version-linux-$machine
     tree "$scratch/tar" /usr/local site-functions
     # The archive contains only files, so that unpacking does not change the owners of the directories in /usr/local.
     cd "$scratch/tar/usr/local"

@@ -1,13 +1,15 @@
 #!/bin/bash
 # The steps of a release, which .github/workflows/release.yml runs. docs/client.md lists the files and their names.
 #
-#   scripts/release.sh build TARGET     on TARGET's own system: builds the program into target/programs/TARGET
-#   scripts/release.sh package TARGET   on Linux, for a Linux TARGET on its architecture: packs that program into target/package
+#   scripts/release.sh linux [ARCH…]    on Linux: builds the archives and packages for x86_64 and aarch64, or those given, into
+#                                       target/package, with install.sh and SHA256SUMS; needs micromamba and apt
+#   scripts/release.sh build TARGET     on TARGET's own system: builds the command line into target/programs/TARGET
+#   scripts/release.sh package TARGET   on Linux: packs that program into target/package
 #   scripts/release.sh checksums        checks that target/package has all files of this version, and writes their SHA256SUMS
 #   scripts/release.sh publish TAG      uploads these files to a draft release on GitHub; needs gh
 #
-# Targets: x86_64- and aarch64-unknown-linux-musl (need musl-gcc), x86_64- and aarch64-apple-darwin, x86_64-pc-windows-msvc.
-# SWARM_RELEASE_URL, if set for `build`, is the address of the published files, from which `swarm init ssh://…` downloads a program.
+# Targets: x86_64-apple-darwin, aarch64-apple-darwin, x86_64-pc-windows-msvc.
+# SWARM_RELEASE_URL, if set, is the address of the published files, from which install.sh and `swarm init ssh://…` download.
 set -euo pipefail
 umask 022
 cd "$(dirname "$0")/.."
@@ -18,6 +20,7 @@ files=(
     "swarm-$version-"{linux,macos}-{aarch64,x86_64}.tar.gz
     "swarm-$version-windows-x86_64.zip"
     "swarm-node_${version}_"{amd64,arm64}.deb
+    install.sh
 )
 
 fail() { echo "release: $*" >&2; exit 1; }
@@ -25,7 +28,6 @@ fail() { echo "release: $*" >&2; exit 1; }
 select_target() {
     target=$1 architecture=${1%%-*} program=swarm
     case $target in
-    x86_64-unknown-linux-musl | aarch64-unknown-linux-musl) system=linux ;;
     x86_64-apple-darwin | aarch64-apple-darwin) system=macos ;;
     x86_64-pc-windows-msvc) system=windows program=swarm.exe ;;
     *) fail "unknown target $target: see scripts/release.sh --help" ;;
@@ -33,10 +35,23 @@ select_target() {
     binary=$target_dir/programs/$target/$program
 }
 
+linux() { # architecture…
+    local architecture emulator
+    [ $# != 0 ] || set -- x86_64 aarch64
+    for architecture in "$@"; do
+        [[ $architecture == @(x86_64|aarch64) ]] || fail "unknown architecture $architecture: expected x86_64 or aarch64"
+    done
+    for architecture in "$@"; do
+        # The emulator has the oldest supported glibc, so packaging fails for a program that needs a newer one.
+        emulator=$(./scripts/tool.sh emulator "$architecture")
+        ./scripts/zig-cargo.sh "$architecture-unknown-linux-gnu" build --locked --release
+        ./scripts/package.sh --binary "$target_dir/cross/$architecture-unknown-linux-gnu/release/swarm" --emulator "$emulator"
+    done
+    write_checksums
+}
+
 build() {
-    local features=cli
-    if [ "$system" = linux ]; then features=daemon; export TARGET_CC=musl-gcc; fi
-    cargo build --locked --release --target "$target" --no-default-features --features "$features"
+    cargo build --locked --release --target "$target" --no-default-features --features cli
     mkdir -p "$(dirname "$binary")"
     cp "$target_dir/$target/release/$program" "$binary"
     [ "$("$binary" --version)" = "swarm $version" ] || fail "$binary does not report version $version"
@@ -44,12 +59,6 @@ build() {
 
 package() {
     [ -f "$binary" ] || fail "$binary is missing: run scripts/release.sh build $target"
-    if [ "$system" = linux ]; then
-        # package.sh runs the program, and names the files after this machine.
-        [ "$(uname --machine)" = "$architecture" ] || fail "$target must be packaged on a machine with $architecture"
-        ./scripts/package.sh --binary "$binary"
-        return
-    fi
     local archive date=${SOURCE_DATE_EPOCH:-$(git log -1 --format=%ct)}
     mkdir -p "$out"
     archive=$(realpath "$out")/swarm-$version-$system-$architecture
@@ -68,11 +77,19 @@ package() {
     fi
 }
 
+# Writes install.sh, and the checksums of the files that exist.
+write_checksums() {
+    local file present=()
+    sed "s|^release=\$|release=${SWARM_RELEASE_URL:-}|" scripts/install.sh >"$out/install.sh"
+    for file in "${files[@]}"; do [ ! -s "$out/$file" ] || present+=("$file"); done
+    (cd "$out" && sha256sum "${present[@]}" | tee SHA256SUMS)
+}
+
 checksums() {
     local file missing=()
     for file in "${files[@]}"; do [ -s "$out/$file" ] || missing+=("$file"); done
-    [ ${#missing[@]} = 0 ] || fail "$out lacks ${missing[*]}: run scripts/release.sh package for their targets"
-    (cd "$out" && sha256sum "${files[@]}" | tee SHA256SUMS)
+    [ ${#missing[@]} = 0 ] || fail "$out lacks ${missing[*]}: see scripts/release.sh --help"
+    write_checksums
 }
 
 publish() { # tag
@@ -82,6 +99,7 @@ publish() { # tag
 }
 
 case ${1:-}:$# in
+linux:*) linux "${@:2}" ;;
 build:2 | package:2) select_target "$2"; "$1" ;;
 checksums:1) checksums ;;
 publish:2) publish "$2" ;;

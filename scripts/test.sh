@@ -5,7 +5,8 @@
 #   scripts/test.sh full         all tests, however long they take: all seeds, power cuts, chaos, the previous release, compose,
 #                                end-to-end tests on the latest Docker Engine
 #   scripts/test.sh STAGE…       only these: gate, unit, sim, engine, e2e, quickstart, power, chaos, mixed, compose,
-#                                libraries, clients, today
+#                                libraries, clients, today; and release, which `full` leaves out: it builds the files of a Linux
+#                                release, and runs the end-to-end tests on them
 #
 # A stage fails if it leaves a process, network namespace, mount or frozen cgroup behind. These are removed, also after Ctrl-C
 # or a timeout. MAX_MINUTES replaces the time limit of each stage.
@@ -52,6 +53,7 @@ e2e() {
     install_browser
     # Scheduled backups and the tests in modules named `full` take minutes: the full run waits for them, on the latest engine.
     local later='chaos|mixed|libraries'
+    [ -n "${SWARM_TEST_RELEASE:-}" ] || later="$later|release::files"
     [ -n "${LAB_ENGINE:-}" ] || later="$later|volumes|.*::full"
     if install_cargo_tool nextest; then
         local which; which=$(listed e2e)
@@ -60,7 +62,7 @@ e2e() {
         run_tests --test-threads 3 ${which:---test e2e} -E "not test(/^($later)::/)"
     else
         cargo test --locked --test e2e -- --test-threads=1 --nocapture --skip chaos:: --skip mixed:: --skip libraries:: \
-            --skip volumes:: --skip ::full::
+            --skip volumes:: --skip ::full:: --skip release::files::
     fi
 }
 quickstart() {
@@ -89,7 +91,7 @@ mixed() {
     fi
     SWARM_PREVIOUS=$(./scripts/previous.sh)
     export SWARM_PREVIOUS
-    cargo test --locked --test e2e -- --test-threads=1 --nocapture mixed::
+    cargo test --locked --test e2e -- --test-threads=1 --nocapture mixed:: upgrade_loses_no_request
 }
 compose() { ./scripts/compose-test.sh; }
 # The C library is a second build, so that only the full run has its test.
@@ -111,6 +113,12 @@ clients() {
 today() {
     LAB_ENGINE=$(dirname "$(./scripts/tool.sh dockerd)")
     export LAB_ENGINE
+    e2e
+}
+release() {
+    local target; target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
+    ./scripts/release.sh linux
+    export SWARM_TEST_RELEASE=$target/package SWARM_TEST_PROGRAM=$target/cross/$HOSTTYPE-unknown-linux-gnu/release/swarm
     e2e
 }
 
@@ -196,7 +204,7 @@ case ${1:-} in
     if [ "${1:-}" = full ]; then
         run power 40 || failed=1
         run chaos 15 || failed=1
-        run mixed 20 || failed=1
+        run mixed 30 || failed=1
         run compose 10 || failed=1
         run libraries 20 || failed=1
         run clients 45 || failed=1
@@ -206,6 +214,7 @@ case ${1:-} in
     for stage in "$@"; do
         case $stage in
         gate | unit | sim | engine | e2e | quickstart | power | chaos | mixed | compose | libraries | clients | today) run "$stage" 60 || failed=1 ;;
+        release) run release 120 || failed=1 ;;
         *) echo "test.sh: unknown stage $stage" >&2; usage >&2; exit 2 ;;
         esac
     done ;;

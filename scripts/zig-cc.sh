@@ -1,12 +1,13 @@
 #!/bin/bash
-# The C compiler and the linker of scripts/cross.sh: runs `zig cc` for ZIG_TARGET. zig has the C libraries of macOS, MinGW and
-# musl, so no SDK is needed. Arguments for Apple's and Microsoft's tools are translated or dropped.
+# The C compiler and the linker of scripts/zig-cargo.sh: runs `zig cc` for ZIG_TARGET. zig has the C libraries of all targets,
+# so no SDK is needed. Arguments for other tools are translated or dropped.
 set -euo pipefail
 arguments=()
 while [ $# -gt 0 ]; do
     case $1 in
     -arch | -isysroot) shift ;;
-    --target=* | -mmacosx-version-min=* | -liconv) ;;
+    --target=* | -mmacosx-version-min=* | -liconv | -Wl,--fix-cortex-a53-843419) ;;
+    -lgcc_s) arguments+=(-lunwind) ;;
     /OUT:*)
         # Microsoft's C runtime has these three symbols, and MinGW's does not. Nothing reads the two variables.
         printf '%s\n' 'void *type_info __asm__("??_7type_info@@6B@");' 'int _fltused;' \

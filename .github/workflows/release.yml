@@ -13,14 +13,39 @@ defaults:
   run:
     shell: bash
 
+env:
+  # install.sh and `swarm init ssh://` download programs from this address.
+  SWARM_RELEASE_URL: ${{ github.ref_type == 'tag' && format('{0}/{1}/releases/download/{2}', github.server_url, github.repository, github.ref_name) || '' }}
+
 jobs:
-  build:
+  linux:
+    strategy:
+      fail-fast: false
+      matrix:
+        architecture: [x86_64, aarch64]
+    runs-on: ubuntu-24.04
+    timeout-minutes: 60
+    env:
+      ARCHITECTURE: ${{ matrix.architecture }}
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+      - uses: mamba-org/setup-micromamba@v2
+      - run: sudo apt-get update && scripts/release.sh linux "$ARCHITECTURE"
+      - uses: actions/upload-artifact@v4
+        with:
+          name: linux-${{ matrix.architecture }}
+          path: |
+            target/package/swarm*
+            target/package/install.sh
+          if-no-files-found: error
+
+  client:
     strategy:
       fail-fast: false
       matrix:
         include:
-          - { target: x86_64-unknown-linux-musl, runner: ubuntu-24.04 }
-          - { target: aarch64-unknown-linux-musl, runner: ubuntu-24.04-arm }
           - { target: aarch64-apple-darwin, runner: macos-15 }
           - { target: x86_64-apple-darwin, runner: macos-15-intel }
           - { target: x86_64-pc-windows-msvc, runner: windows-2025 }
@@ -28,32 +53,21 @@ jobs:
     timeout-minutes: 60
     env:
       TARGET: ${{ matrix.target }}
-      # `swarm init ssh://` downloads the program for hosts of another platform from this address.
-      SWARM_RELEASE_URL: ${{ github.server_url }}/${{ github.repository }}/releases/download/${{ github.ref_name }}
       RUSTUP_TOOLCHAIN: "1.96.0"
     steps:
       - uses: actions/checkout@v4
         with:
           persist-credentials: false
       - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --target "$TARGET" --no-self-update
-      - if: runner.os == 'Linux'
-        run: sudo apt-get update && sudo apt-get install --yes musl-tools
-      # The command line downloads the Linux program for a host from this address.
-      - if: github.ref_type == 'tag'
-        run: echo "SWARM_RELEASE_URL=$GITHUB_SERVER_URL/$GITHUB_REPOSITORY/releases/download/$GITHUB_REF_NAME" >>"$GITHUB_ENV"
       - run: scripts/release.sh build "$TARGET"
-      - if: runner.os == 'Linux'
-        run: scripts/release.sh package "$TARGET"
       - uses: actions/upload-artifact@v4
         with:
-          name: build-${{ matrix.target }}
-          path: |
-            target/programs
-            target/package
+          name: client-${{ matrix.target }}
+          path: target/programs
           if-no-files-found: error
 
   release:
-    needs: build
+    needs: [linux, client]
     runs-on: ubuntu-24.04
     timeout-minutes: 15
     permissions:
@@ -64,9 +78,14 @@ jobs:
           persist-credentials: false
       - uses: actions/download-artifact@v4
         with:
-          pattern: build-*
+          pattern: linux-*
           merge-multiple: true
-          path: target
+          path: target/package
+      - uses: actions/download-artifact@v4
+        with:
+          pattern: client-*
+          merge-multiple: true
+          path: target/programs
       - run: |
           scripts/release.sh package aarch64-apple-darwin
           scripts/release.sh package x86_64-apple-darwin

@@ -2,12 +2,11 @@
 
 use crate::lab::{CommandOutput, IMAGE, Lab, state};
 
-const SWARM: &str = env!("CARGO_BIN_EXE_swarm");
-
 /// Runs a shell command beside the hosts, in the user's home directory. `$SWARM` is the command line.
 fn as_user(lab: &Lab, command: &str) -> CommandOutput {
     let home = state().join("anna");
-    let (directory, variable) = (home.to_str().unwrap(), format!("SWARM={SWARM}"));
+    let (directory, variable) =
+        (home.to_str().unwrap(), format!("SWARM={}", crate::lab::program()));
     let (home, path) =
         (format!("HOME={directory}"), format!("PATH={}", std::env::var("PATH").unwrap()));
     lab.outside(&["env", "-i", "-C", directory, &home, &path, &variable, "sh", "-c", command])
@@ -18,12 +17,12 @@ fn set_up(lab: &Lab) -> String {
     let home = state().join("anna");
     std::fs::create_dir_all(&home).unwrap();
     let admin = format!(
-        "set -e; cd {}; S={SWARM}; $S user add anna; $S grant anna deployer --stack shop
+        "set -e; cd {}; S={swarm}; $S user add anna; $S grant anna deployer --stack shop
          $S network create --label swarm.shared=true edge
          $S service create -d --name blog_web --label com.docker.stack.namespace=blog {IMAGE} sleep inf
          $S stack limit shop --backup-location /mnt/backup; $S stack limit blog --tasks 9
          $S token create anna --ca ca.pem >token",
-        home.display()
+        home.display(), swarm = crate::lab::program()
     );
     let done = lab.exec(1, &["sh", "-c", &admin]);
     assert!(done.ok, "{}", done.err);

@@ -24,7 +24,7 @@ fn settings(host: usize) -> String {
 
 #[test]
 fn scheduled_backups_continue_after_the_leader_dies() {
-    let program = Path::new(env!("CARGO_BIN_EXE_swarm"));
+    let program = Path::new(crate::lab::program());
     let lab = Lab::hosts_of(3, program, "");
     for host in 1..=3 {
         let key = lab::disk(host).join("key");

@@ -47,7 +47,7 @@ impl<'a> Laptop<'a> {
              SWARM_HOST=tcp://10.99.0.1 DOCKER_HOST=tcp://10.99.0.1:2376 DOCKER_TLS_VERIFY=1 \
              DOCKER_CERT_PATH=. DOCKER_CONFIG=$PWD/.docker && swarm() {{ {} \"$@\"; }} && {line}",
             self.directory.display(),
-            env!("CARGO_BIN_EXE_swarm"),
+            crate::lab::program(),
             token = self.token,
         );
         self.lab.exec(self.host, &["sh", "-c", &script])

@@ -14,7 +14,7 @@ fn cluster(hosts: usize) -> (Lab, TestPlugin) {
 }
 
 fn cluster_with(hosts: usize, settings: &str) -> (Lab, TestPlugin) {
-    let lab = Lab::hosts_of(hosts, Path::new(env!("CARGO_BIN_EXE_swarm")), settings);
+    let lab = Lab::hosts_of(hosts, Path::new(crate::lab::program()), settings);
     let plugin = TestPlugin::start(&lab, hosts);
     lab.form(1);
     (lab, plugin)

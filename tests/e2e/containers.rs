@@ -4,7 +4,7 @@ use crate::lab::{IMAGE, Lab};
 
 /// Runs a script on host 1 in which `swarm` finds no other program, and returns its output.
 fn script(lab: &Lab, text: &str) -> String {
-    let program = env!("CARGO_BIN_EXE_swarm");
+    let program = crate::lab::program();
     let prelude = format!(
         "export S='env PATH=/nonexistent {program}'; mkdir -p /run/work && cd /run/work; exec 2>&1"
     );

@@ -226,7 +226,7 @@ fn set_clocks(lab: &Lab) {
         lab.act(&["kill", host, "daemon"]);
         lab.act(&["start", host, "daemon"]);
         let number = host.parse().unwrap();
-        lab.until("it is there", || lab.exec(number, &[env!("CARGO_BIN_EXE_swarm"), "info"]).ok);
+        lab.until("it is there", || lab.exec(number, &[crate::lab::program(), "info"]).ok);
         let what = "the certificate of this node expired";
         lab.until("it says what is wrong", || lab.log(number).contains(what));
         lab.act(&["clock", host, "0"]);

@@ -37,7 +37,7 @@ fn an_agent_dies_and_adopts_its_containers_again() {
     for _ in 0..3 {
         lab.act(&["kill", "2", "daemon"]);
         lab.act(&["start", "2", "daemon"]);
-        lab.until("it is back", || lab.exec(2, &[env!("CARGO_BIN_EXE_swarm"), "info"]).ok);
+        lab.until("it is back", || lab.exec(2, &[crate::lab::program(), "info"]).ok);
     }
     lab.until("ready", || lab.ready() == 2 && lab.replicas(1, "web") == "4/4");
     assert_eq!(lab.containers(2, "web"), before, "same process ids, same start times");
@@ -54,7 +54,7 @@ fn followed_logs_survive_an_agent_restart() {
     let file = disk(1).join("followed");
     let follow = format!(
         "setsid {} service logs --follow tick >{} 2>&1 </dev/null &",
-        env!("CARGO_BIN_EXE_swarm"),
+        crate::lab::program(),
         file.display()
     );
     assert!(lab.exec(1, &["sh", "-c", &follow]).ok);

@@ -30,8 +30,11 @@ fn compose(version: &str, more: &Value) -> String {
 impl FollowedShop {
     /// Starts a cluster of managers, whose stack follows a repository with version 1 of the service.
     fn start(managers: usize) -> Self {
-        let (lab, server) = (Lab::cluster(managers, managers), GitServer::start());
-        let shop = Self { lab, server };
+        Self::on(Lab::cluster(managers, managers))
+    }
+
+    fn on(lab: Lab) -> Self {
+        let shop = Self { lab, server: GitServer::start() };
         let commit = shop.push(&compose("1", &Value::Null));
         let token = disk(1).join("token");
         std::fs::write(&token, TOKEN).unwrap();
@@ -112,7 +115,7 @@ fn a_newer_commit_supersedes_one_whose_tasks_never_become_ready() {
             serde_json::from_str(&compose("stuck", &json!({"deploy": deploy}))).unwrap();
         file["services"]["extra"] = file["services"]["web"].clone();
         shop.push(&file.to_string());
-        let check = [env!("CARGO_BIN_EXE_swarm"), "stack", "git", "check", "shop"];
+        let check = [crate::lab::program(), "stack", "git", "check", "shop"];
         let check = shop.lab.command(1, &check).spawn().unwrap();
         shop.lab.until("the commit is applied", || {
             shop.version(1) == "[VERSION=stuck]" && shop.run("service ls").contains("shop_extra")

@@ -52,7 +52,7 @@ fn tasks_read_secrets_with_userns_remap_and_use_the_host_resolver() {
     std::thread::spawn(move || serve_names(&names));
 
     lab.swarm(1, &["init", "--advertise-addr", "10.99.0.1"]);
-    let swarm = env!("CARGO_BIN_EXE_swarm");
+    let swarm = crate::lab::program();
     let secret = format!("echo open sesame >/run/word; {swarm} secret create word /run/word");
     assert!(lab.exec(1, &["sh", "-c", &secret]).ok);
     let secrets = [

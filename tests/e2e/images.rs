@@ -20,7 +20,7 @@ fn create(lab: &Lab, name: &str, image: &str, more: &[&str]) -> CommandOutput {
 /// Runs `swarm` on host 1 as a user who has logged in to the registry.
 fn swarm(lab: &Lab, line: &[&str]) -> CommandOutput {
     let config = format!("DOCKER_CONFIG={}", crate::lab::state().display());
-    let command = ["env", &config, env!("CARGO_BIN_EXE_swarm")];
+    let command = ["env", &config, crate::lab::program()];
     lab.exec(1, &[&command, line].concat())
 }
 
@@ -110,7 +110,7 @@ fn credentials_are_renewed(lab: &Lab) {
             "sh",
             "-c",
             "echo no | \"$0\" login -u me --password-stdin \"$1\"",
-            env!("CARGO_BIN_EXE_swarm"),
+            crate::lab::program(),
             ADDRESS,
         ],
     );

@@ -166,7 +166,7 @@ fn check_port_conflicts_are_reported(lab: &Lab) {
 fn stale_versions_are_out_of_sequence() {
     let lab = Lab::cluster(1, 1);
     lab.swarm(1, &["service", "create", "--detach", "--name", "web", "--replicas", "0", IMAGE]);
-    let payload = format!("echo x | {} config create thing -", env!("CARGO_BIN_EXE_swarm"));
+    let payload = format!("echo x | {} config create thing -", crate::lab::program());
     assert!(lab.exec(1, &["sh", "-c", &payload]).ok);
     let id = lab.swarm(1, &["node", "ls", "--quiet"]);
     let curl = |path: &str, body: Option<&str>| match body {

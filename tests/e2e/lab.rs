@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
+use std::sync::LazyLock;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
@@ -50,10 +51,17 @@ fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
 }
 
+/// The program under test: the one that cargo has built, or that `SWARM_TEST_PROGRAM` names.
+pub(crate) fn program() -> &'static str {
+    static NAMED: LazyLock<Option<String>> =
+        LazyLock::new(|| std::env::var("SWARM_TEST_PROGRAM").ok());
+    NAMED.as_deref().unwrap_or(env!("CARGO_BIN_EXE_swarm"))
+}
+
 /// A command that runs a file of `scripts` with this test's lab.
 pub(crate) fn script(file: &str) -> Command {
     let mut command = Command::new(root().join("scripts").join(file));
-    command.env("SWARM_BIN", env!("CARGO_BIN_EXE_swarm"));
+    command.env("SWARM_BIN", program());
     command.env("LAB_STATE", state());
     command.env("LAB_NAME", name());
     command
@@ -105,6 +113,20 @@ pub(crate) fn tool(name: &str) -> Option<String> {
         crate::skip::skip(&format!("{name} cannot be had: {}", got.err));
     }
     got.ok.then_some(got.out)
+}
+
+/// Runs a closure in a network namespace, on a thread of its own.
+pub(crate) fn in_namespace<T: Send>(name: &str, act: impl FnOnce() -> T + Send) -> T {
+    let name = Path::new("/run/netns").join(name);
+    let done = std::thread::scope(|scope| {
+        let thread = scope.spawn(|| {
+            let network = std::fs::File::open(&name).unwrap();
+            nix::sched::setns(network, nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
+            act()
+        });
+        thread.join()
+    });
+    done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 fn text(value: &Value) -> String {
@@ -167,10 +189,15 @@ impl Lab {
     /// Starts hosts that have sshd but no swarm, and the laptop; `variants` is the value of `LAB_BARE` (see `lab.sh help`).
     /// Returns `None` where a program that the hosts need cannot be had.
     pub(crate) fn bare(hosts: usize, variants: &str) -> Option<Self> {
+        Self::bare_with(hosts, &[("LAB_BARE", variants)])
+    }
+
+    /// Starts hosts as [`Self::bare`] does, with variables for `lab.sh`.
+    pub(crate) fn bare_with(hosts: usize, variables: &[(&str, &str)]) -> Option<Self> {
         tool("sshd")?;
         let lab = Self::empty(hosts);
         let mut make = script("lab.sh");
-        make.env("LAB_BARE", variants).args(["bare", &hosts.to_string()]);
+        make.envs(variables.iter().copied()).args(["bare", &hosts.to_string()]);
         let made = CommandOutput::from(make.output().unwrap());
         assert!(made.ok, "lab: {} {}", made.out, made.err);
         Some(lab)
@@ -285,16 +312,7 @@ impl Lab {
         host: usize,
         act: impl FnOnce() -> T + Send,
     ) -> T {
-        let name = Path::new("/run/netns").join(format!("{}-h{host}", name()));
-        let done = std::thread::scope(|scope| {
-            let thread = scope.spawn(|| {
-                let network = std::fs::File::open(&name).unwrap();
-                nix::sched::setns(network, nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
-                act()
-            });
-            thread.join()
-        });
-        done.unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+        in_namespace(&format!("{}-h{host}", name()), act)
     }
 
     /// Runs a command on a machine beside the hosts (10.99.0.254), which is no node.
@@ -326,7 +344,7 @@ impl Lab {
 
     /// Runs `swarm` inside a host; the command may fail.
     pub(crate) fn try_swarm(&self, host: usize, arguments: &[&str]) -> CommandOutput {
-        let mut command = vec![env!("CARGO_BIN_EXE_swarm")];
+        let mut command = vec![program()];
         command.extend_from_slice(arguments);
         self.exec(host, &command)
     }

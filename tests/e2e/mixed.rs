@@ -4,6 +4,7 @@
 use std::path::{Path, PathBuf};
 
 use crate::lab::Lab;
+use crate::load::{SITE_FLAGS, under_load, wait_until_served};
 
 /// With this setting of the leader, the cluster keeps its format.
 const HELD: &str = "format-hold = \"1d\"\n";
@@ -41,14 +42,15 @@ impl Upgrade {
     fn begin(previous: PathBuf) -> Self {
         let lab = Lab::hosts_of(4, &previous, NONE);
         lab.form(3);
-        lab.web(1, "web", 4, &[]);
+        lab.web(1, "web", 4, &SITE_FLAGS);
+        wait_until_served(&lab, 4);
         let containers = lab.all_containers(&[1, 2, 3, 4], "web");
         assert_eq!(containers.len(), 4);
         Self { lab, previous, steps: 0, containers }
     }
 
     fn upgrade_host(&mut self, host: usize, settings: &str) {
-        let program = Path::new(env!("CARGO_BIN_EXE_swarm"));
+        let program = Path::new(crate::lab::program());
         self.lab.replace_daemon(host, program, settings);
         self.check_cluster_works();
     }
@@ -100,12 +102,16 @@ impl Upgrade {
 }
 
 #[test]
-fn rolling_upgrade_and_downgrade_do_not_disturb_containers() {
+fn rolling_upgrade_and_downgrade_lose_no_request_and_no_container() {
     let Some(previous) = std::env::var_os("SWARM_PREVIOUS").map(PathBuf::from) else {
         crate::skip::skip("SWARM_PREVIOUS names no previous release; see scripts/test.sh mixed");
         return;
     };
     let mut it = Upgrade::begin(previous.clone());
+    under_load(4, || upgrade_and_downgrade(&mut it, &previous));
+}
+
+fn upgrade_and_downgrade(it: &mut Upgrade, previous: &Path) {
     // A worker is upgraded, downgraded, and upgraded again.
     it.upgrade_host(4, NONE);
     it.downgrade_host(4);
@@ -115,8 +121,8 @@ fn rolling_upgrade_and_downgrade_do_not_disturb_containers() {
     let followers: Vec<usize> = (1..=3).filter(|host| *host != old).collect();
     it.upgrade_host(followers[0], HELD);
     // A new leader works with old followers.
-    let new = Path::new(env!("CARGO_BIN_EXE_swarm"));
-    let programs = [(followers[0], new), (followers[1], &*previous), (old, &*previous)];
+    let new = Path::new(crate::lab::program());
+    let programs = [(followers[0], new), (followers[1], previous), (old, previous)];
     it.make_leader(followers[0], &programs);
     it.upgrade_host(followers[1], HELD);
     assert_eq!(format(&it.lab, followers[0]), Some(5), "one manager does not know format 6");
@@ -138,7 +144,7 @@ fn rolling_upgrade_and_downgrade_do_not_disturb_containers() {
     // From now on no manager can return to the previous release: its log names the reason, and the
     // other nodes work on.
     let downgrade_host = followers[1];
-    lab.replace_daemon(downgrade_host, &previous, NONE);
+    lab.replace_daemon(downgrade_host, previous, NONE);
     lab.until("the old release says why it cannot", || {
         // The old release detects the format in the state or in the log, whichever it reads first.
         let words = ["format 6 is not known to this release", "has format 6, and this release"];
@@ -151,7 +157,7 @@ fn rolling_upgrade_and_downgrade_do_not_disturb_containers() {
     let lab = &it.lab;
 
     // A worker of the old release cannot become a manager.
-    lab.replace_daemon(4, &previous, NONE);
+    lab.replace_daemon(4, previous, NONE);
     lab.until("the worker is back", || lab.ready() == 4);
     lab.swarm(1, &["node", "promote", "host-4"]);
     lab.until("it is told which release is needed", || {
@@ -201,7 +207,7 @@ fn moved_volume_and_its_backup_survive_an_upgrade() {
 
     let containers = lab.containers(3, "db");
     for host in [3, 2, 1] {
-        lab.replace_daemon(host, Path::new(env!("CARGO_BIN_EXE_swarm")), FREE);
+        lab.replace_daemon(host, Path::new(crate::lab::program()), FREE);
     }
     lab.until("the format is raised", || lab.ready() == 3 && format(&lab, 1) == Some(6));
     lab.until("the copies are told apart", || {

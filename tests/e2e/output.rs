@@ -19,7 +19,7 @@ struct Shop {
 
 impl Shop {
     fn start() -> Self {
-        let lab = Lab::hosts_of(2, Path::new(env!("CARGO_BIN_EXE_swarm")), "");
+        let lab = Lab::hosts_of(2, Path::new(crate::lab::program()), "");
         let directory = disk(1).join("files").display().to_string();
         std::fs::create_dir_all(format!("{directory}/backups")).unwrap();
         let key = format!("{directory}/key");
@@ -28,7 +28,7 @@ impl Shop {
         let settings = format!(
             "[backup]\nevery = \"1h\"\ndirectory = \"{directory}/backups\"\npassphrase-file = \"{key}\"\n"
         );
-        lab.replace_daemon(1, Path::new(env!("CARGO_BIN_EXE_swarm")), &settings);
+        lab.replace_daemon(1, Path::new(crate::lab::program()), &settings);
         lab.until("the daemon answers", || lab.try_swarm(1, &["info"]).ok);
         lab.form(1);
         let stack = json!({

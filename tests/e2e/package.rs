@@ -65,11 +65,13 @@ fn run_in_systemd_namespaces(lab: &Lab, line: &str) -> CommandOutput {
     lab.exec(1, &["sh", "-c", ENTER_SYSTEMD_NAMESPACES, "sh", line])
 }
 
-/// Builds the package of the program under test.
-fn package() -> PathBuf {
+/// Builds the package of a program, in the lab's directory.
+pub(crate) fn package(program: &Path) -> PathBuf {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut make = Command::new(root.join("scripts/package.sh"));
-    make.args(["deb", "--binary", env!("CARGO_BIN_EXE_swarm")])
+    make.args(["deb", "--binary"])
+        .arg(program)
+        .env("CARGO_TARGET_DIR", crate::lab::state())
         .env("DPKG_DEB_COMPRESSOR_TYPE", "none");
     let made = CommandOutput::from(make.output().unwrap());
     assert!(made.ok, "{}{}", made.out, made.err);
@@ -83,7 +85,9 @@ fn package_install_upgrade_and_removal_do_not_disturb_containers() {
         crate::skip::skip("there is no systemd on this machine: apt-get install systemd");
         return;
     }
-    let (package, lab) = (package(), host_with_systemd());
+    let lab = host_with_systemd();
+    let package =
+        crate::release::package().unwrap_or_else(|| package(Path::new(crate::lab::program())));
     let run = |line: &str| {
         let said = run_in_systemd_namespaces(&lab, line);
         assert!(said.ok, "{line}: {}{}", said.out, said.err);

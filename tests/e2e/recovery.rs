@@ -2,8 +2,6 @@
 
 use crate::lab::{CommandOutput, IMAGE, Lab};
 
-const SWARM: &str = env!("CARGO_BIN_EXE_swarm");
-
 fn state(lab: &Lab, host: usize) -> String {
     lab.try_swarm(host, &["info", "--format", "{{.Swarm.LocalNodeState}}"]).out
 }
@@ -36,15 +34,15 @@ fn locked_manager_unlocks_with_its_key_and_its_containers_keep_running() {
     assert!(!refused.ok && refused.err.contains(text), "{}", refused.err);
     lab.until("names go on", || lab.resolve(1, "web", "tasks.web") == addresses);
     for wrong in ["", "SWMKEY-1-x", &format!("SWMKEY-1-{}", "A".repeat(43))] {
-        let refused = unlock(&lab, 1, SWARM, wrong);
+        let refused = unlock(&lab, 1, crate::lab::program(), wrong);
         assert!(!refused.ok && refused.err.contains("invalid key provided"), "{refused:?}");
     }
     assert_eq!(state(&lab, 1), "locked", "a wrong key changes nothing");
-    let opened = unlock(&lab, 1, SWARM, &key);
+    let opened = unlock(&lab, 1, crate::lab::program(), &key);
     assert!(opened.ok, "{opened:?}");
     lab.until("it leads again", || lab.replicas(1, "web") == "2/2" && lab.ready() == 1);
     assert_eq!(lab.containers(1, "web"), before, "same processes, same start times");
-    assert!(unlock(&lab, 1, SWARM, &key).err.contains("not locked"));
+    assert!(unlock(&lab, 1, crate::lab::program(), &key).err.contains("not locked"));
 
     // After a rotation by Docker's client, the old key unlocks no manager any more.
     let docker = "docker -H unix:///run/swarm/swarm.sock swarm";
@@ -82,14 +80,14 @@ fn manager_that_missed_a_key_rotation_unlocks_with_the_old_key() {
     assert_ne!(first, second);
     lab.act(&["start", "3", "daemon"]);
     lab.until("it comes up locked", || state(&lab, 3) == "locked");
-    assert!(!unlock(&lab, 3, SWARM, &second).ok, "it has not heard of the new key");
-    assert!(unlock(&lab, 3, SWARM, &first).ok);
+    assert!(!unlock(&lab, 3, crate::lab::program(), &second).ok, "it has not heard of the new key");
+    assert!(unlock(&lab, 3, crate::lab::program(), &first).ok);
     lab.until("it has caught up", || lab.ready_by(3) == 3);
     // Once the manager has received the new key, only that key unlocks it.
     lab.until("it follows", || {
         restart_locked(&lab, 3);
-        unlock(&lab, 3, SWARM, &second).ok || {
-            assert!(unlock(&lab, 3, SWARM, &first).ok);
+        unlock(&lab, 3, crate::lab::program(), &second).ok || {
+            assert!(unlock(&lab, 3, crate::lab::program(), &first).ok);
             lab.until("it is back", || lab.ready_by(3) == 3);
             false
         }
@@ -122,7 +120,7 @@ fn backup_restores_a_lost_manager_and_its_workers_reconnect() {
 
     // The verification needs no daemon but the right passphrase, and detects damage.
     let verify = |key: &str, file: &str| {
-        lab.exec(1, &[SWARM, "backup", "verify", "--passphrase-file", key, file])
+        lab.exec(1, &[crate::lab::program(), "backup", "verify", "--passphrase-file", key, file])
     };
     let verified = verify(&key, &file);
     assert!(verified.ok && verified.out.contains(&cluster), "{verified:?}");

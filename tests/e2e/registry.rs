@@ -77,7 +77,7 @@ impl RegistryBuilder {
         self
     }
 
-    /// Sets another login than [`LOGIN`], in base 64.
+    /// Sets another login than [`LOGIN`], in base 64; with an empty one, clients need none.
     pub(crate) fn login(mut self, login: &str) -> Self {
         self.1 = Some(login.to_owned());
         self
@@ -125,7 +125,7 @@ impl RegistryBuilder {
         let mut words = asked.split(' ');
         let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
         let login = self.1.as_deref().unwrap_or(LOGIN).to_lowercase();
-        let login = format!("authorization: basic {login}");
+        let login = if login.is_empty() { login } else { format!("authorization: basic {login}") };
         let (status, kind, body) = if !asked.to_lowercase().contains(&login) {
             ("401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"test\"", "", &b""[..])
         } else if path == "/v2/" {

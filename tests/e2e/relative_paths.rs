@@ -6,8 +6,6 @@ use std::path::PathBuf;
 
 use crate::lab::{CommandOutput, IMAGE, Lab, state};
 
-const SWARM: &str = env!("CARGO_BIN_EXE_swarm");
-
 /// A directory with the files of the stack `shop`, and a deployer's credentials for it.
 struct ShopProject<'a> {
     lab: &'a Lab,
@@ -38,15 +36,17 @@ impl<'a> ShopProject<'a> {
 
     /// Runs a shell command as root on the manager, in the project's directory.
     fn on_manager(&self, command: &str) -> CommandOutput {
-        let line = format!("cd {}; SWARM={SWARM}; {command}", self.directory.display());
+        let line =
+            format!("cd {}; SWARM={}; {command}", self.directory.display(), crate::lab::program());
         self.lab.exec(1, &["sh", "-c", &line])
     }
 
     /// Runs `swarm` as the deployer, beside the hosts.
     fn try_remote(&self, arguments: &str) -> CommandOutput {
         let line = format!(
-            "cd {}; HOME=$PWD DOCKER_CERT_PATH=. SWARM_TOKEN=$(cat token) {SWARM} -H tcp://10.99.0.1 {arguments}",
-            self.directory.display()
+            "cd {}; HOME=$PWD DOCKER_CERT_PATH=. SWARM_TOKEN=$(cat token) {swarm} -H tcp://10.99.0.1 {arguments}",
+            self.directory.display(),
+            swarm = crate::lab::program()
         );
         self.lab.outside(&["sh", "-c", &line])
     }

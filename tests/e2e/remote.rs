@@ -41,11 +41,11 @@ fn open(lab: &Lab) -> Option<PathBuf> {
     program(
         "from-afar",
         format!(
-            "#!/bin/sh\nexport PATH={at}:$PATH XDG_CONFIG_HOME=/run/config DOCKER_CONFIG=/run/docker-config\n\
+            "#!/bin/sh\nexport PATH={at}:$PATH XDG_RUNTIME_DIR=/run XDG_CONFIG_HOME=/run/config DOCKER_CONFIG=/run/docker-config\n\
              exec \"$@\"\n"
         ),
     );
-    let swarm = env!("CARGO_BIN_EXE_swarm");
+    let swarm = crate::lab::program();
     // `sshd` needs a user that exists only on this host.
     let line = format!(
         "set -e; cd {at}; ssh-keygen -q -t ed25519 -N '' -f host; ssh-keygen -q -t ed25519 -N '' -f key\n\
@@ -69,7 +69,7 @@ fn cluster_is_managed_remotely_over_ssh() {
         assert!(said.ok, "{line:?}: {}\n{}", said.out, said.err);
         said.out
     };
-    let swarm = env!("CARGO_BIN_EXE_swarm");
+    let swarm = crate::lab::program();
     let socket = crate::lab::socket(1);
     let with_socket = format!("{ADDRESS}{}", socket.display());
 

@@ -32,8 +32,8 @@ fn root_ca_rotates_without_restarts_and_a_down_node_catches_up() {
     assert_eq!(tls(&lab, 1, "Needs Rotation"), 1);
     let both = lab.swarm(1, &["ca"]);
     assert!(both.starts_with(&old_root) && both.matches("BEGIN").count() == 2, "{both}");
-    let waits = lab
-        .exec(1, &["timeout", "--signal=INT", "10", env!("CARGO_BIN_EXE_swarm"), "ca", "--rotate"]);
+    let waits =
+        lab.exec(1, &["timeout", "--signal=INT", "10", crate::lab::program(), "ca", "--rotate"]);
     // The command started a second rotation, which replaces the target of the first one.
     assert!(waits.out.contains("rotated TLS certificates: "), "{waits:?}");
     assert!(waits.out.contains("waiting for: ") && waits.out.contains("host-3"), "{waits:?}");
@@ -126,7 +126,7 @@ fn rotation_survives_a_locked_manager_and_a_lost_quorum() {
         lab.act(&["kill", "1", "daemon"]);
         lab.act(&["start", "1", "daemon"]);
         lab.until("it comes up locked", || state() == "locked");
-        let swarm = env!("CARGO_BIN_EXE_swarm");
+        let swarm = crate::lab::program();
         let opened = lab.exec(1, &["sh", "-c", &format!("echo '{key}' | {swarm} unlock")]);
         assert!(opened.ok, "{opened:?}");
         lab.until("it is open", || state() == "active");

@@ -14,7 +14,6 @@ use serde_json::json;
 use crate::lab::{Lab, disk};
 use crate::registry::{ADDRESS, Registry, RegistryBuilder};
 
-const SWARM: &str = env!("CARGO_BIN_EXE_swarm");
 const ALPHABET: [&str; 2] = [
     "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/",
     "ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789-_",
@@ -231,7 +230,7 @@ impl Scenario {
     fn run_tasks(&mut self) -> Vec<Registry> {
         let lab = &self.lab;
         let api = format!("docker -H unix://{}", crate::lab::socket(1).display());
-        for (client, name) in [(SWARM, "one"), (api.as_str(), "two")] {
+        for (client, name) in [(crate::lab::program(), "one"), (api.as_str(), "two")] {
             // The secret is an argument of this shell only, which ends with the command.
             let line = format!("printf %s '{}' | {client} secret create {name} -", self.secret);
             assert!(lab.exec(1, &["sh", "-c", &line]).ok);
@@ -250,7 +249,8 @@ impl Scenario {
         lab.web(1, "web", 2, &[&more[..], &["--secret", "source=two,target=/opt/two"]].concat());
         let config = format!("DOCKER_CONFIG={}", self.outside.path().display());
         let image = format!("{ADDRESS}/private:1");
-        let create = ["env", &config, SWARM, "service", "create", "--name", "pulled"];
+        let create =
+            ["env", &config, crate::lab::program(), "service", "create", "--name", "pulled"];
         let more = ["--with-registry-auth", "--secret", "two", &image, "sleep", "inf"];
         let said = lab.exec(1, &[&create[..], &more].concat());
         assert!(said.ok, "{}", said.err);
@@ -349,12 +349,15 @@ impl Scenario {
         });
         let fresh: Vec<_> = listed().difference(&before).cloned().collect();
         assert!(fresh.is_empty(), "a core file: {fresh:?}");
-        let wrong = lab.exec(1, &["sh", "-c", &format!("echo SWMKEY-1-wrong | {SWARM} unlock")]);
+        let wrong = lab.exec(
+            1,
+            &["sh", "-c", &format!("echo SWMKEY-1-wrong | {} unlock", crate::lab::program())],
+        );
         self.printed.0.push(("unlock with a wrong key".to_owned(), wrong.out + &wrong.err));
         // The key comes from a file, because a key in the arguments would appear in a command line.
         let file = self.outside.path().join("key");
         std::fs::write(&file, key).unwrap();
-        let line = format!("{SWARM} unlock < {}", file.display());
+        let line = format!("{} unlock < {}", crate::lab::program(), file.display());
         let opened = lab.exec(1, &["sh", "-c", &line]);
         assert!(opened.ok, "{}", opened.err);
         lab.until("the manager is back", || lab.ready() == 4);
@@ -397,7 +400,7 @@ fn run_all_read_commands(lab: &Lab, printed: &mut Printed) {
     ] {
         printed.swarm(lab, 1, line);
     }
-    let events = lab.exec(1, &["timeout", "2", SWARM, "events", "--since", "1h"]);
+    let events = lab.exec(1, &["timeout", "2", crate::lab::program(), "events", "--since", "1h"]);
     printed.0.push(("swarm events".to_owned(), events.out + &events.err));
     for line in [
         &["service", "inspect", "web"][..],

@@ -2,7 +2,6 @@
 
 use crate::lab::{Lab, disk};
 
-const PROGRAM: &str = env!("CARGO_BIN_EXE_swarm");
 const SEGMENTS: &str = "raft-log = \"segments\"\n";
 
 fn managers(lab: &Lab, by: usize) -> usize {
@@ -12,7 +11,7 @@ fn managers(lab: &Lab, by: usize) -> usize {
 
 #[test]
 fn mixed_raft_log_backends_survive_kills_and_corruption() {
-    let lab = Lab::hosts_of(3, PROGRAM.as_ref(), SEGMENTS);
+    let lab = Lab::hosts_of(3, crate::lab::program().as_ref(), SEGMENTS);
     std::fs::write(disk(3).join("config.toml"), "").unwrap();
     lab.act(&["kill", "3", "daemon"]);
     lab.act(&["start", "3", "daemon"]);
@@ -50,7 +49,7 @@ fn mixed_raft_log_backends_survive_kills_and_corruption() {
     assert_eq!(lab.all_containers(&[1, 2, 3], "web"), before, "no container was restarted");
 
     // A changed setting does not convert an existing log, and the daemon reports this.
-    lab.replace_daemon(2, PROGRAM.as_ref(), "");
+    lab.replace_daemon(2, crate::lab::program().as_ref(), "");
     lab.until("it takes part", || managers(&lab, 2) == 3 && lab.ready_by(2) == 3);
     assert!(!files(2).lines().any(|it| it == "db"), "{}", files(2));
     assert!(lab.log(2).contains("has a different storage format than the configured one"));

@@ -124,7 +124,7 @@ fn global_services_drain_constraints_and_host_ports() {
 fn secrets_configs_health_and_logs() {
     let lab = Lab::cluster(2, 1);
     let pipe = |text: &str, command: &str| {
-        let line = format!("printf {text} | {} {command} -", env!("CARGO_BIN_EXE_swarm"));
+        let line = format!("printf {text} | {} {command} -", crate::lab::program());
         let said = lab.exec(1, &["sh", "-c", &line]);
         assert!(said.ok, "{}", said.err);
     };

@@ -8,7 +8,7 @@ use crate::lab::{CommandOutput, IMAGE, Lab};
 /// Starts `swarm` on host 1, and returns once it has produced output. The command then blocks, since its output is not
 /// read further.
 fn begin(lab: &Lab, arguments: &[&str]) -> Child {
-    let mut command = lab.command(1, &[&[env!("CARGO_BIN_EXE_swarm")], arguments].concat());
+    let mut command = lab.command(1, &[&[crate::lab::program()], arguments].concat());
     command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
     let mut child = command.spawn().unwrap();
     let began = child.stdout.as_mut().unwrap().read_exact(&mut [0]);

@@ -29,7 +29,7 @@ fn logs_are_searched_and_timed_out_probes_leave_no_processes() {
     assert_eq!(logs(&["--until", "1h", "talk"]).out, "");
     assert!(logs(&["--grep", "(", "talk"]).err.contains("unclosed group"));
     let follow = [
-        env!("CARGO_BIN_EXE_swarm"),
+        crate::lab::program(),
         "service",
         "logs",
         "--raw",

@@ -109,7 +109,7 @@ fn encrypted_dump_is_restored_and_a_failed_dump_is_ignored() {
         |flags: &[&'static str]| [&["volume", "restore", "data"], flags, &sealed].concat();
     db.lab.swarm(1, &restore(&["--exec", "gunzip >/data/rows"]));
     assert_eq!(db.shell("sed -n '1p;$p' /data/rows"), "db\n100000");
-    let mut download = db.lab.command(1, &[env!("CARGO_BIN_EXE_swarm")]);
+    let mut download = db.lab.command(1, &[crate::lab::program()]);
     let written = download.args(restore(&["--stdout"])).output().unwrap();
     assert!(written.status.success());
     assert_eq!(written.stdout.len().to_string(), db.shell("gzip </data/rows | wc -c"));

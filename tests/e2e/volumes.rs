@@ -61,7 +61,7 @@ fn volume_is_backed_up_to_an_object_store_and_copied_to_a_second_host() {
     let store = ObjectStore::start(&lab, &moto);
     let keys = format!(
         "printf 'AWS_ACCESS_KEY_ID=a\\nAWS_SECRET_ACCESS_KEY=b\\nAWS_ENDPOINT_URL={ENDPOINT}\\n' | {} secret create keys -",
-        env!("CARGO_BIN_EXE_swarm")
+        crate::lab::program()
     );
     let made = lab.exec(1, &["sh", "-c", &keys]);
     assert!(made.ok, "{}", made.err);
@@ -155,7 +155,7 @@ fn volume_move_resumes_after_its_manager_is_lost() {
     lab.web(1, "db", 1, &[&there[..], &["--mount", "source=db-data,target=/data"]].concat());
     write(&lab, 2, "one");
     lab.swarm(1, &["service", "update", "--constraint-rm", "node.hostname==host-2", "db"]);
-    let line = [env!("CARGO_BIN_EXE_swarm"), "volume", "move", "db-data", "host-3"];
+    let line = [crate::lab::program(), "volume", "move", "db-data", "host-3"];
     let mut moving = lab.command(1, &line).stderr(Stdio::piped()).spawn().unwrap();
     let mut steps = BufReader::new(moving.stderr.take().unwrap()).lines().map_while(Result::ok);
     assert!(steps.any(|line| line.contains("restarting")));

@@ -78,3 +78,35 @@ fn a_broken_upload_resumes_in_the_same_run_and_in_the_next() {
     let check = format!("sha256sum /random | grep {}", digest.split_whitespace().next().unwrap());
     lab.swarm(1, &["service", "create", "--mode", "replicated-job", reference, "sh", "-c", &check]);
 }
+
+#[test]
+fn containerd_store_pushes_a_changed_layer_without_saving_the_base() {
+    let Some(_) = lab::tool("dockerd") else { return };
+    let lab = Lab::hosts_with(2, &[("LAB_ENGINE_HOSTS", "2")]);
+    lab.swarm(1, &["init", "--advertise-addr", "10.99.0.1"]);
+    let laptop = Laptop::new(&lab, 2);
+    laptop.write("Dockerfile", format!("FROM {IMAGE}\nCOPY random /\nCOPY page /\n"));
+    laptop.write(
+        "compose.yaml",
+        "services: {web: {build: ., command: sleep inf, stop_signal: KILL}}",
+    );
+    // This `docker` records its commands, and refuses those that the file `refused` lists.
+    let recorder =
+        "#!/bin/sh\necho $1 >>commands\n! grep -qx $1 refused || exit 1\nexec $DOCKER \"$@\"\n";
+    laptop.write("docker", recorder);
+    laptop.run("chmod +x docker && head -c 9000000 /dev/urandom >random");
+    let deploy = |page: &str, refused: &str| {
+        laptop.write("page", page);
+        laptop.write("refused", refused);
+        let docker = lab::tool("dockerd").unwrap().replace("bin/dockerd", "bin/docker");
+        laptop.run(&format!(
+            ": >commands && export DOCKER={docker} PATH=$PWD:$PATH && swarm stack deploy shop"
+        ));
+        assert_eq!(lab.swarm(1, &["exec", "shop_web", "cat", "/page"]), page);
+        assert!(!lab.docker(2, &["images"]).contains("swarm-push"));
+        laptop.run("echo $(grep -x -e push -e save commands)").trim().to_owned()
+    };
+    assert_eq!(deploy("one", ""), "save");
+    assert_eq!(deploy("two", ""), "push");
+    assert_eq!(deploy("three", "push"), "push save");
+}

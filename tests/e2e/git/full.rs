@@ -3,7 +3,8 @@
 use serde_json::{Value, json};
 
 use super::{FollowedShop, compose};
-use crate::lab::image_tar;
+use crate::lab::{Lab, image_tar, tool};
+use crate::registry::{self, RegistryBuilder};
 
 /// Returns a Compose file whose task fails after some seconds, while its update is still being monitored.
 fn failing() -> String {
@@ -46,8 +47,7 @@ fn a_bad_commit_is_tried_once_and_a_rollback_pauses() {
 fn the_next_leader_rolls_back_the_bad_commit_of_a_lost_one() {
     let shop = FollowedShop::start(3);
     let bad = shop.push(&failing());
-    let mut check =
-        shop.lab.command(2, &[env!("CARGO_BIN_EXE_swarm"), "stack", "git", "check", "shop"]);
+    let mut check = shop.lab.command(2, &[crate::lab::program(), "stack", "git", "check", "shop"]);
     let mut check = check.spawn().unwrap();
     shop.lab.until("the commit is applied", || shop.version(2) == "[VERSION=bad]");
     shop.lab.act(&["kill", "1", "daemon"]);
@@ -126,4 +126,34 @@ fn equal_content_keeps_an_image_a_lost_one_is_built_again_and_a_failed_build_mov
     shop.lab.until("the image is built again", || image() != first);
     let page = || shop.lab.try_swarm(1, &["exec", "shop_web", "cat", "/page"]).out;
     shop.lab.until("a task runs", || page().trim() == "1");
+}
+
+#[test]
+fn image_is_built_on_a_base_that_the_containerd_store_has_unpacked_from_another_blob() {
+    let Some(_) = tool("dockerd") else { return };
+    let shop = FollowedShop::on(Lab::cluster_with(1, 1, &[("LAB_ENGINE_HOSTS", "1")]));
+    let _registry = RegistryBuilder::default().image("base", "amd64").login("").open(&shop.lab, 1);
+    shop.run("node update --label-add swarm.builder=true host-1");
+    let steps = format!(
+        "FROM {}/base:1\nRUN echo built >/page && chown 7:8 /page && chmod 4750 /page\nWORKDIR /www\nUSER 7\nCMD [\"sleep\", \"999\"]\n",
+        registry::ADDRESS
+    );
+    shop.server.commit(&[
+        (
+            "compose.yaml",
+            &json!({"services": {"web": {"build": "app", "stop_signal": "SIGKILL"}}}).to_string(),
+        ),
+        ("app/Dockerfile", &steps),
+        (".gitmodules", "[submodule \"theme\"]\n\tpath = theme\n\turl = ../theme\n"),
+        ("app/.gitattributes", "*.mp4 filter=lfs diff=lfs\n"),
+    ]);
+    let output = shop.run("stack git check shop");
+    assert!(output.contains("has submodules") && output.contains("has Git LFS files"), "{output}");
+    let show = "echo $(cat /page) $(stat -c '%u:%g %a' /page) $PWD $(id -u) $EDITION";
+    assert_eq!(
+        shop.lab.swarm(1, &["exec", "shop_web", "sh", "-c", show]),
+        "built 7:8 4750 /www 7 1"
+    );
+    let dangling = || shop.lab.docker(1, &["images", "--quiet", "--filter", "dangling=true"]);
+    shop.lab.until("the images of the build are removed", || dangling().is_empty());
 }

@@ -1,12 +1,8 @@
-//! The slower cases of installing and upgrading over SSH: sudo, missing engines, closed ports, and upgrades under load.
+//! The slower cases of installing and upgrading over SSH: sudo, missing engines, firewalls, restores, and upgrades under load.
 
-use std::io::{Read as _, Write as _};
-use std::net::TcpStream;
-use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
-use std::time::Duration;
-
-use super::{LIST_NODES, assert_refused, on_host};
-use crate::lab::{IMAGE, Lab, state};
+use super::{LIST_NODES, assert_refused, assert_tasks_reach_each_other, logins, on_host};
+use crate::lab::{IMAGE, Lab, state, tool};
+use crate::load::{self, under_load};
 
 /// Prints the checksum of the program that the daemon runs.
 const RUNNING_CHECKSUM: &str = "cksum </proc/$(cat /var/lib/swarm/lock)/exe";
@@ -64,42 +60,75 @@ fn hosts_with_sudo_without_an_engine_and_without_systemd_are_installed() {
     });
 }
 
-/// Requests the test's site from a port of a host.
-fn request(host: usize, port: u16) -> Result<(), String> {
-    let send = || {
-        let mut stream = TcpStream::connect(format!("10.99.0.{host}:{port}"))?;
-        stream.set_read_timeout(Some(Duration::from_secs(20)))?;
-        stream.write_all(b"GET / HTTP/1.1\r\nhost: shop.test\r\nconnection: close\r\n\r\n")?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).map(|_| response)
-    };
-    match send() {
-        Ok(response) if response.starts_with("HTTP/1.1 200") => Ok(()),
-        other => Err(format!("host {host}, port {port}: {other:?}")),
-    }
+#[test]
+fn ufw_and_firewalld_are_found_and_opened() {
+    let Some(_) = tool("ufw").and_then(|_| tool("firewalld")) else { return };
+    let Some(lab) = Lab::bare(3, "1:ufw 2:firewalld 3:firewalld") else { return };
+    assert!(
+        lab.try_laptop("swarm init --encrypt ssh://root@host-1").err.contains("ufw allow 4790/udp")
+    );
+    let add = "swarm node add --manager ssh://root@host-2";
+    assert_refused(
+        &lab,
+        &format!("{add} --dry-run"),
+        &["host-1 has ufw: pass --open-ports", "ufw allow 2377/tcp"],
+    );
+    lab.laptop(&format!("{add} --dry-run --open-ports"));
+    on_host(&lab, 1, "! ufw status | grep 2377");
+    lab.laptop(&format!("{add} --open-ports"));
+
+    // The ports are open, but decrypted packets are rejected.
+    on_host(&lab, 3, "firewall-cmd --add-port=2377/tcp --add-port=4789-4790/udp");
+    let add = "swarm node add ssh://root@host-3";
+    let refused = lab.try_laptop(add);
+    assert!(!refused.ok && refused.err.contains("host-3: no packet passes"), "{refused:?}");
+    let printed = refused.err.lines().map(str::trim).filter(|it| it.starts_with("firewall-cmd "));
+    printed.for_each(|command| drop(on_host(&lab, 3, command)));
+    lab.laptop(add);
+    on_host(&lab, 1, "ufw reload");
+    on_host(&lab, 2, "firewall-cmd --reload");
+    assert_tasks_reach_each_other(&lab, &[1, 2, 3], "swarm");
+    assert_eq!(logins(1), 1, "ufw limits the logins");
 }
 
-/// Runs a closure while clients request the reverse proxy and the published port of all hosts. No request may fail.
-fn under_load(lab: &Lab, act: impl FnOnce() + Send) {
-    let (is_over, count) = (AtomicBool::new(false), AtomicUsize::new(0));
-    let client = |port| {
-        let hosts = (1..=4).cycle().take_while(|_| !is_over.load(Ordering::Relaxed));
-        let failure = |host| {
-            count.fetch_add(1, Ordering::Relaxed);
-            std::thread::sleep(Duration::from_millis(5));
-            request(host, port).err()
-        };
-        lab.in_network_namespace(99, || hosts.filter_map(failure).collect::<Vec<_>>())
+#[test]
+fn unencrypted_cloud_cluster_takes_a_worker_behind_nat_and_is_restored_on_a_bare_host() {
+    let Some(lab) = Lab::bare_with(4, &[("LAB_NAT", "1:cloud 2:cloud 4:cloud")]) else { return };
+    lab.laptop("swarm init --advertise-addr 198.51.100.1 ssh://root@host-1");
+    lab.laptop("swarm node add ssh://root@host-2 ssh://root@host-3");
+    // Without its public address, a worker is reached as one behind NAT.
+    let reached = |address: &str, is_expected: fn(&str) -> bool| {
+        lab.laptop(&format!("swarm -H ssh://root@host-2 node advertise {address}"));
+        let format = "{{.Status.Addr}} {{.Description.NatAddr}}";
+        lab.until(address, || {
+            is_expected(&lab.laptop(&format!("swarm node inspect --format '{format}' host-2")))
+        });
     };
-    let failures = std::thread::scope(|scope| {
-        let clients = [80, 80, 8080].map(|port| scope.spawn(move || client(port)));
-        let acted = scope.spawn(act).join();
-        is_over.store(true, Ordering::Relaxed);
-        acted.unwrap();
-        clients.into_iter().flat_map(|it| it.join().unwrap()).collect::<Vec<_>>()
+    reached("eth0", |shown| shown == "172.30.0.5 198.51.100.2");
+    reached("198.51.100.2", |shown| {
+        shown.starts_with("198.51.100.2") && !shown.ends_with(" 198.51.100.2")
     });
-    let count = count.into_inner();
-    assert!(failures.is_empty() && count > 100, "{} of {count}: {failures:?}", failures.len());
+    lab.laptop("swarm node add --behind-nat ssh://root@host-4");
+    assert_tasks_reach_each_other(&lab, &[1, 2, 3, 4], "swarm");
+    lab.laptop("swarm network create --opt encrypted private; swarm service update --publish-add 8080:80 on-swarm");
+    assert_tasks_reach_each_other(&lab, &[1, 2, 3, 4], "private");
+    lab.laptop("for i in 1 2 3 4 5 6 7 8; do curl -sfm 10 -o /dev/null http://host-2:8080/large || exit; done");
+    lab.laptop("swarm update --encrypt; echo the right passphrase >key; echo another one >other; swarm backup create --passphrase-file key all.swarm");
+
+    lab.act(&["kill", "1"]);
+    let mut start = crate::lab::script("lab.sh");
+    assert!(start.args(["start", "5"]).env("LAB_NAT", "1:cloud").status().unwrap().success());
+    let restore = "swarm backup restore all.swarm --passphrase-file";
+    assert_refused(&lab, &format!("{restore} other ssh://root@host-5"), &["nothing was installed"]);
+    on_host(&lab, 5, "! test -e /usr/local/bin/swarm");
+    assert_refused(
+        &lab,
+        &format!("{restore} key ssh://root@host-2"),
+        &["host-2 is a node already"],
+    );
+    lab.laptop(&format!("SWARM_HOST=ssh://root@host-5 {restore} key"));
+    assert!(lab.laptop(LIST_NODES).contains("host-5 Ready Leader"));
+    assert_eq!(lab.laptop("swarm service ls --format {{.Name}}"), "on-private\non-swarm");
 }
 
 /// Starts from the previous release if `SWARM_PREVIOUS` names it, and otherwise from this program with another digest.
@@ -111,6 +140,9 @@ fn upgrade_loses_no_request_and_stops_at_a_node_that_fails() {
         Some(program) => lab.laptop(&format!("strip -o old {program}")),
         None => lab.laptop("cp swarm old; echo >>old"),
     };
+    // The first host is installed from the package.
+    let package = crate::package::package(&state().join("old"));
+    on_host(&lab, 1, &format!("dpkg --no-triggers --install {}", package.display()));
     lab.laptop("swarm init --autolock --binary old ssh://root@host-1");
     lab.laptop("swarm node add --binary old --manager ssh://root@host-2 ssh://root@host-3");
     lab.laptop("swarm node add --binary old ssh://root@host-4; swarm node update --label-rm swarm.ssh host-4");
@@ -123,8 +155,7 @@ fn upgrade_loses_no_request_and_stops_at_a_node_that_fails() {
         "swarm service create --name shop --replicas 4 --route http://shop.test --publish 8080:80 {IMAGE} \
          sh -c 'hostname >/www/index.html; exec httpd -f -p 80 -h /www'"
     ));
-    let serves = || (1..=4).all(|host| request(host, 80).is_ok() && request(host, 8080).is_ok());
-    lab.until("all hosts serve the site", || lab.in_network_namespace(99, serves));
+    load::wait_until_served(&lab, 4);
     let containers = || [1, 2, 3, 4].map(|host| lab.containers(host, "shop"));
     let (before, old, new) = (containers(), lab.laptop("cksum <old"), lab.laptop("cksum <swarm"));
     let running = || [1, 2, 3, 4].map(|host| on_host(&lab, host, RUNNING_CHECKSUM));
@@ -140,14 +171,19 @@ fn upgrade_loses_no_request_and_stops_at_a_node_that_fails() {
         format!("[Service]\\nExecStartPre=cmp /usr/local/bin/swarm {}/old\\n", state().display());
     let drop_in = "/etc/systemd/system/swarm.service.d/only-old.conf";
     on_host(&lab, 2, &format!("printf '{unit}' >{drop_in}; systemctl daemon-reload"));
-    under_load(&lab, || {
+    under_load(4, || {
         let expected =
             ["host-2: the new program failed", "has its old program back, and is healthy"];
         assert_refused(&lab, "swarm upgrade --ssh host-4=ssh://root@host-4", &expected);
         let running_now = running();
         assert_eq!([&running_now[1], &running_now[3]], [&old, &new]);
         on_host(&lab, 2, &format!("rm {drop_in}; systemctl daemon-reload"));
-        assert!(lab.laptop("swarm upgrade").contains("Backup: /var/backups/swarm/"));
+        let upgraded = lab.try_laptop("swarm upgrade");
+        assert!(
+            upgraded.ok && upgraded.out.contains("Backup: /var/backups/swarm/"),
+            "{upgraded:?}"
+        );
+        assert!(upgraded.err.contains("On host-1, the program of the package"), "{upgraded:?}");
     });
     assert!(running().iter().all(|checksum| *checksum == new));
     assert_eq!(containers(), before);

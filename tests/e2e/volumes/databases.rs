@@ -89,7 +89,7 @@ fn check_no_rows_lost(lab: &Lab, after: &str) {
 
 /// Moves a volume, and kills a host's daemon when the command prints a given word.
 fn move_and_kill_daemon(lab: &Lab, (volume, to): (&str, &str), (word, victim): (&str, usize)) {
-    let swarm = env!("CARGO_BIN_EXE_swarm");
+    let swarm = crate::lab::program();
     let mut moving = lab.command(1, &[swarm, "volume", "move", "--limit", "20MB", volume, to]);
     let mut moving = moving.stderr(Stdio::piped()).stdout(Stdio::null()).spawn().unwrap();
     let mut steps = BufReader::new(moving.stderr.take().unwrap()).lines().map_while(Result::ok);

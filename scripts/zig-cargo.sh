@@ -1,0 +1,30 @@
+#!/bin/bash
+# Runs cargo for another system, with zig as the C compiler and linker. Needs micromamba. Builds in target/cross.
+#
+#   scripts/zig-cargo.sh TARGET COMMAND [ARGUMENT…]
+set -euo pipefail
+cd "$(dirname "$0")/.."
+target=${1:?missing target} command=${2:?missing command of cargo}; shift 2
+archiver="zig ar"
+case $target in
+# glibc 2.17 is the oldest that Rust supports.
+x86_64-unknown-linux-gnu | aarch64-unknown-linux-gnu) zig=${target%%-*}-linux-gnu.2.17 ;;
+x86_64-unknown-linux-musl) zig=x86_64-linux-musl ;;
+x86_64-apple-darwin | aarch64-apple-darwin) zig=${target%%-*}-macos ;;
+x86_64-pc-windows-msvc) zig=x86_64-windows-gnu archiver="zig lib" ;;
+*) echo "zig-cargo.sh: unknown target $target" >&2; exit 2 ;;
+esac
+cargo=$(./scripts/tool.sh cross-cargo)
+toolchain=$(dirname "$(dirname "$cargo")")
+CARGO_TARGET_DIR=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/cross")
+export CARGO_TARGET_DIR PATH=$toolchain/bin:$PATH
+export ZIG_GLOBAL_CACHE_DIR=$CARGO_TARGET_DIR/zig ZIG_LOCAL_CACHE_DIR=$CARGO_TARGET_DIR/zig SDKROOT=$toolchain/lib/zig/libc/darwin
+export ZIG_TARGET=$zig "CC_${target//-/_}=$PWD/scripts/zig-cc.sh" "AR_${target//-/_}=$archiver"
+# conda-forge lacks the standard library of some targets, which cargo then compiles from its source.
+export RUSTC_BOOTSTRAP=1
+[ -d "$toolchain/lib/rustlib/$target/lib" ] || set -- -Zbuild-std=std,panic_abort "$@"
+# test.sh sets these for the lints of another toolchain.
+unset RUSTC_WORKSPACE_WRAPPER CLIPPY_ARGS
+# Macros and build scripts are linked for this machine, even if it is the target.
+exec "$cargo" "$command" -Ztarget-applies-to-host --config target-applies-to-host=false \
+    --target "$target" --config "target.$target.linker='$PWD/scripts/zig-cc.sh'" "$@"
