@@ -8,7 +8,7 @@ use swarm_client::address::{Address, SshTarget};
 use swarm_client::context::ContextStore;
 use swarm_client::filters::FilterArgs;
 use swarm_client::reply::{ApiNode, SwarmInfo};
-use swarm_domain::cluster::MANAGERS_MAX;
+use swarm_domain::cluster::{ClusterSpec, MANAGERS_MAX};
 use swarm_domain::network::nat::is_public;
 use swarm_domain::node::{NodeSpec, Role};
 
@@ -79,10 +79,17 @@ impl NodeAddition {
 
     /// Makes the only manager advertise the address that the new hosts can reach, and waits until the cluster has it.
     async fn move_manager(&self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        let Some(ManagerMove { node, to, .. }) = &self.manager_move else { return Ok(()) };
+        let Some(ManagerMove { node, to, encrypts, .. }) = &self.manager_move else {
+            return Ok(());
+        };
         let mut hosts = self.peers.iter().chain(self.hosts.iter().map(|it| &it.host));
         let host =
             hosts.find(|it| it.node_id() == Some(node)).context("the manager's host is unknown")?;
+        if *encrypts {
+            let cluster = shell.client.inspect_swarm().await?;
+            let spec = ClusterSpec { encrypt_networks: Some(true), ..cluster.spec };
+            shell.client.update_swarm(cluster.version, &spec, None).await?;
+        }
         host.client.set_advertised_address(&to.to_string(), true).await?;
         let has_moved = async || {
             let shown = shell.client.inspect_node(node).await?;
@@ -241,6 +248,9 @@ impl NodeAddArgs {
             manager_route::find(&new, existing, &nodes, |host| host.firewall_remedy(goal)).await;
         if let Some(change) = &routes.manager_move {
             existing.move_manager(change.from, change.to);
+            if change.encrypts {
+                existing.cluster.spec.encrypt_networks = Some(true);
+            }
         }
         *manager_move = routes.manager_move;
         let mut probes = routes.probes.into_iter();
@@ -281,9 +291,10 @@ impl NodeAddArgs {
         for planned in &addition.hosts {
             planned.print(out, &self.setup, &self.last_step(planned, &addition.existing))?;
         }
-        if let Some(ManagerMove { from, to, .. }) = &addition.manager_move {
+        if let Some(ManagerMove { from, to, encrypts, .. }) = &addition.manager_move {
+            let more = if *encrypts { " All networks will be encrypted." } else { "" };
             out.line(format_args!(
-                "The manager will advertise {}, because not all hosts can reach {}.",
+                "The manager will advertise {}, because not all hosts can reach {}.{more}",
                 to.ip(),
                 from.ip()
             ))?;

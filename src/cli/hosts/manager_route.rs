@@ -28,6 +28,8 @@ pub(super) struct ManagerMove {
     pub(super) node: String,
     pub(super) from: SocketAddr,
     pub(super) to: SocketAddr,
+    /// Whether all networks are encrypted first, because the address is public and the user has not decided that.
+    pub(super) encrypts: bool,
 }
 
 /// How new hosts reach the cluster.
@@ -91,7 +93,8 @@ pub(super) async fn find(
     } else if let Some(obstacle) = existing.one_to_one_nat_obstacle().filter(|_| is_translated) {
         obstacle
     } else if is_alone {
-        let manager_move = Some(ManagerMove { node: node.id.clone(), from, to });
+        let encrypts = is_public(to.ip()) && existing.cluster.spec.encrypt_networks.is_none();
+        let manager_move = Some(ManagerMove { node: node.id.clone(), from, to, encrypts });
         return ManagerRoutes { probes: outside_probes, manager_move, obstacle: String::new() };
     } else {
         format!(

@@ -10,10 +10,7 @@ fn hosts_in_different_clouds_form_one_encrypted_cluster() {
     let Some(lab) = Lab::bare_with(3, &[("LAB_NAT", "1:cloud 2:cloud")]) else { return };
     let mistyped = "swarm init --dry-run --advertise-addr 198.51.100.11 ssh://root@host-1";
     assert_refused(&lab, mistyped, &["neither an address of the host nor the one that ssh uses"]);
-    assert!(
-        lab.laptop("swarm init --encrypt ssh://root@host-1")
-            .contains("create a swarm at 172.30.0.5")
-    );
+    assert!(lab.laptop("swarm init ssh://root@host-1").contains("create a swarm at 172.30.0.5"));
 
     let add = "swarm node add --manager ssh://root@host-2";
     on_host(
@@ -31,6 +28,12 @@ fn hosts_in_different_clouds_form_one_encrypted_cluster() {
     lab.laptop("swarm node add --manager ssh://root@host-3");
     assert_eq!(lab.laptop(LIST_ADDRESSES), "198.51.100.1\n198.51.100.2\n10.99.0.3");
     assert_tasks_reach_each_other(&lab, &[1, 2, 3], "swarm");
+    assert_eq!(
+        lab.laptop(
+            "swarm network ls --filter name=swarm --filter scope=swarm --format {{.Encrypted}}"
+        ),
+        "true"
+    );
 
     assert_refused(
         &lab,
