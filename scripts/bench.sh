@@ -12,7 +12,7 @@
 #                                        only moving a volume to another host, compared with rsync (default 10240 and 3); the disk
 #                                        needs room for two of them
 #
-# LAB_ENGINE=DIR measures another Docker Engine, such as that of `scripts/tool.sh dockerd`.
+# LAB_ENGINE=DIR measures another Docker Engine, such as that of `scripts/tool.sh dockerd`, and SWARM_BIN=FILE a release file.
 #
 # All figures of a comparison are measured alternately (ours, theirs, ours, …) by the same client, with the same image and one
 # Engine for each side. Compare the ratios: the absolute times depend on the machine's load.
@@ -41,7 +41,7 @@ build() { # section
         export SWARM_PREVIOUS
         [ -n "${SWARM_BIN:-}" ] || program ;;
     idle | volumes | ship | stacks) [ -n "${SWARM_BIN:-}" ] || program ;;
-    *) check_count "RUNS, or a section" "$1"; check_count FAULTS "$faults"; benches engine plan storage; program ;;
+    *) check_count "RUNS, or a section" "$1"; check_count FAULTS "$faults"; benches engine plan storage; [ -n "${SWARM_BIN:-}" ] || program ;;
     esac
 }
 if [ -z "${BENCH_IS_LIMITED:-}" ]; then
@@ -185,11 +185,10 @@ stacks)
     docker -H "unix://$(sock 2 docker)" swarm init --advertise-addr 10.99.0.2 >/dev/null
     section=$(stacks); print_section "$section"; exit ;;
 esac
-install_tools
 # The benches are built first, because their build leaves an unstripped binary behind.
 program=$(cargo bench --locked --bench engine --bench plan --no-run 2>&1 | sed -n 's/.*Executable.*engine.rs (\(.*\))/\1/p')
-cargo build --locked --release --quiet
-export SWARM_BIN=${CARGO_TARGET_DIR:-$PWD/target}/release/swarm
+[ -n "${SWARM_BIN:-}" ] || cargo build --locked --release --quiet
+use_release
 now() { date +%s%N; }
 p99() { sort -n | awk '{v[NR]=$1} END {i=int(NR*0.99+0.999999); print v[i]}'; }
 worst() { sort -n | tail --lines=1; }
@@ -260,7 +259,6 @@ for run in $(seq "$runs"); do
     settle
     swarm $other service rm probe >/dev/null
 done
-cargo build --locked --release --quiet
 
 print_section "## Starting containers
 

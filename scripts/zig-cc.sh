@@ -8,6 +8,8 @@ while [ $# -gt 0 ]; do
     -arch | -isysroot) shift ;;
     --target=* | -mmacosx-version-min=* | -liconv | -Wl,--fix-cortex-a53-843419) ;;
     -lgcc_s) arguments+=(-lunwind) ;;
+    # For musl, zig adds its own start files.
+    *crt1.o | crt[in].o | crtbegin*.o | crtend*.o | -nostartfiles | -nodefaultlibs) ;;
     /OUT:*)
         # Microsoft's C runtime has these three symbols, and MinGW's does not. Nothing reads the two variables.
         printf '%s\n' 'void *type_info __asm__("??_7type_info@@6B@");' 'int _fltused;' \
