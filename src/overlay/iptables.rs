@@ -39,8 +39,7 @@ pub(super) async fn open_ipv6(env: &Env, desired: &DesiredNetworkState) -> Resul
     let Some(rules) = call(env, "ip6tables", &["-S"], "").await? else { return Ok(0) };
     let dual = desired.segments.values().filter(|segment| segment.dual.is_some());
     let mut wanted = forward_rules(&rules, &dual.map(|it| bridge_name(it.vni)).collect(), None);
-    let has_ports =
-        !desired.published.proxied.is_empty() || desired.published.reverse_proxy.is_some();
+    let has_ports = desired.published.redirects_ipv6();
     let rule = format!("INPUT -m connmark --mark {IPV6_CLIENT_MARK} {ACCEPT_SUFFIX}");
     wanted.extend((has_ports && may_drop(&rules, "INPUT")).then(|| words(&rule)));
     wanted.extend(
@@ -184,6 +183,14 @@ mod tests {
         let closed = "-P INPUT DROP\n-P FORWARD ACCEPT\n";
         assert_eq!(lines(closed, &["ov9"]), [format!("-I {rule}")]);
         assert!(lines(&format!("{closed}-A {rule}\n"), &["ov9"]).is_empty());
+    }
+
+    #[test]
+    fn first_route_opens_the_firewall_without_waiting_for_a_periodic_check() {
+        let (before, mut next) = (DesiredNetworkState::default(), DesiredNetworkState::default());
+        assert_eq!(crate::plan::plan_incremental(&before, &next), Some(Vec::new()));
+        next.published.reverse_proxy = Some(ReverseProxyPorts { http: 40_080, https: 40_443 });
+        assert_eq!(crate::plan::plan_incremental(&before, &next), None);
     }
 
     #[test]

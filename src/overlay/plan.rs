@@ -239,7 +239,12 @@ pub(super) fn plan_incremental(
     before: &DesiredNetworkState,
     next: &DesiredNetworkState,
 ) -> Option<Vec<LinkOp>> {
-    if (&before.segments, &before.tunnel) != (&next.segments, &next.tunnel) {
+    // The exceptions in the host's firewall depend on these ports.
+    let ports =
+        |it: &DesiredNetworkState| (it.published.reverse_proxy, it.published.redirects_ipv6());
+    if (&before.segments, &before.tunnel, ports(before))
+        != (&next.segments, &next.tunnel, ports(next))
+    {
         return None;
     }
     let (mut ops, mut added) = (Vec::new(), Vec::new());

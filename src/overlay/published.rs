@@ -57,6 +57,11 @@ pub(super) enum PortDestination {
 }
 
 impl PublishedPorts {
+    /// Whether IPv6 clients are redirected to a port of the host.
+    pub(super) fn redirects_ipv6(&self) -> bool {
+        !self.proxied.is_empty() || self.reverse_proxy.is_some()
+    }
+
     /// Creates an empty set of published ports. `taken` holds the ports on which other programs of the host already
     /// listen.
     pub(super) fn new(taken: &BTreeSet<HostPort>, proxied: &PortProxyListenPorts) -> Self {

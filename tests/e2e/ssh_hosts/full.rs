@@ -88,6 +88,11 @@ fn ufw_and_firewalld_are_found_and_opened() {
     on_host(&lab, 1, "ufw reload");
     on_host(&lab, 2, "firewall-cmd --reload");
     assert_tasks_reach_each_other(&lab, &[1, 2, 3], "swarm");
+    let site = load::SITE_FLAGS.join(" ");
+    lab.laptop(&format!(
+        "swarm service create --name site {site} swarm.invalid/web sh -c 'echo >/www/index.html; httpd -f -h /www'"
+    ));
+    under_load(3, || std::thread::sleep(std::time::Duration::from_secs(2)));
     assert_eq!(logins(1), 1, "ufw limits the logins");
 }
 
