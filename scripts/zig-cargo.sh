@@ -18,6 +18,8 @@ cargo=$(./scripts/tool.sh cross-cargo)
 toolchain=$(dirname "$(dirname "$cargo")")
 CARGO_TARGET_DIR=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/cross")
 export CARGO_TARGET_DIR PATH=$toolchain/bin:$PATH
+# In a shared directory, a build for one target invalidates the macros of another, and with them everything else.
+export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR/build/$target
 export ZIG_GLOBAL_CACHE_DIR=$CARGO_TARGET_DIR/zig ZIG_LOCAL_CACHE_DIR=$CARGO_TARGET_DIR/zig SDKROOT=$toolchain/lib/zig/libc/darwin
 export ZIG_TARGET=$zig "CC_${target//-/_}=$PWD/scripts/zig-cc.sh" "AR_${target//-/_}=$archiver"
 # conda-forge lacks the standard library of some targets, which cargo then compiles from its source.

@@ -32,7 +32,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v2
-      - run: sudo apt-get update && scripts/release.sh linux "$ARCHITECTURE"
+      - run: scripts/release.sh linux "$ARCHITECTURE"
       - uses: actions/upload-artifact@v4
         with:
           name: linux-${{ matrix.architecture }}

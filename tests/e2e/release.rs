@@ -122,7 +122,7 @@ mod files {
         assert_eq!(shown.out, format!("swarm {VERSION}"));
     }
 
-    /// qemu-user does not translate the netlink messages with which the overlay network is set up, so tasks use the host's.
+    /// qemu-user does not translate the netlink messages with which the overlay network is set up, so the node runs no tasks.
     #[test]
     fn arm64_program_manages_a_cluster_under_emulation() {
         let emulator = script("tool.sh").args(["emulator", "aarch64"]).output().unwrap();
@@ -147,9 +147,9 @@ mod files {
         run(&format!(
             "service create --detach --no-resolve-image --name web --network host {IMAGE} sleep 999"
         ));
-        run("backup create --passphrase x /run/all.swarm");
+        run("backup create --passphrase twelve-letters /run/all.swarm");
         assert!(
-            run("backup verify --passphrase x --format json /run/all.swarm")
+            run("backup verify --passphrase twelve-letters --format json /run/all.swarm")
                 .contains(r#""Services":1"#)
         );
         assert_eq!(lab.stock(1, &["service", "ls", "--format", "{{.Name}}"]), "web");
