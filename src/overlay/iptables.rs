@@ -189,7 +189,8 @@ mod tests {
     fn first_route_opens_the_firewall_without_waiting_for_a_periodic_check() {
         let (before, mut next) = (DesiredNetworkState::default(), DesiredNetworkState::default());
         assert_eq!(crate::plan::plan_incremental(&before, &next), Some(Vec::new()));
-        next.published.reverse_proxy = Some(ReverseProxyPorts { http: 40_080, https: 40_443 });
+        std::sync::Arc::get_mut(&mut next.published).unwrap().reverse_proxy =
+            Some(ReverseProxyPorts { http: 40_080, https: 40_443 });
         assert_eq!(crate::plan::plan_incremental(&before, &next), None);
     }
 
