@@ -76,8 +76,9 @@ network() { # RUNS
 # Compares a service's virtual IP with the task's address, and a published port with HAProxy.
 paths() {
     local task virtual_ip
-    swarm 1 service create --quiet --name web --publish 8080:80 --constraint node.hostname==host-2 swarm/bench sleep 1000000 >/dev/null
-    swarm 1 service create --quiet --name client --constraint node.hostname==host-1 swarm/bench sleep 1000000 >/dev/null
+    swarm 1 service create --quiet --no-resolve-image --name web --publish 8080:80 --constraint node.hostname==host-2 \
+        swarm/bench sleep 1000000 >/dev/null
+    swarm 1 service create --quiet --no-resolve-image --name client --constraint node.hostname==host-1 swarm/bench sleep 1000000 >/dev/null
     task=$(address 2 web)
     virtual_ip=$(swarm 1 service inspect --format '{{(index .Endpoint.VirtualIPs 0).Addr}}' web); virtual_ip=${virtual_ip%/*}
     cat >"$LAB_STATE/proxy.cfg" <<CFG
@@ -104,7 +105,7 @@ CFG
 }
 # Measures how long DNS records and load balancing rules still point to a task after the commit that shuts it down.
 endpoint_removals() { # RUNS
-    swarm 1 service create --quiet --name web --replicas 3 --publish 8080:80 --stop-grace-period 0s \
+    swarm 1 service create --quiet --no-resolve-image --name web --replicas 3 --publish 8080:80 --stop-grace-period 0s \
         --health-cmd 'test -e /tmp/healthy' --health-interval 2s --health-retries 1 \
         swarm/bench sh -c 'touch /tmp/healthy; exec httpd -f -p 80' >/dev/null
     echo; echo "| three hosts, from the commit until each host has removed the task: median, p99 | runs | DNS records | virtual IP and published ports |"

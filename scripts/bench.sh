@@ -34,7 +34,7 @@ build() { # section
     storage) benches storage ;;
     front) [ -n "${BENCH_FRONT:-}" ] || benches front ;;
     plan) [ -n "${BENCH_PLAN:-}" ] || benches plan ;;
-    api) [ -n "${BENCH_ENGINE:-}" ] || { benches engine; program; } ;;
+    api) [ -n "${BENCH_ENGINE:-}" ] || benches engine; [ -n "${SWARM_BIN:-}" ] || program ;;
     network) benches network; [ -n "${SWARM_BIN:-}" ] || program ;;
     tunnels)
         SWARM_PREVIOUS=${SWARM_PREVIOUS:-$("${supervised[@]}" ./scripts/previous.sh)}
@@ -117,7 +117,8 @@ idle() {
     echo; echo "| manager | one core | resident memory |"; echo "|---|---|---|"
     row leader 1; row follower 2; row follower 3
     ./scripts/make-image.sh | ./scripts/lab.sh load 3 /dev/stdin swarm/bench >/dev/null
-    swarm 1 service create --quiet --name many --replicas 100 --stop-grace-period 0s --constraint node.hostname==host-3 swarm/bench sleep 1000000 >/dev/null
+    swarm 1 service create --quiet --no-resolve-image --name many --replicas 100 --stop-grace-period 0s \
+        --constraint node.hostname==host-3 swarm/bench sleep 1000000 >/dev/null
     watch 3
     row "follower with 100 tasks, including usage sampling" 3
     swarm 1 service rm many >/dev/null
@@ -145,9 +146,9 @@ api)
     if [ -z "${BENCH_ENGINE:-}" ]; then
         BENCH_ENGINE=$(cargo bench --locked --bench engine --no-run 2>&1 | sed -n 's/.*Executable.*engine.rs (\(.*\))/\1/p')
         [ "${BENCH_ENGINE#/}" != "$BENCH_ENGINE" ] || BENCH_ENGINE=$PWD/$BENCH_ENGINE
-        cargo build --locked --release --quiet
-        export SWARM_BIN=${CARGO_TARGET_DIR:-$PWD/target}/release/swarm
+        [ -n "${SWARM_BIN:-}" ] || cargo build --locked --release --quiet
     fi
+    use_release
     . scripts/bench-api.sh
     [ $# -gt 0 ] || set -- 1 3 5 7
     section=$(api "$BENCH_ENGINE" "$@"); print_section "$section"; exit ;;
@@ -249,7 +250,8 @@ echo "an unreachable host: $runs times" >&2
 replaced=()
 running() { docker -H "unix://$1" service ps probe --filter desired-state=running --format '{{.Node}} {{.CurrentState}}' 2>/dev/null | awk '$2 == "Running" {print $1}'; }
 for run in $(seq "$runs"); do
-    swarm 1 service create --quiet --name probe --network host --constraint "node.hostname!=$(leading)" swarm/bench sleep 1000000 >/dev/null
+    swarm 1 service create --quiet --no-resolve-image --name probe --network host --constraint "node.hostname!=$(leading)" \
+        swarm/bench sleep 1000000 >/dev/null
     from=$(running "$(sock 1 swarm)"); host=${from##*[!0-9]}; other=$(( host % 3 + 1 ))
     ./scripts/lab.sh cut "$host"
     began=$(now)

@@ -151,7 +151,7 @@ fetch() { in_task "$1" timeout 5 wget -q -O - "http://$2/"; }
 check_service() {
     local k address found names
     for k in 1 2 3; do scripts/make-image.sh | host_load "$k"; done
-    swarm 1 service create --name web --replicas 3 compose/web \
+    swarm 1 service create --no-resolve-image --name web --replicas 3 compose/web \
         sh -c 'hostname > /www/index.html; exec httpd -f -p 80 -h /www' >/dev/null
     until_true 90 "web has 3/3 replicas" replicas_are 3/3
     swarm 1 service ls
