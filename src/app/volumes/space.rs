@@ -13,6 +13,8 @@ use swarm_domain::{NodeId, TaskState, VolumeClaim};
 use swarm_health::name_of;
 use swarm_health::volumes::{VolumeRow, find, volumes};
 use swarm_state::VolumeOperation;
+use swarm_state::data::copies::CurrentVolumeCopy;
+use swarm_state::data::group::VolumeGroup;
 use swarm_state::{Change, ObjectKey, Precondition, View};
 
 use super::maintenance::busy;
@@ -100,12 +102,17 @@ fn is_moving(view: &View, node: NodeId, name: &str) -> bool {
     })
 }
 
-/// Whether a node's volume may be the best remaining copy of its data, because the current copy is unusable or a restore
-/// of the cluster has lost track of it.
-fn is_last_resort(view: &View, node: NodeId, name: &str) -> bool {
+/// Returns the current copies on other nodes that have replaced a node's copy of a volume, with the volumes that can only
+/// be used together with them.
+fn replacements(view: &View, node: NodeId, name: &str) -> Vec<CurrentVolumeCopy> {
+    let copies = view.data().current_copies(name).into_iter().filter(|it| it.node() != node);
+    copies.flat_map(|copy| VolumeGroup::of(view.data(), vec![copy]).copies).collect()
+}
+
+/// Whether a restore of the cluster has lost track of a volume's copies, so that a node's copy may be the best one.
+fn is_untracked(view: &View, node: NodeId, name: &str) -> bool {
     let data = view.data();
-    data.current_copies(name).iter().any(|copy| copy.node() != node && !data.is_usable(copy))
-        || !data.uncertainties(name).is_empty()
+    !data.uncertainties(name).is_empty()
         || data.has_lost_claims(node, name)
         || data.is_copy_of_lost_volume(node, name)
         || !is_anonymous_name(name) && !view.awaited_hosts().is_empty()
@@ -124,21 +131,38 @@ pub struct UnusedVolume {
 }
 
 /// Lists the unused volumes of one node or of all nodes.
+///
+/// An old copy is listed only if the nodes of its replacements confirm now that they have them. Their last reports do not
+/// suffice, because an engine may have removed a volume since.
 pub async fn unused(
     app: &App,
     view: &View,
     node: Option<&str>,
 ) -> Result<Vec<UnusedVolume>, Error> {
-    let spaces = disk_usage(app, view, &lookup::node_or_all(view, node)?, "").await;
-    let found = spaces.into_iter().filter(|(_, space)| space.idle).filter_map(|(key, space)| {
-        let (node, name) = key;
-        let is_anonymous = is_anonymous_name(&name);
-        let claims: Vec<_> = view.claims_on(node, &name).collect();
-        let is_free = check(view, node, &name).is_ok() && !is_last_resort(view, node, &name);
-        let owners: Vec<_> = claims.iter().filter_map(|it| it.owner()).collect();
-        is_free.then_some(UnusedVolume { node, name, is_anonymous, owners, bytes: space.bytes })
-    });
-    Ok(found.collect())
+    let nodes = lookup::node_or_all(view, node)?;
+    let mut existing = disk_usage(app, view, &nodes, "").await;
+    let idle = existing.iter().filter(|(_, space)| space.idle);
+    let candidates: Vec<_> = idle
+        .filter(|((node, name), _)| {
+            check(view, *node, name).is_ok() && !is_untracked(view, *node, name)
+        })
+        .map(|((node, name), space)| {
+            let (node, name, bytes) = (*node, name.clone(), space.bytes);
+            let owners = view.claims_on(node, &name).filter_map(|it| it.owner()).collect();
+            let (is_anonymous, needed) =
+                (is_anonymous_name(&name), replacements(view, node, &name));
+            (UnusedVolume { node, name, is_anonymous, owners, bytes }, needed)
+        })
+        .collect();
+    let holders = candidates.iter().flat_map(|(_, needed)| needed).map(CurrentVolumeCopy::node);
+    let unasked: Vec<_> = holders.filter(|it| !nodes.contains(it)).collect();
+    existing.extend(disk_usage(app, view, &unasked, "").await);
+    let is_intact = |copy: &CurrentVolumeCopy| {
+        view.data().is_usable(copy)
+            && existing.contains_key(&(copy.node(), copy.volume().to_owned()))
+    };
+    let found = candidates.into_iter().filter(|(_, needed)| needed.iter().all(is_intact));
+    Ok(found.map(|(volume, _)| volume).collect())
 }
 
 /// A request to remove a volume.

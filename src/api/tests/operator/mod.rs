@@ -25,6 +25,7 @@ mod mounts;
 mod one_offs;
 mod oracle;
 mod player;
+mod pruning;
 mod restores;
 mod rules;
 mod stack;

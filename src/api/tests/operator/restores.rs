@@ -146,7 +146,7 @@ impl Operator {
         Ok(())
     }
 
-    async fn give(&mut self, commands: impl IntoIterator<Item = Command>) {
+    pub(super) async fn give(&mut self, commands: impl IntoIterator<Item = Command>) {
         for command in commands {
             self.step(Action::Plain(command)).await.unwrap();
         }
