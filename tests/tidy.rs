@@ -7,7 +7,15 @@ use std::path::{Path, PathBuf};
 /// Within these members, the only folders or files that may name a dependency.
 const HOMES: &[(&str, &[&str])] = &[
     ("sled", &["env/disk"]),
-    ("ring", &["env/crypto", "domain/access/audit.rs", "domain/cluster_image/digest.rs"]),
+    (
+        "ring",
+        &[
+            "env/crypto",
+            "domain/access/audit.rs",
+            "domain/cluster_image/digest.rs",
+            "wire/assignment/shards.rs",
+        ],
+    ),
     ("getrandom", &["env/entropy", "cli/os.rs"]),
     ("rcgen", &["reverse_proxy/server"]),
     ("x509_parser", &["domain/certificate", "api/convert/cluster.rs", "reverse_proxy/server"]),

@@ -3,21 +3,23 @@
 //! Assignments take effect once they are in the journal. Assignments older than the Raft log position that the node
 //! already has are refused, whichever manager sent them.
 
+mod assignments;
+
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
-use swarm_domain::node::assignment::AssignmentDiff;
 use swarm_domain::node::{Description, Role};
-use swarm_domain::{AssignmentSet, Format, Position, TaskId, TaskStatus};
-use swarm_env::{Env, Failpoint, InjectedBug, Instant};
-use swarm_transport::{AgentSessionStreams, LinkError};
+use swarm_domain::{Format, Position, TaskId, TaskStatus};
+use swarm_env::{InjectedBug, Instant};
+use swarm_transport::{AgentSessionStreams, EchoTimer, LinkError};
+use swarm_wire::assignment::shards::KnownShards;
+use swarm_wire::assignment::slices::DiffAssembler;
 use swarm_wire::node::agent_message::Kind as ToManager;
 use swarm_wire::node::manager_message::Kind as FromManager;
-use swarm_wire::node::{AgentMessage, Heartbeat, Hello, Leaving, ManagerMessage, Report};
-use swarm_wire::types;
+use swarm_wire::node::{AgentMessage, Heartbeat, Hello, Leaving, ManagerMessage, Report, Welcome};
 
 use super::codec;
 use super::connector::ManagerConnector;
@@ -50,6 +52,8 @@ pub(super) enum SessionEndReason {
     Closed,
     #[error("the manager did not respond within {} s", HANDSHAKE_TIMEOUT.as_secs())]
     HandshakeTimeout,
+    #[error("the manager has stopped responding")]
+    EchoTimeout,
     #[error("timed out sending a message to the manager")]
     SendTimeout,
     #[error("the manager sent an invalid message: {0}")]
@@ -79,6 +83,9 @@ pub(super) struct ManagerSession<'a> {
     trusted: Option<[u8; 32]>,
     /// The task statuses that the agent sent to the manager in the Hello message, which opens the session.
     hello_statuses: BTreeMap<TaskId, TaskStatus>,
+    /// The shared items that the Hello message named, until the first assignments arrive.
+    known_shards: KnownShards,
+    slices: DiffAssembler,
     /// Number of task status reports that the agent has sent in this session with a manager. The field `committed` counts
     /// how many of them the managers have committed to the Raft log.
     sent: u64,
@@ -88,6 +95,8 @@ pub(super) struct ManagerSession<'a> {
     drains: bool,
     /// Whether the manager acknowledges the heartbeats that have reached the leader.
     acks_heartbeats: bool,
+    /// `None` if the manager sends no echoes.
+    echo: Option<EchoTimer>,
     heartbeat_interval: Duration,
     next_heartbeat: Instant,
     /// When the queued task statuses are due to be sent.
@@ -120,10 +129,13 @@ impl<'a> ManagerSession<'a> {
             described: None,
             trusted: None,
             hello_statuses: BTreeMap::new(),
+            known_shards: KnownShards::default(),
+            slices: DiffAssembler::default(),
             sent: 0,
             committed: 0,
             drains: false,
             acks_heartbeats: false,
+            echo: None,
             heartbeat_interval: connector.timing.agent_heartbeat,
             next_heartbeat: connector.env.clock.instant(),
             report_at: None,
@@ -162,13 +174,16 @@ impl<'a> ManagerSession<'a> {
         loop {
             let now = env.clock.instant();
             let report_in = self.report_at.unwrap_or(now).since(now);
-            let drains = self.drains;
+            let (drains, echo_due) = (self.drains, self.echo.and_then(|it| it.deadline()));
             tokio::select! {
                 biased;
                 () = env.clock.sleep(self.next_heartbeat.since(now)) => self.heartbeat().await?,
                 message = self.link.incoming.recv() => {
                     let message = message.ok_or(SessionEndReason::Closed)??;
                     self.receive(message).await?;
+                }
+                () = env.clock.sleep(echo_due.unwrap_or(now).since(now)), if echo_due.is_some() => {
+                    return Err(SessionEndReason::EchoTimeout);
                 }
                 () = shared.to_send.notified() => {
                     let due = if shared.has_urgent() { now } else { now.after(STATUS_BATCH_DELAY) };
@@ -241,6 +256,8 @@ impl<'a> ManagerSession<'a> {
         });
         self.trusted = *shared.trusted.borrow();
         self.hello_statuses = shared.statuses();
+        let assignments = Arc::clone(&shared.assignments.borrow());
+        self.known_shards = KnownShards::of(&assignments);
         let hello = Hello {
             trust: digest_bytes(self.trusted),
             description_json: json(&description)?,
@@ -257,6 +274,8 @@ impl<'a> ManagerSession<'a> {
             format: Format::NEWEST.0,
             shared: true,
             lines: true,
+            slices: true,
+            shards: self.known_shards.digests(),
         };
         self.described = Some(description);
         self.send(ToManager::Hello(hello)).await
@@ -287,12 +306,17 @@ impl<'a> ManagerSession<'a> {
                 "expected Welcome as the first message".to_owned(),
             ));
         };
+        self.apply_welcome(&welcome);
+        Ok(())
+    }
+
+    fn apply_welcome(&mut self, welcome: &Welcome) {
         if welcome.heartbeat_ms > 0 {
             self.heartbeat_interval = Duration::from_millis(welcome.heartbeat_ms.into());
         }
         self.acks_heartbeats = welcome.hears;
         self.next_heartbeat = self.connector.env.clock.instant();
-        Ok(())
+        self.echo = welcome.echoes.then(|| EchoTimer::new(self.next_heartbeat));
     }
 
     async fn heartbeat(&mut self) -> Result<(), SessionEndReason> {
@@ -304,7 +328,8 @@ impl<'a> ManagerSession<'a> {
         let (sent, asks) =
             (clock.instant(), fencing::has_at_most_once_task(&shared.assignments.borrow()));
         let sent_ms = if asks && self.acks_heartbeats { fencing::millis(sent) } else { 0 };
-        self.send(ToManager::Heartbeat(Heartbeat { applied, drains, sent_ms })).await?;
+        let echo = self.echo.as_mut().is_some_and(|it| it.request(sent, self.heartbeat_interval));
+        self.send(ToManager::Heartbeat(Heartbeat { applied, drains, echo, sent_ms })).await?;
         if asks && !self.acks_heartbeats {
             // A manager of an earlier release: it closes the session when it has no leader.
             shared.record_acked_heartbeat(sent);
@@ -370,8 +395,10 @@ impl<'a> ManagerSession<'a> {
 
     async fn receive(&mut self, message: ManagerMessage) -> Result<(), SessionEndReason> {
         let shared = &self.connector.shared;
+        self.echo = self.echo.map(|_| EchoTimer::new(self.connector.env.clock.instant()));
         match message.kind {
             Some(FromManager::Assignments(diff)) => self.assign(diff).await?,
+            Some(FromManager::Slice(slice)) => self.receive_slice(&slice).await?,
             Some(FromManager::Managers(managers)) => {
                 let managers = codec::managers(&managers);
                 let news = !managers.is_empty() && *shared.managers.borrow() != managers;
@@ -417,49 +444,8 @@ impl<'a> ManagerSession<'a> {
                 shared.record_acked_heartbeat(sent.min(self.connector.env.clock.instant()));
             }
             Some(FromManager::Ack(ack)) => self.committed = ack.reports.min(self.sent),
-            Some(FromManager::Welcome(_)) | None => {}
-        }
-        Ok(())
-    }
-
-    /// Writes new assignments to the journal, and then publishes them to the rest of the agent. Changes to service
-    /// endpoints are published before the write, so that clients are not routed to tasks that have ended. After a
-    /// restart, the managers resend whatever the journal lacks.
-    async fn assign(&mut self, diff: types::AssignmentDiff) -> Result<(), SessionEndReason> {
-        let shared = &self.connector.shared;
-        let diff = AssignmentDiff::try_from(diff)
-            .map_err(|error| SessionEndReason::InvalidMessage(error.to_string()))?;
-        let complete = diff.from.is_none();
-        let known = Arc::clone(&shared.assignments.borrow());
-        let (next, news) = if complete {
-            // A complete set replaces all known assignments but keeps the known position, so that
-            // an older set is refused.
-            let position =
-                if self.accepts_stale_assignments() { Position::default() } else { known.position };
-            let next = AssignmentSet::at(position).after(diff)?;
-            let news = known.diff(&next);
-            (next, news)
-        } else {
-            let next = AssignmentSet::clone(&known).after(diff.clone())?;
-            if !next.endpoints.differences(&known.endpoints).is_empty() {
-                let (endpoints, known) = (next.endpoints.clone(), AssignmentSet::clone(&known));
-                shared.assignments.send_replace(Arc::new(AssignmentSet { endpoints, ..known }));
-            }
-            (next, diff)
-        };
-        if !news.is_empty() || news.to != known.position {
-            if let Err(error) = self.write(JournalEntry::Diff(news)).await {
-                // The next session compares with what is in the journal.
-                self.connector.shared.assignments.send_replace(known);
-                return Err(error);
-            }
-            let Env { faults, clock, .. } = &self.connector.env;
-            faults.hit_async(Failpoint::AgentAfterLedger, &**clock).await;
-            shared.assignments.send_replace(Arc::new(next));
-        }
-        if complete {
-            shared.confirmed.send_if_modified(|known| !std::mem::replace(known, true));
-            shared.are_certificates_pending.send_if_modified(std::mem::take);
+            Some(FromManager::Welcome(welcome)) => self.apply_welcome(&welcome),
+            Some(FromManager::Echo(_)) | None => {}
         }
         Ok(())
     }

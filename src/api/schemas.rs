@@ -322,6 +322,7 @@ pub(super) const CLUSTER: Schema = &[
     ),
     ("EncryptNetworks", Leaf),
     ("GuardHosts", Leaf),
+    ("IngressConstraints", Leaf),
     ("WorkerReads", Leaf),
     ("FencingCsiPlugins", Leaf),
     (

@@ -99,6 +99,7 @@ fn merge_specs(existing: &ClusterSpec, given: &ClusterSpec) -> ClusterSpec {
     spec.front = given.front.clone().or(spec.front);
     spec.encrypt_networks = given.encrypt_networks.or(spec.encrypt_networks);
     spec.guard_hosts = given.guard_hosts.or(spec.guard_hosts);
+    spec.ingress_constraints = given.ingress_constraints.clone().or(spec.ingress_constraints);
     spec.worker_reads = given.worker_reads.or(spec.worker_reads);
     spec.raft.extend(given.raft.clone());
     spec.encryption_config.auto_lock_managers |= given.encryption_config.auto_lock_managers;
@@ -183,6 +184,9 @@ pub async fn update(
     "default".clone_into(&mut spec.name);
     check_spec(cluster, &spec)?;
     super::cluster_volumes::check_fencing_plugins(&read.view, &spec, &cluster.spec)?;
+    if spec.ingress_nodes() != cluster.spec.ingress_nodes() {
+        check_ingress_nodes(&read.view, &spec)?;
+    }
     if spec.acme != cluster.spec.acme {
         check_acme_secrets(&read.view, &spec)?;
     }
@@ -220,6 +224,8 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.clean_above = spec.clean_above.or(known.clean_above);
     spec.encrypt_networks = spec.encrypt_networks.or(known.encrypt_networks);
     spec.guard_hosts = spec.guard_hosts.or(known.guard_hosts);
+    spec.ingress_constraints =
+        spec.ingress_constraints.take().or_else(|| known.ingress_constraints.clone());
     spec.worker_reads = spec.worker_reads.or(known.worker_reads);
     spec.former_managers.clone_from(&known.former_managers);
     spec.last_restore.clone_from(&known.last_restore);
@@ -229,6 +235,18 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.fencing_csi_plugins =
         spec.fencing_csi_plugins.take().or_else(|| known.fencing_csi_plugins.clone());
     spec.dashboard_host.clone_from(&known.dashboard_host);
+}
+
+/// Checks that some node would still serve published ports and routes.
+fn check_ingress_nodes(view: &View, spec: &ClusterSpec) -> Result<(), Error> {
+    super::admit::require_format(view, Format::INGRESS_NODES, "ingress constraints")?;
+    let ingress = spec.ingress_nodes();
+    if view.nodes.values().any(|node| ingress.contains(node)) {
+        return Ok(());
+    }
+    let text = "no node meets the ingress constraints, so that no published port or route would work: \
+         label the nodes first (`swarm node update --label-add`)";
+    Err(Error::control(GrpcStatusCode::FailedPrecondition, text))
 }
 
 /// Checks that the secrets that the ACME settings refer to exist and have valid content.

@@ -269,6 +269,8 @@ impl App {
         view.check_one_off_conflicts(&changes)
             .map_err(|text| Error::control(GrpcStatusCode::FailedPrecondition, text))?;
         view.check_quotas(&changes).map_err(Error::forbidden)?;
+        view.check_network_sizes(&changes)
+            .map_err(|text| Error::control(GrpcStatusCode::FailedPrecondition, text))?;
         if let Some(dry_run) = &self.dry_run {
             return dry_run.apply(&changes);
         }

@@ -46,9 +46,12 @@ impl StateFeedSnapshot {
         let managers = managers(index.view());
         let is_same = *self.managers == *managers;
         let managers = if is_same { Arc::clone(&self.managers) } else { managers.into() };
-        let has_same_endpoints = Arc::ptr_eq(index.endpoints(), self.index.endpoints());
-        let shared_diffs =
-            if has_same_endpoints { Arc::clone(&self.shared_diffs) } else { Arc::default() };
+        let (before, now) = (self.index.endpoints(), index.endpoints());
+        let shared_diffs = if Arc::ptr_eq(before, now) {
+            Arc::clone(&self.shared_diffs)
+        } else {
+            Arc::new(self.shared_diffs.next(before, now))
+        };
         Self { index, managers, shared_diffs }
     }
 }

@@ -12,6 +12,7 @@ use swarm_domain::cluster::timing::Timing;
 use swarm_domain::{Format, NodeId, Revision, SessionId};
 use swarm_env::{AsyncTaskScope, Env, Instant, Outcome};
 use swarm_leader::{LeaseRenewal, LeaseResponse, LeaseSender};
+use swarm_raft::Store;
 use swarm_wire::node::Heartbeat;
 use tokio::sync::{Notify, watch};
 
@@ -21,6 +22,9 @@ const CLOSED_SESSION_RETENTION_LEASES: u32 = 8;
 /// Interval between lease renewal reports to the leader while a task is being removed from load balancing. The leader's
 /// responses show when the task may stop.
 const DRAIN_REPORT_INTERVAL: Duration = Duration::from_millis(50);
+/// The minimum pause between two batches, so that many agents that connect at once do not each cause a batch and a planning
+/// pass.
+const PAUSE_PER_100_SESSIONS: Duration = Duration::from_millis(10);
 
 #[derive(Clone, Copy, Debug)]
 struct SessionLease {
@@ -182,7 +186,7 @@ impl LeaseReporter {
 pub(crate) fn start(
     env: &Env,
     timing: Timing,
-    leases: LeaseSender,
+    (store, leases): (Store, LeaseSender),
     scope: &AsyncTaskScope,
 ) -> LeaseReporter {
     let (has_leader, led_reader) = watch::channel(true);
@@ -196,7 +200,7 @@ pub(crate) fn start(
     let reporter = LeaseReporter { inner: Arc::new(inner), has_leader: led_reader };
     scope.spawn(
         "reporter",
-        report_leases(env.clone(), timing, leases, reporter.clone(), has_leader),
+        report_leases(env.clone(), timing, (store, leases), reporter.clone(), has_leader),
     );
     reporter
 }
@@ -204,7 +208,7 @@ pub(crate) fn start(
 async fn report_leases(
     env: Env,
     timing: Timing,
-    leases: LeaseSender,
+    (store, leases): (Store, LeaseSender),
     reporter: LeaseReporter,
     has_leader: watch::Sender<bool>,
 ) {
@@ -216,7 +220,8 @@ async fn report_leases(
             .inner
             .table()
             .retain(|_, lease| !lease.closed || now.since(lease.last_seen) < kept);
-        match leases.send(&reporter.batch(now)).await {
+        let batch = reporter.batch(now);
+        match leases.send(&batch).await {
             Ok(LeaseResponse { settled, lacks_quorum }) => {
                 if !lacks_quorum {
                     reporter.inner.reported_until.send_replace(now);
@@ -234,8 +239,12 @@ async fn report_leases(
                 tracing::debug!(%error, "the leader did not accept the lease renewals");
             }
         }
-        let is_led = env.clock.instant().since(taken_at) < timing.leaderless_max;
+        let leaderless_max = timing.for_nodes(store.view().nodes.len()).leaderless_max;
+        let is_led = env.clock.instant().since(taken_at) < leaderless_max;
         has_leader.send_if_modified(|was| std::mem::replace(was, is_led) != is_led);
+        if let Ok(hundreds @ 1..) = u32::try_from(batch.len() / 100) {
+            env.clock.sleep(PAUSE_PER_100_SESSIONS * hundreds).await;
+        }
         let drains = reporter.inner.table().values().any(|lease| lease.drains && !lease.closed);
         let pace = if drains {
             DRAIN_REPORT_INTERVAL

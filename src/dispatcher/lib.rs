@@ -10,6 +10,7 @@
 //! The dispatcher makes no decisions, so a change of leader drops no session. A manager without contact to a
 //! leader closes its sessions, so that its agents switch to other managers before their leases expire.
 
+mod admission;
 mod attachments;
 mod audit;
 mod backups;
@@ -72,8 +73,7 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status, Streaming};
 
-/// Capacity of the message queue for one agent. A session computes the next diff only when the queue has room, so a slow
-/// agent gets fewer and larger messages.
+/// Capacity of the message queue for one agent. Large diffs are sliced, so this bounds its bytes too.
 const OUTBOX_CAPACITY: usize = 16;
 
 /// Maximum size of a message from an agent, in bytes. The Hello message is the largest: it contains the statuses of all
@@ -99,6 +99,7 @@ pub(crate) struct SessionContext {
     pub(crate) reports: status::StatusReportQueue,
     /// The agent sessions, by node, that have not sent their opening Hello message yet.
     pub(crate) handshakes: Arc<KeyedConnectionLimiter<NodeId>>,
+    pub(crate) transfers: admission::TransferBudget,
     pub(crate) tunnels: NodeTunnels,
     pub(crate) logs: LogBroker,
     pub(crate) usage: ClusterUsageCollector,
@@ -154,13 +155,14 @@ pub fn start(
         timing,
         store: store.clone(),
         feed: feed::start(store, env, &scope),
-        reporter: lease_reporter::start(env, timing, leases, &scope),
+        reporter: lease_reporter::start(env, timing, (store.clone(), leases), &scope),
         reports: status::start(env, store, &scope),
         handshakes: Arc::new(KeyedConnectionLimiter::new(
             usize::MAX,
             MAX_HANDSHAKES_PER_NODE,
             &CancellationToken::new(),
         )),
+        transfers: admission::TransferBudget::default(),
         usage,
         audit,
         logs: LogBroker::new(env.clone(), store.clone(), dial, &scope, tunnels.clone()),

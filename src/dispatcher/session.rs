@@ -5,27 +5,26 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
+use swarm_domain::cluster::timing::Timing;
 use swarm_domain::node::Role;
-use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
 use swarm_domain::{Format, Position, Revision, SessionId, TaskId, TaskStatus};
-use swarm_env::{InjectedBug, Instant};
+use swarm_env::Instant;
 use swarm_identity::NodeIdentity;
-use swarm_state::assignment::{self, Assignments, NetworkWideAssignmentDiff};
-use swarm_state::{Change, State};
+use swarm_state::Change;
 use swarm_wire::DecodeError;
 use swarm_wire::node::agent_message::Kind as FromAgent;
 use swarm_wire::node::manager_message::Kind as ToAgent;
 use swarm_wire::node::{
     AgentMessage, Hello, Leaving, ManagerAddr, ManagerMessage, Managers, ReportAck, Settled,
-    TaskReport, Welcome,
+    TaskReport,
 };
-use swarm_wire::types;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::{Stream, StreamExt as _};
 use tonic::Status;
 
+use self::assignments::AssignmentDelivery;
 use super::SessionContext;
+use super::admission::TransferAdmission;
 use super::confirmations::AppliedAssignmentsTracker;
 use super::feed::StateFeedSnapshot;
 use super::node_report::{self, MAX_TEXT_BYTES, NodeReport, sanitize};
@@ -33,6 +32,7 @@ use super::status::StatusBatch;
 use super::trust::TrustBundleSync;
 use super::tunnels::ConnectedAgent;
 
+mod assignments;
 mod certificates;
 mod heartbeat;
 
@@ -62,16 +62,16 @@ pub(super) struct AgentSession {
     /// The source address of the agent's connection; `None` for an agent in this process.
     pub(super) from: Option<IpAddr>,
     id: SessionId,
+    /// The timings that the agent was last told.
+    timing: Timing,
     outbox: mpsc::Sender<Result<ManagerMessage, Status>>,
     committed: watch::Sender<u64>,
     reports: u64,
-    sent: Option<Assignments>,
+    delivery: AssignmentDelivery,
+    admission: TransferAdmission,
     confirmations: AppliedAssignmentsTracker,
     /// Whether a task of the node is waiting to be removed from load balancing before it stops.
     drains: bool,
-    /// Whether the agent supports the newer format of service endpoint updates, which is incremental and is encoded once
-    /// for all nodes.
-    takes_shared: bool,
     managers: Arc<[ManagerAddr]>,
     role_sent: Option<Role>,
     trust: TrustBundleSync,
@@ -95,6 +95,8 @@ impl AgentSession {
         let (committed, _) = watch::channel(0);
         let last_seen = shared.env.clock.instant();
         Self {
+            admission: TransferAdmission::new(&shared.transfers),
+            timing: shared.timing,
             shared,
             peer,
             from: None,
@@ -102,10 +104,9 @@ impl AgentSession {
             outbox,
             committed,
             reports: 0,
-            sent: None,
+            delivery: AssignmentDelivery::new(&Hello::default()),
             confirmations: AppliedAssignmentsTracker::default(),
             drains: false,
-            takes_shared: false,
             managers: Arc::default(),
             role_sent: None,
             trust: TrustBundleSync::default(),
@@ -154,14 +155,9 @@ impl AgentSession {
         let agent = ConnectedAgent::new(self.id, self.outbox.clone(), &hello);
         self.shared.logs.attach(node, agent);
         tracing::info!(node.id = %node, session.id = %self.id.short(), "agent connected");
-        let heartbeat = self.shared.timing.agent_heartbeat.as_millis();
-        self.send(ToAgent::Welcome(Welcome {
-            session: Bytes::copy_from_slice(&self.id.to_bytes()),
-            heartbeat_ms: u32::try_from(heartbeat).unwrap_or(u32::MAX),
-            hears: true,
-        }))
-        .await?;
-        self.takes_shared = hello.shared;
+        self.timing = self.shared.timing.for_nodes(frames.borrow().index.view().nodes.len());
+        self.send_welcome().await?;
+        self.delivery = AssignmentDelivery::new(&hello);
         self.apply_hello(hello).await?;
         self.exchange(inbox, &mut frames).await
     }
@@ -305,7 +301,6 @@ impl AgentSession {
         let mut has_leader = self.shared.reporter.has_leader();
         let mut committed = self.committed.subscribe();
         let mut settled = self.shared.reporter.settled();
-        let silence = self.shared.timing.lease;
         let mut behind = true;
         loop {
             if !*has_leader.borrow_and_update() {
@@ -339,6 +334,11 @@ impl AgentSession {
                     let acked = *committed.borrow_and_update();
                     self.update(&frame, acked).await?;
                 }
+                Some(message) = self.delivery.next_message() => {
+                    self.send(message).await?;
+                    behind |= !self.delivery.is_busy();
+                }
+                () = self.admission.changed(&*self.shared.env.clock) => behind = true,
                 changed = frames.changed(), if !behind => {
                     changed.map_err(|_| Status::unavailable("this manager is stopping"))?;
                     behind = true;
@@ -351,7 +351,7 @@ impl AgentSession {
                 changed = has_leader.changed() => {
                     changed.map_err(|_| Status::unavailable("this manager is stopping"))?;
                 }
-                () = self.shared.env.clock.sleep(silence.saturating_sub(silent_for)) => {
+                () = self.shared.env.clock.sleep(self.timing.lease.saturating_sub(silent_for)) => {
                     // Reporting the session as closed would signal to the leader that the host is alive, which is unknown
                     // here.
                     self.shared.reporter.forget(self.peer.node, self.id);
@@ -368,7 +368,7 @@ impl AgentSession {
     /// the agent is restarting, so the node's tasks would be replaced later.
     fn drop_if_unresponsive(&self) {
         let silent_for = self.shared.env.clock.instant().since(self.last_seen);
-        if silent_for > self.shared.timing.agent_heartbeat * 2 {
+        if silent_for > self.timing.agent_heartbeat * 2 {
             self.shared.reporter.forget(self.peer.node, self.id);
         }
     }
@@ -387,6 +387,7 @@ impl AgentSession {
                 let view = self.shared.store.view();
                 self.sync_trust(&view).await?;
             }
+            Some(FromAgent::Received(to)) => self.admission.record_received(to.into()),
             Some(FromAgent::Usage(report)) => self.shared.usage.deliver(node, report).await,
             Some(FromAgent::Leaving(_)) => self.shared.reporter.leave(node, self.id),
             Some(FromAgent::Hello(_)) | None => {
@@ -406,6 +407,10 @@ impl AgentSession {
                 None => Err(Status::not_found("this node was removed from the swarm")),
             };
         }
+        let timing = self.shared.timing.for_nodes(frame.index.view().nodes.len());
+        if std::mem::replace(&mut self.timing, timing) != timing {
+            self.send_welcome().await?;
+        }
         if frame.managers != self.managers {
             self.managers = Arc::clone(&frame.managers);
             self.send(ToAgent::Managers(Managers { managers: frame.managers.to_vec() })).await?;
@@ -419,65 +424,9 @@ impl AgentSession {
         self.sync_trust(frame.index.view()).await
     }
 
-    /// Sends the agent the changes of its assignments.
-    async fn assign(&mut self, frame: &StateFeedSnapshot) -> Result<(), Status> {
-        let view = frame.index.view();
-        let revision = Revision(frame.index.endpoints().view.position.index);
-        let next = match &self.sent {
-            Some(sent) => sent.updated(&frame.index),
-            None => assignment::for_node(self.peer.node, &frame.index),
-        };
-        let sent = self.sent.as_ref();
-        let sent_shared = sent.map(Assignments::shared);
-        let message = if self.takes_shared
-            && !self.shared.env.faults.has(InjectedBug::EndpointsKept)
-        {
-            let own = self
-                .with_injected_bugs(next.since(sent, &NetworkWideAssignmentDiff::default()), view);
-            let shared = frame.shared_diffs.between(sent_shared, next.shared());
-            let is_news = !own.is_empty() || !shared.is_empty();
-            is_news.then(|| types::AssignmentDiff { shared, ..(&own).into() })
-        } else {
-            let diff = next.with_full_endpoint_sets(
-                self.with_injected_bugs(next.since(sent, &next.shared().since(sent_shared)), view),
-            );
-            (!diff.is_empty()).then(|| (&diff).into())
-        };
-        let Some(message) = message else {
-            self.confirmations.record_no_change(revision);
-            // The sent assignments now refer to the newest view, so that no older view stays in memory.
-            self.sent = self.sent.take().map(|sent| next.with_position_of(&sent));
-            return Ok(());
-        };
-        self.confirmations.record_sent(view.position, revision);
-        self.send(ToAgent::Assignments(message)).await?;
-        self.shared.env.metrics.assignments_sent.inc();
-        self.sent = Some(next);
-        Ok(())
-    }
-
-    /// Corrupts an assignment diff if a test has switched on a deliberate bug (fault injection).
-    fn with_injected_bugs(&self, mut diff: AssignmentDiff, state: &State) -> AssignmentDiff {
-        let faults = self.shared.env.faults;
-        if faults.has(InjectedBug::SecretToAll) && !diff.is_empty() {
-            diff.put.extend(state.secrets.values().map(Arc::clone).map(AssignmentItem::Secret));
-        }
-        if faults.has(InjectedBug::EndpointsKept) {
-            let is_known =
-                |key: &AssignmentItemKey| self.sent.as_ref().is_some_and(|sent| sent.shares(key));
-            let is_kept = |key: &AssignmentItemKey| {
-                matches!(key, AssignmentItemKey::Endpoints(..)) && is_known(key)
-            };
-            diff.put.retain(|item| !is_kept(&item.key()));
-            diff.remove.retain(|key| !is_kept(key));
-            diff.endpoints.clear();
-        }
-        diff
-    }
-
     async fn send(&self, kind: ToAgent) -> Result<(), Status> {
         let message = ManagerMessage { kind: Some(kind) };
-        let limit = self.shared.timing.lease;
+        let limit = self.timing.lease;
         match self.shared.env.clock.timeout(limit, self.outbox.send(Ok(message))).await {
             Ok(Ok(())) => Ok(()),
             Ok(Err(_)) => Err(Status::cancelled("the agent has disconnected")),

@@ -3,6 +3,7 @@
 pub mod admission_webhook;
 pub mod alert;
 pub mod format;
+pub mod ingress;
 pub mod stack_limits;
 pub mod timing;
 pub mod unlock;
@@ -184,6 +185,9 @@ pub struct ClusterSpec {
     /// Whether tasks need a network policy rule to reach cloud metadata services and the hosts' administration ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guard_hosts: Option<bool>,
+    /// The constraints that a node must meet to serve published ports and routes; read them with [`Self::ingress_nodes`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub ingress_constraints: Option<Vec<String>>,
     /// Whether the API sockets of workers serve read requests, with a viewer's permissions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker_reads: Option<bool>,
@@ -266,6 +270,7 @@ impl Default for ClusterSpec {
             dashboard_host: None,
             encrypt_networks: None,
             guard_hosts: None,
+            ingress_constraints: None,
             worker_reads: None,
             access: None,
             admission_webhooks: Vec::new(),

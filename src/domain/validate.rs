@@ -124,6 +124,7 @@ impl ClusterSpec {
             "CleanAbove",
             "the disk usage threshold must be from 1 to 100 percent, or 0 for never"
         );
+        self.check_ingress_constraints().map_err(|reason| wrong("IngressConstraints", reason))?;
         self.check_alerts().map_err(|reason| wrong("Alerts", reason))?;
         self.check_stack_limits().map_err(|reason| wrong("Stacks", reason))?;
         let checked = self.acme.as_ref().map_or(Ok(()), AcmeSpec::check);

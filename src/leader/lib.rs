@@ -261,6 +261,7 @@ impl LeaderLoop {
         let seed = self.env.entropy.key();
         observations.advance_to(now, view.clock);
         let mut observed = observations.observed(now, seed, &leases, members);
+        observed.timing = observed.timing.for_nodes(view.nodes.len());
         observed.loads = observations.loads(&self.loads.snapshot());
         observed.time_zones = self.env.time_zones.database();
         observed.hosts = self.loads.hosts();
@@ -318,7 +319,11 @@ impl LeaderLoop {
             }
             let changes = batch.len();
             match self.propose(planned, batch).await {
-                Ok(()) => meters.plan_changes.add(u64::try_from(changes).unwrap_or_default()),
+                Ok(()) => {
+                    meters.plan_changes.add(u64::try_from(changes).unwrap_or_default());
+                    // A large plan makes progress even if a later batch is rejected.
+                    self.raft.plan_applied();
+                }
                 Err(ProposeError::Rejected(rejection)) => {
                     // Users and agents may change objects after the plan's view of the state was
                     // taken.

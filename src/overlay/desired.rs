@@ -113,6 +113,7 @@ pub(super) struct DesiredNetworkState {
     pub(super) host_mode_ports: Arc<BTreeSet<(Protocol, u16)>>,
     /// The ports that services publish on every node.
     pub(super) published: Arc<PublishedPorts>,
+    is_ingress_node: bool,
     /// The addresses of each task of this node, with the VXLAN identifiers of their networks.
     pub(super) tasks: Arc<BTreeSet<Vec<(u32, Ipv4Addr)>>>,
     /// The services on this node's networks.
@@ -220,6 +221,7 @@ impl DesiredNetworkState {
         });
         Self {
             hosts: Arc::new(hosts.collect()),
+            is_ingress_node: own.serves_ingress,
             policy_context: Arc::new(NetworkPolicyInputs::of(set, own, guarded)),
             host_mode_ports: Arc::new(host_mode_ports(set)),
             tasks: Arc::new(tasks(set, &vnis)),
@@ -268,12 +270,13 @@ impl DesiredNetworkState {
     }
 
     /// Whether the services in another assignment set publish the same host ports as in this desired network state.
-    pub(super) fn has_same_published_ports(&self, set: &AssignmentSet) -> bool {
+    pub(super) fn has_same_published_ports(&self, set: &AssignmentSet, me: NodeId) -> bool {
         let before = &self.source.endpoints;
         let mut changed = set.endpoints.differences(before).into_iter();
-        changed.all(|key| {
-            published::opened(before.get(key)) == published::opened(set.endpoints.get(key))
-        })
+        self.is_ingress_node == published::is_ingress_node(set, me)
+            && changed.all(|key| {
+                published::opened(before.get(key)) == published::opened(set.endpoints.get(key))
+            })
     }
 
     /// Returns the addresses of removed tasks that have not been reassigned to other tasks or nodes.
@@ -302,6 +305,7 @@ impl DesiredNetworkState {
         LocalNetworkInputs { taken, proxied, reverse_proxy, .. }: LocalNetworkInputs<'_>,
     ) -> Arc<PublishedPorts> {
         let is_same = self.segments == next.segments
+            && self.is_ingress_node == next.is_ingress_node
             && (&self.published.taken, &self.published.proxied) == (taken, proxied)
             && changed.iter().all(|change| match (change.before, change.after) {
                 (Some(before), Some(after)) => before.has_same_published_ports(after),
@@ -321,7 +325,7 @@ impl DesiredNetworkState {
         if let Some((reverse_proxy, local_service)) = reverse_proxy.zip(routed) {
             published.add_reverse_proxy(reverse_proxy, &local_service.source.name);
         }
-        Arc::new(published)
+        Arc::new(if next.is_ingress_node { published } else { published.into_served_elsewhere() })
     }
 
     /// Returns the endpoint changes since an earlier desired network state that require conntrack entries to be deleted.

@@ -217,12 +217,15 @@ impl OverlayHandle {
         depth: NetworkReconcileScope,
     ) -> Result<NetworkApplyReport, Error> {
         let mut state = self.inner.state.lock().await;
-        if depth == NetworkReconcileScope::Kernel || !state.desired.has_same_published_ports(set) {
-            state.taken = listeners::ports_in_use(&published::all(set));
-            let OverlayState { port_proxy, env, scope, .. } = &*self.inner;
-            state.proxied = port_proxy.reconcile((env, scope), published::proxied(set)).await;
-        }
         let OverlaySettings { node, reverse_proxy, guarded, .. } = &self.inner.settings;
+        if depth == NetworkReconcileScope::Kernel
+            || !state.desired.has_same_published_ports(set, *node)
+        {
+            state.taken = listeners::ports_in_use(&published::all(set, *node));
+            let OverlayState { port_proxy, env, scope, .. } = &*self.inner;
+            state.proxied =
+                port_proxy.reconcile((env, scope), published::proxied(set, *node)).await;
+        }
         let AppliedNetworkState { taken, proxied, .. } = &*state;
         let local = LocalNetworkInputs {
             serving: local,

@@ -4,11 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
-use swarm_domain::AssignmentSet;
 use swarm_domain::network::endpoint::EndpointSet;
 use swarm_domain::network::rule::{ConnectionPeer, ProtectedDestinations, decide};
 use swarm_domain::node::TakenPorts;
 use swarm_domain::service::{PortConfig, Protocol, PublishMode};
+use swarm_domain::{AssignmentSet, NodeId};
 
 use super::desired::ServiceKey;
 use super::listeners::conflicts_with;
@@ -24,6 +24,8 @@ pub(super) type HostPort = (Option<IpAddr>, Protocol, u16);
 pub(super) struct PublishedPorts {
     /// The destination of each published host port.
     pub(super) ports: BTreeMap<HostPort, PortDestination>,
+    /// The same for ports that only other nodes serve, because this is no ingress node.
+    pub(super) elsewhere: BTreeMap<HostPort, PortDestination>,
     /// The published ports that conflict with other programs listening on this host, each with the name of the service
     /// that publishes it.
     pub(super) conflicts: BTreeSet<(HostPort, String)>,
@@ -68,6 +70,16 @@ impl PublishedPorts {
         Self { taken: taken.clone(), proxied: proxied.clone(), ..Self::default() }
     }
 
+    /// Closes the ports on a node that is no ingress node.
+    pub(super) fn into_served_elsewhere(self) -> Self {
+        Self { elsewhere: self.ports, ..Self::new(&self.taken, &self.proxied) }
+    }
+
+    /// The destination of a port on the ingress nodes.
+    pub(super) fn destination(&self, port: &HostPort) -> Option<&PortDestination> {
+        self.ports.get(port).or_else(|| self.elsewhere.get(port))
+    }
+
     /// Adds the ports that a service publishes.
     pub(super) fn add(&mut self, key: ServiceKey, local_service: &OverlayService) {
         for port in ports(&local_service.source) {
@@ -110,9 +122,19 @@ impl PublishedPorts {
 /// The HTTP and HTTPS ports.
 const WEB_PORTS: [HostPort; 2] = [(None, Protocol::Tcp, 80), (None, Protocol::Tcp, 443)];
 
-/// Returns the host ports that the services of an assignment set publish on every node.
-pub(super) fn all(set: &AssignmentSet) -> BTreeSet<HostPort> {
-    set.endpoints.values().flat_map(|endpoints| of(endpoints)).collect()
+/// Whether a node serves published ports and routes.
+pub(super) fn is_ingress_node(set: &AssignmentSet, node: NodeId) -> bool {
+    set.peer(node).is_none_or(|it| it.serves_ingress)
+}
+
+/// The endpoint sets whose ports and routes a node serves.
+fn served(set: &AssignmentSet, node: NodeId) -> impl Iterator<Item = &Arc<EndpointSet>> {
+    is_ingress_node(set, node).then(|| set.endpoints.values()).into_iter().flatten()
+}
+
+/// Returns the host ports that the services of an assignment set publish on a node.
+pub(super) fn all(set: &AssignmentSet, node: NodeId) -> BTreeSet<HostPort> {
+    served(set, node).flat_map(|endpoints| of(endpoints)).collect()
 }
 
 /// Returns the host ports on which a service is reachable on every node.
@@ -127,8 +149,8 @@ pub(super) fn opened(set: Option<&Arc<EndpointSet>>) -> (Vec<HostPort>, BTreeSet
 }
 
 /// Returns the published ports that need the port proxy for IPv6 clients.
-pub(super) fn proxied(set: &AssignmentSet) -> BTreeSet<ProxiedPort> {
-    set.endpoints.values().flat_map(|endpoints| proxied_of(endpoints)).collect()
+pub(super) fn proxied(set: &AssignmentSet, node: NodeId) -> BTreeSet<ProxiedPort> {
+    served(set, node).flat_map(|endpoints| proxied_of(endpoints)).collect()
 }
 
 /// Returns the published ports of one service that need the port proxy, which forwards IPv6 clients to IPv4. Two kinds

@@ -41,8 +41,12 @@ impl ObjectsToReplan {
     /// The objects that a planning pass must examine after these state change events.
     #[must_use]
     pub fn from_events(view: &View, events: &[Event]) -> Self {
+        if view.changes_ingress_members(events) {
+            return Self::All;
+        }
         let mut dirty = Self::none();
         readers_of_changed_volumes(view, events).for_each(|id| dirty.mark(ObjectKey::Service(id)));
+        let default = view.cluster.as_ref().map(|cluster| cluster.default_network);
         for event in events.iter().filter(|event| !is_cursor_move(event)) {
             dirty.mark(match &event.object {
                 Object::Cluster(_) => ObjectKey::Cluster,
@@ -51,6 +55,12 @@ impl ObjectsToReplan {
                     Some(service) => ObjectKey::Service(service.id),
                     None => continue,
                 },
+                Object::Network(network) if event.kind == EventKind::Created => {
+                    view.services_naming(network).for_each(|id| dirty.mark(ObjectKey::Service(id)));
+                    continue;
+                }
+                // Outside of the default network, a gateway concerns only waiting tasks, which every pass examines.
+                Object::NetworkNode(gateway) if Some(gateway.network) != default => continue,
                 other => other.key(),
             });
         }

@@ -1,15 +1,18 @@
 //! Manages the nodes' gateways in networks other than the default one. A node needs a gateway if it has tasks in the
-//! network. Every node needs one in an ingress network, that is, a network through which published ports or the reverse
-//! proxy's routes reach tasks.
+//! network. The ingress nodes need one in every ingress network, that is, a network through which published ports or the
+//! reverse proxy's routes reach tasks.
 //!
 //! A gateway is kept for the address quarantine period after the last task of its network on the node has ended, so that
 //! a returning task finds its bridge unchanged.
 
+use std::cell::OnceCell;
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::cluster::ingress::IngressNodes;
 use swarm_domain::route::TraefikLabelOwner;
 use swarm_domain::{Format, Meta, NetworkId, NetworkNode, NodeId, TaskId, TaskState};
-use swarm_state::ObjectKey;
+use swarm_state::ingress::has_protected_ports;
+use swarm_state::{ObjectKey, View};
 
 use super::addresses::{free_count, next};
 use super::allocate;
@@ -20,8 +23,36 @@ use super::service_plan::ServicePlan;
 /// Identifies a node's gateway IP address in an overlay network, by network ID and node ID.
 type GatewayKey = (NetworkId, NodeId);
 
+/// The nodes that join an ingress network without having a task in it.
+#[derive(Default)]
+struct IngressMembers<'a> {
+    nodes: IngressNodes,
+    plans: &'a [ServicePlan],
+    /// The networks of services with protected ports.
+    protected: OnceCell<BTreeSet<NetworkId>>,
+}
+
+impl<'a> IngressMembers<'a> {
+    fn new(view: &View, plans: &'a [ServicePlan]) -> Self {
+        Self { nodes: view.ingress_nodes(), plans, protected: OnceCell::new() }
+    }
+
+    fn has_all_nodes(&self, view: &View, network: NetworkId) -> bool {
+        let protected = || {
+            let planned: BTreeSet<_> = self.plans.iter().map(|plan| plan.service.id).collect();
+            let published = view.services.values().filter(|it| !it.ports.is_empty());
+            let others = published.filter(|it| !planned.contains(&it.id));
+            let others = others.filter_map(|it| Some((&**it, &**view.current_spec(it)?)));
+            let all = others.chain(self.plans.iter().map(|plan| (&*plan.service, &*plan.spec)));
+            let protected = all.filter(|(service, spec)| has_protected_ports(service, spec));
+            protected.filter_map(|(service, _)| view.ingress_network(service)).collect()
+        };
+        !self.nodes.is_restricted() || self.protected.get_or_init(protected).contains(&network)
+    }
+}
+
 /// Allocates per-node gateway IP addresses in overlay networks. Nodes that have just received tasks come first, using the
-/// addresses that were reserved for them. Then every node gets a gateway in the networks that carry ingress traffic.
+/// addresses that were reserved for them. Then the ingress nodes get gateways in the ingress networks.
 pub(super) fn allocate_gateways(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
     if !pass.format().has(Format::NETWORKS) || pass.has_one_network() {
         return;
@@ -47,6 +78,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) {
     let ingress = ingress_networks(pass, plans);
     let mut found = NetworkGatewayUsage {
         ingress,
+        members: IngressMembers::new(pass.view, plans),
         occupied: occupied(pass, plans),
         ..NetworkGatewayUsage::default()
     };
@@ -177,7 +209,7 @@ fn has_traefik_change(plans: &[ServicePlan]) -> bool {
     plans.iter().any(|it| TraefikLabelOwner::is_traefik(&it.spec.task_template.container_spec))
 }
 
-/// Allocates a gateway for every node in the ingress networks.
+/// Allocates a gateway for every ingress node in the ingress networks.
 fn allocate_ingress_gateways(
     pass: &mut PlanningPass<'_>,
     plans: &[ServicePlan],
@@ -188,12 +220,18 @@ fn allocate_ingress_gateways(
     let touched: BTreeSet<_> = ingress_networks_of_plans(pass, plans).collect();
     let is_full_scan = pass.is_full_pass || came || has_traefik_change(plans);
     let waiting = allocate::waiting(pass, plans);
+    let (members, ingress_nodes) = (IngressMembers::new(pass.view, plans), OnceCell::new());
     for network in ingress {
         if !is_full_scan && !touched.contains(network) {
             continue;
         }
         let kept = waiting.get(network).copied().unwrap_or_default();
-        let nodes: Vec<_> = pass.nodes.ids().collect();
+        let nodes: Vec<_> = if members.has_all_nodes(pass.view, *network) {
+            pass.nodes.ids().collect()
+        } else {
+            let matching = pass.nodes.iter().filter(|node| members.nodes.contains(node));
+            Vec::clone(ingress_nodes.get_or_init(|| matching.map(|node| node.id).collect()))
+        };
         for node in nodes {
             let index = (*network, node);
             if has_gateway(pass, index) {
@@ -248,20 +286,22 @@ fn removal_candidates(
 
 /// The inputs for deciding whether a node still needs a gateway in a network.
 #[derive(Default)]
-struct NetworkGatewayUsage {
+struct NetworkGatewayUsage<'a> {
     ingress: BTreeSet<NetworkId>,
+    members: IngressMembers<'a>,
     occupied: BTreeSet<GatewayKey>,
     gone: BTreeSet<TaskId>,
     /// The networks of each node's tasks, including tasks that ended within the address quarantine period.
     of_node: BTreeMap<NodeId, BTreeSet<NetworkId>>,
 }
 
-impl NetworkGatewayUsage {
+impl NetworkGatewayUsage<'_> {
     fn needs(&mut self, pass: &mut PlanningPass<'_>, (network, node): GatewayKey) -> bool {
-        if pass.nodes.index_of(node).is_none() {
-            return false;
-        }
-        if self.ingress.contains(&network) || self.occupied.contains(&(network, node)) {
+        let Some(found) = pass.nodes.get(node) else { return false };
+        let joins_for_ingress = self.ingress.contains(&network)
+            && (self.members.nodes.contains(found)
+                || self.members.has_all_nodes(pass.view, network));
+        if joins_for_ingress || self.occupied.contains(&(network, node)) {
             return true;
         }
         let gone = &self.gone;

@@ -176,8 +176,8 @@ impl EndpointIndex {
 fn touched(view: &View, before: &View) -> BTreeSet<ServiceId> {
     // The rules of any service may name the service of a canary or one-off task that came or went.
     let primaries = view.primaries_by_canary();
-    if network_names_changed(view, before)
-        || proxy_spec(view) != proxy_spec(before)
+    let Some(networks) = added_networks(view, before) else { return all_services(view, before) };
+    if proxy_spec(view) != proxy_spec(before)
         || route_origin_inputs(view) != route_origin_inputs(before)
         || primaries != before.primaries_by_canary()
         || !view.one_off_versions.differences(&before.one_off_versions).is_empty()
@@ -187,6 +187,7 @@ fn touched(view: &View, before: &View) -> BTreeSet<ServiceId> {
     let mut found: BTreeSet<_> =
         view.services.differences(&before.services).into_iter().copied().collect();
     found.extend(view.specs.differences(&before.specs).into_iter().map(|(id, _)| *id));
+    found.extend(networks.into_iter().flat_map(|network| view.services_naming(network)));
     for (canary, primary) in primaries {
         if primary.is_ok_and(|it| it.is_some_and(|id| found.contains(&id))) {
             found.insert(canary);
@@ -235,13 +236,17 @@ fn route_origin_inputs(view: &View) -> (Format, Option<&[StackLimits]>) {
     (view.format(), view.cluster.as_ref().and_then(|it| it.spec.stacks.as_deref()))
 }
 
-/// Whether the network names in an unchanged spec may now resolve to other networks.
-fn network_names_changed(view: &View, before: &View) -> bool {
+/// Returns the networks with new names, or `None` if a name in an unchanged spec may have lost its network.
+fn added_networks<'a>(view: &'a View, before: &View) -> Option<Vec<&'a Network>> {
     let default = |view: &View| view.cluster.as_ref().map(|cluster| cluster.default_network);
     let named = |view: &View, name: &String| view.network_names.get(name).map(|id| **id);
-    let names = view.network_names.differences(&before.network_names);
-    default(view) != default(before)
-        || names.into_iter().any(|name| named(view, name) != named(before, name))
+    let names = view.network_names.differences(&before.network_names).into_iter();
+    let changed = names.filter(|name| named(view, name) != named(before, name));
+    let added = changed.map(|name| match named(before, name) {
+        Some(_) => None,
+        None => view.networks_named(name).map(Arc::as_ref),
+    });
+    added.collect::<Option<_>>().filter(|_| default(view) == default(before))
 }
 
 fn without_volatile_fields(network: &Network) -> Network {

@@ -157,7 +157,7 @@ impl State {
         }
     }
 
-    fn most_tasks(&self, spec: &ServiceSpec, source: &ReplicaCountSource) -> u64 {
+    pub(super) fn most_tasks(&self, spec: &ServiceSpec, source: &ReplicaCountSource) -> u64 {
         if spec.mode.is_per_node() {
             return self.nodes.len() as u64;
         }

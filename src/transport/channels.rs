@@ -22,8 +22,10 @@ use super::{LinkError, root_cause};
 /// The kind of traffic on a connection to a manager. Urgent calls do not share a connection with large transfers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TrafficClass {
-    /// The traffic class for agent sessions, Raft proposals, node lease renewals and all other ordinary gRPC calls.
+    /// The traffic class for Raft proposals, node lease renewals and all other ordinary gRPC calls.
     Control,
+    /// An agent's session.
+    Session,
     /// Raft's messages.
     Raft,
     /// The traffic class for large transfers (Raft snapshots and task output), which may be blocked by a slow reader.
@@ -291,8 +293,10 @@ fn endpoint(class: TrafficClass) -> Endpoint {
     };
     // The window of one stream, and how many full windows the connection has room for.
     let (endpoint, window, streams) = match class {
-        // A manager that hangs must be detected within the node's lease, so that the agent can move
-        // to another manager before the lease ends.
+        // The session itself detects a manager that hangs (`echo`), unless that manager is of an earlier release.
+        TrafficClass::Session => {
+            (pings(Duration::from_secs(4), Duration::from_secs(4)), 1 << 20, 2)
+        }
         TrafficClass::Control => {
             let pings = pings(Duration::from_millis(500), Duration::from_millis(1_000));
             (pings, 1 << 20, 2)

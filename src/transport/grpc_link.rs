@@ -50,13 +50,13 @@ impl GrpcManagerLink {
         begun: oneshot::Sender<Result<(), LinkError>>,
     ) {
         let mut client =
-            DispatcherClient::new(self.channels.channel_for(addr, TrafficClass::Control))
+            DispatcherClient::new(self.channels.channel_for(addr, TrafficClass::Session))
                 .max_decoding_message_size(MAX_GRPC_MESSAGE_BYTES)
                 .max_encoding_message_size(MAX_GRPC_MESSAGE_BYTES);
         let mut stream = match client.session(ReceiverStream::new(requests)).await {
             Ok(response) => response.into_inner(),
             Err(status) => {
-                let error = self.channels.link_error(addr, TrafficClass::Control, &status);
+                let error = self.channels.link_error(addr, TrafficClass::Session, &status);
                 if let Err(undelivered) = begun.send(Err(error)) {
                     // `open` has returned already, so the error goes to the session's receiver.
                     forward(&replies, undelivered).await;
@@ -71,7 +71,7 @@ impl GrpcManagerLink {
                 Ok(Some(message)) => Ok(message),
                 Ok(None) => return,
                 Err(status) => {
-                    Err(match self.channels.link_error(addr, TrafficClass::Control, &status) {
+                    Err(match self.channels.link_error(addr, TrafficClass::Session, &status) {
                         LinkError::Unreachable { addr, reason } => {
                             LinkError::Closed { addr, reason }
                         }
@@ -146,7 +146,7 @@ impl ManagerLink for GrpcManagerLink {
         let (outgoing, requests) = mpsc::channel(QUEUE_CAPACITY);
         let (replies, incoming) = mpsc::channel(QUEUE_CAPACITY);
         let (begun, mut outcome) = oneshot::channel();
-        let mut connection = self.channels.connection(addr, TrafficClass::Control);
+        let mut connection = self.channels.connection(addr, TrafficClass::Session);
         let link = self.clone();
         let gone = replies.clone();
         self.scope.spawn("session", async move {

@@ -12,6 +12,7 @@ mod blob_frames;
 mod channels;
 mod dial;
 mod direct;
+mod echo;
 mod enroll;
 mod grpc_link;
 mod http_client;
@@ -40,6 +41,7 @@ pub use authorization::{
 pub use blob_frames::{receive_blob_frame, send_blob_frame, send_blob_response};
 pub use channels::{ConnectionState, ManagerAddressOverride, ManagerChannelPool, TrafficClass};
 pub use direct::{DirectTunnelConnector, TunnelListener};
+pub use echo::EchoTimer;
 pub use enroll::{EnrollError, EnrollRequest, EnrollmentResult, enroll, resolve};
 pub use grpc_link::GrpcManagerLink;
 pub use http_client::{

@@ -166,8 +166,11 @@ impl Dispatcher for TestManager {
         let (sender, receiver) = tokio::sync::mpsc::channel(8);
         AsyncTaskScope::root("test").spawn("session", async move {
             while let Ok(Some(_)) = messages.message().await {
-                let welcome =
-                    Welcome { session: session.clone().into(), heartbeat_ms: 250, hears: false };
+                let welcome = Welcome {
+                    session: session.clone().into(),
+                    heartbeat_ms: 250,
+                    ..Welcome::default()
+                };
                 let kind = Some(manager_message::Kind::Welcome(welcome));
                 if sender.send(Ok(ManagerMessage { kind })).await.is_err() {
                     return;

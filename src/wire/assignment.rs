@@ -1,5 +1,8 @@
 //! Converts assignments and their diffs to and from messages: the data that agents receive and keep in their journals.
 
+pub mod shards;
+pub mod slices;
+
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -7,7 +10,6 @@ use prost::Message as _;
 use swarm_domain::network::endpoint::EndpointsChange;
 use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
 use swarm_domain::{ConfigId, NetworkId, NodeId, Position, SecretId, ServiceId, TaskId};
-use swarm_state::assignment::NetworkWideAssignmentDiff;
 
 use super::parts::{encode_id, id, invalid_field, required};
 use super::{DecodeError, types};
@@ -86,19 +88,6 @@ impl TryFrom<types::ItemKey> for AssignmentItemKey {
     }
 }
 
-/// Encodes the assignment changes that are the same for many nodes (`AssignmentDiff.shared`), so that they are encoded
-/// only once for all those nodes' messages.
-#[must_use]
-pub fn encode_shared(news: &NetworkWideAssignmentDiff) -> Bytes {
-    let part = types::AssignmentDiff {
-        put: news.put.iter().map(types::Item::from).collect(),
-        remove: news.remove.iter().map(types::ItemKey::from).collect(),
-        endpoints: news.endpoints.iter().map(types::EndpointsChange::from).collect(),
-        ..types::AssignmentDiff::default()
-    };
-    part.encode_to_vec().into()
-}
-
 impl From<&AssignmentDiff> for types::AssignmentDiff {
     fn from(it: &AssignmentDiff) -> Self {
         Self {
@@ -108,6 +97,7 @@ impl From<&AssignmentDiff> for types::AssignmentDiff {
             remove: it.remove.iter().map(types::ItemKey::from).collect(),
             endpoints: it.endpoints.iter().map(types::EndpointsChange::from).collect(),
             shared: Bytes::new(),
+            kept: Bytes::new(),
         }
     }
 }

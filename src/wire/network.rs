@@ -268,6 +268,7 @@ impl From<&OverlayPeer> for types::Peer {
             local_addr: it.local_addr.map(encode_ip).unwrap_or_default(),
             relay: it.relay.map(|key| key.0.to_vec().into()).unwrap_or_default(),
             guards: it.guards,
+            no_ingress: !it.serves_ingress,
         }
     }
 }
@@ -295,6 +296,7 @@ impl TryFrom<types::Peer> for OverlayPeer {
                 .transpose()?,
             relay: it.relay.as_ref().try_into().ok().map(TunnelKey),
             guards: it.guards,
+            serves_ingress: !it.no_ingress,
         })
     }
 }

@@ -106,6 +106,7 @@ impl ClusterSize {
                 local_addr: None,
                 relay,
                 guards,
+                serves_ingress: true,
             };
             set.insert(AssignmentItem::Peer(Arc::new(peer)));
         }

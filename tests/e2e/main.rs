@@ -39,6 +39,7 @@ mod front;
 mod git;
 mod hosts;
 mod images;
+mod ingress_nodes;
 mod input;
 mod ipv6;
 mod jobs;

@@ -26,7 +26,12 @@ pub(crate) fn external_responses(lab: &Lab, address: &str) -> BTreeSet<String> {
 }
 
 /// Returns the response that a service's task on a host gets from an address.
-fn fetch_from_task(lab: &Lab, host: usize, service: &str, address: &str) -> Option<String> {
+pub(crate) fn fetch_from_task(
+    lab: &Lab,
+    host: usize,
+    service: &str,
+    address: &str,
+) -> Option<String> {
     let (id, _) = lab.containers(host, service).into_iter().next()?;
     let url = format!("http://{address}/cgi-bin/who");
     let line = ["exec", &id, "timeout", "3", "wget", "-q", "-O", "-", &url];

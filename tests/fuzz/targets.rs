@@ -315,6 +315,7 @@ fn manager_messages() -> Vec<Vec<u8>> {
             session: vec![7; 16].into(),
             heartbeat_ms: 250,
             hears: true,
+            echoes: true,
         }),
     ];
     kinds.map(|kind| ManagerMessage { kind: Some(kind) }.encode_to_vec()).to_vec()

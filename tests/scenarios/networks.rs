@@ -3,6 +3,7 @@
 use std::sync::Arc;
 
 use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::network::rule::{NetworkRule, RulePeer, RuleVerdict};
 use swarm_domain::service::{EndpointSpec, PortConfig, Protocol};
 use swarm_domain::{Format, Network, NetworkId, ServiceId, ServiceSpec};
 use swarm_state::{Change, Object, Precondition, Rejection};
@@ -15,6 +16,8 @@ pub(crate) fn step(world: &mut World, words: &[&str]) -> Vec<String> {
         ["create", name, ref options @ ..] => create(world, name, options),
         ["rm", name] => remove(world, name),
         ["attach", host, name] => attach(world, host, name),
+        ["ingress", ref constraints @ ..] => choose_ingress_nodes(world, constraints),
+        ["protect", service] => toggle_rule(world, service),
         ["show"] => return show(world),
         ref other => panic!("what is {other:?}?"),
     };
@@ -37,6 +40,25 @@ pub(crate) fn remove(world: &mut World, name: &str) -> Result<(), Rejection> {
     let expect = Precondition::SpecAt(network.meta.spec_revision);
     Arc::make_mut(&mut network).removing = true;
     world.commit(vec![Change::Put { object: Object::Network(network), expect }])
+}
+
+pub(crate) fn choose_ingress_nodes(
+    world: &mut World,
+    constraints: &[&str],
+) -> Result<(), Rejection> {
+    let mut cluster = Arc::clone(world.state.cluster.as_ref().unwrap());
+    let constraints = constraints.iter().map(ToString::to_string).collect();
+    Arc::make_mut(&mut cluster).spec.ingress_constraints = Some(constraints);
+    world.commit(vec![Change::Put { object: Object::Cluster(cluster), expect: Precondition::Any }])
+}
+
+/// Closes a service to all others, or opens it again.
+pub(crate) fn toggle_rule(world: &mut World, name: &str) -> Result<(), Rejection> {
+    let mut service = Arc::clone(world.state.service_named(name).unwrap());
+    let (from, to) = (RulePeer::Any, RulePeer::Service(name.to_owned()));
+    let rule = NetworkRule { verdict: RuleVerdict::Deny, from, to, port: None };
+    Arc::make_mut(&mut service).rules = Vec::from_iter(service.rules.is_empty().then_some(rule));
+    world.commit(vec![Change::Put { object: Object::Service(service), expect: Precondition::Any }])
 }
 
 /// Attaches a standalone container on a node.

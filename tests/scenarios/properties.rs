@@ -339,6 +339,19 @@ fn perform(world: &mut World, step: &Step, count: usize) {
             world.pass();
         }
         Step::Elect => world.elect(),
+        // The ingress settings follow from other steps, so that the stored seeds of earlier failures keep their steps.
+        Step::Zone(which, _) => {
+            let constraints: &[&str] = if *which < 6 { &["node.labels.zone==b"] } else { &[] };
+            let known = &world.state.cluster.as_ref().unwrap().spec;
+            if known.ingress_nodes().is_restricted() == constraints.is_empty() {
+                super::networks::choose_ingress_nodes(world, constraints).unwrap();
+            }
+        }
+        Step::Hear(which) => {
+            if let Some(name) = service(world, *which) {
+                super::networks::toggle_rule(world, &name).unwrap();
+            }
+        }
         _ => {}
     }
 }

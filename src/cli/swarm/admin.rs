@@ -71,6 +71,10 @@ pub(crate) struct ClusterSpecFlags {
     /// it (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     guard_hosts: Option<bool>,
+    /// Serve published ports and routes only on nodes that meet this constraint, such as node.labels.ingress==true;
+    /// repeatable, and "" for all nodes (default all nodes)
+    #[arg(long, value_name = "CONSTRAINT")]
+    ingress_constraint: Vec<String>,
     /// Allow root on workers to read the swarm's state, except secrets, through the local socket (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     worker_reads: Option<bool>,
@@ -129,6 +133,10 @@ impl ClusterSpecFlags {
         }
         spec.encrypt_networks = self.encrypt.or(spec.encrypt_networks);
         spec.guard_hosts = self.guard_hosts.or(spec.guard_hosts);
+        if !self.ingress_constraint.is_empty() {
+            let given = self.ingress_constraint.iter().filter(|it| !it.is_empty());
+            spec.ingress_constraints = Some(given.cloned().collect());
+        }
         spec.worker_reads = self.worker_reads.or(spec.worker_reads);
         if self.clean_above.is_some() {
             spec.clean_above = self.clean_above;
@@ -173,6 +181,7 @@ impl ClusterSpecFlags {
             && self.rebalance.is_none()
             && self.encrypt.is_none()
             && self.guard_hosts.is_none()
+            && self.ingress_constraint.is_empty()
             && self.worker_reads.is_none()
             && self.socket_mounts.is_none()
             && self.clean_above.is_none()

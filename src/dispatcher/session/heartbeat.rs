@@ -1,32 +1,49 @@
 //! Handles an agent's heartbeats, and acknowledges them.
 
-use swarm_wire::node::{Heard, Heartbeat};
+use bytes::Bytes;
+use swarm_wire::node::{Echo, Heard, Heartbeat, Welcome};
 use tonic::Status;
 
 use super::{AgentSession, ToAgent};
 
 impl AgentSession {
+    /// Accepts the session, or tells the agent a new heartbeat interval.
+    pub(super) async fn send_welcome(&self) -> Result<(), Status> {
+        let interval = self.timing.agent_heartbeat.as_millis();
+        self.send(ToAgent::Welcome(Welcome {
+            session: Bytes::copy_from_slice(&self.id.to_bytes()),
+            heartbeat_ms: u32::try_from(interval).unwrap_or(u32::MAX),
+            hears: true,
+            echoes: true,
+        }))
+        .await
+    }
+
     /// Handles an agent's heartbeat by renewing its node's liveness lease. If the agent requests it, also acknowledges
     /// the latest heartbeat that this manager has reported to the leader. A heartbeat that has not been reported yet is
     /// not acknowledged, since the leader may not have renewed the lease.
-    pub(super) async fn handle_heartbeat(
-        &mut self,
-        handle_heartbeat: Heartbeat,
-    ) -> Result<(), Status> {
+    ///
+    /// No heartbeat is acknowledged before the first assignments are sent: an agent that does not know yet that its
+    /// at-most-once tasks were given up must still stop them by itself.
+    pub(super) async fn handle_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), Status> {
         let (node, reporter) = (self.peer.node, &self.shared.reporter);
-        let applied =
-            handle_heartbeat.applied.map(|it| self.confirmations.record_applied(it.into()));
+        let applied = heartbeat.applied.map(|it| self.confirmations.record_applied(it.into()));
         reporter.renew(node, self.id, applied);
-        self.drains = handle_heartbeat.drains;
-        reporter.drain(node, self.id, &handle_heartbeat);
+        self.drains = heartbeat.drains;
+        reporter.drain(node, self.id, &heartbeat);
+        if let Some(applied) = heartbeat.applied.filter(|_| !self.delivery.confirms_receipt()) {
+            self.admission.record_received(applied.into());
+        }
         let acked = self.confirmations.take_acked_heartbeat(reporter.reported_until());
-        if handle_heartbeat.sent_ms > 0 {
+        if heartbeat.sent_ms > 0 {
             // Every batch that is sent to the leader from now on includes this heartbeat.
-            self.confirmations
-                .record_heartbeat(handle_heartbeat.sent_ms, self.shared.env.clock.instant());
-            if let Some(sent_ms) = acked {
+            self.confirmations.record_heartbeat(heartbeat.sent_ms, self.shared.env.clock.instant());
+            if let Some(sent_ms) = acked.filter(|_| self.delivery.is_synchronized()) {
                 self.send(ToAgent::Heard(Heard { sent_ms })).await?;
             }
+        }
+        if heartbeat.echo {
+            self.send(ToAgent::Echo(Echo {})).await?;
         }
         self.amend().await;
         Ok(())

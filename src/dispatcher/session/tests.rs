@@ -1,6 +1,6 @@
 //! Tests of what a session sends to the node and reports to the leader.
 
-use swarm_domain::cluster::timing::Timing;
+use bytes::Bytes;
 use swarm_domain::node::Description;
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_raft::Store;

@@ -81,6 +81,7 @@ pub(crate) fn set() -> AssignmentSet {
         local_addr: None,
         relay: None,
         guards: false,
+        serves_ingress: true,
     };
     set.insert(AssignmentItem::Peer(Arc::new(peer)));
     let endpoint = |number: u8, slot, addr: &str, serving| {

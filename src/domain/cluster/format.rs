@@ -148,6 +148,8 @@ impl Format {
     pub const SERVICE_TRAFFIC: Self = Self(5);
     /// The first data format version in which a node may advertise the public address of one-to-one NAT.
     pub const ONE_TO_ONE_NAT: Self = Self(6);
+    /// The first data format version in which an admin can choose the nodes that serve published ports and routes.
+    pub const INGRESS_NODES: Self = Self(6);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(6);
 

@@ -46,7 +46,7 @@ pub struct Timing {
 }
 
 impl Timing {
-    /// The timings of every cluster.
+    /// The timings of a cluster of up to 250 nodes.
     pub const DEFAULT: Self = Self {
         raft_heartbeat: Duration::from_millis(256),
         election_min: Duration::from_millis(1_050),
@@ -64,6 +64,24 @@ impl Timing {
         stale_confirmation_window: Duration::from_secs(2),
         address_quarantine: Duration::from_secs(60),
     };
+
+    /// Returns the timings for a cluster of some size. A large one has fewer heartbeats, keeps its sessions open during an
+    /// election, and leaves a manager's many agents more time to move to other managers.
+    #[must_use]
+    pub fn for_nodes(self, nodes: usize) -> Self {
+        let steps: u32 = match nodes {
+            0..=250 => 0,
+            251..=1_000 => 1,
+            _ => 3,
+        };
+        Self {
+            agent_heartbeat: self.agent_heartbeat * (1 + steps),
+            leaderless_max: self.leaderless_max + Duration::from_secs(1) * steps,
+            lease: self.lease + Duration::from_millis(1_200) * steps,
+            new_leader_grace: self.new_leader_grace + Duration::from_secs(2) * steps,
+            ..self
+        }
+    }
 
     /// The time after a node's last heartbeat by which a disconnected node has certainly stopped its tasks of
     /// at-most-once (`swarm.once`) services, given their stop `grace` period. It includes a margin of one fifth for clock
@@ -89,7 +107,8 @@ impl Timing {
             && self.drain_max < self.lease
             && self.lease < self.new_leader_grace
             && self.new_leader_grace < self.restart_grace
-            && self.leaderless_max * 2 < self.stale_confirmation_window
+            // Managers without heartbeat acknowledgements rely on this, and they do not scale their timings.
+            && Self::DEFAULT.leaderless_max * 2 < self.stale_confirmation_window
             && self.lease + self.election_max * 2 + self.new_leader_grace < self.fence_timeout
             && self.fence_timeout + self.kill_timeout + self.stale_confirmation_window
                 < self.fencing_delay(Duration::ZERO)
@@ -107,7 +126,10 @@ mod tests {
     use super::*;
 
     #[test]
-    fn default_times_are_in_order() {
-        assert!(Timing::DEFAULT.is_ordered());
+    fn times_are_in_order_at_every_size() {
+        assert_eq!(Timing::DEFAULT.for_nodes(250), Timing::DEFAULT);
+        assert!(
+            [1, 1_000, 5_000].iter().all(|nodes| Timing::DEFAULT.for_nodes(*nodes).is_ordered())
+        );
     }
 }

@@ -100,6 +100,8 @@ pub struct OverlayPeer {
     /// Whether tasks on the node need a network policy rule to reach protected host addresses
     /// (`ClusterSpec::guard_hosts`).
     pub guards: bool,
+    /// Whether the node serves published ports and routes.
+    pub serves_ingress: bool,
 }
 
 impl OverlayPeer {

@@ -12,7 +12,7 @@ impl ClusterSpec {
         let period = self.dispatcher.heartbeat_period;
         let beats = period.0 != 0 && period != DispatcherSpec::default().heartbeat_period;
         let heartbeat = beats.then(|| {
-            "Dispatcher.HeartbeatPeriod has no effect: nodes send four heartbeats a second"
+            "Dispatcher.HeartbeatPeriod has no effect: nodes send up to four heartbeats a second"
                 .to_owned()
         });
         let is_set = |member: &str, default: u64| {

@@ -137,6 +137,8 @@ pub struct Metrics {
     pub sessions: Gauge,
     /// The number of incremental updates of task assignments that this manager has sent to agents.
     pub assignments_sent: Counter,
+    /// The encoded size of those updates.
+    pub assignment_bytes: Counter,
     /// Reports (task statuses, node descriptions) received from agents.
     pub reports: Counter,
     /// The number of batches of node lease renewals (agent heartbeats) that were sent to the leader, by outcome.
@@ -239,6 +241,11 @@ impl Metrics {
             "swarm_dispatcher_assignments_sent_total",
             "Assignment diffs sent to agents.",
             &self.assignments_sent,
+        );
+        page.write_counter(
+            "swarm_dispatcher_assignment_bytes_total",
+            "Bytes of the assignment diffs sent to agents.",
+            &self.assignment_bytes,
         );
         page.write_counter(
             "swarm_dispatcher_reports_total",

@@ -62,6 +62,7 @@ fn set() -> AssignmentSet {
             local_addr: None,
             relay: None,
             guards: true,
+            serves_ingress: true,
         })));
         endpoints.push(Endpoint {
             unconfirmed: false,

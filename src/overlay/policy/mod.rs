@@ -284,7 +284,7 @@ impl NetworkPolicyInputs {
             // The published ports through which other nodes forward to the service.
             for port in ports(&set.source) {
                 let published_port = host_port(port);
-                let destination = next.published.ports.get(&published_port);
+                let destination = next.published.destination(&published_port);
                 if published_port.0.is_none()
                     && matches!(destination, Some(PortDestination::Service(by, _)) if *by == key)
                 {

@@ -1,6 +1,7 @@
 //! The assignment items that several nodes share. They are divided into sections, such as one for each network, so that a
 //! change is compared and encoded once, whichever combinations of networks the nodes are in.
 
+use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -38,7 +39,16 @@ pub struct SectionDiffCache<E> {
     /// All items of the sections that are new to some node.
     complete: BTreeMap<AssignmentSection, E>,
     /// The sections that have changed, by the position of the earlier version.
-    changes: BTreeMap<Position, BTreeMap<AssignmentSection, E>>,
+    changes: BTreeMap<Position, BTreeMap<AssignmentSection, SectionChange<E>>>,
+}
+
+/// The change of a section since an earlier version. It is encoded when a node first needs it: lagging sessions start from
+/// many different versions, and each needs only a few of the sections.
+#[derive(Debug)]
+struct SectionChange<E> {
+    keys: Vec<AssignmentItemKey>,
+    /// `None` inside if the items turn out to be the same.
+    encoded: OnceCell<Option<E>>,
 }
 
 /// A part of the shared assignment items that a node gets either whole or not at all.
@@ -68,12 +78,15 @@ impl<E: Clone> SectionDiffCache<E> {
         }
         let mut diffs = Vec::new();
         if let Some(earlier) = earlier {
-            let changes = self.changes.entry(earlier.position()).or_insert_with(|| {
-                let changes = changes_by_section(&earlier.index, &now.index).into_iter();
-                changes.map(|(section, diff)| (section, encode(diff))).collect()
-            });
-            let kept = now.sections().filter(|it| earlier.has(*it));
-            diffs.extend(kept.filter_map(|section| changes.get(&section).cloned()));
+            let changes = self.changes.entry(earlier.position());
+            let changes = changes.or_insert_with(|| changed_sections(&earlier.index, &now.index));
+            for section in now.sections() {
+                let Some(change) = changes.get(&section).filter(|_| earlier.has(section)) else {
+                    continue;
+                };
+                let diff = || section.diff(&earlier.index, &now.index, &change.keys);
+                diffs.extend(change.encoded.get_or_init(|| diff().map(&encode)).clone());
+            }
             let left = earlier.sections().filter(|it| !now.has(*it));
             let keys = left.flat_map(|section| section.items(&earlier.index)).map(|it| it.key());
             let remove: Vec<_> = keys.filter(|key| now.item(key).is_none()).collect();
@@ -91,6 +104,21 @@ impl<E: Clone> SectionDiffCache<E> {
             diffs.push(complete.clone());
         }
         diffs
+    }
+
+    /// Returns the cache for a later version of the endpoint index, and moves the unchanged sections into it.
+    #[must_use]
+    pub fn take_unchanged(&mut self, before: &EndpointIndex, now: &EndpointIndex) -> Self {
+        let mut complete = std::mem::take(&mut self.complete);
+        if self.position != before.view.position {
+            complete.clear();
+        }
+        if !complete.is_empty() {
+            for section in before.differences(now).iter().flat_map(AssignmentSection::of) {
+                complete.remove(&section);
+            }
+        }
+        Self { position: now.view.position, complete, changes: BTreeMap::new() }
     }
 }
 
@@ -201,35 +229,49 @@ impl AssignmentSection {
         }
     }
 
+    /// Compares some of the section's items in two versions of the endpoint index; `None` if they are the same. If only the
+    /// tasks of an endpoint set changed, the diff holds just that incremental change.
+    fn diff(
+        self,
+        before: &EndpointIndex,
+        now: &EndpointIndex,
+        keys: &[AssignmentItemKey],
+    ) -> Option<NetworkWideAssignmentDiff> {
+        let mut diff = NetworkWideAssignmentDiff::default();
+        for key in keys {
+            match (self.item(before, key), self.item(now, key)) {
+                (Some(item), Some(new)) if item.same(&new) => {}
+                (Some(AssignmentItem::Endpoints(set)), Some(AssignmentItem::Endpoints(new))) => {
+                    match set.change(&new) {
+                        Some(change) => diff.endpoints.push(change),
+                        None => diff.put.push(AssignmentItem::Endpoints(new)),
+                    }
+                }
+                (_, Some(new)) => diff.put.push(new),
+                (Some(_), None) => diff.remove.push(*key),
+                (None, None) => {}
+            }
+        }
+        (diff != NetworkWideAssignmentDiff::default()).then_some(diff)
+    }
+
     fn hides(self, item: &AssignmentItem) -> bool {
         self == Self::PeersWithoutNat
             && matches!(item, AssignmentItem::Peer(it) if it.nat.is_some() && it.key.is_some())
     }
 }
 
-/// Compares two versions of the endpoint index. Sections without changes are left out. If only the tasks of an endpoint set
-/// changed, the diff holds just that incremental change.
-fn changes_by_section(
+/// Finds the sections that may differ between two versions of the endpoint index.
+fn changed_sections<E>(
     before: &EndpointIndex,
     now: &EndpointIndex,
-) -> BTreeMap<AssignmentSection, NetworkWideAssignmentDiff> {
-    let mut diffs: BTreeMap<_, NetworkWideAssignmentDiff> = BTreeMap::new();
+) -> BTreeMap<AssignmentSection, SectionChange<E>> {
+    let mut changes = BTreeMap::new();
     for key in before.differences(now) {
         for section in AssignmentSection::of(&key) {
-            let diff = diffs.entry(section);
-            match (section.item(before, &key), section.item(now, &key)) {
-                (Some(item), Some(new)) if item.same(&new) => {}
-                (Some(AssignmentItem::Endpoints(set)), Some(AssignmentItem::Endpoints(new))) => {
-                    match set.change(&new) {
-                        Some(change) => diff.or_default().endpoints.push(change),
-                        None => diff.or_default().put.push(AssignmentItem::Endpoints(new)),
-                    }
-                }
-                (_, Some(new)) => diff.or_default().put.push(new),
-                (Some(_), None) => diff.or_default().remove.push(key),
-                (None, None) => {}
-            }
+            let empty = || SectionChange { keys: Vec::new(), encoded: OnceCell::new() };
+            changes.entry(section).or_insert_with(empty).keys.push(key);
         }
     }
-    diffs
+    changes
 }

@@ -409,6 +409,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             local_addr: None,
             relay: None,
             guards: variant % 2 == 0,
+            serves_ingress: true,
         })),
         _ => AssignmentItem::Endpoints(Arc::new(swarm_domain::network::endpoint::EndpointSet {
             network: network_id(id),

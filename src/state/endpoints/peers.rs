@@ -6,6 +6,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 
 use swarm_domain::cluster::DATA_PATH_PORT;
+use swarm_domain::cluster::ingress::IngressNodes;
 use swarm_domain::network::nat::{self, NatEndpoint};
 use swarm_domain::node::Reachability;
 use swarm_domain::node::assignment::OverlayPeer;
@@ -22,10 +23,11 @@ pub(super) fn update(peers: &mut Table<NodeId, OverlayPeer>, view: &View, before
         let depends = |node: &&Arc<Node>| is_lost(node) || nat_addr(node).is_some();
         nodes.extend(view.nodes.values().filter(depends).map(|node| node.id));
     }
-    if view.guards_hosts() != before.guards_hosts() {
+    let ingress = view.ingress_nodes();
+    if view.guards_hosts() != before.guards_hosts() || ingress != before.ingress_nodes() {
         nodes.extend(view.nodes.iter().map(|(id, _)| *id));
     }
-    let all = PeerInputs { view, live_addrs: OnceCell::new(), relays: OnceCell::new() };
+    let all = PeerInputs { view, ingress, live_addrs: OnceCell::new(), relays: OnceCell::new() };
     for id in nodes {
         peers.set(id, view.node(id).and_then(|node| peer(&all, node)));
     }
@@ -34,6 +36,7 @@ pub(super) fn update(peers: &mut Table<NodeId, OverlayPeer>, view: &View, before
 /// The facts about all nodes on which one node's peer entry depends. Each is collected once, when it is first needed.
 struct PeerInputs<'a> {
     view: &'a View,
+    ingress: IngressNodes,
     live_addrs: OnceCell<BTreeSet<IpAddr>>,
     relays: OnceCell<Vec<&'a Node>>,
 }
@@ -111,5 +114,6 @@ fn peer(all: &PeerInputs<'_>, node: &Node) -> Option<OverlayPeer> {
         local_addr,
         relay,
         guards,
+        serves_ingress: all.ingress.contains(node),
     })
 }

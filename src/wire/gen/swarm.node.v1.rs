@@ -49,7 +49,7 @@ pub struct ManagerAddr {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AgentMessage {
-    #[prost(oneof = "agent_message::Kind", tags = "1, 2, 3, 4, 5")]
+    #[prost(oneof = "agent_message::Kind", tags = "1, 2, 3, 4, 5, 6")]
     pub kind: ::core::option::Option<agent_message::Kind>,
 }
 /// Nested message and enum types in `AgentMessage`.
@@ -66,6 +66,9 @@ pub mod agent_message {
         Leaving(super::Leaving),
         #[prost(message, tag = "5")]
         Usage(super::UsageReport),
+        /// the last slice of the diff to this position has arrived
+        #[prost(message, tag = "6")]
+        Received(super::super::super::types::v1::Position),
     }
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -93,6 +96,12 @@ pub struct Hello {
     /// answers LineCall
     #[prost(bool, tag = "8")]
     pub lines: bool,
+    /// understands AssignmentSlice
+    #[prost(bool, tag = "9")]
+    pub slices: bool,
+    /// digests of the shared items that it has, 16 bytes each; see AssignmentDiff.kept
+    #[prost(bytes = "bytes", tag = "10")]
+    pub shards: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heartbeat {
@@ -102,6 +111,9 @@ pub struct Heartbeat {
     /// a task waits to be stopped until all nodes know: say Settled as it grows
     #[prost(bool, tag = "2")]
     pub drains: bool,
+    /// nothing has come from the manager for a while: say Echo
+    #[prost(bool, tag = "3")]
+    pub echo: bool,
     /// when, by the node's own clock: say Heard once the leader knows; 0: no need
     #[prost(uint64, tag = "20")]
     pub sent_ms: u64,
@@ -133,7 +145,10 @@ pub struct TaskReport {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ManagerMessage {
-    #[prost(oneof = "manager_message::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 20")]
+    #[prost(
+        oneof = "manager_message::Kind",
+        tags = "1, 2, 3, 4, 5, 6, 7, 8, 9, 10, 11, 12, 20"
+    )]
     pub kind: ::core::option::Option<manager_message::Kind>,
 }
 /// Nested message and enum types in `ManagerMessage`.
@@ -160,16 +175,34 @@ pub mod manager_message {
         Settled(super::Settled),
         #[prost(message, tag = "10")]
         Line(super::LineCall),
+        #[prost(message, tag = "11")]
+        Slice(super::AssignmentSlice),
+        #[prost(message, tag = "12")]
+        Echo(super::Echo),
         #[prost(message, tag = "20")]
         Heard(super::Heard),
     }
 }
+/// A part of an encoded AssignmentDiff. Other messages, but no other diff, may come between the slices of a diff.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct AssignmentSlice {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub data: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "2")]
+    pub last: bool,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct Echo {}
+/// The first message, and again when the interval changes.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Welcome {
     #[prost(bytes = "bytes", tag = "1")]
     pub session: ::prost::bytes::Bytes,
     #[prost(uint32, tag = "2")]
     pub heartbeat_ms: u32,
+    /// the manager says Echo
+    #[prost(bool, tag = "3")]
+    pub echoes: bool,
     /// the manager says Heard
     #[prost(bool, tag = "20")]
     pub hears: bool,

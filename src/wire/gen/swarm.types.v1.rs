@@ -855,6 +855,9 @@ pub struct Peer {
     /// the host's own address, if one-to-one NAT maps addr to it; else empty
     #[prost(bytes = "bytes", tag = "75")]
     pub local_addr: ::prost::bytes::Bytes,
+    /// it serves neither published ports nor routes
+    #[prost(bool, tag = "76")]
+    pub no_ingress: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NatPlace {
@@ -1172,6 +1175,9 @@ pub struct AssignmentDiff {
     /// Only for who said that it understands it.
     #[prost(bytes = "bytes", tag = "6")]
     pub shared: ::prost::bytes::Bytes,
+    /// In the first diff of a session: those of Hello.shards whose items belong to the set, and are not sent again.
+    #[prost(bytes = "bytes", tag = "7")]
+    pub kept: ::prost::bytes::Bytes,
 }
 /// What changes within an EndpointSet that is known.
 #[derive(Clone, PartialEq, ::prost::Message)]

@@ -10,7 +10,8 @@ use swarm_domain::node::assignment::AssignmentDiff;
 use swarm_state::assignment::NetworkWideAssignmentDiff;
 
 use super::*;
-use crate::assignment::encode_shared;
+use crate::assignment::shards::EncodedShard;
+use crate::assignment::slices::{DiffAssembler, DiffSlicer};
 use any::{change, diff, object, rejection};
 
 proptest! {
@@ -31,13 +32,22 @@ proptest! {
         let bytes = types::AssignmentDiff::from(&diff).encode_to_vec();
         let message = types::AssignmentDiff::decode(&*bytes).unwrap();
         prop_assert_eq!(AssignmentDiff::try_from(message), Ok(diff.clone()));
-        // The encoding that many nodes share decodes to the same difference.
+        // The encoding that many nodes share decodes to the same difference, whole and in slices.
         let AssignmentDiff { from, to, put, remove, endpoints } = diff.clone();
-        let shared = encode_shared(&NetworkWideAssignmentDiff { put, remove, endpoints });
-        let ends = (from.map(types::Position::from), Some(to.into()));
-        let (from, to) = ends;
-        let message = types::AssignmentDiff { from, to, shared, ..types::AssignmentDiff::default() };
-        prop_assert_eq!(AssignmentDiff::try_from(message), Ok(diff));
+        let shards = EncodedShard::all_of(NetworkWideAssignmentDiff { put, remove, endpoints });
+        let shards: Vec<_> = shards.iter().map(|it| it.bytes().clone()).collect();
+        let (from, to) = (from.map(types::Position::from), Some(to.into()));
+        let own = types::AssignmentDiff { from, to, ..types::AssignmentDiff::default() };
+        let whole = types::AssignmentDiff { shared: shards.concat().into(), ..own.clone() };
+        let (mut slicer, mut assembler) = (DiffSlicer::new(&own, shards), DiffAssembler::default());
+        let sliced = std::iter::repeat_with(|| assembler.push(&slicer.take()).unwrap()).flatten().next();
+        let sorted = |mut diff: AssignmentDiff| {
+            diff.put.sort_by_key(|it| it.key());
+            diff
+        };
+        for message in [whole, sliced.unwrap()] {
+            prop_assert_eq!(AssignmentDiff::try_from(message).map(sorted), Ok(sorted(diff.clone())));
+        }
     }
 
     #[test]

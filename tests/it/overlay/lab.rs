@@ -81,6 +81,7 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
                 local_addr: None,
                 relay: None,
                 guards: false,
+                serves_ingress: true,
             };
             set.insert(AssignmentItem::Peer(Arc::new(peer)));
             for number in [1, 2] {

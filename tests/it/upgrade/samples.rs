@@ -321,6 +321,7 @@ fn peer() -> OverlayPeer {
         local_addr: None,
         relay: None,
         guards: false,
+        serves_ingress: true,
     }
 }
 

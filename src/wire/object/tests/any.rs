@@ -688,9 +688,9 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
     let seen = (addr(), any::<u16>()).prop_map(|(addr, port)| SocketAddr::new(addr, port));
     let nat = (addr(), option::of(seen), option::of(node_id()));
     let nat = option::of(nat.prop_map(|(lan, seen, relay)| NatEndpoint { lan, seen, relay }));
-    let more = (key, next_key, any::<bool>(), nat, relay, option::of(addr()));
+    let more = (key, next_key, any::<[bool; 2]>(), nat, relay, option::of(addr()));
     let peer = (node_id(), text(), addr(), 1..u16::MAX, others, more).prop_map(
-        |(node, hostname, addr, port, others, (key, next_key, guards, nat, relay, local_addr))| {
+        |(node, hostname, addr, port, others, (key, next_key, flags, nat, relay, local_addr))| {
             OverlayPeer {
                 node,
                 hostname,
@@ -702,7 +702,8 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
                 nat,
                 local_addr,
                 relay,
-                guards,
+                guards: flags[0],
+                serves_ingress: flags[1],
             }
         },
     );

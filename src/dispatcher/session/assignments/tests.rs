@@ -1,0 +1,126 @@
+//! Tests of how large assignments reach an agent.
+
+use std::time::Duration;
+
+use swarm_domain::AssignmentSet;
+use swarm_env::{AsyncTaskScope, Env};
+use swarm_raft::Store;
+use swarm_state::fixtures::{cluster, create, network, node, node_id, part};
+use swarm_state::{Change, Object, ObjectKey, Precondition};
+use swarm_wire::assignment::shards::KnownShards;
+use swarm_wire::assignment::slices::DiffAssembler;
+use swarm_wire::node::agent_message::Kind as FromAgent;
+use swarm_wire::node::{AgentMessage, ManagerMessage};
+use tokio::sync::mpsc;
+use tokio_stream::wrappers::ReceiverStream;
+
+use super::*;
+use crate::Dispatcher;
+use crate::fuzz::{alone, with_authority, worker};
+
+const TIMEOUT: Duration = Duration::from_secs(5);
+
+/// A store with so many nodes that their peer entries need several slices.
+async fn large_cluster(env: &Env) -> Store {
+    let store = Store::in_memory(env.clone());
+    let object = with_authority(Object::Cluster(Arc::new(cluster())));
+    let mut changes =
+        vec![Change::Put { object, expect: Precondition::Absent }, create(network(1))];
+    for number in 1..=250 {
+        let mut node = node(number);
+        node.description.as_mut().unwrap().hostname = format!("{number:0>900}");
+        changes.extend([create(node), create(part(1, number))]);
+    }
+    store.propose(None, changes, TIMEOUT).await.unwrap();
+    store
+}
+
+struct Agent {
+    _outgoing: mpsc::Sender<Result<AgentMessage, Status>>,
+    incoming: mpsc::Receiver<Result<ManagerMessage, Status>>,
+}
+
+impl Agent {
+    async fn connect(dispatcher: &Dispatcher, hello: Hello) -> Self {
+        let (outgoing, inbox) = mpsc::channel(1);
+        outgoing.send(Ok(AgentMessage { kind: Some(FromAgent::Hello(hello)) })).await.unwrap();
+        let incoming = dispatcher.accept(worker(node_id(1)), ReceiverStream::new(inbox));
+        Self { _outgoing: outgoing, incoming }
+    }
+
+    /// Returns the next diff, and the sizes of its messages.
+    async fn receive(&mut self) -> (types::AssignmentDiff, Vec<usize>) {
+        let (mut slices, mut sizes) = (DiffAssembler::default(), Vec::new());
+        loop {
+            match self.incoming.recv().await.unwrap().unwrap().kind.unwrap() {
+                ToAgent::Assignments(diff) => return (diff.clone(), vec![diff.encoded_len()]),
+                ToAgent::Slice(slice) => {
+                    sizes.push(slice.data.len());
+                    if let Some(diff) = slices.push(&slice).unwrap() {
+                        return (diff, sizes);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+fn hello(known: &KnownShards) -> Hello {
+    Hello { shared: true, slices: true, shards: known.digests(), ..Hello::default() }
+}
+
+/// Opens a session with a new manager. Returns the resulting assignments and the sizes of their messages.
+async fn synchronize(
+    env: &Env,
+    store: &Store,
+    known: KnownShards,
+    hello: Hello,
+) -> (AssignmentSet, Vec<usize>) {
+    let scope = AsyncTaskScope::root("test");
+    let (diff, sizes) = Agent::connect(&alone(env, store, &scope), hello).await.receive().await;
+    scope.shutdown(TIMEOUT).await;
+    (AssignmentSet::default().after(known.complete(diff).unwrap()).unwrap(), sizes)
+}
+
+#[tokio::test(start_paused = true)]
+async fn agents_of_all_releases_get_the_same_assignments() {
+    let env = Env::system();
+    let (store, none) = (large_cluster(&env).await, KnownShards::default);
+    let (expected, sizes) = synchronize(&env, &store, none(), hello(&none())).await;
+    assert_eq!(expected.peers().count(), 250);
+    assert!(sizes.len() > 5 && sizes.iter().all(|size| *size <= SLICE_BYTES), "{sizes:?}");
+    for shared in [true, false] {
+        let hello = Hello { shared, ..Hello::default() };
+        let (set, sizes) = synchronize(&env, &store, none(), hello).await;
+        assert_eq!((&set, sizes.len()), (&expected, 1));
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_that_reconnects_to_any_manager_gets_only_the_changed_shards() {
+    let env = Env::system();
+    let (store, none) = (large_cluster(&env).await, KnownShards::default);
+    let (before, _) = synchronize(&env, &store, none(), hello(&none())).await;
+    let delete = Change::Delete { key: ObjectKey::Node(node_id(9)), expect: Precondition::Any };
+    store.propose(None, vec![delete], TIMEOUT).await.unwrap();
+    let (expected, complete) = synchronize(&env, &store, none(), hello(&none())).await;
+
+    let known = KnownShards::of(&before);
+    let hello = hello(&known);
+    let (resumed, sizes) = synchronize(&env, &store, known, hello).await;
+    assert!(resumed == expected && resumed.peer(node_id(9)).is_none());
+    assert!(sizes.iter().sum::<usize>() * 10 < complete.iter().sum(), "{sizes:?}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn an_agent_that_does_not_read_has_two_slices_queued() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let dispatcher = alone(&env, &large_cluster(&env).await, &scope);
+    let mut agent = Agent::connect(&dispatcher, hello(&KnownShards::default())).await;
+    env.clock.sleep(Duration::from_secs(2)).await;
+    let queued: Vec<_> = std::iter::from_fn(|| agent.incoming.try_recv().ok()).collect();
+    let slices = queued.iter().flatten().filter(|it| matches!(it.kind, Some(ToAgent::Slice(_))));
+    assert_eq!(slices.count(), QUEUED_SLICES);
+    scope.shutdown(TIMEOUT).await;
+}
