@@ -1,14 +1,17 @@
 //! A crowd of simulated nodes: they speak the agents' protocol over real connections but have no
-//! engine, and report invented states. So one machine holds a thousand nodes; the managers are real
+//! engine, and report invented states. So one machine holds thousands of nodes; the managers are real
 //! and notice no difference.
 
+mod assignments;
+
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::cluster::timing::Timing;
 use swarm_domain::container::resources::Resources;
 use swarm_domain::node::usage::{NodeUsage, Usage};
 use swarm_domain::node::{Availability, Description, EngineDescription, Platform};
@@ -16,16 +19,21 @@ use swarm_domain::{Format, TaskId, TaskState, TaskStatus};
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_identity::TlsIdentityHandle;
 use swarm_transport::{
-    AgentSessionStreams, EnrollRequest, EnrollmentResult, GrpcManagerLink, ManagerChannelPool,
-    ManagerLink, enroll,
+    AgentSessionStreams, EchoTimer, EnrollRequest, EnrollmentResult, GrpcManagerLink,
+    ManagerChannelPool, ManagerLink, enroll,
 };
+use swarm_wire::assignment::shards::KnownShards;
 use swarm_wire::node::agent_message::Kind as ToManager;
 use swarm_wire::node::manager_message::Kind as FromManager;
 use swarm_wire::node::{AgentMessage, Heartbeat, Hello, Report, TaskReport, UsageReport};
 use swarm_wire::types;
 
-/// The interval between two heartbeats of a node, as managers request it.
-const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(250);
+use self::assignments::Witness;
+
+/// The pause before a node tries the next manager.
+const RECONNECT_DELAY: Duration = Duration::from_millis(250);
+/// The engine label of the nodes 2 to 4, which the storm makes the ingress nodes.
+pub(crate) const INGRESS_LABEL: &str = "ingress";
 
 /// The number of nodes that enrol at the same time.
 const ENROLLMENT_CONCURRENCY: usize = 8;
@@ -41,8 +49,13 @@ pub(crate) struct Crowd {
     pub(crate) running: AtomicUsize,
     /// The number of task statuses that managers have committed.
     pub(crate) committed: AtomicU64,
-    /// The number of heartbeats between two reports of every task; 0: nodes report only changes.
+    /// The number of tasks that were shut down on nodes that never failed.
+    pub(crate) stopped: AtomicUsize,
+    /// The seconds between two reports of every task; 0: nodes report only changes.
     pub(crate) storm: AtomicU32,
+    /// Whether every tenth node is without power.
+    pub(crate) is_tenth_off: AtomicBool,
+    pub(crate) witness: Witness,
     /// Whether all nodes must end.
     pub(crate) over: AtomicBool,
 }
@@ -51,14 +64,20 @@ pub(crate) struct Crowd {
 struct SimulatedNode {
     env: Env,
     crowd: Arc<Crowd>,
-    addr: IpAddr,
+    number: u16,
     position: Option<types::Position>,
+    /// The digests of the shards that the node had when its last session ended.
+    digests: Bytes,
+    known_shards: KnownShards,
+    slices: Vec<u8>,
+    heartbeat_interval: Duration,
+    has_failed: bool,
     /// The tasks that the node runs.
     running: BTreeSet<TaskId>,
     /// The statuses that wait until the previous report is acknowledged.
     waiting: BTreeMap<TaskId, TaskStatus>,
-    /// The number of statuses in the report that is not acknowledged yet.
-    sent: u64,
+    /// The statuses in the report that is not acknowledged yet.
+    unconfirmed: BTreeMap<TaskId, TaskStatus>,
     reports: u64,
 }
 
@@ -79,15 +98,19 @@ pub(crate) fn gather(
             let mut managers = managers.to_vec();
             let first = usize::from(number) % managers.len();
             managers.rotate_left(first);
-            let [high, low] = number.to_be_bytes();
             let member = SimulatedNode {
                 env: env.clone(),
                 crowd: Arc::clone(crowd),
-                addr: Ipv4Addr::new(10, 98, high, low).into(),
+                number,
                 position: None,
+                digests: Bytes::new(),
+                known_shards: KnownShards::default(),
+                slices: Vec::new(),
+                heartbeat_interval: Timing::DEFAULT.agent_heartbeat,
+                has_failed: false,
                 running: BTreeSet::new(),
                 waiting: BTreeMap::new(),
-                sent: 0,
+                unconfirmed: BTreeMap::new(),
                 reports: 0,
             };
             let wish = EnrollRequest {
@@ -126,48 +149,78 @@ impl SimulatedNode {
             if self.crowd.over.load(Ordering::Relaxed) {
                 return;
             }
-            if let Ok(session) = link.open(*manager).await {
+            if let Ok(mut session) = link.open(*manager).await {
                 self.crowd.connected.fetch_add(1, Ordering::Relaxed);
-                self.run_session(session).await;
+                self.run_session(&mut session).await;
                 self.crowd.connected.fetch_sub(1, Ordering::Relaxed);
+                self.digests = self.crowd.witness.digests();
+                // A host without power closes no connection.
+                while self.is_off() {
+                    self.has_failed = true;
+                    self.env.clock.sleep(RECONNECT_DELAY).await;
+                }
             }
             if !self.crowd.over.load(Ordering::Relaxed) {
                 self.crowd.lost.fetch_add(1, Ordering::Relaxed);
-                self.env.clock.sleep(HEARTBEAT_INTERVAL).await;
+                self.env.clock.sleep(self.env.entropy.jitter(RECONNECT_DELAY)).await;
             }
         }
     }
 
+    const fn is_witness(&self) -> bool {
+        self.number == 1
+    }
+
+    fn is_off(&self) -> bool {
+        self.number.is_multiple_of(10)
+            && self.crowd.is_tenth_off.load(Ordering::Relaxed)
+            && !self.crowd.over.load(Ordering::Relaxed)
+    }
+
     /// Runs one session until its end.
-    async fn run_session(&mut self, mut link: AgentSessionStreams) -> Option<()> {
-        (self.sent, self.reports) = (0, 0);
-        self.send(&link, ToManager::Hello(self.hello())).await?;
-        let (mut beats, mut due) = (0_u32, self.env.clock.instant());
-        while !self.crowd.over.load(Ordering::Relaxed) {
+    async fn run_session(&mut self, link: &mut AgentSessionStreams) -> Option<()> {
+        (self.reports, self.slices) = (0, Vec::new());
+        for (task, status) in std::mem::take(&mut self.unconfirmed) {
+            self.waiting.entry(task).or_insert(status);
+        }
+        if self.is_witness() {
+            self.known_shards = KnownShards::of(&self.crowd.witness.assignments.lock().unwrap());
+        }
+        self.send(link, ToManager::Hello(self.hello())).await?;
+        let (mut due, mut reported) = (self.env.clock.instant(), self.env.clock.instant());
+        let mut echo = None::<EchoTimer>;
+        while !self.crowd.over.load(Ordering::Relaxed) && !self.is_off() {
             let now = self.env.clock.instant();
             tokio::select! {
                 () = self.env.clock.sleep(due.since(now)) => {
-                    (beats, due) = (beats + 1, now.after(HEARTBEAT_INTERVAL));
+                    let now = self.env.clock.instant();
+                    due = now.after(self.heartbeat_interval);
+                    if echo.and_then(|it| it.deadline()).is_some_and(|at| at < now) && link.incoming.is_empty() {
+                        return None;
+                    }
+                    let echo = echo.as_mut().is_some_and(|it| it.request(now, self.heartbeat_interval));
                     let applied = self.position;
-                    let beat = Heartbeat { applied, ..Heartbeat::default() };
-                    self.send(&link, ToManager::Heartbeat(beat)).await?;
+                    let beat = Heartbeat { applied, echo, ..Heartbeat::default() };
+                    self.send(link, ToManager::Heartbeat(beat)).await?;
                     let every = self.crowd.storm.load(Ordering::Relaxed);
-                    if every > 0 && beats.is_multiple_of(every) {
+                    if every > 0 && now.since(reported).as_secs() >= every.into() {
+                        reported = now;
                         let running = self.running.clone().into_iter();
                         running.for_each(|task| self.note(task, TaskState::Running));
                     }
                 }
-                message = link.incoming.recv() => match message?.ok()?.kind? {
-                    FromManager::Usage(ask) => self.send(&link, self.usage(ask.id)).await?,
-                    message => self.handle_message(message),
-                },
+                message = link.incoming.recv() => {
+                    echo = Some(EchoTimer::new(self.env.clock.instant()));
+                    if let Some(reply) = self.handle_message(message?.ok()?.kind?) {
+                        self.send(link, reply).await?;
+                    }
+                }
             }
-            if self.sent == 0 && !self.waiting.is_empty() {
-                let news = std::mem::take(&mut self.waiting);
-                self.sent = u64::try_from(news.len()).unwrap();
+            if self.unconfirmed.is_empty() && !self.waiting.is_empty() {
+                self.unconfirmed = std::mem::take(&mut self.waiting);
                 self.reports += 1;
-                let tasks = news.iter().map(|(task, status)| report(*task, status)).collect();
-                self.send(&link, ToManager::Report(Report { tasks, ..Report::default() })).await?;
+                let tasks = self.unconfirmed.iter().map(|(task, it)| report(*task, it)).collect();
+                self.send(link, ToManager::Report(Report { tasks, ..Report::default() })).await?;
             }
         }
         Some(())
@@ -188,7 +241,7 @@ impl SimulatedNode {
 
     fn hello(&self) -> Hello {
         let description = Description {
-            hostname: format!("crowd-{}", self.addr),
+            hostname: format!("crowd-{}", self.number),
             platform: Platform { architecture: "x86_64".to_owned(), os: "linux".to_owned() },
             resources: Resources {
                 nano_cpus: 64_000_000_000,
@@ -197,39 +250,68 @@ impl SimulatedNode {
             },
             engine: EngineDescription {
                 engine_version: "20.10.24".to_owned(),
+                labels: [(INGRESS_LABEL.to_owned(), (2..=4).contains(&self.number).to_string())]
+                    .into(),
                 ..EngineDescription::default()
             },
+            agent_format: Some(Format::NEWEST.0),
             agent_version: env!("CARGO_PKG_VERSION").to_owned(),
             ..Description::default()
         };
-        let IpAddr::V4(addr) = self.addr else { unreachable!("the crowd has IPv4 addresses") };
+        let [high, low] = self.number.to_be_bytes();
         Hello {
             description_json: serde_json::to_vec(&description).unwrap().into(),
-            addr: Bytes::copy_from_slice(&addr.octets()),
+            addr: Bytes::copy_from_slice(&[10, 98, high, low]),
             position: self.position,
             format: Format::NEWEST.0,
             shared: true,
+            slices: true,
+            shards: if self.is_witness() {
+                self.known_shards.digests()
+            } else {
+                self.digests.clone()
+            },
             ..Hello::default()
         }
     }
 
-    fn handle_message(&mut self, message: FromManager) {
+    /// Handles a message, and returns the reply to it.
+    fn handle_message(&mut self, message: FromManager) -> Option<ToManager> {
         match message {
-            FromManager::Assignments(diff) => {
-                self.position = diff.to;
-                for item in diff.put {
-                    if let Some(types::item::Kind::Task(task)) = item.kind {
-                        self.follow(&task);
-                    }
-                }
+            FromManager::Welcome(welcome) => {
+                self.heartbeat_interval = Duration::from_millis(welcome.heartbeat_ms.into());
+            }
+            FromManager::Usage(ask) => return Some(self.usage(ask.id)),
+            FromManager::Assignments(diff) => self.assign(diff),
+            FromManager::Slice(slice) => {
+                self.slices.extend_from_slice(&slice.data);
+                let bytes = Bytes::from(slice.last.then(|| std::mem::take(&mut self.slices))?);
+                self.assign(match self.is_witness() {
+                    true => prost::Message::decode(bytes).unwrap(),
+                    false => assignments::decode_tasks(bytes),
+                });
+                return self.position.map(ToManager::Received);
             }
             // Managers count the hello message as the first report. Only one report is pending at a
             // time, and this acknowledges it.
             FromManager::Ack(ack) if ack.reports > self.reports => {
-                self.crowd.committed.fetch_add(self.sent, Ordering::Relaxed);
-                self.sent = 0;
+                let count = std::mem::take(&mut self.unconfirmed).len();
+                self.crowd.committed.fetch_add(count as u64, Ordering::Relaxed);
             }
             _ => {}
+        }
+        None
+    }
+
+    fn assign(&mut self, diff: types::AssignmentDiff) {
+        self.position = diff.to;
+        for item in &diff.put {
+            if let Some(types::item::Kind::Task(task)) = &item.kind {
+                self.follow(task);
+            }
+        }
+        if self.is_witness() {
+            self.crowd.witness.apply(diff, std::mem::take(&mut self.known_shards));
         }
     }
 
@@ -242,6 +324,7 @@ impl SimulatedNode {
             self.note(id, TaskState::Running);
         } else if desired > TaskState::Running && self.running.remove(&id) {
             self.crowd.running.fetch_sub(1, Ordering::Relaxed);
+            self.crowd.stopped.fetch_add(usize::from(!self.has_failed), Ordering::Relaxed);
             self.note(id, TaskState::Shutdown);
         }
     }

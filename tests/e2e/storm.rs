@@ -1,46 +1,233 @@
-//! Promise P15: a leader keeps its leadership and needs little memory while a thousand nodes with
-//! ten thousand tasks send many reports.
+//! Promise P15: three managers carry a large cluster without an election, in bounded memory, and without replacing
+//! healthy tasks: while it is deployed, under many reports, when the leader is killed, and when a tenth of the nodes fails.
 //!
 //! The managers are real, the nodes are a [`crowd`](crate::crowd). `./scripts/storm.sh` tests the
 //! whole promise. In continuous integration the daemons are not optimised and share the machine, so
-//! that the crowd is smaller and an election is permitted.
+//! that the crowd is smaller, and elections and replaced tasks are permitted.
+#![expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it prints real times")]
 
+mod workload;
+
+use std::process::Command;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::{Duration, Instant};
 
-use crate::crowd::{self, Crowd};
-use crate::lab::{IMAGE, Lab};
+use self::workload::Workload;
+use crate::crowd::{self, Crowd, INGRESS_LABEL};
+use crate::lab::{IMAGE, Lab, program, socket};
 
-/// The number of services to which the tasks belong.
-const SERVICES: usize = 20;
-/// The most resident memory of a manager, in KiB.
-const MAX_MANAGER_MEMORY_KIB: usize = 1 << 20;
-
-/// The value of a metric of a host's daemon.
-fn metric(lab: &Lab, host: usize, name: &str) -> String {
-    let page = lab.curl(host, "/metrics", &[]);
-    let line = page.lines().find_map(|line| line.strip_prefix(name));
-    line.unwrap_or_else(|| panic!("host {host} has no {name}:\n{page}")).trim().to_owned()
-}
-
-fn memory(lab: &Lab, host: usize) -> usize {
-    let line =
-        "sed -n 's/^VmHWM:[^0-9]*\\([0-9]*\\) kB/\\1/p' /proc/$(cat /run/lab-swarm.pid)/status";
-    lab.exec(host, &["sh", "-c", line]).out.parse().unwrap()
-}
+const MANAGERS: [usize; 3] = [1, 2, 3];
+/// The most resident memory of a manager, in MiB.
+const MAX_MANAGER_MEMORY_MIB: u64 = 1536;
+/// How long a phase may take.
+const PHASE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A number from the environment (`scripts/storm.sh` sets it).
 fn number<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str, default: T) -> T {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
 }
 
+fn count(number: &AtomicUsize) -> usize {
+    number.load(Ordering::Relaxed)
+}
+
+/// Runs `swarm` against a manager, without entering its host. Returns the output if it succeeds.
+fn swarm(host: usize, arguments: &[&str]) -> Option<String> {
+    let address = format!("unix://{}", socket(host).display());
+    let output = Command::new(program()).args(["-H", &address]).args(arguments).output().unwrap();
+    let is_ok = output.status.success() || arguments == ["status"] && !output.stdout.is_empty();
+    is_ok.then(|| String::from_utf8(output.stdout).unwrap())
+}
+
+struct Storm<'a> {
+    lab: &'a Lab,
+    crowd: &'a Crowd,
+    nodes: usize,
+    workload: Workload,
+    /// Whether the whole promise is tested.
+    is_strict: bool,
+}
+
+impl Storm<'_> {
+    /// The value of a metric of a host's daemon; 0 while it does not respond.
+    fn metric(&self, host: usize, name: &str) -> f64 {
+        let page = self.lab.curl(host, "/metrics", &[]);
+        let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+        value.map_or(0.0, |it| it.parse().unwrap())
+    }
+
+    /// A field of a file in `/proc` of a host's daemon.
+    fn process_field(&self, host: usize, file: &str, awk: &str) -> u64 {
+        let line = format!("awk '{awk}' /proc/$(cat /run/lab-swarm.pid)/{file}");
+        self.lab.exec(host, &["sh", "-c", &line]).out.parse().unwrap()
+    }
+
+    fn leader(&self) -> usize {
+        let leads = |host: &usize| self.metric(*host, "swarm_raft_is_leader") > 0.0;
+        self.lab.until_some("there is a leader", || MANAGERS.into_iter().find(leads))
+    }
+
+    fn ready(&self, host: usize) -> usize {
+        let listed = swarm(host, &["node", "ls", "--format", "{{.Status}}"]).unwrap_or_default();
+        listed.lines().filter(|line| *line == "Ready").count()
+    }
+
+    fn wait(&self, what: &str, mut is_true: impl FnMut() -> bool) {
+        let began = Instant::now();
+        while !is_true() {
+            assert!(began.elapsed() < PHASE_TIMEOUT, "did not come true: {what}");
+            std::thread::sleep(Duration::from_millis(250));
+        }
+    }
+
+    /// Runs a phase, prints its row of the table, and checks the promise.
+    fn phase(&self, name: &str, run: impl FnOnce()) {
+        let totals = || {
+            let metric = |name| MANAGERS.map(|host| self.metric(host, name));
+            let ticks = MANAGERS.map(|it| self.process_field(it, "stat", "{print $14 + $15}"));
+            (metric("swarm_dispatcher_assignment_bytes_total"), ticks, count(&self.crowd.lost))
+        };
+        let (before, began) = (totals(), Instant::now());
+        run();
+        let (seconds, after) = (began.elapsed().as_secs_f64(), totals());
+        // The counters of a manager that was restarted begin at zero.
+        let growth = |before: f64, after: f64| if after < before { after } else { after - before };
+        let sent: f64 = (0..3).map(|it| growth(before.0[it], after.0[it])).sum();
+        let cpu =
+            [0, 1, 2].map(|it| (growth(before.1[it] as f64, after.1[it] as f64) / seconds).round());
+        let memory =
+            MANAGERS.map(|it| self.process_field(it, "status", "/^VmHWM/ {print $2}") >> 10);
+        let (lost, stopped) = (after.2 - before.2, count(&self.crowd.stopped));
+        let term = self.metric(1, "swarm_raft_term");
+        println!(
+            "| {name} | {seconds:.1} | {cpu:?} | {memory:?} | {:.0} | {lost} | {term} |",
+            sent / 1e6
+        );
+        assert!(memory.iter().all(|it| *it < MAX_MANAGER_MEMORY_MIB), "{name}: too much memory");
+        assert!(!self.is_strict || stopped == 0, "{name}: {stopped} healthy tasks were replaced");
+    }
+
+    fn wait_for_all_tasks(&self) {
+        self.wait("all tasks run", || count(&self.crowd.running) == self.workload.tasks());
+        // The witness knows every task of the global service as serving.
+        self.wait("the witness has all endpoints", || {
+            let set = self.crowd.witness.assignments.lock().unwrap();
+            let monitor = set.endpoints.values().filter(|it| it.name == "monitor");
+            monitor.flat_map(|it| &it.endpoints).filter(|it| it.serving).count() == self.nodes
+        });
+    }
+
+    fn report_every_task(&self) {
+        let enough = self.crowd.committed.load(Ordering::Relaxed) + 100 * self.nodes as u64;
+        self.crowd.storm.store(number("CROWD_SECONDS", 1), Ordering::Relaxed);
+        self.wait("the reports are committed", || {
+            let listed = swarm(2, &["service", "ls", "--quiet", "--filter", "name=monitor"]);
+            assert!(!self.is_strict || listed.is_some(), "the API does not respond");
+            self.crowd.committed.load(Ordering::Relaxed) > enough
+        });
+        self.crowd.storm.store(0, Ordering::Relaxed);
+    }
+
+    /// Prints the median and the 99th percentile of the times of some commands.
+    fn time_commands(&self) {
+        let runs = number("CROWD_COMMANDS", if self.is_strict { 100 } else { 2 });
+        let time = |name: &str, run: &dyn Fn(usize)| {
+            let timed = |index| {
+                let began = Instant::now();
+                run(index);
+                began.elapsed().as_millis()
+            };
+            let mut times: Vec<_> = (0..runs).map(timed).collect();
+            times.sort_unstable();
+            let (median, p99) = (times[runs / 2], times[(runs * 99).div_ceil(100) - 1]);
+            println!("{name}: median {median} ms, 99th percentile {p99} ms");
+        };
+        let run = |index: usize, arguments: &[&str]| {
+            let output = swarm(MANAGERS[index % 3], arguments);
+            assert!(!self.is_strict || output.is_some(), "{arguments:?} has failed");
+        };
+        let create = |index| {
+            let (name, running) = (format!("new{index}"), count(&self.crowd.running));
+            run(index, &["service", "create", "-d", "--no-resolve-image", "--name", &name, IMAGE]);
+            let began = Instant::now();
+            while count(&self.crowd.running) <= running && began.elapsed().as_secs() < 30 {
+                std::thread::sleep(Duration::from_millis(2));
+            }
+        };
+        time("service ls", &|index| run(index, &["service", "ls"]));
+        time("status", &|index| run(index, &["status"]));
+        time("service create, until a node has the task", &create);
+        let stopped = count(&self.crowd.stopped);
+        (0..runs).for_each(|index| drop(swarm(1, &["service", "rm", &format!("new{index}")])));
+        self.wait_for_all_tasks();
+        self.crowd.stopped.store(stopped, Ordering::Relaxed);
+    }
+
+    fn kill_the_leader(&self) {
+        let leader = self.leader();
+        let other = leader % 3 + 1;
+        self.lab.act(&["kill", &leader.to_string(), "daemon"]);
+        self.wait("the other managers have all sessions", || {
+            let others = MANAGERS.into_iter().filter(|it| *it != leader);
+            let sessions: f64 = others.map(|it| self.metric(it, "swarm_dispatcher_sessions")).sum();
+            sessions >= self.nodes as f64
+        });
+        self.lab.act(&["start", &leader.to_string(), "daemon"]);
+        let index = self.metric(other, "swarm_raft_applied_index");
+        self.wait("it has caught up", || self.ready(leader) == self.nodes + 3);
+        assert!(self.metric(leader, "swarm_raft_applied_index") >= index);
+    }
+
+    fn lose_a_tenth(&self) {
+        let lost = self.nodes.div_ceil(10);
+        self.crowd.is_tenth_off.store(true, Ordering::Relaxed);
+        self.wait("the nodes are down", || self.ready(1) <= self.nodes + 3 - lost);
+        // The lost nodes still count their tasks, and those of the global service are not replaced.
+        self.wait("their tasks are replaced", || {
+            let listed =
+                swarm(1, &["service", "ls", "--format", "{{.Replicas}}"]).unwrap_or_default();
+            let is_complete =
+                |line: &str| line.split_once('/').is_some_and(|(run, all)| run == all);
+            !listed.is_empty() && listed.lines().all(is_complete)
+        });
+    }
+
+    fn run(&self) {
+        println!("| phase | s | CPU, % | peak memory, MiB | sent, MB | sessions lost | term |");
+        self.phase("nodes join", || self.wait("all are ready", || self.ready(1) == self.nodes + 3));
+        let term = self.metric(1, "swarm_raft_term");
+        let ingress = format!("engine.labels.{INGRESS_LABEL}==true");
+        self.lab.swarm(1, &["update", "--ingress-constraint", &ingress]);
+        self.phase("everything is deployed", || {
+            self.workload.deploy(1);
+            self.wait_for_all_tasks();
+        });
+        let idle = Duration::from_secs(if self.is_strict { 10 } else { 0 });
+        self.phase("idle", || std::thread::sleep(idle));
+        self.phase("commands", || self.time_commands());
+        self.phase("100 reports for each node", || self.report_every_task());
+        assert!(
+            !self.is_strict || term == self.metric(1, "swarm_raft_term"),
+            "there was an election"
+        );
+        self.phase("the leader is killed, and catches up", || self.kill_the_leader());
+        self.phase("a tenth of the nodes fails", || self.lose_a_tenth());
+        self.phase("they return", || {
+            self.crowd.is_tenth_off.store(false, Ordering::Relaxed);
+            self.wait("all are ready", || self.ready(1) == self.nodes + 3);
+            self.wait_for_all_tasks();
+        });
+    }
+}
+
 #[test]
 fn a_storm_of_reports_moves_no_leader() {
-    let is_whole = std::env::var_os("CROWD").is_some();
     let nodes: u16 = number("CROWD", 100);
-    let tasks = usize::from(nodes) * number("CROWD_TASKS", 10);
+    let workload = Workload::new(nodes.into(), number("CROWD_TASKS", 10));
+    println!("{nodes} nodes, {} tasks, {} stacks\n", workload.tasks(), workload.stacks);
     let lab = Lab::cluster(3, 3);
-    for host in 1..=3 {
+    for host in MANAGERS {
         let name = lab.exec(host, &["hostname"]).out;
         lab.swarm(1, &["node", "update", "--availability", "drain", &name]);
     }
@@ -57,41 +244,14 @@ fn a_storm_of_reports_moves_no_leader() {
                 lab.in_network_namespace(host, || crowd::gather(crowd, token, &managers, part))
             });
         }
-        let count = |number: &std::sync::atomic::AtomicUsize| number.load(Ordering::Relaxed);
-        lab.until("the crowd is there", || count(&crowd.connected) == usize::from(nodes));
-        let term = metric(&lab, 1, "swarm_raft_term ");
-        for service in 0..SERVICES {
-            let (name, replicas) = (format!("s{service}"), (tasks / SERVICES).to_string());
-            lab.swarm(
-                1,
-                &["service", "create", "--detach", "--name", &name, "--replicas", &replicas, IMAGE],
-            );
+        let is_strict = std::env::var_os("CROWD").is_some();
+        Storm { lab: &lab, crowd: &crowd, nodes: nodes.into(), workload, is_strict }.run();
+        if workload.tasks() <= 5_000 {
+            // The script prints how long the dashboard takes to draw all tasks, and what it costs an idle manager.
+            let (tasks, idle_seconds) =
+                (workload.tasks().to_string(), if is_strict { "30" } else { "0" });
+            lab.browser(&["tests/dashboard/measure-load.mjs", &tasks, idle_seconds]);
         }
-        lab.until("all tasks run", || count(&crowd.running) == tasks);
-        let before = crowd.committed.load(Ordering::Relaxed);
-        // Each node sends four heartbeats per second.
-        crowd.storm.store(4 * number("CROWD_SECONDS", 1), Ordering::Relaxed);
-        let enough = u64::try_from(tasks).unwrap() * 10;
-        lab.until("every task was reported ten times", || {
-            // The API must answer during the reports.
-            let listed = lab.try_swarm(2, &["service", "ls", "--quiet"]);
-            assert!(!is_whole || listed.ok, "{}", listed.err);
-            crowd.committed.load(Ordering::Relaxed) > before + enough
-        });
-        crowd.storm.store(0, Ordering::Relaxed);
-        let used = [1, 2, 3].map(|host| memory(&lab, host));
-        println!("{nodes} nodes, {tasks} tasks: managers took {used:?} KiB at most");
-        assert!(
-            used.iter().all(|used| *used < MAX_MANAGER_MEMORY_KIB),
-            "managers took {used:?} KiB"
-        );
-        let (lost, last) = (count(&crowd.lost), metric(&lab, 1, "swarm_raft_term "));
-        println!("{lost} sessions began anew; the term was {term} and is {last}");
-        assert!(!is_whole || term == last, "there was an election");
-        lab.until("all nodes are ready", || lab.ready() == usize::from(nodes) + 3);
-        // The script prints how long the dashboard takes to draw all tasks, and what it costs an idle manager.
-        let idle_seconds = if is_whole { "30" } else { "0" };
-        lab.browser(&["tests/dashboard/measure-load.mjs", &tasks.to_string(), idle_seconds]);
     });
 }
 
