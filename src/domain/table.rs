@@ -13,6 +13,9 @@ use immutable_chunkmap::map::{Map, NodeRef};
 /// The number of rows in each node of the table's copy-on-write tree. A change of one row copies the whole tree node.
 const CHUNK: usize = 64;
 
+/// The height of the tree of a large table; used to preallocate.
+const TYPICAL_HEIGHT: usize = 16;
+
 /// A table of rows, ordered by key.
 pub struct Table<K: Ord + Clone, V> {
     rows: Map<K, Arc<V>, CHUNK>,
@@ -33,7 +36,9 @@ impl<K: Ord + Clone, V> Default for Table<K, V> {
 /// Compares two tables for equality, skipping the rows that they share in memory.
 impl<K: Ord + Clone, V: PartialEq> PartialEq for Table<K, V> {
     fn eq(&self, other: &Self) -> bool {
-        self.differences(other).into_iter().all(|key| self.get(key) == other.get(key))
+        let root = |table: &Self| table.rows.root().map(|node| node.identity());
+        root(self) == root(other)
+            || self.differences(other).into_iter().all(|key| self.get(key) == other.get(key))
     }
 }
 
@@ -68,7 +73,11 @@ impl<K: Ord + Clone, V> Table<K, V> {
 
     /// Adds or replaces a row; returns the previous one.
     pub fn insert(&mut self, key: K, row: Arc<V>) -> Option<Arc<V>> {
-        self.rows.insert_cow(key, row)
+        // `insert_cow` reads the rows of every tree node on its path, while `get_mut_cow` reads only those of the last one.
+        match self.rows.get_mut_cow(&key) {
+            Some(known) => Some(std::mem::replace(known, row)),
+            None => self.rows.insert_cow(key, row),
+        }
     }
 
     /// Removes a row and returns it.
@@ -112,7 +121,7 @@ impl<K: Ord + Clone, V> Table<K, V> {
             Bound::Unbounded => false,
         };
         // The last tree node that begins before the range, and those that follow with their right subtrees.
-        let (mut first, mut ahead) = (None, Vec::new());
+        let (mut first, mut ahead) = (None, Vec::with_capacity(TYPICAL_HEIGHT));
         let mut below = self.rows.root();
         while let Some(node) = below {
             if node.pairs().next().as_ref().is_some_and(is_before) {
@@ -123,14 +132,14 @@ impl<K: Ord + Clone, V> Table<K, V> {
                 ahead.push(node);
             }
         }
-        let skipped = first.as_ref().map_or(0, |node| node.pairs().take_while(is_before).count());
+        let first = first.map(|node| node.pairs().skip(partition_point(&node, is_before)));
         let following = from_fn(move || {
             let node = ahead.pop()?;
             ahead.extend(successors(node.right(), NodeRef::left));
             Some(node)
         });
-        let rows = first.into_iter().chain(following).flat_map(|node| node.pairs());
-        rows.skip(skipped).take_while(move |(key, _)| keys.contains(key))
+        let rows = first.into_iter().flatten().chain(following.flat_map(|node| node.pairs()));
+        rows.take_while(move |(key, _)| keys.contains(key))
     }
 
     /// The keys, in order, whose rows differ between two tables or exist in only one of them. Rows are compared by
@@ -166,6 +175,23 @@ impl<K: Ord + Clone, V> Table<K, V> {
 
 type MapNode<'a, K, V> = NodeRef<'a, K, Arc<V>, CHUNK>;
 type MapRow<'a, K, V> = (&'a K, &'a Arc<V>);
+
+/// Counts the leading rows of a tree node that are before some key, by binary search.
+fn partition_point<'a, K: Ord + Clone, V>(
+    node: &MapNode<'a, K, V>,
+    is_before: impl Fn(&MapRow<'a, K, V>) -> bool,
+) -> usize {
+    let (mut low, mut high) = (0, node.len());
+    while low < high {
+        let middle = low.midpoint(high);
+        if node.pairs().nth(middle).as_ref().is_some_and(&is_before) {
+            low = middle + 1;
+        } else {
+            high = middle;
+        }
+    }
+    low
+}
 
 /// An in-order traversal of a table's tree, stored as a stack of the parts that are still to be visited.
 struct TreeTraversal<'a, K: Ord + Clone, V>(Vec<TraversalStackEntry<'a, K, V>>);
