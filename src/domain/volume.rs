@@ -207,10 +207,10 @@ pub fn options_digest(driver: &str, options: &Labels) -> String {
 /// that no later task would reuse the volume.
 #[must_use]
 pub fn volume_name(source: &str, service: &str, slot: Slot) -> Option<String> {
-    let mut name = String::new();
+    let mut name = String::with_capacity(source.len());
     let mut rest = source;
-    while let Some((before, after)) = rest.split_once("{{") {
-        let (field, after) = after.split_once("}}")?;
+    while let Some((before, after)) = split_at_double(rest, b'{') {
+        let (field, after) = split_at_double(after, b'}')?;
         name.push_str(before);
         match field.trim() {
             ".Service.Name" => name.push_str(service),
@@ -226,6 +226,13 @@ pub fn volume_name(source: &str, service: &str, slot: Slot) -> Option<String> {
     }
     name.push_str(rest);
     Some(name)
+}
+
+/// Splits a text at the first two consecutive occurrences of an ASCII character. For short texts, that is
+/// faster than `split_once`.
+fn split_at_double(text: &str, character: u8) -> Option<(&str, &str)> {
+    let at = text.as_bytes().windows(2).position(|pair| pair == [character; 2])?;
+    Some((text.get(..at)?, text.get(at + 2..)?))
 }
 
 /// An earlier name of [`ReportedVolume`].

@@ -144,15 +144,15 @@ fn claim_volumes(
             continue;
         }
         let has_data =
-            held.is_some_and(|it| !it.empty) && data.other_copy(node.id, &volume.name).is_none();
+            || held.is_some_and(|it| !it.empty) && data.other_copy(node.id, &volume.name).is_none();
         // Whether a reader gets a volume claim depends on the stored claims, so that the result does not depend on which
         // services this planning pass examines.
         let is_written =
-            pass.view.data().is_written(&volume.name) || is_new && data.is_written(&volume.name);
+            || pass.view.data().is_written(&volume.name) || is_new && data.is_written(&volume.name);
         let role = match volume.tie {
             VolumeAffinity::Shared | VolumeAffinity::Binds => VolumeClaimRole::Writer,
-            VolumeAffinity::Guessed | VolumeAffinity::Reads if is_written => continue,
-            VolumeAffinity::Reads if has_data => VolumeClaimRole::Reader,
+            VolumeAffinity::Guessed | VolumeAffinity::Reads if is_written() => continue,
+            VolumeAffinity::Reads if has_data() => VolumeClaimRole::Reader,
             // Create no volume claim on a copy that was detached, because the claim would let tasks start on it.
             VolumeAffinity::Guessed | VolumeAffinity::Prefers
                 if task.status.state == TaskState::Running
@@ -175,7 +175,7 @@ fn claim_volumes(
             }
         };
         if !own.as_ref().is_some_and(stays) {
-            let origin = if has_data { VolumeDataOrigin::Existing } else { origin };
+            let origin = if has_data() { VolumeDataOrigin::Existing } else { origin };
             let new_claim = NewVolumeClaim {
                 service: &plan.service.name,
                 slot: task.slot,

@@ -375,6 +375,9 @@ pub(super) fn highest_ranked(
     state: &State,
     mut copies: Vec<CurrentVolumeCopy>,
 ) -> Vec<CurrentVolumeCopy> {
+    if copies.len() < 2 {
+        return copies;
+    }
     let rank = |copy: &CurrentVolumeCopy| {
         let of_claim = |claim: &Arc<VolumeClaim>| {
             let is_gone = state.service_named(&claim.service).is_none_or(|it| it.removing);
