@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 
 use swarm_domain::node::Reachability;
 use swarm_domain::node::connectivity::{BackendFailure, BackendFailureCause};
-use swarm_domain::{Node, Service, Task};
+use swarm_domain::{Node, Service, ServiceId, Task};
 use swarm_state::State;
 
 use super::alarm::{Alarm, AlarmName};
@@ -96,11 +96,15 @@ fn reported(node: &Node) -> impl Iterator<Item = &BackendFailure> {
     node.description.iter().filter(move |_| is_up).flat_map(|it| &it.connectivity.backends)
 }
 
+/// Returns the services with a task for which a node reports a lasting failure. Only they can have an alarm or a hint.
+pub(super) fn with_lasting_failure(state: &State) -> BTreeSet<ServiceId> {
+    let lasting = state.nodes.values().flat_map(|it| reported(it)).filter(|it| it.is_lasting);
+    lasting.filter_map(|it| Some(state.task(it.task)?.service)).collect()
+}
+
 /// Returns an alarm for each service for which the reverse proxy cannot deliver requests to any running task.
 pub(super) fn alarms(state: &State) -> Vec<Alarm> {
-    let lasting = state.nodes.values().flat_map(|it| reported(it)).filter(|it| it.is_lasting);
-    let services: BTreeSet<_> =
-        lasting.filter_map(|it| Some(state.task(it.task)?.service)).collect();
+    let services = with_lasting_failure(state);
     let failing =
         services.into_iter().filter_map(|id| FailingBackends::of(state, state.service(id)?));
     let alarm = |it: FailingBackends<'_>| Alarm {

@@ -1,8 +1,13 @@
 //! Hints: advice about a service that does not make the swarm unhealthy. A service can have several.
 
-use swarm_domain::Service;
+use std::collections::BTreeSet;
+
 use swarm_domain::service::UpdateState;
+use swarm_domain::{Service, ServiceId};
 use swarm_state::State;
+
+use super::backends;
+use super::images::LocalImageIndex;
 
 /// The category of a hint (advice in the health report). The report limits the number of hints per category, so that a
 /// frequent one does not hide the others.
@@ -17,17 +22,35 @@ pub(super) enum StatusHintKind {
     Uneven,
 }
 
-/// Returns all hints about the tasks of a service.
-pub(super) fn of_service(state: &State, service: &Service) -> Vec<(StatusHintKind, String)> {
-    let hints = [
-        (StatusHintKind::FailingBackends, super::backends::hint(state, service)),
-        (StatusHintKind::RolledBack, rolled_back(service)),
-        (StatusHintKind::NewerImage, super::images::newer_image_hint(state, service)),
-        (StatusHintKind::DifferentImages, super::images::different_images(state, service)),
-        (StatusHintKind::StoppedSlots, stopped_slots(service)),
-        (StatusHintKind::Uneven, super::balance::uneven(state, service)),
-    ];
-    hints.into_iter().filter_map(|(kind, text)| Some((kind, text?))).collect()
+/// Finds the hints about services. It reads the reports of the nodes once for all services.
+pub(super) struct ServiceHints<'a> {
+    state: &'a State,
+    images: LocalImageIndex<'a>,
+    with_backend_failure: BTreeSet<ServiceId>,
+}
+
+impl<'a> ServiceHints<'a> {
+    pub(super) fn new(state: &'a State) -> Self {
+        let with_backend_failure = backends::with_lasting_failure(state);
+        Self { state, images: LocalImageIndex::new(state), with_backend_failure }
+    }
+
+    /// Returns all hints about the tasks of a service.
+    pub(super) fn of(&self, service: &Service) -> Vec<(StatusHintKind, String)> {
+        let failing = self.with_backend_failure.get(&service.id);
+        let hints = [
+            (
+                StatusHintKind::FailingBackends,
+                failing.and_then(|_| backends::hint(self.state, service)),
+            ),
+            (StatusHintKind::RolledBack, rolled_back(service)),
+            (StatusHintKind::NewerImage, self.images.newer_image_hint(service)),
+            (StatusHintKind::DifferentImages, self.images.different_images(service)),
+            (StatusHintKind::StoppedSlots, stopped_slots(service)),
+            (StatusHintKind::Uneven, super::balance::uneven(self.state, service)),
+        ];
+        hints.into_iter().filter_map(|(kind, text)| Some((kind, text?))).collect()
+    }
 }
 
 fn rolled_back(service: &Service) -> Option<String> {
@@ -70,7 +93,7 @@ mod tests {
         }
         let mut state = small();
         commit(&mut state, changes).0.unwrap();
-        let hints = of_service(&state, state.service_named("web1").unwrap());
+        let hints = ServiceHints::new(&state).of(state.service_named("web1").unwrap());
         let kinds: Vec<_> = hints.into_iter().map(|(kind, _)| kind).collect();
         assert_eq!(
             kinds,

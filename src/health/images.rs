@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use swarm_domain::node::{LocalImage, Reachability};
-use swarm_domain::{Node, Service, ServiceSpec};
+use swarm_domain::node::{LocalImage, LocalImages, Reachability};
+use swarm_domain::{Node, Service};
 use swarm_state::State;
 
 use super::facts::name_of;
@@ -12,21 +12,73 @@ use super::facts::name_of;
 /// The number of hex digits in a short image ID.
 const ID_DIGITS: usize = 12;
 
-/// Returns each reachable node with the local image that it reports for a service.
-fn images<'a>(
+/// A node with the local image that it reports for a service.
+type NodeImage<'a> = (&'a Node, &'a LocalImage);
+
+/// The local images that the reachable nodes report, by service name. It saves a scan of the nodes for each service.
+pub(super) struct LocalImageIndex<'a> {
     state: &'a State,
-    service: &'a Service,
-) -> impl Iterator<Item = (&'a Node, &'a LocalImage)> {
-    let has_digest =
-        |spec: &Arc<ServiceSpec>| spec.task_template.container_spec.image.contains('@');
-    // A digest identifies the same image on all nodes, so most services need no per-node check.
-    let is_alike = state.current_spec(service).is_none_or(has_digest);
-    let nodes = state.nodes.values().take(if is_alike { 0 } else { usize::MAX });
-    let nodes = nodes.map(AsRef::as_ref);
-    nodes.filter(|node| node.status.reachability == Reachability::Reachable).filter_map(|node| {
-        let images = &node.description.as_ref()?.local_images;
-        Some((node, images.get(&service.name)?))
-    })
+    by_service: BTreeMap<&'a str, Vec<NodeImage<'a>>>,
+}
+
+impl<'a> LocalImageIndex<'a> {
+    pub(super) fn new(state: &'a State) -> Self {
+        let mut by_service: BTreeMap<&str, Vec<_>> = BTreeMap::new();
+        for (node, images) in reports(state) {
+            for (service, image) in images {
+                by_service.entry(service).or_default().push((node, image));
+            }
+        }
+        Self { state, by_service }
+    }
+
+    fn of(&self, service: &Service) -> impl Iterator<Item = NodeImage<'a>> {
+        let images = self.by_service.get(service.name.as_str());
+        images.filter(|_| may_differ(self.state, service)).into_iter().flatten().copied()
+    }
+
+    /// Returns advice for the health report if a service's tasks do not all run the latest build of their image.
+    pub(super) fn newer_image_hint(&self, service: &Service) -> Option<String> {
+        let newer: Vec<String> = with_newer_image(self.of(service)).collect();
+        if newer.is_empty() {
+            return None;
+        }
+        let image = &self.state.current_spec(service)?.task_template.container_spec.image;
+        let (nodes, name) = (newer.join(", "), &service.name);
+        Some(format!(
+            "{nodes} got a newer image {image}: `swarm service update --image {image} {name}` starts it"
+        ))
+    }
+
+    /// Returns the warning of [`different_images`].
+    pub(super) fn different_images(&self, service: &Service) -> Option<String> {
+        describe_differences(self.state, service, self.of(service))
+    }
+}
+
+/// Returns each reachable node with its local images, by service name.
+fn reports(state: &State) -> impl Iterator<Item = (&Node, &LocalImages)> {
+    let nodes = state.nodes.values().map(Arc::as_ref);
+    let reachable = nodes.filter(|node| node.status.reachability == Reachability::Reachable);
+    reachable.filter_map(|node| Some((node, &node.description.as_ref()?.local_images)))
+}
+
+/// Whether a service's image may differ between nodes. A digest identifies the same image on all of them.
+fn may_differ(state: &State, service: &Service) -> bool {
+    let spec = state.current_spec(service);
+    spec.is_some_and(|spec| !spec.task_template.container_spec.image.contains('@'))
+}
+
+/// Returns each reachable node with the local image that it reports for a service.
+fn images<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = NodeImage<'a>> {
+    let reports = may_differ(state, service).then(|| reports(state)).into_iter().flatten();
+    reports.filter_map(|(node, images)| Some((node, images.get(&service.name)?)))
+}
+
+fn with_newer_image<'a>(
+    images: impl Iterator<Item = NodeImage<'a>>,
+) -> impl Iterator<Item = String> {
+    images.filter(|(_, image)| image.is_outdated).map(|(node, _)| name_of(node))
 }
 
 /// The names of the nodes that have a newer image for a service than the one that its tasks run.
@@ -34,14 +86,22 @@ pub fn newer_images<'a>(
     state: &'a State,
     service: &'a Service,
 ) -> impl Iterator<Item = String> + 'a {
-    images(state, service).filter(|(_, image)| image.is_outdated).map(|(node, _)| name_of(node))
+    with_newer_image(images(state, service))
 }
 
 /// Returns a warning if nodes have different images under the name that a service uses.
 #[must_use]
 pub fn different_images(state: &State, service: &Service) -> Option<String> {
+    describe_differences(state, service, images(state, service))
+}
+
+fn describe_differences<'a>(
+    state: &State,
+    service: &Service,
+    images: impl Iterator<Item = NodeImage<'a>>,
+) -> Option<String> {
     let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (node, image) in images(state, service) {
+    for (node, image) in images {
         nodes.entry(&image.id).or_default().push(name_of(node));
     }
     if nodes.len() < 2 {
@@ -60,21 +120,9 @@ pub fn different_images(state: &State, service: &Service) -> Option<String> {
     ))
 }
 
-/// Returns advice for the health report if a service's tasks do not all run the latest build of their image.
-pub(super) fn newer_image_hint(state: &State, service: &Service) -> Option<String> {
-    let newer: Vec<String> = newer_images(state, service).collect();
-    if newer.is_empty() {
-        return None;
-    }
-    let image = &state.current_spec(service)?.task_template.container_spec.image;
-    let (nodes, name) = (newer.join(", "), &service.name);
-    Some(format!(
-        "{nodes} got a newer image {image}: `swarm service update --image {image} {name}` starts it"
-    ))
-}
-
 #[cfg(test)]
 mod tests {
+    use swarm_domain::ServiceSpec;
     use swarm_state::fixtures::{commit, node, put, small, version};
     use swarm_state::{Precondition, State};
 
@@ -104,7 +152,9 @@ mod tests {
         let said = |images: &[(u8, &str, bool)]| {
             let state = state(images);
             let service = state.service_named("web1").unwrap();
-            newer_image_hint(&state, service).or_else(|| different_images(&state, service))
+            let index = LocalImageIndex::new(&state);
+            assert_eq!(index.different_images(service), different_images(&state, service));
+            index.newer_image_hint(service).or_else(|| index.different_images(service))
         };
         assert_eq!(said(&[(1, "a", false), (2, "a", false)]), None);
         let newer = said(&[(1, "b", true), (2, "a", false)]).unwrap();

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use swarm_domain::cluster::timing::Timing;
-use swarm_domain::{AssignmentSet, ServiceId, ServiceSpec, Task};
+use swarm_domain::{AssignmentSet, Service, ServiceSpec, Task};
 use swarm_state::State;
 
 use super::facts::{HealthInputs, name_of};
@@ -40,17 +40,16 @@ impl SelfFencingTasks {
         found
     }
 
-    /// Finds them among the tasks of some services.
-    pub(super) fn in_cluster(state: &State, is_included: &dyn Fn(ServiceId) -> bool) -> Self {
-        let mut found = Self::default();
-        for service in state.user_services().filter(|service| is_included(service.id)) {
-            for task in state.tasks_of(service.id).filter(|it| !state.is_on_unreachable_node(it)) {
-                if let Some(version) = state.spec(task.service, task.spec) {
-                    found.add(&service.name, task, &version.spec);
-                }
+    /// Adds those of a service.
+    pub(super) fn add_service(&mut self, state: &State, service: &Service) {
+        let mut versions = state.specs.range((service.id, 0)..=(service.id, u64::MAX));
+        let is_once = versions.any(|(_, version)| version.spec.is_once());
+        let tasks = state.tasks_of(service.id).filter(|it| is_once || it.has_self_fencing_volume());
+        for task in tasks.filter(|it| !state.is_on_unreachable_node(it)) {
+            if let Some(version) = state.spec(task.service, task.spec) {
+                self.add(&service.name, task, &version.spec);
             }
         }
-        found
     }
 
     fn add(&mut self, service: &str, task: &Task, spec: &ServiceSpec) {
@@ -81,8 +80,11 @@ impl SelfFencingTasks {
 
 /// Returns the message of the alarm `no-quorum`.
 pub(super) fn alarm_text(facts: &HealthInputs<'_>) -> String {
-    let fencing = facts.state.map(|state| SelfFencingTasks::in_cluster(state, &|_| true));
-    let outlook = fencing.unwrap_or_default().outlook();
+    let mut fencing = SelfFencingTasks::default();
+    if let Some(state) = facts.state {
+        state.user_services().for_each(|service| fencing.add_service(state, service));
+    }
+    let outlook = fencing.outlook();
     let remedies: Vec<_> = remedies(facts).into_iter().map(|remedy| remedy.text).collect();
     match changed_address(facts) {
         Some(_) => format!("{}; {outlook}", remedies.join("; ")),

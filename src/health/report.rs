@@ -10,7 +10,7 @@ use swarm_domain::{Format, NodeId, RaftId, ServiceId, Timestamp};
 use swarm_state::State;
 
 use super::facts::{HealthInputs, NodeLifecyclePhase, name_of};
-use super::hints::{self, StatusHintKind};
+use super::hints::{ServiceHints, StatusHintKind};
 use super::problems::{self, Problem};
 use super::quorum::SelfFencingTasks;
 use super::route_findings::RouteDiagnostics;
@@ -237,6 +237,7 @@ fn summarize(
     }
     summary.quorum = summary.managers / 2 + 1;
     let mut routes = RouteDiagnostics::of(state, now);
+    let hints = ServiceHints::new(state);
     let mut hints_per_kind: BTreeMap<StatusHintKind, usize> = BTreeMap::new();
     for service in state.user_services().filter(|service| is_included(service.id)) {
         summary.services += 1;
@@ -244,6 +245,7 @@ fn summarize(
         let description = problem(state, service, now, zones);
         summary.wanted += behind.progress.wanted;
         summary.running += behind.progress.running;
+        summary.self_fencing.add_service(state, service);
         let is_converged = !behind.lacks_tasks() && description.is_none();
         let findings = routes.remove(&service.name).unwrap_or_default();
         if !is_converged || !findings.problems.is_empty() {
@@ -259,7 +261,7 @@ fn summarize(
         // Tasks that are still starting or being replaced are expected to be spread unevenly.
         let applies =
             |(kind, _): &(StatusHintKind, String)| is_converged || *kind != StatusHintKind::Uneven;
-        for (kind, text) in of_routes.chain(hints::of_service(state, service)).filter(applies) {
+        for (kind, text) in of_routes.chain(hints.of(service)).filter(applies) {
             let count = hints_per_kind.entry(kind).or_default();
             *count += 1;
             if *count <= MAX_LISTED_SERVICES {
@@ -269,7 +271,6 @@ fn summarize(
             }
         }
     }
-    summary.self_fencing = SelfFencingTasks::in_cluster(state, is_included);
     summary
 }
 

@@ -132,7 +132,7 @@ pub(super) fn stuck_update(state: &State, service: &Service, now: Timestamp) -> 
             let takes = |task: &Task| {
                 task.node.and_then(|id| state.node(id)).is_some_and(|node| node.takes_tasks())
             };
-            let old = tasks.filter(|it| it.is_live() && takes(it) && is_outdated(it)).count();
+            let old = tasks.filter(|it| it.is_live() && is_outdated(it) && takes(it)).count();
             (old > 0).then(|| {
                 format!("{old} of its tasks run an earlier version: `swarm service update --force {name}`")
             })
@@ -164,6 +164,12 @@ fn hanging_update(state: &State, service: &Service, now: Timestamp) -> Option<St
 
 /// Returns the message for new tasks that fail repeatedly while the old task keeps running.
 fn failing_replacements(state: &State, service: &Service) -> Option<String> {
+    let has_failed =
+        |task: &Task| matches!(task.status.state, TaskState::Failed | TaskState::Rejected);
+    if state.tasks_of(service.id).filter(|task| has_failed(task)).count() < STUCK_FAILURE_THRESHOLD
+    {
+        return None;
+    }
     let mut slots: BTreeMap<_, Vec<&Task>> = BTreeMap::new();
     for task in state.tasks_of(service.id) {
         slots.entry(task.slot).or_default().push(task);
@@ -172,9 +178,7 @@ fn failing_replacements(state: &State, service: &Service) -> Option<String> {
         let serving = slot.iter().filter(|it| it.is_live() && it.status.serves());
         let since = serving.map(|it| it.meta.created_at).min()?;
         let is_failed = |task: &&Task| {
-            matches!(task.status.state, TaskState::Failed | TaskState::Rejected)
-                && task.meta.created_at > since
-                && !state.is_outdated(service, task)
+            has_failed(task) && task.meta.created_at > since && !state.is_outdated(service, task)
         };
         let failed: Vec<&Task> = slot.into_iter().filter(is_failed).collect();
         let last = failed.iter().copied().max_by_key(|it| it.status.at);
