@@ -14,7 +14,11 @@ use super::facts::name_of;
 /// Returns one alarm for each volume without a recent backup, and one for each volume whose standby copy on another node
 /// is out of date.
 pub(super) fn alarms(state: &State, now: Timestamp, zones: &TimeZoneDatabase) -> Vec<Alarm> {
-    let running = state.tasks.values().filter(|it| it.status.state == TaskState::Running);
+    let with_backups = state.specs.values().filter(|it| BackupPlan::all(&it.spec).next().is_some());
+    let tasks = with_backups.flat_map(|version| {
+        state.tasks_of(version.service).filter(|task| task.spec == version.number)
+    });
+    let running = tasks.filter(|it| it.status.state == TaskState::Running);
     let mut found: Vec<_> = running.flat_map(|task| of_task(state, task, now, zones)).collect();
     for claim in state.claims.values().filter(|it| !it.detached) {
         let Some(copy) = claim.standby.as_ref().filter(|it| !it.is_for_failover) else { continue };

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_domain::container::registry::{display_name, is_auth_error, registry_of};
+use swarm_domain::{Service, TaskState, TaskStatus};
 use swarm_state::State;
 
 use super::alarm::{Alarm, AlarmName};
@@ -13,7 +14,7 @@ use super::services::service_health;
 pub(super) fn alarms(state: &State) -> Vec<Alarm> {
     let mut refused: BTreeMap<&str, BTreeSet<&str>> = BTreeMap::new();
     let mut reasons: BTreeMap<&str, String> = BTreeMap::new();
-    for service in state.user_services() {
+    for service in state.user_services().filter(|service| may_be_denied(state, service)) {
         let status = service_health(state, service);
         let Some(spec) = state.current_spec(service) else { continue };
         if status.lacks_tasks() && is_auth_error(&status.reason) {
@@ -38,9 +39,20 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
     refused.into_iter().map(alarm).collect()
 }
 
+/// Whether a task of a service reports denied access. That is cheaper to check than the service's progress.
+fn may_be_denied(state: &State, service: &Service) -> bool {
+    state.tasks_of(service.id).any(|task| {
+        let TaskStatus { state, error, message, .. } = &task.status;
+        match error.is_empty() {
+            true => *state < TaskState::Running && is_auth_error(message),
+            false => is_auth_error(error),
+        }
+    })
+}
+
 #[cfg(test)]
 mod tests {
-    use swarm_domain::{ServiceSpec, TaskState, TaskStatus};
+    use swarm_domain::ServiceSpec;
     use swarm_state::Precondition;
     use swarm_state::fixtures::{commit, placed, put, service, small, version};
 
