@@ -116,9 +116,11 @@ impl Assignments {
         let was_shared = |it: &AssignmentItem| {
             earlier.is_some_and(|earlier| earlier.shares(&it.key())) && !self.shares(&it.key())
         };
-        let secrets = self.own.secrets().cloned().map(AssignmentItem::Secret);
-        let configs = self.own.configs().cloned().map(AssignmentItem::Config);
-        diff.put.extend(secrets.chain(configs).filter(was_shared));
+        if earlier.is_some_and(|it| !self.shared.index.has_same_payloads(&it.shared.index)) {
+            let secrets = self.own.secrets().cloned().map(AssignmentItem::Secret);
+            let configs = self.own.configs().cloned().map(AssignmentItem::Config);
+            diff.put.extend(secrets.chain(configs).filter(was_shared));
+        }
         diff.put.extend_from_slice(&others.put);
         diff.remove.extend_from_slice(&others.remove);
         diff.endpoints.extend_from_slice(&others.endpoints);

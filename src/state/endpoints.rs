@@ -132,6 +132,11 @@ impl EndpointIndex {
         self.sets.range(first..=last).map(|(_, set)| set)
     }
 
+    /// Whether two versions of the index have the same secrets and configs.
+    pub(crate) fn has_same_payloads(&self, other: &Self) -> bool {
+        self.proxy_secrets == other.proxy_secrets && self.pages == other.pages
+    }
+
     /// Replaces all endpoint sets of a service. Networks that do not exist have none.
     fn replace_sets(&mut self, service: ServiceId, sets: Vec<EndpointSet>) {
         let networks: Vec<NetworkId> = sets.iter().map(|it| it.network).collect();

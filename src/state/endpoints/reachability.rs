@@ -51,7 +51,13 @@ pub(super) struct EndpointServingStatusResolver<'a> {
 impl<'a> EndpointServingStatusResolver<'a> {
     pub(super) fn of(view: &'a View, service: &Service, spec: &ServiceSpec) -> Self {
         let candidates = view.tasks_of(service.id).filter(|task| is_eligible_for_traffic(task));
-        let best = candidates.map(|task| condition(view, task)).min();
+        let mut best = None;
+        for host in candidates.map(|task| condition(view, task)) {
+            best = Some(best.map_or(host, |known| host.min(known)));
+            if host == HostReachability::Reachable {
+                break;
+            }
+        }
         Self { view, is_removing: service.removing, is_attachment: spec.is_attachment(), best }
     }
 
