@@ -10,7 +10,7 @@ use std::net::IpAddr;
 
 use swarm_domain::service::EndpointMode;
 use swarm_domain::task::TaskAddress;
-use swarm_domain::{Format, Meta, NetworkId, NetworkNode, TaskState};
+use swarm_domain::{Format, Meta, NetworkId, NetworkNode, NodeId, TaskState};
 
 use super::addresses::{free_count, next};
 use super::pass::PlanningPass;
@@ -70,17 +70,19 @@ pub(super) fn waiting(pass: &PlanningPass<'_>, plans: &[ServicePlan]) -> Waiting
 /// Allocates a gateway address for every node in the default network, and frees those of removed nodes.
 fn allocate_default_gateways(pass: &mut PlanningPass<'_>) {
     let Some(network) = pass.default_network() else { return };
-    let mut parts = pass.view.nodes_in(network).peekable();
+    // The keys name the nodes, so that the gateway objects need not be read.
+    let [first, last] = [0, u8::MAX].map(|byte| (network, NodeId::from_bytes([byte; 16])));
+    let mut parts = pass.view.network_nodes.range(first..=last).peekable();
     let (mut lacking, mut gone) = (Vec::new(), Vec::new());
     for node in pass.nodes.ids() {
-        while let Some(part) = parts.next_if(|part| part.node < node) {
+        while let Some(part) = parts.next_if(|((_, of), _)| *of < node) {
             gone.push(part);
         }
-        if parts.next_if(|part| part.node == node).is_none() {
+        if parts.next_if(|((_, of), _)| *of == node).is_none() {
             lacking.push(node);
         }
     }
-    for part in gone.into_iter().chain(parts) {
+    for (_, part) in gone.into_iter().chain(parts) {
         pass.deleted_gateways.insert((network, part.node), part.meta.revision);
     }
     for node in lacking {

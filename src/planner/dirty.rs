@@ -188,7 +188,7 @@ fn services(pass: &PlanningPass<'_>, set: &DirtySet) -> BTreeSet<ServiceId> {
     let changed = set.services.iter().filter_map(|id| view.service(*id));
     services.extend(changed.flat_map(|it| view.canaries_of(&it.name)).map(|it| it.id));
     let mut nodes = set.nodes.clone();
-    nodes.extend(pass.nodes.touched());
+    nodes.extend(pass.nodes.edited().map(|node| node.id));
     nodes.extend(pass.deleted_nodes.iter().map(|(id, _)| *id));
     nodes.extend(super::liveness::nodes_to_orphan(pass));
     for node in &nodes {

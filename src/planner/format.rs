@@ -63,7 +63,7 @@ fn supported_by_all(
 
 /// The managers that are in the Raft group or about to join, including the changes of this planning pass.
 fn managers<'a>(pass: &'a PlanningPass<'_>) -> impl Iterator<Item = (NodeId, ManagerStatus)> + 'a {
-    pass.nodes.iter().filter_map(|node| {
+    pass.nodes.managers().filter_map(|node| {
         let manager = node.manager.filter(|it| it.membership != Membership::Removed)?;
         Some((node.id, manager))
     })

@@ -1,18 +1,18 @@
 //! Recognises services that need no change, which are most of them most of the time, so that a full planning pass skips
 //! them without building a plan. Only clear cases count as idle; the planning steps decide the others.
 
+use std::collections::BTreeSet;
 use std::iter::Peekable;
 use std::sync::Arc;
 
 use swarm_domain::node::{Availability, Reachability};
 use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::service::{EndpointMode, UpdateState, VersionNumber};
-use swarm_domain::{
-    Format, Node, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState,
-};
+use swarm_domain::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState};
 
 use super::data::has_volumes;
-use super::pass::PlanningPass;
+use super::pass::{NodeSummary, PlanningPass};
+use super::sorted_cursor::SortedCursor;
 
 type SpecVersionRows<'a> =
     dyn Iterator<Item = (&'a (ServiceId, VersionNumber), &'a Arc<SpecVersion>)> + 'a;
@@ -23,13 +23,16 @@ type TaskRows<'a> = dyn Iterator<Item = (&'a (ServiceId, TaskId), &'a Arc<Task>)
 pub(super) struct IdleServiceDetector<'a> {
     specs: Peekable<Box<SpecVersionRows<'a>>>,
     tasks: Peekable<Box<TaskRows<'a>>>,
+    /// The services with a task on a node that is gone, not reachable or drained.
+    on_unsuitable_nodes: BTreeSet<ServiceId>,
 }
 
 impl<'a> IdleServiceDetector<'a> {
     pub(super) fn new(pass: &PlanningPass<'a>) -> Self {
         let specs: Box<SpecVersionRows<'a>> = Box::new(pass.view.specs.iter());
         let tasks: Box<TaskRows<'a>> = Box::new(pass.view.tasks_by_service.iter());
-        Self { specs: specs.peekable(), tasks: tasks.peekable() }
+        let on_unsuitable_nodes = services_on_unsuitable_nodes(pass);
+        Self { specs: specs.peekable(), tasks: tasks.peekable(), on_unsuitable_nodes }
     }
 
     /// Whether no planning step has anything to do for a service. That is the case if it has the desired number of tasks,
@@ -45,11 +48,11 @@ impl<'a> IdleServiceDetector<'a> {
                 }
             }
         }
-        let (mut count, mut steady) = (0, true);
+        let (mut count, mut steady) = (0, !self.on_unsuitable_nodes.contains(&service.id));
         while let Some(((of, _), task)) = self.tasks.next_if(|it| it.0.0 <= service.id) {
             if *of == service.id && steady {
                 count += 1;
-                steady = task.spec == service.current && is_steady(pass, task);
+                steady = task.spec == service.current && is_steady(task);
             }
         }
         let Some(spec) = current else { return false };
@@ -97,14 +100,21 @@ fn is_update_over(service: &Service) -> bool {
     })
 }
 
-fn is_steady(pass: &PlanningPass<'_>, task: &Task) -> bool {
+fn is_steady(task: &Task) -> bool {
     task.status.state == TaskState::Running
         && task.desired == TaskState::Running
         && task.cluster_volumes.is_empty()
-        && task.node.and_then(|id| pass.nodes.get(id)).is_some_and(|node| keeps_tasks(node))
+        && task.node.is_some()
 }
 
-fn keeps_tasks(node: &Node) -> bool {
-    node.status.reachability == Reachability::Reachable
-        && node.spec.availability != Availability::Drain
+/// Iterates over the tasks in step with the nodes, which saves a lookup per task.
+fn services_on_unsuitable_nodes(pass: &PlanningPass<'_>) -> BTreeSet<ServiceId> {
+    let mut nodes = SortedCursor::new(pass.nodes.summaries_by_id());
+    let tasks = pass.view.tasks_by_node.iter();
+    let tasks = tasks.filter(|((node, _), _)| !nodes.get(node).is_some_and(keeps_tasks));
+    tasks.map(|(_, task)| task.service).collect()
+}
+
+fn keeps_tasks(node: &NodeSummary) -> bool {
+    node.reachability == Reachability::Reachable && node.availability != Availability::Drain
 }

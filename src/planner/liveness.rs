@@ -13,7 +13,7 @@ use swarm_domain::{Node, NodeId, TaskState, Timestamp};
 use swarm_state::ObjectKey;
 
 use super::NodeLivenessLease;
-use super::pass::PlanningPass;
+use super::pass::{NodeSummary, PlanningPass};
 use super::sorted_cursor::SortedCursor;
 
 /// How long a node may be unreachable before its tasks are orphaned (Docker: `defaultNodeDownPeriod`).
@@ -38,8 +38,8 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
     let mut next: Option<(Timestamp, NodeId)> = None;
     let mut leases = SortedCursor::new(pass.observed.leases.iter());
     for index in 0..pass.nodes.len() {
-        let node = pass.nodes.at(index);
-        let (id, before, since) = (node.id, node.status.reachability, node.status.since);
+        let id = pass.nodes.id(index);
+        let NodeSummary { reachability: before, since, .. } = pass.nodes.summaries()[index];
         let found = evaluate_lease(pass, before, leases.get(&id));
         if found.reachability != before {
             let now = pass.now;
@@ -58,7 +58,9 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
             Reachability::Unknown => None,
         };
         let until = until.filter(|at| *at > pass.now).map(|at| (at, id));
-        next = next.into_iter().chain(until).min();
+        if until.is_some() && (next.is_none() || until < next) {
+            next = until;
+        }
     }
     if let Some((at, id)) = next {
         pass.wake(at, ObjectKey::Node(id));
@@ -112,19 +114,17 @@ pub(super) fn has_agent_exited(node: &Node) -> bool {
 /// Whether the tasks of a node are lost for good: the node was removed or has been down for too
 /// long.
 pub(super) fn is_permanently_lost(pass: &PlanningPass<'_>, id: NodeId) -> bool {
-    pass.nodes.get(id).is_none_or(|node| {
-        node.status.reachability == Reachability::Unreachable
-            && pass.now >= node.status.since.after(ORPHAN_TIMEOUT)
-    })
+    pass.nodes.summary(id).is_none_or(|node| is_down_too_long(node, pass.now))
+}
+
+fn is_down_too_long(node: &NodeSummary, now: Timestamp) -> bool {
+    node.reachability == Reachability::Unreachable && now >= node.since.after(ORPHAN_TIMEOUT)
 }
 
 /// The nodes that have been down for too long and have tasks that are not marked as orphaned yet.
 pub(super) fn nodes_to_orphan<'a>(pass: &'a PlanningPass<'_>) -> impl Iterator<Item = NodeId> + 'a {
     let waits =
         |id: NodeId| pass.view.tasks_on(id).any(|task| task.status.state <= TaskState::Running);
-    pass.nodes
-        .iter()
-        .filter(|node| node.status.reachability == Reachability::Unreachable)
-        .map(|node| node.id)
-        .filter(move |id| is_permanently_lost(pass, *id) && waits(*id))
+    let lost = pass.nodes.matching(|node| is_down_too_long(node, pass.now));
+    lost.map(|node| node.id).filter(move |id| waits(*id))
 }

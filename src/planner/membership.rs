@@ -39,6 +39,9 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
 /// for example with a damaged log.
 fn record(pass: &mut PlanningPass<'_>, raft: &RaftMembers) {
     for index in 0..pass.nodes.len() {
+        if !pass.nodes.summaries()[index].has_manager_status {
+            continue;
+        }
         let node = pass.nodes.at(index);
         let Some(manager) = node.manager else { continue };
         let found = if raft.voters.contains(&manager.raft_id) {
@@ -70,7 +73,7 @@ fn should_join(node: &Node, manager: ManagerStatus) -> bool {
 fn desired_managers<'a>(
     pass: &'a PlanningPass<'_>,
 ) -> impl Iterator<Item = (&'a Node, ManagerStatus)> + 'a {
-    let nodes = pass.nodes.iter().filter(|node| node.spec.role == Role::Manager);
+    let nodes = pass.nodes.managers().filter(|node| node.spec.role == Role::Manager);
     nodes.filter_map(|node| node.manager.map(|manager| (&**node, manager)))
 }
 
@@ -123,7 +126,7 @@ fn add(pass: &PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftMembershipOrLe
 fn remove(pass: &mut PlanningPass<'_>, raft: &RaftMembers) -> Option<RaftMembershipOrLeaderChange> {
     let known: Vec<(RaftId, NodeId, bool)> = pass
         .nodes
-        .iter()
+        .managers()
         .filter_map(|node| Some((node.manager?.raft_id, node.id, node.spec.role == Role::Manager)))
         .collect();
     let members = raft.learners.keys().chain(&raft.voters).copied();

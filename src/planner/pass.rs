@@ -5,9 +5,9 @@
 //! the cluster, spec versions, nodes and networks, then services, volume claims, cluster volumes, then tasks in the
 //! order in which they were changed, then removals, with referring objects first.
 
+mod nodes;
 mod object_size;
 
-use std::borrow::Cow;
 use std::cell::OnceCell;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -15,16 +15,18 @@ use std::time::Duration;
 
 use swarm_domain::access::stack_of;
 use swarm_domain::cluster_volume::ClusterVolume;
-use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::node::Availability;
 use swarm_domain::task::CrashLoopState;
 use swarm_domain::{
-    Cluster, ClusterVolumeId, Format, NetworkId, NetworkNode, Node, NodeId, Revision, ServiceId,
+    Cluster, ClusterVolumeId, Format, NetworkId, NetworkNode, NodeId, Revision, ServiceId,
     SpecVersion, Table, Task, Timestamp,
 };
 use swarm_state::data::copies::VolumeOwnershipLookup;
 use swarm_state::data::placer::VolumePlacementResolver;
 use swarm_state::{Change, Object, ObjectKey, Precondition, View};
 
+use self::nodes::NodeSummaryCache;
+pub(super) use self::nodes::{NodeSummary, PlannerNodeTable};
 use self::object_size::{size, task_size};
 use super::addresses::AddressAllocator;
 use super::claims::PlannedVolumeClaims;
@@ -46,6 +48,7 @@ const BATCH_CAPACITY: usize = MAX_BATCH_BYTES / 200;
 #[derive(Clone, Debug, Default)]
 pub(super) struct PlannerCache {
     pub(super) services: ServiceIndex,
+    nodes: NodeSummaryCache,
     /// The cached resource usage of the stored tasks, updated on demand by [`PlanningPass::update_task_cache`].
     pub(super) tasks: TaskUsageCache,
 }
@@ -111,13 +114,14 @@ impl<'a> PlanningPass<'a> {
         cache: &'a mut PlannerCache,
     ) -> Self {
         cache.services.update(view);
+        let nodes = PlannerNodeTable::new(view, &mut cache.nodes);
         let mut pass = Self {
             view,
             observed,
             cache,
             now: observed.now.max(view.clock),
             cluster: None,
-            nodes: PlannerNodeTable::new(view),
+            nodes,
             claims: PlannedVolumeClaims::new(view),
             placer: VolumePlacementResolver::default(),
             cluster_volumes: view.cluster_volumes.clone(),
@@ -184,8 +188,8 @@ impl<'a> PlanningPass<'a> {
 
     /// Whether any node is drained. Only users drain nodes, so this does not change during a planning pass.
     pub(super) fn has_drained_node(&self) -> bool {
-        let is_drained = |node: &Arc<Node>| node.spec.availability == Availability::Drain;
-        *self.has_drained_node.get_or_init(|| self.nodes.iter().any(is_drained))
+        let is_drained = |node: &NodeSummary| node.availability == Availability::Drain;
+        *self.has_drained_node.get_or_init(|| self.nodes.summaries().iter().any(is_drained))
     }
 
     /// Returns a view for queries about volumes and their copies. It combines the cluster state with this planner run's
@@ -225,9 +229,7 @@ impl<'a> PlanningPass<'a> {
 
     /// Removes a node, so that the later steps of this planning pass no longer see it.
     pub(super) fn remove_node(&mut self, id: NodeId) {
-        if let Some(index) = self.nodes.index_of(id) {
-            self.nodes.ids.remove(index);
-            let node = self.nodes.rows.remove(index);
+        if let Some(node) = self.nodes.remove(id) {
             self.deleted_nodes.push((id, node.meta.revision));
         }
     }
@@ -269,11 +271,8 @@ impl<'a> PlanningPass<'a> {
         for version in std::mem::take(&mut self.versions) {
             batches.put(Object::SpecVersion(Arc::new(version)), Precondition::Absent);
         }
-        for row in std::mem::take(&mut self.nodes.rows) {
-            if let Cow::Owned(node) = row {
-                let expect = Precondition::At(node.meta.revision);
-                batches.put(Object::Node(node), expect);
-            }
+        for node in self.nodes.edited() {
+            batches.put(Object::Node(Arc::clone(node)), Precondition::At(node.meta.revision));
         }
         let stays = |id| self.deleted_networks.iter().all(|(gone, _)| *gone != id);
         for network in self.allocator.moved().filter(|network| stays(network.id)) {
@@ -399,70 +398,5 @@ impl ChangeBatches {
             }
             self.bytes += before;
         }
-    }
-}
-
-/// All nodes in the order of their IDs, including the changes of the current planning pass.
-#[derive(Debug)]
-pub(super) struct PlannerNodeTable<'a> {
-    /// The node IDs, stored apart from the node objects so that a search by ID does not have to read those objects.
-    ids: Vec<NodeId>,
-    /// The nodes. Those that the planning pass has changed are `Cow::Owned`.
-    rows: Vec<Cow<'a, Arc<Node>>>,
-}
-
-impl<'a> PlannerNodeTable<'a> {
-    fn new(view: &'a View) -> Self {
-        let count = view.nodes.len();
-        let mut columns = (Vec::with_capacity(count), Vec::with_capacity(count));
-        columns.extend(view.nodes.iter().map(|(id, node)| (*id, Cow::Borrowed(node))));
-        Self { ids: columns.0, rows: columns.1 }
-    }
-
-    pub(super) fn len(&self) -> usize {
-        self.rows.len()
-    }
-
-    /// Returns the node at an index of the planner's node table.
-    pub(super) fn at(&self, index: usize) -> &Arc<Node> {
-        &self.rows[index]
-    }
-
-    /// Returns the ID of the node at an index of the planner's node table.
-    pub(super) fn id(&self, index: usize) -> NodeId {
-        self.ids[index]
-    }
-
-    /// Returns the index of a node in the planner's node table.
-    pub(super) fn index_of(&self, id: NodeId) -> Option<usize> {
-        self.ids.binary_search(&id).ok()
-    }
-
-    pub(super) fn get(&self, id: NodeId) -> Option<&Arc<Node>> {
-        self.index_of(id).map(|index| self.at(index))
-    }
-
-    pub(super) fn iter(&self) -> impl Iterator<Item = &Arc<Node>> {
-        self.rows.iter().map(|row| &**row)
-    }
-
-    /// The ids of all nodes.
-    pub(super) fn ids(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.ids.iter().copied()
-    }
-
-    /// The nodes that this planning pass has changed.
-    pub(super) fn touched(&self) -> impl Iterator<Item = NodeId> + '_ {
-        self.rows.iter().filter(|row| matches!(row, Cow::Owned(_))).map(|row| row.id)
-    }
-
-    /// Modifies a node in the planner's working copy of the node table.
-    pub(super) fn edit(&mut self, index: usize, change: impl FnOnce(&mut Node)) {
-        change(Arc::make_mut(self.rows[index].to_mut()));
-    }
-
-    /// Whether a node exists and is reachable.
-    pub(super) fn is_reachable(&self, id: NodeId) -> bool {
-        self.get(id).is_some_and(|node| node.status.reachability == Reachability::Reachable)
     }
 }

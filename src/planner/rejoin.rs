@@ -21,7 +21,7 @@ use swarm_domain::volume::mount::NodeBoundVolume;
 use swarm_domain::{Node, NodeId, Task, TaskState, Timestamp, VolumeClaim};
 use swarm_state::ObjectKey;
 
-use super::pass::PlanningPass;
+use super::pass::{NodeSummary, PlanningPass};
 
 /// How long the user-defined settings of a removed manager are kept, so that they can be restored if it rejoins.
 const FORMER_MANAGER_RETENTION: Duration = Duration::from_secs(30 * 24 * 3600);
@@ -121,14 +121,15 @@ fn restore_manager_settings(pass: &mut PlanningPass<'_>) {
 
 /// Deletes the stale node objects of hosts that have rejoined the cluster under a new node ID.
 fn remove_stale_nodes(pass: &mut PlanningPass<'_>) {
-    let is_lost = |node: &Node| node.status.reachability == Reachability::Unreachable;
-    let is_there = |node: &Node| node.status.reachability == Reachability::Reachable;
-    if !pass.nodes.iter().any(|node| is_lost(node)) {
-        return;
-    }
+    let is_lost = |node: &NodeSummary| node.reachability == Reachability::Unreachable;
+    let lost = pass.nodes.summaries().iter().filter(|node| is_lost(node));
+    let Some(first_loss) = lost.map(|node| node.since).min() else { return };
+    let has_joined_since = |node: &NodeSummary| {
+        node.reachability == Reachability::Reachable && node.created_at > first_loss
+    };
     let mut joined: BTreeMap<(IpAddr, &str), Timestamp> = BTreeMap::new();
-    for node in pass.nodes.iter() {
-        if let Some(host) = host(node).filter(|_| is_there(node)) {
+    for node in pass.nodes.matching(has_joined_since) {
+        if let Some(host) = host(node) {
             let last = joined.entry(host).or_default();
             *last = node.meta.created_at.max(*last);
         }
@@ -139,9 +140,10 @@ fn remove_stale_nodes(pass: &mut PlanningPass<'_>) {
             || node.manager.is_some_and(|part| part.membership != Membership::Removed);
         let is_plain = node.spec.labels.is_empty() && node.spec.name.is_empty();
         let was_lost = |joined: &Timestamp| *joined > node.status.since;
-        is_lost(node) && !is_manager && is_plain && again.is_some_and(was_lost)
+        !is_manager && is_plain && again.is_some_and(was_lost)
     };
-    let former: Vec<_> = pass.nodes.iter().filter(is_former).map(|node| node.id).collect();
+    let former: Vec<_> =
+        pass.nodes.matching(is_lost).filter(is_former).map(|node| node.id).collect();
     for id in former {
         pass.remove_node(id);
     }

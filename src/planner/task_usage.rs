@@ -33,10 +33,13 @@ pub(super) struct NodeUsage {
     /// The resources of all tasks that have not ended.
     pub(super) taken: NodeAllocation,
     /// The resources that will be freed when the stopping tasks have ended.
-    pub(super) leaving: ResourceRequests,
+    pub(super) leaving: SparseResources,
     /// The creation times of the live tasks that measurements may not include yet.
     unmeasured_tasks: Vec<Timestamp>,
 }
+
+/// A total of resources that is zero on most nodes. It is boxed, because a pass that schedules copies it for every node.
+pub(super) type SparseResources = Option<Box<ResourceRequests>>;
 
 /// A single-entry cache of the resource needs of spec versions. Tasks often come service by service, and looking up a
 /// version in a larger cache would cost as much as reading its spec.
@@ -189,11 +192,11 @@ pub(super) fn is_unmeasured(task: &Task, now: Timestamp) -> bool {
 pub(super) fn add_usage(
     task: &Task,
     needs: &ResourceRequests,
-    (taken, leaving): (&mut NodeAllocation, &mut ResourceRequests),
+    (taken, leaving): (&mut NodeAllocation, &mut SparseResources),
 ) {
     match task.is_live() {
         true => taken.tasks += 1,
-        false => leaving.add(needs),
+        false => leaving.get_or_insert_default().add(needs),
     }
     taken.add(needs);
 }
@@ -202,11 +205,12 @@ pub(super) fn add_usage(
 pub(super) fn remove_usage(
     task: &Task,
     needs: &ResourceRequests,
-    (taken, leaving): (&mut NodeAllocation, &mut ResourceRequests),
+    (taken, leaving): (&mut NodeAllocation, &mut SparseResources),
 ) {
     match task.is_live() {
         true => taken.tasks = taken.tasks.saturating_sub(1),
-        false => leaving.remove(needs),
+        false => leaving.get_or_insert_default().remove(needs),
     }
+    leaving.take_if(|it| **it == ResourceRequests::default());
     taken.remove(needs);
 }

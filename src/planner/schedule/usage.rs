@@ -3,19 +3,20 @@
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
 
 use swarm_domain::node::device::AssignedDevice;
 use swarm_domain::node::usage::Usage;
-use swarm_domain::{Format, NetworkId, Node, ServiceId, Task, TaskId, Timestamp};
+use swarm_domain::{Format, NetworkId, Node, NodeId, ServiceId, Task, TaskId, Timestamp};
 use swarm_state::affinity::ServiceAffinity;
 use swarm_state::fit::{NodeAllocation, ResourceRequests};
 
 use super::score::room;
-use crate::pass::{PlannerNodeTable, PlanningPass};
+use crate::pass::{NodeSummary, PlannerNodeTable, PlanningPass};
 use crate::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use crate::sorted_cursor::SortedCursor;
-use crate::task_usage::{NodeUsage, ResourceNeedsCache, add_usage, is_unmeasured, remove_usage};
+use crate::task_usage::{
+    NodeUsage, ResourceNeedsCache, SparseResources, add_usage, is_unmeasured, remove_usage,
+};
 
 /// The share of its node, in percent, that a task is assumed to use until the node's measurements include it.
 const UNMEASURED_TASK_PERCENT: u32 = 5;
@@ -51,9 +52,9 @@ pub(crate) struct NodeReservations {
     /// The resources that the tasks on the node use.
     pub(super) taken: NodeAllocation,
     /// The resources that will be freed when the stopping tasks have ended.
-    pub(super) leaving: ResourceRequests,
+    pub(super) leaving: SparseResources,
     /// The number of waiting tasks for which capacity is reserved, and their resources.
-    reserved_for_waiting: (u32, ResourceRequests),
+    reserved_for_waiting: (u32, SparseResources),
     /// The node's CPUs and memory; unlimited if they are not known.
     capacity: (i64, i64),
     /// Whether the node's release supports only the default network.
@@ -164,7 +165,8 @@ impl ReservedResources {
         let Self { nodes, order, .. } = self;
         let Some(changed) = &mut order.changed else {
             order.known = nodes.iter().map(NodeReservations::room).collect();
-            let ready = |index: &usize| roster.at(*index).takes_tasks() && !nodes[*index].is_away;
+            let ready =
+                |index: &usize| roster.summaries()[*index].takes_tasks && !nodes[*index].is_away;
             let ready = (0..nodes.len()).filter(ready);
             order.nodes = ready.map(|index| (order.known[index], index)).collect();
             order.changed = Some(Vec::new());
@@ -213,14 +215,14 @@ impl ReservedResources {
         self.awaited.insert(task, index);
         let (count, kept) = &mut self.nodes[index].reserved_for_waiting;
         *count += 1;
-        kept.add(needs);
+        kept.get_or_insert_default().add(needs);
     }
 
     /// Marks one of a node's live tasks as stopping.
     pub(super) fn stop(&mut self, index: usize, needs: &ResourceRequests) {
         self.change(index, |found| {
             found.taken.tasks = found.taken.tasks.saturating_sub(1);
-            found.leaving.add(needs);
+            found.leaving.get_or_insert_default().add(needs);
         });
     }
 
@@ -257,18 +259,16 @@ fn stored(pass: &PlanningPass<'_>) -> Vec<NodeReservations> {
     let mut leases = SortedCursor::new(pass.observed.leases.iter());
     let mut sums = SortedCursor::new(pass.cache.tasks.nodes());
     let none = NodeUsage::default();
-    let row = |node: &Arc<Node>| {
-        let sums = sums.get(&node.id).unwrap_or(&none);
-        let lease = leases.get(&node.id);
+    let row = |(id, node): (&NodeId, &NodeSummary)| {
+        let sums = sums.get(id).unwrap_or(&none);
+        let lease = leases.get(id);
         let is_away = lease.is_some_and(|it| it.left || it.closed_at.is_some());
-        let used = hosts.get(&node.id).map(|used| utilization_percent(node, used));
+        let used = hosts.get(id).map(|used| utilization_percent(node, used));
         NodeReservations {
             taken: sums.taken.clone(),
             leaving: sums.leaving.clone(),
-            capacity: node.description.as_ref().map_or((i64::MAX, i64::MAX), |it| {
-                (it.resources.nano_cpus, it.resources.memory_bytes)
-            }),
-            is_plain: !is_away && node.takes_tasks() && node.spec.taints().next().is_none(),
+            capacity: node.capacity.unwrap_or((i64::MAX, i64::MAX)),
+            is_plain: !is_away && node.takes_tasks && !node.is_tainted,
             is_old: !lease.is_some_and(|it| it.format.has(Format::NETWORKS)),
             is_away,
             unmeasured_tasks: used.map_or(0, |_| sums.unmeasured_tasks(pass.now)),
@@ -276,19 +276,17 @@ fn stored(pass: &PlanningPass<'_>) -> Vec<NodeReservations> {
             ..NodeReservations::default()
         }
     };
-    pass.nodes.iter().map(row).collect()
+    pass.nodes.summaries_by_id().map(row).collect()
 }
 
 /// The utilization of a host's CPUs or memory, whichever is higher, in percent.
-fn utilization_percent(node: &Node, used: &Usage) -> u32 {
+fn utilization_percent(node: &NodeSummary, used: &Usage) -> u32 {
     let part = |used: u64, capacity: i64| {
         let capacity = u64::try_from(capacity).unwrap_or_default().max(1);
         u32::try_from(used.saturating_mul(100) / capacity).unwrap_or(100).min(100)
     };
-    let capacity = node.description.as_ref().map(|it| &it.resources);
-    capacity.map_or(0, |capacity| {
-        part(used.nano_cpus, capacity.nano_cpus).max(part(used.memory, capacity.memory_bytes))
-    })
+    node.capacity
+        .map_or(0, |(cpus, memory)| part(used.nano_cpus, cpus).max(part(used.memory, memory)))
 }
 
 impl NodeReservations {
@@ -304,6 +302,10 @@ impl NodeReservations {
         room(self.load, self.taken.tasks)
     }
 
+    fn taken_after_stops(&self) -> NodeAllocation {
+        self.taken.freed(self.leaving.as_deref().unwrap_or(&ResourceRequests::default()))
+    }
+
     /// Chooses the devices for one more task. If the task has to wait for the node's stopping tasks, their devices are
     /// among the candidates.
     pub(super) fn choose_devices(
@@ -312,16 +314,13 @@ impl NodeReservations {
         needs: &ResourceRequests,
     ) -> Vec<AssignedDevice> {
         let now = needs.devices.choose(node, self.taken.devices());
-        let later = |_| needs.devices.choose(node, self.taken.freed(&self.leaving).devices());
+        let later = |_| needs.devices.choose(node, self.taken_after_stops().devices());
         now.or_else(later).unwrap_or_default()
     }
 
     /// Returns the node's resource usage without the capacity that is reserved for pending tasks.
     pub(super) fn without_reservations(&self) -> Cow<'_, Self> {
-        let (count, kept) = &self.reserved_for_waiting;
-        if *count == 0 {
-            return Cow::Borrowed(self);
-        }
+        let (count, Some(kept)) = &self.reserved_for_waiting else { return Cow::Borrowed(self) };
         let mut found = Self { taken: self.taken.freed(kept), ..self.clone() };
         found.taken.tasks = found.taken.tasks.saturating_sub(*count);
         Cow::Owned(found)
@@ -329,14 +328,14 @@ impl NodeReservations {
 
     /// The resources in use once the stopping tasks have ended; `None` if no task is stopping.
     pub(super) fn after_stops(&self) -> Option<Self> {
-        let is_any = self.leaving != ResourceRequests::default();
-        is_any.then(|| Self { taken: self.taken.freed(&self.leaving), ..self.clone() })
+        let is_any = self.leaving.as_deref().is_some_and(|it| *it != ResourceRequests::default());
+        is_any.then(|| Self { taken: self.taken_after_stops(), ..self.clone() })
     }
 
     /// Returns the node's resource usage as it would be after its stopping tasks have ended and `count` live tasks with
     /// the given resource requests are evicted.
     pub(super) fn after_evictions(&self, (count, needs): &(u32, ResourceRequests)) -> Self {
-        let mut taken = self.taken.freed(&self.leaving);
+        let mut taken = self.taken_after_stops();
         taken.remove(needs);
         taken.tasks = taken.tasks.saturating_sub(*count);
         Self { taken, ..self.clone() }
