@@ -366,6 +366,8 @@ fn measure(size: &Size, tenth: Option<Times>) -> Times {
     start_all(&mut state);
     let all = timed(&mut Planner::default(), &state, &observed(&state, 2), &ObjectsToReplan::All);
     rows.row("full pass, nothing to do", all.1, &format!("{} batches", all.0.changes.len()));
+    // This planner has not seen the changes since its first plan yet.
+    planner.plan(&View::new(state.clone()), &observed(&state, 3), &ObjectsToReplan::none());
     let (_, time) = timed(&mut planner, &state, &observed(&state, 3), &ObjectsToReplan::none());
     rows.row("dirty pass, nothing dirty (a wake-up for leases)", time, "");
 
