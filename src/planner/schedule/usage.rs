@@ -303,7 +303,8 @@ impl NodeReservations {
     }
 
     fn taken_after_stops(&self) -> NodeAllocation {
-        self.taken.freed(self.leaving.as_deref().unwrap_or(&ResourceRequests::default()))
+        let none = ResourceRequests::default();
+        self.taken.freed(self.leaving.as_deref().unwrap_or(&none))
     }
 
     /// Chooses the devices for one more task. If the task has to wait for the node's stopping tasks, their devices are
