@@ -29,7 +29,7 @@ const MIN_ENDPOINT_INTERVAL: Duration = Duration::from_millis(20);
 /// After a new snapshot of the cluster state is published to the agent sessions, the next one is delayed by this time
 /// multiplied by the number of open sessions. Each snapshot wakes all sessions, so the delay leaves CPU time for Raft and
 /// lets further commits be batched.
-const DELAY_PER_SESSION: Duration = Duration::from_micros(100);
+const DELAY_PER_SESSION: Duration = Duration::from_micros(250);
 
 /// A snapshot of the cluster state, with the service endpoints and manager addresses that all agent sessions need. Cheap
 /// to clone.

@@ -71,7 +71,7 @@ impl Timing {
     pub fn for_nodes(self, nodes: usize) -> Self {
         let steps: u32 = match nodes {
             0..=250 => 0,
-            251..=1_000 => 1,
+            251..=500 => 1,
             _ => 3,
         };
         Self {
@@ -128,8 +128,6 @@ mod tests {
     #[test]
     fn times_are_in_order_at_every_size() {
         assert_eq!(Timing::DEFAULT.for_nodes(250), Timing::DEFAULT);
-        assert!(
-            [1, 1_000, 5_000].iter().all(|nodes| Timing::DEFAULT.for_nodes(*nodes).is_ordered())
-        );
+        assert!([1, 500, 5_000].iter().all(|nodes| Timing::DEFAULT.for_nodes(*nodes).is_ordered()));
     }
 }

@@ -1,7 +1,7 @@
 //! Tracks which nodes a change of the cluster state concerns, so that the sessions of all other nodes have nothing to
 //! compute.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_domain::{NetworkId, NodeId};
@@ -82,8 +82,8 @@ impl AssignmentIndex {
     pub fn update_endpoints(&mut self) {
         let next = Arc::new(endpoints::all(&self.view, Some(&self.endpoints)));
         let before = std::mem::replace(&mut self.endpoints, next);
-        for node in nodes_with_changed_membership(&self.endpoints, &before) {
-            let membership = NetworkMembership::of(node, &self.endpoints);
+        for (node, networks) in changed_memberships(&self.endpoints, &before) {
+            let membership = self.membership_of(node).updated(node, networks, &self.endpoints);
             let membership = Some(membership).filter(|it| !it.networks.is_empty());
             self.memberships.set(node, membership);
         }
@@ -100,14 +100,21 @@ impl AssignmentIndex {
 }
 
 impl NetworkMembership {
-    fn of(node: NodeId, index: &EndpointIndex) -> Self {
+    /// Returns the membership in a later index, given the networks that the node may have joined since.
+    fn updated(&self, node: NodeId, mut networks: Vec<NetworkId>, index: &EndpointIndex) -> Self {
         let has_key = index.peers.get(&node).is_some_and(|peer| peer.key.is_some());
-        let joined = index.networks.values().filter(|network| {
+        if has_key && !self.has_key {
+            networks.extend(index.networks.values().filter(|it| it.is_encrypted()).map(|it| it.id));
+        }
+        networks.extend(&self.networks);
+        networks.sort_unstable();
+        networks.dedup();
+        networks.retain(|id| {
             // A node of an older release would send an encrypted network's traffic in the clear.
-            index.view.network_nodes.get(&(network.id, node)).is_some()
-                && (has_key || !network.is_encrypted())
+            index.view.network_nodes.get(&(*id, node)).is_some()
+                && index.networks.get(id).is_some_and(|it| has_key || !it.is_encrypted())
         });
-        Self { networks: joined.map(|network| network.id).collect(), has_key }
+        Self { networks, has_key }
     }
 }
 
@@ -125,11 +132,18 @@ fn nodes_with_changed_tasks(view: &View, before: &View) -> BTreeSet<NodeId> {
     nodes.into_iter().collect()
 }
 
-fn nodes_with_changed_membership(now: &EndpointIndex, before: &EndpointIndex) -> BTreeSet<NodeId> {
+/// The nodes whose membership may have changed, each with the networks that it may have joined.
+fn changed_memberships(
+    now: &EndpointIndex,
+    before: &EndpointIndex,
+) -> BTreeMap<NodeId, Vec<NetworkId>> {
+    let peers = now.peers.differences(&before.peers).into_iter();
+    let mut changed: BTreeMap<_, Vec<_>> = peers.map(|node| (*node, Vec::new())).collect();
     let gateways = now.view.network_nodes.differences(&before.view.network_nodes);
     let networks = now.networks.differences(&before.networks).into_iter();
-    let members = networks.flat_map(|network| now.view.nodes_in(*network));
-    let peers = now.peers.differences(&before.peers).into_iter().copied();
-    let gateways = gateways.into_iter().map(|(_, node)| *node);
-    gateways.chain(members.map(|gateway| gateway.node)).chain(peers).collect()
+    let members = networks.flat_map(|id| now.view.nodes_in(*id)).map(|it| (it.network, it.node));
+    for (network, node) in gateways.into_iter().copied().chain(members) {
+        changed.entry(node).or_default().push(network);
+    }
+    changed
 }

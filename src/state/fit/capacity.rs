@@ -26,7 +26,7 @@ impl ServiceCapacity {
     #[must_use]
     pub fn of(state: &State, service: &Service) -> Self {
         let spec = state.current_spec(service);
-        spec.map_or_else(Self::default, |spec| Self::for_spec(state, service.id, spec))
+        spec.map_or_else(Self::default, |spec| Self::for_spec(state, service.id, spec, u64::MAX))
     }
 
     /// A warning if a spec asks for more replicas than the nodes have capacity for.
@@ -37,7 +37,8 @@ impl ServiceCapacity {
         spec: &ServiceSpec,
     ) -> Option<String> {
         let spec = Arc::new(spec.clone());
-        let (count, room) = (spec.replicas()?, Self::for_spec(state, service, &spec).total);
+        let count = spec.replicas()?;
+        let room = Self::for_spec(state, service, &spec, count).total;
         (count > room.max(1)).then(|| {
             format!(
                 "the nodes have room for {room} tasks, but {count} are requested: the rest stay \
@@ -46,11 +47,13 @@ impl ServiceCapacity {
         })
     }
 
-    fn for_spec(state: &State, service: ServiceId, spec: &Arc<ServiceSpec>) -> Self {
+    /// Adds up the nodes' capacities, until they have room for `enough` further tasks.
+    fn for_spec(state: &State, service: ServiceId, spec: &Arc<ServiceSpec>, enough: u64) -> Self {
         let mut fit = CapacityEstimator::for_spec(state, service, spec);
         let (mut room, mut more) = (Self::default(), 0_u64);
         for node in state.nodes.values() {
-            let found = fit.on(node);
+            let own = fit.own.get(&node.id).copied().unwrap_or_default();
+            let found = if more < enough { fit.on(node) } else { own };
             room.running += found.running;
             room.total += found.own;
             more = more.saturating_add(found.more);
