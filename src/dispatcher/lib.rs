@@ -32,6 +32,7 @@ mod status;
 mod trust;
 mod tunnel_port;
 mod tunnels;
+mod update_turns;
 mod usage;
 mod volumes;
 
@@ -100,6 +101,7 @@ pub(crate) struct SessionContext {
     /// The agent sessions, by node, that have not sent their opening Hello message yet.
     pub(crate) handshakes: Arc<KeyedConnectionLimiter<NodeId>>,
     pub(crate) transfers: admission::TransferBudget,
+    pub(crate) updates: update_turns::UpdateQueue,
     pub(crate) tunnels: NodeTunnels,
     pub(crate) logs: LogBroker,
     pub(crate) usage: ClusterUsageCollector,
@@ -163,6 +165,7 @@ pub fn start(
             &CancellationToken::new(),
         )),
         transfers: admission::TransferBudget::default(),
+        updates: update_turns::UpdateQueue::default(),
         usage,
         audit,
         logs: LogBroker::new(env.clone(), store.clone(), dial, &scope, tunnels.clone()),

@@ -31,6 +31,7 @@ use super::node_report::{self, MAX_TEXT_BYTES, NodeReport, sanitize};
 use super::status::StatusBatch;
 use super::trust::TrustBundleSync;
 use super::tunnels::ConnectedAgent;
+use super::update_turns::UpdateTurn;
 
 mod assignments;
 mod certificates;
@@ -301,16 +302,14 @@ impl AgentSession {
         let mut has_leader = self.shared.reporter.has_leader();
         let mut committed = self.committed.subscribe();
         let mut settled = self.shared.reporter.settled();
-        let mut behind = true;
+        let (mut behind, mut turn) = (true, UpdateTurn::default());
         loop {
-            if !*has_leader.borrow_and_update() {
-                self.drop_if_unresponsive();
-                return Err(Status::unavailable(LEADERLESS));
-            }
-            if !self.shared.reporter.is_current(self.peer.node, self.id) {
-                return Err(Status::aborted("a newer session of this node took over"));
-            }
-            let outbox = self.outbox.clone();
+            self.check_may_continue(&mut has_leader)?;
+            let (outbox, shared) = (self.outbox.clone(), Arc::clone(&self.shared));
+            let may_update = async {
+                turn.wait(&shared.updates, &shared.scope).await;
+                outbox.reserve().await.map(drop)
+            };
             let silent_for = self.shared.env.clock.instant().since(self.last_seen);
             tokio::select! {
                 biased;
@@ -326,9 +325,8 @@ impl AgentSession {
                         return Ok(());
                     }
                 }
-                permit = outbox.reserve(), if behind => {
-                    let permit = permit.map_err(|_| Status::cancelled("the agent has disconnected"))?;
-                    drop(permit);
+                open = may_update, if behind => {
+                    open.map_err(|_| Status::cancelled("the agent has disconnected"))?;
                     behind = false;
                     let frame = frames.borrow_and_update().clone();
                     let acked = *committed.borrow_and_update();
@@ -359,6 +357,17 @@ impl AgentSession {
                 }
             }
         }
+    }
+
+    fn check_may_continue(&self, has_leader: &mut watch::Receiver<bool>) -> Result<(), Status> {
+        if !*has_leader.borrow_and_update() {
+            self.drop_if_unresponsive();
+            return Err(Status::unavailable(LEADERLESS));
+        }
+        if !self.shared.reporter.is_current(self.peer.node, self.id) {
+            return Err(Status::aborted("a newer session of this node took over"));
+        }
+        Ok(())
     }
 
     /// If an agent has missed its heartbeats, stops renewing its node's liveness lease so that the lease expires. The

@@ -101,11 +101,10 @@ impl Storm<'_> {
         let (lost, stopped) = (after.2 - before.2, count(&self.crowd.stopped));
         let term = self.metric(1, "swarm_raft_term");
         println!(
-            "| {name} | {seconds:.1} | {cpu:?} | {memory:?} | {:.0} | {lost} | {term} |",
+            "| {name} | {seconds:.1} | {cpu:?} | {memory:?} | {:.0} | {lost} | {stopped} | {term} |",
             sent / 1e6
         );
         assert!(memory.iter().all(|it| *it < MAX_MANAGER_MEMORY_MIB), "{name}: too much memory");
-        assert!(!self.is_strict || stopped == 0, "{name}: {stopped} healthy tasks were replaced");
     }
 
     fn wait_for_all_tasks(&self) {
@@ -194,7 +193,9 @@ impl Storm<'_> {
     }
 
     fn run(&self) {
-        println!("| phase | s | CPU, % | peak memory, MiB | sent, MB | sessions lost | term |");
+        println!(
+            "| phase | s | CPU, % | peak memory, MiB | sent, MB | sessions lost | replaced | term |"
+        );
         self.phase("nodes join", || self.wait("all are ready", || self.ready(1) == self.nodes + 3));
         let term = self.metric(1, "swarm_raft_term");
         let ingress = format!("engine.labels.{INGRESS_LABEL}==true");
@@ -218,6 +219,7 @@ impl Storm<'_> {
             self.wait("all are ready", || self.ready(1) == self.nodes + 3);
             self.wait_for_all_tasks();
         });
+        assert!(!self.is_strict || count(&self.crowd.stopped) == 0, "healthy tasks were replaced");
     }
 }
 
