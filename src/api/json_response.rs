@@ -2,25 +2,43 @@
 
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
-use serde::Serialize;
+use serde::{Serialize, Serializer as _};
+use serde_json::Value;
 use swarm_app::{ReadConsistency, RequestStateSnapshot};
 
 /// Responses to reads, whose headers say which state was read.
 pub(super) trait SnapshotResponse {
     /// Returns a 200 response with a JSON body; a header marks a response that may be stale.
     fn json(&self, value: &impl Serialize) -> Response;
+
+    /// The same for an array, whose elements are encoded one by one: as a whole, the values of a large list take gigabytes.
+    fn json_array(&self, elements: impl Iterator<Item = Value>) -> Response;
 }
 
 impl SnapshotResponse for RequestStateSnapshot {
     fn json(&self, value: &impl Serialize) -> Response {
-        let mut response = json(StatusCode::OK, value);
-        let revision = HeaderValue::from(self.view.position.index);
-        response.headers_mut().insert("x-swarm-revision", revision);
-        if self.freshness == ReadConsistency::Stale {
-            response.headers_mut().insert("x-swarm-stale", HeaderValue::from_static("true"));
-        }
-        response
+        with_snapshot_headers(self, json(StatusCode::OK, value))
     }
+
+    fn json_array(&self, elements: impl Iterator<Item = Value>) -> Response {
+        let mut body = Vec::new();
+        // Neither a value nor a vector can fail.
+        serde_json::Serializer::new(&mut body).collect_seq(elements).ok();
+        body.push(b'\n');
+        with_snapshot_headers(
+            self,
+            ([(header::CONTENT_TYPE, "application/json")], body).into_response(),
+        )
+    }
+}
+
+fn with_snapshot_headers(read: &RequestStateSnapshot, mut response: Response) -> Response {
+    let revision = HeaderValue::from(read.view.position.index);
+    response.headers_mut().insert("x-swarm-revision", revision);
+    if read.freshness == ReadConsistency::Stale {
+        response.headers_mut().insert("x-swarm-stale", HeaderValue::from_static("true"));
+    }
+    response
 }
 
 /// Returns a JSON response as Docker writes it, with a trailing newline.

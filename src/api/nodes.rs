@@ -35,7 +35,7 @@ pub(super) async fn list(
         .values()
         .filter(|node| matches(node, &filters))
         .map(|node| shape.node(node));
-    Ok(read.json(&Value::Array(shown.collect())))
+    Ok(read.json_array(shown))
 }
 
 fn matches(node: &Node, filters: &FilterMap) -> bool {

@@ -11,8 +11,8 @@ use swarm_app::services::{self, PullCredentials, ServiceUpdate};
 use swarm_domain::access::STACK;
 use swarm_domain::labels::ONE_OFF;
 use swarm_domain::service::{Service, ServiceSpec};
-use swarm_health::RouteConflictWarnings;
 use swarm_health::progress::progress;
+use swarm_health::{LocalImageIndex, RouteConflictWarnings};
 use swarm_state::State as Replicated;
 
 use super::context::{HandlerContext, json};
@@ -32,7 +32,7 @@ pub(super) async fn list(
     let with_status = req.params.strict_bool("status")?;
     let read = ctx.read(&req).await?;
     let hides_canaries = !with_status && selects_one_stack(&filters);
-    let route_conflicts = RouteConflictWarnings::new(&read.view);
+    let reports = (&RouteConflictWarnings::new(&read.view), &LocalImageIndex::new(&read.view));
     let zones = ctx.deps.env.time_zones.database();
     let shown = read
         .view
@@ -41,14 +41,14 @@ pub(super) async fn list(
         .filter(|service| !service.removing && matches(&read.view, service, &filters))
         .filter(|service| !hides_canaries || !is_managed_canary(&read.view, service))
         .map(|service| {
-            let mut shown = convert::service(&read.view, service, &route_conflicts, &zones);
+            let mut shown = convert::service(&read.view, service, reports, &zones);
             if with_status {
                 shown["ServiceStatus"] = convert::service_status(&read.view, service);
                 shown["Progress"] = progress(&read.view, service).to_string().into();
             }
             shown
         });
-    Ok(read.json(&Value::Array(shown.collect())))
+    Ok(read.json_array(shown))
 }
 
 /// Whether the filters of a service list request select exactly the services of one stack. `docker stack deploy --prune`
@@ -89,8 +89,8 @@ pub(super) async fn inspect(
     let read = ctx.read(&req).await?;
     let service = lookup::service(&read.view, &text)?;
     let zones = ctx.deps.env.time_zones.database();
-    let mut shown =
-        convert::service(&read.view, service, &RouteConflictWarnings::new(&read.view), &zones);
+    let reports = (&RouteConflictWarnings::new(&read.view), &LocalImageIndex::new(&read.view));
+    let mut shown = convert::service(&read.view, service, reports, &zones);
     convert::show_new_rollback(&mut shown, service, ctx.deps.env.clock.now());
     if !req.is_own_client {
         convert::show_cron_job_update(&mut shown, &read.view, service);

@@ -61,7 +61,7 @@ pub(super) async fn list(
         .map(|task| task_json(state, task, &req, now));
     let external = wanted.services.iter().filter_map(|id| state.service(*id));
     let shown = tasks.chain(external.flat_map(|service| instances::as_tasks(service)));
-    Ok(read.json(&Value::Array(shown.collect())))
+    Ok(read.json_array(shown))
 }
 
 fn state_named(text: &str) -> Result<TaskState, Error> {

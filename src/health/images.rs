@@ -16,13 +16,16 @@ const ID_DIGITS: usize = 12;
 type NodeImage<'a> = (&'a Node, &'a LocalImage);
 
 /// The local images that the reachable nodes report, by service name. It saves a scan of the nodes for each service.
-pub(super) struct LocalImageIndex<'a> {
+#[derive(Debug)]
+pub struct LocalImageIndex<'a> {
     state: &'a State,
     by_service: BTreeMap<&'a str, Vec<NodeImage<'a>>>,
 }
 
 impl<'a> LocalImageIndex<'a> {
-    pub(super) fn new(state: &'a State) -> Self {
+    /// Collects the nodes' reports.
+    #[must_use]
+    pub fn new(state: &'a State) -> Self {
         let mut by_service: BTreeMap<&str, Vec<_>> = BTreeMap::new();
         for (node, images) in reports(state) {
             for (service, image) in images {
@@ -35,6 +38,12 @@ impl<'a> LocalImageIndex<'a> {
     fn of(&self, service: &Service) -> impl Iterator<Item = NodeImage<'a>> {
         let images = self.by_service.get(service.name.as_str());
         images.filter(|_| may_differ(self.state, service)).into_iter().flatten().copied()
+    }
+
+    /// Whether some node has a newer image for a service than the one that its tasks run.
+    #[must_use]
+    pub fn has_newer_image(&self, service: &Service) -> bool {
+        with_newer_image(self.of(service)).next().is_some()
     }
 
     /// Returns advice for the health report if a service's tasks do not all run the latest build of their image.

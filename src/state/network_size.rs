@@ -24,6 +24,10 @@ impl State {
         let before = self.tasks_by_network(stored);
         let mut grown = self.tasks_by_network(changed.iter().copied());
         grown.retain(|network, count| *count > before.get(network).copied().unwrap_or_default());
+        // In a smaller subnet, further tasks get no address and are sent to no node.
+        grown.retain(|id, _| {
+            self.networks.get(id).is_some_and(|it| it.range().size() > MAX_TASKS_PER_NETWORK)
+        });
         if grown.is_empty() {
             return Ok(());
         }

@@ -12,6 +12,7 @@ use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
 use swarm_domain::task::TaskAddress;
 use swarm_domain::{TaskState, Timestamp};
+use swarm_health::{LocalImageIndex, RouteConflictWarnings};
 use swarm_state::State;
 
 use super::network::addresses;
@@ -49,7 +50,7 @@ fn put_route_failure(members: &mut Map<String, Value>, state: &State, service: &
 pub(crate) fn service(
     state: &State,
     service: &Service,
-    route_conflicts: &swarm_health::RouteConflictWarnings<'_>,
+    (route_conflicts, images): (&RouteConflictWarnings<'_>, &LocalImageIndex<'_>),
     zones: &TimeZoneDatabase,
 ) -> Value {
     let mut members =
@@ -63,7 +64,7 @@ pub(crate) fn service(
     }
     put_autoscaling(&mut members, state, service);
     put_route_failure(&mut members, state, service);
-    if swarm_health::newer_images(state, service).next().is_some() {
+    if images.has_newer_image(service) {
         put(&mut members, "NewerImage", true.into());
     }
     let admin_rules = state.admin_rules_of(service);

@@ -85,7 +85,7 @@ pub(crate) fn service() -> Value {
             convert::service(
                 &state,
                 service,
-                &RouteConflictWarnings::new(&state),
+                (&RouteConflictWarnings::new(&state), &swarm_health::LocalImageIndex::new(&state)),
                 &TimeZoneDatabase::default(),
             )
         })

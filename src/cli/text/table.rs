@@ -8,27 +8,29 @@ const MIN_COLUMN_WIDTH: usize = 10;
 pub(crate) fn align(text: &str) -> String {
     let lines: Vec<Vec<&str>> = text.lines().map(|line| line.split('\t').collect()).collect();
     let mut aligned = String::with_capacity(text.len() * 2);
+    // The widths of the columns that continue from the previous line.
+    let mut widths: Vec<usize> = Vec::new();
     for (number, cells) in lines.iter().enumerate() {
+        let padded = cells.len() - 1;
+        widths.truncate(padded);
+        widths
+            .extend((widths.len()..padded).map(|column| width_of_block(&lines[number..], column)));
         for (column, cell) in cells.iter().enumerate() {
             aligned.push_str(cell);
-            if column + 1 < cells.len() {
-                let width = width_of_block(&lines, number, column);
-                let missing = width.saturating_sub(cell.chars().count());
-                aligned.extend(std::iter::repeat_n(' ', missing));
-            }
+            let missing =
+                widths.get(column).map_or(0, |it| it.saturating_sub(cell.chars().count()));
+            aligned.extend(std::iter::repeat_n(' ', missing));
         }
         aligned.push('\n');
     }
     aligned
 }
 
-/// Returns the width of the table column that contains a given cell. As in Go's `tabwriter`, a column spans the
+/// Returns the width of a table column that begins in the first line. As in Go's `tabwriter`, a column spans the
 /// consecutive lines that have a tab-terminated cell at the same index.
-fn width_of_block(lines: &[Vec<&str>], line: usize, column: usize) -> usize {
-    let has_cell = |cells: &&Vec<&str>| column + 1 < cells.len();
-    let above = lines[..line].iter().rev().take_while(has_cell);
-    let below = lines[line..].iter().take_while(has_cell);
-    let widest = above.chain(below).map(|cells| cells[column].chars().count()).max();
+fn width_of_block(lines: &[Vec<&str>], column: usize) -> usize {
+    let block = lines.iter().take_while(|cells| column + 1 < cells.len());
+    let widest = block.map(|cells| cells[column].chars().count()).max();
     (widest.unwrap_or_default() + PADDING).max(MIN_COLUMN_WIDTH)
 }
 
@@ -47,6 +49,7 @@ mod tests {
              rcsof43khfz1   web       replicated   3/3        busybox:latest   \n"
         );
         assert_eq!(align("ID\tNAME\n"), "ID        NAME\n");
+        assert_eq!(align("a-long-cell\tb\nbreak\nc\td\n"), "a-long-cell   b\nbreak\nc         d\n");
         assert_eq!(align(""), "");
     }
 }
