@@ -80,6 +80,7 @@ const HOMES: &[(&str, &[&str])] = &[
 const FOR_OTHERS: &[&str] = &[
     "client/calls/",
     "env/faults.rs",
+    "raft/histogram/",
     "raft/memory.rs",
     "runtime/model.rs",
     "wire/gen/",

@@ -4,7 +4,7 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use serde_json::{Value, json};
+use serde_json::json;
 use swarm_app::admit::set_registry_auth;
 use swarm_app::network_rules::keep_stack_file_rules;
 use swarm_app::services::{self, PullCredentials, ServiceUpdate};

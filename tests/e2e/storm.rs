@@ -158,7 +158,14 @@ impl Storm<'_> {
         time("status", &|index| run(index, &["status"]));
         time("service create, until a node has the task", &create);
         let stopped = count(&self.crowd.stopped);
-        (0..runs).for_each(|index| drop(swarm(1, &["service", "rm", &format!("new{index}")])));
+        self.wait("the new services are removed", || {
+            let listed = swarm(1, &["service", "ls", "--quiet", "--filter", "name=new"]);
+            listed
+                .iter()
+                .flat_map(|it| it.lines())
+                .for_each(|id| drop(swarm(1, &["service", "rm", id])));
+            listed.is_some_and(|it| it.is_empty())
+        });
         self.wait_for_all_tasks();
         self.crowd.stopped.store(stopped, Ordering::Relaxed);
     }
@@ -174,8 +181,10 @@ impl Storm<'_> {
         });
         self.lab.act(&["start", &leader.to_string(), "daemon"]);
         let index = self.metric(other, "swarm_raft_applied_index");
-        self.wait("it has caught up", || self.ready(leader) == self.nodes + 3);
-        assert!(self.metric(leader, "swarm_raft_applied_index") >= index);
+        self.wait("it has caught up", || {
+            self.metric(leader, "swarm_raft_applied_index") >= index
+                && self.ready(leader) == self.nodes + 3
+        });
     }
 
     fn lose_a_tenth(&self) {
@@ -204,7 +213,7 @@ impl Storm<'_> {
             self.workload.deploy(1);
             self.wait_for_all_tasks();
         });
-        let idle = Duration::from_secs(if self.is_strict { 10 } else { 0 });
+        let idle = Duration::from_secs(if self.is_strict { 10 } else { 1 });
         self.phase("idle", || std::thread::sleep(idle));
         self.phase("commands", || self.time_commands());
         self.phase("100 reports for each node", || self.report_every_task());
