@@ -108,12 +108,14 @@ fn global_services_drain_constraints_and_host_ports() {
     lab.until("the reason shows", || {
         lab.swarm(1, &["service", "ps", "--no-trunc", "nowhere"]).contains("no suitable node")
     });
-    // Any number of further pending tasks is summarized in one line, and everything else keeps working.
-    let asked = lab.try_swarm(1, &["service", "scale", "--detach", "nowhere=99999"]);
+    let refused = lab.try_swarm(1, &["service", "scale", "--detach", "nowhere=99999"]);
+    assert!(!refused.ok && refused.err.contains("the limit is 20000"), "{}", refused.err);
+    // Further pending tasks are summarized in one line, and everything else keeps working.
+    let asked = lab.try_swarm(1, &["service", "scale", "--detach", "nowhere=9999"]);
     assert!(asked.ok && asked.err.contains("has capacity for 0 tasks"), "{}", asked.err);
     lab.until("the others wait in one line", || {
         let shown = lab.swarm(1, &["service", "ps", "--no-trunc", "nowhere"]);
-        shown.contains("99998 more tasks wait") && shown.lines().count() == 2
+        shown.contains("9998 more tasks wait") && shown.lines().count() == 2
     });
     lab.swarm(1, &["service", "scale", "--detach", "nowhere=1"]);
     lab.swarm(1, &["node", "update", "--label-add", "disk=ssd", id]);
