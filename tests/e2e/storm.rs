@@ -18,14 +18,17 @@ use crate::crowd::{self, Crowd, INGRESS_LABEL};
 use crate::lab::{IMAGE, Lab, program, socket};
 
 const MANAGERS: [usize; 3] = [1, 2, 3];
-/// The most resident memory of a manager, in MiB.
-const MAX_MANAGER_MEMORY_MIB: u64 = 1536;
 /// How long a phase may take.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// A number from the environment (`scripts/storm.sh` sets it).
 fn number<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str, default: T) -> T {
     std::env::var(name).map_or(default, |text| text.parse().unwrap())
+}
+
+/// The most resident memory of a manager, in MiB.
+const fn max_manager_memory(nodes: usize) -> u64 {
+    if nodes <= 1_000 { 1024 } else { 1536 }
 }
 
 fn count(number: &AtomicUsize) -> usize {
@@ -104,7 +107,10 @@ impl Storm<'_> {
             "| {name} | {seconds:.1} | {cpu:?} | {memory:?} | {:.0} | {lost} | {stopped} | {term} |",
             sent / 1e6
         );
-        assert!(memory.iter().all(|it| *it < MAX_MANAGER_MEMORY_MIB), "{name}: too much memory");
+        assert!(
+            memory.iter().all(|it| *it < max_manager_memory(self.nodes)),
+            "{name}: too much memory"
+        );
     }
 
     fn wait_for_all_tasks(&self) {
