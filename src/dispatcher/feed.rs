@@ -19,6 +19,7 @@ use swarm_wire::node::ManagerAddr;
 use tokio::sync::watch;
 
 use super::shared_diffs::EncodedSharedDiffs;
+use super::update_turns::UpdateQueue;
 
 /// Maximum interval between two updates of the service endpoints that are sent to all nodes. It is short enough that the
 /// removal of a task's address reaches all nodes well before the task is stopped (`Timing::drain`).
@@ -46,7 +47,7 @@ impl StateFeedSnapshot {
         let managers = managers(index.view());
         let is_same = *self.managers == *managers;
         let managers = if is_same { Arc::clone(&self.managers) } else { managers.into() };
-        let (before, now) = (self.index.endpoints(), index.endpoints());
+        let (before, now) = (self.index.shared(), index.shared());
         let shared_diffs = if Arc::ptr_eq(before, now) {
             Arc::clone(&self.shared_diffs)
         } else {
@@ -70,18 +71,24 @@ impl ClusterStateFeed {
 }
 
 /// Starts the async task that publishes a [`StateFeedSnapshot`] when the cluster state in the store changes.
-pub(crate) fn start(store: &Store, env: &Env, scope: &AsyncTaskScope) -> ClusterStateFeed {
+pub(crate) fn start(
+    store: &Store,
+    env: &Env,
+    updates: UpdateQueue,
+    scope: &AsyncTaskScope,
+) -> ClusterStateFeed {
     let mut views = store.watch();
     let view = views.borrow_and_update().clone();
     let (sender, frames) =
         watch::channel(StateFeedSnapshot::default().next(AssignmentIndex::new(&view)));
-    scope.spawn("feed", follow(views, sender, Arc::clone(&env.clock)));
+    scope.spawn("feed", follow(views, sender, updates, Arc::clone(&env.clock)));
     ClusterStateFeed { frames }
 }
 
 async fn follow(
     mut views: watch::Receiver<View>,
     sender: watch::Sender<StateFeedSnapshot>,
+    updates: UpdateQueue,
     clock: Arc<dyn Clock>,
 ) {
     let (mut updated_at, mut others_wait, mut cooldown) =
@@ -98,12 +105,12 @@ async fn follow(
         }
         let view = views.borrow_and_update().clone();
         let before = sender.borrow().clone();
-        let (mut index, shared) = (before.index.clone(), before.index.endpoints());
+        let (mut index, shared) = (before.index.clone(), before.index.shared());
         index.update_tasks(&view);
         let now = clock.instant();
         // The first task of a node in a network waits for that network's endpoints, so a new
         // network shortens the interval; with few sessions an update is cheap.
-        let grows = !view.network_nodes.differences(&shared.view.network_nodes).is_empty();
+        let grows = !view.network_nodes.differences(&shared.gateways).is_empty();
         let least = if grows { Duration::ZERO } else { MIN_ENDPOINT_INTERVAL };
         pace = MAX_ENDPOINT_INTERVAL.min(least.max(cooldown * 10));
         others_wait = now < updated_at.after(pace);
@@ -112,7 +119,7 @@ async fn follow(
             oldest = None;
             index.update_endpoints();
             // The commit before a task's shutdown often changes no endpoint.
-            if !index.endpoints().differences(shared).is_empty() {
+            if !index.shared().differences(shared).is_empty() {
                 updated_at = now;
                 let waited = now.since(committed).as_micros();
                 tracing::debug!(index = view.position.index, waited, "endpoints have changed");
@@ -123,6 +130,8 @@ async fn follow(
         }
         cooldown = DELAY_PER_SESSION * u32::try_from(sender.receiver_count()).unwrap_or(u32::MAX);
         clock.sleep(cooldown).await;
+        // On a busy manager, this makes for fewer and larger snapshots, and sessions that share one diff.
+        updates.wait_for_queued().await;
     }
 }
 

@@ -1,8 +1,9 @@
 //! Reports to the leader, several times per lease, which agents send heartbeats to this manager.
 //!
 //! Each batch of lease renewals covers all sessions of this manager. Only one batch is in flight at a time, and the next
-//! one replaces it. An opened or closed session is reported at once. [`LeaseReporter::has_leader`] shows whether a leader
-//! has accepted a batch recently: a manager without a leader must close its agents' sessions.
+//! one replaces it. An opened or closed session is reported without waiting for the next interval.
+//! [`LeaseReporter::has_leader`] shows whether a leader has accepted a batch recently: a manager without a leader must close
+//! its agents' sessions.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};

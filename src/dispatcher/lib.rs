@@ -10,7 +10,6 @@
 //! The dispatcher makes no decisions, so a change of leader drops no session. A manager without contact to a
 //! leader closes its sessions, so that its agents switch to other managers before their leases expire.
 
-mod admission;
 mod attachments;
 mod audit;
 mod backups;
@@ -29,6 +28,7 @@ mod pulled_images;
 mod session;
 mod shared_diffs;
 mod status;
+mod transfer_budget;
 mod trust;
 mod tunnel_port;
 mod tunnels;
@@ -100,7 +100,7 @@ pub(crate) struct SessionContext {
     pub(crate) reports: status::StatusReportQueue,
     /// The agent sessions, by node, that have not sent their opening Hello message yet.
     pub(crate) handshakes: Arc<KeyedConnectionLimiter<NodeId>>,
-    pub(crate) transfers: admission::TransferBudget,
+    pub(crate) transfers: transfer_budget::TransferBudget,
     pub(crate) updates: update_turns::UpdateQueue,
     pub(crate) tunnels: NodeTunnels,
     pub(crate) logs: LogBroker,
@@ -152,11 +152,12 @@ pub fn start(
         ClusterUsageCollector::new(env.clone(), store.clone(), Arc::clone(&dial), tunnels.clone());
     let audit =
         AuditLog::start(audit, node, (env, store, &scope), Arc::clone(&dial), tunnels.clone());
+    let updates = update_turns::UpdateQueue::default();
     let shared = SessionContext {
         env: env.clone(),
         timing,
         store: store.clone(),
-        feed: feed::start(store, env, &scope),
+        feed: feed::start(store, env, updates.clone(), &scope),
         reporter: lease_reporter::start(env, timing, (store.clone(), leases), &scope),
         reports: status::start(env, store, &scope),
         handshakes: Arc::new(KeyedConnectionLimiter::new(
@@ -164,8 +165,8 @@ pub fn start(
             MAX_HANDSHAKES_PER_NODE,
             &CancellationToken::new(),
         )),
-        transfers: admission::TransferBudget::default(),
-        updates: update_turns::UpdateQueue::default(),
+        transfers: transfer_budget::TransferBudget::default(),
+        updates,
         usage,
         audit,
         logs: LogBroker::new(env.clone(), store.clone(), dial, &scope, tunnels.clone()),

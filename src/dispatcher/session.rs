@@ -24,11 +24,11 @@ use tonic::Status;
 
 use self::assignments::AssignmentDelivery;
 use super::SessionContext;
-use super::admission::TransferAdmission;
 use super::confirmations::AppliedAssignmentsTracker;
 use super::feed::StateFeedSnapshot;
 use super::node_report::{self, MAX_TEXT_BYTES, NodeReport, sanitize};
 use super::status::StatusBatch;
+use super::transfer_budget::BudgetShare;
 use super::trust::TrustBundleSync;
 use super::tunnels::ConnectedAgent;
 use super::update_turns::UpdateTurn;
@@ -69,7 +69,7 @@ pub(super) struct AgentSession {
     committed: watch::Sender<u64>,
     reports: u64,
     delivery: AssignmentDelivery,
-    admission: TransferAdmission,
+    budget_share: BudgetShare,
     confirmations: AppliedAssignmentsTracker,
     /// Whether a task of the node is waiting to be removed from load balancing before it stops.
     drains: bool,
@@ -96,7 +96,7 @@ impl AgentSession {
         let (committed, _) = watch::channel(0);
         let last_seen = shared.env.clock.instant();
         Self {
-            admission: TransferAdmission::new(&shared.transfers),
+            budget_share: BudgetShare::new(&shared.transfers),
             timing: shared.timing,
             shared,
             peer,
@@ -187,7 +187,7 @@ impl AgentSession {
     ) -> Result<(), Status> {
         let known = hello.position.map(Position::from).unwrap_or_default();
         let mut has_leader = self.shared.reporter.has_leader();
-        let reached = frames.wait_for(|frame| frame.index.endpoints().view.position >= known);
+        let reached = frames.wait_for(|frame| frame.index.shared().position >= known);
         tokio::select! {
             biased;
             // The agent's lease is running out, so let the agent try another manager, which may have a leader.
@@ -336,7 +336,11 @@ impl AgentSession {
                     self.send(message).await?;
                     behind |= !self.delivery.is_busy();
                 }
-                () = self.admission.changed(&*self.shared.env.clock) => behind = true,
+                () = self.budget_share.changed(&*self.shared.env.clock) => {
+                    // Its share could run out while the session waited for another turn.
+                    let frame = frames.borrow_and_update().clone();
+                    self.update(&frame, self.acked).await?;
+                }
                 changed = frames.changed(), if !behind => {
                     changed.map_err(|_| Status::unavailable("this manager is stopping"))?;
                     behind = true;
@@ -396,7 +400,7 @@ impl AgentSession {
                 let view = self.shared.store.view();
                 self.sync_trust(&view).await?;
             }
-            Some(FromAgent::Received(to)) => self.admission.record_received(to.into()),
+            Some(FromAgent::Received(to)) => self.budget_share.record_received(to.into()),
             Some(FromAgent::Usage(report)) => self.shared.usage.deliver(node, report).await,
             Some(FromAgent::Leaving(_)) => self.shared.reporter.leave(node, self.id),
             Some(FromAgent::Hello(_)) | None => {

@@ -2,8 +2,7 @@
 
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use swarm_state::assignment::{NetworkWideAssignments, SectionDiffCache};
-use swarm_state::endpoints::EndpointIndex;
+use swarm_state::assignment::{NetworkWideAssignments, SectionDiffCache, SharedItems};
 use swarm_wire::assignment::shards::EncodedShard;
 
 /// The encoded shards of one section, or of its changes.
@@ -28,7 +27,7 @@ impl EncodedSharedDiffs {
     }
 
     /// Returns the cache for the next version of the shared items, which takes over the sections that have not changed.
-    pub(super) fn next(&self, before: &EndpointIndex, now: &EndpointIndex) -> Self {
+    pub(super) fn next(&self, before: &SharedItems, now: &SharedItems) -> Self {
         Self(Mutex::new(self.cache().take_unchanged(before, now)))
     }
 

@@ -34,6 +34,15 @@ impl UpdateQueue {
         turn
     }
 
+    /// Waits until the sessions that are in the queue now have had their turns.
+    pub(super) async fn wait_for_queued(&self) {
+        let (wake, turn) = oneshot::channel();
+        let is_queued = self.waiting().as_mut().map(|queue| queue.push_back(wake)).is_some();
+        if is_queued {
+            turn.await.ok();
+        }
+    }
+
     async fn wake_all(self) {
         while self.wake_batch() {
             // Tokio continues this task when its thread has run all others and has polled the sockets.
@@ -80,7 +89,8 @@ mod tests {
         assert!(turns.iter_mut().all(|it| it.wait(&queue, &scope).now_or_never().is_none()));
         turns[0].wait(&queue, &scope).await;
         assert!(turns[99].wait(&queue, &scope).now_or_never().is_none());
-        turns[99].wait(&queue, &scope).await;
+        queue.wait_for_queued().await;
+        assert!(turns[99].wait(&queue, &scope).now_or_never().is_some());
         turns[0].wait(&queue, &scope).await;
     }
 }

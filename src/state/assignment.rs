@@ -8,12 +8,14 @@
 
 mod index;
 mod shared;
+mod shared_items;
 
 use std::sync::Arc;
 
 pub use self::index::AssignmentIndex;
 use self::index::Generation;
 pub use self::shared::{NetworkWideAssignmentDiff, NetworkWideAssignments, SectionDiffCache};
+pub use self::shared_items::SharedItems;
 use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
 use swarm_domain::{
@@ -76,7 +78,7 @@ impl View {
 impl Assignments {
     fn new(node: NodeId, own: Arc<AssignmentSet>, index: &AssignmentIndex) -> Self {
         let membership = index.membership_of(node);
-        let shared = NetworkWideAssignments { membership, index: Arc::clone(index.endpoints()) };
+        let shared = NetworkWideAssignments { membership, index: Arc::clone(index.shared()) };
         let (position, generation) = (index.view().position, index.generation_of(node));
         Self { node, position, generation, own, shared }
     }

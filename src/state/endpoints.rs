@@ -16,7 +16,7 @@ use swarm_domain::cluster::stack_limits::StackLimits;
 use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, vip_port_mappings};
 use swarm_domain::network::not_ready_names;
 use swarm_domain::node::Reachability;
-use swarm_domain::node::assignment::{AssignmentItemKey, OverlayPeer};
+use swarm_domain::node::assignment::OverlayPeer;
 use swarm_domain::route::{ProxySpec, TraefikLabelOwner};
 use swarm_domain::task::TaskAddress;
 use swarm_domain::{
@@ -126,17 +126,6 @@ fn update_sets(index: &mut EndpointIndex, before: &View, mut touched: BTreeSet<S
 }
 
 impl EndpointIndex {
-    /// The endpoint sets of all services on a network.
-    pub fn sets_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<EndpointSet>> {
-        let [first, last] = [[0; 16], [0xff; 16]].map(|end| (network, ServiceId::from_bytes(end)));
-        self.sets.range(first..=last).map(|(_, set)| set)
-    }
-
-    /// Whether two versions of the index have the same secrets and configs.
-    pub(crate) fn has_same_payloads(&self, other: &Self) -> bool {
-        self.proxy_secrets == other.proxy_secrets && self.pages == other.pages
-    }
-
     /// Replaces all endpoint sets of a service. Networks that do not exist have none.
     fn replace_sets(&mut self, service: ServiceId, sets: Vec<EndpointSet>) {
         let networks: Vec<NetworkId> = sets.iter().map(|it| it.network).collect();
@@ -150,30 +139,6 @@ impl EndpointIndex {
             self.sets.set((set.network, service), exists.then_some(set));
         }
         self.networks_by_service.set(service, Some(networks).filter(|it| !it.is_empty()));
-    }
-
-    /// Returns the sorted keys of the items, such as endpoint sets, networks and peer nodes, that may differ between two
-    /// versions of the endpoint index.
-    #[must_use]
-    pub fn differences(&self, other: &Self) -> BTreeSet<AssignmentItemKey> {
-        let mut keys = BTreeSet::new();
-        let networks = self.networks.differences(&other.networks);
-        keys.extend(networks.into_iter().map(|id| AssignmentItemKey::Network(*id)));
-        let parts = self.view.network_nodes.differences(&other.view.network_nodes);
-        keys.extend(
-            parts.into_iter().map(|(network, id)| AssignmentItemKey::NetworkNode(*network, *id)),
-        );
-        let peers = self.peers.differences(&other.peers);
-        keys.extend(peers.into_iter().map(|id| AssignmentItemKey::Peer(*id)));
-        let front = self.proxy_secrets.differences(&other.proxy_secrets);
-        keys.extend(front.into_iter().map(|id| AssignmentItemKey::Secret(*id)));
-        let pages = self.pages.differences(&other.pages);
-        keys.extend(pages.into_iter().map(|id| AssignmentItemKey::Config(*id)));
-        let sets = self.sets.differences(&other.sets);
-        keys.extend(
-            sets.into_iter().map(|(network, id)| AssignmentItemKey::Endpoints(*network, *id)),
-        );
-        keys
     }
 }
 

@@ -1,6 +1,6 @@
 //! Sends an agent the changes of its assignments.
 //!
-//! A small diff is sent at once. A large one waits for its [admission](crate::admission), and is then sent in slices
+//! A small diff is sent at once. A large one waits for its share of the [budget](crate::transfer_budget), and is then sent in slices
 //! between the session's other messages. The next diff is computed when the last slice is queued, so a slow agent gets
 //! fewer and larger diffs.
 
@@ -143,28 +143,28 @@ impl AssignmentDelivery {
 impl AgentSession {
     /// Sends the agent the changes of its assignments, or begins to.
     pub(super) async fn assign(&mut self, frame: &StateFeedSnapshot) -> Result<(), Status> {
-        if self.delivery.is_busy() || self.admission.is_waiting() {
+        if self.delivery.is_busy() || self.budget_share.is_waiting() {
             return Ok(());
         }
         let position = frame.index.view().position;
-        let revision = Revision(frame.index.endpoints().view.position.index);
+        let revision = Revision(frame.index.shared().position.index);
         let next = match &self.delivery.sent {
             Some(sent) => sent.updated(&frame.index),
             None => assignment::for_node(self.peer.node, &frame.index),
         };
         let Some(diff) = self.encode(&next, frame) else {
-            self.admission.release_unused();
+            self.budget_share.release_unused();
             self.confirmations.record_no_change(revision);
-            // The sent assignments now refer to the newest view, so that no older view stays in memory.
+            // The sent assignments now refer to the newest shared items, so that no older ones stay in memory.
             self.delivery.sent = self.delivery.sent.take().map(|it| next.with_position_of(&it));
             return Ok(());
         };
         let bytes = diff.len();
         if bytes <= SLICE_BYTES {
-            self.admission.release_unused();
+            self.budget_share.release_unused();
             self.send(ToAgent::Assignments(diff.joined())).await?;
             self.delivery.is_synchronized = true;
-        } else if !self.admission.admit(bytes, position, self.shared.env.clock.instant()) {
+        } else if !self.budget_share.admit(bytes, position, self.shared.env.clock.instant()) {
             return Ok(());
         } else if self.delivery.support == DiffSupport::Sliced {
             let slicer = DiffSlicer::new(&diff.own, diff.shards);

@@ -32,7 +32,7 @@ impl AgentSession {
         self.drains = heartbeat.drains;
         reporter.drain(node, self.id, &heartbeat);
         if let Some(applied) = heartbeat.applied.filter(|_| !self.delivery.confirms_receipt()) {
-            self.admission.record_received(applied.into());
+            self.budget_share.record_received(applied.into());
         }
         let acked = self.confirmations.take_acked_heartbeat(reporter.reported_until());
         if heartbeat.sent_ms > 0 {

@@ -195,7 +195,7 @@ proptest! {
             let anew = AssignmentIndex::new(&view);
             index.update_tasks(&view);
             index.update_endpoints();
-            let (updated, fresh) = (index.endpoints(), anew.endpoints());
+            let (updated, fresh) = (index.shared(), anew.shared());
             prop_assert_eq!(rows(&updated.sets), rows(&fresh.sets));
             prop_assert_eq!(rows(&updated.networks), rows(&fresh.networks));
             prop_assert_eq!(rows(&updated.peers), rows(&fresh.peers));

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use swarm_domain::{NetworkId, NodeId};
 
+use super::SharedItems;
 use crate::endpoints::{self, EndpointIndex};
 use crate::{Table, View};
 
@@ -15,6 +16,7 @@ use crate::{Table, View};
 pub struct AssignmentIndex {
     view: View,
     endpoints: Arc<EndpointIndex>,
+    shared: Arc<SharedItems>,
     generation: Generation,
     /// For each node with tasks, the generation in which its tasks or their services' spec versions last changed.
     task_generations: Table<NodeId, Generation>,
@@ -55,8 +57,8 @@ impl AssignmentIndex {
 
     /// The items that nodes share. They may be from an older snapshot than [`Self::view`].
     #[must_use]
-    pub const fn endpoints(&self) -> &Arc<EndpointIndex> {
-        &self.endpoints
+    pub const fn shared(&self) -> &Arc<SharedItems> {
+        &self.shared
     }
 
     /// Advances the nodes' own tasks, secrets and configs to a later state snapshot.
@@ -81,6 +83,7 @@ impl AssignmentIndex {
     /// Advances the items that nodes share to the snapshot of [`Self::view`].
     pub fn update_endpoints(&mut self) {
         let next = Arc::new(endpoints::all(&self.view, Some(&self.endpoints)));
+        self.shared = Arc::new(SharedItems::of(&next));
         let before = std::mem::replace(&mut self.endpoints, next);
         for (node, networks) in changed_memberships(&self.endpoints, &before) {
             let membership = self.membership_of(node).updated(node, networks, &self.endpoints);

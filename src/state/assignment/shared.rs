@@ -10,14 +10,14 @@ use swarm_domain::node::assignment::{AssignmentItem, AssignmentItemKey};
 use swarm_domain::{NetworkId, Position};
 
 use super::index::NetworkMembership;
-use crate::endpoints::EndpointIndex;
+use super::shared_items::SharedItems;
 
 /// The assignment items that a node shares with the other nodes of its networks, such as endpoints and peers. They may
 /// come from a slightly older state snapshot than the node's own tasks.
 #[derive(Clone, Debug)]
 pub struct NetworkWideAssignments {
     pub(super) membership: Arc<NetworkMembership>,
-    pub(super) index: Arc<EndpointIndex>,
+    pub(super) index: Arc<SharedItems>,
 }
 
 /// Changes to the assignment items that nodes share.
@@ -31,10 +31,10 @@ pub struct NetworkWideAssignmentDiff {
     pub endpoints: Vec<EndpointsChange>,
 }
 
-/// The diffs that lead to one version of the endpoint index, each in its encoded form `E`.
+/// The diffs that lead to one version of the shared items, each in its encoded form `E`.
 #[derive(Debug, Default)]
 pub struct SectionDiffCache<E> {
-    /// The position of that version of the endpoint index.
+    /// The position of that version of the shared items.
     position: Position,
     /// All items of the sections that are new to some node.
     complete: BTreeMap<AssignmentSection, E>,
@@ -106,11 +106,11 @@ impl<E: Clone> SectionDiffCache<E> {
         diffs
     }
 
-    /// Returns the cache for a later version of the endpoint index, and moves the unchanged sections into it.
+    /// Returns the cache for a later version of the shared items, and moves the unchanged sections into it.
     #[must_use]
-    pub fn take_unchanged(&mut self, before: &EndpointIndex, now: &EndpointIndex) -> Self {
+    pub fn take_unchanged(&mut self, before: &SharedItems, now: &SharedItems) -> Self {
         let mut complete = std::mem::take(&mut self.complete);
-        if self.position != before.view.position {
+        if self.position != before.position {
             complete.clear();
         }
         if !complete.is_empty() {
@@ -118,7 +118,7 @@ impl<E: Clone> SectionDiffCache<E> {
                 complete.remove(&section);
             }
         }
-        Self { position: now.view.position, complete, changes: BTreeMap::new() }
+        Self { position: now.position, complete, changes: BTreeMap::new() }
     }
 }
 
@@ -147,7 +147,7 @@ impl NetworkWideAssignments {
     }
 
     fn position(&self) -> Position {
-        self.index.view.position
+        self.index.position
     }
 
     fn sections(&self) -> impl Iterator<Item = AssignmentSection> {
@@ -184,7 +184,7 @@ impl AssignmentSection {
     }
 
     /// Looks up an item by one of this section's keys.
-    fn item(self, index: &EndpointIndex, key: &AssignmentItemKey) -> Option<AssignmentItem> {
+    fn item(self, index: &SharedItems, key: &AssignmentItemKey) -> Option<AssignmentItem> {
         let item = match *key {
             AssignmentItemKey::Task(_) | AssignmentItemKey::SpecVersion(..) => None,
             AssignmentItemKey::Secret(id) => {
@@ -197,12 +197,9 @@ impl AssignmentSection {
             AssignmentItemKey::Network(id) => {
                 index.networks.get(&id).cloned().map(AssignmentItem::Network)
             }
-            AssignmentItemKey::NetworkNode(network, node) => index
-                .view
-                .network_nodes
-                .get(&(network, node))
-                .cloned()
-                .map(AssignmentItem::NetworkNode),
+            AssignmentItemKey::NetworkNode(network, node) => {
+                index.gateways.get(&(network, node)).cloned().map(AssignmentItem::NetworkNode)
+            }
             AssignmentItemKey::Endpoints(network, service) => {
                 index.sets.get(&(network, service)).cloned().map(AssignmentItem::Endpoints)
             }
@@ -210,7 +207,7 @@ impl AssignmentSection {
         item.filter(|item| !self.hides(item))
     }
 
-    fn items(self, index: &EndpointIndex) -> Vec<AssignmentItem> {
+    fn items(self, index: &SharedItems) -> Vec<AssignmentItem> {
         match self {
             Self::ReverseProxy => {
                 let secrets = index.proxy_secrets.values().cloned().map(AssignmentItem::Secret);
@@ -222,19 +219,19 @@ impl AssignmentSection {
             }
             Self::Network(id) => {
                 let network = index.networks.get(&id).cloned().map(AssignmentItem::Network);
-                let gateways = index.view.nodes_in(id).cloned().map(AssignmentItem::NetworkNode);
+                let gateways = index.gateways_in(id).cloned().map(AssignmentItem::NetworkNode);
                 let sets = index.sets_in(id).cloned().map(AssignmentItem::Endpoints);
                 network.into_iter().chain(gateways).chain(sets).collect()
             }
         }
     }
 
-    /// Compares some of the section's items in two versions of the endpoint index; `None` if they are the same. If only the
+    /// Compares some of the section's items in two versions of the shared items; `None` if they are the same. If only the
     /// tasks of an endpoint set changed, the diff holds just that incremental change.
     fn diff(
         self,
-        before: &EndpointIndex,
-        now: &EndpointIndex,
+        before: &SharedItems,
+        now: &SharedItems,
         keys: &[AssignmentItemKey],
     ) -> Option<NetworkWideAssignmentDiff> {
         let mut diff = NetworkWideAssignmentDiff::default();
@@ -261,10 +258,10 @@ impl AssignmentSection {
     }
 }
 
-/// Finds the sections that may differ between two versions of the endpoint index.
+/// Finds the sections that may differ between two versions of the shared items.
 fn changed_sections<E>(
-    before: &EndpointIndex,
-    now: &EndpointIndex,
+    before: &SharedItems,
+    now: &SharedItems,
 ) -> BTreeMap<AssignmentSection, SectionChange<E>> {
     let mut changes = BTreeMap::new();
     for key in before.differences(now) {

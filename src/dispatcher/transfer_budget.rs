@@ -30,13 +30,13 @@ impl Default for TransferBudget {
 
 /// One session's share of the [`TransferBudget`].
 #[derive(Debug)]
-pub(super) struct TransferAdmission {
+pub(super) struct BudgetShare {
     budget: PollSemaphore,
-    state: AdmissionState,
+    state: ShareState,
 }
 
 #[derive(Debug)]
-enum AdmissionState {
+enum ShareState {
     Idle,
     Waiting {
         bytes: u32,
@@ -49,62 +49,62 @@ enum AdmissionState {
     },
 }
 
-impl TransferAdmission {
+impl BudgetShare {
     pub(super) fn new(budget: &TransferBudget) -> Self {
-        Self { budget: PollSemaphore::new(Arc::clone(&budget.0)), state: AdmissionState::Idle }
+        Self { budget: PollSemaphore::new(Arc::clone(&budget.0)), state: ShareState::Idle }
     }
 
     pub(super) const fn is_waiting(&self) -> bool {
-        matches!(self.state, AdmissionState::Waiting { .. })
+        matches!(self.state, ShareState::Waiting { .. })
     }
 
     /// Returns whether a diff may be sent now. If not, the session waits until [`Self::changed`] completes, and computes
     /// the diff again from the newest state.
     pub(super) fn admit(&mut self, bytes: usize, to: Position, now: Instant) -> bool {
-        if let AdmissionState::Admitted { sent: sent @ None, .. } = &mut self.state {
+        if let ShareState::Admitted { sent: sent @ None, .. } = &mut self.state {
             *sent = Some(to);
             return true;
         }
         let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(MAX_SHARE_BYTES);
         self.state = match self.budget.clone_inner().try_acquire_many_owned(bytes) {
-            Ok(share) => AdmissionState::admitted(share, now, Some(to)),
-            Err(_) => AdmissionState::Waiting { bytes },
+            Ok(share) => ShareState::admitted(share, now, Some(to)),
+            Err(_) => ShareState::Waiting { bytes },
         };
         !self.is_waiting()
     }
 
     /// Returns the share of a session that has waited for it, and no longer has a large diff to send.
     pub(super) fn release_unused(&mut self) {
-        if matches!(self.state, AdmissionState::Admitted { sent: None, .. }) {
-            self.state = AdmissionState::Idle;
+        if matches!(self.state, ShareState::Admitted { sent: None, .. }) {
+            self.state = ShareState::Idle;
         }
     }
 
     /// Returns the share if the agent has received the diff for which it was taken.
     pub(super) fn record_received(&mut self, position: Position) {
-        if matches!(self.state, AdmissionState::Admitted { sent: Some(to), .. } if to <= position) {
-            self.state = AdmissionState::Idle;
+        if matches!(self.state, ShareState::Admitted { sent: Some(to), .. } if to <= position) {
+            self.state = ShareState::Idle;
         }
     }
 
     /// Completes when the session's turn begins or has run out. Cancel safe.
     pub(super) async fn changed(&mut self, clock: &dyn Clock) {
         self.state = match self.state {
-            AdmissionState::Idle => std::future::pending().await,
-            AdmissionState::Waiting { bytes } => {
+            ShareState::Idle => std::future::pending().await,
+            ShareState::Waiting { bytes } => {
                 let share = std::future::poll_fn(|cx| self.budget.poll_acquire_many(cx, bytes));
-                let admitted = |share| AdmissionState::admitted(share, clock.instant(), None);
-                share.await.map_or(AdmissionState::Idle, admitted)
+                let admitted = |share| ShareState::admitted(share, clock.instant(), None);
+                share.await.map_or(ShareState::Idle, admitted)
             }
-            AdmissionState::Admitted { until, .. } => {
+            ShareState::Admitted { until, .. } => {
                 clock.sleep(until.since(clock.instant())).await;
-                AdmissionState::Idle
+                ShareState::Idle
             }
         };
     }
 }
 
-impl AdmissionState {
+impl ShareState {
     const fn admitted(share: OwnedSemaphorePermit, now: Instant, sent: Option<Position>) -> Self {
         Self::Admitted { _share: share, until: now.after(MAX_TURN), sent }
     }
@@ -122,10 +122,10 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn sessions_are_admitted_in_order_when_an_agent_has_its_diff_or_is_slow() {
         let (clock, budget) = (Env::system().clock, TransferBudget::default());
-        let mut sessions: Vec<_> = (0..6).map(|_| TransferAdmission::new(&budget)).collect();
+        let mut sessions: Vec<_> = (0..6).map(|_| BudgetShare::new(&budget)).collect();
         let admitted = sessions.iter_mut().map(|it| it.admit(usize::MAX, TO, clock.instant()));
         assert_eq!(admitted.collect::<Vec<_>>(), [true, true, true, true, false, false]);
-        let has_turn = |it: &mut TransferAdmission| it.changed(&*clock).now_or_never().is_some();
+        let has_turn = |it: &mut BudgetShare| it.changed(&*clock).now_or_never().is_some();
         assert!(!has_turn(&mut sessions[4]) && !has_turn(&mut sessions[5]));
 
         sessions[0].record_received(Position { index: 8, ..TO });
