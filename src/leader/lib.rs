@@ -194,14 +194,14 @@ impl LeaderLoop {
             if rejections > MAX_CONSECUTIVE_REJECTIONS {
                 self.env.clock.sleep(REJECTION_BACKOFF).await;
             }
-            dirty = match outcome {
-                PlanOutcome::Applied => ObjectsToReplan::none(),
-                PlanOutcome::Replan | PlanOutcome::Rejected => ObjectsToReplan::All,
+            match outcome {
+                PlanOutcome::Applied => dirty = ObjectsToReplan::none(),
+                PlanOutcome::Replan | PlanOutcome::Rejected => {}
                 PlanOutcome::Deposed => return TermEndReason::Deposed,
-            };
+            }
             // Events that queued while the plan was executed make up the next pass's batch.
             if drain(&mut events, &self.store, &mut dirty) == StateEventsReceived::Events
-                || dirty == ObjectsToReplan::All
+                || outcome != PlanOutcome::Applied
             {
                 continue;
             }
@@ -428,10 +428,10 @@ enum PlanOutcome {
     /// All state changes that the planner proposed were applied.
     Applied,
     /// The leader stopped before it had proposed all planned changes, or it attempted a change of Raft membership or
-    /// leadership. The planner must run again and examine all objects.
+    /// leadership. The planner must examine the same objects again.
     Replan,
-    /// A batch of planned state changes was rejected because an object had changed in the meantime. The next run of the
-    /// planner examines all objects.
+    /// A batch of planned state changes was rejected because an object had changed in the meantime. The planner must
+    /// examine the same objects again.
     Rejected,
     /// This manager is no longer the leader.
     Deposed,
