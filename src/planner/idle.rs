@@ -12,6 +12,7 @@ use swarm_domain::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, T
 
 use super::data::has_volumes;
 use super::pass::{NodeSummary, PlanningPass};
+use super::publish;
 use super::sorted_cursor::SortedCursor;
 
 type SpecVersionRows<'a> =
@@ -73,14 +74,15 @@ impl<'a> IdleServiceDetector<'a> {
     }
 }
 
-/// Whether a service already has all its virtual IPs and published ports allocated. This quick check is true only for
-/// services that name no network and publish no ingress ports.
+/// Whether a service already has all its virtual IPs and published ports allocated.
 fn has_addresses(pass: &PlanningPass<'_>, service: &Service, spec: &ServiceSpec) -> bool {
-    let is_plain = spec.cluster_networks().next().is_none()
-        && spec.ingress_ports().next().is_none()
-        && service.ports.is_empty();
     let has_own = pass.format().has(Format::NETWORKS) && spec.endpoint_mode() == EndpointMode::Vip;
-    is_plain && service.virtual_ips.len() == usize::from(has_own)
+    let has_virtual_ips = if has_own && spec.cluster_networks().next().is_some() {
+        service.virtual_ips.iter().map(|it| it.network).eq(pass.view.networks_of(spec))
+    } else {
+        service.virtual_ips.len() == usize::from(has_own)
+    };
+    has_virtual_ips && publish::is_allocated(service, spec)
 }
 
 fn is_constrained(spec: &ServiceSpec) -> bool {

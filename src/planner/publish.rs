@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 
 use swarm_domain::service::{PortConfig, Protocol};
-use swarm_domain::{Format, ServiceId};
+use swarm_domain::{Format, Service, ServiceId, ServiceSpec};
 
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
@@ -21,7 +21,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
     }
     let mut taken = None;
     for index in 0..plans.len() {
-        if is_allocated(&plans[index]) {
+        if is_allocated(&plans[index].service, &plans[index].spec) {
             continue;
         }
         // The ports of a service that is being removed are free for other services.
@@ -48,8 +48,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
 }
 
 /// Whether the service's allocated ports match its spec exactly.
-fn is_allocated(plan: &ServicePlan) -> bool {
-    let (service, spec) = (&plan.service, &plan.spec);
+pub(super) fn is_allocated(service: &Service, spec: &ServiceSpec) -> bool {
     if service.removing {
         return service.ports.is_empty();
     }

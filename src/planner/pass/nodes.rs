@@ -22,6 +22,8 @@ pub(crate) struct NodeSummary {
     pub(crate) has_manager_status: bool,
     pub(crate) takes_tasks: bool,
     pub(crate) is_tainted: bool,
+    /// Whether the node's description names its agent's format, as it does from format 5 on.
+    pub(crate) reports_format: bool,
     /// The node's CPUs in billionths, and its memory in bytes; `None` until the node has reported them.
     pub(crate) capacity: Option<(i64, i64)>,
 }
@@ -37,6 +39,7 @@ impl NodeSummary {
             has_manager_status: node.manager.is_some(),
             takes_tasks: node.takes_tasks(),
             is_tainted: node.spec.taints().next().is_some(),
+            reports_format: node.description.as_ref().is_some_and(|it| it.agent_format.is_some()),
             capacity: resources.map(|it| (it.nano_cpus, it.memory_bytes)),
         }
     }

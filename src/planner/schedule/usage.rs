@@ -269,7 +269,7 @@ fn stored(pass: &PlanningPass<'_>) -> Vec<NodeReservations> {
             leaving: sums.leaving.clone(),
             capacity: node.capacity.unwrap_or((i64::MAX, i64::MAX)),
             is_plain: !is_away && node.takes_tasks && !node.is_tainted,
-            is_old: !lease.is_some_and(|it| it.format.has(Format::NETWORKS)),
+            is_old: !lease.map_or(node.reports_format, |it| it.format.has(Format::NETWORKS)),
             is_away,
             unmeasured_tasks: used.map_or(0, |_| sums.unmeasured_tasks(pass.now)),
             used,
