@@ -89,7 +89,10 @@ pub(super) async fn inspect(
     let read = ctx.read(&req).await?;
     let service = lookup::service(&read.view, &text)?;
     let zones = ctx.deps.env.time_zones.database();
-    let reports = (&RouteConflictWarnings::new(&read.view), &LocalImageIndex::new(&read.view));
+    let reports = (
+        &RouteConflictWarnings::new(&read.view),
+        &LocalImageIndex::for_service(&read.view, service),
+    );
     let mut shown = convert::service(&read.view, service, reports, &zones);
     convert::show_new_rollback(&mut shown, service, ctx.deps.env.clock.now());
     if !req.is_own_client {

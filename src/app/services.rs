@@ -8,6 +8,7 @@ use swarm_domain::container::RegistryAuth;
 use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use swarm_domain::service::{Service, ServiceSpec, VersionNumber};
 use swarm_domain::{Revision, ServiceId, SpecVersion};
+use swarm_health::LocalImageIndex;
 use swarm_health::{RouteConflictWarnings, mount_change_warnings};
 use swarm_raft::Store;
 use swarm_state::fit::ServiceCapacity;
@@ -224,7 +225,7 @@ async fn admit_and_update(
     admit::set_registry_auth(&mut spec, auth);
     if use_latest_build {
         force_update_for_newer_build(view, service, &current.spec, &mut spec);
-        warnings.extend(swarm_health::different_images(view, service));
+        warnings.extend(LocalImageIndex::for_service(view, service).different_images(service));
     }
     let of_canary = canaries::privilege_changes(&target.read, &current.spec, &spec)?;
     let changes = with_new_spec(&target.read, service, spec)?;
@@ -274,7 +275,10 @@ fn force_update_for_newer_build(
     // Forcing the update of a cron job would start a run. Its next run uses the newer build anyway.
     let is_cron_job =
         service.is_cron_job(current, state.format()) || spec.runs_by_clock(state.format());
-    if keeps && !is_cron_job && swarm_health::newer_images(state, service).next().is_some() {
+    if keeps
+        && !is_cron_job
+        && LocalImageIndex::for_service(state, service).has_newer_image(service)
+    {
         spec.task_template.force_update += 1;
     }
 }

@@ -91,6 +91,8 @@ names! {
     /// Nodes that are up get no response from each other through the overlay network. The delay lets a node that has just
     /// returned set up its network.
     OverlayBlocked = "overlay-blocked", Critical, 8;
+    /// No node that is up meets the ingress constraints. The delay lets a label move from one node to another.
+    IngressDown = "ingress-down", Critical, 5;
     /// A node's reverse proxy process keeps exiting, or does not respond. A single restart takes less than the delay.
     ProxyDown = "proxy-down", Critical, 5;
     /// The reverse proxy cannot deliver the requests of a service's route to any of the service's running tasks.
@@ -157,6 +159,8 @@ names! {
     FailoverUnready = "failover-unready", Warning, 30;
     /// A registry rejects the credentials with which nodes pull images.
     RegistryRefuses = "registry-refuses", Warning, 0;
+    /// Services use a registry at a loopback address, which the ingress constraints close on some nodes.
+    RegistryClosed = "registry-closed", Warning, 0;
     /// The CA does not issue a certificate for a route's host name.
     CertificateMissing = "certificate-missing", Warning, 0;
     /// A restore or recovery has suspended user accounts or identity providers, and no admin has reviewed them yet.
@@ -200,6 +204,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         found.extend(super::routes::alarms(state, facts.now));
         found.extend(super::backends::alarms(state));
         found.extend(super::overlay::alarms(state));
+        found.extend(super::ingress::alarms(state));
         found.extend(super::web_ports::alarms(state));
         found.extend(super::route_conflicts::alarms(state));
         found.extend(rotation(state));

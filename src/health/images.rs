@@ -35,6 +35,14 @@ impl<'a> LocalImageIndex<'a> {
         Self { state, by_service }
     }
 
+    /// Collects the nodes' reports on one service.
+    #[must_use]
+    pub fn for_service(state: &'a State, service: &'a Service) -> Self {
+        let name = service.name.as_str();
+        let images = reports(state).filter_map(|(node, images)| Some((node, images.get(name)?)));
+        Self { state, by_service: BTreeMap::from([(name, images.collect())]) }
+    }
+
     fn of(&self, service: &Service) -> impl Iterator<Item = NodeImage<'a>> {
         let images = self.by_service.get(service.name.as_str());
         images.filter(|_| may_differ(self.state, service)).into_iter().flatten().copied()
@@ -43,12 +51,13 @@ impl<'a> LocalImageIndex<'a> {
     /// Whether some node has a newer image for a service than the one that its tasks run.
     #[must_use]
     pub fn has_newer_image(&self, service: &Service) -> bool {
-        with_newer_image(self.of(service)).next().is_some()
+        self.of(service).any(|(_, image)| image.is_outdated)
     }
 
     /// Returns advice for the health report if a service's tasks do not all run the latest build of their image.
     pub(super) fn newer_image_hint(&self, service: &Service) -> Option<String> {
-        let newer: Vec<String> = with_newer_image(self.of(service)).collect();
+        let outdated = self.of(service).filter(|(_, image)| image.is_outdated);
+        let newer: Vec<String> = outdated.map(|(node, _)| name_of(node)).collect();
         if newer.is_empty() {
             return None;
         }
@@ -59,9 +68,27 @@ impl<'a> LocalImageIndex<'a> {
         ))
     }
 
-    /// Returns the warning of [`different_images`].
-    pub(super) fn different_images(&self, service: &Service) -> Option<String> {
-        describe_differences(self.state, service, self.of(service))
+    /// Returns a warning if nodes have different images under the name that a service uses.
+    #[must_use]
+    pub fn different_images(&self, service: &Service) -> Option<String> {
+        let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
+        for (node, image) in self.of(service) {
+            nodes.entry(&image.id).or_default().push(name_of(node));
+        }
+        if nodes.len() < 2 {
+            return None;
+        }
+        let short = |id: &str| -> String {
+            id.rsplit(':').next().unwrap_or_default().chars().take(ID_DIGITS).collect()
+        };
+        let all: Vec<_> =
+            nodes.iter().map(|(id, on)| format!("{} on {}", short(id), on.join(", "))).collect();
+        let image = &self.state.current_spec(service)?.task_template.container_spec.image;
+        Some(format!(
+            "nodes have different images named {image}, and each runs its own ({}): push the image to a registry, or store it in the \
+             cluster with `swarm image push`",
+            all.join("; ")
+        ))
     }
 }
 
@@ -76,57 +103,6 @@ fn reports(state: &State) -> impl Iterator<Item = (&Node, &LocalImages)> {
 fn may_differ(state: &State, service: &Service) -> bool {
     let spec = state.current_spec(service);
     spec.is_some_and(|spec| !spec.task_template.container_spec.image.contains('@'))
-}
-
-/// Returns each reachable node with the local image that it reports for a service.
-fn images<'a>(state: &'a State, service: &'a Service) -> impl Iterator<Item = NodeImage<'a>> {
-    let reports = may_differ(state, service).then(|| reports(state)).into_iter().flatten();
-    reports.filter_map(|(node, images)| Some((node, images.get(&service.name)?)))
-}
-
-fn with_newer_image<'a>(
-    images: impl Iterator<Item = NodeImage<'a>>,
-) -> impl Iterator<Item = String> {
-    images.filter(|(_, image)| image.is_outdated).map(|(node, _)| name_of(node))
-}
-
-/// The names of the nodes that have a newer image for a service than the one that its tasks run.
-pub fn newer_images<'a>(
-    state: &'a State,
-    service: &'a Service,
-) -> impl Iterator<Item = String> + 'a {
-    with_newer_image(images(state, service))
-}
-
-/// Returns a warning if nodes have different images under the name that a service uses.
-#[must_use]
-pub fn different_images(state: &State, service: &Service) -> Option<String> {
-    describe_differences(state, service, images(state, service))
-}
-
-fn describe_differences<'a>(
-    state: &State,
-    service: &Service,
-    images: impl Iterator<Item = NodeImage<'a>>,
-) -> Option<String> {
-    let mut nodes: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for (node, image) in images {
-        nodes.entry(&image.id).or_default().push(name_of(node));
-    }
-    if nodes.len() < 2 {
-        return None;
-    }
-    let short = |id: &str| -> String {
-        id.rsplit(':').next().unwrap_or_default().chars().take(ID_DIGITS).collect()
-    };
-    let all: Vec<_> =
-        nodes.iter().map(|(id, on)| format!("{} on {}", short(id), on.join(", "))).collect();
-    let image = &state.current_spec(service)?.task_template.container_spec.image;
-    Some(format!(
-        "nodes have different images named {image}, and each runs its own ({}): push the image to a registry, or store it in the \
-         cluster with `swarm image push`",
-        all.join("; ")
-    ))
 }
 
 #[cfg(test)]
@@ -162,7 +138,8 @@ mod tests {
             let state = state(images);
             let service = state.service_named("web1").unwrap();
             let index = LocalImageIndex::new(&state);
-            assert_eq!(index.different_images(service), different_images(&state, service));
+            let own = LocalImageIndex::for_service(&state, service);
+            assert_eq!(index.different_images(service), own.different_images(service));
             index.newer_image_hint(service).or_else(|| index.different_images(service))
         };
         assert_eq!(said(&[(1, "a", false), (2, "a", false)]), None);

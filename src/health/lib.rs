@@ -23,6 +23,7 @@ pub mod git_sources;
 mod hints;
 mod image_volumes;
 pub mod images;
+mod ingress;
 mod jobs;
 pub mod lineage;
 mod nodes;
@@ -54,7 +55,7 @@ pub use facts::{
     RaftLogDiskSpace, name_of,
 };
 pub use image_volumes::{image_volume_warnings, reported_image_volumes};
-pub use images::{LocalImageIndex, different_images, newer_images};
+pub use images::LocalImageIndex;
 pub use nodes::raised_alarms_of_node;
 pub use quorum::SelfFencingTasks;
 pub use report::{ClusterSummary, HealthRecommendation, HealthReport, report, report_on_services};
