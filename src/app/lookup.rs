@@ -27,14 +27,29 @@ fn find<'a, K, V>(
 where
     K: Ord + Clone + FromStr + ToString,
 {
+    let named = table.iter().filter(|(_, it)| names(it).contains(&text));
+    find_among(kind, text, table, named, describe)
+}
+
+/// Finds an object as [`find`] does, given the objects that have the name.
+fn find_among<'a, K, V>(
+    kind: &str,
+    text: &str,
+    table: &'a Table<K, V>,
+    named: impl IntoIterator<Item = (&'a K, &'a Arc<V>)>,
+    describe: impl Fn(&V) -> String,
+) -> Result<&'a Arc<V>, Error>
+where
+    K: Ord + Clone + FromStr + ToString,
+{
     if text.is_empty() {
         return Err(Error::not_found(kind, text));
     }
     if let Some(found) = text.parse::<K>().ok().and_then(|id| table.get(&id)) {
         return Ok(found);
     }
-    let named: Vec<_> = table.iter().filter(|(_, it)| names(it).contains(&text)).collect();
-    let fitting = if named.is_empty() {
+    let named: Vec<_> = named.into_iter().collect();
+    let fitting = if named.is_empty() && text.bytes().all(|it| it.is_ascii_alphanumeric()) {
         table.iter().filter(|(id, _)| id.to_string().starts_with(text)).collect()
     } else {
         named
@@ -88,15 +103,10 @@ pub(super) fn node_or_all(state: &State, text: Option<&str>) -> Result<Vec<NodeI
 
 /// Finds a service; a service that is being removed counts as absent.
 pub fn service<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Service>, Error> {
-    let found = find(
-        "service",
-        text,
-        &state.services,
-        |service| {
-            if service.removing { Vec::new() } else { vec![service.name.as_str()] }
-        },
-        |service| service.name.clone(),
-    )?;
+    let named = state.service_named(text).filter(|it| it.name == text && !it.removing);
+    let found = find_among("service", text, &state.services, named.map(|it| (&it.id, it)), |it| {
+        it.name.clone()
+    })?;
     if found.removing {
         return Err(Error::not_found("service", text));
     }
@@ -156,14 +166,9 @@ pub fn config<'a>(state: &'a State, text: &str) -> Result<&'a Arc<Config>, Error
 
 /// Finds a cluster network; a network that is being removed counts as absent.
 pub fn network(state: &State, text: &str) -> Result<NetworkId, Error> {
-    let found = find(
-        "network",
-        text,
-        &state.networks,
-        |network| {
-            if network.removing { Vec::new() } else { vec![network.name.as_str()] }
-        },
-        |network| network.name.clone(),
-    )?;
+    let named = state.networks_named(text).filter(|it| it.name == text);
+    let found = find_among("network", text, &state.networks, named.map(|it| (&it.id, it)), |it| {
+        it.name.clone()
+    })?;
     if found.removing { Err(Error::not_found("network", text)) } else { Ok(found.id) }
 }

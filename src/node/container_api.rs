@@ -23,6 +23,7 @@ use swarm_domain::access::swarm_api::socket;
 use swarm_domain::node::assignment::{AssignmentItem, AssignmentSet};
 use swarm_env::{AsyncTaskScope, Env, files};
 use swarm_raft::Store;
+use swarm_state::spec_index::SpecFeature;
 use tokio::net::{UnixListener, UnixStream};
 
 use super::membership::NodeHandle;
@@ -179,8 +180,7 @@ async fn forward_to_manager(
 /// Returns the access roles that services request for the API socket in their containers.
 fn roles_of_services(store: &Store) -> Vec<AccessRole> {
     let view = store.view();
-    let specs = view.services.values().filter_map(|service| view.current_spec(service));
-    distinct(specs.filter_map(|spec| spec.api_role()))
+    distinct(view.services_with(SpecFeature::ApiSocket).filter_map(|(_, it)| it.spec.api_role()))
 }
 
 /// Returns the access roles that this node's tasks have for the API socket in their containers.

@@ -5,19 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_domain::route::{TraefikLabelOwner, has_routing_labels};
-use swarm_domain::service::VersionNumber;
 use swarm_domain::{Network, NetworkId, Service, ServiceId, ServiceSpec};
-use swarm_state::affinity::ServiceAffinity;
 use swarm_state::{State, View};
 
-/// An index of the services that affect others: those with affinities, global services, Traefik services and those with
-/// ingress traffic.
+/// An index of the services that affect others: global services, Traefik services and those with ingress traffic.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ServiceIndex {
     /// The cluster state snapshot from which the planner's service index was computed.
     view: Option<View>,
-    /// The spec versions that have an affinity to other services, or a low priority.
-    affinity_versions: BTreeSet<(ServiceId, VersionNumber)>,
     /// The global services, which run a task on each node.
     per_node: BTreeSet<ServiceId>,
     /// Services that run a Traefik.
@@ -32,10 +27,6 @@ impl ServiceIndex {
     /// Updates the index to reflect the state snapshot `view`.
     pub(super) fn update(&mut self, view: &View) {
         let Some(before) = self.view.replace(view.clone()) else {
-            for (key, _) in view.specs.iter().filter(|(_, it)| ServiceAffinity::concerns(&it.spec))
-            {
-                self.affinity_versions.insert(*key);
-            }
             view.services.values().for_each(|service| self.insert(view, service));
             return self.index_all_ingress(view);
         };
@@ -43,13 +34,7 @@ impl ServiceIndex {
             (view.services.differences(&before.services), view.specs.differences(&before.specs));
         let had_traefik = !self.traefiks.is_empty();
         let mut changed: BTreeSet<ServiceId> = services.into_iter().copied().collect();
-        for key in specs {
-            match view.specs.get(key).filter(|it| ServiceAffinity::concerns(&it.spec)) {
-                Some(_) => self.affinity_versions.insert(*key),
-                None => self.affinity_versions.remove(key),
-            };
-            changed.insert(key.0);
-        }
+        changed.extend(specs.into_iter().map(|(service, _)| *service));
         for id in &changed {
             self.remove(*id);
             if let Some(service) = view.service(*id) {
@@ -140,12 +125,6 @@ impl ServiceIndex {
     /// Returns the global services, which run a task on each node.
     pub(super) fn per_node(&self) -> impl Iterator<Item = ServiceId> + '_ {
         self.per_node.iter().copied()
-    }
-
-    /// Returns the affinity and anti-affinity rules between services.
-    pub(super) fn affinity_rules(&self, view: &View) -> ServiceAffinity {
-        let versions = self.affinity_versions.iter().filter_map(|key| view.specs.get(key));
-        ServiceAffinity::from_versions(view, versions)
     }
 }
 

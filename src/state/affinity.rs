@@ -6,9 +6,10 @@ use std::sync::Arc;
 use swarm_domain::access::stack_of;
 use swarm_domain::service::placement::Constraint;
 use swarm_domain::service::placement::labels::{PREFER, preferred_constraints, priority_of};
-use swarm_domain::{Service, ServiceId, ServiceSpec, SpecVersion};
+use swarm_domain::{Service, ServiceId, ServiceSpec};
 
 use super::State;
+use super::spec_index::SpecFeature;
 
 /// An index of the affinity and anti-affinity constraints between all services.
 #[derive(Clone, Debug, Default)]
@@ -22,28 +23,17 @@ pub struct ServiceAffinity {
 }
 
 impl ServiceAffinity {
-    /// Builds the index for all services.
-    #[must_use]
-    pub fn of(state: &State) -> Self {
-        // Hardly any spec has such constraints, and one scan of the specs costs less than a lookup per service.
-        Self::from_versions(state, state.specs.values())
-    }
-
     /// Whether a service spec may contribute to the affinity index, through a negative priority or constraints on other
     /// services. Few specs do.
-    #[must_use]
-    pub fn concerns(spec: &ServiceSpec) -> bool {
+    pub(crate) fn concerns(spec: &ServiceSpec) -> bool {
         priority_of(&spec.labels) < 0 || may_have_service_constraints(spec)
     }
 
-    /// Builds the index of affinity constraints between services from service spec versions. `versions` must include
-    /// every version with a negative priority or with constraints on other services ([`ServiceAffinity::concerns`]).
-    pub fn from_versions<'s>(
-        state: &State,
-        versions: impl Iterator<Item = &'s Arc<SpecVersion>>,
-    ) -> Self {
+    /// Builds the index for all services.
+    #[must_use]
+    pub fn of(state: &State) -> Self {
         let mut affinity = Self::default();
-        for version in versions {
+        for version in state.versions_with(SpecFeature::Affinity) {
             affinity.lowest_priority =
                 affinity.lowest_priority.min(priority_of(&version.spec.labels));
             if !may_have_service_constraints(&version.spec) {

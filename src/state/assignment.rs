@@ -48,8 +48,9 @@ pub fn for_node(node: NodeId, index: &AssignmentIndex) -> Assignments {
 /// A node's tasks with their spec versions, configs and secrets, including the credentials for their volumes' backups.
 fn own(view: &View, node: NodeId) -> AssignmentSet {
     let mut items = Vec::new();
-    for task in view.tasks_on(node).filter(|task| concerns_agent(task)) {
-        items.push(AssignmentItem::Task(Arc::new(without_volatile_fields(task))));
+    for task in view.tasks_on(node) {
+        let Some(assigned) = as_assigned(task) else { continue };
+        items.push(AssignmentItem::Task(Arc::new(assigned)));
         let Some(version) = view.spec(task.service, task.spec) else { continue };
         items.push(AssignmentItem::SpecVersion(Arc::clone(version)));
         if task.desired <= TaskState::Running {
@@ -156,20 +157,19 @@ impl Assignments {
     }
 }
 
-/// Whether a task is sent to its node's agent, which it is from its placement until its record is deleted. Ended tasks
-/// are still sent, so that their containers and logs remain available until then.
-fn concerns_agent(task: &Task) -> bool {
-    task.status.state >= TaskState::Assigned
-}
-
-fn without_volatile_fields(task: &Task) -> Task {
+/// Returns a task as it is sent to its node's agent, which it is from its placement until its record is deleted. Ended
+/// tasks are still sent, so that their containers and logs remain available until then.
+fn as_assigned(task: &Task) -> Option<Task> {
+    if task.status.state < TaskState::Assigned {
+        return None;
+    }
     let status = if task.status.state.is_terminal() {
         task.status.clone()
     } else {
         TaskStatus { state: TaskState::Assigned, ..TaskStatus::default() }
     };
     let meta = Meta { created_at: task.meta.created_at, ..Meta::default() };
-    Task { meta, status, ..task.clone() }
+    Some(Task { meta, status, ..task.clone() })
 }
 
 fn push_payloads(view: &View, version: &SpecVersion, items: &mut Vec<AssignmentItem>) {

@@ -8,6 +8,7 @@ use swarm_domain::service::{PortConfig, Protocol};
 use swarm_domain::{Labels, ServiceId};
 
 use super::State;
+use super::spec_index::SpecFeature;
 
 /// The port on which CAs validate HTTP-01 challenges.
 const CHALLENGE_PORT: u16 = 80;
@@ -17,8 +18,10 @@ impl State {
     #[must_use]
     pub fn routes(&self) -> RouteTable {
         let traefik = self.traefik_labels();
-        let labelled = self.user_services().filter_map(|service| {
-            let version = self.spec(service.id, service.current)?;
+        let routed = self.services_with(SpecFeature::Routes);
+        let routed =
+            routed.filter(|(service, version)| !service.removing && !version.spec.is_internal());
+        let labelled = routed.filter_map(|(service, version)| {
             let spec = &version.spec;
             self.resolve_canary(spec).ok()?;
             self.proxy_network(spec, traefik)?;

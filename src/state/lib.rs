@@ -48,6 +48,7 @@ mod rows;
 mod rules;
 pub mod service_changes;
 mod service_traffic;
+pub mod spec_index;
 mod stack_history;
 pub mod subnets;
 pub mod topology;
@@ -139,6 +140,8 @@ pub struct State {
     /// An index of the spec versions that belong to one-off tasks. Each one-off task is represented by an internal
     /// service.
     one_off_versions: Table<(ServiceId, VersionNumber), SpecVersion>,
+    spec_features: spec_index::SpecFeatureIndex,
+    port_holders: ports::PortHolderIndex,
     /// An index of the tasks by service.
     pub tasks_by_service: Table<(ServiceId, TaskId), Task>,
     /// An index of the tasks by node.

@@ -1,17 +1,63 @@
 //! The ports that services publish, and conflicts between services over them.
 
-use swarm_domain::service::{PortConfig, PublishMode};
-use swarm_domain::{Service, ServiceId, ServiceSpec};
+use std::sync::Arc;
 
-use super::State;
+use swarm_domain::service::{PortConfig, PublishMode, VersionNumber};
+use swarm_domain::{Service, ServiceId, ServiceSpec, SpecVersion};
+
+use super::{State, Table};
+
+/// A port number with a service that may hold it: by a version of its spec, or by allocation (`None`).
+type PortHolderKey = (u16, ServiceId, Option<VersionNumber>);
+
+/// An index of the services by the numbers of the ports that they may hold.
+#[derive(Clone, Debug, Default)]
+pub(super) struct PortHolderIndex(Table<PortHolderKey, ()>);
+
+impl PortHolderIndex {
+    /// Replaces the entries for the ports that were allocated to a service.
+    pub(super) fn replace_service(&mut self, old: Option<&Service>, new: Option<&Service>) {
+        let keys = |service: &Service| {
+            service.ports.iter().map(|it| (it.published_port, service.id, None)).collect()
+        };
+        self.replace(old.map(keys), new.map(keys));
+    }
+
+    /// Replaces the entries for the ports that a version of a spec names.
+    pub(super) fn replace_version(&mut self, old: Option<&SpecVersion>, new: Option<&SpecVersion>) {
+        let keys = |version: &SpecVersion| {
+            let key = |it: &PortConfig| (it.published_port, version.service, Some(version.number));
+            numbered(&version.spec).map(key).collect()
+        };
+        self.replace(old.map(keys), new.map(keys));
+    }
+
+    fn replace(&mut self, old: Option<Vec<PortHolderKey>>, new: Option<Vec<PortHolderKey>>) {
+        if old != new {
+            old.iter().flatten().for_each(|key| drop(self.0.remove(key)));
+            new.into_iter().flatten().for_each(|key| drop(self.0.insert(key, Arc::new(()))));
+        }
+    }
+
+    fn services(&self, number: u16) -> impl Iterator<Item = ServiceId> {
+        let first = (number, ServiceId::from_bytes([0; 16]), None);
+        let last = (number, ServiceId::from_bytes([0xff; 16]), Some(VersionNumber::MAX));
+        self.0.range(first..=last).map(|((_, service, _), _)| *service)
+    }
+}
+
+/// The published ports that a spec sets by number.
+fn numbered(spec: &ServiceSpec) -> impl Iterator<Item = &PortConfig> + Clone {
+    let asked = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
+    asked.filter(|port| port.published_port != 0)
+}
 
 /// The published ports that a service holds: those that its spec sets by number, and those that were allocated for it.
 fn held<'a>(
     service: &'a Service,
     spec: &'a ServiceSpec,
 ) -> impl Iterator<Item = &'a PortConfig> + Clone {
-    let asked = spec.endpoint_spec.iter().flat_map(|endpoint| &endpoint.ports);
-    asked.filter(|port| port.published_port != 0).chain(&service.ports)
+    numbered(spec).chain(&service.ports)
 }
 
 /// Whether two services' published ports conflict. Host-mode ports do not conflict here, because the scheduler places
@@ -35,12 +81,8 @@ impl State {
         service: ServiceId,
         ports: impl Iterator<Item = &'a PortConfig>,
     ) -> Result<(), String> {
-        let ports: Vec<_> = ports.collect();
-        if ports.is_empty() {
-            return Ok(());
-        }
-        for (other, theirs) in self.ports_held().filter(|(other, _)| other.id != service) {
-            if let Some(port) = ports.iter().find(|port| conflicts(port, theirs)) {
+        for port in ports {
+            if let Some((other, theirs)) = self.conflicts_with(port).find(|it| it.0.id != service) {
                 return Err(conflict_message(port, theirs, other));
             }
         }
@@ -51,13 +93,22 @@ impl State {
     #[must_use]
     pub fn service_at_port(&self, number: u16) -> Option<&Service> {
         let port = PortConfig { published_port: number, ..PortConfig::default() };
-        self.ports_held().find(|(_, theirs)| conflicts(&port, theirs)).map(|(service, _)| service)
+        self.conflicts_with(&port).map(|(service, _)| service).next()
     }
 
-    fn ports_held(&self) -> impl Iterator<Item = (&Service, &PortConfig)> {
-        let services = self.services.values().filter(|it| !it.removing);
-        let specs = services.filter_map(|it| Some((&**it, self.current_spec(it)?)));
-        specs.flat_map(|(service, spec)| held(service, spec).map(move |port| (service, port)))
+    /// The ports that conflict with a port, each with the service that holds it.
+    fn conflicts_with<'a>(
+        &'a self,
+        port: &PortConfig,
+    ) -> impl Iterator<Item = (&'a Service, &'a PortConfig)> {
+        let services =
+            self.port_holders.services(port.published_port).filter_map(|id| self.service(id));
+        let specs = services
+            .filter(|it| !it.removing)
+            .filter_map(|it| Some((&**it, self.current_spec(it)?)));
+        let all =
+            specs.flat_map(|(service, spec)| held(service, spec).map(move |it| (service, it)));
+        all.filter(move |(_, theirs)| conflicts(port, theirs))
     }
 
     /// Checks that no other service holds any of the ports that this service would hold with the given spec.

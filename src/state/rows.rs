@@ -98,6 +98,7 @@ impl State {
             Object::Service(row) => {
                 let (id, name) = (row.id, row.name.clone());
                 let old = self.services.insert(id, Arc::clone(&row));
+                self.port_holders.replace_service(old.as_deref(), Some(&row));
                 let owner = IpAddressOwner::Service(id);
                 self.free(old.iter().flat_map(|old| &old.virtual_ips), owner);
                 for it in &row.virtual_ips {
@@ -113,6 +114,8 @@ impl State {
                 if row.spec.is_one_off() {
                     self.one_off_versions.insert((row.service, row.number), Arc::clone(&row));
                 }
+                self.spec_features.insert(&row);
+                self.port_holders.replace_version(None, Some(&row));
                 self.specs.insert((row.service, row.number), row);
             }
             Object::Task(row) => self.store_task(row),
@@ -171,12 +174,15 @@ impl State {
             ObjectKey::Service(id) => {
                 if let Some(old) = self.services.remove(id) {
                     self.free(old.virtual_ips.iter(), IpAddressOwner::Service(*id));
+                    self.port_holders.replace_service(Some(&old), None);
                     self.service_names.remove(&index_name(&old.name));
                 }
             }
             ObjectKey::SpecVersion(id, number) => {
                 self.one_off_versions.remove(&(*id, *number));
+                self.spec_features.remove(*id, *number);
                 let old = self.specs.remove(&(*id, *number));
+                self.port_holders.replace_version(old.as_deref(), None);
                 if let Some(key) = old.and_then(|old| canary::index_key(&old)) {
                     self.canary_versions.remove(&key);
                 }

@@ -15,6 +15,7 @@ use swarm_domain::{
 use super::State;
 use super::fit::ResourceRequests;
 use super::rows::index_name;
+use super::spec_index::SpecFeature;
 
 /// A read-only snapshot of the cluster state. It dereferences to [`State`], which holds the tables.
 #[derive(Clone, Debug, Default)]
@@ -180,7 +181,7 @@ impl State {
     /// Whether Traefik labels are served by the built-in reverse proxy or by a Traefik service.
     #[must_use]
     pub fn traefik_labels(&self) -> TraefikLabelOwner {
-        let runs = self.services.values().any(|service| self.runs_traefik(service));
+        let runs = self.services_with(SpecFeature::Traefik).any(|(it, _)| self.runs_traefik(it));
         if runs { TraefikLabelOwner::TraefikService } else { TraefikLabelOwner::BuiltInProxy }
     }
 

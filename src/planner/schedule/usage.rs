@@ -79,7 +79,7 @@ impl ReservedResources {
     /// services' working copies (`ServicePlan`) must be sorted by service ID.
     pub(crate) fn new(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) -> Self {
         pass.update_task_cache();
-        let affinity_rules = pass.cache.services.affinity_rules(pass.view);
+        let affinity_rules = ServiceAffinity::of(pass.view);
         let mut usage = Self { nodes: stored(pass), affinity_rules, ..Self::default() };
         usage.apply_changes(pass, plans);
         usage.locate_affinity_services(pass, plans);

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use swarm_domain::{NetworkId, NodeId};
 
-use super::SharedItems;
+use super::{SharedItems, as_assigned};
 use crate::endpoints::{self, EndpointIndex};
 use crate::{Table, View};
 
@@ -123,8 +123,17 @@ impl NetworkMembership {
 
 fn nodes_with_changed_tasks(view: &View, before: &View) -> BTreeSet<NodeId> {
     let tasks = view.tasks_by_node.differences(&before.tasks_by_node);
-    let mut nodes: Vec<_> = tasks.into_iter().map(|(node, _)| *node).collect();
-    nodes.dedup();
+    let mut nodes = Vec::new();
+    for key @ (node, _) in tasks {
+        if nodes.last() == Some(node) {
+            continue;
+        }
+        // Most changes are the node's own reports.
+        let versions = view.tasks_by_node.get(key).zip(before.tasks_by_node.get(key));
+        if versions.is_none_or(|(now, earlier)| as_assigned(now) != as_assigned(earlier)) {
+            nodes.push(*node);
+        }
+    }
     // All nodes with tasks are listed already if there were no tasks before.
     if !before.tasks_by_node.is_empty() {
         let mut versions = view.specs.differences(&before.specs);
