@@ -54,6 +54,8 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long the leader keeps proposing the batches of one plan before it plans again. The limit keeps a large plan from
 /// delaying the replacement of tasks on lost nodes. It is safe to stop a plan after any batch.
 const PLAN_EXECUTION_TIMEOUT: Duration = Duration::from_secs(1);
+/// A plan that took long is proposed for this multiple of its time, so that a large backlog is not mostly planned in vain.
+const EXECUTION_TO_PLANNING_RATIO: u32 = 4;
 /// Timeout for a change of the Raft group's membership or leadership; after it, the leader plans again.
 const RAFT_GROUP_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a manager that has stopped acting as the leader waits for Raft to report a new leader. During a leadership
@@ -183,7 +185,9 @@ impl LeaderLoop {
             observations.record_address(now, address);
             let (at, plan) = self.pass((&mut planner, &mut observations), &dirty, group).await;
             timers.renew(&plan.timers);
-            let outcome = self.execute(ProposalOrigin { term, at }, plan).await;
+            let (is_large, took) = (plan.changes.len() > 1, self.env.clock.instant().since(now));
+            let limit = PLAN_EXECUTION_TIMEOUT.max(took * EXECUTION_TO_PLANNING_RATIO);
+            let outcome = self.execute(ProposalOrigin { term, at }, plan, limit).await;
             match outcome {
                 PlanOutcome::Rejected => self.raft.plan_rejected(),
                 PlanOutcome::Applied | PlanOutcome::Replan | PlanOutcome::Deposed => {
@@ -196,6 +200,10 @@ impl LeaderLoop {
             }
             match outcome {
                 PlanOutcome::Applied => dirty = ObjectsToReplan::none(),
+                // What was applied may have left a gateway without a task.
+                PlanOutcome::Replan | PlanOutcome::Rejected if is_large => {
+                    dirty = ObjectsToReplan::All
+                }
                 PlanOutcome::Replan | PlanOutcome::Rejected => {}
                 PlanOutcome::Deposed => return TermEndReason::Deposed,
             }
@@ -309,12 +317,12 @@ impl LeaderLoop {
 
     /// Proposes a plan's batches of changes to Raft, and performs its change of Raft membership or leadership, if it has
     /// one.
-    async fn execute(&self, planned: ProposalOrigin, plan: Plan) -> PlanOutcome {
+    async fn execute(&self, planned: ProposalOrigin, plan: Plan, limit: Duration) -> PlanOutcome {
         let mut outcome = PlanOutcome::Applied;
         let meters = &self.env.metrics;
         let started = self.env.clock.instant();
         for batch in plan.changes {
-            if self.env.clock.instant().since(started) > PLAN_EXECUTION_TIMEOUT {
+            if self.env.clock.instant().since(started) > limit {
                 return PlanOutcome::Replan;
             }
             let changes = batch.len();

@@ -112,7 +112,8 @@ fn has_room(
     if left > waiting {
         return true;
     }
-    let found = pass.new_gateways.keys().filter(|(network, _)| *network == id).count();
+    let [first, last] = [0, u8::MAX].map(|byte| (id, NodeId::from_bytes([byte; 16])));
+    let found = pass.new_gateways.range(first..=last).count();
     let parts = pass.view.nodes_in(id).count() + found;
     let lacking = u64::try_from(pass.nodes.len().saturating_sub(parts)).unwrap_or(u64::MAX);
     let fits = left > waiting.min(lacking);

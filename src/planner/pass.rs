@@ -2,8 +2,8 @@
 //!
 //! Several steps may change one object (a task is created, gets its addresses and is placed); the plan has one change for
 //! it, with the first precondition and the last value. Changes are ordered so that the state is valid after any prefix:
-//! the cluster, spec versions, nodes and networks, then services, volume claims, cluster volumes, then tasks in the
-//! order in which they were changed, then removals, with referring objects first.
+//! the cluster, spec versions, nodes and networks, then services, volume claims, cluster volumes, then gateways
+//! and tasks in the order in which the tasks were changed, then removals, with referring objects first.
 
 mod nodes;
 mod object_size;
@@ -44,6 +44,9 @@ const MAX_BATCH_BYTES: usize = 80 * 1024;
 /// The approximate number of new tasks that fill one batch of state changes; used to preallocate.
 const BATCH_CAPACITY: usize = MAX_BATCH_BYTES / 200;
 
+/// The gateways that a planning pass has allocated, by network and node.
+type NewGateways = BTreeMap<(NetworkId, NodeId), NetworkNode>;
+
 /// The indexes that the planner caches between planning passes. All of them are derived from the cluster state.
 #[derive(Clone, Debug, Default)]
 pub(super) struct PlannerCache {
@@ -73,7 +76,7 @@ pub(super) struct PlanningPass<'a> {
     /// Removed networks that no task or service uses any more, with their last revision.
     pub(super) deleted_networks: Vec<(NetworkId, Revision)>,
     /// The per-node gateway IP addresses in overlay networks that this run of the planner has allocated.
-    pub(super) new_gateways: BTreeMap<(NetworkId, NodeId), NetworkNode>,
+    pub(super) new_gateways: NewGateways,
     /// The per-node gateway IP addresses that are no longer needed and will be deleted, each with its last revision.
     pub(super) deleted_gateways: BTreeMap<(NetworkId, NodeId), Revision>,
     /// The IP addresses that this planning pass has allocated.
@@ -279,9 +282,6 @@ impl<'a> PlanningPass<'a> {
             let expect = Precondition::At(network.meta.revision);
             batches.put(Object::Network(Arc::new(network)), expect);
         }
-        for part in std::mem::take(&mut self.new_gateways).into_values() {
-            batches.put(Object::NetworkNode(Arc::new(part)), Precondition::Absent);
-        }
         let goes = |id| self.deleted_services.iter().any(|(gone, _)| *gone == id);
         for plan in plans.iter().filter(|plan| plan.service_touched && !goes(plan.service.id)) {
             let expect = Precondition::At(plan.service.meta.revision);
@@ -301,7 +301,7 @@ impl<'a> PlanningPass<'a> {
                 Precondition::At(volume.meta.revision),
             );
         }
-        batches.tasks(plans, self.view);
+        batches.tasks(plans, std::mem::take(&mut self.new_gateways), self.view);
         for (id, revision) in std::mem::take(&mut self.deleted_nodes) {
             batches.delete(ObjectKey::Node(id), Precondition::At(revision));
         }
@@ -360,7 +360,13 @@ impl ChangeBatches {
         }
     }
 
-    fn tasks(&mut self, plans: Vec<ServicePlan>, view: &View) {
+    fn gateways(&mut self, gateways: impl Iterator<Item = NetworkNode>) {
+        gateways.for_each(|it| self.put(Object::NetworkNode(Arc::new(it)), Precondition::Absent));
+    }
+
+    /// Adds the changed tasks, each after the new gateways that it needs. If all gateways came first, a plan that is cut off
+    /// would use up addresses on nodes that the next plan does not choose.
+    fn tasks(&mut self, plans: Vec<ServicePlan>, mut gateways: NewGateways, view: &View) {
         // A step may undo the change of an earlier step: a task that equals the stored one is no change.
         let is_changed = |member: &PlannedTask| match member.origin {
             PlannedTaskOrigin::New => !member.deleted,
@@ -373,6 +379,12 @@ impl ChangeBatches {
         touched.extend(members.filter(|member| member.touched.is_some() && is_changed(member)));
         // A task and its replacement have the same sequence number, and the stable sort keeps the older one first.
         touched.sort_by_key(|member| member.touched);
+        let mut needed = NewGateways::new();
+        if !gateways.is_empty() {
+            let taken = touched.iter().flat_map(|it| gateway_keys(&it.task));
+            needed.extend(taken.filter_map(|key| gateways.remove_entry(&key)));
+        }
+        self.gateways(gateways.into_values());
         // Read all tasks in a separate short loop first, so that the processor can prefetch many of them.
         let mut last = None;
         let read = |member: &PlannedTask| {
@@ -391,6 +403,9 @@ impl ChangeBatches {
             // A plan may be cut off after any batch, so the stop of a task and its replacement go
             // into the same batch, however full that batch is.
             let before = if is_joined { std::mem::take(&mut self.bytes) } else { 0 };
+            if !needed.is_empty() {
+                self.gateways(gateway_keys(&member.task).filter_map(|key| needed.remove(&key)));
+            }
             if member.deleted {
                 self.delete(ObjectKey::Task(member.task.id), expect);
             } else {
@@ -399,4 +414,9 @@ impl ChangeBatches {
             self.bytes += before;
         }
     }
+}
+
+/// The keys of the gateways that a task needs.
+fn gateway_keys(task: &Task) -> impl Iterator<Item = (NetworkId, NodeId)> {
+    task.addresses.iter().filter_map(|it| Some((it.network, task.node?)))
 }
