@@ -25,8 +25,8 @@ use super::record::{self, EntryCipher};
 use super::stall_monitor::StallMonitor;
 use super::types::{Entry, LogId, TypeConfig, Vote};
 
-/// The maximum size of the encoded entries that are cached in memory.
-const MAX_CACHED_BYTES: usize = 16 << 20;
+/// The maximum encoded size of the entries that are cached in memory. Decoded, they take about five times as much.
+const MAX_CACHED_BYTES: usize = 4 << 20;
 /// The maximum size of the entries in one message to a peer; a single entry may be larger.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 /// The maximum number of jobs that may queue for the log's writer thread.
