@@ -205,6 +205,7 @@ impl Bench {
         // The first round is not counted: the first container of an engine takes longer.
         for run in 0..=runs {
             let one = self.ours(&["host"], 1, run).await;
+            let bare_one = self.bare(1, 1).await;
             let theirs = self.theirs(&["host"], 1, run).await;
             let own = self.ours(&[], 1, run).await;
             let own_theirs = self.theirs(&[&self.network], 1, run).await;
@@ -212,11 +213,13 @@ impl Bench {
             let many_theirs = self.theirs(&["host"], MANY, run).await;
             let mut bare = Vec::new();
             for width in AT_A_TIME {
-                bare.push((width, self.bare(width).await));
+                bare.push((width, self.bare(MANY, width).await));
             }
             if run == 0 {
                 continue;
             }
+            add("bare one", bare_one);
+            add("bare share", bare_one / one.started);
             add("accepted", one.accepted);
             add("asked", one.asked.unwrap() - one.accepted);
             add("asked own", own.asked.unwrap() - own.accepted);
@@ -331,7 +334,7 @@ impl Bench {
 
     /// The time to create and start containers with the bare Engine API, `width` containers at a
     /// time.
-    async fn bare(&self, width: usize) -> f64 {
+    async fn bare(&self, count: usize, width: usize) -> f64 {
         let engine = &self.ours.engine;
         let body = json!({
             "Image": self.image, "Cmd": ["sleep", "100000"],
@@ -349,7 +352,7 @@ impl Bench {
             }
         };
         let ids: Vec<String> =
-            futures::stream::iter(0..MANY).map(make).buffer_unordered(width).collect().await;
+            futures::stream::iter(0..count).map(make).buffer_unordered(width).collect().await;
         let mut running: f64 = 0.0;
         for id in &ids {
             running = running.max(millis(began, self.start_of(&self.ours, id).await));
@@ -417,6 +420,10 @@ fn print(figures: &BTreeMap<String, Vec<f64>>) {
             println!("| {what}: {end} | {ours:.1} ms | {theirs:.1} ms | {ratio:.2} |");
         }
     }
+    let (bare, share) = (of("bare one"), of("bare share"));
+    println!(
+        "\nThe bare Engine API starts one container in {bare:.1} ms: {share:.2} of our time, paired."
+    );
     println!("\n| inside our figures | median | worst |\n|---|---|---|");
     for (name, what) in [
         ("accepted", "`POST /services/create` sent to answered"),
