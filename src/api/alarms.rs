@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use swarm_app::Caller;
 use swarm_domain::{ServiceId, Timestamp};
+use swarm_env::AsyncTaskScope;
 use swarm_health::{AlarmTracker, AlarmTransition, HealthInputs, HealthReport, RaisedAlarm};
 use swarm_raft::Store;
 use swarm_state::View;
@@ -88,11 +89,20 @@ impl AlarmCheckResult {
 }
 
 /// Checks this node's alarms periodically for as long as the API server runs.
-pub(super) async fn run(context: impl AsRef<NodeAlarms>) {
+pub(super) async fn run(
+    context: impl AsRef<NodeAlarms> + Clone + Send + 'static,
+    scope: AsyncTaskScope,
+) {
+    let deps = Arc::clone(&context.as_ref().deps);
     loop {
-        let clock = &context.as_ref().deps.env.clock;
-        clock.sleep(clock.aligned_interval(CHECK_INTERVAL)).await;
-        check(&context);
+        deps.env.clock.sleep(deps.env.clock.aligned_interval(CHECK_INTERVAL)).await;
+        let is_large = deps.store.borrow().as_ref().is_some_and(|it| it.view().is_large());
+        if is_large {
+            let context = context.clone();
+            scope.blocking(move || drop(check(&context))).await;
+        } else {
+            check(&context);
+        }
     }
 }
 

@@ -100,7 +100,7 @@ impl HandlerContext {
             stack_jobs: StackJobs::default(),
             scope,
         };
-        ctx.scope.spawn("alarms", alarms::run(ctx.clone()));
+        ctx.scope.spawn("alarms", alarms::run(ctx.clone(), ctx.scope.clone()));
         ctx
     }
 

@@ -81,7 +81,7 @@ pub(crate) fn start(
     let view = views.borrow_and_update().clone();
     let (sender, frames) =
         watch::channel(StateFeedSnapshot::default().next(AssignmentIndex::new(&view)));
-    scope.spawn("feed", follow(views, sender, updates, Arc::clone(&env.clock)));
+    scope.spawn("feed", follow(views, sender, updates, Arc::clone(&env.clock), scope.clone()));
     ClusterStateFeed { frames }
 }
 
@@ -90,6 +90,7 @@ async fn follow(
     sender: watch::Sender<StateFeedSnapshot>,
     updates: UpdateQueue,
     clock: Arc<dyn Clock>,
+    scope: AsyncTaskScope,
 ) {
     let (mut updated_at, mut others_wait, mut cooldown) =
         (Instant::default(), false, Duration::ZERO);
@@ -105,8 +106,7 @@ async fn follow(
         }
         let view = views.borrow_and_update().clone();
         let before = sender.borrow().clone();
-        let (mut index, shared) = (before.index.clone(), before.index.shared());
-        index.update_tasks(&view);
+        let shared = before.index.shared();
         let now = clock.instant();
         // The first task of a node in a network waits for that network's endpoints, so a new
         // network shortens the interval; with few sessions an update is cheap.
@@ -115,9 +115,12 @@ async fn follow(
         pace = MAX_ENDPOINT_INTERVAL.min(least.max(cooldown * 10));
         others_wait = now < updated_at.after(pace);
         let committed = *oldest.get_or_insert(now);
+        let Some(index) = advance(before.index.clone(), view.clone(), !others_wait, &scope).await
+        else {
+            return;
+        };
         if !others_wait {
             oldest = None;
-            index.update_endpoints();
             // The commit before a task's shutdown often changes no endpoint.
             if !index.shared().differences(shared).is_empty() {
                 updated_at = now;
@@ -133,6 +136,24 @@ async fn follow(
         // On a busy manager, this makes for fewer and larger snapshots, and sessions that share one diff.
         updates.wait_for_queued().await;
     }
+}
+
+/// Advances an index to a view. Returns `None` if the manager is stopping.
+async fn advance(
+    mut index: AssignmentIndex,
+    view: View,
+    with_endpoints: bool,
+    scope: &AsyncTaskScope,
+) -> Option<AssignmentIndex> {
+    let is_large = view.is_large();
+    let update = move || {
+        index.update_tasks(&view);
+        if with_endpoints {
+            index.update_endpoints();
+        }
+        index
+    };
+    if is_large { scope.blocking(update).await } else { Some(update()) }
 }
 
 fn managers(state: &State) -> Vec<ManagerAddr> {

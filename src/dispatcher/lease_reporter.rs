@@ -222,7 +222,8 @@ async fn report_leases(
             .table()
             .retain(|_, lease| !lease.closed || now.since(lease.last_seen) < kept);
         let batch = reporter.batch(now);
-        match leases.send(&batch).await {
+        let leaderless_max = timing.for_nodes(store.view().nodes.len()).leaderless_max;
+        match leases.send(&batch, leaderless_max / 2).await {
             Ok(LeaseResponse { settled, lacks_quorum }) => {
                 if !lacks_quorum {
                     reporter.inner.reported_until.send_replace(now);
@@ -240,7 +241,6 @@ async fn report_leases(
                 tracing::debug!(%error, "the leader did not accept the lease renewals");
             }
         }
-        let leaderless_max = timing.for_nodes(store.view().nodes.len()).leaderless_max;
         let is_led = env.clock.instant().since(taken_at) < leaderless_max;
         has_leader.send_if_modified(|was| std::mem::replace(was, is_led) != is_led);
         if let Ok(hundreds @ 1..) = u32::try_from(batch.len() / 100) {

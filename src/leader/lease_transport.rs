@@ -19,8 +19,8 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::leases::{LeaseRenewal, LeaseResponse, LeaseTable};
 
-/// How long the leader may take to acknowledge a batch of lease renewals.
-const BATCH_TIMEOUT: Duration = Duration::from_millis(500);
+/// How long the leader may take to acknowledge a batch of lease renewals, unless the caller can wait longer.
+const MIN_BATCH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// An error in sending a batch of lease renewals to the leader.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -132,23 +132,32 @@ impl LeaseSender {
         Self { env, store, table, transport }
     }
 
-    /// Sends one batch of lease renewals and waits at most half a second for the leader's response.
+    /// Sends one batch of lease renewals and waits for the leader's response for `timeout`, but at least half a second.
     ///
     /// # Errors
     /// Fails if no leader accepted the batch; the next batch repeats all leases.
-    pub async fn send(&self, batch: &[LeaseRenewal]) -> Result<LeaseResponse, LeaseError> {
+    pub async fn send(
+        &self,
+        batch: &[LeaseRenewal],
+        timeout: Duration,
+    ) -> Result<LeaseResponse, LeaseError> {
         let now = self.env.clock.instant();
         if self.table.renew(batch, now) {
             return Ok(self.table.response(now));
         }
-        let leadership = *self.store.leadership().borrow();
+        let mut changes = self.store.leadership();
+        let leadership = *changes.borrow();
         let (_, addr) =
             leadership.leader.filter(|_| !leadership.is_self).ok_or(LeaseError::NoLeader)?;
         let message = LeaseBatch { leases: batch.iter().map(to_wire).collect() };
-        let renewed =
-            self.env.clock.timeout(BATCH_TIMEOUT, self.transport.renew(addr, message)).await;
-        let renewed =
-            renewed.unwrap_or_else(|elapsed| Err(LeaseError::Refused(elapsed.to_string())));
+        let renewed = self.transport.renew(addr, message);
+        let renewed = tokio::select! {
+            biased;
+            renewed = self.env.clock.timeout(timeout.max(MIN_BATCH_TIMEOUT), renewed) => {
+                renewed.unwrap_or_else(|elapsed| Err(LeaseError::Refused(elapsed.to_string())))
+            }
+            Ok(_) = changes.wait_for(|now| now.leader != leadership.leader) => Err(LeaseError::NoLeader),
+        };
         let response = |it: LeaseReply| LeaseResponse {
             settled: Revision(it.settled),
             lacks_quorum: it.doubted,

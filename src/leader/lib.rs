@@ -69,8 +69,6 @@ const REJECTION_BACKOFF: Duration = Duration::from_millis(50);
 /// How often an idle leader examines all objects, so that a missed event delays a decision but
 /// never loses it.
 const FULL_RECONCILE_INTERVAL: Duration = Duration::from_secs(30);
-/// The number of tasks at which planning moves to a blocking thread, since it could otherwise delay heartbeats.
-const BLOCKING_PLAN_THRESHOLD: usize = 1_000;
 
 /// The leader's control loop, with everything that it needs during a leadership term.
 #[derive(Clone, Debug)]
@@ -303,7 +301,7 @@ impl LeaderLoop {
         (view, observed): (&View, &LeaderObservations),
         dirty: &ObjectsToReplan,
     ) -> Plan {
-        if view.tasks.len() < BLOCKING_PLAN_THRESHOLD {
+        if !view.is_large() {
             return planner.plan(view, observed, dirty);
         }
         let (view, observed, dirty) = (view.clone(), observed.clone(), dirty.clone());

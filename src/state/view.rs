@@ -53,6 +53,12 @@ impl State {
         self.cluster.as_ref().map_or(Format::FIRST, |cluster| cluster.format)
     }
 
+    /// Whether work on the whole state may take so long that it needs a blocking thread, or it would delay heartbeats.
+    #[must_use]
+    pub fn is_large(&self) -> bool {
+        self.tasks.len() >= 1_000
+    }
+
     /// Looks up a node by ID.
     #[must_use]
     pub fn node(&self, id: NodeId) -> Option<&Arc<Node>> {
