@@ -115,10 +115,16 @@ async fn follow(
         pace = MAX_ENDPOINT_INTERVAL.min(least.max(cooldown * 10));
         others_wait = now < updated_at.after(pace);
         let committed = *oldest.get_or_insert(now);
-        let Some(index) = advance(before.index.clone(), view.clone(), !others_wait, &scope).await
-        else {
-            return;
+        let (mut index, next) = (before.index.clone(), view.clone());
+        let advance = move || {
+            index.update_tasks(&next);
+            if !others_wait {
+                index.update_endpoints();
+            }
+            index
         };
+        let index = if view.is_large() { scope.blocking(advance).await } else { Some(advance()) };
+        let Some(index) = index else { return };
         if !others_wait {
             oldest = None;
             // The commit before a task's shutdown often changes no endpoint.
@@ -136,24 +142,6 @@ async fn follow(
         // On a busy manager, this makes for fewer and larger snapshots, and sessions that share one diff.
         updates.wait_for_queued().await;
     }
-}
-
-/// Advances an index to a view. Returns `None` if the manager is stopping.
-async fn advance(
-    mut index: AssignmentIndex,
-    view: View,
-    with_endpoints: bool,
-    scope: &AsyncTaskScope,
-) -> Option<AssignmentIndex> {
-    let is_large = view.is_large();
-    let update = move || {
-        index.update_tasks(&view);
-        if with_endpoints {
-            index.update_endpoints();
-        }
-        index
-    };
-    if is_large { scope.blocking(update).await } else { Some(update()) }
 }
 
 fn managers(state: &State) -> Vec<ManagerAddr> {

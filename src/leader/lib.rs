@@ -183,28 +183,21 @@ impl LeaderLoop {
             observations.record_address(now, address);
             let (at, plan) = self.pass((&mut planner, &mut observations), &dirty, group).await;
             timers.renew(&plan.timers);
-            let (is_large, took) = (plan.changes.len() > 1, self.env.clock.instant().since(now));
-            let limit = PLAN_EXECUTION_TIMEOUT.max(took * EXECUTION_TO_PLANNING_RATIO);
-            let outcome = self.execute(ProposalOrigin { term, at }, plan, limit).await;
-            match outcome {
-                PlanOutcome::Rejected => self.raft.plan_rejected(),
-                PlanOutcome::Applied | PlanOutcome::Replan | PlanOutcome::Deposed => {
-                    self.raft.plan_applied()
-                }
-            }
+            let (has_one_batch, took) =
+                (plan.changes.len() <= 1, self.env.clock.instant().since(now));
+            let outcome = self.execute(ProposalOrigin { term, at }, plan, took).await;
+            self.report_outcome(outcome);
             rejections = if outcome == PlanOutcome::Rejected { rejections + 1 } else { 0 };
             if rejections > MAX_CONSECUTIVE_REJECTIONS {
                 self.env.clock.sleep(REJECTION_BACKOFF).await;
             }
-            match outcome {
-                PlanOutcome::Applied => dirty = ObjectsToReplan::none(),
-                // What was applied may have left a gateway without a task.
-                PlanOutcome::Replan | PlanOutcome::Rejected if is_large => {
-                    dirty = ObjectsToReplan::All
-                }
-                PlanOutcome::Replan | PlanOutcome::Rejected => {}
+            dirty = match outcome {
+                PlanOutcome::Applied => ObjectsToReplan::none(),
+                PlanOutcome::Replan | PlanOutcome::Rejected if has_one_batch => dirty,
+                // A part of the plan may have been applied, and have left a gateway without a task.
+                PlanOutcome::Replan | PlanOutcome::Rejected => ObjectsToReplan::All,
                 PlanOutcome::Deposed => return TermEndReason::Deposed,
-            }
+            };
             // Events that queued while the plan was executed make up the next pass's batch.
             if drain(&mut events, &self.store, &mut dirty) == StateEventsReceived::Events
                 || outcome != PlanOutcome::Applied
@@ -228,6 +221,16 @@ impl LeaderLoop {
                 changed = members.changed() => if changed.is_err() { return TermEndReason::Stopped },
                 () = address.changed(&self.env, &self.timing) => {}
                 () = self.env.clock.sleep(pause) => {}
+            }
+        }
+    }
+
+    /// Tells the check of this manager's fitness whether planning makes progress.
+    fn report_outcome(&self, outcome: PlanOutcome) {
+        match outcome {
+            PlanOutcome::Rejected => self.raft.plan_rejected(),
+            PlanOutcome::Applied | PlanOutcome::Replan | PlanOutcome::Deposed => {
+                self.raft.plan_applied()
             }
         }
     }
@@ -315,7 +318,13 @@ impl LeaderLoop {
 
     /// Proposes a plan's batches of changes to Raft, and performs its change of Raft membership or leadership, if it has
     /// one.
-    async fn execute(&self, planned: ProposalOrigin, plan: Plan, limit: Duration) -> PlanOutcome {
+    async fn execute(
+        &self,
+        planned: ProposalOrigin,
+        plan: Plan,
+        planning_time: Duration,
+    ) -> PlanOutcome {
+        let limit = PLAN_EXECUTION_TIMEOUT.max(planning_time * EXECUTION_TO_PLANNING_RATIO);
         let mut outcome = PlanOutcome::Applied;
         let meters = &self.env.metrics;
         let started = self.env.clock.instant();
@@ -434,10 +443,9 @@ enum PlanOutcome {
     /// All state changes that the planner proposed were applied.
     Applied,
     /// The leader stopped before it had proposed all planned changes, or it attempted a change of Raft membership or
-    /// leadership. The planner must examine the same objects again.
+    /// leadership. The planner must run again.
     Replan,
-    /// A batch of planned state changes was rejected because an object had changed in the meantime. The planner must
-    /// examine the same objects again.
+    /// A batch of planned state changes was rejected because an object had changed in the meantime.
     Rejected,
     /// This manager is no longer the leader.
     Deposed,

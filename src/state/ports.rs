@@ -20,7 +20,7 @@ impl PortHolderIndex {
         let keys = |service: &Service| {
             service.ports.iter().map(|it| (it.published_port, service.id, None)).collect()
         };
-        self.replace(old.map(keys), new.map(keys));
+        self.replace(&old.map_or_else(Vec::new, keys), &new.map_or_else(Vec::new, keys));
     }
 
     /// Replaces the entries for the ports that a version of a spec names.
@@ -29,13 +29,13 @@ impl PortHolderIndex {
             let key = |it: &PortConfig| (it.published_port, version.service, Some(version.number));
             numbered(&version.spec).map(key).collect()
         };
-        self.replace(old.map(keys), new.map(keys));
+        self.replace(&old.map_or_else(Vec::new, keys), &new.map_or_else(Vec::new, keys));
     }
 
-    fn replace(&mut self, old: Option<Vec<PortHolderKey>>, new: Option<Vec<PortHolderKey>>) {
+    fn replace(&mut self, old: &[PortHolderKey], new: &[PortHolderKey]) {
         if old != new {
-            old.iter().flatten().for_each(|key| drop(self.0.remove(key)));
-            new.into_iter().flatten().for_each(|key| drop(self.0.insert(key, Arc::new(()))));
+            old.iter().for_each(|key| drop(self.0.remove(key)));
+            new.iter().for_each(|key| drop(self.0.insert(*key, Arc::new(()))));
         }
     }
 

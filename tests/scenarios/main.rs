@@ -9,6 +9,7 @@
 mod clock;
 mod devices;
 mod invariants;
+mod large_plans;
 mod limits;
 mod networks;
 mod nodes;

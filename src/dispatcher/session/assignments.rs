@@ -1,8 +1,8 @@
 //! Sends an agent the changes of its assignments.
 //!
-//! A small diff is sent at once. A large one waits for its share of the [budget](crate::transfer_budget), and is then sent in slices
-//! between the session's other messages. The next diff is computed when the last slice is queued, so a slow agent gets
-//! fewer and larger diffs.
+//! A small diff is sent at once. A large one waits for its share of the [budget](crate::transfer_budget), and is then sent
+//! in slices between the session's other messages. The next diff is computed when the last slice is queued, so a slow agent
+//! gets fewer and larger diffs.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

@@ -153,3 +153,23 @@ async fn role_is_resent_to_a_node_that_lost_its_newest_certificate() {
     assert!(messages.try_recv().is_err(), "once");
     scope.shutdown(TIMEOUT).await;
 }
+
+#[tokio::test]
+async fn no_heartbeat_is_acknowledged_before_the_first_assignments() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let shared = alone(&env, &Store::in_memory(env.clone()), &scope).shared;
+    let (outbox, mut messages) = mpsc::channel(9);
+    let mut session = AgentSession::new(Arc::clone(&shared), worker(node_id(1)), outbox);
+    let mut is_acknowledged = async |session: &mut AgentSession| {
+        session.confirmations.record_heartbeat(1, shared.reporter.reported_until());
+        session.handle_heartbeat(Heartbeat { sent_ms: 2, ..Heartbeat::default() }).await.unwrap();
+        let mut sent = std::iter::from_fn(|| messages.try_recv().ok()).flatten();
+        sent.any(|it| matches!(it.kind, Some(ToAgent::Heard(_))))
+    };
+    assert!(!is_acknowledged(&mut session).await);
+    let frame = shared.feed.watch().borrow().clone();
+    session.update(&frame, 0).await.unwrap();
+    session.confirmations = AppliedAssignmentsTracker::default();
+    assert!(is_acknowledged(&mut session).await);
+    scope.shutdown(TIMEOUT).await;
+}

@@ -7,7 +7,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use swarm_domain::node::{Availability, Reachability};
-use swarm_domain::{Node, NodeId, Table, Timestamp};
+use swarm_domain::{Format, Node, NodeId, Table, Timestamp};
 use swarm_state::View;
 
 /// The properties of a node that planning passes read for all nodes.
@@ -22,8 +22,8 @@ pub(crate) struct NodeSummary {
     pub(crate) has_manager_status: bool,
     pub(crate) takes_tasks: bool,
     pub(crate) is_tainted: bool,
-    /// Whether the node's description names its agent's format, as it does from format 5 on.
-    pub(crate) reports_format: bool,
+    /// The newest format that the node's agent supports; `None` for releases that do not report it.
+    pub(crate) agent_format: Option<Format>,
     /// The node's CPUs in billionths, and its memory in bytes; `None` until the node has reported them.
     pub(crate) capacity: Option<(i64, i64)>,
 }
@@ -39,7 +39,7 @@ impl NodeSummary {
             has_manager_status: node.manager.is_some(),
             takes_tasks: node.takes_tasks(),
             is_tainted: node.spec.taints().next().is_some(),
-            reports_format: node.description.as_ref().is_some_and(|it| it.agent_format.is_some()),
+            agent_format: node.description.as_ref().and_then(|it| it.agent_format).map(Format),
             capacity: resources.map(|it| (it.nano_cpus, it.memory_bytes)),
         }
     }

@@ -263,13 +263,14 @@ fn stored(pass: &PlanningPass<'_>) -> Vec<NodeReservations> {
         let sums = sums.get(id).unwrap_or(&none);
         let lease = leases.get(id);
         let is_away = lease.is_some_and(|it| it.left || it.closed_at.is_some());
+        let format = lease.map(|it| it.format).or(node.agent_format);
         let used = hosts.get(id).map(|used| utilization_percent(node, used));
         NodeReservations {
             taken: sums.taken.clone(),
             leaving: sums.leaving.clone(),
             capacity: node.capacity.unwrap_or((i64::MAX, i64::MAX)),
             is_plain: !is_away && node.takes_tasks && !node.is_tainted,
-            is_old: !lease.map_or(node.reports_format, |it| it.format.has(Format::NETWORKS)),
+            is_old: !format.is_some_and(|it| it.has(Format::NETWORKS)),
             is_away,
             unmeasured_tasks: used.map_or(0, |_| sums.unmeasured_tasks(pass.now)),
             used,

@@ -22,6 +22,7 @@ mod git_sources;
 mod hosts;
 mod images;
 mod mounts;
+mod network_size;
 mod one_offs;
 mod oracle;
 mod player;
