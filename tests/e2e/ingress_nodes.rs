@@ -55,6 +55,17 @@ fn only_ingress_nodes_serve_ports_and_routes() {
     lab.swarm(1, &["node", "update", "--label-add", "ingress=true", "host-2"]);
     lab.swarm(1, &["node", "update", "--label-rm", "ingress", "host-1"]);
     wait_until_served_by(&lab, &[2]);
+    lab.swarm(
+        1,
+        &["service", "update", "--no-resolve-image", "--env-add", "A=1", "--canary", "50%", "web"],
+    );
+    wait_until_served_by(&lab, &[2]);
+
+    lab.swarm(1, &["node", "update", "--label-rm", "ingress", "host-2"]);
+    let has_alarm =
+        || lab.try_swarm(1, &["status"]).out.contains("no published port or route is served");
+    lab.until("an alarm reports that no node is left", has_alarm);
     assert!(choose("").ok);
     wait_until_served_by(&lab, &[1, 2, 3]);
+    lab.until("the alarm is cleared", || !has_alarm());
 }
