@@ -52,7 +52,7 @@ engine() { with_engine cargo test --locked --quiet --test it -- --test-threads=1
 e2e() {
     install_browser
     # Scheduled backups and the tests in modules named `full` take minutes: the full run waits for them, on the latest engine.
-    local later='chaos|mixed|libraries'
+    local later='chaos|mixed|libraries|soak'
     [ -n "${SWARM_TEST_RELEASE:-}" ] || later="$later|release::files"
     [ -n "${LAB_ENGINE:-}" ] || later="$later|volumes|.*::full"
     if install_cargo_tool nextest; then
@@ -62,7 +62,7 @@ e2e() {
         run_tests --test-threads 3 ${which:---test e2e} -E "not test(/^($later)::/)"
     else
         cargo test --locked --test e2e -- --test-threads=1 --nocapture --skip chaos:: --skip mixed:: --skip libraries:: \
-            --skip volumes:: --skip ::full:: --skip release::files::
+            --skip soak:: --skip volumes:: --skip ::full:: --skip release::files::
     fi
 }
 quickstart() {

@@ -70,6 +70,7 @@ mod segments;
 mod service_traffic;
 #[path = "../support/skip.rs"]
 mod skip;
+mod soak;
 mod ssh_hosts;
 mod stack_history;
 mod stacks;

@@ -114,6 +114,7 @@ fn scripts_refuse_wrong_sizes_and_limits_before_they_build() {
     for (file, argument, limit, expected) in [
         ("storm.sh", "many", "8", "NODES: expected"),
         ("storm.sh", "10", "8G", "MAX_GIB: expected"),
+        ("soak.sh", "long", "8", "MINUTES: expected"),
         ("bench.sh", "plann", "8", "found 'plann'"),
         ("bench.sh", "plan", "0", "MAX_GIB: expected"),
     ] {

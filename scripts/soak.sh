@@ -1,0 +1,21 @@
+#!/bin/bash
+# Soak test: three managers and a worker in the lab deploy, build, run cron jobs, restart tasks, update a standby copy, renew
+# certificates and serve requests without pause. The test fails if memory, open files, disk space, firewall rules, the engine's
+# objects or the time of a planning pass keep growing.
+#
+#   scripts/soak.sh [MINUTES]   30 minutes; a run of less than 15 only prints its measurements
+#
+# After the build, the run is stopped when all its processes together use more than 8 GiB, or 15 minutes after its planned end.
+# MAX_GIB and MAX_MINUTES set other limits.
+set -euo pipefail
+cd "$(dirname "$0")/.."
+. scripts/lib.sh
+usage() { sed -n '2,/^set /s/^# \{0,1\}//p' scripts/soak.sh; }
+case ${1:-} in -h | --help | help) usage; exit ;; esac
+export SOAK_MINUTES=${1:-30}
+check_count MINUTES "$SOAK_MINUTES"
+check_limits
+install_tools
+test=(cargo test --locked --release --quiet --test e2e)
+./scripts/supervise.py --name soak "${test[@]}" --no-run
+run_limited soak 8 $((SOAK_MINUTES + 15)) "${test[@]}" -- --exact soak::resource_usage_levels_off --nocapture
