@@ -5,6 +5,7 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde_json::json;
+use swarm_api_types::services::ServiceImportRequest;
 use swarm_app::admit::set_registry_auth;
 use swarm_app::network_rules::keep_stack_file_rules;
 use swarm_app::services::{self, PullCredentials, ServiceUpdate};
@@ -112,6 +113,21 @@ pub(super) async fn create(
 ) -> Result<Response, Error> {
     let draft = services::draft(&ctx.app, &req.by).await?;
     let mut spec = service_spec::read(extract::json(&body, schemas::SERVICE)?, Some(draft.name()))?;
+    set_registry_auth(&mut spec, req.registry_auth);
+    let created = services::create(&ctx.app, &req.by, &draft, spec).await?;
+    Ok(json(StatusCode::CREATED, &convert::created_service(created)))
+}
+
+/// `POST /x/v1/services/import`: creates a service whose replicas continue on the nodes on which they have run.
+pub(super) async fn import(
+    State(ctx): State<HandlerContext>,
+    req: ApiRequest,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let ServiceImportRequest { spec, replicas } = serde_json::from_slice(&body)
+        .map_err(|error| Error::bad_request(format!("invalid import: {error}")))?;
+    let draft = services::draft(&ctx.app, &req.by).await?.importing(&req.by, replicas)?;
+    let mut spec = service_spec::decode(spec.to_string().as_bytes())?;
     set_registry_auth(&mut spec, req.registry_auth);
     let created = services::create(&ctx.app, &req.by, &draft, spec).await?;
     Ok(json(StatusCode::CREATED, &convert::created_service(created)))

@@ -217,6 +217,7 @@ const ROUTES: &[ApiRoute] = &[
     // Clients look up an image's digest when they deploy. The manager then contacts whichever registry is named.
     route!(GET, "/distribution/{*rest}", system::distribution, Deploy, Each(Service)),
     route!(POST, "/services/create", services::create, Deploy, Each(Service)),
+    route!(POST, "/x/v1/services/import", services::import, Admin, Swarm),
     route!(POST, "/services/{id}/update", services::update, Deploy, One(Service)),
     route!(DELETE, "/services/{id}", services::remove, Deploy, One(Service)),
     route!(POST, "/x/v1/services/{id}/autoscale", autoscale::set, Deploy, One(Service)),

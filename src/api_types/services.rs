@@ -1,8 +1,19 @@
-//! The responses of the routes that place, reach and update services: capacity, placement, rebalancing, port forwarding
+//! The bodies of the routes that import, place, reach and update services: capacity, placement, rebalancing, port forwarding
 //! and registry credentials. The body of the autoscaling route is the policy of `domain`.
 
 use serde::{Deserialize, Serialize};
+use serde_json::Value;
 use swarm_domain::service::disruption::describe_availability;
+use swarm_domain::service::import::ImportedReplica;
+
+/// The body of `POST /x/v1/services/import`, which creates a service whose replicas have run on the nodes before.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ServiceImportRequest {
+    /// The service's spec, as for `POST /services/create`.
+    pub spec: Value,
+    pub replicas: Vec<ImportedReplica>,
+}
 
 /// The response to `GET /x/v1/services/{id}/room`: how many tasks of the service the cluster has capacity for.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]

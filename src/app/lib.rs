@@ -48,6 +48,7 @@ pub mod rebalance;
 pub mod remote_access;
 pub mod scaling;
 pub mod service_actions;
+mod service_import;
 pub mod services;
 pub mod slots;
 pub mod stack_history;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+pub use swarm_domain::network::VNI_OPTION as VNI;
 use swarm_domain::network::{DualStackSubnets, Subnet, Subnet6};
 use swarm_domain::{Format, Labels, Network, NetworkId};
 use swarm_state::State;
@@ -15,8 +16,6 @@ use super::error::{Error, GrpcStatusCode};
 const PREDEFINED: [&str; 3] = ["bridge", "host", "none"];
 /// The option of Docker's overlay driver that sets the packet size (MTU).
 const MTU: &str = "com.docker.network.driver.mtu";
-/// The option of Docker's driver that names the VXLAN identifier.
-pub const VNI: &str = "com.docker.network.driver.overlay.vxlanid_list";
 /// The maximum number of auxiliary addresses that a network may reserve.
 const MAX_AUX_ADDRESSES: usize = 100;
 /// The smallest MTU that IPv4 hosts must support (RFC 791).

@@ -19,6 +19,9 @@ mod ipv6;
 
 pub use ipv6::{DualStackSubnets, Subnet6};
 
+/// The name of the network that tasks join if their service names none.
+pub const DEFAULT_NETWORK: &str = "swarm";
+
 /// The label that links the engine's bridge network to its cluster network, by ID.
 pub const BRIDGE_LABEL: &str = "com.docker.swarm.network.id";
 /// Prefix of the names of the engine's bridge networks.
@@ -26,6 +29,8 @@ pub const BRIDGE_PREFIX: &str = "swarm-";
 
 /// The option of Docker's overlay driver that encrypts a network between nodes.
 pub const ENCRYPTED: &str = "encrypted";
+/// The option of Docker's overlay driver that names the VXLAN identifier.
+pub const VNI_OPTION: &str = "com.docker.network.driver.overlay.vxlanid_list";
 
 /// An IPv4 subnet of a network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

@@ -8,6 +8,7 @@ pub mod cron;
 pub mod disruption;
 pub(super) mod ignored_settings;
 pub mod image;
+pub mod import;
 pub mod instance;
 pub mod job;
 pub mod job_times;

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use swarm_domain::cluster::{AddressPool, CertificateAuthority, Cluster, ClusterSpec};
+use swarm_domain::network::DEFAULT_NETWORK;
 use swarm_domain::network::Subnet;
 use swarm_domain::node::{Availability, Role};
 use swarm_domain::secret::Sensitive;
@@ -13,8 +14,6 @@ use swarm_domain::{
 };
 use swarm_state::{Change, Object, Precondition, subnets};
 
-/// The name of the network that tasks join if their service names none.
-pub const DEFAULT_NETWORK: &str = "swarm";
 /// The VXLAN network identifier of a cluster's first overlay network; Docker uses the same value.
 const FIRST_VNI: u32 = 4097;
 /// Docker's default address pool.

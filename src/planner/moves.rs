@@ -1,5 +1,7 @@
 //! Moves slots of a service to other nodes (`swarm rebalance`): a successor starts on the target node, then the current
 //! task stops, as `drain` and `update` do for drained nodes. The update parallelism limits how many slots move at a time.
+//!
+//! The move command of an imported replica, which has no task on any node yet, only chooses the node of its first task.
 
 use swarm_domain::service::slot_command::{ReplicaCommandKind, ReplicaStopStartCommand};
 use swarm_domain::{Task, TaskState};
@@ -36,9 +38,11 @@ fn remove_finished_moves(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     let is_in_progress = |order: &ReplicaStopStartCommand| {
         let takes = |id| pass.nodes.get(id).is_some_and(|node| node.takes_tasks());
         let live = plan.members.iter().filter(|it| it.is_live() && it.task.slot == order.slot);
+        let is_first_placement = live.clone().map(|it| it.task.node).eq([None]);
         // A move starts the new task first, which is not possible if two tasks of one slot must never run concurrently.
-        let may_move = order.to.is_some_and(takes) && !plan.is_exclusive;
-        may_move && live.filter(|it| is_leaving(plan, &it.task)).count() > 0
+        let is_moving =
+            !plan.is_exclusive && live.filter(|it| is_leaving(plan, &it.task)).count() > 0;
+        order.to.is_some_and(takes) && (is_first_placement || is_moving)
     };
     let stays = |order: &&ReplicaStopStartCommand| {
         order.action != ReplicaCommandKind::Move || is_in_progress(order)

@@ -71,3 +71,35 @@ async fn volume_that_a_service_needs_is_not_removed() {
     assert_eq!(remove("none", false).await.status, StatusCode::NOT_FOUND);
     assert_eq!(remove("none", true).await.status, StatusCode::OK);
 }
+
+#[tokio::test]
+async fn import_claims_the_named_copy_and_refuses_wrong_replicas() {
+    let api = TestApi::manager().await;
+    with_data(&api).await;
+    let import = async |replicas: Value| {
+        let container =
+            json!({"Image": "busybox", "Mounts": [{"Source": "db-data", "Target": "/data"}]});
+        let spec = json!({"Name": "old", "Mode": {"Replicated": {"Replicas": 2}}, "TaskTemplate": {"ContainerSpec": container}});
+        api.post("/x/v1/services/import", &json!({"Spec": spec, "Replicas": replicas})).await
+    };
+    let replica = |slot: Value, node: u8| json!({"Slot": slot, "Node": NodeId::from_bytes(id(node)), "State": "running"});
+    for (replicas, expected) in [
+        (json!([replica(json!(0), 2)]), "Replicas.Slot"),
+        (json!([replica(Value::Null, 2)]), "Replicas.Slot"),
+        (json!([replica(json!(1), 1), replica(json!(1), 2)]), "Replicas.Slot"),
+        ((1..=3).map(|slot| replica(json!(slot), 2)).collect(), "at most as many"),
+        (json!([replica(json!(1), 9)]), "not found"),
+    ] {
+        let message = import(replicas).await.message();
+        assert!(message.contains(expected), "{message}");
+    }
+    assert!(api.store().view().service_named("old").is_none());
+    assert_eq!(
+        import(json!([replica(json!(1), 2), replica(json!(3), 2)])).await.status,
+        StatusCode::CREATED
+    );
+    let view = api.store().view();
+    let claims: Vec<_> =
+        view.claim_table.of_service("old").map(|it| (it.host.as_str(), it.data_set)).collect();
+    assert!(claims.len() == 2 && claims[0] == claims[1] && claims[0].0 == "vm2", "{claims:?}");
+}

@@ -5,12 +5,12 @@ use hyper_util::rt::TokioIo;
 use swarm_api_types::one_off::RunOneOffRequest;
 use swarm_api_types::services::{
     ForwardTarget, PlacementExplanationResponse, RebalanceResponse, RegistryAuthResponse,
-    ServiceCapacityResponse,
+    ServiceCapacityResponse, ServiceImportRequest,
 };
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::service::autoscale::Autoscale;
 
-use crate::{ApiPath, Client};
+use crate::{ApiPath, Client, reply};
 
 /// The replica count that a service runs after autoscaling is disabled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -22,6 +22,16 @@ pub enum ReplicasAfterAutoscaling {
 }
 
 impl Client {
+    /// Creates a service whose replicas continue on the nodes on which they have run.
+    pub async fn import_service(
+        &self,
+        request: &ServiceImportRequest,
+        registry_auth: Option<&str>,
+    ) -> anyhow::Result<reply::CreateResponse> {
+        self.post_for(&ApiPath::new(["x", "v1", "services", "import"]), request, registry_auth)
+            .await
+    }
+
     /// Returns the number of a service's tasks that the cluster has capacity for.
     pub async fn service_capacity(&self, service: &str) -> anyhow::Result<ServiceCapacityResponse> {
         self.get(&ApiPath::new(["x", "v1", "services", service, "room"])).await

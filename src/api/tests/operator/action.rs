@@ -33,6 +33,7 @@ impl Action {
             Self::Plain(Command::Canary(_)) => "canary",
             Self::Plain(Command::RollbackTo(_)) => "rollback",
             Self::Plain(Command::RunLike(..)) => "run",
+            Self::Plain(Command::Migrate) => "migrate",
             Self::Plain(_) | Self::RemoveConstraint(..) | Self::RemoveMount(..) => "other",
             Self::Transfer { purpose: VolumeTransferMode::Move, .. } => "move",
             Self::Transfer { .. } => "copy",
@@ -45,7 +46,7 @@ impl Action {
     }
 
     pub(super) fn is_about_volumes(&self) -> bool {
-        !matches!(self.kind(), "other" | "canary" | "run" | "rollback")
+        !matches!(self.kind(), "other" | "canary" | "run" | "rollback" | "migrate")
     }
 
     /// The volumes of which a person chooses the data.

@@ -118,6 +118,7 @@ impl Operator {
             Command::RollbackTo(index) => return self.roll_back_to(*index).await,
             Command::Webhook(command) => return Box::pin(self.call_webhook_command(command)).await,
             Command::RemoveStack => return self.remove_services(|_| true).await,
+            Command::Migrate => return self.migrate().await,
             Command::Update(service, change) => {
                 return self.edit(service, |spec| apply(change, spec)).await;
             }

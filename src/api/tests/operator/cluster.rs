@@ -109,7 +109,7 @@ impl TestCluster {
         self.leader.lock().unwrap().as_ref().unwrap().app.clone()
     }
 
-    fn store(&self) -> Store {
+    pub(super) fn store(&self) -> Store {
         self.store.lock().unwrap().clone()
     }
 

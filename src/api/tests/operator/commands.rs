@@ -45,6 +45,8 @@ pub(super) enum Command {
     /// `swarm admission`, or a command that meets an admission webhook.
     Webhook(AdmissionWebhookCommand),
     RemoveStack,
+    /// `swarm migrate`: the cluster forgets the stack and its volumes, and imports the replicas where they ran.
+    Migrate,
     Update(&'static str, ServiceChange),
     Rollback(&'static str),
     /// Begins a canary of a service, or removes it.

@@ -21,6 +21,7 @@ mod failover;
 mod git_sources;
 mod hosts;
 mod images;
+mod imports;
 mod mounts;
 mod network_size;
 mod one_offs;

@@ -297,7 +297,7 @@ fn event(random: &mut Random) -> Vec<Command> {
     }
 }
 
-fn sequence_with_restore(seed: u64) -> Vec<Command> {
+pub(super) fn sequence_with_restore(seed: u64) -> Vec<Command> {
     let random = &mut Random(seed);
     let mut deploy = Command::Deploy(random_stack(random));
     if random.below(2) == 0 {

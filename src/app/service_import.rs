@@ -1,0 +1,128 @@
+//! The records with which an imported service continues where its replicas ran before.
+//!
+//! They are committed with the service, so that the planner never sees it without them: a volume claim keeps a replica with
+//! its data, a move command places its first task, and an ended task keeps a finished job from running again.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+use swarm_domain::service::import::{ImportedReplica, ImportedReplicaState};
+use swarm_domain::task::{CrashLoopState, Slot};
+use swarm_domain::volume::claim::VolumeClaimRole;
+use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
+use swarm_domain::{
+    ClaimId, Meta, Node, Service, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp,
+    VolumeClaim,
+};
+use swarm_state::{Change, Object, Precondition, State};
+
+use super::App;
+use super::error::Error;
+
+/// Adds the replicas' move commands to a new service, and returns the changes that store their tasks and volume claims.
+pub(super) fn import_replicas(
+    app: &App,
+    state: &State,
+    (service, spec): (&mut Service, &ServiceSpec),
+    replicas: &[ImportedReplica],
+) -> Result<Vec<Change>, Error> {
+    check_slots(spec, replicas)?;
+    let (now, mut objects, mut data_sets) = (app.env.clock.now(), Vec::new(), BTreeMap::new());
+    for replica in replicas {
+        let node = state.node(replica.node);
+        let node = node.ok_or_else(|| Error::not_found("node", &replica.node.to_string()))?;
+        let is_running = replica.state == ImportedReplicaState::Running;
+        match replica.task_slot() {
+            // The planner starts a task on each eligible node, with that node's volumes.
+            Slot::Node(_) if is_running => continue,
+            slot if is_running => *service = service.clone().with_move(slot, node.id),
+            Slot::Node(_) | Slot::Number(_) => {}
+        }
+        let id = TaskId::from_bytes(app.env.entropy.id());
+        objects.push(Object::Task(Arc::new(task(id, service, *replica, now))));
+        for claim in claims(app, state, (spec, replica.task_slot()), node) {
+            // Replicas on one node share its copy of a volume.
+            let data_set =
+                data_sets.entry((node.id, claim.volume.clone())).or_insert(claim.data_set);
+            let claim = VolumeClaim { data_set: *data_set, since: now, ..claim };
+            objects.push(Object::Claim(Arc::new(claim.in_format(state.format()))));
+        }
+    }
+    let put = |object| Change::Put { object, expect: Precondition::Absent };
+    Ok(objects.into_iter().map(put).collect())
+}
+
+fn check_slots(spec: &ServiceSpec, replicas: &[ImportedReplica]) -> Result<(), Error> {
+    let fits = |it: &ImportedReplica| match it.slot {
+        Some(number) => number > 0 && !spec.mode.is_per_node(),
+        None => spec.mode.is_per_node(),
+    };
+    let slots: BTreeSet<_> = replicas.iter().map(|it| it.task_slot()).collect();
+    if !replicas.iter().all(fits) || slots.len() < replicas.len() {
+        return Err(Error::invalid(
+            "Replicas.Slot: give each replica its own number from 1, or none in a global service",
+        ));
+    }
+    if spec.mode.slots().is_some_and(|count| count < slots.len() as u64) {
+        return Err(Error::invalid("Replicas: give at most as many as the service's mode has"));
+    }
+    Ok(())
+}
+
+fn task(id: TaskId, service: &Service, replica: ImportedReplica, now: Timestamp) -> Task {
+    let state = replica.state.task_state();
+    let desired = match (state.is_terminal(), service.job) {
+        (_, Some(_)) => TaskState::Complete,
+        (true, None) => TaskState::Shutdown,
+        (false, None) => TaskState::Running,
+    };
+    Task {
+        id,
+        meta: Meta { created_at: now, updated_at: now, ..Meta::default() },
+        service: service.id,
+        spec: service.current,
+        slot: replica.task_slot(),
+        node: state.is_terminal().then_some(replica.node),
+        addresses: Vec::new(),
+        desired,
+        not_before: Timestamp::default(),
+        restarts: CrashLoopState::default(),
+        status: TaskStatus {
+            state,
+            at: now,
+            message: "imported".to_owned(),
+            ..TaskStatus::default()
+        },
+        paused: false,
+        eviction: None,
+        devices: Vec::new(),
+        cluster_volumes: Vec::new(),
+        run: 0,
+        volumes: Vec::new(),
+    }
+}
+
+/// Returns the claims of a slot on the volumes to which it writes on a node. A claim that the slot has already stays.
+fn claims(
+    app: &App,
+    state: &State,
+    (spec, slot): (&ServiceSpec, Slot),
+    node: &Node,
+) -> Vec<VolumeClaim> {
+    let mut volumes = spec.tied_volumes(slot);
+    volumes.retain(|it| {
+        it.tie.is_writer() && state.claim_table.find((&spec.name, slot), &it.name).is_none()
+    });
+    let claims = volumes.into_iter().map(|volume| {
+        let known = state.data().claimed_copy(node.id, &volume.name).and_then(|it| it.data_set());
+        let new = || VolumeDataSetId::new(VolumeDataOrigin::Existing, app.env.entropy.id());
+        let id = ClaimId::from_bytes(app.env.entropy.id());
+        VolumeClaim {
+            role: Some(VolumeClaimRole::Writer),
+            data_set: Some(known.unwrap_or_else(new)),
+            source: volume.source,
+            ..VolumeClaim::new(id, (&spec.name, slot), &volume.name, node)
+        }
+    });
+    claims.collect()
+}
