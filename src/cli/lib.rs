@@ -199,6 +199,7 @@ pub fn run(command: ParsedCommand) -> u8 {
   swarm service ps web                                 list the service's tasks
   swarm stack deploy -c stack.yml shop                 deploy a stack from a Compose file
   swarm node add ssh://root@host-2                     add a host to the cluster
+  swarm migrate ssh://root@manager-1                   take over a running Docker Swarm
 
 `docker -H unix:///run/swarm/swarm.sock` also works. Exit status: 0 success, 1 error, 2 usage error."
 )]
@@ -254,6 +255,8 @@ enum CliAction {
     Update(swarm::admin::SwarmUpdateArgs),
     /// Upgrade swarm on all nodes over SSH
     Upgrade(hosts::UpgradeArgs),
+    /// Take over a running Docker Swarm over SSH, or return to it
+    Migrate(hosts::MigrateArgs),
     /// Manage the security policy for host mounts, devices and other privileged options
     #[command(subcommand)]
     Policy(swarm::policy::SecurityPolicyCommand),
@@ -421,6 +424,7 @@ impl CliAction {
             Self::Recover(command) => command.run(shell).await,
             Self::Update(command) => command.run(shell).await,
             Self::Upgrade(command) => command.run(shell).await,
+            Self::Migrate(command) => Box::pin(command.run(shell)).await,
             Self::Admission(command) => command.run(shell).await,
             Self::Policy(command) => command.run(shell).await,
             Self::User(command) => command.run(shell).await,

@@ -147,6 +147,12 @@ impl SshTarget {
         &self.host
     }
 
+    /// Returns the address of another host, with the same user and port.
+    #[must_use]
+    pub fn with_host(&self, host: String) -> Self {
+        Self { host, ..self.clone() }
+    }
+
     /// Returns the login user, unless the user's SSH configuration chooses it.
     pub fn user(&self) -> Option<&str> {
         self.user.as_deref()

@@ -17,6 +17,7 @@ pub mod connection;
 pub mod context;
 pub mod crash_loop;
 pub mod docker_config;
+pub mod docker_swarm;
 pub mod engine_api;
 mod error;
 pub mod extensions;
@@ -75,6 +76,8 @@ const LONG_REQUEST_TIMEOUT: Duration = Duration::from_secs(180);
 #[derive(Clone, Debug)]
 pub struct Client {
     pool: ConnectionPool,
+    /// The prefix of all paths, with the version of the Engine API.
+    version_prefix: &'static str,
 }
 
 /// An error response from the daemon, displayed in Docker's wording.
@@ -101,7 +104,11 @@ struct RequestTimeout {
 impl Client {
     /// Creates a client for the daemon at an address. It connects on the first request.
     pub fn new(address: Address) -> Self {
-        Self { pool: ConnectionPool::new(address) }
+        Self { pool: ConnectionPool::new(address), version_prefix: API_VERSION_PREFIX }
+    }
+
+    fn versioned(&self, route: &ApiPath) -> String {
+        format!("{}{}", self.version_prefix, route.path)
     }
 
     /// Returns the address of the daemon.
@@ -137,7 +144,7 @@ impl Client {
         route: &ApiPath,
         registry_auth: Option<&str>,
     ) -> anyhow::Result<T> {
-        let path = format!("{API_VERSION_PREFIX}{}", route.path);
+        let path = self.versioned(route);
         let header = registry_auth.map(|auth| ("X-Registry-Auth", auth));
         let exchange = self.exchange(Method::GET, &path, None, header);
         let body = os::timeout(REQUEST_TIMEOUT, exchange)
@@ -174,7 +181,7 @@ impl Client {
         registry_auth: Option<&str>,
     ) -> anyhow::Result<Bytes> {
         let body = serde_json::to_vec(body).context("cannot encode the request")?;
-        let path = format!("{API_VERSION_PREFIX}{}", route.path);
+        let path = self.versioned(route);
         let header = registry_auth.map(|auth| ("X-Registry-Auth", auth));
         let exchange = self.exchange(Method::POST, &path, Some(body), header);
         os::timeout(LONG_REQUEST_TIMEOUT, exchange)
@@ -189,7 +196,7 @@ impl Client {
         body: Vec<u8>,
         header: (&str, &str),
     ) -> anyhow::Result<Bytes> {
-        let path = format!("{API_VERSION_PREFIX}{}", route.path);
+        let path = self.versioned(route);
         let exchange = self.exchange(Method::POST, &path, Some(body), Some(header));
         os::timeout(LONG_REQUEST_TIMEOUT, exchange)
             .await
@@ -235,7 +242,7 @@ impl Client {
         route: &ApiPath,
         body: Option<Vec<u8>>,
     ) -> anyhow::Result<(TokioIo<Upgraded>, http::HeaderMap)> {
-        let path = format!("{API_VERSION_PREFIX}{}", route.path);
+        let path = self.versioned(route);
         let header = Some((http::header::UPGRADE.as_str(), "tcp"));
         let (response, _connection) =
             os::timeout(REQUEST_TIMEOUT, self.send(Method::POST, &path, body, header))
@@ -262,7 +269,7 @@ impl Client {
         route: &ApiPath,
         header: Option<(&str, &str)>,
     ) -> anyhow::Result<ResponseStream> {
-        let path = format!("{API_VERSION_PREFIX}{}", route.path);
+        let path = self.versioned(route);
         let (response, _connection) =
             os::timeout(REQUEST_TIMEOUT, self.send(method, &path, None, header))
                 .await
@@ -283,7 +290,7 @@ impl Client {
         body: Option<Vec<u8>>,
         deadline: Duration,
     ) -> anyhow::Result<Bytes> {
-        let path = format!("{API_VERSION_PREFIX}{}", route.path);
+        let path = self.versioned(route);
         let exchange = self.exchange(method, &path, body, None);
         os::timeout(deadline, exchange).await.ok_or_else(|| timeout_error(route, deadline))?
     }

@@ -17,7 +17,7 @@ use swarm_domain::{Labels, ServiceSpec};
 #[serde(default, rename_all = "PascalCase")]
 pub struct ObjectVersion {
     /// The version number that an update must send back, so that it cannot overwrite a newer version.
-    pub(crate) index: u64,
+    pub index: u64,
 }
 
 /// The response to a request that creates an object.
@@ -260,7 +260,7 @@ pub struct ApiExternalServiceInstance {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct JobStatus {
-    pub(crate) job_iteration: ObjectVersion,
+    pub job_iteration: ObjectVersion,
     pub(crate) last_execution: Option<String>,
 }
 

@@ -15,6 +15,7 @@ use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
 use swarm_values::UsageError;
+use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
@@ -239,6 +240,23 @@ fn client_config(directory: &Path, with_certificate: bool) -> anyhow::Result<Cli
     let (chain, key) =
         (chain.context("cannot parse cert.pem")?, key.context("cannot parse key.pem")?);
     Ok(config.with_client_auth_cert(chain, key)?)
+}
+
+/// Starts TLS for HTTP/2 on a stream, without a client certificate. The server's must be for `name`, from the PEM root `root`.
+pub(crate) async fn connect_grpc<S: AsyncRead + AsyncWrite + Unpin>(
+    stream: S,
+    name: &'static str,
+    root: &str,
+) -> anyhow::Result<TlsStream<S>> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(CertificateDer::pem_slice_iter(root.as_bytes()).flatten());
+    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let mut config = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])?
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    config.alpn_protocols = vec![b"h2".to_vec()];
+    Ok(TlsConnector::from(Arc::new(config)).connect(ServerName::try_from(name)?, stream).await?)
 }
 
 #[cfg(test)]

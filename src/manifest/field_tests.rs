@@ -48,7 +48,7 @@ fn with_samples<T>(run: impl FnOnce(&ClientEnvironment<'_>) -> T) -> T {
 }
 
 /// Loads all samples in a directory below `tests/manifests`.
-fn samples(directory: &str) -> Vec<(PathBuf, Project)> {
+pub(super) fn samples(directory: &str) -> Vec<(PathBuf, Project)> {
     with_samples(|outside| {
         let entries = std::fs::read_dir(outside.dir.join(directory)).unwrap();
         let names: BTreeSet<_> = entries.map(|entry| entry.unwrap().file_name()).collect();
@@ -64,7 +64,7 @@ fn samples(directory: &str) -> Vec<(PathBuf, Project)> {
     })
 }
 
-fn convert(project: &Project) -> (Stack, Diagnostics) {
+pub(super) fn convert(project: &Project) -> (Stack, Diagnostics) {
     let log = Diagnostics::default();
     (with_samples(|outside| project.stack("t", outside, &log)), log)
 }

@@ -1,6 +1,6 @@
 //! Writes a tree as YAML in a form that all YAML parsers read alike, or as JSON.
 
-use super::tree::{YamlNode, YamlValue};
+use super::tree::{MappingEntry, YamlNode, YamlValue};
 
 /// Renders a Compose file as YAML, indented by two spaces per level. Each `$` is doubled, since the output will be
 /// interpolated again when it is read.
@@ -8,6 +8,24 @@ pub(super) fn yaml(root: &YamlNode) -> String {
     let mut text = String::new();
     write(root, 0, "$$", &mut text);
     text
+}
+
+/// Converts JSON to a tree.
+pub(super) fn tree(value: &serde_json::Value) -> YamlNode {
+    use serde_json::Value;
+    let entry = |(key, it): (&String, _)| {
+        (key.clone(), MappingEntry { node: tree(it), ..MappingEntry::default() })
+    };
+    let value = match value {
+        Value::Null => YamlValue::Null,
+        Value::String(text) => YamlValue::Text { text: text.clone(), plain: false },
+        Value::Bool(_) | Value::Number(_) => {
+            YamlValue::Text { text: value.to_string(), plain: true }
+        }
+        Value::Array(items) => YamlValue::List(items.iter().map(tree).collect()),
+        Value::Object(members) => YamlValue::Map(members.iter().map(entry).collect()),
+    };
+    YamlNode { value, ..YamlNode::default() }
 }
 
 /// Renders several documents as YAML, without escaping `$`.
@@ -48,7 +66,12 @@ fn write(node: &YamlNode, depth: usize, dollar: &str, out: &mut String) {
         YamlValue::List(list) => {
             for item in list {
                 out.push_str(&format!("{indent}-"));
+                let start = out.len();
                 write_value(item, depth + 1, dollar, out);
+                // The first key of a mapping follows the dash.
+                if item.map().is_some_and(|it| !it.is_empty()) {
+                    out.replace_range(start..start + indent.len() + 3, " ");
+                }
             }
         }
         YamlValue::Null | YamlValue::Text { .. } => {}
@@ -62,6 +85,13 @@ fn write_value(node: &YamlNode, depth: usize, dollar: &str, out: &mut String) {
         YamlValue::Text { text, plain: true } if is_number_or_flag(text) => {
             out.push_str(&format!(" {text}\n"));
         }
+        YamlValue::Text { text, .. } if fits_literal_block(text) => {
+            out.push_str(" |\n");
+            for line in text.replace('$', dollar).lines() {
+                let indent = "  ".repeat(if line.is_empty() { 0 } else { depth });
+                out.push_str(&format!("{indent}{line}\n"));
+            }
+        }
         YamlValue::Text { text, .. } => {
             out.push_str(&format!(" {}\n", scalar(&text.replace('$', dollar))));
         }
@@ -72,6 +102,23 @@ fn write_value(node: &YamlNode, depth: usize, dollar: &str, out: &mut String) {
             write(node, depth, dollar, out);
         }
     }
+}
+
+/// Whether a text has several lines, and is read back unchanged from a literal block without indicators.
+fn fits_literal_block(text: &str) -> bool {
+    let is_plain = |line: &str| {
+        line.chars().all(|c| c == '\t' || !needs_escape(c))
+            && (line.is_empty() || !line.trim().is_empty())
+    };
+    let Some(lines) = text.strip_suffix('\n') else { return false };
+    lines.contains('\n')
+        && !lines.starts_with(char::is_whitespace)
+        && !lines.ends_with('\n')
+        && lines.split('\n').all(is_plain)
+}
+
+fn needs_escape(char: char) -> bool {
+    char.is_control() || matches!(char, '\u{feff}' | '\u{2028}' | '\u{2029}')
 }
 
 /// Whether a text is a number or a boolean, and needs no quotes where one is expected.
@@ -98,11 +145,7 @@ fn scalar(text: &str) -> String {
             '\n' => quoted.push_str("\\n"),
             '\t' => quoted.push_str("\\t"),
             '\r' => quoted.push_str("\\r"),
-            _ if char.is_control()
-                || char == '\u{feff}'
-                || char == '\u{2028}'
-                || char == '\u{2029}' =>
-            {
+            _ if needs_escape(char) => {
                 quoted.push_str(&format!("\\u{:04X}", u32::from(char)));
             }
             _ => quoted.push(char),

@@ -339,7 +339,7 @@ impl NodeHandle {
             return Err(NodeControlError::Unavailable(
                 "the Docker Engine of this host is in swarm mode itself; two orchestrators \
                  cannot share its networks: run `docker -H unix:///var/run/docker.sock swarm \
-                 leave --force` first"
+                 leave --force` first, or take that cluster over with `swarm migrate`"
                     .to_owned(),
             ));
         }

@@ -29,6 +29,14 @@ pub(super) fn use_manager(known: &mut StoredContexts, manager: &SshTarget) -> St
     name
 }
 
+/// Makes a context with the addresses of all managers the current one, and returns its name.
+pub(super) fn use_managers(known: &mut StoredContexts, managers: &[SshTarget]) -> String {
+    let name = managers.first().map(|it| use_manager(known, it)).unwrap_or_default();
+    let in_use = known.contexts.get(&name).map(targets_of).unwrap_or_default();
+    add_managers(known, &in_use, managers);
+    name
+}
+
 /// Appends managers to the contexts that have the address in use, and returns the names of the contexts that changed.
 pub(super) fn add_managers(
     known: &mut StoredContexts,

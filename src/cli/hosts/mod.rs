@@ -1,4 +1,5 @@
-//! Installs and upgrades nodes over SSH: `swarm init ssh://`, `swarm node add`, `swarm backup restore` and `swarm upgrade`.
+//! Installs and upgrades nodes over SSH: `swarm init ssh://`, `swarm node add`, `swarm backup restore`, `swarm upgrade` and
+//! `swarm migrate`.
 //!
 //! ```text
 //! survey ─▶ facts ─▶ plan (pure) ─▶ upload ─▶ port check ─▶ install ─▶ init, join, restore or restart
@@ -21,6 +22,7 @@ mod first_manager;
 mod init;
 mod install;
 mod manager_route;
+mod migrate;
 mod plan;
 mod port_check;
 mod program;
@@ -40,6 +42,7 @@ use anyhow::{Context as _, bail};
 pub(crate) use self::add::NodeAddArgs;
 pub(crate) use self::advertise::AddressRequest;
 pub(crate) use self::init::init_over_ssh;
+pub(crate) use self::migrate::MigrateArgs;
 pub(crate) use self::program::NodeSetupFlags;
 pub(crate) use self::restore::RestoreHost;
 pub(crate) use self::upgrade::UpgradeArgs;

@@ -18,7 +18,7 @@ const MAX_CLOCK_OFFSET_SECONDS: u64 = 60;
 /// The free space that a new node needs for its state and for packages.
 const MIN_FREE_STATE_BYTES: u64 = 1_000_000_000;
 /// The ports of the reverse proxy.
-const HTTP_PORTS: [u16; 2] = [80, 443];
+pub(super) const HTTP_PORTS: [u16; 2] = [80, 443];
 
 /// What a host is to become.
 #[derive(Clone, Copy, Debug)]
@@ -247,7 +247,7 @@ impl InstallPlan {
                 }
                 if *is_in_swarm_mode {
                     self.obstacles.push(
-                        "Docker Engine is in its own swarm mode: run `docker swarm leave --force` there, which ends its services".to_owned(),
+                        "Docker Engine is in its own swarm mode: take that cluster over with `swarm migrate`, or end its tasks there with `docker swarm leave --force`".to_owned(),
                     );
                 }
                 if *uses_selinux {

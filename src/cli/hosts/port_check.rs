@@ -9,10 +9,10 @@ use futures::future::join_all;
 use swarm_domain::node::Role;
 use swarm_domain::node::connectivity::{OverlayTransport, abbreviated_list};
 use swarm_domain::node::port_check::{PortCheckRequest, PortProbe, PortProtocol};
-use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Lines};
-use tokio::process::{Child, ChildStdin, ChildStdout};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _};
+use tokio::process::Child;
 
-use super::session::{HostSession, OUTPUT_MARKER};
+use super::session::{HostSession, HostStream};
 use crate::os;
 
 /// How long a host may take for one step of the check.
@@ -249,8 +249,7 @@ impl PortCheck {
 struct PortCheckProcess {
     /// The `ssh` process, which is killed when this value is dropped.
     _ssh: Child,
-    input: ChildStdin,
-    output: Lines<BufReader<ChildStdout>>,
+    stream: HostStream,
 }
 
 impl PortCheckProcess {
@@ -260,11 +259,8 @@ impl PortCheckProcess {
         program: &str,
         request: PortCheckRequest,
     ) -> anyhow::Result<Self> {
-        let (mut ssh, input) = session.start(&["check_ports", program]).await?;
-        let output =
-            BufReader::new(ssh.stdout.take().context("ssh has no standard output")?).lines();
-        let mut process = Self { _ssh: ssh, input, output };
-        while process.read_line().await? != OUTPUT_MARKER {}
+        let (ssh, stream) = session.connect(&["check_ports", program]).await?;
+        let mut process = Self { _ssh: ssh, stream };
         process.exchange(&serde_json::to_string(&request)?).await?;
         Ok(process)
     }
@@ -279,13 +275,14 @@ impl PortCheckProcess {
     }
 
     async fn exchange(&mut self, line: &str) -> anyhow::Result<String> {
-        self.input.write_all(format!("{line}\n").as_bytes()).await?;
-        self.input.flush().await?;
-        self.read_line().await
-    }
-
-    async fn read_line(&mut self) -> anyhow::Result<String> {
-        let line = os::timeout(STEP_TIMEOUT, self.output.next_line()).await;
-        line.context("the port check timed out")??.context("the port check ended early")
+        self.stream.write_all(format!("{line}\n").as_bytes()).await?;
+        self.stream.flush().await?;
+        let mut response = String::new();
+        let read = os::timeout(STEP_TIMEOUT, self.stream.read_line(&mut response)).await;
+        anyhow::ensure!(
+            read.context("the port check timed out")?? > 0,
+            "the port check ended early"
+        );
+        Ok(response)
     }
 }

@@ -8,25 +8,30 @@ use swarm_client::Client;
 use swarm_client::address::{Address, SshTarget};
 use swarm_client::ssh_endpoint::{SshEndpoint, SshInvocation};
 use swarm_client::ssh_options::connection_options;
-use tokio::io::AsyncWriteExt as _;
-use tokio::process::{Child, ChildStdin, Command};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader, Join};
+use tokio::process::{Child, ChildStdin, ChildStdout, Command};
 
 use crate::os;
 
-const HOST_SCRIPT: &str = include_str!("host.sh");
+const HOST_SCRIPT: &str = concat!(include_str!("host.sh"), include_str!("migrate.sh"));
 /// The command that the host's login shell runs. It reads the script from one line of standard input, and skips a password
 /// that `sudo` did not ask for. Its quoting means the same in sh, csh and fish.
 const BOOTSTRAP_COMMAND: &str = r#"sh -c 'while IFS= read -r l; do case $l in swarm-script:*) eval "$(printf %b "${l#*:}")"; exit;; esac; done; exit 1'"#;
 /// The line that separates the output of login scripts from that of `host.sh`.
-pub(super) const OUTPUT_MARKER: &str = "swarm-output-begins";
+const OUTPUT_MARKER: &str = "swarm-output-begins";
 /// The timeout of a call, which may install packages.
 const CALL_TIMEOUT: Duration = Duration::from_secs(20 * 60);
 /// The exit status with which `ssh` reports its own errors.
 const SSH_ERROR_STATUS: i32 = 255;
 /// The timeout for connecting to a host, in seconds.
 const CONNECT_TIMEOUT_SECONDS: u32 = 15;
+/// How long a function whose output is a stream may take to start.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The number of lines from the end of a failed call's standard error that its error message quotes.
 const ERROR_TAIL_LINES: usize = 6;
+
+/// The standard output and input of a function of `host.sh`.
+pub(super) type HostStream = Join<BufReader<ChildStdout>, ChildStdin>;
 
 /// The way in which a call gets root privileges on a host.
 #[derive(Clone, PartialEq, Eq)]
@@ -129,6 +134,21 @@ impl HostSession {
         self.spawn(self.invocation(words)).await
     }
 
+    /// Starts a function of `host.sh`, and returns the `ssh` process with a stream to and from the function.
+    pub(super) async fn connect(&self, words: &[&str]) -> anyhow::Result<(Child, HostStream)> {
+        let (mut child, input) = self.start(words).await?;
+        let mut output = BufReader::new(child.stdout.take().context("ssh has no standard output")?);
+        let mut line = Vec::new();
+        while line.trim_ascii_end() != OUTPUT_MARKER.as_bytes() {
+            line.clear();
+            let read = os::timeout(CONNECT_TIMEOUT, output.read_until(b'\n', &mut line)).await;
+            if read.context("the host does not respond")?? == 0 {
+                bail!("the connection to the host was lost");
+            }
+        }
+        Ok((child, tokio::io::join(output, input)))
+    }
+
     /// Checks whether `sudo` accepts the session's password. Nothing else is sent, because `sudo` would take any further
     /// line for another attempt.
     pub(super) async fn check_sudo_password(&self) -> anyhow::Result<()> {
@@ -154,8 +174,16 @@ impl HostSession {
 
     /// Returns a client of the host's daemon that has this session's privileges.
     pub(super) fn client(&self, program: &str) -> Client {
-        let invocation = self.invocation(&["serve_api", program]);
-        Client::new(Address::Ssh(SshEndpoint::with_invocation(self.target.clone(), invocation)))
+        Client::new(self.address(&["serve_api", program]))
+    }
+
+    /// Returns a client of the host's Docker Engine.
+    pub(super) fn engine_client(&self) -> Client {
+        Client::of_docker_engine(self.address(&["serve_engine"]))
+    }
+
+    fn address(&self, words: &[&str]) -> Address {
+        Address::Ssh(SshEndpoint::with_invocation(self.target.clone(), self.invocation(words)))
     }
 
     async fn spawn(&self, invocation: SshInvocation) -> anyhow::Result<(Child, ChildStdin)> {
@@ -228,7 +256,7 @@ fn script_line(words: &[&str]) -> String {
 }
 
 /// Removes the control characters with which a host's output could manipulate the user's terminal.
-fn printable(line: &str) -> String {
+pub(super) fn printable(line: &str) -> String {
     line.chars().filter(|c| !c.is_control()).collect()
 }
 

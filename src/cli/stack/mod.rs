@@ -1,6 +1,7 @@
 //! `swarm stack` and the arguments of its subcommands. The logic is in `client::stack`.
 
 mod deploy;
+mod export;
 mod files;
 mod git;
 mod history;
@@ -36,6 +37,8 @@ pub(crate) enum StackCommand {
     Logs(list::StackLogsArgs),
     /// Output the final config file, after doing merges and interpolations
     Config(files::StackConfigArgs),
+    /// Print a running stack as a Compose file
+    Export(export::StackExportArgs),
     /// Show the deployments of a stack
     History(history::StackHistoryArgs),
     /// Show the differences between two deployments of a stack, or between one and what runs now
@@ -66,6 +69,7 @@ impl StackCommand {
             Self::Services(command) => command.run(shell).await,
             Self::Logs(command) => command.run(shell).await,
             Self::Config(command) => command.run(shell),
+            Self::Export(command) => command.run(shell).await,
             Self::History(command) => command.run(shell).await,
             Self::Diff(command) => command.run(shell).await,
             Self::Rollback(command) => command.run(shell).await,

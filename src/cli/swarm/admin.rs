@@ -17,7 +17,7 @@ use swarm_values::number;
 
 use super::acme::AcmeFlags;
 use crate::os;
-use crate::shell::CommandContext;
+use crate::shell::{CommandContext, OutputStreams};
 use crate::text::report::ReportArgs;
 
 /// The role of the nodes that join with a token.
@@ -362,6 +362,22 @@ pub(crate) fn print_unlock_command(shell: &mut CommandContext, key: &str) -> any
     Ok(())
 }
 
+/// Reads an unlock key from standard input. A key that comes from a pipe or file needs no prompt.
+pub(crate) async fn read_unlock_key(
+    prompt: &str,
+    out: &mut OutputStreams,
+) -> anyhow::Result<String> {
+    let is_typed = std::io::stdin().is_terminal();
+    if is_typed {
+        out.text(prompt)?;
+    }
+    let key = os::secret_line().await;
+    if is_typed {
+        out.line("")?;
+    }
+    Ok(key.context("cannot read the key")?.trim().to_owned())
+}
+
 impl SwarmUpdateArgs {
     /// Changes settings of the cluster.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
@@ -435,19 +451,9 @@ impl UnlockArgs {
             "locked" | "pending" => {}
             _ => bail!("swarm is not locked"),
         }
-        // A key that comes from a pipe or file needs no prompt.
-        let is_typed = std::io::stdin().is_terminal();
-        if is_typed {
-            shell.out.text("Please enter unlock key: ")?;
-        }
-        let key = os::secret_line().await;
-        if is_typed {
-            shell.out.line("")?;
-        }
-        let key = key.context("cannot read the key")?;
-
+        let key = read_unlock_key("Please enter unlock key: ", &mut shell.out).await?;
         tokio::select! {
-            unlocked = shell.client.unlock_swarm(key.trim()) => unlocked,
+            unlocked = shell.client.unlock_swarm(&key) => unlocked,
             () = os::interrupted() => bail!("interrupted; run `swarm info` to check whether the swarm is unlocked"),
         }
     }

@@ -14,8 +14,7 @@ use swarm_domain::text::base64;
 use tokio::sync::mpsc;
 
 use crate::{
-    API_VERSION_PREFIX, ApiPath, Client, REQUEST_TIMEOUT, ResponseStream, os, parse_error_response,
-    timeout_error,
+    ApiPath, Client, REQUEST_TIMEOUT, ResponseStream, os, parse_error_response, timeout_error,
 };
 
 /// The response header that describes a path in a container, as JSON in Base64.
@@ -212,7 +211,7 @@ impl Client {
         path: &str,
     ) -> anyhow::Result<Option<ContainerPathStat>> {
         let route = archive_route(container, path);
-        let path = format!("{API_VERSION_PREFIX}{}", route.path);
+        let path = self.versioned(&route);
         let sent = os::timeout(REQUEST_TIMEOUT, self.send(Method::HEAD, &path, None, None)).await;
         let (response, connection) =
             sent.ok_or_else(|| timeout_error(&route, REQUEST_TIMEOUT))??;
@@ -254,7 +253,7 @@ impl Client {
             chunks.poll_recv(context).map(|chunk| chunk.map(|it| it.map(Frame::data)))
         });
         let request = self
-            .request_builder(Method::PUT, &format!("{API_VERSION_PREFIX}{}", route.path))
+            .request_builder(Method::PUT, &self.versioned(&route))
             .header(http::header::CONTENT_TYPE, "application/x-tar")
             .body(StreamBody::new(frames))
             .context("cannot build the request")?;

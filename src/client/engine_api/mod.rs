@@ -6,7 +6,7 @@ pub mod containers;
 pub mod logs;
 mod networks;
 mod nodes;
-pub(crate) mod objects;
+pub mod objects;
 pub mod payloads;
 pub mod services;
 mod swarm;

@@ -22,7 +22,7 @@ pub enum ObjectKind {
 
 impl ObjectKind {
     /// Returns the singular name of the object kind, such as `service`.
-    pub(crate) const fn as_str(self) -> &'static str {
+    pub const fn as_str(self) -> &'static str {
         match self {
             Self::Network => "network",
             Self::Secret => "secret",
@@ -46,12 +46,21 @@ impl ObjectKind {
 
 impl Client {
     /// Lists the objects of a kind that match the filters.
-    pub(crate) async fn list_objects<T: DeserializeOwned>(
+    pub async fn list_objects<T: DeserializeOwned>(
         &self,
         kind: ObjectKind,
         filters: &FilterArgs,
     ) -> anyhow::Result<Vec<T>> {
         self.get(&ApiPath::new([kind.plural()]).filters(filters)).await
+    }
+
+    /// Returns an object by name or ID.
+    pub async fn inspect_object<T: DeserializeOwned>(
+        &self,
+        kind: ObjectKind,
+        name: &str,
+    ) -> anyhow::Result<T> {
+        self.get(&ApiPath::new([kind.plural(), name])).await
     }
 
     /// Returns a secret or config together with the objects that use it.
@@ -64,11 +73,7 @@ impl Client {
     }
 
     /// Creates an object and returns its ID.
-    pub(crate) async fn create_object(
-        &self,
-        kind: ObjectKind,
-        spec: &Value,
-    ) -> anyhow::Result<String> {
+    pub async fn create_object(&self, kind: ObjectKind, spec: &Value) -> anyhow::Result<String> {
         let created: Value =
             self.post_for(&ApiPath::new([kind.plural(), "create"]), spec, None).await?;
         let id = created.get("ID").or_else(|| created.get("Id")).and_then(Value::as_str);
@@ -76,7 +81,7 @@ impl Client {
     }
 
     /// Replaces the spec of an object, unless its version differs from `version`.
-    pub(crate) async fn update_object(
+    pub async fn update_object(
         &self,
         kind: ObjectKind,
         (id, version): (&str, u64),

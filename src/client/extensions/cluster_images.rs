@@ -15,7 +15,7 @@ use swarm_api_types::cluster_images::{
 };
 use swarm_domain::cluster_image::{BlobDescriptor, ContentDigest, ImageRepository};
 
-use crate::{API_VERSION_PREFIX, ApiPath, Client, parse, parse_error_response};
+use crate::{ApiPath, Client, parse, parse_error_response};
 
 /// The parameters of a request that uploads a blob from an offset to its end.
 #[derive(Clone, Copy, Debug)]
@@ -42,7 +42,7 @@ impl BlobUploadRequest<'_> {
 
     fn with_body<B>(&self, client: &Client, body: B) -> anyhow::Result<Request<B>> {
         client
-            .request_builder(Method::PUT, &format!("{API_VERSION_PREFIX}{}", self.path().path))
+            .request_builder(Method::PUT, &client.versioned(&self.path()))
             .header(CONTENT_TYPE, "application/octet-stream")
             .header(CONTENT_LENGTH, self.blob.size.saturating_sub(self.offset))
             .body(body)

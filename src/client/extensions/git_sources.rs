@@ -13,7 +13,7 @@ use swarm_api_types::git_sources::{
 use swarm_domain::git_source::{GitPauseReason, GitSourceSpec};
 use swarm_manifest::BuildSpec;
 
-use crate::{API_VERSION_PREFIX, ApiError, ApiPath, Client, parse_error_response};
+use crate::{ApiError, ApiPath, Client, parse_error_response};
 
 /// The number of bytes of a build context that are sent at a time.
 const CONTEXT_CHUNK_BYTES: u64 = 256 << 10;
@@ -125,7 +125,7 @@ impl Client {
             }
         });
         let request = self
-            .request_builder(http::Method::POST, &format!("{API_VERSION_PREFIX}{}", route.path))
+            .request_builder(http::Method::POST, &self.versioned(&route))
             .body(StreamBody::new(futures::stream::iter(chunks)))
             .context("cannot build the request")?;
         let (head, body) = self.pool.send_streaming(request).await?.into_parts();

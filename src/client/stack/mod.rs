@@ -17,6 +17,7 @@ mod default_files;
 pub mod deploy;
 pub mod diff;
 mod dry_run;
+pub mod export;
 pub mod files;
 mod follow;
 mod history;

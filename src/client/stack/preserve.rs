@@ -31,6 +31,8 @@ pub(super) fn preserve_external_changes(
         // The registry was not queried or was unreachable, so the previous digest is kept.
         spec.task_template.container_spec.image.clone_from(there);
         keep_image_details(spec, present);
+    } else if *there == spec.task_template.container_spec.image {
+        keep_image_details(spec, present);
     }
     for companion in &mut spec.task_template.companions {
         let image = &mut companion.container_spec.image;

@@ -22,5 +22,6 @@ extension_table! {
     NAME = "x-name" in "top level": "The same as `name`, which Docker's client rejects.",
     POST_START = "x-post-start" in "service": "The same as `post_start`, which Docker's client rejects.",
     PRE_STOP = "x-pre-stop" in "service": "The same as `pre_stop`, which Docker's client rejects.",
+    SPEC = "x-spec" in "service": "A JSON merge patch for the service's spec in the Engine API. `swarm stack export` writes it for what no other key can express.",
     SWARM_API = "x-swarm-api" in "service": "Sets the label `swarm.api`.",
 }

@@ -20,7 +20,7 @@ pub const LABEL_PREVIOUS_AUTOSCALE: &str = "com.docker.stack.autoscale-before";
 pub const LABEL_VERSION_OF: &str = "com.docker.stack.version-of";
 
 /// The service labels that do not count when two specs of a service are compared.
-pub(crate) const BOOKKEEPING_LABELS: [&str; 6] = [
+pub const BOOKKEEPING_LABELS: [&str; 6] = [
     LABEL_FILE_REPLICAS,
     LABEL_LAST_DEPLOY,
     LABEL_FIRST_DEPLOY,

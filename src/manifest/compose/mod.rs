@@ -25,11 +25,12 @@ mod project;
 mod references;
 mod service;
 mod shared_memory;
+pub(crate) mod spec_patch;
 #[cfg(test)]
 mod tests;
 mod variables;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use interpolate::VariableLookup;
 pub use objects::StackSecretOrConfig;
@@ -84,9 +85,14 @@ pub(super) fn stack(
         }
     }
     build::remove_build_only_secrets(root, &mut objects);
+    let mut networks = objects.used_networks(name);
+    // `x-spec` may have detached a service from a network.
+    let attached = services.values().flat_map(|it| &it.spec.task_template.networks);
+    let attached: BTreeSet<_> = attached.map(|it| &it.target).collect();
+    networks.retain(|network, _| attached.contains(network));
     Stack {
         name: name.to_owned(),
-        networks: objects.used_networks(name),
+        networks,
         cluster_volumes: objects.cluster_volumes.into_values().collect(),
         secrets: by_name(objects.secrets),
         configs: by_name(objects.configs),

@@ -7,6 +7,7 @@ use swarm_domain::access::swarm_api::{LABEL_API, SOCKET, is_socket};
 use swarm_domain::container::{ContainerSpec, DnsConfig, Healthcheck, Ulimit};
 use swarm_domain::labels::extensions;
 use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::service::image::tagged;
 use swarm_domain::service::{EndpointMode, EndpointSpec, LogDriver, PortConfig, PublishMode};
 use swarm_values::port::Ports;
 use swarm_values::{env, number, port, words};
@@ -14,7 +15,9 @@ use swarm_values::{env, number, port, words};
 use super::objects::{DeclaredObjects, with_stack_label};
 use super::references::references;
 use super::variables::ProjectInputs;
-use super::{auxiliary_containers, build, deploy, devices, environment, hooks, mounts, portable};
+use super::{
+    auxiliary_containers, build, deploy, devices, environment, hooks, mounts, portable, spec_patch,
+};
 use crate::fields::YamlMappingReader;
 use crate::tree::{YamlNode, YamlValue};
 use crate::unconverted::compose as unconverted;
@@ -39,7 +42,7 @@ pub(super) fn read(
     let mut spec = ServiceSpec { name: format!("{stack}_{name}"), ..ServiceSpec::default() };
     deploy::read(&fields, &mut spec);
     spec.labels = with_stack_label(std::mem::take(&mut spec.labels), stack);
-    spec.labels.insert(IMAGE.to_owned(), image.clone());
+    record_image(&mut spec, &image);
     reject_network_rules(name, &fields);
     if let Some(role) = fields.text(extensions::SWARM_API) {
         spec.labels.insert(LABEL_API.to_owned(), role);
@@ -71,7 +74,7 @@ pub(super) fn read(
         ..EndpointSpec::default()
     });
     endpoint.ports = ports(&fields);
-    let service = StackService {
+    let mut service = StackService {
         secrets: references(name, &fields, "secrets", &objects.secrets),
         configs: references(name, &fields, "configs", &objects.configs),
         relative_mounts,
@@ -81,6 +84,7 @@ pub(super) fn read(
         builds: build.map(|build| (name.to_owned(), build)).into_iter().collect(),
         spec,
     };
+    spec_patch::read(&fields, &mut service);
     if is_auxiliary {
         // `auxiliary_containers` applies the former and refuses the latter.
         fields.get("network_mode");
@@ -89,6 +93,14 @@ pub(super) fn read(
     fields.report_unconverted(unconverted::SERVICE);
     fields.reject_unknown();
     service
+}
+
+/// Records the image as the file names it. An exported file pins a digest, and names the tag that it came from in the label.
+fn record_image(spec: &mut ServiceSpec, image: &str) {
+    let tag = image.split_once('@').map(|(tag, _)| tag);
+    if tag.is_none() || spec.labels.get(IMAGE).map(|it| tagged(it)).as_deref() != tag {
+        spec.labels.insert(IMAGE.to_owned(), image.to_owned());
+    }
 }
 
 /// Reports an error if a service has `x-allow` or `x-deny`, because network policy rules belong at the top level of a

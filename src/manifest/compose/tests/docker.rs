@@ -168,8 +168,7 @@ services:
     image: a
   web:
     configs:
-      -
-        mode: 288
+      - mode: 288
         source: c
     depends_on:
       - db
@@ -194,8 +193,7 @@ services:
     image: a
     ports:
       - "127.0.0.1:8080:80/tcp"
-      -
-        mode: host
+      - mode: host
         published: 82
         target: 81
     read_only: true
@@ -206,8 +204,7 @@ services:
         hard: 2
         soft: 1
     volumes:
-      -
-        target: /t
+      - target: /t
         tmpfs:
           size: 1048576
         type: tmpfs

@@ -1,0 +1,100 @@
+//! Finds the node and the state of each replica in the tasks of Docker Swarm.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+use swarm_client::reply::ApiTask;
+use swarm_domain::service::import::ImportedReplicaState;
+use swarm_domain::task::Slot;
+use swarm_domain::text::units::parse_time;
+use swarm_domain::{NodeId, ServiceSpec, Timestamp};
+
+use super::docker_swarm::{DockerService, DockerSwarm, is_ready};
+use super::record::RecordedService;
+
+/// A replica of a service of Docker Swarm, with the node that it ran on last.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct PlacedReplica {
+    /// The replica's number, counted from 1; `None` in a global service.
+    pub(super) slot: Option<u32>,
+    /// The node's ID in Docker Swarm.
+    pub(super) node: String,
+    pub(super) state: ImportedReplicaState,
+}
+
+/// Describes where a service runs. `tasks` are its tasks, and `spec` is its spec in the new cluster.
+pub(super) fn locate(
+    docker: &DockerSwarm,
+    (service, spec): (&DockerService, &ServiceSpec),
+    tasks: &[&ApiTask],
+) -> RecordedService {
+    let is_up =
+        |task: &ApiTask| docker.nodes.iter().any(|it| it.id == task.node_id && is_ready(it));
+    let is_running = |task: &ApiTask| {
+        task.status.state == "running" && task.desired_state != "shutdown" && is_up(task)
+    };
+    let iteration = service.job_status.as_ref().map(|it| it.job_iteration.index);
+    let mut tasks = tasks.to_vec();
+    tasks.retain(|it| {
+        !it.node_id.is_empty()
+            && it.desired_state != "remove"
+            && it.job_iteration.map(|it| it.index) == iteration
+    });
+    tasks.sort_by_key(|it| (is_running(it), parse_time(&it.created_at)));
+    // Docker counts the slots of a job from 0, and omits that number.
+    let slot = |task: &ApiTask| {
+        let number = task.slot.unwrap_or_default() + u64::from(spec.mode.is_job());
+        u32::try_from(number).ok().filter(|_| !spec.mode.is_per_node())
+    };
+    let key = |task: &ApiTask| slot(task).ok_or_else(|| task.node_id.clone());
+    let last: BTreeMap<_, &ApiTask> = tasks.iter().map(|it| (key(it), *it)).collect();
+    let mut last: Vec<_> = last.into_values().collect();
+    // The history may still have slots that were scaled away.
+    last.sort_by_key(|it| !is_running(it));
+    last.truncate(spec.mode.slots().and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX));
+    let replica = |task: &&ApiTask| {
+        let state = final_state(spec, task)
+            .or_else(|| is_up(task).then_some(ImportedReplicaState::Running))?;
+        Some(PlacedReplica { slot: slot(task), node: task.node_id.clone(), state })
+    };
+    let mut replicas: Vec<_> = last.iter().filter_map(replica).collect();
+    replicas.sort_by_key(|it| it.slot);
+    let volumes = replicas.iter().flat_map(|replica| {
+        let volumes = spec
+            .tied_volumes(replica.slot.map_or_else(|| Slot::Node(NodeId::default()), Slot::Number));
+        volumes
+            .into_iter()
+            .filter(|it| it.tie.is_writer())
+            .map(|it| (replica.node.clone(), it.name))
+    });
+    RecordedService {
+        id: service.id.clone(),
+        name: spec.name.clone(),
+        scale: spec.replicas(),
+        running: last.iter().filter(|it| is_running(it)).count() as u64,
+        constraints: serde_json::from_value(
+            service.spec["TaskTemplate"]["Placement"]["Constraints"].clone(),
+        )
+        .unwrap_or_default(),
+        depends_on_slot: service.spec["TaskTemplate"].to_string().contains(".Task.Slot"),
+        volumes: volumes.collect(),
+        replicas,
+    }
+}
+
+/// Returns the state of a task that has ended and that the restart policy does not replace.
+fn final_state(spec: &ServiceSpec, task: &ApiTask) -> Option<ImportedReplicaState> {
+    let state = match task.status.state.as_str() {
+        "complete" => ImportedReplicaState::Complete,
+        "failed" | "rejected" => ImportedReplicaState::Failed,
+        _ => return None,
+    };
+    (!spec.restart_policy().replaces(state.task_state(), Timestamp::default(), [])).then_some(state)
+}
+
+impl RecordedService {
+    /// Returns the replicas that start again.
+    pub(super) fn live_replicas(&self) -> impl Iterator<Item = &PlacedReplica> {
+        self.replicas.iter().filter(|it| it.state == ImportedReplicaState::Running)
+    }
+}

@@ -1,0 +1,280 @@
+//! Tests of the pure parts of a migration: its plan, and the plan of the way back.
+
+use serde_json::{Value, json};
+use swarm_domain::service::import::ImportedReplicaState::{Complete, Failed, Running};
+
+use super::docker_swarm::DockerSwarm;
+use super::plan::MigrationPlan;
+use super::record::{MigrationPhase, MigrationRecord, RecordedNode};
+use super::restart::{slot_rounds, stop_and_constrain};
+use super::undo::{changes_between, moved_volumes};
+
+fn parse<T: serde::de::DeserializeOwned>(value: Value) -> T {
+    serde_json::from_value(value).unwrap()
+}
+
+/// Returns a Docker Swarm with the manager `a`, the worker `b`, the worker `c` that is down, and one service.
+fn docker(spec: &Value, tasks: &[(u64, &str, &str, &str)]) -> DockerSwarm {
+    let node = |name: &str, state: &str| {
+        let description = json!({"Hostname": format!("host-{name}"), "Platform": {"OS": "linux"}});
+        json!({"ID": name, "Description": description, "Status": {"State": state}})
+    };
+    let mut nodes = json!([node("a", "ready"), node("b", "ready"), node("c", "down")]);
+    nodes[0]["ManagerStatus"] = json!({"Reachability": "reachable"});
+    let mut whole = json!({"Name": "db", "TaskTemplate": {"Networks": [{"Target": "n1"}], "ContainerSpec": {}}});
+    for (pointer, value) in spec.as_object().unwrap() {
+        *pointer.split('/').fold(&mut whole, |it, name| &mut it[name]) = value.clone();
+    }
+    let image = &mut whole["TaskTemplate"]["ContainerSpec"]["Image"];
+    *image = format!("{}@sha256:{}", image.as_str().unwrap_or("db:1"), "0".repeat(64)).into();
+    let tasks = tasks.iter().enumerate().map(|(second, (slot, node, state, desired))| {
+        let created = format!("2026-01-01T00:00:{second:02}Z");
+        json!({"ServiceID": "s1", "Slot": slot, "NodeID": node, "Status": {"State": state}, "DesiredState": desired, "CreatedAt": created})
+    });
+    let network = |id: &str, name: &str, driver: &str, subnet: &str| {
+        let options = json!({"com.docker.network.driver.overlay.vxlanid_list": "4097"});
+        json!({"Id": id, "Name": name, "Driver": driver, "Options": options, "Ingress": name == "ingress", "IPAM": {"Config": [{"Subnet": subnet}]}})
+    };
+    DockerSwarm {
+        nodes: parse(nodes),
+        services: parse(json!([{"ID": "s1", "Spec": whole}])),
+        tasks: parse(tasks.collect()),
+        networks: vec![
+            network("n0", "ingress", "overlay", "10.0.0.0/24"),
+            network("n1", "back", "overlay", "10.0.1.0/24"),
+            network("n2", "lan", "macvlan", "192.168.0.0/24"),
+        ],
+        ..DockerSwarm::default()
+    }
+}
+
+fn record(plan: MigrationPlan) -> MigrationRecord {
+    let node = |id: &str| RecordedNode {
+        id: id.to_owned(),
+        hostname: format!("host-{id}"),
+        ..RecordedNode::default()
+    };
+    MigrationRecord {
+        phase: MigrationPhase::Migrated,
+        nodes: ["a", "b", "c"].map(node).into(),
+        services: plan.services,
+        data_path_port: 4789,
+        unlock_key_digest: None,
+        baseline: [].into(),
+    }
+}
+
+const MOUNTS: &str = "TaskTemplate/ContainerSpec/Mounts";
+
+#[test]
+fn replica_continues_on_the_node_of_its_running_task() {
+    let spec = json!({"Mode/Replicated/Replicas": 4, MOUNTS: [{"Type": "volume", "Source": "data-{{.Task.Slot}}", "Target": "/data"}]});
+    let tasks = [
+        (1, "b", "running", "running"),
+        (1, "a", "failed", "shutdown"),
+        (3, "c", "running", "shutdown"),
+        (3, "a", "running", "running"),
+        (4, "c", "running", "shutdown"),
+        (4, "", "pending", "running"),
+        (5, "a", "failed", "shutdown"),
+        (5, "b", "ready", "ready"),
+        (6, "a", "running", "remove"),
+    ];
+    let plan = MigrationPlan::new(&docker(&spec, &tasks));
+    let service = &plan.services[0];
+    let replicas: Vec<_> =
+        service.replicas.iter().map(|it| (it.slot.unwrap(), it.node.as_str())).collect();
+    assert_eq!((replicas, service.running), (vec![(1, "b"), (3, "a"), (5, "b")], 2));
+    let volumes: Vec<_> =
+        service.volumes.iter().map(|(node, name)| format!("{node}/{name}")).collect();
+    assert_eq!(volumes, ["a/data-3", "b/data-1", "b/data-5"]);
+}
+
+#[test]
+fn task_that_has_ended_runs_again_only_if_its_restart_policy_says_so() {
+    for (condition, state, expected) in [
+        ("none", "complete", Complete),
+        ("none", "failed", Failed),
+        ("on-failure", "complete", Complete),
+        ("on-failure", "failed", Running),
+        ("any", "complete", Running),
+    ] {
+        let spec = json!({"TaskTemplate/RestartPolicy/Condition": condition});
+        let plan = MigrationPlan::new(&docker(&spec, &[(1, "a", state, "shutdown")]));
+        assert_eq!(plan.services[0].replicas[0].state, expected, "{condition} {state}");
+    }
+}
+
+#[test]
+fn networks_keep_their_subnets_and_the_pools_avoid_them() {
+    let mut old = docker(&json!({}), &[]);
+    old.addresses = vec![("host-a".to_owned(), "10.4.0.7/16".parse().unwrap())];
+    let plan = MigrationPlan::new(&old);
+    assert_eq!(plan.obstacles, [""; 0]);
+    let [network] = &plan.definition.networks[..] else { panic!("{:?}", plan.definition.networks) };
+    assert_eq!(
+        (&network["IPAM"]["Config"][0]["Subnet"], &network["Options"]),
+        (&json!("10.0.1.0/24"), &json!({}))
+    );
+    assert_eq!(plan.definition.services[0].task_template.networks[0].target, "back");
+    assert_eq!(
+        plan.definition.pools,
+        ["10.8.0.0/13", "10.16.0.0/12", "10.32.0.0/11", "10.64.0.0/10"]
+    );
+}
+
+#[test]
+fn what_is_not_supported_is_an_obstacle() {
+    let obstacles = |docker: &DockerSwarm| MigrationPlan::new(docker).obstacles.join("\n");
+    for (spec, expected) in [
+        (
+            json!({"TaskTemplate/Networks": [{"Target": "n2"}]}),
+            "service db: the network lan has the driver macvlan",
+        ),
+        (
+            json!({MOUNTS: [{"Type": "cluster", "Source": "data", "Target": "/data"}]}),
+            "the cluster volume or image at /data",
+        ),
+        (
+            json!({MOUNTS: [{"Type": "volume", "Source": "data-{{.Node.ID}}", "Target": "/data"}]}),
+            ".Node.ID changes",
+        ),
+        (json!({MOUNTS: [{"Type": "future", "Target": "/data"}]}), "unknown variant `future`"),
+        (
+            json!({MOUNTS: [{"Type": "volume", "Source": "v", "Target": "/data"}]}),
+            "the volume name",
+        ),
+        (json!({"TaskTemplate/ContainerSpec/Image": "swarm.invalid/db:1"}), "is reserved"),
+        (json!({"Mode/ReplicatedJob": {}}), "the job is running"),
+        (json!({"Labels": {"swarm.route": "a.test", "swarm.route.port": "x"}}), "swarm.route"),
+    ] {
+        let found = obstacles(&docker(&spec, &[(0, "a", "running", "running")]));
+        assert!(found.contains(expected), "{expected}: {found}");
+    }
+    let mut old = docker(&json!({}), &[]);
+    old.nodes[2].manager_status = Some(parse(json!({"Reachability": "unreachable"})));
+    old.nodes[1].description.machine.platform.os = "windows".to_owned();
+    old.services[0].update_status = Some(parse(json!({"State": "updating"})));
+    old.secrets = parse(
+        json!([{"Spec": {"Name": "a", "Templating": {"Name": "golang"}}}, {"Spec": {"Name": "b", "Driver": {"Name": "vault"}}}]),
+    );
+    old.addresses = vec![("host-a".to_owned(), "10.0.1.7/16".parse().unwrap())];
+    let found = obstacles(&old);
+    assert!(
+        found.contains("network back: its subnet contains 10.0.1.7, an address of host-a"),
+        "{found}"
+    );
+    for expected in [
+        "host-b: only Linux",
+        "host-c: the manager is down",
+        "secret a: a task gets only",
+        "secret b: secret drivers",
+        "in progress",
+    ] {
+        assert!(found.contains(expected), "{expected}: {found}");
+    }
+}
+
+#[test]
+fn ports_on_internal_networks_and_other_volume_options_are_obstacles() {
+    let share = |server: &str| json!({"type": "nfs", "o": server, "device": ":/srv"});
+    let mount = json!({"Source": "data", "Target": "/data", "VolumeOptions": {"DriverConfig": {"Options": share("addr=a")}}});
+    let mut old = docker(
+        &json!({MOUNTS: [mount], "EndpointSpec/Ports": [{"TargetPort": 80, "PublishedPort": 81}]}),
+        &[],
+    );
+    old.volumes = vec![(
+        "host-b".to_owned(),
+        json!({"Name": "data", "Driver": "local", "Options": share("addr=a")}),
+    )];
+    assert_eq!(MigrationPlan::new(&old).obstacles, [""; 0]);
+    old.networks[1]["Internal"] = true.into();
+    assert!(MigrationPlan::new(&old).obstacles[0].contains("port 81 is published through"));
+    old.volumes[0].1["Options"] = share("addr=b");
+    assert!(
+        MigrationPlan::new(&old).obstacles[0]
+            .contains("the volume data on host-b has other options")
+    );
+}
+
+#[test]
+fn plan_names_what_differs_and_adapts_what_would_not_work() {
+    let socket = "/var/run/docker.sock";
+    let mut old = docker(
+        &json!({
+            "TaskTemplate/ContainerSpec/Image": "traefik:3", MOUNTS: [{"Type": "bind", "Source": socket, "Target": socket}],
+            "TaskTemplate/Placement/Constraints": ["node.id != b"], "EndpointSpec/Ports": [{"TargetPort": 80}],
+            // This ID of Docker's has more than 128 bits.
+            "TaskTemplate/ContainerSpec/Secrets": [{"SecretID": "z".repeat(25), "SecretName": "key", "File": {"Name": "key", "UID": "0", "GID": "0"}}],
+        }),
+        &[],
+    );
+    old.services[0].endpoint =
+        parse(json!({"Ports": [{"TargetPort": 80, "PublishedPort": 30001}]}));
+    old.containers = parse(json!([
+        ["host-a", {"Names": ["/panel"], "Mounts": [{"Source": socket}], "NetworkSettings": {"Networks": {"back": {}}}}],
+        ["host-a", {"Labels": {"com.docker.swarm.service.id": "s1"}, "Mounts": [{"Name": "0a1b", "Destination": "/acme"}]}],
+    ]));
+    let plan = MigrationPlan::new(&old);
+    assert_eq!(plan.obstacles, [""; 0]);
+    let spec = &plan.definition.services[0];
+    assert_eq!(
+        (spec.labels["swarm.api"].as_str(), spec.ingress_ports().next().unwrap().published_port),
+        ("viewer", 30001)
+    );
+    assert_eq!(
+        spec.task_template.placement.as_ref().unwrap().constraints,
+        ["node.hostname!=host-b"]
+    );
+    expect_test::expect![[r#"
+        container panel on host-a: it keeps running, but leaves the network back: afterwards run `docker -H unix:///run/swarm/swarm.sock network connect back panel` there
+        container panel on host-a: it keeps the engine's socket, which no longer shows services or nodes
+        db: WARNING: the anonymous volume at /acme starts empty, as after every restart
+        db: a constraint on node.id becomes node.hostname!=host-b: change it in your files too
+        db: tasks see their clients' addresses, not those of the ingress network
+        db: the engine's socket becomes the swarm's API, read-only: add `x-swarm-api: viewer` to your files, or `operator` for changes
+        db: the port 30001, which Docker Swarm chose, stays until a file without it is deployed
+        host-c: the node is down and is left out, with its volumes: repeat this command when it is back"#]]
+        .assert_eq(&plan.differences.lines().into_iter().collect::<Vec<_>>().join("\n"));
+}
+
+#[test]
+fn undo_gives_each_slot_with_an_identity_its_node() {
+    let spec = json!({"Mode/Replicated/Replicas": 4, "TaskTemplate/ContainerSpec/Hostname": "db-{{.Task.Slot}}"});
+    let tasks = [(1, "b"), (2, "a"), (3, "a"), (4, "b")]
+        .map(|(slot, node)| (slot, node, "running", "running"));
+    let record = record(MigrationPlan::new(&docker(&spec, &tasks)));
+    let rounds = slot_rounds(&[&record.services[0]]);
+    assert_eq!(
+        rounds.iter().map(|it| (it.node, it.scales[0].1)).collect::<Vec<_>>(),
+        [("b", 1), ("a", 3), ("b", 4)]
+    );
+    let mut spec = json!({"TaskTemplate": {}});
+    stop_and_constrain(&mut spec, &record.services[0], &record);
+    assert_eq!(
+        spec,
+        json!({"Mode": {"Replicated": {"Replicas": 0}}, "TaskTemplate": {"Placement": {"Constraints": ["node.id!=c"]}}})
+    );
+}
+
+#[test]
+fn undo_finds_changes_and_moved_volumes() {
+    let changes = changes_between(
+        &parse(json!({"a": "1", "b": "1", "c": "1"})),
+        &parse(json!({"b": "2", "c": "1", "d": "1"})),
+    );
+    assert_eq!(changes, ["a was removed", "b was changed", "d was added"]);
+    let spec = json!({MOUNTS: [{"Type": "volume", "Source": "data", "Target": "/data"}]});
+    let record = record(MigrationPlan::new(&docker(&spec, &[(1, "a", "running", "running")])));
+    let moved = |on_a: &str, on_b: &str| {
+        let copy = |host: &str, standing: &str| json!({"Node": "", "Hostname": host, "Name": "data", "Services": [], "State": "", "Standing": standing});
+        moved_volumes(
+            &record,
+            &parse::<Vec<_>>(json!([copy("host-a", on_a), copy("host-b", on_b)])),
+        )
+        .into_iter()
+        .collect::<String>()
+    };
+    assert_eq!(moved("current", "standby") + &moved("current", "current"), "");
+    assert!(moved("superseded", "current").ends_with("run `swarm volume move host-b/data host-a`"));
+}

@@ -1,0 +1,173 @@
+//! What Docker Swarm accepts and the new cluster would refuse, found before the switch. Each reason names the next step.
+
+use std::collections::BTreeSet;
+use std::fmt::Display;
+
+use ipnet::Ipv4Net;
+use serde_json::{Value, json};
+use swarm_domain::ServiceSpec;
+use swarm_domain::cluster::MANAGERS_MAX;
+use swarm_domain::container::{Mount, MountKind};
+use swarm_domain::network::DEFAULT_NETWORK;
+use swarm_domain::route::check_route_labels;
+use swarm_domain::task::Slot;
+use swarm_domain::volume::is_valid_name;
+
+use super::docker_swarm::{DockerService, DockerSwarm, is_ready};
+use super::plan::{ClusterDefinition, overlaps, subnets};
+use super::record::RecordedService;
+
+/// The templates whose values change with the migration.
+const CHANGING_TEMPLATES: [&str; 2] = [".Node.ID", ".Service.ID"];
+
+pub(super) fn of_nodes(docker: &DockerSwarm) -> Vec<String> {
+    let (mut names, mut found) = (BTreeSet::new(), Vec::new());
+    for node in &docker.nodes {
+        let machine = &node.description.machine;
+        let reason = match &node.manager_status {
+            Some(status) if !is_ready(node) || status.reachability != "reachable" => {
+                "the manager is down: start it, or run `docker node demote` for it"
+            }
+            _ if !is_ready(node) => continue,
+            _ if machine.platform.os != "linux" => {
+                "only Linux is supported: remove the node from Docker Swarm"
+            }
+            _ if !names.insert(&machine.hostname) => {
+                "another node has the same host name: rename one, and restart its engine"
+            }
+            _ => continue,
+        };
+        found.push(format!("{}: {reason}", machine.hostname));
+    }
+    if docker.nodes.iter().filter(|it| it.manager_status.is_some()).count() > MANAGERS_MAX {
+        found.push(format!(
+            "a swarm has at most {MANAGERS_MAX} managers: run `docker node demote` for the others"
+        ));
+    }
+    found
+}
+
+/// Returns why an overlay network cannot be created after the `earlier` ones.
+pub(super) fn of_network(
+    docker: &DockerSwarm,
+    network: &Value,
+    earlier: &[Value],
+) -> Option<String> {
+    let own: Vec<_> = subnets(network).collect();
+    let is_inside = |it: &&(String, Ipv4Net)| own.iter().any(|own| own.contains(&it.1.addr()));
+    let is_overlapping =
+        |other: &&Value| subnets(other).any(|it| own.iter().any(|own| overlaps(it, *own)));
+    let reason = if network["Name"] == DEFAULT_NETWORK {
+        "the default network has this name".to_owned()
+    } else if !matches!(network["IPAM"]["Driver"].as_str(), None | Some("" | "default")) {
+        "IPAM drivers are not supported".to_owned()
+    } else if own.len() > 1 || own.iter().any(|it| !(8..=29).contains(&it.prefix_len())) {
+        "a network needs one IPv4 subnet, from /8 to /29".to_owned()
+    } else if let Some((host, address)) = docker.addresses.iter().find(is_inside) {
+        format!("its subnet contains {}, an address of {host}", address.addr())
+    } else {
+        format!("its subnet overlaps that of {}", earlier.iter().find(is_overlapping)?["Name"])
+    };
+    Some(format!("{reason}: move its services to another network, and remove it"))
+}
+
+pub(super) fn of_secrets_and_configs(definition: &ClusterDefinition) -> Vec<String> {
+    let secrets = definition.secrets.iter().map(|it| ("secret", it));
+    let reasons = secrets.chain(definition.configs.iter().map(|it| ("config", it))).filter_map(|(kind, spec)| {
+        let reason = if spec.extra.get("Driver").is_some_and(|it| !it.is_null()) {
+            "secret drivers are not supported: replace it by a plain secret".to_owned()
+        } else if kind == "secret" && !spec.templating().is_empty() {
+            "a task gets only the result of a template, so it cannot be read: replace it by a templated config".to_owned()
+        } else {
+            spec.validate().err()?.to_string()
+        };
+        Some(format!("{kind} {}: {reason}", spec.name))
+    });
+    reasons.collect()
+}
+
+pub(super) fn change_or_remove(reason: impl Display) -> String {
+    format!("{reason}: change or remove the service")
+}
+
+/// Checks a service, whose spec for the new cluster is `spec`.
+pub(super) fn check_service(
+    docker: &DockerSwarm,
+    (service, located): (&DockerService, &RecordedService),
+    spec: &ServiceSpec,
+) -> Result<(), String> {
+    spec.task_template
+        .container_spec
+        .mounts
+        .iter()
+        .try_for_each(|mount| check_mount(docker, mount))?;
+    spec.validate().map_err(change_or_remove)?;
+    check_route_labels(&spec.labels, None).map_err(change_or_remove)?;
+    if let Some(volume) = spec
+        .tied_volumes(Slot::Number(1))
+        .iter()
+        .find(|it| it.name.len() < 2 || !is_valid_name(&it.name))
+    {
+        return Err(change_or_remove(format_args!(
+            "no engine accepts the volume name {:?}",
+            volume.name
+        )));
+    }
+    if !spec.task_template.cluster_images().is_empty() {
+        return Err(change_or_remove(
+            "the image's registry name is reserved for the cluster's own images",
+        ));
+    }
+    let is_open =
+        |name: &str| docker.networks.iter().any(|it| it["Name"] == name && it["Internal"] != true);
+    let has_open_network =
+        spec.task_template.networks.is_empty() || spec.cluster_networks().any(is_open);
+    if let Some(port) = spec.ingress_ports().next().filter(|_| !has_open_network) {
+        return Err(format!(
+            "port {} is published through the service's networks, which are all internal: add another, or use mode=host",
+            port.published_port
+        ));
+    }
+    if service
+        .update_status
+        .as_ref()
+        .is_some_and(|it| matches!(it.state.as_str(), "updating" | "rollback_started"))
+    {
+        return Err("an update is in progress: wait for its end".to_owned());
+    }
+    if spec.mode.is_job() && located.live_replicas().next().is_some() {
+        return Err("the job is running: wait for its end, or remove it".to_owned());
+    }
+    Ok(())
+}
+
+fn check_mount(docker: &DockerSwarm, mount: &Mount) -> Result<(), String> {
+    let source = &mount.source;
+    if mount.kind == MountKind::Cluster {
+        return Err(change_or_remove(format_args!(
+            "the cluster volume or image at {} cannot be taken over",
+            mount.target
+        )));
+    }
+    if let Some(template) = CHANGING_TEMPLATES.iter().find(|it| source.contains(*it)) {
+        return Err(format!(
+            "{template} changes, so that tasks would not find {source}: mount the data by its name"
+        ));
+    }
+    let wanted =
+        mount.extra.get("VolumeOptions").and_then(|it| it.pointer("/DriverConfig/Options"));
+    let Some(wanted) =
+        wanted.filter(|it| !it.is_null() && **it != json!({}) && !it.to_string().contains("{{"))
+    else {
+        return Ok(());
+    };
+    let differs = |volume: &Value| {
+        volume["Name"] == *source && volume["Driver"] == "local" && volume["Options"] != *wanted
+    };
+    docker.volumes.iter().find(|(_, it)| differs(it)).map_or(Ok(()), |(host, _)| {
+        Err(format!(
+            "the volume {source} on {host} has other options than the mount: give the mount those of `docker volume inspect \
+             {source}`, or remove the volume there"
+        ))
+    })
+}

@@ -1,0 +1,4 @@
+services:
+  web:
+    image: web
+    x-spec: {TaskTemplate: {ContainerSpec: {Env: [UNSET]}}}
