@@ -230,7 +230,7 @@ bare_host_up() {
     for it in ufw firewalld; do [[ $variants != *" $it "* ]] || "$here/tool.sh" $it >"$d/firewall"; done
     if [[ $variants == *" latest-engine "* ]]; then
         it=$("$here/tool.sh" dockerd)
-        local -x LAB_ENGINE=${it%/*} LAB_DOCKERD="--live-restore --feature containerd-snapshotter=true"
+        local -x LAB_ENGINE=${it%/*} LAB_DOCKERD="${LAB_DOCKERD---live-restore} --feature containerd-snapshotter=true"
     fi
     LAB_ENGINE=$LAB_ENGINE PROCESS_TAG=$(tag "$k") \
         ip netns exec "$h" unshare --mount --pid --fork --uts --ipc --kill-child --propagation private \

@@ -5,8 +5,8 @@
 #   scripts/test.sh full         all tests, however long they take: all seeds, power cuts, chaos, the previous release, compose,
 #                                end-to-end tests on the latest Docker Engine
 #   scripts/test.sh STAGE…       only these: gate, unit, sim, engine, e2e, quickstart, power, chaos, mixed, compose,
-#                                libraries, clients, today; and release, which `full` leaves out: it builds the files of a Linux
-#                                release, and runs the end-to-end tests on them
+#                                libraries, clients, migration, today; and release, which `full` leaves out: it builds the files of
+#                                a Linux release, and runs the end-to-end tests on them
 #
 # A stage fails if it leaves a process, network namespace, mount or frozen cgroup behind. These are removed, also after Ctrl-C
 # or a timeout. MAX_MINUTES replaces the time limit of each stage.
@@ -52,7 +52,7 @@ engine() { with_engine cargo test --locked --quiet --test it -- --test-threads=1
 e2e() {
     install_browser
     # Scheduled backups and the tests in modules named `full` take minutes: the full run waits for them, on the latest engine.
-    local later='chaos|mixed|libraries|soak'
+    local later='chaos|mixed|libraries|soak|migration::full'
     [ -n "${SWARM_TEST_RELEASE:-}" ] || later="$later|release::files"
     [ -n "${LAB_ENGINE:-}" ] || later="$later|volumes|.*::full"
     if install_cargo_tool nextest; then
@@ -93,6 +93,7 @@ mixed() {
     export SWARM_PREVIOUS
     cargo test --locked --test e2e -- --test-threads=1 --nocapture mixed:: upgrade_loses_no_request
 }
+migration() { cargo test --locked --test e2e -- --test-threads=1 --nocapture migration::full::; }
 compose() { ./scripts/compose-test.sh; }
 # The C library is a second build, so that only the full run has its test.
 libraries() {
@@ -208,12 +209,14 @@ case ${1:-} in
         run compose 10 || failed=1
         run libraries 20 || failed=1
         run clients 45 || failed=1
+        run migration 45 || failed=1
         run today 45 || failed=1
     fi ;;
 *)
     for stage in "$@"; do
         case $stage in
-        gate | unit | sim | engine | e2e | quickstart | power | chaos | mixed | compose | libraries | clients | today) run "$stage" 60 || failed=1 ;;
+        gate | unit | sim | engine | e2e | quickstart | power | chaos | mixed | compose | libraries | clients | migration | today)
+            run "$stage" 60 || failed=1 ;;
         release) run release 120 || failed=1 ;;
         *) echo "test.sh: unknown stage $stage" >&2; usage >&2; exit 2 ;;
         esac

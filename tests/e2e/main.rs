@@ -48,6 +48,7 @@ mod late;
 mod libraries;
 mod load;
 mod manifests;
+mod migration;
 mod mixed;
 mod nat;
 mod network_policy;

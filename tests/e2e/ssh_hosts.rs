@@ -9,14 +9,14 @@ use crate::lab::{IMAGE, Lab, disk};
 const LIST_NODES: &str = "swarm node ls --format '{{.Hostname}} {{.Status}} {{.ManagerStatus}}'";
 
 /// Runs a command on the laptop that must fail, and checks that its error has all the given texts.
-fn assert_refused(lab: &Lab, line: &str, texts: &[&str]) {
+pub(crate) fn assert_refused(lab: &Lab, line: &str, texts: &[&str]) {
     let said = lab.try_laptop(line);
     let has_all = texts.iter().all(|text| said.err.contains(text));
     assert!(!said.ok && has_all, "{line}: {}\n{}", said.out, said.err);
 }
 
 /// Runs a shell command as root in a host; the command must succeed.
-fn on_host(lab: &Lab, host: usize, line: &str) -> String {
+pub(crate) fn on_host(lab: &Lab, host: usize, line: &str) -> String {
     let said = lab.exec(host, &["sh", "-c", line]);
     assert!(said.ok, "host {host}: {line}: {}\n{}", said.out, said.err);
     said.out
