@@ -3,7 +3,7 @@
 # derived from a seed. A failure prints the seed, the faults that are needed for it, and the command that repeats the run.
 #
 #   scripts/sim.sh                          100 seeds of managers, on all cores
-#   scripts/sim.sh --profile cluster        30 seeds of whole clusters: agents, engines, users; also: big, raft
+#   scripts/sim.sh --profile cluster        30 seeds of whole clusters: agents, engines, users; also: silence, big, raft
 #   scripts/sim.sh --seeds N [--first S]    N seeds, starting at S (default 1)
 #   scripts/sim.sh --seed S [--only 2,5]    one seed; with --only, just these faults of its timeline
 #   scripts/sim.sh --bug NAME               with an injected bug (src/env/faults.rs)
@@ -30,11 +30,12 @@ build=()
 case $SIM_PROFILE in
     raft) test=raft_invariants_hold_for_any_seed seeds=100 ;;
     cluster) test=cluster_invariants_hold_for_any_seed seeds=30 ;;
+    silence) test=silence_does_no_harm_for_any_seed seeds=60 ;;
     big)
         # The optimised build takes minutes longer, but each run then takes a quarter of the time.
         test=invariants_hold_in_a_big_cluster seeds=2
         build=(--config profile.dev.package.swarm.opt-level=1 --config profile.dev.package.swarm.debug=false) ;;
-    *) echo "unknown profile $SIM_PROFILE: expected raft, cluster or big" >&2; exit 2 ;;
+    *) echo "unknown profile $SIM_PROFILE: expected raft, cluster, silence or big" >&2; exit 2 ;;
 esac
 export SIM_SEEDS=${SIM_SEEDS:-$seeds}
 exec cargo test --locked --quiet "${build[@]}" --test sim -- --exact "$test" --nocapture

@@ -44,7 +44,8 @@ sim() {
     else
         ./scripts/sim.sh --seeds 100
         ./scripts/sim.sh --profile cluster --seeds 30
-        set -- --skip hold_for_any_seed
+        ./scripts/sim.sh --profile silence
+        set -- --skip for_any_seed
     fi
     cargo test --locked --quiet --test sim -- --skip a_big_cluster --nocapture "$@"
 }

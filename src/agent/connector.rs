@@ -2,14 +2,16 @@
 //!
 //! Every manager can serve every agent. An agent that lost its manager tries the others in turn, the next one when the
 //! previous one has declined or has not responded for a while: if a cluster loses two hosts at once, the leases of their
-//! agents must not expire. The agent backs off only after a whole round of managers has failed.
+//! agents must not expire. The agent backs off only after a whole round of managers has failed. An attempt at a manager that
+//! hangs goes on beside the later rounds, and delays none of them.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use futures::StreamExt as _;
+use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use swarm_domain::NodeId;
 use swarm_domain::cluster::timing::Timing;
@@ -20,7 +22,8 @@ use tokio::sync::mpsc;
 
 use super::session::{ManagerSession, SessionEndReason};
 use super::session_migration::SessionMigrationBackoff;
-use super::shared_state::SharedState;
+use super::shared_state::{SharedState, publish_if_changed};
+use super::slow_sessions::SlowSessions;
 use super::tunnels::TunnelServer;
 use super::usage::PendingUsageQuery;
 
@@ -55,6 +58,7 @@ pub(super) struct ManagerConnector {
     pub(super) scope: AsyncTaskScope,
     /// The failed connection attempts to each manager, tracked to rate-limit the log messages about them.
     pub(super) failures: Mutex<BTreeMap<SocketAddr, LogThrottle>>,
+    pub(super) slow_sessions: SlowSessions,
     /// Queue for the managers' queries about resource usage on this node.
     pub(super) usage: mpsc::Sender<PendingUsageQuery>,
 }
@@ -68,16 +72,25 @@ enum ManagerConnectFailure {
     Removed,
 }
 
+/// The connection attempts in progress, at most one for each manager.
+#[derive(Default)]
+struct Attempts<'a> {
+    running:
+        FuturesUnordered<BoxFuture<'a, (SocketAddr, Result<ManagerSession<'a>, SessionEndReason>)>>,
+    managers: BTreeSet<SocketAddr>,
+}
+
 impl ManagerConnector {
     /// Keeps a session open until the node leaves the cluster.
     pub(super) async fn run(self) {
-        let mut back_off = BACK_OFF;
-        let mut lost = None;
+        let (mut back_off, mut lost, mut pause) = (BACK_OFF, None, Duration::ZERO);
         let mut migration = SessionMigrationBackoff::new(self.timing.restart_grace / 2);
+        let mut attempts = Attempts::default();
         loop {
-            let round = self.env.clock.instant();
-            let (worked, removed) = match self.connect(lost).await {
+            let round = self.env.clock.instant().after(pause);
+            let (worked, removed) = match self.connect(&mut attempts, pause, lost).await {
                 Ok(session) => {
+                    attempts = Attempts::default();
                     let begun = self.env.clock.instant();
                     let (addr, ended) = self.run_sessions(session, &mut migration).await;
                     lost = Some(addr);
@@ -94,54 +107,82 @@ impl ManagerConnector {
                 }
                 Err(fruitless) => (false, fruitless == ManagerConnectFailure::Removed),
             };
-            let is_news = |known: &mut bool| std::mem::replace(known, removed) != removed;
-            self.shared.removed.send_if_modified(is_news);
+            publish_if_changed(&self.shared.removed, removed);
             if worked {
                 back_off.reset();
             }
-            let pause = match (removed, worked) {
+            if removed {
+                attempts = Attempts::default();
+            }
+            pause = self.env.entropy.jitter(match (removed, worked) {
                 (true, _) => REMOVED_RETRY_DELAY,
                 (_, true) => RECONNECT_DELAY,
                 (_, false) => {
                     let passed = self.env.clock.instant().since(round);
                     back_off.advance().saturating_sub(passed).max(RECONNECT_DELAY)
                 }
-            };
-            self.env.clock.sleep(self.env.entropy.jitter(pause)).await;
+            });
         }
     }
 
-    /// Opens a session with the first manager that accepts this agent.
-    async fn connect(
-        &self,
+    /// Runs one round of attempts after a pause, and returns the session with the first manager that accepts this agent.
+    async fn connect<'a>(
+        &'a self,
+        attempts: &mut Attempts<'a>,
+        pause: Duration,
         lost: Option<SocketAddr>,
-    ) -> Result<ManagerSession<'_>, ManagerConnectFailure> {
+    ) -> Result<ManagerSession<'a>, ManagerConnectFailure> {
         let mut descriptions = self.shared.description.subscribe();
-        // If the engine's description is late, the Hello message has the description that is known
-        // by then.
-        drop(
-            self.env
-                .clock
-                .timeout(DESCRIPTION_TIMEOUT, descriptions.wait_for(Option::is_some))
-                .await,
-        );
-        let mut others = self.managers_in_order(lost).into_iter();
-        let mut asked = FuturesUnordered::new();
-        loop {
-            if let Some(addr) = others.next() {
-                asked.push(async move { (addr, ManagerSession::open(self, addr).await) });
+        let prepared = async {
+            self.env.clock.sleep(pause).await;
+            // If the engine's description is late, the Hello message has the description that is known by then.
+            drop(
+                self.env
+                    .clock
+                    .timeout(DESCRIPTION_TIMEOUT, descriptions.wait_for(Option::is_some))
+                    .await,
+            );
+        };
+        tokio::select! {
+            biased;
+            Some(outcome) = self.await_attempts(attempts, None) => return outcome,
+            () = prepared => {}
+        }
+        for addr in self.managers_in_order(lost) {
+            if !attempts.managers.insert(addr) {
+                continue;
             }
-            let head_start =
-                if others.len() > 0 { CONNECTION_ATTEMPT_DELAY } else { Duration::MAX };
-            match self.env.clock.timeout(head_start, asked.next()).await {
-                Ok(Some((_, Ok(session)))) => return Ok(session),
-                Ok(Some((addr, Err(ended)))) => {
-                    if self.log_failure(addr, &ended) == ManagerConnectFailure::Removed {
-                        return Err(ManagerConnectFailure::Removed);
-                    }
-                }
-                Ok(None) => return Err(ManagerConnectFailure::Declined),
-                Err(_) => {}
+            attempts
+                .running
+                .push(Box::pin(async move { (addr, ManagerSession::open(self, addr).await) }));
+            let ended = self.await_attempts(attempts, Some(addr));
+            if let Ok(Some(outcome)) = self.env.clock.timeout(self.attempt_delay(), ended).await {
+                return outcome;
+            }
+        }
+        Err(ManagerConnectFailure::Declined)
+    }
+
+    /// How long the agent waits for a manager before it also tries the next one. Managers that are slow are not helped by
+    /// being asked all at once.
+    fn attempt_delay(&self) -> Duration {
+        CONNECTION_ATTEMPT_DELAY * self.slow_sessions.multiplier(self.env.clock.instant())
+    }
+
+    /// Waits until an attempt opens a session or finds that this node was removed. Returns `None` once all attempts have
+    /// failed, or the one at `awaited`.
+    async fn await_attempts<'a>(
+        &self,
+        attempts: &mut Attempts<'a>,
+        awaited: Option<SocketAddr>,
+    ) -> Option<Result<ManagerSession<'a>, ManagerConnectFailure>> {
+        loop {
+            let (addr, outcome) = attempts.running.next().await?;
+            attempts.managers.remove(&addr);
+            match outcome.map_err(|ended| self.log_failure(addr, &ended)) {
+                Err(ManagerConnectFailure::Declined) if awaited == Some(addr) => return None,
+                Err(ManagerConnectFailure::Declined) => {}
+                outcome => return Some(outcome),
             }
         }
     }
@@ -175,6 +216,9 @@ impl ManagerConnector {
         let mut failures = self.failures.lock().unwrap_or_else(PoisonError::into_inner);
         let times = failures.entry(addr).or_default().record(now);
         drop(failures);
+        if matches!(ended, SessionEndReason::EchoTimeout | SessionEndReason::SendTimeout) {
+            self.slow_sessions.record(now);
+        }
         let is_removed = matches!(ended, SessionEndReason::Link(LinkError::Removed));
         match times {
             Some(_) if is_removed => tracing::error!("{ended}"),

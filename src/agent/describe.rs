@@ -43,6 +43,7 @@ pub(super) async fn run(
         (shared.images.subscribe(), shared.connectivity.subscribe());
     let (mut image_volumes, mut alarms) =
         (shared.image_volumes.subscribe(), shared.alarms.subscribe());
+    let mut leases = shared.volume_leases.subscribe();
     loop {
         let (described, pause) = describe_engine(&env, &*runtime).await;
         let description =
@@ -61,6 +62,7 @@ pub(super) async fn run(
             let whole = Description {
                 csi_plugins: plugins.into_values().collect(),
                 mounted_cluster_volumes: mounted,
+                volume_leases: leases.borrow_and_update().report(),
                 taken_ports: taken,
                 shut,
                 addresses,
@@ -92,6 +94,7 @@ pub(super) async fn run(
                 changed = image_volumes.changed() => if changed.is_err() { return },
                 changed = prefetches.changed() => if changed.is_err() { return },
                 changed = local_addr.changed() => if changed.is_err() { return },
+                changed = leases.changed() => if changed.is_err() { return },
                 changed = alarms.changed() => if changed.is_err() { return },
                 changed = connectivity.changed() => if changed.is_err() { return },
                 () = env.clock.sleep(rest) => break,

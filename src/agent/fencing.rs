@@ -1,4 +1,5 @@
-//! Self-fencing: a node that is partitioned from the cluster stops its at-most-once tasks.
+//! Self-fencing: a node that is partitioned from the cluster stops its at-most-once tasks, unless their volumes have leases
+//! of their own (`volume_leases`).
 //!
 //! The timeout counts from the send time of the last heartbeat that the leader acknowledged, so it never expires later
 //! than the leader's own timeout. That time is stored in the run directory as host uptime, so that restarting the agent
@@ -7,7 +8,7 @@
 //! While the agent is not running, nothing stops its containers. The planner detects that from the closed session, and
 //! starts no replacement task then (`planner/fence`).
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -67,7 +68,7 @@ impl FencingMonitor {
     pub(super) fn new(env: Env, shared: Arc<SharedState>, settings: &AgentSettings) -> Self {
         let (timeout, heartbeat_file) =
             (settings.timing.fence_timeout, settings.run_dir.join(HEARTBEAT_FILE));
-        let silence = time_since_last_ack(&env, &heartbeat_file).unwrap_or_default();
+        let silence = time_since_last_ack(&env, settings);
         let now = env.clock.instant();
         let deadline = now.after(timeout.saturating_sub(silence));
         let watch = Self { env, shared, timeout, heartbeat_file, deadline, persisted: None };
@@ -103,7 +104,7 @@ impl FencingMonitor {
                 is_cut = true;
                 if has_at_most_once_task(&self.shared.assignments.borrow()) {
                     tracing::warn!(
-                        "this node cannot reach any manager: stopping its at-most-once tasks"
+                        "this node cannot reach any manager: stopping the at-most-once tasks that another node could replace"
                     );
                 }
                 self.fence();
@@ -138,12 +139,14 @@ impl FencingMonitor {
     }
 }
 
-/// Time since the last acknowledged heartbeat, according to the file of a previous agent process; `None` if none was
+/// Time since the last acknowledged heartbeat, according to the file of a previous agent process; zero if none was
 /// written since the host booted.
-fn time_since_last_ack(env: &Env, heartbeat_file: &Path) -> Option<Duration> {
-    let text = std::fs::read_to_string(heartbeat_file).ok()?;
-    let heard = Duration::from_millis(text.trim().parse().ok()?);
-    uptime(env)?.checked_sub(heard)
+pub(super) fn time_since_last_ack(env: &Env, settings: &AgentSettings) -> Duration {
+    let read = || {
+        let text = std::fs::read_to_string(settings.run_dir.join(HEARTBEAT_FILE)).ok()?;
+        uptime(env)?.checked_sub(Duration::from_millis(text.trim().parse().ok()?))
+    };
+    read().unwrap_or_default()
 }
 
 /// The time since the host booted, including the time for which it was suspended.

@@ -120,6 +120,7 @@ impl AgentHandle {
     /// requests, and stops the containers in dependency order. The engine would stop them all at once.
     pub async fn prepare_host_shutdown(&self) {
         if self.has_remote_managers() {
+            self.hand_over_volumes().await;
             self.notify_remote_manager().await;
         }
         // The runners stop first, so the reported states of the tasks stay as they are.

@@ -38,16 +38,19 @@ mod node_policy;
 mod overlay_driver;
 mod ports;
 mod probe;
+mod routing;
 mod runner;
 mod session;
 mod session_migration;
 mod shared_state;
+mod slow_sessions;
 mod step;
 mod stop_order;
 mod subpaths;
 mod tunnels;
 mod usage;
 mod volume;
+mod volume_leases;
 mod volumes;
 mod worker;
 
@@ -66,7 +69,7 @@ pub use blobs::remove_data_except_held_blobs;
 pub use journal::JournalError;
 pub use leaving::{ClusterLeaveMode, remove_leftovers};
 pub use node_policy::NodeAdmissionPolicyEnforcer;
-pub use overlay_driver::OverlayDriver;
+pub use overlay_driver::{OverlayDriver, ProbeOutcome};
 
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::cluster_volume::csi::CsiSockets;
@@ -81,7 +84,7 @@ use swarm_transport::ManagerLink;
 use files::TaskFiles;
 use journal::AssignmentJournal;
 use runner::TaskRunnerContext;
-use shared_state::SharedState;
+use shared_state::{SharedState, publish_if_changed};
 
 /// Number of containers per CPU core that are created or started concurrently. The engine spends about as long waiting
 /// for disks and namespaces as it spends computing (measured with `scripts/bench.sh`), so a higher number only slows each
@@ -204,6 +207,7 @@ pub async fn start(
         work: scope.child("work"),
         scope,
     };
+    handle.spawn_volume_leases();
     handle.spawn_background_tasks();
     handle.spawn_connectivity_checks();
     Ok(handle)
@@ -268,6 +272,7 @@ impl AgentHandle {
             timing: settings.timing,
             scope: self.scope.clone(),
             failures: Mutex::default(),
+            slow_sessions: slow_sessions::SlowSessions::default(),
             usage,
         };
         let folder = settings.data_dir.clone();
@@ -344,6 +349,13 @@ impl AgentHandle {
         self.shared.assignments.subscribe()
     }
 
+    /// The assignments as this node's DNS and load balancing use them: with the results of its own probes of nodes that
+    /// the managers do not hear.
+    #[must_use]
+    pub fn routes(&self) -> watch::Receiver<Arc<AssignmentSet>> {
+        self.shared.routes.subscribe()
+    }
+
     /// Watches whether this node is waiting for a manager to resend the reverse proxy's TLS certificates. The stored
     /// copies cannot be decrypted after a reboot.
     #[must_use]
@@ -416,20 +428,12 @@ impl AgentHandle {
     /// Sets the reason why this node cannot run tasks although its container engine and network work. An empty text
     /// clears the reason.
     pub fn set_problem(&self, text: String) {
-        self.shared.node_problem.send_if_modified(|known| {
-            let is_news = *known != text;
-            *known = text;
-            is_news
-        });
+        publish_if_changed(&self.shared.node_problem, text);
     }
 
     /// Sets the alarms that the agent reports to the managers.
     pub fn report_alarms(&self, alarms: Vec<ReportedAlarm>) {
-        self.shared.alarms.send_if_modified(|known| {
-            let is_news = *known != alarms;
-            *known = alarms;
-            is_news
-        });
+        publish_if_changed(&self.shared.alarms, alarms);
     }
 
     /// Records the Raft log position up to which this node's reverse proxy has applied routing changes; `None` if there

@@ -100,7 +100,7 @@ pub(super) fn desired_networks(
 impl NetworkReconciler {
     /// Reconciles the network with the assignments and the health of this node's tasks, for as long as the agent runs.
     pub(super) async fn run(self) {
-        let mut sets = self.shared.assignments.subscribe();
+        let mut sets = self.shared.routes.subscribe();
         let mut engine = self.shared.engine.subscribe();
         let (mut local, mut started) =
             (self.shared.local.subscribe(), self.shared.started.subscribe());

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
+use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use async_trait::async_trait;
@@ -9,6 +10,21 @@ use swarm_domain::network::tunnel::TunnelEndpoint;
 use swarm_domain::{AssignmentSet, ServiceId, TaskId};
 use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope, RejectedFlow};
 use tokio::net::TcpSocket;
+
+/// The TCP port to which probes connect: the DNS port of the other node's gateway, which accepts connections from its
+/// network.
+const DNS_PORT: u16 = 53;
+
+/// The result of one probe of another node through the overlay network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ProbeOutcome {
+    /// The other host has responded.
+    Response,
+    /// The other host has not responded.
+    NoResponse,
+    /// No probe was sent, because this node has not set up the overlay network.
+    NotSent,
+}
 
 /// The agent's interface to the overlay network between nodes.
 #[async_trait]
@@ -52,10 +68,9 @@ pub trait OverlayDriver: Send + Sync + Debug {
         None
     }
 
-    /// Returns a TCP socket that is bound to this node's gateway address in an overlay network; `None` if the host does not
-    /// have that address.
-    fn gateway_socket(&self, _gateway: Ipv4Addr) -> Option<TcpSocket> {
-        None
+    /// Probes another node's gateway from this node's gateway in the same overlay network. Waits without a limit.
+    async fn probe_gateway(&self, _own: Ipv4Addr, _other: Ipv4Addr) -> ProbeOutcome {
+        ProbeOutcome::NotSent
     }
 
     /// MTU of containers on a node with this address.
@@ -103,11 +118,16 @@ impl OverlayDriver for swarm_overlay::OverlayHandle {
         Self::expect_ipv6(self);
     }
 
-    fn gateway_socket(&self, gateway: Ipv4Addr) -> Option<TcpSocket> {
+    async fn probe_gateway(&self, own: Ipv4Addr, other: Ipv4Addr) -> ProbeOutcome {
         // The address exists only while the network's bridge does, so no connection takes the host's default route.
-        let socket = TcpSocket::new_v4().ok()?;
-        socket.bind((gateway, 0).into()).ok()?;
-        Some(socket)
+        let bound =
+            TcpSocket::new_v4().and_then(|socket| socket.bind((own, 0).into()).map(|()| socket));
+        let Ok(socket) = bound else { return ProbeOutcome::NotSent };
+        match socket.connect((other, DNS_PORT).into()).await {
+            // A refusal also comes from the other host, whose daemon is only restarting.
+            Err(error) if error.kind() != ErrorKind::ConnectionRefused => ProbeOutcome::NoResponse,
+            Ok(_) | Err(_) => ProbeOutcome::Response,
+        }
     }
 
     fn has_drifted(&self) -> bool {

@@ -19,6 +19,7 @@ mod start_queue;
 mod status;
 mod time_limit;
 mod user_pause;
+mod volume_lease;
 mod volumes;
 
 use std::cmp::Ordering;
@@ -164,11 +165,18 @@ impl TaskRunner {
         loop {
             let mut wanted = self.wanted.borrow_and_update().clone();
             self.apply_fencing(&mut wanted);
+            if !self.enforce_lease(&mut wanted).await {
+                continue;
+            }
             self.publish_local(&wanted);
             let operation = step(&self.facts(&wanted));
             tracing::trace!(task.id = %self.task, ?operation, "step");
-            if self.perform(operation, &wanted).await == RunnerLoopControl::Exit {
-                break;
+            let (is_leased, expiry) =
+                (self.is_leased(&wanted), volume_lease::expiry(self.wanted.clone()));
+            tokio::select! {
+                biased;
+                () = expiry, if is_leased => {}
+                control = self.perform(operation, &wanted) => if control == RunnerLoopControl::Exit { break },
             }
         }
         self.context.shared.forget(self.task);

@@ -252,6 +252,7 @@ impl<'a> ManagerSession<'a> {
         let description = known.unwrap_or_else(|| Description {
             degraded: "the container engine has not responded yet".to_owned(),
             are_volumes_pending: true,
+            volume_leases: shared.volume_leases.borrow().report(),
             ..super::describe::machine(&self.connector.env)
         });
         self.trusted = *shared.trusted.borrow();
@@ -328,7 +329,11 @@ impl<'a> ManagerSession<'a> {
         let (sent, asks) =
             (clock.instant(), fencing::has_at_most_once_task(&shared.assignments.borrow()));
         let sent_ms = if asks && self.acks_heartbeats { fencing::millis(sent) } else { 0 };
-        let echo = self.echo.as_mut().is_some_and(|it| it.request(sent, self.heartbeat_interval));
+        let multiplier = self.connector.slow_sessions.multiplier(sent);
+        let echo = self
+            .echo
+            .as_mut()
+            .is_some_and(|it| it.request(sent, self.heartbeat_interval, multiplier));
         self.send(ToManager::Heartbeat(Heartbeat { applied, drains, echo, sent_ms })).await?;
         if asks && !self.acks_heartbeats {
             // A manager of an earlier release: it closes the session when it has no leader.
@@ -376,19 +381,24 @@ impl<'a> ManagerSession<'a> {
     async fn write(&mut self, entry: JournalEntry) -> Result<(), SessionEndReason> {
         let connector = self.connector;
         let mut written = std::pin::pin!(connector.shared.write(entry));
-        let mut is_heard = true;
-        let deadline = connector.env.clock.instant().after(FLUSH_TIMEOUT);
+        let (mut is_heard, clock) = (true, &connector.env.clock);
+        let deadline = clock.instant().after(FLUSH_TIMEOUT);
+        let is_hanging = &connector.shared.is_disk_hanging;
         loop {
-            let pause = self.next_heartbeat.since(connector.env.clock.instant());
+            let now = clock.instant();
             tokio::select! {
                 biased;
-                written = &mut written => return written.map_err(SessionEndReason::Journal),
+                written = &mut written => {
+                    is_hanging.send_replace(false);
+                    return written.map_err(SessionEndReason::Journal);
+                }
+                () = clock.sleep(deadline.since(now)), if !*is_hanging.borrow() => {
+                    is_hanging.send_replace(true);
+                    is_heard = false;
+                }
                 // Assignments in the journal must be applied, so a failed heartbeat does not abort the write; the session
                 // ends with its next heartbeat.
-                () = connector.env.clock.sleep(pause), if is_heard => {
-                    let hangs = connector.env.clock.instant() >= deadline;
-                    is_heard = !hangs && self.heartbeat().await.is_ok();
-                }
+                () = clock.sleep(self.next_heartbeat.since(now)), if is_heard => is_heard = self.heartbeat().await.is_ok(),
             }
         }
     }

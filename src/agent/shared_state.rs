@@ -24,8 +24,10 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::fencing::LeaderContact;
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
+use super::routing::{PeerLiveness, Routing};
 use super::volume::digest_cache::DigestCaches;
 use super::volume::pause::ContainerPauses;
+use super::volume_leases::VolumeLeases;
 
 /// Capacity of the queue of journal entries; writers wait while the queue is full.
 const JOURNAL_QUEUE_CAPACITY: usize = 1024;
@@ -80,7 +82,12 @@ type PendingJournalEntry = (JournalEntry, Option<oneshot::Sender<Result<(), Stri
 /// State that the async tasks of an agent share.
 #[derive(Debug)]
 pub(super) struct SharedState {
+    /// Written only by [`Self::publish_assignments`].
     pub(super) assignments: watch::Sender<Arc<AssignmentSet>>,
+    /// The assignments with the endpoints that this node uses, and the nodes that it must probe for them.
+    pub(super) routes: watch::Sender<Arc<AssignmentSet>>,
+    pub(super) suspects: watch::Sender<BTreeSet<NodeId>>,
+    routing: Mutex<Routing>,
     /// Whether a manager has sent this node's task assignments since the agent process started; until then they come from
     /// the on-disk journal.
     pub(super) confirmed: watch::Sender<bool>,
@@ -107,6 +114,9 @@ pub(super) struct SharedState {
     pub(super) acked_heartbeat: watch::Sender<Instant>,
     /// Whether at-most-once tasks may run on this node; written by `fencing`.
     pub(super) contact: watch::Sender<LeaderContact>,
+    pub(super) volume_leases: watch::Sender<Arc<VolumeLeases>>,
+    /// Whether a write to the journal has hung for so long that the node sends no heartbeats; written by `session`.
+    pub(super) is_disk_hanging: watch::Sender<bool>,
     /// Number of tasks that are waiting to stop until all nodes have removed them from load balancing. Written by the
     /// task runners.
     pub(super) draining: watch::Sender<usize>,
@@ -202,8 +212,11 @@ impl SharedState {
             "journal",
             async move { write_journal(journal, receiver, failed, &writer).await },
         );
-        Arc::new(Self {
-            assignments: watch::Sender::new(Arc::new(set)),
+        let shared = Arc::new(Self {
+            assignments: watch::Sender::default(),
+            routes: watch::Sender::default(),
+            suspects: watch::Sender::default(),
+            routing: Mutex::default(),
             confirmed: watch::Sender::new(false),
             are_certificates_pending,
             networks: watch::Sender::default(),
@@ -218,6 +231,8 @@ impl SharedState {
             settled: watch::Sender::default(),
             acked_heartbeat: watch::Sender::default(),
             contact: watch::Sender::default(),
+            volume_leases: watch::Sender::default(),
+            is_disk_hanging: watch::Sender::default(),
             draining: watch::Sender::default(),
             removed: watch::Sender::default(),
             proxy_position: watch::Sender::default(),
@@ -248,7 +263,26 @@ impl SharedState {
             to_send: Notify::new(),
             statuses: Mutex::new(TaskStatuses { latest: statuses, ..TaskStatuses::default() }),
             entries,
-        })
+        });
+        shared.publish_assignments(Arc::new(set));
+        shared
+    }
+
+    /// Publishes new assignments, together with the routes that follow from them.
+    pub(super) fn publish_assignments(&self, set: Arc<AssignmentSet>) {
+        let mut routing = self.routing.lock().unwrap_or_else(PoisonError::into_inner);
+        routing.set_assignments(&set);
+        self.routes.send_replace(routing.routes());
+        self.assignments.send_replace(set);
+        publish_if_changed(&self.suspects, routing.suspects());
+    }
+
+    /// Publishes the routes that follow from new results of the probes of suspect nodes.
+    pub(super) fn publish_liveness(&self, liveness: BTreeMap<NodeId, PeerLiveness>) {
+        let mut routing = self.routing.lock().unwrap_or_else(PoisonError::into_inner);
+        if routing.set_liveness(liveness) {
+            self.routes.send_replace(routing.routes());
+        }
     }
 
     fn lock(&self) -> MutexGuard<'_, TaskStatuses> {
@@ -409,6 +443,15 @@ impl SharedState {
     pub(super) fn engine_changed(&self) {
         self.engine.send_modify(|count| *count += 1);
     }
+}
+
+/// Sets a watched value, and wakes its watchers only if it differs from the previous one.
+pub(super) fn publish_if_changed<T: PartialEq>(watched: &watch::Sender<T>, value: T) {
+    watched.send_if_modified(|known| {
+        let is_news = *known != value;
+        *known = value;
+        is_news
+    });
 }
 
 /// Writes queued entries to the assignment journal in batches: all entries that arrived during the previous write share

@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
 use swarm_domain::cluster_image::RestrictedImages;
+use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{AssignmentSet, Config, Secret, ServiceSpec, Task, TaskId, TaskState};
 use swarm_env::InjectedBug;
 use swarm_runtime::{ContainerChangeHint, spec};
@@ -18,6 +19,7 @@ use super::attachment::NetworkAttachmentTaskRunner;
 use super::fencing::LeaderContact;
 use super::runner::{TaskRunner, TaskRunnerContext};
 use super::step::{DesiredTaskState, ObservedContainer};
+use super::volume_leases::{LeaseState, VolumeLeases};
 
 /// Capacity of each of the worker's two notification queues. One reports task runners that have finished; the other
 /// reports containers whose tasks are not assigned to this node.
@@ -58,20 +60,46 @@ pub(super) struct TaskAssignment {
     pub(super) inputs: Option<Arc<TaskRunnerInputs>>,
     /// The node's connectivity to the leader.
     pub(super) contact: LeaderContact,
+    /// The volume leases that the node holds and grants.
+    pub(super) leases: Arc<VolumeLeases>,
 }
 
 impl TaskAssignment {
+    /// How the task is kept from running at the same time as its replacement; `None` if it may.
+    pub(super) fn fencing(&self) -> Option<FencingMode> {
+        let inputs = self.inputs.as_ref()?;
+        FencingMode::of_task(&inputs.task, &inputs.spec, |volume| {
+            self.leases.held.get(volume).map(|it| it.0)
+        })
+    }
+
     /// Whether this is an at-most-once task: one that must never run at the same time as its replacement, even during a
     /// network partition. That includes a task whose cluster volume moves to its replacement.
     pub(super) fn is_once(&self) -> bool {
-        self.inputs
-            .as_ref()
-            .is_some_and(|it| it.spec.is_once() || it.task.has_self_fencing_volume())
+        self.fencing().is_some()
+    }
+
+    fn written_volumes(&self) -> impl Iterator<Item = String> {
+        self.inputs.iter().flat_map(|it| it.spec.written_volumes(it.task.slot))
+    }
+
+    /// The worst state among the leases of the task's volumes, if a standby node takes part in them.
+    pub(super) fn lease_state(&self) -> Option<LeaseState> {
+        let FencingMode::Standby(_) = self.fencing()? else { return None };
+        self.written_volumes().filter_map(|it| self.leases.held.get(&it)).map(|it| it.1).max()
+    }
+
+    /// Whether a task on another node may still run in this task's place.
+    pub(super) fn may_be_duplicate(&self) -> bool {
+        let promised = &self.leases.promised;
+        self.is_once() && !self.contact.is_connected
+            || self.lease_state().is_some_and(|it| it != LeaseState::Valid)
+            || !promised.is_empty() && self.written_volumes().any(|it| promised.contains(&it))
     }
 
     /// Whether the task must not start now, even if it was allowed to before.
     pub(super) fn must_not_start(&self) -> bool {
-        self.goal > DesiredTaskState::Run || self.is_once() && !self.contact.is_connected
+        self.goal > DesiredTaskState::Run || self.may_be_duplicate()
     }
 }
 
@@ -106,6 +134,7 @@ pub(super) async fn run(context: Arc<TaskRunnerContext>) {
     let mut sets = context.shared.assignments.subscribe();
     let mut confirmed = context.shared.confirmed.subscribe();
     let mut contacts = context.shared.contact.subscribe();
+    let mut leases = context.shared.volume_leases.subscribe();
     let mut hints = Arc::clone(&context.runtime).watch();
     let sweep = Arc::new(Notify::new());
     let mut orphans = sweeper(&context, &sweep);
@@ -115,6 +144,7 @@ pub(super) async fn run(context: Arc<TaskRunnerContext>) {
     loop {
         tokio::select! {
             biased;
+            Ok(()) = leases.changed() => worker.update_leases(&leases.borrow_and_update()),
             Some(task) = over.recv() => worker.on_runner_finished(task, &sets.borrow()),
             changed = sets.changed() => {
                 if changed.is_err() {
@@ -197,6 +227,18 @@ impl TaskRunnerSupervisor {
         }
     }
 
+    /// Passes the node's volume leases on to the runners, and wakes those that they concern.
+    fn update_leases(&self, leases: &Arc<VolumeLeases>) {
+        let effect = |it: &TaskAssignment| (it.fencing(), it.lease_state(), it.may_be_duplicate());
+        for running in self.runners.values() {
+            running.wanted.send_if_modified(|wanted| {
+                let before = effect(wanted);
+                wanted.leases = Arc::clone(leases);
+                before != effect(wanted)
+            });
+        }
+    }
+
     fn start_runner(
         &mut self,
         set: &AssignmentSet,
@@ -214,7 +256,8 @@ impl TaskRunnerSupervisor {
             || self.context.env.faults.has(InjectedBug::AdoptsNothing);
         let seen = if fresh { ObservedContainer::Absent } else { ObservedContainer::Unknown };
         let contact = *self.context.shared.contact.borrow();
-        let order = TaskAssignment { goal, is_paused: task.paused, inputs, contact };
+        let leases = Arc::clone(&self.context.shared.volume_leases.borrow());
+        let order = TaskAssignment { goal, is_paused: task.paused, inputs, contact, leases };
         self.spawn(task.id, order, status, seen);
     }
 
@@ -282,6 +325,7 @@ impl TaskRunnerSupervisor {
             is_paused: false,
             inputs: None,
             contact: LeaderContact::default(),
+            leases: Arc::default(),
         };
         self.spawn(task, wanted, swarm_domain::TaskStatus::default(), ObservedContainer::Unknown);
     }

@@ -7,7 +7,7 @@ use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
 use swarm_app::cluster::{self, RotatableCredential};
-use swarm_domain::cluster::{ClusterSpec, Orchestration};
+use swarm_domain::cluster::{ClusterSpec, DispatcherSpec, Orchestration};
 use swarm_domain::node::Availability;
 
 use super::context::{HandlerContext, json};
@@ -24,7 +24,7 @@ pub(super) async fn inspect(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
-    let mut shown = convert::cluster(cluster);
+    let mut shown = convert::cluster(cluster, read.view.nodes.len());
     let tokens = ctx.deps.control.join_tokens(cluster)?;
     shown["JoinTokens"] = json!({"Worker": tokens.worker, "Manager": tokens.manager});
     Ok(read.json(&shown))
@@ -53,7 +53,13 @@ pub(super) async fn init(
     let mut value = extract::json(&body, schemas::INIT)?;
     let given_limit = value.pointer("/Spec/Orchestration/TaskHistoryRetentionLimit").is_some();
     drop_zeros(&mut value);
+    // Our own client, which always sends a policy, also sends the default period. Docker's clients omit it.
+    let is_period_chosen = value.pointer("/Spec/Dispatcher/HeartbeatPeriod").is_some()
+        && value.pointer("/Spec/Policy").is_none();
     let mut body: SwarmInitBody = extract::typed(value)?;
+    if is_period_chosen {
+        body.spec.dispatcher = DispatcherSpec::chosen(body.spec.dispatcher.heartbeat_period);
+    }
     if !given_limit {
         body.spec.orchestration = Orchestration::default();
     }

@@ -172,7 +172,7 @@ fn swarm(ctx: &HandlerContext, state: &LocalNodeInfo) -> Value {
         shown["Nodes"] = view.nodes.len().into();
         shown["Managers"] = managers.into();
         if let Some(cluster) = &view.cluster {
-            shown["Cluster"] = convert::cluster(cluster);
+            shown["Cluster"] = convert::cluster(cluster, view.nodes.len());
         }
     }
     shown

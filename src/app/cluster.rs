@@ -30,8 +30,8 @@ pub async fn init(app: &App, mut request: InitRequest) -> Result<NodeId, Error> 
     check_data_path(request.data_path_port)?;
     let availability = request.availability;
     let overrides = request.force_new_cluster.then(|| (request.spec.clone(), availability));
-    let checked = request.spec.validate();
-    checked.map_err(|error| Error::control(GrpcStatusCode::InvalidArgument, error))?;
+    request.spec.validate().map_err(invalid_argument)?;
+    request.spec.dispatcher.validate().map_err(invalid_argument)?;
     let node = app.control.init(request).await?;
     let mut stores = app.store.clone();
     let opened = stores.wait_for(Option::is_some);
@@ -56,7 +56,8 @@ async fn update_existing_cluster(
         let mut changes = Vec::new();
         let mut put = |object, expect| changes.push(Change::Put { object, expect });
         let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
-        let spec = merge_specs(&cluster.spec, given);
+        let mut spec = merge_specs(&cluster.spec, given);
+        spec.dispatcher.is_explicit &= cluster.format.has(Format::EXPLICIT_HEARTBEAT);
         if spec != cluster.spec {
             check_spec(cluster, &spec)?;
             let encryption = &spec.encryption_config;
@@ -182,6 +183,9 @@ pub async fn update(
     preserve_omitted_settings(&mut spec, &cluster.spec);
     check_name(&spec)?;
     "default".clone_into(&mut spec.name);
+    let (period, nodes) = (spec.dispatcher.heartbeat_period, read.view.nodes.len());
+    spec.dispatcher =
+        cluster.spec.dispatcher.updated(period, nodes, cluster.format).map_err(invalid_argument)?;
     check_spec(cluster, &spec)?;
     super::cluster_volumes::check_fencing_plugins(&read.view, &spec, &cluster.spec)?;
     if spec.ingress_nodes() != cluster.spec.ingress_nodes() {
@@ -294,7 +298,11 @@ pub fn check_spec(cluster: &Cluster, spec: &ClusterSpec) -> Result<(), Error> {
              upgrade the other managers, then wait ten minutes";
         return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
     }
-    spec.validate().map_err(|error| Error::control(GrpcStatusCode::InvalidArgument, error))
+    spec.validate().map_err(invalid_argument)
+}
+
+fn invalid_argument(text: impl std::fmt::Display) -> Error {
+    Error::control(GrpcStatusCode::InvalidArgument, text)
 }
 
 /// Checks that all managers support rotation of the root certificate.

@@ -1,9 +1,12 @@
 //! `swarm info` and `swarm version`.
 
+use std::time::Duration;
+
 use clap::Args;
 use serde_json::{Value, json};
 use swarm_client::reply;
 use swarm_domain::Nanos;
+use swarm_domain::cluster::timing::Timing;
 
 use super::inspect;
 use super::shell::CommandContext;
@@ -84,11 +87,18 @@ fn cluster_lines(swarm: &reply::SwarmInfo, cluster: &reply::ClusterInfo, lines: 
     }
     let limit = cluster.spec.orchestration.task_history_retention_limit;
     let words = |nanos: Nanos| units::human_duration(nanos.duration());
+    let exactly =
+        |it: Duration| units::go_duration(u64::try_from(it.as_nanos()).unwrap_or(u64::MAX));
+    let period = cluster.spec.dispatcher.heartbeat_period.duration();
+    let timing = Timing::DEFAULT
+        .for_nodes(usize::try_from(swarm.nodes).unwrap_or(usize::MAX))
+        .with_heartbeat_period(period);
     lines.extend([
         " Orchestration:".to_owned(),
         format!("  Task History Retention Limit: {limit}"),
         " Dispatcher:".to_owned(),
-        format!("  Heartbeat Period: {}", words(cluster.spec.dispatcher.heartbeat_period)),
+        format!("  Heartbeat Period: {}", exactly(period.max(timing.agent_heartbeat))),
+        format!("  Node Down After: {}", exactly(timing.lease)),
         " CA Configuration:".to_owned(),
         format!("  Expiry Duration: {}", words(cluster.spec.ca.node_cert_expiry)),
         format!(" Autolock Managers: {}", cluster.spec.encryption_config.auto_lock_managers),

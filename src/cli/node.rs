@@ -62,7 +62,7 @@ pub(crate) enum NodeCommand {
   swarm node update --availability active worker1
   swarm node update --label-add zone=a worker1")]
     Update(NodeUpdateArgs),
-    /// Drain a node: move all its tasks to other nodes, such as for maintenance
+    /// Drain one or more nodes: move all their tasks to other nodes, such as for maintenance
     #[command(after_help = "Examples:
   swarm node drain worker1
   swarm node drain --timeout 10m worker1     fail after 10 minutes; the drain continues
@@ -71,8 +71,9 @@ pub(crate) enum NodeCommand {
 Waits until no task runs on the node. With `--update-order start-first`, a task stops only after
 its replacement runs; if no replacement can start, the task stays and the command reports why.")]
     Drain {
-        /// Node name or ID; `self` is the current node
-        node: String,
+        /// Node names or IDs; `self` is the current node
+        #[arg(required = true, value_name = "NODE")]
+        nodes: Vec<String>,
         #[command(flatten)]
         wait: DrainFlags,
     },
@@ -159,6 +160,30 @@ pub(crate) struct NodeUpdateArgs {
     wait: DrainFlags,
 }
 
+/// Drains all nodes before it waits for any, so that no task moves from one of them to the next.
+async fn drain(
+    shell: &mut CommandContext,
+    nodes: &[String],
+    wait: &DrainFlags,
+) -> anyhow::Result<()> {
+    let mut ids = Vec::new();
+    for node in nodes {
+        ids.push(resolve(&shell.client, node).await?);
+    }
+    for (node, id) in nodes.iter().zip(&ids) {
+        wait.prepare(shell, id).await?;
+        change(shell, id, |spec| {
+            std::mem::replace(&mut spec.availability, Availability::Drain) != Availability::Drain
+        })
+        .await?;
+        shell.out.line(node)?;
+    }
+    for id in &ids {
+        wait.until_empty(shell, id).await?;
+    }
+    Ok(())
+}
+
 /// Parses a taint, which is one word.
 fn taint(text: &str) -> Result<String, String> {
     let is_word = !text.is_empty() && !text.contains([',', ' ', '=']);
@@ -214,18 +239,7 @@ impl NodeCommand {
             Self::Inspect(args) => inspect(shell, &args).await,
             Self::Ps { nodes, args } => ps(shell, &nodes, &args).await,
             Self::Update(args) => update(shell, &args).await,
-            Self::Drain { node, wait } => {
-                let id = resolve(&shell.client, &node).await?;
-                wait.prepare(shell, &id).await?;
-                change(shell, &id, |spec| {
-                    let changes = spec.availability != Availability::Drain;
-                    spec.availability = Availability::Drain;
-                    changes
-                })
-                .await?;
-                shell.out.line(&node)?;
-                wait.until_empty(shell, &id).await
-            }
+            Self::Drain { nodes, wait } => drain(shell, &nodes, &wait).await,
             Self::Promote(args) => role::promote(shell, &args.nodes).await,
             Self::Demote(args) => role::demote(shell, &args.nodes).await,
             Self::Replace { node } => role::replace(shell, &node).await,

@@ -37,6 +37,16 @@ struct SessionLease {
     format: Format,
     /// Whether a task of the node is draining: it waits until all nodes have removed it from load balancing.
     drains: bool,
+    activity: SessionActivity,
+}
+
+/// Whether a session reads its agent's heartbeats.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum SessionActivity {
+    Listening,
+    /// It waits for room in the queue of status reports. Its lease is not reported meanwhile, so that the leader does not count
+    /// that time as the node's silence.
+    Blocked,
 }
 
 /// Reports to the leader the liveness leases (heartbeats) of the nodes whose agents are connected to this manager. Cheap
@@ -83,6 +93,7 @@ impl LeaseReporter {
             left: false,
             format,
             drains: false,
+            activity: SessionActivity::Listening,
         };
         let mut table = self.inner.table();
         table.insert(node, lease);
@@ -101,6 +112,14 @@ impl LeaseReporter {
         {
             lease.last_seen = now;
             lease.applied = applied.unwrap_or(lease.applied).max(lease.applied);
+        }
+    }
+
+    pub(crate) fn set_activity(&self, node: NodeId, session: SessionId, activity: SessionActivity) {
+        if let Some(lease) =
+            self.inner.table().get_mut(&node).filter(|lease| lease.session == session)
+        {
+            lease.activity = activity;
         }
     }
 
@@ -169,7 +188,7 @@ impl LeaseReporter {
     }
 
     pub(super) fn batch(&self, now: Instant) -> Vec<LeaseRenewal> {
-        let table = self.inner.table();
+        let (reported_until, table) = (self.reported_until(), self.inner.table());
         let renewal = |(node, lease): (&NodeId, &SessionLease)| LeaseRenewal {
             node: *node,
             session: lease.session,
@@ -179,7 +198,13 @@ impl LeaseReporter {
             left: lease.left,
             format: lease.format,
         };
-        table.iter().map(renewal).collect()
+        table
+            .iter()
+            .filter(|(_, it)| {
+                it.activity == SessionActivity::Listening || it.last_seen >= reported_until
+            })
+            .map(renewal)
+            .collect()
     }
 }
 
@@ -222,7 +247,7 @@ async fn report_leases(
             .table()
             .retain(|_, lease| !lease.closed || now.since(lease.last_seen) < kept);
         let batch = reporter.batch(now);
-        let leaderless_max = timing.for_nodes(store.view().nodes.len()).leaderless_max;
+        let leaderless_max = store.view().timing(timing).leaderless_max;
         match leases.send(&batch, leaderless_max / 2).await {
             Ok(LeaseResponse { settled, lacks_quorum }) => {
                 if !lacks_quorum {
@@ -257,5 +282,30 @@ async fn report_leases(
             () = reporter.inner.changed.notified() => {}
             () = env.clock.sleep(pace) => {}
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_blocked_session_is_left_out_once_its_last_heartbeat_is_reported() {
+        let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+        let dispatcher = crate::fuzz::alone(&env, &Store::in_memory(env.clone()), &scope);
+        let (reporter, node, session) =
+            (&dispatcher.shared.reporter, NodeId::default(), SessionId::default());
+        let reported = || reporter.batch(env.clock.instant()).len();
+        reporter.open(node, session, Format::NEWEST);
+        reporter.set_activity(node, session, SessionActivity::Blocked);
+        assert_eq!(reported(), 1);
+        reporter
+            .inner
+            .reported_until
+            .send_replace(env.clock.instant().after(Duration::from_millis(1)));
+        assert_eq!(reported(), 0);
+        reporter.set_activity(node, session, SessionActivity::Listening);
+        assert_eq!(reported(), 1);
+        scope.shutdown(Duration::from_secs(1)).await;
     }
 }

@@ -50,7 +50,10 @@ async fn sample_services(
         }
         let view = store.view();
         let tasks = autoscaled_services(&view).flat_map(|(service, _)| view.tasks_of(service));
-        let tasks = tasks.filter(|task| serves(task)).map(|task| task.id).collect();
+        let tasks = tasks
+            .filter(|task| serves(task) && !view.is_on_unreachable_node(task))
+            .map(|task| task.id)
+            .collect();
         let query = UsageQuery { tasks, ..UsageQuery::default() };
         if !query.tasks.is_empty() {
             // Connections to a service may arrive at any node, even one without its tasks, so all nodes are queried.

@@ -9,6 +9,7 @@ use swarm_domain::node::Description;
 use swarm_domain::node::connectivity::ConnectivityFailures;
 use swarm_domain::node::device::MAX_NODE_DEVICES;
 use swarm_domain::volume::VOLUMES_MAX;
+use swarm_domain::volume::lease::VolumeLeaseReport;
 use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::{Format, Node, NodeId};
 use swarm_state::Change;
@@ -146,6 +147,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     }
     if !format.has(Format::CLUSTER_IMAGES) {
         known.image_prefetches = None;
+    }
+    if !format.has(Format::VOLUME_LEASES) {
+        known.volume_leases = VolumeLeaseReport::default();
     }
     if !format.has(Format::DEVICE_ASSIGNMENTS) {
         known.devices.clear();

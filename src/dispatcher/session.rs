@@ -26,6 +26,7 @@ use self::assignments::AssignmentDelivery;
 use super::SessionContext;
 use super::confirmations::AppliedAssignmentsTracker;
 use super::feed::StateFeedSnapshot;
+use super::lease_reporter::SessionActivity;
 use super::node_report::{self, MAX_TEXT_BYTES, NodeReport, sanitize};
 use super::status::StatusBatch;
 use super::transfer_budget::BudgetShare;
@@ -156,7 +157,7 @@ impl AgentSession {
         let agent = ConnectedAgent::new(self.id, self.outbox.clone(), &hello);
         self.shared.logs.attach(node, agent);
         tracing::info!(node.id = %node, session.id = %self.id.short(), "agent connected");
-        self.timing = self.shared.timing.for_nodes(frames.borrow().index.view().nodes.len());
+        self.timing = frames.borrow().index.view().timing(self.shared.timing);
         self.send_welcome().await?;
         self.delivery = AssignmentDelivery::new(&hello);
         self.apply_hello(hello).await?;
@@ -251,9 +252,7 @@ impl AgentSession {
         }
         if let Some(change) = self.reported.as_mut().and_then(|told| told.amendment(node, now.1)) {
             // The change counts as part of the previous report.
-            let (committed, number) = (self.committed.clone(), self.reports);
-            let report = StatusBatch { changes: vec![change], committed, number };
-            self.shared.reports.push(report).await;
+            self.enqueue(vec![change]).await;
         }
     }
 
@@ -289,9 +288,15 @@ impl AgentSession {
     async fn report(&mut self, changes: Vec<Change>) {
         self.reports += 1;
         self.shared.env.metrics.reports.inc();
+        self.enqueue(changes).await;
+    }
+
+    async fn enqueue(&self, changes: Vec<Change>) {
         let report =
             StatusBatch { changes, committed: self.committed.clone(), number: self.reports };
+        self.shared.reporter.set_activity(self.peer.node, self.id, SessionActivity::Blocked);
         self.shared.reports.push(report).await;
+        self.shared.reporter.set_activity(self.peer.node, self.id, SessionActivity::Listening);
     }
 
     async fn exchange(
@@ -420,7 +425,7 @@ impl AgentSession {
                 None => Err(Status::not_found("this node was removed from the swarm")),
             };
         }
-        let timing = self.shared.timing.for_nodes(frame.index.view().nodes.len());
+        let timing = frame.index.view().timing(self.shared.timing);
         if std::mem::replace(&mut self.timing, timing) != timing {
             self.send_welcome().await?;
         }

@@ -2,6 +2,7 @@
 
 pub mod admission_webhook;
 pub mod alert;
+mod dispatcher;
 pub mod format;
 pub mod ingress;
 pub mod stack_limits;
@@ -17,6 +18,7 @@ use serde::{Deserialize, Serialize};
 
 use self::admission_webhook::AdmissionWebhook;
 use self::alert::{Alert, FiringAlert};
+pub use self::dispatcher::DispatcherSpec;
 use self::stack_limits::StackLimits;
 use super::access::AccessSpec;
 use super::certificate::AcmeSpec;
@@ -310,21 +312,6 @@ pub const RAFT_DEFAULTS: [(&str, u64); 5] = [
     ("ElectionTick", 10),
     ("HeartbeatTick", 1),
 ];
-
-/// Heartbeat settings of agents.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct DispatcherSpec {
-    /// Docker's heartbeat period. It is stored but has no effect, because the heartbeat intervals are fixed (see the
-    /// `timing` module).
-    pub heartbeat_period: Nanos,
-}
-
-impl Default for DispatcherSpec {
-    fn default() -> Self {
-        Self { heartbeat_period: Nanos::from_secs(5) }
-    }
-}
 
 /// Settings of the certificate authority.
 #[derive(Clone, Debug, PartialEq, Serialize, Deserialize)]

@@ -5,6 +5,7 @@ pub mod builder;
 pub mod connectivity;
 pub mod device;
 pub mod drain;
+pub mod outage;
 pub mod port_check;
 pub mod pulled_images;
 pub mod stored_image;
@@ -17,12 +18,14 @@ use serde::{Deserialize, Serialize};
 
 use self::connectivity::ConnectivityFailures;
 use self::device::Device;
+use self::outage::ReplacementHold;
 use super::cluster_volume::csi::{CsiPluginInfo, MountedClusterVolumes};
 use super::container::resources::Resources;
 use super::container::{is_false, null_default};
 use super::network::tunnel::TunnelEndpoint;
 use super::volume::ReportedVolume;
 use super::volume::image_volume::ImageVolumes;
+use super::volume::lease::VolumeLeaseReport;
 use super::{Extra, Labels, Meta, NodeId, RaftId, Revision, Timestamp};
 
 /// A machine enrolled in the cluster.
@@ -263,6 +266,9 @@ pub struct Description {
         skip_serializing_if = "MountedClusterVolumes::is_empty"
     )]
     pub mounted_cluster_volumes: MountedClusterVolumes,
+    /// How the node fences the writers of its volumes, and which of its standby copies may take over.
+    #[serde(rename = "VolumeLeases", skip_serializing_if = "VolumeLeaseReport::is_empty")]
+    pub volume_leases: VolumeLeaseReport,
 }
 
 /// An alarm that a node reports to the managers.
@@ -296,6 +302,7 @@ impl Description {
             connectivity: ConnectivityFailures::default(),
             image_prefetches: None,
             mounted_cluster_volumes: MountedClusterVolumes::new(),
+            volume_leases: VolumeLeaseReport::default(),
             ..self.clone()
         }
     }
@@ -374,6 +381,8 @@ pub struct NodeStatus {
     pub addr: Option<IpAddr>,
     /// The revision of the cluster state up to which the node's agent has applied its assignments.
     pub applied: Revision,
+    /// Set while the node is down, if it was lost together with others.
+    pub hold: Option<ReplacementHold>,
 }
 
 impl NodeStatus {

@@ -348,6 +348,8 @@ pub struct TaskStatus {
 impl TaskStatus {
     /// The message of a task that was paused by its user.
     pub const PAUSED: &str = "paused";
+    /// The message of a task that its node has paused, because the lease of its volume has expired.
+    pub const FENCED: &str = "paused: the lease of its volume has expired";
 
     /// Whether the container is running and may receive connections. DNS names do not resolve to a running task that is
     /// unhealthy or not ready.

@@ -7,6 +7,7 @@ pub mod failover;
 pub mod host_path;
 pub mod image_mount;
 pub mod image_volume;
+pub mod lease;
 pub mod lineage;
 pub mod mount;
 pub mod subpath;

@@ -15,7 +15,7 @@ use super::quorum;
 const MAX_CLOCK_LAG: Duration = Duration::from_secs(300);
 
 /// The maximum number of nodes that an alarm lists by name; the others are only counted.
-const MAX_LISTED_NODES: usize = 5;
+pub(super) const MAX_LISTED_NODES: usize = 5;
 
 /// How urgent an alarm is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,6 +79,8 @@ names! {
     DiskFull = "disk-full", Critical, 0;
     /// Two agents use the same node identity.
     IdentityTwice = "identity-twice", Critical, 0;
+    /// Several nodes were lost together, and their tasks are not replaced yet.
+    ReplacementsHeld = "replacements-held", Critical, 0;
     /// A service cannot start because the node that holds its volume data is down or was removed.
     DataAway = "data-away", Critical, 0;
     /// A volume that holds a service's data has disappeared from its node.
@@ -194,6 +196,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     let mut found = local_alarms(facts);
     if let Some(state) = facts.state {
         found.extend(state.nodes.values().flat_map(|node| super::nodes::alarms(node, facts.now)));
+        found.extend(super::holds::alarm(state, facts.now));
         found.extend(super::data::alarms(state));
         found.extend(super::copies::alarms(state, facts.now, &facts.local.time_zones));
         found.extend(super::failover::alarms(state, facts.now));

@@ -41,7 +41,11 @@ impl CanaryPromotion {
             ) => return Self::Interrupted,
         }
         let mut tasks = state.tasks_of(primary);
-        let has_old_tasks = tasks.any(|task| task.is_live() && state.is_outdated(service, task));
+        let has_old_tasks = tasks.any(|task| {
+            task.is_live()
+                && state.is_outdated(service, task)
+                && !state.is_on_unreachable_node(task)
+        });
         if has_old_tasks || service_health(state, service).lacks_tasks() {
             Self::InProgress
         } else {

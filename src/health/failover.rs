@@ -70,7 +70,7 @@ impl FailoverOutlook {
                 "it fails over to {} at {}, when the old task has certainly stopped, and loses up \
                  to {}s of writes{}",
                 state.node(plan.to).map(|it| it.title()).unwrap_or_default(),
-                plan.fenced_at.brief(),
+                plan.not_before.brief(),
                 plan.missing_seconds(),
                 last_error(&group)
             ),

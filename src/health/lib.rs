@@ -21,6 +21,7 @@ pub mod facts;
 mod failover;
 pub mod git_sources;
 mod hints;
+mod holds;
 mod image_volumes;
 pub mod images;
 mod ingress;

@@ -19,7 +19,7 @@ const NODE_RETURNED_ALARM_TTL: Duration = Duration::from_secs(24 * 3600);
 /// Returns the alarms that follow from a node's record in the replicated state.
 pub(super) fn alarms(node: &Node, now: Timestamp) -> impl Iterator<Item = Alarm> + use<> {
     let found = [
-        node_status_alarm(node),
+        node_status_alarm(node, now),
         taken_ports(node),
         firewall_alarm(node),
         connectivity_alarm(node),
@@ -65,7 +65,7 @@ pub(super) fn is_voter(node: &Node) -> bool {
 }
 
 /// Returns the alarm for a node that is unreachable or degraded according to the state.
-fn node_status_alarm(node: &Node) -> Option<Alarm> {
+fn node_status_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
     let subject = name_of(node);
     let is_down = node.status.reachability == Reachability::Unreachable;
     if is_voter(node) && !node.is_heard_as_manager() {
@@ -78,8 +78,12 @@ fn node_status_alarm(node: &Node) -> Option<Alarm> {
         return Some(Alarm { name: AlarmName::ManagerUnreachable, subject, text });
     }
     if is_down {
+        let tasks = match super::holds::active_hold(node, now) {
+            Some(hold) => format!("its tasks are rescheduled at {}", hold.until.brief()),
+            None => "its tasks are rescheduled to other nodes".to_owned(),
+        };
         let text = format!(
-            "this node is unreachable{}: its tasks are rescheduled to other nodes; check its \
+            "this node is unreachable{}: {tasks}; check its \
              machine and its daemon; if it is permanently lost, run `swarm node rm --force {}`",
             in_parentheses(&node.status.message),
             node.id

@@ -15,6 +15,15 @@ pub fn progress(state: &State, service: &Service) -> ReplicaCounts {
     progress_with_slots(state, service).0
 }
 
+/// Whether a task counts for its service. A global service lacks no task on a node that is down, unless its data is there.
+#[must_use]
+pub fn is_counted(state: &State, service: &Service, task: &Task) -> bool {
+    let is_global = matches!(task.slot, Slot::Node(_)) && service.job.is_none();
+    let is_excused =
+        is_global && state.is_on_unreachable_node(task) && state.data_away(task).is_none();
+    service.is_in_current_run(task) && !is_excused
+}
+
 /// Returns a service's desired, running and completed task counts, and the state of each of its replicas (slots).
 pub(super) fn progress_with_slots<'a>(
     state: &'a State,
@@ -28,7 +37,7 @@ pub(super) fn progress_with_slots<'a>(
         return (progress, BTreeMap::new());
     }
     let Some(spec) = state.current_spec(service) else { return Default::default() };
-    let tasks = state.tasks_of(service.id).filter(|task| service.is_in_current_run(task));
+    let tasks = state.tasks_of(service.id).filter(|task| is_counted(state, service, task));
     let tasks = tasks.map(|task| slot_task(state, task)).collect();
     let states = slot_states(&spec.restart_policy(), service.stopped_slots(), tasks);
     let began = service.job.map(|run| run.started_at).filter(|at| at.0 > 0);

@@ -7,7 +7,8 @@ use std::collections::BTreeSet;
 use std::net::IpAddr;
 
 use swarm_domain::cluster::timing::Timing;
-use swarm_domain::{AssignmentSet, Service, ServiceSpec, Task};
+use swarm_domain::volume::lease::FencingMode;
+use swarm_domain::{AssignmentSet, Service, Task};
 use swarm_state::State;
 
 use super::facts::{HealthInputs, name_of};
@@ -34,7 +35,14 @@ impl SelfFencingTasks {
         let mut found = Self::default();
         for task in set.tasks() {
             if let Some(version) = set.spec(task.service, task.spec) {
-                found.add(&version.spec.name, task, &version.spec);
+                let lease = |volume: &str| {
+                    set.volume_leases().find(|it| it.volume == volume).map(|it| it.mode())
+                };
+                found.add(
+                    &version.spec.name,
+                    task,
+                    FencingMode::of_task(task, &version.spec, lease),
+                );
             }
         }
         found
@@ -46,14 +54,12 @@ impl SelfFencingTasks {
         let is_once = versions.any(|(_, version)| version.spec.is_once());
         let tasks = state.tasks_of(service.id).filter(|it| is_once || it.has_self_fencing_volume());
         for task in tasks.filter(|it| !state.is_on_unreachable_node(it)) {
-            if let Some(version) = state.spec(task.service, task.spec) {
-                self.add(&service.name, task, &version.spec);
-            }
+            self.add(&service.name, task, state.fencing_of(task));
         }
     }
 
-    fn add(&mut self, service: &str, task: &Task, spec: &ServiceSpec) {
-        if task.is_live() && task.may_run() && (spec.is_once() || task.has_self_fencing_volume()) {
+    fn add(&mut self, service: &str, task: &Task, fencing: Option<FencingMode>) {
+        if task.is_live() && task.may_run() && fencing == Some(FencingMode::Leader) {
             self.services.insert(service.to_owned());
             self.running += u64::from(task.status.serves());
         }

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::node::NodeStatus;
 use swarm_domain::service::UpdateState;
 use swarm_domain::service::instance::InstanceHealth;
 use swarm_domain::service::progress::{ReplicaCounts, ReplicaState};
@@ -43,6 +44,19 @@ impl ServiceHealth {
     }
 }
 
+/// If a task is still wanted on a node that is down, returns what is known about it.
+#[must_use]
+pub fn lost_task_note(state: &State, task: &Task) -> Option<String> {
+    let node = state.node(task.node.filter(|_| task.is_live())?).filter(|it| it.is_silent())?;
+    let host = node.title();
+    let waits_for_admin =
+        node.status.message == NodeStatus::DAEMON_CLOSED && state.fencing_of(task).is_some();
+    Some(match waits_for_admin {
+        true => format!("may still run on {host}: start that, or swarm node rm --force {host}"),
+        false => format!("may still run on {host}, which is down"),
+    })
+}
+
 /// Returns a service's progress, with the reason why tasks are missing.
 #[must_use]
 pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
@@ -56,11 +70,13 @@ pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
         let reason = unhealthy.map(|it| format!("{}: {}", it.at, it.message)).unwrap_or_default();
         return ServiceHealth { reason, is_failing: unhealthy.is_some(), ..known };
     }
-    let (mut waiting, mut failed) = (None, None);
+    let (mut waiting, mut failed, mut lost) = (None, None, None);
     let is_missing = |task: &&Arc<Task>| slots.get(&task.slot) != Some(&ReplicaState::Running);
     for task in state.tasks_of(service.id).filter(is_missing) {
         let status = &task.status;
-        if task.is_live() {
+        if let Some(note) = lost_task_note(state, task) {
+            lost = Some(note);
+        } else if task.is_live() {
             let text = if status.error.is_empty() { &status.message } else { &status.error };
             waiting = waiting.max(Some((!status.error.is_empty(), status.at, text)));
         }
@@ -76,7 +92,7 @@ pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
     let (reason, is_failing) = match (waiting, failed) {
         (Some((true, _, text)), _) | (_, Some((_, text))) => (text.clone(), true),
         (Some((false, _, text)), None) => (text.clone(), false),
-        (None, None) => (String::new(), false),
+        (None, None) => lost.map_or((String::new(), false), |note| (note, true)),
     };
     ServiceHealth { reason, is_failing, ..known }
 }

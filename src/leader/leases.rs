@@ -4,6 +4,8 @@
 //! Batches may be lost or repeated: of two reports about a node, the later renewal wins. A closed session suggests that
 //! its host is running but its agent is not; the session's id keeps that report from closing a newer session on another
 //! manager.
+//!
+//! A node's silence counts only while its manager and the leader are listening (`stalls`).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -14,6 +16,8 @@ use swarm_domain::{Format, NodeId, Revision, SessionId};
 use swarm_env::Instant;
 use swarm_raft::Leadership;
 use tokio::sync::Notify;
+
+use super::stalls::{StallDetector, missed_time};
 
 /// Number of session takeovers after which the leader concludes that two agents share one node identity. A takeover is a
 /// new session that replaces a live one, and counts if it is within `TAKEOVER_WINDOW` of the previous one. Two such
@@ -58,6 +62,11 @@ pub struct LeaseResponse {
 pub(super) struct LeaseEntry {
     pub(super) session: SessionId,
     pub(super) renewed_at: Instant,
+    /// The time from which the node's silence counts: its last renewal or the end of its session, plus the time since
+    /// then in which nobody listened.
+    pub(super) silent_since: Instant,
+    /// When the node's manager last reported the session, plus the time since then in which the leader was stalled.
+    pub(super) reported_at: Instant,
     pub(super) applied: Revision,
     pub(super) closed_at: Option<Instant>,
     pub(super) left: bool,
@@ -80,11 +89,30 @@ pub struct LeaseTable {
 struct LeaseTableState {
     /// How long a node's liveness lease lasts. A renewal that arrives after a longer gap wakes the leader's control loop.
     lease: Duration,
-    /// The lease of each node; `None` while this manager is not the leader. The lock is held for map operations only.
-    table: Mutex<Option<BTreeMap<NodeId, LeaseEntry>>>,
+    /// `None` while this manager is not the leader. The lock is held for map operations only.
+    table: Mutex<Option<TermLeases>>,
     changed: Notify,
     /// Whether this manager has lost contact with a Raft quorum. The lease table may still accept renewals at that point.
     lacks_quorum: AtomicBool,
+}
+
+/// The leases of one leadership term.
+#[derive(Clone, Debug, Default)]
+pub(super) struct TermLeases {
+    pub(super) entries: BTreeMap<NodeId, LeaseEntry>,
+    pub(super) stalls: StallDetector,
+}
+
+impl TermLeases {
+    /// Records that the leader runs. If it was stalled, no node is blamed for that time.
+    fn tick(&mut self, now: Instant) {
+        let Some(missed) = self.stalls.tick(now) else { return };
+        tracing::warn!(?missed, "the leader was stalled: nodes get more time to send heartbeats");
+        for entry in self.entries.values_mut() {
+            entry.silent_since = entry.silent_since.after(missed).min(now);
+            entry.reported_at = entry.reported_at.after(missed).min(now);
+        }
+    }
 }
 
 impl LeaseTable {
@@ -96,27 +124,32 @@ impl LeaseTable {
         Self { inner: Arc::new(inner) }
     }
 
-    fn table(&self) -> MutexGuard<'_, Option<BTreeMap<NodeId, LeaseEntry>>> {
+    fn table(&self) -> MutexGuard<'_, Option<TermLeases>> {
         // The map is consistent after every operation, so a poisoned lock is harmless.
         self.inner.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     pub(super) fn open(&self) {
-        *self.table() = Some(BTreeMap::new());
+        *self.table() = Some(TermLeases::default());
     }
 
     pub(super) fn close(&self) {
         *self.table() = None;
     }
 
-    pub(super) fn snapshot(&self) -> BTreeMap<NodeId, LeaseEntry> {
-        self.table().clone().unwrap_or_default()
+    /// Returns the leases for a planning pass. After a stall, that pass may run before any heartbeat is read.
+    pub(super) fn snapshot(&self, now: Instant) -> TermLeases {
+        let mut table = self.table();
+        table.iter_mut().for_each(|it| it.tick(now));
+        table.clone().unwrap_or_default()
     }
 
     /// Drops nodes that the cluster has removed and that have sent no heartbeat for at least `silence`.
     pub(super) fn prune(&self, now: Instant, silence: Duration, is_gone: impl Fn(NodeId) -> bool) {
         if let Some(table) = self.table().as_mut() {
-            table.retain(|node, entry| now.since(entry.renewed_at) < silence || !is_gone(*node));
+            table
+                .entries
+                .retain(|node, entry| now.since(entry.renewed_at) < silence || !is_gone(*node));
         }
     }
 
@@ -135,7 +168,8 @@ impl LeaseTable {
             let (count, at) = entry.takeovers;
             count >= SESSION_TAKEOVER_THRESHOLD && now.since(at) < TAKEOVER_WINDOW
         };
-        let contested = table.iter().flatten().filter(|(_, entry)| is_contested(entry));
+        let contested =
+            table.iter().flat_map(|it| &it.entries).filter(|(_, entry)| is_contested(entry));
         contested.map(|(node, _)| *node).collect()
     }
 
@@ -147,7 +181,7 @@ impl LeaseTable {
         let is_valid = |entry: &LeaseEntry| {
             entry.closed_at.is_none() && now.since(entry.renewed_at) < self.inner.lease
         };
-        let valid = table.as_ref()?.iter().filter(|(_, entry)| is_valid(entry));
+        let valid = table.as_ref()?.entries.iter().filter(|(_, entry)| is_valid(entry));
         Some(valid.map(|(node, entry)| (*node, entry.format)).collect())
     }
 
@@ -160,7 +194,7 @@ impl LeaseTable {
         let is_valid = |entry: &&LeaseEntry| {
             entry.closed_at.is_none() && now.since(entry.renewed_at) < self.inner.lease
         };
-        let valid = || table.iter().flat_map(BTreeMap::values).filter(is_valid);
+        let valid = || table.iter().flat_map(|it| it.entries.values()).filter(is_valid);
         // A new leader has the leases of all nodes only after one lease duration.
         let has_all = valid().any(|entry| now.since(entry.since) >= self.inner.lease);
         let least = valid().map(|entry| entry.applied).min();
@@ -183,6 +217,7 @@ impl LeaseTable {
     pub fn renew(&self, batch: &[LeaseRenewal], now: Instant) -> bool {
         let mut table = self.table();
         let Some(table) = table.as_mut() else { return false };
+        table.tick(now);
         let mut is_significant = false;
         for renewal in batch {
             is_significant |= merge(table, *renewal, now, self.inner.lease);
@@ -196,7 +231,7 @@ impl LeaseTable {
 
 /// Merges one lease renewal into the table. Returns whether the change may affect the planner's decisions.
 fn merge(
-    table: &mut BTreeMap<NodeId, LeaseEntry>,
+    TermLeases { entries: table, stalls }: &mut TermLeases,
     renewal: LeaseRenewal,
     now: Instant,
     lease: Duration,
@@ -207,6 +242,8 @@ fn merge(
     let mut fresh = LeaseEntry {
         session,
         renewed_at,
+        silent_since: renewed_at,
+        reported_at: now,
         applied,
         closed_at,
         left,
@@ -238,9 +275,14 @@ fn merge(
     }
     let lapsed = renewed_at.since(known.renewed_at) > lease;
     let closes = renewal.closed && known.closed_at.is_none();
-    if closes {
-        known.closed_at = Some(now);
+    if let Some(missed) = missed_time(known.reported_at, now) {
+        known.silent_since = known.silent_since.after(missed).min(now);
+        stalls.record_stall(now);
     }
+    if closes {
+        (known.closed_at, known.silent_since) = (Some(now), now);
+    }
+    (known.silent_since, known.reported_at) = (known.silent_since.max(renewed_at), now);
     let leaves = left && !known.left;
     known.left |= left;
     known.renewed_at = known.renewed_at.max(renewed_at);
@@ -249,149 +291,4 @@ fn merge(
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    const LEASE: Duration = Duration::from_secs(2);
-
-    fn at(millis: u64) -> Instant {
-        Instant(Duration::from_millis(millis))
-    }
-
-    fn renewal(session: u8, age_ms: u64) -> LeaseRenewal {
-        LeaseRenewal {
-            node: NodeId::from_bytes([9; 16]),
-            session: SessionId::from_bytes([session; 16]),
-            age: Duration::from_millis(age_ms),
-            applied: Revision(0),
-            closed: false,
-            left: false,
-            format: Format::FIRST,
-        }
-    }
-
-    fn entry(table: &LeaseTable) -> LeaseEntry {
-        table.snapshot()[&NodeId::from_bytes([9; 16])]
-    }
-
-    #[test]
-    fn closed_table_rejects_renewals() {
-        let table = LeaseTable::new(LEASE);
-        assert!(!table.renew(&[renewal(1, 0)], at(1_000)));
-        table.open();
-        assert!(table.renew(&[renewal(1, 0)], at(1_000)));
-        table.close();
-        assert!(table.snapshot().is_empty());
-    }
-
-    #[test]
-    fn removed_nodes_are_pruned_once_heartbeats_stop() {
-        let table = LeaseTable::new(LEASE);
-        table.open();
-        table.renew(&[renewal(1, 0)], at(5_000));
-        table.prune(at(6_999), LEASE, |_| true);
-        table.prune(at(7_000), LEASE, |_| false);
-        assert_eq!(table.snapshot().len(), 1);
-        table.prune(at(7_000), LEASE, |_| true);
-        assert!(table.snapshot().is_empty());
-    }
-
-    #[test]
-    fn formats_include_only_nodes_with_valid_leases() {
-        let table = LeaseTable::new(LEASE);
-        assert_eq!(table.formats(at(0)), None, "only the leader knows");
-        table.open();
-        table.renew(&[renewal(1, 0)], at(5_000));
-        let known = Some([(NodeId::from_bytes([9; 16]), Format::FIRST)].into());
-        assert_eq!(table.formats(at(6_999)), known);
-        assert_eq!(table.formats(at(7_000)), Some(BTreeMap::new()), "silent");
-        table.renew(&[LeaseRenewal { closed: true, ..renewal(1, 0) }], at(7_100));
-        assert_eq!(table.formats(at(7_101)), Some(BTreeMap::new()), "closed");
-    }
-
-    #[test]
-    fn settled_revision_is_the_minimum_applied_by_live_nodes() {
-        let table = LeaseTable::new(LEASE);
-        table.open();
-        let say = |node: u8, applied, now| {
-            let (node, applied) = (NodeId::from_bytes([node; 16]), Revision(applied));
-            table.renew(&[LeaseRenewal { node, applied, ..renewal(1, 0) }], at(now));
-            table.settled(at(now)).0
-        };
-        assert_eq!(say(1, 10, 1_000), 0, "there may be others");
-        assert_eq!((say(1, 11, 3_000), say(2, 7, 3_000)), (11, 7));
-        assert_eq!((say(1, 12, 4_900), say(1, 12, 5_000)), (7, 12), "the other one is silent");
-        assert_eq!(say(2, 0, 5_100), 7, "a node forgets nothing within a session");
-    }
-
-    #[test]
-    fn a_late_batch_does_not_age_a_lease() {
-        let table = LeaseTable::new(LEASE);
-        table.open();
-        table.renew(&[renewal(1, 0)], at(5_000));
-        table.renew(&[renewal(1, 3_000)], at(5_100));
-        assert_eq!(entry(&table).renewed_at, at(5_000));
-    }
-
-    #[test]
-    fn closing_an_old_session_leaves_the_new_one_open() {
-        let table = LeaseTable::new(LEASE);
-        table.open();
-        table.renew(&[renewal(1, 0)], at(5_000));
-        table.renew(&[renewal(2, 0)], at(5_500));
-        table.renew(&[LeaseRenewal { closed: true, ..renewal(1, 0) }], at(5_600));
-        assert_eq!(entry(&table).closed_at, None);
-        table.renew(&[LeaseRenewal { closed: true, ..renewal(2, 0) }], at(5_700));
-        assert_eq!(entry(&table).closed_at, Some(at(5_700)));
-    }
-
-    #[test]
-    fn two_agents_with_one_identity_are_noticed_and_a_reconnect_is_not() {
-        let table = LeaseTable::new(LEASE);
-        table.open();
-        table.renew(&[renewal(1, 0)], at(1_000));
-        table.renew(&[renewal(2, 0)], at(2_000));
-        assert!(table.contested(at(2_000)).is_empty(), "a connection broke");
-        for turn in 0..4u8 {
-            table.renew(&[renewal(3 + turn, 0)], at(3_000 + 500 * u64::from(turn)));
-        }
-        assert_eq!(table.contested(at(5_000)), [NodeId::from_bytes([9; 16])].into());
-        assert!(table.contested(at(65_000)).is_empty(), "it is over");
-    }
-
-    #[test]
-    fn crash_looping_agent_is_not_a_duplicate_identity() {
-        let table = LeaseTable::new(LEASE);
-        table.open();
-        for turn in 0..9u8 {
-            let now = at(1_000 * u64::from(turn));
-            table.renew(&[renewal(turn, 0)], now);
-            table.renew(&[LeaseRenewal { closed: true, ..renewal(turn, 0) }], now);
-        }
-        assert!(table.contested(at(9_000)).is_empty());
-    }
-
-    #[test]
-    fn leaving_node_wakes_the_leader_before_its_session_closes() {
-        let table = LeaseTable::new(LEASE);
-        table.open();
-        table.renew(&[renewal(1, 0)], at(1_000));
-        let leaving = LeaseRenewal { left: true, ..renewal(1, 0) };
-        let mut known = table.snapshot();
-        assert!(merge(&mut known, leaving, at(1_100), LEASE));
-        assert!(!merge(&mut known, leaving, at(1_200), LEASE), "it was said already");
-        table.renew(&[leaving], at(1_100));
-        assert_eq!((entry(&table).left, entry(&table).closed_at), (true, None));
-        table.renew(&[LeaseRenewal { closed: true, ..leaving }], at(1_300));
-        assert_eq!((entry(&table).left, entry(&table).closed_at), (true, Some(at(1_300))));
-    }
-
-    #[test]
-    fn only_significant_renewals_wake_the_leader() {
-        let mut table = BTreeMap::new();
-        assert!(merge(&mut table, renewal(1, 0), at(10_000), LEASE), "first");
-        assert!(!merge(&mut table, renewal(1, 0), at(10_250), LEASE), "ordinary renewal");
-        assert!(merge(&mut table, renewal(1, 0), at(13_000), LEASE), "back after a lapse");
-        assert!(merge(&mut table, renewal(2, 0), at(13_100), LEASE), "another session");
-    }
-}
+mod tests;

@@ -19,6 +19,8 @@ mod lease_transport;
 mod leases;
 mod loads;
 mod observations;
+mod stalls;
+mod state_events;
 mod timers;
 
 pub use lease_transport::{
@@ -37,7 +39,7 @@ use swarm_domain::service::UpdateState;
 use swarm_domain::{ServiceId, Task, TaskState, Timestamp};
 use swarm_env::{AsyncTaskScope, Env, InjectedBug, Instant};
 use swarm_planner::{
-    LeaderObservations, ObjectsToReplan, Plan, Planner, RaftMembershipOrLeaderChange,
+    LeaderObservations, ObjectsToReplan, Plan, Planner, RaftMembershipOrLeaderChange, TermStart,
 };
 use swarm_raft::{Leadership, ProposalOrigin, ProposeError, Store};
 use swarm_state::{Change, Object, ObjectKey, Precondition, View};
@@ -135,14 +137,24 @@ impl LeaderLoop {
     /// Runs the control loop in each term in which this manager leads.
     pub async fn run(self) {
         let mut leadership = self.store.leadership();
+        let mut start = TermStart::Cold;
         loop {
-            let Ok(elected) = leadership.wait_for(|now| now.is_self).await.map(|now| *now) else {
+            let mut is_elected = |now: &Leadership| {
+                if now.leader.is_some_and(|(id, _)| Some(id) != self.raft.members().borrow().me)
+                    && !now.is_self
+                {
+                    start = TermStart::Succession;
+                }
+                now.is_self
+            };
+            let Ok(elected) = leadership.wait_for(&mut is_elected).await.map(|now| *now) else {
                 return;
             };
             let started = self.env.clock.instant();
             tracing::info!(term = elected.term, "this manager is now the leader");
             self.leases.open();
-            let ended = self.run_term(elected.term, started).await;
+            let ended = self.run_term(elected.term, started, start).await;
+            start = TermStart::Succession;
             self.leases.close();
             tracing::info!(term = elected.term, ?ended, "this manager is no longer the leader");
             if ended == TermEndReason::Stopped {
@@ -153,12 +165,13 @@ impl LeaderLoop {
     }
 
     /// Runs the control loop for one leadership term.
-    async fn run_term(&self, term: u64, started: Instant) -> TermEndReason {
+    async fn run_term(&self, term: u64, started: Instant, start: TermStart) -> TermEndReason {
         let mut leadership = self.store.leadership();
         let mut events = self.store.events();
         let mut members = self.raft.members();
         let base = self.env.clock.now().max(self.store.view().clock);
-        let mut observations = PlannerInputBuilder::new(base, started, self.timing());
+        let mut observations = PlannerInputBuilder::new(base, started);
+        observations.start = start;
         let mut timers = ReplanTimers::default();
         let mut planner = Planner::default();
         let mut dirty = ObjectsToReplan::All;
@@ -199,7 +212,7 @@ impl LeaderLoop {
                 PlanOutcome::Deposed => return TermEndReason::Deposed,
             };
             // Events that queued while the plan was executed make up the next pass's batch.
-            if drain(&mut events, &self.store, &mut dirty) == StateEventsReceived::Events
+            if state_events::drain(&mut events, &self.store, &mut dirty)
                 || outcome != PlanOutcome::Applied
             {
                 continue;
@@ -245,11 +258,11 @@ impl LeaderLoop {
     }
 
     /// Returns the cluster's timeouts and intervals, which a test may alter by injecting a bug.
-    fn timing(&self) -> Timing {
+    fn timing(&self, view: &View) -> Timing {
         let faults = self.env.faults;
-        let mut timing = self.timing;
+        let mut timing = view.timing(self.timing);
         if faults.has(InjectedBug::LeaderWithoutGracePeriod) {
-            timing.new_leader_grace = Duration::ZERO;
+            (timing.new_leader_grace, timing.restart_grace) = (Duration::ZERO, Duration::ZERO);
         }
         if faults.has(InjectedBug::AddressFreedEarly) {
             timing.address_quarantine = Duration::ZERO;
@@ -265,12 +278,11 @@ impl LeaderLoop {
         members: swarm_raft::RaftMembershipStatus,
     ) -> (Timestamp, Plan) {
         let view = self.store.view();
-        let leases = self.leases.snapshot();
         let now = self.env.clock.instant();
-        let seed = self.env.entropy.key();
+        let leases = self.leases.snapshot(now);
         observations.advance_to(now, view.clock);
-        let mut observed = observations.observed(now, seed, &leases, members);
-        observed.timing = observed.timing.for_nodes(view.nodes.len());
+        let mut observed = observations.observed(now, self.timing(&view), &leases, members);
+        observed.seed = self.env.entropy.key();
         observed.loads = observations.loads(&self.loads.snapshot());
         observed.time_zones = self.env.time_zones.database();
         observed.hosts = self.loads.hosts();
@@ -457,61 +469,5 @@ impl PlanOutcome {
             Self::Applied => next,
             Self::Replan | Self::Rejected | Self::Deposed => self,
         }
-    }
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum StateEventsReceived {
-    Nothing,
-    Events,
-}
-
-/// Takes the queued state change events and marks the affected objects for the next run of the planner.
-fn drain(
-    events: &mut tokio::sync::broadcast::Receiver<std::sync::Arc<Vec<swarm_state::Event>>>,
-    store: &Store,
-    dirty: &mut ObjectsToReplan,
-) -> StateEventsReceived {
-    use tokio::sync::broadcast::error::TryRecvError;
-    let mut woken = StateEventsReceived::Nothing;
-    loop {
-        match events.try_recv() {
-            Ok(batch) => {
-                dirty.merge(ObjectsToReplan::from_events(&store.view(), &batch));
-                woken = StateEventsReceived::Events;
-            }
-            Err(TryRecvError::Lagged(_)) => {
-                *dirty = ObjectsToReplan::All;
-                woken = StateEventsReceived::Events;
-            }
-            Err(TryRecvError::Empty | TryRecvError::Closed) => return woken,
-        }
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use swarm_domain::{NodeId, ServiceId};
-
-    use super::*;
-
-    #[test]
-    fn a_timer_is_due_once_and_a_new_pass_replaces_it() {
-        let service = ObjectKey::Service(ServiceId::from_bytes([1; 16]));
-        let node = ObjectKey::Node(NodeId::from_bytes([2; 16]));
-        let mut timers = ReplanTimers::default();
-        timers.renew(&[(Timestamp(5), service), (Timestamp(9), service), (Timestamp(7), node)]);
-        assert_eq!(timers.first(), Some(Timestamp(5)));
-        let mut expected = ObjectsToReplan::none();
-        expected.mark(service);
-        assert_eq!(timers.due(Timestamp(6)), expected);
-        assert_eq!(timers.first(), Some(Timestamp(7)));
-        timers.renew(&[(Timestamp(20), node)]);
-        assert_eq!(timers.first(), Some(Timestamp(9)));
-        assert_eq!(timers.due(Timestamp(30)), {
-            expected.mark(node);
-            expected
-        });
-        assert_eq!(timers.first(), None);
     }
 }

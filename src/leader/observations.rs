@@ -9,13 +9,14 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use swarm_domain::cluster::timing::Timing;
-use swarm_domain::{NodeId, ServiceId, Timestamp};
+use swarm_domain::{ServiceId, Timestamp};
 use swarm_env::Instant;
-use swarm_planner::{LeaderObservations, NodeLivenessLease, ServiceResourceLoad};
+use swarm_planner::{LeaderObservations, NodeLivenessLease, ServiceResourceLoad, TermStart};
 
 use super::address::LeaderAddress;
-use super::leases::LeaseEntry;
+use super::leases::{LeaseEntry, TermLeases};
 use super::loads::ServiceLoadEntry;
+use super::stalls::MAX_REPORT_GAP;
 
 /// Builds the planner's inputs during one leadership term. It converts between this host's monotonic clock and cluster
 /// time, the leader-assigned timestamps of the replicated state.
@@ -23,7 +24,7 @@ use super::loads::ServiceLoadEntry;
 pub(super) struct PlannerInputBuilder {
     base: Timestamp,
     started: Instant,
-    timing: Timing,
+    pub(super) start: TermStart,
     /// The time since which other hosts can reach this leader: the start of its Raft term, or the end of the last period
     /// in which it was unreachable.
     reachable_since: Instant,
@@ -36,11 +37,11 @@ pub(super) struct PlannerInputBuilder {
 impl PlannerInputBuilder {
     /// Creates the builder for a leadership term that began at the instant `started`, when the replicated state's clock
     /// showed `base`.
-    pub(super) const fn new(base: Timestamp, started: Instant, timing: Timing) -> Self {
+    pub(super) const fn new(base: Timestamp, started: Instant) -> Self {
         Self {
             base,
             started,
-            timing,
+            start: TermStart::Succession,
             reachable_since: started,
             is_reachable: true,
             addr: None,
@@ -86,29 +87,19 @@ impl PlannerInputBuilder {
     pub(super) fn observed(
         &self,
         now: Instant,
-        seed: [u8; 32],
-        leases: &BTreeMap<NodeId, LeaseEntry>,
+        timing: Timing,
+        TermLeases { entries, stalls }: &TermLeases,
         members: swarm_raft::RaftMembershipStatus,
     ) -> LeaderObservations {
-        let leases = leases
-            .iter()
-            .map(|(node, entry)| {
-                let lease = NodeLivenessLease {
-                    renewed_at: self.time_of(entry.renewed_at),
-                    applied: entry.applied,
-                    closed_at: entry.closed_at.map(|at| self.time_of(at)),
-                    left: entry.left,
-                    format: entry.format,
-                    since: self.time_of(entry.since),
-                };
-                (*node, lease)
-            })
-            .collect();
+        let leases =
+            entries.iter().map(|(node, it)| (*node, self.lease(it, now, &timing))).collect();
         LeaderObservations {
             now: self.time_of(now),
-            seed,
             leader_since: self.base,
-            reachable_since: self.time_of(self.reachable_since),
+            start: self.start,
+            reachable_since: self
+                .time_of(self.reachable_since.max(self.started.after(stalls.missed))),
+            stalls: stalls.recent(now),
             moved_at: self.moved_at.map_or_else(Timestamp::default, |at| self.time_of(at)),
             leases,
             raft: swarm_planner::RaftMembers {
@@ -119,8 +110,24 @@ impl PlannerInputBuilder {
                 silent: members.silent,
                 is_joint: members.is_joint,
             },
-            timing: self.timing,
+            timing,
             ..LeaderObservations::default()
+        }
+    }
+
+    fn lease(&self, entry: &LeaseEntry, now: Instant, timing: &Timing) -> NodeLivenessLease {
+        // A manager reports a silent session until its lease has run out.
+        let reports_ended_early = entry.reported_at.after(MAX_REPORT_GAP)
+            < now.min(entry.silent_since.after(timing.lease));
+        NodeLivenessLease {
+            renewed_at: self.time_of(entry.renewed_at),
+            unobserved: entry.silent_since.since(entry.closed_at.unwrap_or(entry.renewed_at)),
+            unreported_since: reports_ended_early.then(|| self.time_of(entry.reported_at)),
+            applied: entry.applied,
+            closed_at: entry.closed_at.map(|at| self.time_of(at)),
+            left: entry.left,
+            format: entry.format,
+            since: self.time_of(entry.since),
         }
     }
 
@@ -142,7 +149,7 @@ impl PlannerInputBuilder {
 mod tests {
     use std::time::Duration;
 
-    use swarm_domain::{Format, Revision, SessionId};
+    use swarm_domain::{Format, NodeId, Revision, SessionId};
 
     use super::*;
     use crate::leases::{LeaseRenewal, LeaseTable};
@@ -150,8 +157,7 @@ mod tests {
     #[test]
     fn small_wall_clock_steps_do_not_age_leases() {
         let second = |it: u64| Instant(Duration::from_secs(it));
-        let mut term =
-            PlannerInputBuilder::new(Timestamp(5_000_000_000_000), second(100), Timing::default());
+        let mut term = PlannerInputBuilder::new(Timestamp(5_000_000_000_000), second(100));
         let node = NodeId::from_bytes([1; 16]);
         let table = LeaseTable::new(Timing::default().lease);
         table.open();
@@ -173,8 +179,8 @@ mod tests {
             term.advance_to(now, proposed);
             let observed = term.observed(
                 now,
-                [0; 32],
-                &table.snapshot(),
+                Timing::default(),
+                &table.snapshot(now),
                 swarm_raft::RaftMembershipStatus::default(),
             );
             assert_eq!(observed.now, proposed);
@@ -192,11 +198,12 @@ mod tests {
     #[test]
     fn reachable_since_resets_when_the_address_returns() {
         let second = |it: u64| Instant(Duration::from_secs(it));
-        let mut term = PlannerInputBuilder::new(Timestamp(0), second(10), Timing::default());
+        let mut term = PlannerInputBuilder::new(Timestamp(0), second(10));
         let mut since = |now: u64, is_held: bool| {
             term.record_address(second(now), LeaderAddress { addr: None, is_held });
             let group = swarm_raft::RaftMembershipStatus::default();
-            let observed = term.observed(second(now), [0; 32], &BTreeMap::new(), group);
+            let observed =
+                term.observed(second(now), Timing::default(), &TermLeases::default(), group);
             observed.reachable_since.0 / 1_000_000_000
         };
         assert_eq!([since(11, true), since(15, false), since(18, false)], [0, 5, 8]);
@@ -206,8 +213,7 @@ mod tests {
     #[test]
     fn cluster_time_follows_the_monotonic_clock_both_ways() {
         let started = Instant(Duration::from_secs(100));
-        let term =
-            PlannerInputBuilder::new(Timestamp(5_000_000_000_000), started, Timing::default());
+        let term = PlannerInputBuilder::new(Timestamp(5_000_000_000_000), started);
         let later = Instant(Duration::from_secs(103));
         assert_eq!(term.time_of(later), Timestamp(5_003_000_000_000));
         assert_eq!(term.instant_of(Timestamp(5_003_000_000_000)), later);

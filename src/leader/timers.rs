@@ -42,3 +42,30 @@ impl ReplanTimers {
         dirty
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use swarm_domain::{NodeId, ServiceId};
+
+    use super::*;
+
+    #[test]
+    fn a_timer_is_due_once_and_a_new_pass_replaces_it() {
+        let service = ObjectKey::Service(ServiceId::from_bytes([1; 16]));
+        let node = ObjectKey::Node(NodeId::from_bytes([2; 16]));
+        let mut timers = ReplanTimers::default();
+        timers.renew(&[(Timestamp(5), service), (Timestamp(9), service), (Timestamp(7), node)]);
+        assert_eq!(timers.first(), Some(Timestamp(5)));
+        let mut expected = ObjectsToReplan::none();
+        expected.mark(service);
+        assert_eq!(timers.due(Timestamp(6)), expected);
+        assert_eq!(timers.first(), Some(Timestamp(7)));
+        timers.renew(&[(Timestamp(20), node)]);
+        assert_eq!(timers.first(), Some(Timestamp(9)));
+        assert_eq!(timers.due(Timestamp(30)), {
+            expected.mark(node);
+            expected
+        });
+        assert_eq!(timers.first(), None);
+    }
+}

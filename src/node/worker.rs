@@ -119,7 +119,7 @@ impl RunningWorker {
             upstreams: settings.upstream_dns.clone(),
         };
         let sources =
-            swarm_dns::DnsRecordSources { assignments: agent.assignments(), local: agent.local() };
+            swarm_dns::DnsRecordSources { assignments: agent.routes(), local: agent.local() };
         let (dns_agent, dns_scope) = (agent.clone(), scope.child("dns"));
         scope.spawn(
             "names",
@@ -257,7 +257,7 @@ fn start_reverse_proxy(
     scope: &AsyncTaskScope,
 ) {
     let sources = swarm_reverse_proxy::ProxyConfigSources {
-        assignments: agent.assignments(),
+        assignments: agent.routes(),
         local: agent.local(),
         are_certificates_pending: agent.are_certificates_pending(),
         network_assignments: overlay.applied_assignments(),

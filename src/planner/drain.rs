@@ -2,7 +2,7 @@
 //! orchestrators replace them in the same planning pass (Docker skips the restart delay then, too). Tasks on a node that
 //! was removed or has been down for too long become orphaned.
 //!
-//! A task whose data is on an unreachable node stays there: see `data`.
+//! A task on a node that is only silent stays for a while, or for good: see `node_loss` and `data`.
 //!
 //! A drained node still works: with start-first, a task there continues until its successor has served elsewhere for the
 //! monitor period. A service's disruption budget may also keep a task there: see `disruption`.
@@ -21,6 +21,7 @@ use super::data;
 use super::disruption;
 use super::liveness;
 use super::moves;
+use super::node_loss;
 use super::pass::PlanningPass;
 use super::restart::next_attempt_time;
 use super::service_plan::{ADDED, ServicePlan};
@@ -53,7 +54,8 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
             // A task of a global service stops if the current spec excludes its node. A placed task
             // of a replicated service may stay if its own spec or the current one allows the node;
             // the update replaces the task in its turn.
-            let node = pass.nodes.get(id).filter(|node| waits_there || keeps_tasks(node));
+            let may_return = waits_there || node_loss::stays(pass, plan, &task);
+            let node = pass.nodes.get(id).filter(|node| may_return || keeps_tasks(node));
             let current = plan.service.current;
             let mut allows =
                 |version| node.is_some_and(|node| plan.facts(pass, version).demand.allows(node));

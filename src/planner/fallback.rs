@@ -13,6 +13,7 @@ use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use swarm_domain::service::{UpdateState, UpdateStatus};
 use swarm_domain::{Task, TaskState, Timestamp};
 
+use super::node_loss;
 use super::pass::PlanningPass;
 use super::restart::{ended_before_start, next_attempt_time_for};
 use super::service_plan::{PlannedTask, ServicePlan, ended_itself};
@@ -20,12 +21,7 @@ use super::update::check_references_exist;
 use super::update_slots::{accepts_new_task, starts_first};
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
-    let is_kept_up = !plan.service.removing
-        && !plan.spec.mode.is_job()
-        && !plan.spec.is_attachment()
-        && starts_first(plan)
-        && !is_rolling_back_failed_update(plan);
-    if !is_kept_up {
+    if !is_kept_up(plan) {
         return;
     }
     for slot in plan.slots() {
@@ -35,6 +31,21 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
             plan.recreate(pass, index, not_before);
         }
     }
+}
+
+fn is_kept_up(plan: &ServicePlan) -> bool {
+    !plan.service.removing
+        && !plan.spec.mode.is_job()
+        && !plan.spec.is_attachment()
+        && starts_first(plan)
+        && !is_rolling_back_failed_update(plan)
+}
+
+/// Whether the replacement of a task on a lost node has the task's own, earlier version.
+pub(super) fn keeps_version(pass: &PlanningPass<'_>, plan: &mut ServicePlan, task: &Task) -> bool {
+    is_kept_up(plan)
+        && plan.is_outdated(pass, task)
+        && check_references_exist(pass, &plan.facts(pass, task.spec).demand.spec).is_ok()
 }
 
 /// Returns the status of the rolling update to the service's current spec version, if there was such an update.
@@ -66,7 +77,10 @@ fn ended(pass: &PlanningPass<'_>, plan: &mut ServicePlan, slot: Range<usize>) ->
         }
         let was_wanted =
             pass.view.task(task.id).is_some_and(|known| known.desired <= TaskState::Running);
-        if was_wanted && task.node.is_some() {
+        // `node_loss` has replaced a task on a silent node before it is stopped.
+        let is_replaced = node_loss::is_lost(pass, &task)
+            && plan.members_of(task.slot).any(|it| it.is_live() && it.task.status.serves());
+        if was_wanted && task.node.is_some() && !is_replaced {
             ended = Some(index);
         }
     }

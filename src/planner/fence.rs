@@ -3,13 +3,16 @@
 //!
 //! A partitioned node stops such tasks by itself, and counts from an earlier heartbeat than the leader does. Nothing
 //! stops them if the agent has exited while its host keeps running: then only the node's return, its removal or the
-//! task's end lets a successor start.
+//! task's end lets a successor start. The same holds for the writer of a local volume, unless its standby node is known to
+//! renew its lease no more (`domain/volume/lease`).
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::node::Reachability;
-use swarm_domain::{NodeId, Task, TaskId};
+use swarm_domain::volume::lease::FencingMode;
+use swarm_domain::{NodeId, Task, TaskId, Timestamp, VolumeClaim};
 use swarm_state::ObjectKey;
 
 use super::liveness;
@@ -79,8 +82,45 @@ fn fence_of(
     if has_lost_agent(pass, id) || !spec.is_once() {
         return Some(LostTaskFencingState::Indefinite(id));
     }
-    let is_over = is_silent_for_fencing_delay(pass, id, spec.stop_time(), plan.key());
+    let is_silent = pass.nodes.get(id)?.is_silent();
+    let is_revoked = match pass.view.fencing_of(task).filter(|_| is_silent) {
+        Some(FencingMode::NoSuccessor) => return Some(LostTaskFencingState::Indefinite(id)),
+        Some(FencingMode::Standby(standby)) => {
+            let (since, mut claims) = (
+                pass.nodes.get(id)?.status.since,
+                pass.claims.table.of_slot(&plan.service.name, task.slot),
+            );
+            let has_left = |it: &&Arc<VolumeClaim>| {
+                (it.node != id || it.detached)
+                    && spec.written_volumes(task.slot).any(|name| name == it.volume)
+            };
+            let Some(claim) = claims.find(has_left).cloned() else {
+                return Some(LostTaskFencingState::Indefinite(id));
+            };
+            drop(claims);
+            // A failover has waited for the lease to expire.
+            if claim.last_failover.as_ref().is_some_and(|it| it.lost_at >= since) {
+                return None;
+            }
+            is_lease_revoked(pass, standby, claim.since, plan.key())
+        }
+        Some(FencingMode::Leader) | None => true,
+    };
+    let is_over = is_revoked && is_silent_for_fencing_delay(pass, id, spec.stop_time(), plan.key());
     (!is_over).then_some(LostTaskFencingState::Stopping(id))
+}
+
+/// Whether a standby node has been told that a volume was taken from its node at the time `since`, and the last lease that
+/// it could have granted has expired.
+fn is_lease_revoked(
+    pass: &mut PlanningPass<'_>,
+    standby: NodeId,
+    since: Timestamp,
+    key: ObjectKey,
+) -> bool {
+    let expiry = pass.observed.timing.volume_lease_expiry();
+    let Some(node) = pass.nodes.summary(standby).copied() else { return true };
+    node.reachability == Reachability::Reachable && pass.elapsed(since.max(node.since), expiry, key)
 }
 
 /// Whether a node's agent has exited, so that nothing stops the node's containers.

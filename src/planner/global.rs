@@ -1,7 +1,7 @@
 //! Keeps one task of a global service or job on each node that qualifies.
 //!
-//! A node that goes down keeps its slot: its task is stopped (by `drain`) and created again when
-//! the node is back.
+//! A node that goes down keeps its slot and its running task. A task that has ended meanwhile is created again when the
+//! node is back.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

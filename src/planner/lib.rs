@@ -5,7 +5,7 @@
 //! is defined as a full pass; [`ObjectsToReplan`] only lets a pass skip objects that cannot need a change. A pass is a fixpoint:
 //! planning again after its changes finds nothing more to do.
 //!
-//! The order of the steps is: first the nodes (liveness, membership) and the data format version; then, service by
+//! The order of the steps is: first the nodes (liveness and holds, membership) and the data format version; then, service by
 //! service, the tasks that should exist (drain before the orchestrators, so that one pass replaces the tasks that it
 //! stops); then addresses and nodes for waiting tasks; then the removal of ended tasks; then gateways and removed
 //! networks. `CLUSTER_STEPS`, `SERVICE_STEPS`, `TASK_STEPS` and `NETWORK_STEPS` list them.
@@ -33,6 +33,7 @@ mod fence;
 mod format;
 mod gateways;
 mod global;
+mod holds;
 mod idle;
 mod ids;
 mod instances;
@@ -41,6 +42,7 @@ mod liveness;
 mod membership;
 mod moves;
 mod networks;
+mod node_loss;
 mod one_off;
 mod pass;
 mod prefetch;
@@ -65,6 +67,7 @@ mod version_health;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{SocketAddr, SocketAddrV4};
+use std::time::Duration;
 
 pub use dirty::{DirtySet, ObjectsToReplan};
 use pass::{PlannerCache, PlanningPass};
@@ -88,8 +91,13 @@ pub struct LeaderObservations {
     pub seed: [u8; 32],
     /// The time at which this manager became the leader.
     pub leader_since: Timestamp,
-    /// The time since which other hosts can reach this leader. Heartbeats that were missed before it do not count.
+    /// Whether the cluster had a leader just before this one.
+    pub start: TermStart,
+    /// The time since which other hosts can reach this leader, not counting its stalls. Heartbeats that were missed
+    /// before it do not count.
     pub reachable_since: Timestamp,
+    /// The number of recent stalls of the managers. Each one adds the whole length of a node's timeout to it.
+    pub stalls: u32,
     /// The time at which this leader's IP address changed; zero if it has not changed since this manager became the
     /// leader.
     pub moved_at: Timestamp,
@@ -109,6 +117,16 @@ pub struct LeaderObservations {
     pub time_zones: TimeZoneDatabase,
 }
 
+/// How a leadership term began.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
+pub enum TermStart {
+    /// This manager has taken over from another leader, or from an earlier term of its own.
+    #[default]
+    Succession,
+    /// This manager has started and found no leader, as after a power failure. Other hosts may still be booting.
+    Cold,
+}
+
 /// The load of all tasks of a service together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct ServiceResourceLoad {
@@ -124,6 +142,11 @@ pub struct ServiceResourceLoad {
 pub struct NodeLivenessLease {
     /// The time of the lease's last renewal, on the leader's clock.
     pub renewed_at: Timestamp,
+    /// The time since the last renewal, or since the end of the session, in which no manager was listening.
+    pub unobserved: Duration,
+    /// The time of the last report, if the node's manager has stopped reporting while the lease was valid. The node's
+    /// silence is then unknown.
+    pub unreported_since: Option<Timestamp>,
     /// The cluster state revision up to which the node's agent has applied its assignments (tasks, secrets and
     /// endpoints).
     pub applied: Revision,
@@ -224,7 +247,7 @@ const CLUSTER_STEPS: [fn(&mut PlanningPass<'_>); 6] = [
 ];
 
 /// The planning steps that decide which tasks one service should have.
-const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 20] = [
+const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 21] = [
     claims::decide,
     fence::decide,
     scale::decide,
@@ -239,6 +262,7 @@ const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 20] = [
     global::decide,
     slot_commands::remove_obsolete,
     drain::replace,
+    node_loss::decide,
     update::decide,
     moves::decide,
     version_health::decide,

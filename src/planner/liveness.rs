@@ -1,10 +1,10 @@
 //! Determines from their leases which nodes are reachable.
 //!
 //! A node whose heartbeats stop is lost. A closed session only means a lost agent, which its host may restart with all
-//! containers still running (docs/decisions.md#timings), unless the node announced that it is leaving. A new leader has
-//! no leases yet and declares no node down before every node has had time to report. The same holds for a leader whose
-//! host had lost its address. If the only manager's address changed, the other nodes cannot learn of it: they count as
-//! unknown, not as lost, and keep their tasks.
+//! containers still running (docs/decisions.md#timings), unless the node announced that it is leaving. Only time in which
+//! the managers were listening counts: a node that has lost its manager, or has not reached a new leader yet, gets the time to
+//! find another. If the only manager's address changed, the other nodes cannot learn of it: they count as unknown, not as
+//! lost, and keep their tasks.
 
 use std::time::Duration;
 
@@ -13,6 +13,7 @@ use swarm_domain::{Node, NodeId, TaskState, Timestamp};
 use swarm_state::ObjectKey;
 
 use super::NodeLivenessLease;
+use super::holds::{self, LivenessChanges};
 use super::pass::{NodeSummary, PlanningPass};
 use super::sorted_cursor::SortedCursor;
 
@@ -37,13 +38,24 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
     // Every planning pass examines every node, so one timer for the earliest deadline is enough.
     let mut next: Option<(Timestamp, NodeId)> = None;
     let mut leases = SortedCursor::new(pass.observed.leases.iter());
+    let mut changes = LivenessChanges::default();
     for index in 0..pass.nodes.len() {
         let id = pass.nodes.id(index);
         let NodeSummary { reachability: before, since, .. } = pass.nodes.summaries()[index];
-        let found = evaluate_lease(pass, before, leases.get(&id));
+        let found = evaluate_lease(pass, index, leases.get(&id));
+        if found.reachability == Reachability::Reachable
+            && found.until.is_some_and(|at| at <= holds::soon(pass))
+        {
+            changes.late += 1;
+        }
         if found.reachability != before {
+            if found.reachability == Reachability::Unreachable && found.message != LEFT {
+                changes.lost.push(index);
+            }
+            changes.returned.extend(pass.nodes.at(index).status.hold.map(|_| since));
             let now = pass.now;
             pass.nodes.edit(index, |node| {
+                node.status.hold = None;
                 node.status.reachability = found.reachability;
                 node.status.since = now;
                 found.message.clone_into(&mut node.status.message);
@@ -65,32 +77,61 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
     if let Some((at, id)) = next {
         pass.wake(at, ObjectKey::Node(id));
     }
+    holds::decide(pass, &changes);
+}
+
+/// Returns the time at which a node is down unless it sends a heartbeat, and the reason.
+fn deadline(
+    pass: &PlanningPass<'_>,
+    index: usize,
+    lease: Option<&NodeLivenessLease>,
+) -> (Timestamp, &'static str) {
+    let (observed, timing) = (pass.observed, &pass.observed.timing);
+    let stretched = |timeout: Duration| timeout.saturating_mul(1 + observed.stalls);
+    let listening_since = observed.leader_since.max(observed.reachable_since);
+    let earliest = listening_since.after(timing.new_leader_grace);
+    let reconnected_by = |since: Timestamp| since.after(stretched(timing.restart_grace));
+    match lease {
+        // A manager that Raft does not reach either has two witnesses against it.
+        None if is_silent_voter(pass, index) => (earliest, HEARTBEAT_FAILURE),
+        None => (reconnected_by(listening_since), HEARTBEAT_FAILURE),
+        Some(NodeLivenessLease { closed_at: Some(closed), left: true, .. }) => (*closed, LEFT),
+        Some(NodeLivenessLease { closed_at: Some(closed), unobserved, .. }) => {
+            (reconnected_by(closed.after(*unobserved)).max(earliest), CLOSED)
+        }
+        Some(NodeLivenessLease { unreported_since: Some(since), .. }) => {
+            (reconnected_by(*since).max(earliest), HEARTBEAT_FAILURE)
+        }
+        Some(lease) => {
+            let lapses = lease.renewed_at.after(lease.unobserved).after(stretched(timing.lease));
+            (lapses.max(earliest), HEARTBEAT_FAILURE)
+        }
+    }
+}
+
+fn is_silent_voter(pass: &PlanningPass<'_>, index: usize) -> bool {
+    pass.nodes.summaries()[index].has_manager_status
+        && pass
+            .nodes
+            .at(index)
+            .manager
+            .is_some_and(|it| pass.observed.raft.silent.contains(&it.raft_id))
 }
 
 fn evaluate_lease(
     pass: &PlanningPass<'_>,
-    before: Reachability,
+    index: usize,
     lease: Option<&NodeLivenessLease>,
 ) -> NodeLiveness {
-    let timing = &pass.observed.timing;
-    let listening_since = pass.observed.leader_since.max(pass.observed.reachable_since);
-    let grace_deadline = listening_since.after(timing.new_leader_grace);
-    let (until, reason) = match lease {
-        None => (grace_deadline, HEARTBEAT_FAILURE),
-        Some(NodeLivenessLease { closed_at: Some(closed), left: true, .. }) => (*closed, LEFT),
-        Some(NodeLivenessLease { closed_at: Some(closed), .. }) => {
-            (closed.after(timing.restart_grace).max(grace_deadline), CLOSED)
-        }
-        Some(lease) => {
-            let lapses = lease.renewed_at.after(timing.lease);
-            let until = lapses.max(grace_deadline);
-            if pass.now < lapses {
-                let reachability = Reachability::Reachable;
-                return NodeLiveness { reachability, message: "", until: Some(until) };
-            }
-            (until, HEARTBEAT_FAILURE)
-        }
-    };
+    let (before, length) = (pass.nodes.summaries()[index].reachability, pass.observed.timing.lease);
+    let (until, reason) = deadline(pass, index, lease);
+    if lease.is_some_and(|it| it.closed_at.is_none() && pass.now < it.renewed_at.after(length)) {
+        return NodeLiveness {
+            reachability: Reachability::Reachable,
+            message: "",
+            until: Some(until),
+        };
+    }
     let last_heartbeat = lease.map_or_else(Timestamp::default, |lease| lease.renewed_at);
     let is_alone = pass.observed.raft.voters.len() <= 1;
     let has_stale_manager_address =

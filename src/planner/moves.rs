@@ -7,6 +7,7 @@ use swarm_domain::service::slot_command::{ReplicaCommandKind, ReplicaStopStartCo
 use swarm_domain::{Task, TaskState};
 
 use super::drain::create_successor;
+use super::node_loss::is_lost;
 use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::update_slots::{is_active, policy};
@@ -65,10 +66,12 @@ pub(super) fn cancel_unschedulable(pass: &mut PlanningPass<'_>, plans: &mut [Ser
             if !waits || plan.service.moves_to(slot).is_none() {
                 continue;
             }
-            let has_other = plan
-                .members
-                .iter()
-                .any(|it| it.is_live() && it.task.slot == slot && it.task.node.is_some());
+            let has_other = plan.members.iter().any(|it| {
+                it.is_live()
+                    && it.task.slot == slot
+                    && it.task.node.is_some()
+                    && !is_lost(pass, &it.task)
+            });
             match (has_other, is_new) {
                 (true, true) => plan.delete(pass, index),
                 (true, false) => plan.raise_desired_state(pass, index, TaskState::Shutdown),

@@ -15,7 +15,7 @@ use std::time::Duration;
 
 use swarm_domain::access::stack_of;
 use swarm_domain::cluster_volume::ClusterVolume;
-use swarm_domain::node::Availability;
+use swarm_domain::node::{Availability, Reachability};
 use swarm_domain::task::CrashLoopState;
 use swarm_domain::{
     Cluster, ClusterVolumeId, Format, NetworkId, NetworkNode, NodeId, Revision, ServiceId,
@@ -103,6 +103,8 @@ pub(super) struct PlanningPass<'a> {
     pub(super) usage: Option<ReservedResources>,
     /// Whether any node is drained; computed lazily.
     has_drained_node: OnceCell<bool>,
+    /// Whether any node is down; computed lazily.
+    has_lost_node: OnceCell<bool>,
     /// The time of the latest change to a service of each stack; computed lazily.
     stacks: OnceCell<BTreeMap<&'a str, Timestamp>>,
     notes: Vec<(ObjectKey, String)>,
@@ -144,6 +146,7 @@ impl<'a> PlanningPass<'a> {
             ids: IdGenerator::new(observed.seed),
             usage: None,
             has_drained_node: OnceCell::new(),
+            has_lost_node: OnceCell::new(),
             notes: Vec::new(),
             timers: Vec::new(),
             touches: 0,
@@ -193,6 +196,12 @@ impl<'a> PlanningPass<'a> {
     pub(super) fn has_drained_node(&self) -> bool {
         let is_drained = |node: &NodeSummary| node.availability == Availability::Drain;
         *self.has_drained_node.get_or_init(|| self.nodes.summaries().iter().any(is_drained))
+    }
+
+    /// Whether any node is down. The step `liveness` must have run.
+    pub(super) fn has_lost_node(&self) -> bool {
+        let is_lost = |node: &NodeSummary| node.reachability == Reachability::Unreachable;
+        *self.has_lost_node.get_or_init(|| self.nodes.summaries().iter().any(is_lost))
     }
 
     /// Returns a view for queries about volumes and their copies. It combines the cluster state with this planner run's

@@ -11,6 +11,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::{Node, NodeId, TaskState};
 
 use super::data::has_data_in_slots;
+use super::node_loss::is_lost;
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, has_stopping_task, is_postponed, refill, slot_need};
 use super::service_plan::ServicePlan;
@@ -100,8 +101,11 @@ fn scale_down_victims(
         return (0..slots.len()).rev().take(count).collect();
     }
     let facts = plan.facts(pass, plan.service.current);
-    let live =
-        |slot: &ReplicaSlot| plan.members[slot.members.clone()].iter().filter(|it| it.is_live());
+    let live = |slot: &ReplicaSlot| {
+        plan.members[slot.members.clone()]
+            .iter()
+            .filter(|it| it.is_live() && !is_lost(pass, &it.task))
+    };
     // Slots without a ready task serve no traffic and are removed first, whatever the balance.
     let rank = |slot: &ReplicaSlot| {
         let serves = live(slot).any(|it| it.task.status.serves());

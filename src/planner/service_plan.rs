@@ -46,6 +46,8 @@ pub(super) struct ServicePlan {
     pub(super) vacancies: UnfilledReplicaSlots,
     /// Whether the tasks are sorted, which is the case if none was added or changed since the last sort.
     is_sorted: bool,
+    /// The number of tasks at the last sort. These are still in the order of their slots.
+    ordered_by_slot: usize,
     /// Whether any stored version of the service's spec has the update order `start-first`. If so, a rollback also uses
     /// `start-first`, unless the spec sets a rollback order.
     pub(super) has_started_first: bool,
@@ -208,6 +210,7 @@ impl ServicePlan {
             blocked_reason: None,
             vacancies: UnfilledReplicaSlots::default(),
             is_sorted: false,
+            ordered_by_slot: 0,
             has_started_first: has_started_first(pass, service),
             has_volumes: has_volumes(pass, service, &version.spec),
             is_exclusive: false,
@@ -225,6 +228,7 @@ impl ServicePlan {
     }
 
     fn sort(&mut self) {
+        self.ordered_by_slot = self.members.len();
         if std::mem::replace(&mut self.is_sorted, true) {
             return;
         }
@@ -256,6 +260,14 @@ impl ServicePlan {
             }
         }
         slots
+    }
+
+    /// The tasks of a slot, in all runs of a job.
+    pub(super) fn members_of(&self, slot: Slot) -> impl Iterator<Item = &PlannedTask> {
+        let (ordered, added) = self.members.split_at(self.ordered_by_slot);
+        let ordered = &ordered[ordered.partition_point(|it| it.task.slot < slot)..];
+        let ordered = ordered.iter().take_while(move |it| it.task.slot == slot);
+        ordered.chain(added.iter().filter(move |it| it.task.slot == slot))
     }
 
     /// Returns the scheduling data (node requirements, node-bound volumes) of a spec version, or that of the current

@@ -27,6 +27,7 @@ use swarm_domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState, T
 
 use super::data::update_started_message;
 use super::fallback::is_fallback_task;
+use super::node_loss;
 use super::pass::PlanningPass;
 use super::prefetch::{SlotPrefetchState, prefetch_state};
 use super::restart::{has_stopping_task, initial_desired_state, next_attempt_time};
@@ -110,7 +111,8 @@ fn retire(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, old: &[usize]) {
 fn retire_unplaced(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, old: &[usize]) {
     for index in old {
         let task = &plan.members[*index].task;
-        if task.node.is_none() && !is_fallback_task(plan, task) {
+        let is_needed = is_fallback_task(plan, task) || node_loss::is_replacement(pass, plan, task);
+        if task.node.is_none() && !is_needed {
             plan.raise_desired_state(pass, *index, TaskState::Shutdown);
         }
     }

@@ -16,6 +16,7 @@ use swarm_domain::{Task, TaskState, Timestamp};
 
 use super::drain::is_leaving;
 use super::global::qualifies;
+use super::node_loss;
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, has_run_once, next_attempt_time, slot_need};
 use super::service_plan::{ADDED, PlannedTask, ServicePlan, ended_itself};
@@ -176,7 +177,7 @@ fn classify_tasks(
     let (mut old, mut leaving, mut up_to_date) = (Vec::new(), Vec::new(), Vec::new());
     for index in members.clone() {
         let task = Arc::clone(&plan.members[index].task);
-        if !plan.members[index].is_live() {
+        if !plan.members[index].is_live() || node_loss::is_superseded(pass, plan, &task) {
             continue;
         }
         let list = if plan.is_outdated(pass, &task) {
@@ -188,10 +189,11 @@ fn classify_tasks(
         };
         list.push(index);
     }
-    // After a reverted change two tasks may be up to date. One is enough; a running one is
-    // preferred.
+    // After a reverted change two tasks may be up to date. One is enough; one that serves or runs is preferred.
+    let serves = |at: &&usize| plan.members[**at].task.status.serves();
     let runs = |at: &&usize| plan.members[**at].task.status.state == TaskState::Running;
-    let new = up_to_date.iter().find(runs).or_else(|| up_to_date.first()).copied();
+    let new = up_to_date.iter().find(serves).or_else(|| up_to_date.iter().find(runs));
+    let new = new.or_else(|| up_to_date.first()).copied();
     old.extend(up_to_date.into_iter().filter(|index| Some(*index) != new));
     SlotUpdateState {
         slot,
@@ -287,5 +289,7 @@ pub(super) fn has_served_long_enough(
         EffectiveUpdatePolicy { order: UpdateOrder::StartFirst, overlap, .. } => overlap,
         EffectiveUpdatePolicy { order: UpdateOrder::StopFirst, .. } => Duration::ZERO,
     };
-    task.status.serves() && pass.elapsed(task.meta.updated_at, needed, plan.key())
+    task.status.serves()
+        && node_loss::is_status_current(pass, plan, task)
+        && pass.elapsed(task.meta.updated_at, needed, plan.key())
 }

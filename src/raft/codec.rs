@@ -33,7 +33,7 @@ use super::types::{
 pub(super) const FORMAT: u8 = 1;
 /// The newest data format version of log entries and snapshots that this release can read. They are written in the
 /// version that the cluster currently uses.
-pub(super) const NEWEST_FORMAT: u8 = 6;
+pub(super) const NEWEST_FORMAT: u8 = 7;
 
 const DECODE_LIMIT: usize = 64 << 20;
 const CONFIG: bincode::config::Configuration<

@@ -11,6 +11,7 @@ mod command;
 mod devices;
 mod errors;
 mod exec;
+mod fence;
 mod group;
 mod image;
 mod network;

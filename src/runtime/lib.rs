@@ -11,6 +11,7 @@ mod directories;
 pub mod docker;
 mod docker_models;
 mod error;
+mod fence;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
 pub mod group;
@@ -44,6 +45,7 @@ use tokio::sync::mpsc;
 use self::command::{CommandEvent, StreamedCommand};
 pub use self::container::{AuxiliaryContainer, Container, ContainerHealth, ContainerPhase};
 pub use self::error::Error;
+pub use self::fence::{FenceAction, PauseState};
 pub use self::image::EngineImageIds;
 pub use self::loopback_registry::ClusterImageSource;
 pub use self::temporary_pause::{TemporaryPause, TemporaryPauseStatus};
@@ -113,15 +115,6 @@ pub struct DesiredBridgeNetwork {
     pub mtu: u32,
     /// Whether the network has no route to the outside.
     pub is_internal: bool,
-}
-
-/// Whether a running container is paused.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum PauseState {
-    /// The container is paused.
-    Paused,
-    /// The container is not paused.
-    Resumed,
 }
 
 /// A notification that a task's containers have changed and must be inspected again. `None` means all tasks, because
@@ -452,6 +445,14 @@ pub trait Runtime: Send + Sync + Debug {
     /// Pauses or unpauses the container of a task; succeeds if it is in that state already.
     fn set_paused(&self, task: TaskId, pause_state: PauseState)
     -> BoxFuture<'_, Result<(), Error>>;
+
+    /// Pauses, resumes or kills all containers of a task, at once and without a stop signal.
+    fn fence(&self, task: TaskId, action: FenceAction) -> BoxFuture<'_, Result<(), Error>> {
+        match action {
+            FenceAction::Set(state) => self.set_paused(task, state),
+            FenceAction::Kill => self.stop(task, Some(Duration::ZERO)),
+        }
+    }
 
     /// Removes the containers of a task and their anonymous volumes; succeeds if there are none.
     fn remove(&self, task: TaskId) -> BoxFuture<'_, Result<(), Error>>;

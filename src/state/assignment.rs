@@ -9,6 +9,7 @@
 mod index;
 mod shared;
 mod shared_items;
+mod volume_leases;
 
 use std::sync::Arc;
 
@@ -42,12 +43,15 @@ pub struct Assignments {
 /// Computes a node's assignments.
 #[must_use]
 pub fn for_node(node: NodeId, index: &AssignmentIndex) -> Assignments {
-    Assignments::new(node, Arc::new(own(index.view(), node)), index)
+    Assignments::new(node, Arc::new(own(index, node)), index)
 }
 
-/// A node's tasks with their spec versions, configs and secrets, including the credentials for their volumes' backups.
-fn own(view: &View, node: NodeId) -> AssignmentSet {
-    let mut items = Vec::new();
+/// A node's tasks with their spec versions, configs and secrets, including the credentials for their volumes' backups,
+/// and its volume leases.
+fn own(index: &AssignmentIndex, node: NodeId) -> AssignmentSet {
+    let leases = index.volume_leases.get(&node).into_iter().flat_map(|it| it.iter().cloned());
+    let (view, mut items) =
+        (index.view(), leases.map(AssignmentItem::VolumeLease).collect::<Vec<_>>());
     for task in view.tasks_on(node) {
         let Some(assigned) = as_assigned(task) else { continue };
         items.push(AssignmentItem::Task(Arc::new(assigned)));

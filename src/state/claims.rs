@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use swarm_domain::container::Mount;
 use swarm_domain::node::Reachability;
+use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::volume::{ReportedVolume, options_digest};
 use swarm_domain::{Labels, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
 
@@ -29,8 +30,39 @@ impl State {
         self.claim_table.on_copy(node, volume)
     }
 
-    /// Whether a task is on an unreachable node. Most such tasks are replaced immediately, but tasks whose volume data is
-    /// on that node are not.
+    /// How a task's node says that it keeps the task from running beside its successor; `None` if the task may run twice.
+    #[must_use]
+    pub fn fencing_of(&self, task: &Task) -> Option<FencingMode> {
+        let (node, version) = (self.node(task.node?)?, self.spec(task.service, task.spec)?);
+        FencingMode::of_task(task, &version.spec, |volume| node.fencing_of(volume))
+    }
+
+    /// Returns what an admin must do before a volume can be given another current copy, if a task may write to the copy on
+    /// a silent node for ever.
+    #[must_use]
+    pub fn unfenced_writer_advice(&self, node: NodeId, volume: &str) -> Option<String> {
+        let node = self.node(node).filter(|it| {
+            it.is_silent() && it.fencing_of(volume) == Some(FencingMode::NoSuccessor)
+        })?;
+        let writes = |task: &&Arc<Task>| {
+            let version = self.spec(task.service, task.spec).filter(|_| task.may_run());
+            version.is_some_and(|it| {
+                it.spec.is_once() && it.spec.written_volumes(task.slot).any(|it| it == volume)
+            })
+        };
+        self.tasks_on(node.id).find(writes)?;
+        let host = node.title();
+        let demote = if node.manager.is_some() {
+            format!("`swarm node demote {host}` and ")
+        } else {
+            String::new()
+        };
+        Some(format!(
+            "make sure that {host} is switched off, and run {demote}`swarm node rm --force {host}`"
+        ))
+    }
+
+    /// Whether a task is on an unreachable node, so that its status may be out of date.
     #[must_use]
     pub fn is_on_unreachable_node(&self, task: &Task) -> bool {
         let node = task.node.and_then(|id| self.node(id));

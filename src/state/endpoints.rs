@@ -180,8 +180,9 @@ fn touched(view: &View, before: &View) -> BTreeSet<ServiceId> {
     found
 }
 
-fn node_condition(view: &View, id: NodeId) -> Option<(Reachability, &str)> {
-    view.node(id).map(|node| (node.status.reachability, node.status.message.as_str()))
+fn node_condition(view: &View, id: NodeId) -> Option<(Reachability, &str, bool)> {
+    let status = &view.node(id)?.status;
+    Some((status.reachability, &status.message, status.hold.is_some()))
 }
 
 fn all_services(view: &View, before: &View) -> BTreeSet<ServiceId> {
@@ -242,13 +243,22 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<En
         };
         let (serving, unconfirmed) =
             (role == EndpointServingStatus::Serving, role == EndpointServingStatus::Unconfirmed);
-        let started = publishes_not_ready && is_started(task);
+        let (started, suspect) = (publishes_not_ready && is_started(task), roles.is_suspect(task));
         for it in &task.addresses {
             let (slot, addr) = (task.slot, it.addr);
             let port = task.status.container.as_ref().and_then(|it| it.listens);
-            let port = port.filter(|_| serving);
-            let endpoint =
-                Endpoint { task: task.id, slot, node, addr, serving, unconfirmed, started, port };
+            let port = port.filter(|_| serving || unconfirmed);
+            let endpoint = Endpoint {
+                task: task.id,
+                slot,
+                node,
+                addr,
+                serving,
+                unconfirmed,
+                suspect,
+                started,
+                port,
+            };
             endpoints.entry(it.network).or_default().push(endpoint);
         }
     }

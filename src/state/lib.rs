@@ -51,6 +51,7 @@ mod service_traffic;
 pub mod spec_index;
 mod stack_history;
 pub mod subnets;
+mod timing;
 pub mod topology;
 mod tunnels;
 mod view;

@@ -1,4 +1,4 @@
-//! A direct tunnel between two nodes, without a manager in between, for transferring volume data.
+//! A direct tunnel between two nodes, without a manager in between, for transferring volume data and renewing volume leases.
 //!
 //! One node opens a listener for the other: on the management port if that is free, since firewalls allow it, otherwise
 //! on any port. Both present their certificates, and each accepts only the node that it expects. If no connection can be
@@ -57,7 +57,7 @@ pub struct DirectTunnelConnector {
     scope: AsyncTaskScope,
 }
 
-/// A temporary listener that accepts a direct tunnel from one specific node.
+/// A listener that accepts direct tunnels from specific nodes.
 #[derive(Debug)]
 pub struct TunnelListener {
     connector: DirectTunnelConnector,
@@ -81,6 +81,14 @@ impl DirectTunnelConnector {
             Err(_) => TcpListener::bind((addr, 0)).await?,
         };
         Ok(TunnelListener { connector: self.clone(), listener })
+    }
+
+    /// Opens a listener on a given port of this node.
+    ///
+    /// # Errors
+    /// When the address is not one of this machine, or is in use.
+    pub async fn listen_at(&self, addr: SocketAddr) -> io::Result<TunnelListener> {
+        Ok(TunnelListener { connector: self.clone(), listener: TcpListener::bind(addr).await? })
     }
 
     /// Connects to the listener that another node has opened.
@@ -132,25 +140,36 @@ impl TunnelListener {
     /// # Errors
     /// When the node does not connect in time.
     pub async fn accept_from(self, node: NodeId) -> io::Result<Tunnel> {
+        let accepted =
+            self.connector.env.clock.timeout(ACCEPT_TIMEOUT, self.accept(|_| Some(node))).await;
+        accepted.map_err(timed_out)?.map(|(_, tunnel)| tunnel)
+    }
+
+    /// Waits for the next node to connect. `expected` returns the node that may connect from an address; other addresses
+    /// get no TLS handshake.
+    ///
+    /// # Errors
+    /// When the listener fails.
+    pub async fn accept(
+        &self,
+        expected: impl Fn(IpAddr) -> Option<NodeId>,
+    ) -> io::Result<(NodeId, Tunnel)> {
         let Self { connector, listener } = self;
-        let clock = &connector.env.clock;
-        let accepting = async {
-            loop {
-                let (tcp, addr) = listener.accept().await?;
-                let config = Arc::clone(&connector.identity.current().server);
-                let tcp = BufReader::with_capacity(READ_BUFFER_BYTES, configure_socket(tcp)?);
-                let handshake =
-                    clock.timeout(CONNECT_TIMEOUT, TlsAcceptor::from(config).accept(tcp));
-                let Ok(Ok(tls)) = handshake.await else { continue };
-                let presented = tls.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-                let presented = presented.and_then(|der| Certificate::from_der(der).ok());
-                if presented.is_some_and(|it| it.identity.node == node) {
-                    return Ok(connector.start_tunnel(tls));
-                }
-                tracing::warn!(%addr, "rejected a direct tunnel connection from an unexpected peer");
+        loop {
+            let (tcp, addr) = listener.accept().await?;
+            let Some(node) = expected(addr.ip()) else { continue };
+            let config = Arc::clone(&connector.identity.current().server);
+            let tcp = BufReader::with_capacity(READ_BUFFER_BYTES, configure_socket(tcp)?);
+            let handshake =
+                connector.env.clock.timeout(CONNECT_TIMEOUT, TlsAcceptor::from(config).accept(tcp));
+            let Ok(Ok(tls)) = handshake.await else { continue };
+            let presented = tls.get_ref().1.peer_certificates().and_then(|chain| chain.first());
+            let presented = presented.and_then(|der| Certificate::from_der(der).ok());
+            if presented.is_some_and(|it| it.identity.node == node) {
+                return Ok((node, connector.start_tunnel(tls)));
             }
-        };
-        clock.timeout(ACCEPT_TIMEOUT, accepting).await.map_err(timed_out)?
+            tracing::warn!(%addr, "rejected a direct tunnel connection from an unexpected peer");
+        }
     }
 }
 

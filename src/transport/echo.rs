@@ -24,11 +24,12 @@ impl EchoTimer {
         Self { received_at: now, deadline: None }
     }
 
-    /// Returns whether the heartbeat that is sent now must request an echo: every second one, in an idle session.
-    pub fn request(&mut self, now: Instant, interval: Duration) -> bool {
+    /// Returns whether the heartbeat that is sent now must request an echo: every second one, in an idle session. The
+    /// `multiplier` lengthens the time that the echo may take.
+    pub fn request(&mut self, now: Instant, interval: Duration, multiplier: u32) -> bool {
         let is_due = self.deadline.is_none() && now.since(self.received_at) >= interval * 3 / 2;
         if is_due {
-            self.deadline = Some(now.after(interval * 2 + ECHO_MARGIN));
+            self.deadline = Some(now.after((interval * 2 + ECHO_MARGIN) * multiplier));
         }
         is_due
     }
@@ -53,7 +54,7 @@ mod tests {
         {
             let mut timer = EchoTimer::new(Instant::default());
             let requests = [1, 2, 3]
-                .map(|beat| timer.request(Instant(agent_heartbeat * beat), agent_heartbeat));
+                .map(|beat| timer.request(Instant(agent_heartbeat * beat), agent_heartbeat, 1));
             assert_eq!(requests, [false, true, false]);
             assert!(timer.deadline().unwrap().0 + ECHO_MARGIN < lease);
         }

@@ -9,7 +9,7 @@ use bytes::Bytes;
 use prost::Message as _;
 use swarm_domain::network::endpoint::EndpointsChange;
 use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
-use swarm_domain::{ConfigId, NetworkId, NodeId, Position, SecretId, ServiceId, TaskId};
+use swarm_domain::{ClaimId, ConfigId, NetworkId, NodeId, Position, SecretId, ServiceId, TaskId};
 
 use super::parts::{encode_id, id, invalid_field, required};
 use super::{DecodeError, types};
@@ -26,6 +26,7 @@ impl From<&AssignmentItem> for types::Item {
             AssignmentItem::NetworkNode(it) => Kind::NetworkNode((&**it).into()),
             AssignmentItem::Peer(it) => Kind::Peer((&**it).into()),
             AssignmentItem::Endpoints(it) => Kind::Endpoints((&**it).into()),
+            AssignmentItem::VolumeLease(it) => Kind::VolumeLease((&**it).into()),
         };
         Self { kind: Some(kind) }
     }
@@ -45,6 +46,7 @@ impl TryFrom<types::Item> for AssignmentItem {
             Kind::NetworkNode(it) => Self::NetworkNode(Arc::new(it.try_into()?)),
             Kind::Peer(it) => Self::Peer(Arc::new(it.try_into()?)),
             Kind::Endpoints(it) => Self::Endpoints(Arc::new(it.try_into()?)),
+            Kind::VolumeLease(it) => Self::VolumeLease(Arc::new(it.try_into()?)),
         })
     }
 }
@@ -64,6 +66,7 @@ impl From<&AssignmentItemKey> for types::ItemKey {
             AssignmentItemKey::Endpoints(network, service) => {
                 (8, network.to_bytes(), Some(service.to_bytes()), 0)
             }
+            AssignmentItemKey::VolumeLease(id) => (9, id.to_bytes(), None, 0),
         };
         Self { kind, id: encode_id(id), second: second.map(encode_id).unwrap_or_default(), number }
     }
@@ -83,6 +86,7 @@ impl TryFrom<types::ItemKey> for AssignmentItemKey {
             6 => Self::NetworkNode(network()?, id("second", &it.second, NodeId::from_slice)?),
             7 => Self::Peer(id("id", &it.id, NodeId::from_slice)?),
             8 => Self::Endpoints(network()?, id("second", &it.second, ServiceId::from_slice)?),
+            9 => Self::VolumeLease(id("id", &it.id, ClaimId::from_slice)?),
             other => return Err(invalid_field("kind", format!("unknown item kind {other}"))),
         })
     }

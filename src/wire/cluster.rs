@@ -2,6 +2,7 @@
 
 use bytes::Bytes;
 use swarm_domain::cluster::{AddressPool, CertificateAuthority, RootRotation, TrustBundle};
+use swarm_domain::node::outage::ReplacementHold;
 use swarm_domain::node::{ManagerStatus, Membership, NodeStatus, Reachability, Role};
 use swarm_domain::secret::Sensitive;
 use swarm_domain::{
@@ -177,6 +178,10 @@ impl From<&Node> for types::Node {
             certified: it.certified.number(),
             trust: it.trust,
             returned: it.returned.0,
+            hold: it.status.hold.map(|it| types::ReplacementHold {
+                until: it.until.0,
+                widespread: it.is_widespread,
+            }),
         }
     }
 }
@@ -198,6 +203,10 @@ impl TryFrom<types::Node> for Node {
                 message: it.message,
                 addr: addressed.map(|addr| ip("addr", addr)).transpose()?,
                 applied: Revision(it.applied),
+                hold: it.hold.map(|it| ReplacementHold {
+                    until: Timestamp(it.until),
+                    is_widespread: it.widespread,
+                }),
             },
             manager: it.manager.map(ManagerStatus::try_from).transpose()?,
             certified: Role::numbered("certified", it.certified)?,

@@ -141,6 +141,7 @@ impl From<&Endpoint> for types::Endpoint {
             addr: encode_ip(it.addr),
             serving: it.serving,
             unconfirmed: it.unconfirmed,
+            suspect: it.suspect,
             started: it.started,
             port: it.port.unwrap_or_default().into(),
         }
@@ -158,6 +159,7 @@ impl TryFrom<types::Endpoint> for Endpoint {
             addr: ip("addr", &it.addr)?,
             serving: it.serving,
             unconfirmed: it.unconfirmed,
+            suspect: it.suspect,
             started: it.started,
             port: u16::try_from(it.port).ok().filter(|port| *port > 0),
         })

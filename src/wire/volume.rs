@@ -8,7 +8,8 @@ use swarm_domain::volume::claim::{
 };
 use swarm_domain::volume::data_set::{TaskVolume, VolumeDataSetId};
 use swarm_domain::volume::failover::{FailoverPolicy, FailoverRecord};
-use swarm_domain::{ClaimId, NodeId, Timestamp, VolumeClaim};
+use swarm_domain::volume::lease::VolumeLease;
+use swarm_domain::{ClaimId, NetworkId, NodeId, Timestamp, VolumeClaim};
 
 use super::parts::{ProtobufEnum, encode_id, id, id_opt, invalid_field, meta, numbered};
 use super::task::{encode_slot, slot};
@@ -43,6 +44,7 @@ impl From<&VolumeClaim> for types::Claim {
                 host: it.host.clone(),
                 engine: it.engine.clone(),
                 for_failover: it.is_for_failover,
+                after_shutdown: it.after_shutdown.unwrap_or_default().0,
             }),
             switch: it.switch.as_ref().map(|it| types::VolumeSwitch {
                 from: encode_id(it.from.to_bytes()),
@@ -121,7 +123,39 @@ fn standby(it: types::VolumeStandby) -> Result<StandbyCopy, DecodeError> {
         host: it.host,
         engine: it.engine,
         is_for_failover: it.for_failover,
+        after_shutdown: (it.after_shutdown > 0).then_some(Timestamp(it.after_shutdown)),
     })
+}
+
+impl From<&VolumeLease> for types::VolumeLease {
+    fn from(it: &VolumeLease) -> Self {
+        Self {
+            claim: encode_id(it.claim.to_bytes()),
+            volume: it.volume.clone(),
+            source: encode_id(it.source.to_bytes()),
+            standby: it.standby.map(|it| encode_id(it.to_bytes())).unwrap_or_default(),
+            network: encode_id(it.network.to_bytes()),
+            source_down: it.is_source_down,
+            has_last_writes: it.has_last_writes,
+        }
+    }
+}
+
+impl TryFrom<types::VolumeLease> for VolumeLease {
+    type Error = DecodeError;
+
+    fn try_from(it: types::VolumeLease) -> Result<Self, DecodeError> {
+        let standby = Some(&it.standby).filter(|it| !it.is_empty());
+        Ok(Self {
+            claim: id("claim", &it.claim, ClaimId::from_slice)?,
+            source: id("source", &it.source, NodeId::from_slice)?,
+            standby: standby.map(|it| id("standby", it, NodeId::from_slice)).transpose()?,
+            network: id("network", &it.network, NetworkId::from_slice)?,
+            is_source_down: it.source_down,
+            has_last_writes: it.has_last_writes,
+            volume: it.volume,
+        })
+    }
 }
 
 fn switch(it: types::VolumeSwitch) -> Result<VolumeCutover, DecodeError> {

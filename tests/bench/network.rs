@@ -77,6 +77,7 @@ impl ClusterSize {
         let (task, slot) = (TaskId::from_bytes(id(number)), Slot::Number(number.into()));
         Endpoint {
             unconfirmed: false,
+            suspect: false,
             started: false,
             task,
             slot,

@@ -198,7 +198,7 @@ impl SimulatedNode {
                     if echo.and_then(|it| it.deadline()).is_some_and(|at| at < now) && link.incoming.is_empty() {
                         return None;
                     }
-                    let echo = echo.as_mut().is_some_and(|it| it.request(now, self.heartbeat_interval));
+                    let echo = echo.as_mut().is_some_and(|it| it.request(now, self.heartbeat_interval, 1));
                     let applied = self.position;
                     let beat = Heartbeat { applied, echo, ..Heartbeat::default() };
                     self.send(link, ToManager::Heartbeat(beat)).await?;
@@ -324,7 +324,9 @@ impl SimulatedNode {
             self.note(id, TaskState::Running);
         } else if desired > TaskState::Running && self.running.remove(&id) {
             self.crowd.running.fetch_sub(1, Ordering::Relaxed);
-            self.crowd.stopped.fetch_add(usize::from(!self.has_failed), Ordering::Relaxed);
+            // The replacement of a task that has come back is removed instead.
+            let is_replaced = !self.has_failed && desired == TaskState::Shutdown;
+            self.crowd.stopped.fetch_add(usize::from(is_replaced), Ordering::Relaxed);
             self.note(id, TaskState::Shutdown);
         }
     }

@@ -44,7 +44,7 @@ fn two_volumes_fail_over_together_when_their_host_is_cut_off() {
     lab.act(&["cut", "2"]);
     let (container, _) =
         lab.until_some("the service runs on the standby", || lab.containers(3, "db").pop());
-    assert_eq!(lab.containers(2, "db"), [], "the old task has stopped");
+    assert_eq!(lab.writers(2, "db"), 0, "the old task is paused");
     let found = lab.until_some("the task has read its volumes", || {
         let read = lab.try_docker(3, &["exec", &container, "cat", "/b/found"]);
         (read.ok && !read.out.is_empty()).then_some(read.out)
@@ -64,8 +64,8 @@ fn two_volumes_fail_over_together_when_their_host_is_cut_off() {
     let stated =
         swarm(&lab, "volume inspect host-3/db-b --format {{.LastFailover.MissingSeconds}}");
     let stated: u64 = stated.parse().unwrap();
-    // The host may write for 20 s and the stop grace period, unless it was cut off during a pause.
-    assert!(lost.max(21) <= stated, "{lost}s of writes are lost, and {stated}s are stated");
+    // The host may write for 10 s, unless it was cut off during a pause.
+    assert!(lost.max(10) <= stated, "{lost}s of writes are lost, and {stated}s are stated");
 
     let listed = || swarm(&lab, "volume ls --format {{.Node}}/{{.Name}}:{{.Copy}}");
     assert!(listed().contains("host-3/db-a:current, failed over "), "{}", listed());
@@ -78,5 +78,6 @@ fn two_volumes_fail_over_together_when_their_host_is_cut_off() {
     lab.act(&["mend", "2"]);
     lab.until("the old host is back", || lab.ready() == 3);
     assert!(listed().contains("host-2/db-a:superseded"), "{}", listed());
-    assert_eq!(lab.containers(2, "db"), []);
+    lab.until("the old task is killed", || lab.containers(2, "db").is_empty());
+    assert!(last_write(2, "time") - last_write(3, "found-time") == lost, "it has written again");
 }

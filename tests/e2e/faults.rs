@@ -87,6 +87,9 @@ fn tasks_of_an_unresponsive_host_are_replaced() {
     let addresses = lab.addresses(&[1, 2], "web");
     lab.until("names forget it", || lab.resolve(1, "web", "tasks.web") == addresses);
     data::check_service_waits_for_lost_host(&lab, 3);
+    let wanted =
+        ["node", "ps", "--filter", "desired-state=running", "--format", "{{.Name}}", "host-3"];
+    lab.until("its old tasks are to stop", || !lab.swarm(1, &wanted).contains("web"));
     lab.act(&["mend", "3"]);
     lab.until("it comes back, without its old tasks", || {
         lab.ready() == 3 && lab.containers(3, "web").is_empty()
@@ -97,12 +100,7 @@ fn tasks_of_an_unresponsive_host_are_replaced() {
 }
 
 fn check_graceful_shutdown_is_reported(lab: &Lab) {
-    let systemctl = "printf '#!/bin/sh\necho stopping\n' >/run/bin/systemctl";
-    let shutdown = format!(
-        "mkdir -p /run/systemd/system; {systemctl}; chmod +x /run/bin/systemctl; kill $(cat /run/lab-swarm.pid)"
-    );
-    std::fs::write(disk(3).join("stop-daemon"), "").unwrap();
-    assert!(lab.exec(3, &["sh", "-c", &shutdown]).ok);
+    lab.shut_down_daemon(3);
     let why = ["node", "inspect", "--format", "{{.Status.State}}: {{.Status.Message}}", "host-3"];
     lab.until("it is down", || lab.swarm(1, &why).starts_with("down"));
     // The status must not name silence or a missed return as the reason: the managers did not have

@@ -456,6 +456,22 @@ impl Lab {
         containers
     }
 
+    /// The number of a service's containers on a host that run and are not paused.
+    pub(crate) fn writers(&self, host: usize, service: &str) -> usize {
+        let all = Self::inspect(host, &format!("com.docker.swarm.service.name={service}"), "");
+        all.iter().filter(|it| it["State"]["Status"] == "running").count()
+    }
+
+    /// Stops a host's daemon as systemd does when the host shuts down.
+    pub(crate) fn shut_down_daemon(&self, host: usize) {
+        let systemctl = "printf '#!/bin/sh\necho stopping\n' >/run/bin/systemctl";
+        let shutdown = format!(
+            "mkdir -p /run/systemd/system; {systemctl}; chmod +x /run/bin/systemctl; kill $(cat /run/lab-swarm.pid)"
+        );
+        std::fs::write(disk(host).join("stop-daemon"), "").unwrap();
+        assert!(self.exec(host, &["sh", "-c", &shutdown]).ok);
+    }
+
     /// All containers of a service on the hosts.
     pub(crate) fn all_containers(&self, hosts: &[usize], service: &str) -> Vec<(String, String)> {
         hosts.iter().flat_map(|host| self.containers(*host, service)).collect()
@@ -512,9 +528,10 @@ impl Lab {
         found
     }
 
-    /// The list of nodes and the end of every host's log, for a failure's message.
+    /// The list of nodes, the status and the end of every host's log, for a failure's message.
     fn diagnostics(&self) -> String {
-        let mut text = self.try_swarm(1, &["node", "ls"]).out;
+        let mut text =
+            [&["node", "ls"][..], &["status"]].map(|it| self.try_swarm(1, it).out + "\n").concat();
         for host in 1..=self.hosts {
             let log = self.log(host);
             let mut tail: Vec<_> = log.lines().rev().take(15).collect();

@@ -2,6 +2,7 @@
 
 use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
+use std::ops::RangeInclusive;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use std::time::Duration;
 
@@ -37,11 +38,11 @@ pub(crate) fn wait_until_served(lab: &Lab, hosts: usize) {
     lab.until("all hosts serve the site", || outside(serves));
 }
 
-/// Runs a closure while clients request the site from the hosts 1 to `hosts`. No request may fail.
-pub(crate) fn under_load(hosts: usize, act: impl FnOnce() + Send) {
+/// Runs a closure while clients request the site from some hosts. No request may fail.
+pub(crate) fn under_load(hosts: RangeInclusive<usize>, act: impl FnOnce() + Send) {
     let (is_over, count) = (AtomicBool::new(false), AtomicUsize::new(0));
     let client = |port| {
-        let hosts = (1..=hosts).cycle().take_while(|_| !is_over.load(Ordering::Relaxed));
+        let hosts = hosts.clone().cycle().take_while(|_| !is_over.load(Ordering::Relaxed));
         let failure = |host| {
             count.fetch_add(1, Ordering::Relaxed);
             std::thread::sleep(Duration::from_millis(5));

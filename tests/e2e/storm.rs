@@ -163,7 +163,6 @@ impl Storm<'_> {
         time("service ls", &|index| run(index, &["service", "ls"]));
         time("status", &|index| run(index, &["status"]));
         time("service create, until a node has the task", &create);
-        let stopped = count(&self.crowd.stopped);
         self.wait("the new services are removed", || {
             let listed = swarm(1, &["service", "ls", "--quiet", "--filter", "name=new"]);
             listed
@@ -173,7 +172,6 @@ impl Storm<'_> {
             listed.is_some_and(|it| it.is_empty())
         });
         self.wait_for_all_tasks();
-        self.crowd.stopped.store(stopped, Ordering::Relaxed);
     }
 
     fn kill_the_leader(&self) {

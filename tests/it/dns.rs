@@ -40,6 +40,7 @@ fn set(tasks: u16) -> Arc<AssignmentSet> {
         let [high, low] = number.to_be_bytes();
         Endpoint {
             unconfirmed: false,
+            suspect: false,
             started: false,
             task: task(number),
             slot: Slot::Number(u32::from(number)),

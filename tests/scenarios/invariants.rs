@@ -139,6 +139,7 @@ fn data_holds(state: &State, may_stop: &BTreeSet<TaskId>) {
 /// A slot has one live task (of each run of a job), or two while start-first replaces one: in an
 /// update, on a drained node, or when the slot moves. A drain that was cancelled, or a move that is
 /// over, leaves two equal tasks for a while: a plan may keep such a pair, and never creates one.
+/// Tasks on silent nodes do not count.
 fn slot_holds(
     state: &State,
     before: &BTreeSet<TaskId>,
@@ -146,6 +147,9 @@ fn slot_holds(
     slot: Slot,
     tasks: &[&Task],
 ) {
+    let is_heard =
+        |task: &&Task| task.node.and_then(|id| state.node(id)).is_none_or(|it| !it.is_silent());
+    let tasks: Vec<_> = tasks.iter().copied().filter(is_heard).collect();
     let leaves = |task: &&&Task| {
         let node = task.node.and_then(|id| state.node(id));
         node.is_some_and(|node| node.spec.availability == Availability::Drain)
@@ -160,9 +164,10 @@ fn slot_holds(
     });
     let moves = state.service(service).is_some_and(|it| it.moves_to(slot).is_some());
     assert!(
-        tasks.len() == 1
-            || (moves || was_there) && tasks.len() == 2
-            || start_first && (was_there || versions.len() + leaving >= tasks.len()),
+        tasks.len() <= 1
+            || was_there
+            || moves && tasks.len() == 2
+            || start_first && versions.len() + leaving >= tasks.len(),
         "{} live tasks in {slot:?}",
         tasks.len()
     );

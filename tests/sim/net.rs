@@ -234,7 +234,7 @@ impl Net {
         self.lock().machine(host)
     }
 
-    fn is_open(&self, from: Host, to: Host) -> bool {
+    pub(crate) fn is_open(&self, from: Host, to: Host) -> bool {
         !self.lock().link_conditions(from, to).is_cut
     }
 

@@ -89,7 +89,7 @@ pub(crate) fn plan(profile: Profile, seed: u64) -> Plan {
 fn simulate(seed: u64, plan: Plan, faults: InjectedFaults) -> Outcome {
     match plan.profile {
         Profile::Raft => world::run(seed, plan, faults),
-        Profile::Cluster | Profile::Big => cluster::run(seed, plan, faults),
+        Profile::Cluster | Profile::Big | Profile::Silence => cluster::run(seed, plan, faults),
     }
 }
 
@@ -207,7 +207,11 @@ pub(crate) fn run(request: &SweepOptions) {
         let missing: Vec<_> =
             request.profile.kinds().iter().filter(|kind| !total.fired.contains_key(kind)).collect();
         assert!(missing.is_empty(), "coverage: these faults never struck: {missing:?}");
-        assert!(total.snapshots > 0, "coverage: no member was ever brought up by a snapshot");
+        let writes_much = request.profile != Profile::Silence;
+        assert!(
+            total.snapshots > 0 || !writes_much,
+            "coverage: no member was ever brought up by a snapshot"
+        );
     }
 }
 

@@ -41,6 +41,14 @@ pub(crate) enum FaultKind {
     Unhealthy,
     NetworkFails,
     NodeGoes,
+    /// A process is paused again and again, and runs briefly in between.
+    Stutter,
+    /// The leader's process is paused.
+    LeaderPause,
+    /// The leader's process gets a fraction of the processor time that it needs.
+    SlowLeader,
+    /// The managers are cut off from the workers, and the links return one by one.
+    ManagersCutOff,
 }
 
 impl FaultKind {
@@ -68,7 +76,7 @@ impl FaultKind {
     ];
 
     /// The faults of the profiles `cluster` and `big`.
-    pub(crate) const CLUSTER: [Self; 25] = [
+    pub(crate) const CLUSTER: [Self; 29] = [
         Self::Split,
         Self::OneWay,
         Self::Partial,
@@ -94,7 +102,15 @@ impl FaultKind {
         Self::Unhealthy,
         Self::NetworkFails,
         Self::NodeGoes,
+        Self::Stutter,
+        Self::LeaderPause,
+        Self::SlowLeader,
+        Self::ManagersCutOff,
     ];
+
+    /// The faults of the profile `silence`: they close no connection, and stop no container.
+    const SILENT: [Self; 5] =
+        [Self::Pause, Self::Stutter, Self::LeaderPause, Self::SlowLeader, Self::ManagersCutOff];
 
     /// Faults that affect one machine only, and operations that should cause no disruption.
     const GENTLE: [Self; 6] = [
@@ -117,6 +133,8 @@ pub(crate) enum Profile {
     Cluster,
     /// As many nodes and tasks as one core can simulate.
     Big,
+    /// Services that nobody changes, while managers, agents and the links between them fall silent.
+    Silence,
 }
 
 impl Profile {
@@ -125,6 +143,7 @@ impl Profile {
         match self {
             Self::Raft => &FaultKind::RAFT,
             Self::Cluster => &FaultKind::CLUSTER,
+            Self::Silence => &FaultKind::SILENT,
             Self::Big => {
                 &[FaultKind::HandOver, FaultKind::Crash, FaultKind::PowerCut, FaultKind::Split]
             }
@@ -172,6 +191,7 @@ impl Plan {
             Profile::Raft => Self::raft(rng),
             Profile::Cluster => Self::cluster(rng),
             Profile::Big => Self::big(rng),
+            Profile::Silence => Self::silence(rng),
         }
     }
 
@@ -236,6 +256,21 @@ impl Plan {
         Self { profile, managers, workers, prefix, clients: 1, faults, lasts }
     }
 
+    fn silence(rng: &mut Rng) -> Self {
+        let managers = if rng.permille(500) { 1 } else { 3 };
+        let (mut faults, mut at) = (Vec::new(), Duration::ZERO);
+        let mut kinds = FaultKind::SILENT.to_vec();
+        rng.shuffle(&mut kinds);
+        for kind in kinds {
+            let longest = if kind == FaultKind::ManagersCutOff { 45_000 } else { 14_000 };
+            let (lasts, who) = (rng.millis(2_500, longest), [rng.index(420), rng.index(420)]);
+            faults.push(Fault { kind, at, lasts, who, much: rng.next() });
+            at += lasts + rng.millis(0, 12_000);
+        }
+        let (profile, workers) = (Profile::Silence, 3 + rng.index(3));
+        Self { profile, managers, workers, prefix: 24, clients: 1, faults, lasts: at }
+    }
+
     fn big(rng: &mut Rng) -> Self {
         let lasts = Duration::from_secs(60);
         let mut faults = Vec::new();
@@ -255,6 +290,23 @@ impl Fault {
     /// The host that the fault affects, in a cluster of `hosts` machines.
     pub(crate) const fn host(&self, hosts: usize) -> Host {
         self.who[0] % hosts
+    }
+
+    /// Whether a fault of the kind `ManagersCutOff` still separates a worker from the managers. The links return during
+    /// its last third.
+    pub(crate) fn cuts_off(&self, worker: Host, now: Duration) -> bool {
+        let share = u32::try_from(Rng::new(self.much ^ worker as u64).below(1_000)).unwrap();
+        now < self.at + self.lasts - self.lasts / 3 * share / 1_000
+    }
+
+    /// The length of the pause that follows each moment in which a stuttering or slow process runs, and that of the moment.
+    pub(crate) const fn rhythm(&self) -> Option<(Duration, Duration)> {
+        let (pause, run) = match self.kind {
+            FaultKind::Stutter => (600 + self.much % 2_400, 300 + self.much % 700),
+            FaultKind::SlowLeader => (200 + self.much % 700, 50),
+            _ => return None,
+        };
+        Some((Duration::from_millis(pause), Duration::from_millis(run)))
     }
 
     /// The effect of the fault on messages between two hosts, in a cluster of `hosts` machines.

@@ -1,10 +1,12 @@
 //! Checks that clients can reach services, without waiting for a client to fail.
 //!
 //! `backends`: this node's tasks listen on the ports of their routes · `peers`: other nodes respond through the overlay
-//! network · `tunnel_port`: other nodes reach the WireGuard port, before all networks are encrypted.
+//! network · `suspects`: so do those that the managers do not hear · `tunnel_port`: other nodes reach the WireGuard
+//! port, before all networks are encrypted.
 
 mod backends;
-mod peers;
+pub(super) mod peers;
+mod suspects;
 pub(super) mod tunnel_port;
 
 use std::collections::BTreeSet;
@@ -21,13 +23,14 @@ impl AgentHandle {
         let shared = || Arc::clone(&self.shared);
         work.spawn("backend checks", backends::run(env.clone(), shared(), node, work.clone()));
         let overlay = Arc::clone(&self.deps.overlay);
-        work.spawn("overlay probes", peers::run(env.clone(), overlay, shared(), node));
+        work.spawn("overlay probes", peers::run(env.clone(), Arc::clone(&overlay), shared(), node));
+        work.spawn("suspect probes", suspects::run(env.clone(), overlay, shared(), node));
     }
 
     /// Probes nodes through the overlay networks that this node shares with them, and returns those that respond on every path.
     pub async fn probe_nodes(&self, nodes: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
         let set = self.shared.assignments.borrow().clone();
-        let paths = peers::paths(&set, self.settings.node, |_| true);
-        peers::responding(&self.deps.env, &*self.deps.overlay, &paths, nodes).await
+        let paths = peers::paths_to(&set, self.settings.node, nodes);
+        peers::responding(&self.deps.env, &*self.deps.overlay, &paths, peers::PROBE_TIMEOUT).await
     }
 }

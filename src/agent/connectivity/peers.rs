@@ -5,7 +5,6 @@
 //! number of nodes in turn, so a node's cost does not grow with the cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io::ErrorKind;
 use std::net::Ipv4Addr;
 use std::ops::Bound;
 use std::sync::Arc;
@@ -13,24 +12,21 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use swarm_domain::node::connectivity::{ConnectivityFailures, OverlayPath, OverlayTransport};
-use swarm_domain::{AssignmentSet, NetworkId, NodeId};
+use swarm_domain::{AssignmentSet, Network, NetworkId, NetworkNode, NodeId};
 use swarm_env::Env;
 
-use crate::OverlayDriver;
 use crate::shared_state::SharedState;
+use crate::{OverlayDriver, ProbeOutcome};
 
 /// The interval between two rounds of the probes that test the overlay network's connectivity to other nodes.
 const ROUND_INTERVAL: Duration = Duration::from_secs(4);
 /// The timeout of a probe. It allows for one lost SYN packet, which is retransmitted after one second.
-const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
+pub(crate) const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 /// The number of overlay network paths to other nodes that each round probes, in addition to the paths that have failed
 /// before.
 const PATHS_PER_ROUND: usize = 4;
 /// The number of consecutive failed probes after which an overlay network path to another node is reported as broken.
 const FAILURE_THRESHOLD: u32 = 3;
-/// The TCP port to which connectivity probes connect: the DNS port of the other node's gateway, which accepts connections
-/// from its network.
-const DNS_PORT: u16 = 53;
 
 /// The source and destination of a connectivity probe: the gateway addresses of this node and of the other node in a
 /// shared overlay network.
@@ -80,15 +76,6 @@ impl OverlayProbeSchedule {
     }
 }
 
-/// The result of one probe of the overlay network's connectivity to another node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum ProbeOutcome {
-    Response,
-    NoResponse,
-    /// No probe was sent, because this node has not set up the overlay network.
-    NotSent,
-}
-
 /// Probes the nodes with which this node shares a network that has a service, for as long as the agent runs.
 pub(crate) async fn run(
     env: Env,
@@ -106,7 +93,9 @@ pub(crate) async fn run(
             paths = self::paths(&set, node, |it| set.endpoints_in(it).next().is_some());
         }
         let round = schedule.next_round(&paths);
-        let outcomes = join_all(round.iter().map(|path| probe(&env, &*overlay, paths[path]))).await;
+        let outcomes =
+            join_all(round.iter().map(|path| probe(&env, &*overlay, paths[path], PROBE_TIMEOUT)))
+                .await;
         round.into_iter().zip(outcomes).for_each(|(path, outcome)| schedule.record(path, outcome));
         let failed = schedule.failed_paths();
         shared.connectivity.send_if_modified(|known| {
@@ -117,17 +106,17 @@ pub(crate) async fn run(
     }
 }
 
-/// Probes all paths to some nodes once, and returns the nodes that have a path and respond on each.
-pub(super) async fn responding(
+/// Probes some paths once, and returns the nodes that have a path and respond on each.
+pub(crate) async fn responding(
     env: &Env,
     overlay: &dyn OverlayDriver,
     paths: &BTreeMap<OverlayPath, Gateways>,
-    nodes: &BTreeSet<NodeId>,
+    timeout: Duration,
 ) -> BTreeSet<NodeId> {
-    let probes = paths.iter().filter(|(path, _)| nodes.contains(&path.node));
-    let outcomes =
-        join_all(probes.map(|(path, it)| async { (path.node, probe(env, overlay, *it).await) }))
-            .await;
+    let probes = paths
+        .iter()
+        .map(|(path, it)| async { (path.node, probe(env, overlay, *it, timeout).await) });
+    let outcomes = join_all(probes).await;
     let mut responding: BTreeSet<_> = outcomes.iter().map(|(node, _)| *node).collect();
     for (node, _) in outcomes.iter().filter(|(_, outcome)| *outcome != ProbeOutcome::Response) {
         responding.remove(node);
@@ -136,36 +125,65 @@ pub(super) async fn responding(
 }
 
 /// Returns the overlay network paths to the nodes with which this node shares one of the selected networks.
-pub(super) fn paths(
+fn paths(
     set: &AssignmentSet,
     node: NodeId,
     is_selected: impl Fn(NetworkId) -> bool,
 ) -> BTreeMap<OverlayPath, Gateways> {
+    let networks = set.networks().filter(|it| is_selected(it.id));
+    paths_through(
+        set,
+        node,
+        networks.flat_map(|network| set.gateways_in(network.id).map(move |it| (network, it))),
+    )
+}
+
+/// Returns the overlay network paths to some nodes.
+pub(crate) fn paths_to(
+    set: &AssignmentSet,
+    node: NodeId,
+    others: &BTreeSet<NodeId>,
+) -> BTreeMap<OverlayPath, Gateways> {
+    let pairs =
+        set.networks().flat_map(|network| others.iter().map(move |other| (network, *other)));
+    paths_through(
+        set,
+        node,
+        pairs.filter_map(|(network, other)| Some((network, set.network_node(network.id, other)?))),
+    )
+}
+
+fn paths_through<'a>(
+    set: &AssignmentSet,
+    node: NodeId,
+    gateways: impl Iterator<Item = (&'a Arc<Network>, &'a Arc<NetworkNode>)>,
+) -> BTreeMap<OverlayPath, Gateways> {
     let mut paths = BTreeMap::new();
     let Some(own) = set.peer(node) else { return paths };
-    for network in set.networks().filter(|it| is_selected(it.id)) {
-        let Some(own_part) = set.network_node(network.id, node) else { continue };
-        for part in set.gateways_in(network.id).filter(|part| part.node != node) {
-            let Some(peer) = set.peer(part.node) else { continue };
-            let is_encrypted = network.is_encrypted() || own.nat.is_some() || peer.nat.is_some();
-            let transport =
-                if is_encrypted { OverlayTransport::WireGuard } else { OverlayTransport::Vxlan };
-            let path = OverlayPath { node: part.node, transport };
-            paths.entry(path).or_insert((own_part.gateway, part.gateway));
-        }
+    for (network, part) in gateways.filter(|(_, part)| part.node != node) {
+        let Some((own_part, peer)) = set.network_node(network.id, node).zip(set.peer(part.node))
+        else {
+            continue;
+        };
+        let is_encrypted = network.is_encrypted() || own.nat.is_some() || peer.nat.is_some();
+        let transport =
+            if is_encrypted { OverlayTransport::WireGuard } else { OverlayTransport::Vxlan };
+        let path = OverlayPath { node: part.node, transport };
+        paths.entry(path).or_insert((own_part.gateway, part.gateway));
     }
     paths
 }
 
-/// Opens a TCP connection from this node's gateway to the other node's gateway. A refused connection also proves that the
-/// overlay network works: the other node's daemon is only restarting.
-async fn probe(env: &Env, overlay: &dyn OverlayDriver, (own, other): Gateways) -> ProbeOutcome {
-    let Some(socket) = overlay.gateway_socket(own) else { return ProbeOutcome::NotSent };
-    match env.clock.timeout(PROBE_TIMEOUT, socket.connect((other, DNS_PORT).into())).await {
-        Ok(Ok(_)) => ProbeOutcome::Response,
-        Ok(Err(error)) if error.kind() == ErrorKind::ConnectionRefused => ProbeOutcome::Response,
-        Ok(Err(_)) | Err(_) => ProbeOutcome::NoResponse,
-    }
+async fn probe(
+    env: &Env,
+    overlay: &dyn OverlayDriver,
+    (own, other): Gateways,
+    timeout: Duration,
+) -> ProbeOutcome {
+    env.clock
+        .timeout(timeout, overlay.probe_gateway(own, other))
+        .await
+        .unwrap_or(ProbeOutcome::NoResponse)
 }
 
 #[cfg(test)]

@@ -1,10 +1,12 @@
 //! An at-most-once task stops when its node is partitioned from the cluster, and starts only while the leader
-//! acknowledges the node's heartbeats.
+//! acknowledges the node's heartbeats. The writer of a local volume follows that volume's lease instead (`volume_lease`).
 
 use swarm_domain::TaskState;
+use swarm_domain::volume::lease::FencingMode;
 use swarm_runtime::ContainerPhase;
 
 use super::TaskRunner;
+use super::volume_lease::LeaseEnd;
 use crate::fencing::LeaderContact;
 use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::worker::TaskAssignment;
@@ -17,6 +19,8 @@ pub(super) struct TaskFencing {
     count_at_start: u64,
     /// Whether the task is stopping because its node was partitioned from the leader for too long after the task started.
     pub(super) is_fenced: bool,
+    /// Why the lease of the task's volume has ended the task, if it has.
+    pub(super) lease_end: Option<LeaseEnd>,
 }
 
 impl TaskRunner {
@@ -24,7 +28,9 @@ impl TaskRunner {
     /// the task started. This is final, because the managers may have started a replacement meanwhile.
     pub(super) fn apply_fencing(&mut self, wanted: &mut TaskAssignment) {
         let runs = matches!(self.seen, ObservedContainer::Present(ContainerPhase::Running(_)));
-        if !wanted.is_once() || !runs && self.status.state < TaskState::Starting {
+        if wanted.fencing() != Some(FencingMode::Leader)
+            || !runs && self.status.state < TaskState::Starting
+        {
             self.fencing.count_at_start = wanted.contact.fence_count;
         } else if wanted.contact.fence_count > self.fencing.count_at_start {
             self.fencing.is_fenced |=
@@ -37,8 +43,9 @@ impl TaskRunner {
     /// Completes when this task must stop because its node has been partitioned from the leader for too long.
     pub(super) async fn wait_for_fencing(&self, wanted: &TaskAssignment) {
         let mut contact = self.context.shared.contact.subscribe();
+        let follows_leader = wanted.fencing() == Some(FencingMode::Leader);
         let is_later =
-            |it: &LeaderContact| wanted.is_once() && it.fence_count > self.fencing.count_at_start;
+            |it: &LeaderContact| follows_leader && it.fence_count > self.fencing.count_at_start;
         let has_ended = contact.wait_for(is_later).await.is_err();
         if has_ended {
             std::future::pending().await
@@ -47,6 +54,9 @@ impl TaskRunner {
 
     /// The error text of a task that was shut down; empty for a regular stop.
     pub(super) fn shutdown_error(&self) -> String {
+        if let Some(end) = self.fencing.lease_end {
+            return end.message().to_owned();
+        }
         if !self.fencing.is_fenced {
             return self.kill_message();
         }

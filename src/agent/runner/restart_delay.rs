@@ -24,7 +24,7 @@ impl TaskRunner {
     /// Whether the task must wait before it starts.
     pub(super) fn start_gate(&mut self, wanted: &TaskAssignment) -> TaskStartCondition {
         let Some(inputs) = &wanted.inputs else { return TaskStartCondition::Open };
-        if wanted.is_once() && !wanted.contact.is_connected {
+        if wanted.may_be_duplicate() {
             return TaskStartCondition::AwaitingManager;
         }
         let clock = &self.context.env.clock;

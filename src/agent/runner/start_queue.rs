@@ -48,6 +48,7 @@ mod tests {
             is_paused: false,
             inputs: None,
             contact: LeaderContact::default(),
+            leases: std::sync::Arc::default(),
         };
         let (orders, wanted) = watch::channel(order(DesiredTaskState::Run));
         let starts = Semaphore::new(1);

@@ -50,19 +50,19 @@ impl ManagerSession<'_> {
             let next = AssignmentSet::clone(&known).after(diff.clone())?;
             if !next.endpoints.differences(&known.endpoints).is_empty() {
                 let (endpoints, known) = (next.endpoints.clone(), AssignmentSet::clone(&known));
-                shared.assignments.send_replace(Arc::new(AssignmentSet { endpoints, ..known }));
+                shared.publish_assignments(Arc::new(AssignmentSet { endpoints, ..known }));
             }
             (next, diff)
         };
         if !news.is_empty() || news.to != known.position {
             if let Err(error) = self.write(JournalEntry::Diff(news)).await {
                 // The next session compares with what is in the journal.
-                self.connector.shared.assignments.send_replace(known);
+                self.connector.shared.publish_assignments(known);
                 return Err(error);
             }
             let Env { faults, clock, .. } = &self.connector.env;
             faults.hit_async(Failpoint::AgentAfterLedger, &**clock).await;
-            shared.assignments.send_replace(Arc::new(next));
+            shared.publish_assignments(Arc::new(next));
         }
         if complete {
             shared.confirmed.send_if_modified(|known| !std::mem::replace(known, true));

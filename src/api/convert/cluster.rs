@@ -11,10 +11,10 @@ use super::{common_members, put, spec_value, value};
 use crate::schemas;
 
 /// The cluster as `GET /info` shows it; `GET /swarm` adds the join tokens.
-pub(crate) fn cluster(cluster: &Cluster) -> Value {
+pub(crate) fn cluster(cluster: &Cluster, nodes: usize) -> Value {
     let mut members =
         common_members(cluster.id.to_string(), &cluster.meta, cluster.meta.spec_revision);
-    put(&mut members, "Spec", spec(cluster));
+    put(&mut members, "Spec", spec(cluster, nodes));
     let roots = cluster.roots_pem();
     put(&mut members, "TLSInfo", tls_info(Some(&roots), &cluster.issuer().root_pem));
     let rotation = cluster.trust.rotation.as_ref();
@@ -37,13 +37,15 @@ pub(crate) fn cluster(cluster: &Cluster) -> Value {
 
 /// Converts the cluster's spec to Docker's JSON. Docker's default Raft settings are added, because clients expect these
 /// fields.
-fn spec(cluster: &Cluster) -> Value {
+fn spec(cluster: &Cluster, nodes: usize) -> Value {
     let mut spec = spec_value(&cluster.spec, schemas::CLUSTER);
     // Accounts, admission webhooks and storage classes have their own routes, which never reveal keys.
     if let Some(members) = spec.as_object_mut() {
         members.remove("Access");
         members.remove("AdmissionWebhooks");
         members.remove("StorageClasses");
+        let period = cluster.spec.dispatcher.shown_period(nodes);
+        put(members, "Dispatcher", json!({"HeartbeatPeriod": period}));
     }
     if let Some(raft) = spec.get_mut("Raft").and_then(Value::as_object_mut) {
         for (name, number) in RAFT_DEFAULTS {

@@ -12,6 +12,7 @@ use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
 use swarm_domain::task::TaskAddress;
 use swarm_domain::{TaskState, Timestamp};
+use swarm_health::progress::is_counted;
 use swarm_health::{LocalImageIndex, RouteConflictWarnings};
 use swarm_state::State;
 
@@ -192,7 +193,7 @@ pub(crate) fn show_new_rollback(shown: &mut Value, service: &Service, now: Times
 /// still run.
 pub(crate) fn service_status(state: &State, service: &Service) -> Value {
     let (mut running, mut wanted, mut completed) = (0u64, 0u64, 0u64);
-    for task in state.tasks_of(service.id).filter(|task| service.is_in_current_run(task)) {
+    for task in state.tasks_of(service.id).filter(|task| is_counted(state, service, task)) {
         let is_done = service.job.is_some() && task.status.state == TaskState::Complete;
         let is_wanted = task.desired <= TaskState::Running && !is_done;
         let is_ready = !task.status.condition().is_not_ready();

@@ -139,7 +139,8 @@ pub(crate) fn task_error(state: &State, task: &Task, now: Timestamp) -> String {
         None if !status.error.is_empty() => status.error.clone(),
         None if is_stopped(state, task) => "stopped manually".to_owned(),
         None if state.waits_for_predecessor(task) => "waiting for the old task to stop".to_owned(),
-        None => port_conflicts(state, task),
+        None => swarm_health::services::lost_task_note(state, task)
+            .unwrap_or_else(|| port_conflicts(state, task)),
     };
     match state.disruption_budget_wait(task) {
         Some(wait) if error.is_empty() => wait,

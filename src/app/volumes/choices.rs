@@ -94,6 +94,17 @@ pub async fn adopt(app: &App, by: &ChangeOrigin, copies: &[String]) -> Result<()
             all.extend(present.map(|it| VolumeClaim::clone(it)).chain(claims.iter().cloned()));
             changed.extend(claims);
         }
+        let former = changed
+            .iter()
+            .filter_map(|it| state.claims.get(&it.id))
+            .filter(|it| it.node != node.id);
+        if let Some(advice) =
+            former.filter_map(|it| state.unfenced_writer_advice(it.node, &it.volume)).next()
+        {
+            return Err(Error::conflict(format!(
+                "a task that must never run twice may still write to the current copy: {advice}, then try again"
+            )));
+        }
         relocation::check(state, node, &all, VolumeGroupSplitPolicy::Refuse)?;
         Ok(put_claims(state, changed))
     };

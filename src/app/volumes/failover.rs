@@ -15,7 +15,7 @@ use swarm_domain::access::audit::AuditEvent;
 use swarm_domain::volume::claim::{StandbyCopy, VolumeCutover};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::failover::FailoverRecord;
-use swarm_domain::{Format, NodeId, VolumeClaim};
+use swarm_domain::{Format, NodeId, Timestamp, VolumeClaim};
 use swarm_env::AsyncTaskScope;
 use swarm_raft::Store;
 use swarm_state::data::failover::{
@@ -64,8 +64,9 @@ pub async fn run(app: App) {
 async fn reconcile(app: &App, store: Store) {
     let term = TermScope(app.scope.child("volume-failover"));
     let mut attempts: BTreeMap<FailoverGroupKey, watch::Sender<StandbyAttempts>> = BTreeMap::new();
+    let (elected, mut pause) = (app.env.clock.instant(), POLL_INTERVAL);
     loop {
-        app.env.clock.sleep(POLL_INTERVAL).await;
+        app.env.clock.sleep(std::mem::replace(&mut pause, POLL_INTERVAL)).await;
         let (view, mut earlier) = (store.view(), std::mem::take(&mut attempts));
         for group in FailoverGroup::all(&view) {
             let key = FailoverGroupKey {
@@ -75,7 +76,12 @@ async fn reconcile(app: &App, store: Store) {
             let of_group = earlier.remove(&key).unwrap_or_default();
             attempts.insert(key.clone(), of_group.clone());
             match next_step(app, &group, &of_group) {
-                FailoverStep::Wait => {}
+                FailoverStep::Wait => {
+                    pause = pause.min(time_to_failover(&group, app.env.clock.now()))
+                }
+                // The previous leader may have renewed the lost node's lease.
+                FailoverStep::FailOver(plan)
+                    if app.env.clock.instant().since(elected) < plan.delay => {}
                 // One after the other, so that two replicas with volumes of the same name do not get the same node.
                 FailoverStep::SetStandby(_) | FailoverStep::RemoveStandby => {
                     if let Err(error) = assign_standby(app, &key, &of_group).await {
@@ -95,6 +101,13 @@ async fn reconcile(app: &App, store: Store) {
             }
         }
     }
+}
+
+/// The time until a group fails over, as far as it is known.
+fn time_to_failover(group: &FailoverGroup<'_>, now: Timestamp) -> Duration {
+    let plan =
+        group.is_lost().then(|| group.plan(now).ok()).flatten().filter(|it| it.not_before > now);
+    plan.map_or(Duration::MAX, |it| it.not_before.since(now))
 }
 
 fn next_step(

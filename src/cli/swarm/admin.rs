@@ -9,7 +9,7 @@ use swarm_client::engine_api::payloads::SecretOrConfigKind;
 use swarm_client::reply;
 use swarm_domain::Nanos;
 use swarm_domain::access::swarm_api::{ENGINE, LABEL_API};
-use swarm_domain::cluster::ClusterSpec;
+use swarm_domain::cluster::{ClusterSpec, DispatcherSpec};
 use swarm_domain::route::ProxySpec;
 use swarm_domain::service::placement::labels::PLACEMENT;
 use swarm_values::UsageError;
@@ -86,7 +86,7 @@ pub(crate) struct ClusterSpecFlags {
     /// (default 0)
     #[arg(long, value_name = "PERCENT")]
     clean_above: Option<u32>,
-    /// Dispatcher heartbeat period; stored for compatibility with Docker, but has no effect
+    /// A node is down after three such periods without a heartbeat, such as 5s; 0: the default, about 2 s in all
     #[arg(long, value_name = "DURATION", value_parser = number::duration, hide = true)]
     dispatcher_heartbeat: Option<Nanos>,
     /// Number of log entries between Raft snapshots; stored for compatibility with Docker, but has no effect
@@ -142,7 +142,9 @@ impl ClusterSpecFlags {
             spec.clean_above = self.clean_above;
         }
         if let Some(period) = self.dispatcher_heartbeat {
-            spec.dispatcher.heartbeat_period = period;
+            // 0 is sent as it is: the default's five seconds would count as a choice.
+            spec.dispatcher =
+                DispatcherSpec { heartbeat_period: period, ..DispatcherSpec::chosen(period) };
         }
         if let Some(interval) = self.snapshot_interval {
             spec.raft.insert("SnapshotInterval".to_owned(), interval.into());

@@ -25,6 +25,7 @@ fn big(tasks: u16) -> Zone {
             let [high, low] = number.to_be_bytes();
             Endpoint {
                 unconfirmed: false,
+                suspect: false,
                 started: false,
                 task: swarm_domain::TaskId::from_bytes(id),
                 slot: Slot::Number(u32::from(number) + 1),

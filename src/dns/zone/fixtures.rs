@@ -62,6 +62,21 @@ pub(crate) fn local_task(set: &mut AssignmentSet, number: u8, addresses: &[(Netw
     })));
 }
 
+fn endpoint(number: u8, slot: Slot, addr: &str) -> Endpoint {
+    let (task, node, addr) = (task(number), ME, ip(addr));
+    Endpoint {
+        unconfirmed: false,
+        suspect: false,
+        started: false,
+        task,
+        slot,
+        node,
+        addr,
+        serving: true,
+        port: None,
+    }
+}
+
 /// Two networks: in `Net1` the service Web (three tasks, the third does not serve) and the service
 /// `idle` (none serves), in `net2` the global service `db`. Tasks of this node: 20 in net1, 21 in net2,
 /// 22 in both.
@@ -84,10 +99,6 @@ pub(crate) fn set() -> AssignmentSet {
         serves_ingress: true,
     };
     set.insert(AssignmentItem::Peer(Arc::new(peer)));
-    let endpoint = |number: u8, slot, addr: &str, serving| {
-        let (task, node, addr) = (task(number), ME, ip(addr));
-        Endpoint { unconfirmed: false, started: false, task, slot, node, addr, serving, port: None }
-    };
     let port = |name: &str, target_port| PortConfig {
         name: name.to_owned(),
         target_port,
@@ -119,13 +130,18 @@ pub(crate) fn set() -> AssignmentSet {
         })));
     };
     let web = vec![
-        endpoint(11, Slot::Number(1), "10.1.0.11", true),
-        endpoint(12, Slot::Number(2), "10.1.0.12", true),
-        endpoint(13, Slot::Number(3), "10.1.0.13", false),
+        endpoint(11, Slot::Number(1), "10.1.0.11"),
+        endpoint(12, Slot::Number(2), "10.1.0.12"),
+        Endpoint { serving: false, ..endpoint(13, Slot::Number(3), "10.1.0.13") },
     ];
     service(one, 1, "Web", web);
-    service(one, 2, "idle", vec![endpoint(14, Slot::Number(1), "10.1.0.14", false)]);
-    service(two, 3, "db", vec![endpoint(15, Slot::Node(ME), "10.2.0.15", true)]);
+    service(
+        one,
+        2,
+        "idle",
+        vec![Endpoint { serving: false, ..endpoint(14, Slot::Number(1), "10.1.0.14") }],
+    );
+    service(two, 3, "db", vec![endpoint(15, Slot::Node(ME), "10.2.0.15")]);
     local_task(&mut set, 20, &[(one, "10.1.0.20")]);
     local_task(&mut set, 21, &[(two, "10.2.0.21")]);
     local_task(&mut set, 22, &[(one, "10.1.0.22"), (two, "10.2.0.22")]);

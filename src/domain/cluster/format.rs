@@ -150,8 +150,15 @@ impl Format {
     pub const ONE_TO_ONE_NAT: Self = Self(6);
     /// The first data format version in which an admin can choose the nodes that serve published ports and routes.
     pub const INGRESS_NODES: Self = Self(6);
+    /// The first data format version that records for which nodes the replacement of tasks is held back.
+    pub const REPLACEMENT_HOLDS: Self = Self(7);
+    /// The first data format version that tells a heartbeat period of five seconds from Docker's default.
+    pub const EXPLICIT_HEARTBEAT: Self = Self(7);
+    /// The first data format version in which the writer of a local volume outlives the managers, and whose agents renew
+    /// its lease with the standby node.
+    pub const VOLUME_LEASES: Self = Self(7);
     /// The newest data format version that this release supports.
-    pub const NEWEST: Self = Self(6);
+    pub const NEWEST: Self = Self(7);
 
     /// Whether this data format version includes a feature.
     #[must_use]

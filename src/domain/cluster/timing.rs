@@ -6,6 +6,13 @@
 
 use std::time::Duration;
 
+/// The number of heartbeat periods without a heartbeat after which a node is down, as in Docker.
+const PERIODS_PER_LEASE: u32 = 3;
+/// The longest time between two heartbeats of an agent. Draining and fencing depend on them, whatever the period.
+const MAX_AGENT_HEARTBEAT: Duration = Duration::from_millis(1_024);
+/// The longest time from the expiry of a volume's lease until its writers are paused.
+const PAUSE_TIMEOUT: Duration = Duration::from_secs(1);
+
 /// The timeouts on which several parts of the cluster depend.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Timing {
@@ -23,9 +30,11 @@ pub struct Timing {
     pub lease: Duration,
     /// The grace period after an election during which the new leader declares no node down.
     pub new_leader_grace: Duration,
-    /// The time for which a node keeps its tasks after its session was closed. A connection that was closed, and did not
-    /// time out, shows that the host is still running.
+    /// The time that an agent gets to open a new session: after it has closed its last one, which shows that its host is
+    /// still running, or after it has lost its manager.
     pub restart_grace: Duration,
+    /// The minimum time from marking a node as down to stopping its tasks. A node that returns sooner keeps them.
+    pub return_grace: Duration,
     /// The minimum time between removing a task from load balancing and stopping its container.
     pub drain: Duration,
     /// The maximum time between removing a task from load balancing and stopping its container. It applies while some
@@ -37,6 +46,9 @@ pub struct Timing {
     /// The time without an acknowledged heartbeat after which a node fences itself: it stops the tasks of services
     /// labelled `swarm.once`, whose replicas must never run twice at the same time.
     pub fence_timeout: Duration,
+    /// The time for which the writer of a volume with failover runs after the leader or the standby node has renewed its
+    /// lease. Its containers are then paused.
+    pub volume_lease: Duration,
     /// Longest time from SIGKILL to the end of a container's last process.
     pub kill_timeout: Duration,
     /// Time for which managers may still confirm heartbeats after they have lost the majority.
@@ -56,10 +68,12 @@ impl Timing {
         lease: Duration::from_millis(2_200),
         new_leader_grace: Duration::from_millis(3_000),
         restart_grace: Duration::from_secs(10),
+        return_grace: Duration::from_secs(10),
         drain: Duration::from_millis(250),
         drain_max: Duration::from_millis(1_000),
         format_hold: Duration::from_secs(600),
         fence_timeout: Duration::from_secs(20),
+        volume_lease: Duration::from_secs(10),
         kill_timeout: Duration::from_secs(2),
         stale_confirmation_window: Duration::from_secs(2),
         address_quarantine: Duration::from_secs(60),
@@ -79,6 +93,20 @@ impl Timing {
             leaderless_max: self.leaderless_max + Duration::from_secs(1) * steps,
             lease: self.lease + Duration::from_millis(1_200) * steps,
             new_leader_grace: self.new_leader_grace + Duration::from_secs(2) * steps,
+            restart_grace: self.restart_grace + Duration::from_secs(2) * steps,
+            ..self
+        }
+    }
+
+    /// Returns the timings for the heartbeat period that an admin has set. A period never shortens a timeout.
+    #[must_use]
+    pub fn with_heartbeat_period(self, period: Duration) -> Self {
+        let extension = period.saturating_mul(PERIODS_PER_LEASE).saturating_sub(self.lease);
+        Self {
+            agent_heartbeat: self.agent_heartbeat.max(period.min(MAX_AGENT_HEARTBEAT)),
+            lease: self.lease.saturating_add(extension),
+            new_leader_grace: self.new_leader_grace.saturating_add(extension),
+            restart_grace: self.restart_grace.saturating_add(extension),
             ..self
         }
     }
@@ -88,8 +116,17 @@ impl Timing {
     /// drift: the node's and the leader's clocks may each run a twelfth too fast or slow while being slewed.
     #[must_use]
     pub fn fencing_delay(&self, grace: Duration) -> Duration {
-        let stopped = self.fence_timeout.saturating_add(grace).saturating_add(self.kill_timeout);
-        stopped.saturating_add(stopped / 5).saturating_add(self.stale_confirmation_window)
+        with_drift_margin(
+            self.fence_timeout.saturating_add(grace).saturating_add(self.kill_timeout),
+        )
+        .saturating_add(self.stale_confirmation_window)
+    }
+
+    /// The time after a renewal of a volume's lease by which its writers are certainly paused, unless another renewal
+    /// has followed.
+    #[must_use]
+    pub fn volume_lease_expiry(&self) -> Duration {
+        with_drift_margin(self.volume_lease.saturating_add(PAUSE_TIMEOUT))
     }
 
     /// Whether the heartbeat intervals and timeouts are in the order, from shorter to longer, that the cluster protocol
@@ -115,6 +152,10 @@ impl Timing {
     }
 }
 
+fn with_drift_margin(time: Duration) -> Duration {
+    time.saturating_add(time / 5)
+}
+
 impl Default for Timing {
     fn default() -> Self {
         Self::DEFAULT
@@ -129,5 +170,21 @@ mod tests {
     fn times_are_in_order_at_every_size() {
         assert_eq!(Timing::DEFAULT.for_nodes(250), Timing::DEFAULT);
         assert!([1, 500, 5_000].iter().all(|nodes| Timing::DEFAULT.for_nodes(*nodes).is_ordered()));
+    }
+
+    #[test]
+    fn a_heartbeat_period_only_lengthens_timeouts() {
+        let with = |millis| Timing::DEFAULT.with_heartbeat_period(Duration::from_millis(millis));
+        assert_eq!(with(10), Timing::DEFAULT);
+        let slow = with(5_000);
+        assert_eq!(
+            (slow.lease, slow.agent_heartbeat),
+            (Duration::from_secs(15), MAX_AGENT_HEARTBEAT)
+        );
+        assert!(slow.lease < slow.new_leader_grace && slow.new_leader_grace < slow.restart_grace);
+        assert_eq!(
+            slow.fencing_delay(Duration::ZERO),
+            Timing::DEFAULT.fencing_delay(Duration::ZERO)
+        );
     }
 }

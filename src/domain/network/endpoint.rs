@@ -215,6 +215,10 @@ pub struct EndpointsChange {
 /// A task that has an address on a network. Tasks that do not serve yet, or no longer, are
 /// included, since the overlay network must reach them as soon as they have an address.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "one per field of the message that older agents read"
+)]
 pub struct Endpoint {
     /// The ID of the task that this endpoint belongs to.
     pub task: TaskId,
@@ -228,9 +232,12 @@ pub struct Endpoint {
     /// must be running. A task on an unreachable node is used only if the service has no other task that is more likely
     /// to respond.
     pub serving: bool,
-    /// Whether the task is left out of the service's DNS records only because its node's daemon is unreachable. The
+    /// Whether the task is left out of the service's DNS records only because the managers do not hear its node. The
     /// task's own DNS names still resolve, since they cannot refer to another task.
     pub unconfirmed: bool,
+    /// Whether the task's host may be down. Each node finds that out with its own probes, and lets an unconfirmed task
+    /// serve while they succeed.
+    pub suspect: bool,
     /// Whether the task has been ordered to start and not yet to stop, whether or not it is ready. The flag is only set
     /// for services that publish DNS names for tasks that are not ready.
     pub started: bool,

@@ -3,16 +3,17 @@
 //! Diffs obey `a.after(a.diff(b)) = b`. Items are shared (`Arc`) and compared by pointer first. Endpoints change whenever
 //! a task starts or ends anywhere, so successive sets share their unchanged parts.
 
+mod peer;
+
 use std::collections::BTreeMap;
-use std::net::IpAddr;
 use std::sync::Arc;
 
+pub use self::peer::OverlayPeer;
 use crate::network::endpoint::{EndpointSet, EndpointsChange};
-use crate::network::nat::NatEndpoint;
-use crate::network::tunnel::TunnelKey;
 use crate::service::VersionNumber;
+use crate::volume::lease::VolumeLease;
 use crate::{
-    Config, ConfigId, Network, NetworkId, NetworkNode, NodeId, Position, Secret, SecretId,
+    ClaimId, Config, ConfigId, Network, NetworkId, NetworkNode, NodeId, Position, Secret, SecretId,
     ServiceId, SpecVersion, Table, Task, TaskId,
 };
 
@@ -47,6 +48,8 @@ pub enum AssignmentItemKey {
     Peer(NodeId),
     /// The endpoints of a service in a network of this node.
     Endpoints(NetworkId, ServiceId),
+    /// The lease of a volume whose current copy or standby copy is on this node.
+    VolumeLease(ClaimId),
 }
 
 /// An object that a node's agent needs, such as a task, secret or network: one item of the node's assignment set.
@@ -68,56 +71,12 @@ pub enum AssignmentItem {
     Peer(Arc<OverlayPeer>),
     /// The endpoints of a service in a network.
     Endpoints(Arc<EndpointSet>),
+    /// The lease of a volume whose current copy or standby copy is on this node.
+    VolumeLease(Arc<VolumeLease>),
 }
 
 /// The first and the last possible id, as the ends of a range of keys.
 const ID_RANGE_BOUNDS: [[u8; 16]; 2] = [[0; 16], [0xff; 16]];
-
-/// A cluster node as a peer in the overlay network: its addresses and tunnel keys.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct OverlayPeer {
-    /// The ID of the cluster node that is this overlay network peer.
-    pub node: NodeId,
-    /// The node's host name.
-    pub hostname: String,
-    /// The address at which the node receives VXLAN packets. For a node behind NAT, this is its address inside the
-    /// tunnels.
-    pub addr: IpAddr,
-    /// The UDP port for VXLAN packets, the same on all nodes.
-    pub port: u16,
-    /// The node's other addresses, at which its tasks may connect to published ports.
-    pub others: Vec<IpAddr>,
-    /// The public key of the node's tunnels for encrypted networks; `None` if the node does not support tunnels.
-    pub key: Option<TunnelKey>,
-    /// The WireGuard public key that the node will use after its next key rotation.
-    pub next_key: Option<TunnelKey>,
-    /// Set if the node is behind NAT and accepts no inbound connections. All its traffic then goes through tunnels.
-    pub nat: Option<NatEndpoint>,
-    /// The host's own address, if one-to-one NAT maps `addr` to it.
-    pub local_addr: Option<IpAddr>,
-    /// The public key of the relay that this node runs for nodes behind NAT; absent if it runs none.
-    pub relay: Option<TunnelKey>,
-    /// Whether tasks on the node need a network policy rule to reach protected host addresses
-    /// (`ClusterSpec::guard_hosts`).
-    pub guards: bool,
-    /// Whether the node serves published ports and routes.
-    pub serves_ingress: bool,
-}
-
-impl OverlayPeer {
-    /// The node's address on its own network.
-    #[must_use]
-    pub fn underlay_addr(&self) -> IpAddr {
-        self.nat.as_ref().map(|nat| nat.lan).or(self.local_addr).unwrap_or(self.addr)
-    }
-
-    /// The largest packet that the node sends to other nodes, whatever its interface allows. Clouds have jumbo frames only
-    /// between private addresses.
-    #[must_use]
-    pub const fn max_mtu(&self) -> u32 {
-        if self.local_addr.is_some() { 1500 } else { u32::MAX }
-    }
-}
 
 /// The difference between two assignment sets.
 #[derive(Clone, Debug, PartialEq)]
@@ -150,6 +109,7 @@ impl AssignmentItem {
             Self::NetworkNode(part) => AssignmentItemKey::NetworkNode(part.network, part.node),
             Self::Peer(peer) => AssignmentItemKey::Peer(peer.node),
             Self::Endpoints(set) => AssignmentItemKey::Endpoints(set.network, set.service),
+            Self::VolumeLease(lease) => AssignmentItemKey::VolumeLease(lease.claim),
         }
     }
 
@@ -344,6 +304,16 @@ impl AssignmentSet {
         let [first, last] = ID_RANGE_BOUNDS.map(NodeId::from_bytes).map(AssignmentItemKey::Peer);
         self.between(first, last).filter_map(|item| match item {
             AssignmentItem::Peer(peer) => Some(peer),
+            _ => None,
+        })
+    }
+
+    /// The leases of the volumes whose current copy or standby copy is on this node.
+    pub fn volume_leases(&self) -> impl Iterator<Item = &Arc<VolumeLease>> {
+        let [first, last] =
+            ID_RANGE_BOUNDS.map(ClaimId::from_bytes).map(AssignmentItemKey::VolumeLease);
+        self.between(first, last).filter_map(|item| match item {
+            AssignmentItem::VolumeLease(lease) => Some(lease),
             _ => None,
         })
     }

@@ -3,17 +3,16 @@
 
 use super::placement::spread_key;
 use crate::ServiceSpec;
-use crate::cluster::{ClusterSpec, DispatcherSpec, RAFT_DEFAULTS};
+use crate::cluster::timing::Timing;
+use crate::cluster::{ClusterSpec, RAFT_DEFAULTS};
 
 impl ClusterSpec {
     /// A warning for each cluster setting that has no effect.
     #[must_use]
     pub fn without_effect(&self) -> Vec<String> {
-        let period = self.dispatcher.heartbeat_period;
-        let beats = period.0 != 0 && period != DispatcherSpec::default().heartbeat_period;
-        let heartbeat = beats.then(|| {
-            "Dispatcher.HeartbeatPeriod has no effect: nodes send up to four heartbeats a second"
-                .to_owned()
+        let shortest = Timing::DEFAULT.agent_heartbeat;
+        let heartbeat = self.dispatcher.chosen_period().filter(|it| *it < shortest).map(|_| {
+            format!("Dispatcher.HeartbeatPeriod has no effect below {}ms", shortest.as_millis())
         });
         let is_set = |member: &str, default: u64| {
             self.raft.get(member).is_some_and(|number| *number != 0 && *number != default)

@@ -166,9 +166,17 @@ pub struct StandbyCopy {
     pub error: String,
     /// Whether the copy is kept for automatic failover, which then chooses its node and updates it.
     pub is_for_failover: bool,
+    /// If the copy was made after the source had stopped its writers for a shutdown: the time that the source gave for that.
+    pub after_shutdown: Option<Timestamp>,
 }
 
 impl StandbyCopy {
+    /// Whether the copy has every write of a node that is shutting down, or has done so.
+    #[must_use]
+    pub fn has_last_writes_of(&self, source: &Node) -> bool {
+        self.after_shutdown.is_some() && self.after_shutdown == source.writers_stopped_at()
+    }
+
     /// Whether the standby copy is due for its next update.
     #[must_use]
     pub const fn is_due(&self, now: Timestamp) -> bool {

@@ -87,8 +87,10 @@ fn with_copy(data: VolumeOwnershipLookup<'_>, copy: &CurrentVolumeCopy) -> Optio
     let refusal = refusal_to_run(data.state, node, &group.members)
         .map(|it| format!(" ({it})"))
         .unwrap_or_default();
+    let first = data.state.unfenced_writer_advice(copy.node(), copy.volume());
+    let first = first.map(|it| format!("{it}; then ")).unwrap_or_default();
     Some(Remedy::losing_writes(format!(
-        "continue with the {what} on {}{loss}{refusal}: `swarm volume use {}`",
+        "{first}continue with the {what} on {}{loss}{refusal}: `swarm volume use {}`",
         node.title(),
         names.join(" ")
     )))

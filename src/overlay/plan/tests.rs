@@ -66,6 +66,7 @@ fn set() -> AssignmentSet {
         })));
         endpoints.push(Endpoint {
             unconfirmed: false,
+            suspect: false,
             started: false,
             task: TaskId::from_bytes([number; 16]),
             slot: Slot::Number(u32::from(number)),
@@ -460,6 +461,7 @@ fn incremental_plan_equals_a_plan_from_kernel_state() {
             Some(place) => endpoints.endpoints[place].serving ^= true,
             None => endpoints.endpoints.push(Endpoint {
                 unconfirmed: false,
+                suspect: false,
                 started: false,
                 task: TaskId::from_bytes([number; 16]),
                 slot: Slot::Number(u32::from(number)),

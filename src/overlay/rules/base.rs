@@ -13,6 +13,7 @@
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use swarm_domain::network::nat::TUNNEL_ADDRESS_RANGES;
+use swarm_domain::volume::lease::LEASE_PORT;
 
 use super::super::desired::{DesiredNetworkState, DesiredOverlayNetwork, ServiceKey};
 use super::super::plan::{WIREGUARD_INTERFACE, bridge_name, hex, mac_of, vxlan_name};
@@ -209,6 +210,7 @@ fn filter_chains(dns_port: u16) -> String {
 		iifname . ip daddr != @mygw drop
 		ip protocol icmp accept
 		meta l4proto {{ tcp, udp }} th dport {dns_port} accept
+		tcp dport {LEASE_PORT} accept
 		drop
 	}}
 "

@@ -11,9 +11,9 @@ use swarm_state::topology::TopologySpread;
 use super::candidates::{CandidateNodes, ConstraintIndex};
 use super::{FAILURES_WINDOW, PendingTaskGroup, PerNodeReplicaCountScope, kind};
 use crate::facts::SpecVersionSchedulingInfo;
-use crate::gateways;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
+use crate::{gateways, node_loss};
 
 /// The number of tasks of one service on each node. The value is reused from one service to the next, and only the
 /// entries of the previous service's nodes are reset.
@@ -60,7 +60,7 @@ impl ServiceTaskCounts {
             let node = plan.members[member].node();
             let Some(index) = node.and_then(|id| pass.nodes.index_of(id)) else { continue };
             let task = Arc::clone(&plan.members[member].task);
-            if plan.members[member].is_live() {
+            if plan.members[member].is_live() && !node_loss::is_superseded(pass, plan, &task) {
                 let kind = usize::from(plan.is_outdated(pass, &task));
                 self.add(index, kind);
             }

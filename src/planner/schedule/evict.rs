@@ -23,6 +23,7 @@ use super::{
     node_range,
 };
 use crate::facts::SpecVersionSchedulingInfo;
+use crate::node_loss;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
 use crate::task_usage::ResourceNeedsCache;
@@ -99,7 +100,8 @@ pub(super) fn decide(
         counts.count(pass, plan);
         let facts = counts.prepare(pass, plan, group);
         let context = &mut SchedulingContext { facts: &facts, usage, counts };
-        let waiting = waiting(pass, plan, group, context);
+        let mut waiting = waiting(pass, plan, group, context);
+        waiting.retain(|it| !node_loss::is_tentative(pass, plan, &plan.members[*it].task));
         let mut full = Vec::new();
         for index in node_range(pass, group).filter(|_| !waiting.is_empty()) {
             let found = context.usage.at(index);

@@ -33,8 +33,8 @@ use crate::platform::ImageContentAvailability;
 use crate::{
     ClusterImageSource, Container, ContainerChangeHint, ContainerCreationInput,
     ContainerLogOptions, ContainerPhase, DesiredBridgeNetwork, EngineImageIds, EngineVolume, Error,
-    LogLine, NameServerChange, PauseState, RootUserMapping, Runtime, SwarmMode, TemporaryPause,
-    docker_models, group, spec, stream,
+    FenceAction, LogLine, NameServerChange, PauseState, RootUserMapping, Runtime, SwarmMode,
+    TemporaryPause, docker_models, group, spec, stream,
 };
 
 impl Runtime for DockerRuntime {
@@ -408,26 +408,13 @@ impl Runtime for DockerRuntime {
         task: TaskId,
         pause_state: PauseState,
     ) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(async move {
-            let moved = self.with_container(task, |id| {
-                self.call(Act::Stop, SLOW_REQUEST_TIMEOUT, |docker| async move {
-                    match pause_state {
-                        PauseState::Paused => docker.pause_container(&id).await,
-                        PauseState::Resumed => docker.unpause_container(&id).await,
-                    }
-                })
-            });
-            match moved.await {
-                Err(Error::Transient(reason))
-                    if ["is already paused", "is not paused"]
-                        .iter()
-                        .any(|it| reason.contains(it)) =>
-                {
-                    Ok(())
-                }
-                other => other,
-            }
-        })
+        Box::pin(
+            self.with_container(task, move |id| self.fence_one(id, FenceAction::Set(pause_state))),
+        )
+    }
+
+    fn fence(&self, task: TaskId, action: FenceAction) -> BoxFuture<'_, Result<(), Error>> {
+        Box::pin(self.fence_all(task, action))
     }
 
     fn remove(&self, task: TaskId) -> BoxFuture<'_, Result<(), Error>> {

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use swarm_domain::{NetworkId, NodeId};
 
+use super::volume_leases::{self, LeasesByNode};
 use super::{SharedItems, as_assigned};
 use crate::endpoints::{self, EndpointIndex};
 use crate::{Table, View};
@@ -18,8 +19,9 @@ pub struct AssignmentIndex {
     endpoints: Arc<EndpointIndex>,
     shared: Arc<SharedItems>,
     generation: Generation,
-    /// For each node with tasks, the generation in which its tasks or their services' spec versions last changed.
+    /// For each node with tasks or volume leases, the generation in which they or the tasks' spec versions last changed.
     task_generations: Table<NodeId, Generation>,
+    pub(super) volume_leases: LeasesByNode,
     /// The generation in which a secret or config last changed, which may concern any node.
     payload_generation: Generation,
     /// The membership of each node that has a gateway in some network, as of the endpoint index's snapshot.
@@ -71,8 +73,12 @@ impl AssignmentIndex {
             self.payload_generation = self.generation;
         }
         let generation = Arc::new(self.generation);
-        for node in nodes_with_changed_tasks(view, &before) {
-            if view.tasks_on(node).next().is_some() {
+        let (mut nodes, leases) =
+            (nodes_with_changed_tasks(view, &before), self.volume_leases.clone());
+        volume_leases::update(&mut self.volume_leases, view, &before);
+        nodes.extend(self.volume_leases.differences(&leases));
+        for node in nodes {
+            if view.tasks_on(node).next().is_some() || self.volume_leases.get(&node).is_some() {
                 self.task_generations.insert(node, Arc::clone(&generation));
             } else {
                 self.task_generations.remove(&node);

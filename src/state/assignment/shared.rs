@@ -171,7 +171,9 @@ impl AssignmentSection {
     /// The sections that may have an item with this key. A node gets at most one of them.
     fn of(key: &AssignmentItemKey) -> impl Iterator<Item = Self> {
         let sections = match *key {
-            AssignmentItemKey::Task(_) | AssignmentItemKey::SpecVersion(..) => [None, None],
+            AssignmentItemKey::Task(_)
+            | AssignmentItemKey::SpecVersion(..)
+            | AssignmentItemKey::VolumeLease(_) => [None, None],
             AssignmentItemKey::Secret(_) | AssignmentItemKey::Config(_) => {
                 [Some(Self::ReverseProxy), None]
             }
@@ -186,7 +188,9 @@ impl AssignmentSection {
     /// Looks up an item by one of this section's keys.
     fn item(self, index: &SharedItems, key: &AssignmentItemKey) -> Option<AssignmentItem> {
         let item = match *key {
-            AssignmentItemKey::Task(_) | AssignmentItemKey::SpecVersion(..) => None,
+            AssignmentItemKey::Task(_)
+            | AssignmentItemKey::SpecVersion(..)
+            | AssignmentItemKey::VolumeLease(_) => None,
             AssignmentItemKey::Secret(id) => {
                 index.proxy_secrets.get(&id).cloned().map(AssignmentItem::Secret)
             }

@@ -181,7 +181,8 @@ fn endpoints_serve_while_running_wanted_and_reachable() {
     let set = index.sets.get(&(network_id(1), service_id(1))).unwrap();
     let seen: Vec<_> = set.endpoints.iter().map(|it| (it.task, it.serving)).collect();
     // Task 5 is on an unreachable node: clients must not wait for its responses.
-    let expected = [(1, true), (2, true), (3, false), (4, false), (8, false), (9, true)];
+    let expected =
+        [(1, true), (2, true), (3, false), (4, false), (5, false), (8, false), (9, true)];
     assert_eq!(seen, expected.map(|(number, serving)| (task_id(number), serving)));
     assert_eq!(set.name, "web1");
     done(&mut state, vec![put(Service { removing: true, ..service(1, 1) }, Precondition::Present)]);

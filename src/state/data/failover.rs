@@ -5,6 +5,7 @@
 //! The decision moves only the data. The planner's fence (`planner/fence`) also holds back the next task of each slot.
 
 mod attempts;
+mod fencing;
 mod obstacle;
 mod standby_node;
 
@@ -14,7 +15,6 @@ use std::time::Duration;
 
 pub use self::attempts::{StandbyAttempts, StandbyUpdate};
 pub use self::obstacle::FailoverObstacle;
-use swarm_domain::cluster::timing::Timing;
 use swarm_domain::node::{NodeStatus, Reachability};
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::{StandbyCopy, VolumeExistenceCertainty};
@@ -26,6 +26,9 @@ use super::copies::CurrentVolumeCopy;
 use super::group::{VolumeGroup, VolumeGroupMember};
 use super::lineage::ClaimUncertainty;
 use crate::State;
+
+/// How long a volume waits for a host that was shut down before its standby copy had the last writes.
+const REBOOT_GRACE: Duration = Duration::from_secs(300);
 
 /// The volumes of one node that fail over together.
 #[derive(Clone, Debug)]
@@ -58,10 +61,15 @@ pub struct FailoverPlan {
     pub to: NodeId,
     /// The point in time whose data the standby copies have.
     pub copied: Timestamp,
-    /// When the node with the current copies was found to be down; the present time if it is up or was removed.
+    /// When the node with the current copies was found to be down, or last reached the standby node; the present time if
+    /// it is up or was removed.
     pub lost_at: Timestamp,
     /// The time by which all writers on the lost node have certainly stopped.
     pub fenced_at: Timestamp,
+    /// For how long the lost node must have been absent while the leader and the standby node were there.
+    pub delay: Duration,
+    /// The earliest time of the failover.
+    pub not_before: Timestamp,
 }
 
 impl FailoverPlan {
@@ -195,7 +203,7 @@ impl<'a> FailoverGroup<'a> {
             return FailoverStep::Wait;
         }
         if self.is_lost() {
-            let plan = self.plan(now).ok().filter(|it| it.fenced_at <= now);
+            let plan = self.plan(now).ok().filter(|it| it.not_before <= now);
             return plan.map_or(FailoverStep::Wait, FailoverStep::FailOver);
         }
         let Some(policy) = self.policy() else {
@@ -215,8 +223,9 @@ impl<'a> FailoverGroup<'a> {
             return FailoverStep::UpdateStandby(update);
         }
         // A copy from the future is due too: the leader's clock was set back.
-        let is_due =
+        let is_old =
             self.copied().is_none_or(|at| now.since(at).max(at.since(now)) >= policy.every);
+        let is_due = self.writers_stopped_at().map_or(is_old, |_| !self.has_last_writes());
         if is_due && node.status.reachability == Reachability::Reachable {
             return FailoverStep::UpdateStandby(attempts.update_of(node.id, now));
         }
@@ -240,9 +249,8 @@ impl<'a> FailoverGroup<'a> {
         self.check_standby_node(to).map_err(FailoverObstacle::UnsuitableStandby)?;
         let copied = self.copied().filter(|_| self.has_copies_on(to.id));
         let copied = copied.ok_or_else(|| FailoverObstacle::NoCopy(to.title()))?;
-        let source = self.state.node(self.node);
-        let lost_at = source.and_then(|it| down_since(it)).unwrap_or(now);
-        let age = lost_at.since(copied);
+        let plan = self.schedule(to, copied, now)?;
+        let age = plan.lost_at.since(copied);
         if age > policy.max_age {
             return Err(FailoverObstacle::TooOld {
                 host: to.title(),
@@ -250,9 +258,59 @@ impl<'a> FailoverGroup<'a> {
                 max_age: policy.max_age,
             });
         }
+        Ok(plan)
+    }
+
+    /// Determines the times of a failover to the node `to`.
+    fn schedule(
+        &self,
+        to: &Node,
+        copied: Timestamp,
+        now: Timestamp,
+    ) -> Result<FailoverPlan, FailoverObstacle> {
+        let at_once = |at| FailoverPlan {
+            to: to.id,
+            copied,
+            lost_at: at,
+            fenced_at: at,
+            delay: Duration::ZERO,
+            not_before: Timestamp::default(),
+        };
         // Removing a node is the user's statement that it is switched off.
-        let delay = source.map(|it| self.fencing_delay(it)).transpose()?.unwrap_or_default();
-        Ok(FailoverPlan { to: to.id, copied, lost_at, fenced_at: lost_at.after(delay) })
+        let Some(source) = self.state.node(self.node) else { return Ok(at_once(now)) };
+        if self.has_last_writes() {
+            return Ok(at_once(copied));
+        }
+        let down_since = down_since(source).unwrap_or(now);
+        let fencing = self.fencing(source, to)?;
+        let lost_at = down_since.max(fencing.renewed_at.min(now));
+        let is_rebooting =
+            source.status.message == NodeStatus::LEFT && self.writers_stopped_at().is_some();
+        let delay = if is_rebooting { fencing.delay.max(REBOOT_GRACE) } else { fencing.delay };
+        // While the standby node was away too, the fault may have been the managers' own.
+        let held_until = source.replacement_hold().map(|it| it.until).unwrap_or_default();
+        let not_before = lost_at.max(to.status.since).after(delay).max(held_until);
+        Ok(FailoverPlan {
+            to: to.id,
+            copied,
+            lost_at,
+            fenced_at: lost_at.after(fencing.delay),
+            delay,
+            not_before,
+        })
+    }
+
+    /// When the group's node stopped its writers for a shutdown, provided that no task can have written since.
+    #[must_use]
+    pub fn writers_stopped_at(&self) -> Option<Timestamp> {
+        let stopped_at = self.state.node(self.node)?.writers_stopped_at()?;
+        self.writing_tasks().next().is_none().then_some(stopped_at)
+    }
+
+    fn has_last_writes(&self) -> bool {
+        let (standby, source) = (self.standby(), self.state.node(self.node));
+        self.writers_stopped_at().is_some()
+            && standby.zip(source).is_some_and(|(it, source)| it.has_last_writes_of(source))
     }
 
     /// Checks that the group's services can leave their node, and that a disconnected node would stop those that write.
@@ -275,40 +333,6 @@ impl<'a> FailoverGroup<'a> {
             let marker = reported.and_then(|it| it.marker);
             marker.is_some_and(|it| it.data_set.is_none() || it.data_set == copy.data_set())
         })
-    }
-
-    /// The longest time for which the group's node could go on writing after it was found to be down, in seconds and rounded
-    /// up; `None` if nothing limits it.
-    #[must_use]
-    pub fn fencing_seconds(&self) -> Option<u64> {
-        self.check_services().ok()?;
-        self.fencing_delay(self.state.node(self.node)?).ok().map(seconds_rounded_up)
-    }
-
-    /// The time after a node was found to be down by which it has certainly stopped the writers of the group.
-    fn fencing_delay(&self, node: &Node) -> Result<Duration, FailoverObstacle> {
-        let state = self.state;
-        let mut stop_time = self.writers().map(|it| it.spec.stop_time()).max().unwrap_or_default();
-        if down_since(node).is_some() {
-            if node.status.message == NodeStatus::DAEMON_CLOSED {
-                return Err(FailoverObstacle::DaemonExited(node.title()));
-            }
-            // The node goes by the spec version of each task, which may be older than that of its service.
-            for task in state.tasks_on(node.id).filter(|it| it.may_run()) {
-                let Some(version) = state.spec(task.service, task.spec) else { continue };
-                let spec = &version.spec;
-                if !self.is_written_through(&spec.tied_volumes(task.slot)) {
-                    continue;
-                }
-                if !spec.is_once() {
-                    let (service, host) = (spec.name.clone(), node.title());
-                    return Err(FailoverObstacle::UnfencedTask { service, host });
-                }
-                stop_time = stop_time.max(spec.stop_time());
-            }
-        }
-        // The delay counts from the node's last heartbeat, which was at least one lease before it was found to be down.
-        Ok(Timing::DEFAULT.fencing_delay(stop_time).saturating_sub(Timing::DEFAULT.lease))
     }
 }
 

@@ -1,10 +1,13 @@
 //! Decides which tasks of a service receive traffic while some of their nodes are unreachable.
 //!
-//! The planner shuts such a task down if another can replace it. A task that stays because its data is on the node may
-//! well be running: the daemon may be gone while the container is healthy. It receives new connections as long as no task
-//! of the service is more likely to respond, like a load balancer that fails open when all backends are unhealthy.
+//! Such a task may well be running. It receives new connections as long as no task of the service is more likely to respond,
+//! like a load balancer that fails open when all backends are unhealthy. If its host may be down, it is marked as suspect,
+//! and each node finds out for itself (`agent/routing`).
+
+use std::collections::BTreeSet;
 
 use swarm_domain::node::{NodeStatus, Reachability};
+use swarm_domain::task::Slot;
 use swarm_domain::{Service, ServiceSpec, Task};
 
 use super::is_eligible_for_traffic;
@@ -46,19 +49,30 @@ pub(super) struct EndpointServingStatusResolver<'a> {
     is_attachment: bool,
     /// The best reachability among the hosts whose tasks of this service were last reported as ready for traffic.
     best: Option<HostReachability>,
+    /// The slots that have a serving task on a reachable node, if any serving task is on another node.
+    confirmed_slots: BTreeSet<Slot>,
 }
 
 impl<'a> EndpointServingStatusResolver<'a> {
     pub(super) fn of(view: &'a View, service: &Service, spec: &ServiceSpec) -> Self {
-        let candidates = view.tasks_of(service.id).filter(|task| is_eligible_for_traffic(task));
-        let mut best = None;
-        for host in candidates.map(|task| condition(view, task)) {
-            best = Some(best.map_or(host, |known| host.min(known)));
-            if host == HostReachability::Reachable {
-                break;
-            }
+        let candidates = || view.tasks_of(service.id).filter(|task| is_eligible_for_traffic(task));
+        let (mut best, mut worst) = (None, HostReachability::Reachable);
+        for host in candidates().map(|task| condition(view, task)) {
+            (best, worst) = (Some(best.map_or(host, |known| host.min(known))), worst.max(host));
         }
-        Self { view, is_removing: service.removing, is_attachment: spec.is_attachment(), best }
+        let mut confirmed_slots = BTreeSet::new();
+        if worst != HostReachability::Reachable {
+            let confirmed =
+                candidates().filter(|it| condition(view, it) == HostReachability::Reachable);
+            confirmed_slots.extend(confirmed.map(|it| it.slot));
+        }
+        Self {
+            view,
+            is_removing: service.removing,
+            is_attachment: spec.is_attachment(),
+            best,
+            confirmed_slots,
+        }
     }
 
     pub(super) fn role(&self, task: &Task) -> EndpointServingStatus {
@@ -67,14 +81,19 @@ impl<'a> EndpointServingStatusResolver<'a> {
         if is_candidate && host != HostReachability::Absent && Some(host) == self.best {
             return EndpointServingStatus::Serving;
         }
-        if is_candidate && host == HostReachability::DaemonClosed {
+        let may_run = task.is_live()
+            && matches!(host, HostReachability::DaemonClosed | HostReachability::Silent);
+        if is_candidate && may_run && !self.confirmed_slots.contains(&task.slot) {
             return EndpointServingStatus::Unconfirmed;
         }
         // Standalone containers have no replacement.
-        let is_routed = !self.view.is_on_unreachable_node(task)
-            || self.is_attachment
-            || (host == HostReachability::DaemonClosed && task.is_live());
+        let is_routed = may_run || self.is_attachment || !self.view.is_on_unreachable_node(task);
         if is_routed { EndpointServingStatus::Routed } else { EndpointServingStatus::Removed }
+    }
+
+    /// Whether the nodes must find out for themselves if a task's host is up.
+    pub(super) fn is_suspect(&self, task: &Task) -> bool {
+        !self.is_attachment && condition(self.view, task) == HostReachability::Silent
     }
 }
 
@@ -84,7 +103,10 @@ fn condition(view: &View, task: &Task) -> HostReachability {
     };
     match (node.status.reachability, node.status.message.as_str()) {
         (Reachability::Reachable, _) => HostReachability::Reachable,
-        (Reachability::Unreachable, NodeStatus::DAEMON_CLOSED) => HostReachability::DaemonClosed,
+        // Many sessions that close together have given up on their manager.
+        (Reachability::Unreachable, NodeStatus::DAEMON_CLOSED) if node.status.hold.is_none() => {
+            HostReachability::DaemonClosed
+        }
         (Reachability::Unreachable, NodeStatus::LEFT) | (Reachability::Unknown, _) => {
             HostReachability::Absent
         }
@@ -135,16 +157,20 @@ mod tests {
                 (false, true) => EndpointServingStatus::Unconfirmed,
                 (false, false) => EndpointServingStatus::Routed,
             };
-            set.endpoints.iter().map(|it| format!("{} {:?}", it.slot, role(it))).collect()
+            let mark = |it: &Endpoint| if it.suspect { "?" } else { "" };
+            set.endpoints
+                .iter()
+                .map(|it| format!("{} {:?}{}", it.slot, role(it), mark(it)))
+                .collect()
         }
     }
 
     #[test]
     fn the_only_task_serves_until_it_is_replaced_or_its_host_is_shut_down() {
         assert_eq!(Fixture::new(1).with(&[NodeStatus::LEFT]), [""; 0]);
-        for message in [CLOSED, SILENT] {
+        for (message, role) in [(CLOSED, "1 Serving"), (SILENT, "1 Serving?")] {
             let mut cluster = Fixture::new(1);
-            assert_eq!(cluster.with(&[message]), ["1 Serving"]);
+            assert_eq!(cluster.with(&[message]), [role]);
             let task = Task { desired: TaskState::Shutdown, ..placed(1, 1, 1, TaskState::Running) };
             commit(&mut cluster.0, vec![put(task, Precondition::Any)]).0.unwrap();
             assert_eq!(cluster.with(&[message]), [""; 0]);
@@ -152,10 +178,27 @@ mod tests {
     }
 
     #[test]
+    fn a_task_whose_replacement_serves_only_keeps_its_connections() {
+        let mut cluster = Fixture::new(1);
+        let replacement = Task { slot: Slot::Number(1), ..placed(2, 1, 2, TaskState::Running) };
+        commit(&mut cluster.0, vec![put(replacement, Precondition::Any)]).0.unwrap();
+        assert_eq!(cluster.with(&[SILENT, UP]), ["1 Routed?", "1 Serving"]);
+    }
+
+    #[test]
     fn new_connections_go_to_the_tasks_that_are_most_likely_to_respond() {
         let mut cluster = Fixture::new(3);
-        assert_eq!(cluster.with(&[UP, CLOSED, SILENT]), ["1 Serving", "2 Unconfirmed"]);
-        assert_eq!(cluster.with(&[SILENT, CLOSED, SILENT]), ["2 Serving"]);
-        assert_eq!(cluster.with(&[SILENT, UP, SILENT]), ["2 Serving"]);
+        assert_eq!(
+            cluster.with(&[UP, CLOSED, SILENT]),
+            ["1 Serving", "2 Unconfirmed", "3 Unconfirmed?"]
+        );
+        assert_eq!(
+            cluster.with(&[SILENT, CLOSED, SILENT]),
+            ["1 Unconfirmed?", "2 Serving", "3 Unconfirmed?"]
+        );
+        assert_eq!(
+            cluster.with(&[SILENT, UP, SILENT]),
+            ["1 Unconfirmed?", "2 Serving", "3 Unconfirmed?"]
+        );
     }
 }

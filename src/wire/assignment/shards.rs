@@ -138,6 +138,7 @@ const fn group(key: &AssignmentItemKey) -> Option<(ShardGroup, [u8; 16])> {
         }
         AssignmentItemKey::Task(_)
         | AssignmentItemKey::SpecVersion(..)
+        | AssignmentItemKey::VolumeLease(_)
         | AssignmentItemKey::Secret(_)
         | AssignmentItemKey::Config(_) => None,
     }

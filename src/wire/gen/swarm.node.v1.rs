@@ -989,6 +989,20 @@ pub struct VolumeSupersession {
     #[prost(uint64, tag = "3")]
     pub until: u64,
 }
+/// From the node with the current copies of volumes to their standby node, in a LineFrame of a direct tunnel.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeLeaseRequest {
+    #[prost(string, repeated, tag = "1")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// the sender has paused their writers, and gives the leases up
+    #[prost(bool, tag = "2")]
+    pub release: bool,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeLeaseGrant {
+    #[prost(string, repeated, tag = "1")]
+    pub volumes: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+}
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord, ::prost::Enumeration)]
 #[repr(i32)]
 pub enum VolumeFileKind {

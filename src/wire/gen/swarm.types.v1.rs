@@ -115,6 +115,16 @@ pub struct Node {
     /// when a certificate that had run out was renewed; 0: never
     #[prost(uint64, tag = "13")]
     pub returned: u64,
+    /// format 7
+    #[prost(message, optional, tag = "14")]
+    pub hold: ::core::option::Option<ReplacementHold>,
+}
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ReplacementHold {
+    #[prost(uint64, tag = "1")]
+    pub until: u64,
+    #[prost(bool, tag = "2")]
+    pub widespread: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Manager {
@@ -723,6 +733,9 @@ pub struct VolumeStandby {
     pub engine: ::prost::alloc::string::String,
     #[prost(bool, tag = "8")]
     pub for_failover: bool,
+    /// format 7; 0: the source was writing
+    #[prost(uint64, tag = "9")]
+    pub after_shutdown: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EndpointSet {
@@ -816,12 +829,15 @@ pub struct Endpoint {
     /// the only TCP port that the image exposes; 0: not known
     #[prost(uint32, tag = "7")]
     pub port: u32,
-    /// not serving only because its node's daemon is away
+    /// not serving only because the managers do not hear its node
     #[prost(bool, tag = "50")]
     pub unconfirmed: bool,
     /// told to start and not to stop; only in sets with not_ready_names
     #[prost(bool, tag = "51")]
     pub started: bool,
+    /// its host may be down: the receiver probes it
+    #[prost(bool, tag = "52")]
+    pub suspect: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Peer {
@@ -1117,7 +1133,7 @@ pub struct Rejection {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Item {
-    #[prost(oneof = "item::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8")]
+    #[prost(oneof = "item::Kind", tags = "1, 2, 3, 4, 5, 6, 7, 8, 9")]
     pub kind: ::core::option::Option<item::Kind>,
 }
 /// Nested message and enum types in `Item`.
@@ -1140,14 +1156,35 @@ pub mod item {
         Peer(super::Peer),
         #[prost(message, tag = "8")]
         Endpoints(super::EndpointSet),
+        /// only for agents of format 7
+        #[prost(message, tag = "9")]
+        VolumeLease(super::VolumeLease),
     }
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct VolumeLease {
+    #[prost(bytes = "bytes", tag = "1")]
+    pub claim: ::prost::bytes::Bytes,
+    #[prost(string, tag = "2")]
+    pub volume: ::prost::alloc::string::String,
+    #[prost(bytes = "bytes", tag = "3")]
+    pub source: ::prost::bytes::Bytes,
+    /// empty: none
+    #[prost(bytes = "bytes", tag = "4")]
+    pub standby: ::prost::bytes::Bytes,
+    #[prost(bytes = "bytes", tag = "5")]
+    pub network: ::prost::bytes::Bytes,
+    #[prost(bool, tag = "6")]
+    pub source_down: bool,
+    #[prost(bool, tag = "7")]
+    pub has_last_writes: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ItemKey {
     /// the number of the kind in Item
     #[prost(uint32, tag = "1")]
     pub kind: u32,
-    /// task, service, secret, config, network or node
+    /// task, service, secret, config, network, node or claim
     #[prost(bytes = "bytes", tag = "2")]
     pub id: ::prost::bytes::Bytes,
     /// node of a NetworkNode, service of Endpoints

@@ -20,7 +20,7 @@ use crate::volumes::databases::{POSTGRES, load_packages};
 const IMAGE: &str = "swarm/postgres";
 const HOSTS: [usize; 3] = [1, 2, 3];
 const MAX_AGE: Duration = Duration::from_secs(40);
-const MAX_DOWNTIME: Duration = Duration::from_secs(60);
+const MAX_DOWNTIME: Duration = Duration::from_secs(40);
 /// The number of rows that the client inserts over one connection.
 const ROWS_PER_CONNECTION: u64 = 100;
 
@@ -101,7 +101,12 @@ impl Database<'_> {
     }
 
     fn hosts_with_container(&self) -> Vec<usize> {
-        HOSTS.into_iter().filter(|host| !self.lab.containers(*host, "shop_db").is_empty()).collect()
+        HOSTS.into_iter().filter(|host| self.lab.writers(*host, "shop_db") > 0).collect()
+    }
+
+    /// The host of the database, which a copy may just have paused.
+    fn host(&self) -> usize {
+        self.lab.until_some("the database runs", || self.hosts_with_container().pop())
     }
 
     /// Asks all engines, also those that are cut off, whether they run the database.
@@ -130,7 +135,7 @@ impl Database<'_> {
     fn await_ready(&self) -> usize {
         let began = Some(now());
         self.lab.until("the database takes rows", || self.last_acknowledged() > began);
-        let host = self.hosts_with_container()[0];
+        let host = self.host();
         let inspect =
             format!("volume inspect host-{host}/shop_data --format {{{{.Failover.Ready}}}}");
         self.lab.until("the volume could fail over", || self.swarm(&inspect) == "true");
@@ -152,18 +157,19 @@ impl Database<'_> {
         Some((missing.first()?.1, missing.last()?.1))
     }
 
-    /// Inserts rows as a client on a cut-off host until that has stopped the database, and returns when the last one was
+    /// Inserts rows as a client on a cut-off host until that has paused the database, and returns when the last one was
     /// acknowledged. All of them are lost.
     fn write_until_fenced(&self, host: usize) -> Option<Instant> {
         let insert = "/usr/lib/postgresql/*/bin/psql -h 127.0.0.1 -U postgres \
                       -c \"insert into rows select least(min(n), 0) - 1, '' from rows\"";
-        let mut last = None;
-        self.lab.until("the host has stopped the database", || {
+        let (mut last, pauses) = (None, self.lab.log(host).matches("pausing a task").count());
+        self.lab.until("the host has paused the database", || {
             let Some((id, _)) = self.lab.containers(host, "shop_db").pop() else { return true };
-            if self.lab.try_docker(host, &["exec", &id, "sh", "-c", insert]).ok {
+            if self.lab.exec(host, &["timeout", "2", "docker", "exec", &id, "sh", "-c", insert]).ok
+            {
                 last = Some(now());
             }
-            false
+            self.lab.log(host).matches("pausing a task").count() > pauses
         });
         last
     }
@@ -180,10 +186,10 @@ impl Database<'_> {
         lab.act(&[if is_switched_off { "stop" } else { "cut" }, &victim]);
         let last_local_write = (!is_switched_off).then(|| self.write_until_fenced(host)).flatten();
         // No row can be acknowledged by the old host after this time.
-        sleep(Duration::from_secs(5));
+        sleep(Duration::from_secs(if is_switched_off { 5 } else { 1 }));
         let down = Some(now());
         lab.until("the database is back", || self.last_acknowledged() > down);
-        let (downtime, new_host) = (lost_at.elapsed(), self.hosts_with_container()[0]);
+        let (downtime, new_host) = (lost_at.elapsed(), self.host());
         let (first, last) = self.check_rows().unwrap_or((lost_at, lost_at));
         let lost = last_local_write.unwrap_or(last).max(last).duration_since(first);
         let stated = self.seconds(new_host, "LastFailover.MissingSeconds");
@@ -251,10 +257,8 @@ fn postgres_survives_the_loss_of_its_host() {
         database.psql("9").args(["-c", create]).status().unwrap().success()
     });
     // The first of two further copies may have been under way when the table was created.
-    let inspect = format!(
-        "volume inspect host-{}/shop_data --format {{{{.Copy.Of}}}}",
-        database.hosts_with_container()[0]
-    );
+    let inspect =
+        format!("volume inspect host-{}/shop_data --format {{{{.Copy.Of}}}}", database.host());
     for _ in 0..2 {
         let before = database.swarm(&inspect);
         lab.until("the standby copy is updated", || database.swarm(&inspect) != before);

@@ -92,7 +92,7 @@ fn ufw_and_firewalld_are_found_and_opened() {
     lab.laptop(&format!(
         "swarm service create --name site {site} swarm.invalid/web sh -c 'echo >/www/index.html; httpd -f -h /www'"
     ));
-    under_load(3, || std::thread::sleep(std::time::Duration::from_secs(2)));
+    under_load(1..=3, || std::thread::sleep(std::time::Duration::from_secs(2)));
     assert_eq!(logins(1), 1, "ufw limits the logins");
 }
 
@@ -176,7 +176,7 @@ fn upgrade_loses_no_request_and_stops_at_a_node_that_fails() {
         format!("[Service]\\nExecStartPre=cmp /usr/local/bin/swarm {}/old\\n", state().display());
     let drop_in = "/etc/systemd/system/swarm.service.d/only-old.conf";
     on_host(&lab, 2, &format!("printf '{unit}' >{drop_in}; systemctl daemon-reload"));
-    under_load(4, || {
+    under_load(1..=4, || {
         let expected =
             ["host-2: the new program failed", "has its old program back, and is healthy"];
         assert_refused(&lab, "swarm upgrade --ssh host-4=ssh://root@host-4", &expected);

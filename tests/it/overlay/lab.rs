@@ -87,6 +87,7 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
             for number in [1, 2] {
                 endpoints.push(Endpoint {
                     unconfirmed: false,
+                    suspect: false,
                     started: false,
                     task: TaskId::from_bytes([net * 64 + host * 8 + number; 16]),
                     slot: Slot::Number(u32::from(host * 10 + number)),

@@ -7,6 +7,7 @@
 mod fixture;
 mod format_5;
 mod format_6;
+mod format_7;
 mod samples;
 
 use std::collections::BTreeMap;

@@ -98,6 +98,7 @@ fn node() -> Node {
             message: "silent".into(),
             addr: Some(IpAddr::V6("2001:db8::7".parse().unwrap())),
             applied: Revision(299),
+            hold: None,
         },
         manager: Some(ManagerStatus {
             raft_id: RaftId(17),
@@ -289,6 +290,7 @@ fn endpoints() -> EndpointSet {
         ports: vec![port()],
         endpoints: vec![Endpoint {
             unconfirmed: false,
+            suspect: false,
             started: false,
             task: task_id(),
             slot: Slot::Node(node_id()),

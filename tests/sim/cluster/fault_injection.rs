@@ -10,7 +10,10 @@ use crate::net::LinkConditions;
 
 impl World {
     /// Begins a fault, if the cluster's state permits this fault now.
-    pub(super) fn begin(&mut self, fault: Fault) {
+    pub(super) fn begin(&mut self, mut fault: Fault) {
+        if matches!(fault.kind, FaultKind::LeaderPause | FaultKind::SlowLeader) {
+            fault.who[0] = self.leader().map_or(fault.who[0], |(host, _)| host);
+        }
         let host = fault.host(self.servers.len());
         let has_struck = match fault.kind {
             FaultKind::Split
@@ -18,7 +21,8 @@ impl World {
             | FaultKind::Partial
             | FaultKind::Delay
             | FaultKind::Loss
-            | FaultKind::Breaks => {
+            | FaultKind::Breaks
+            | FaultKind::ManagersCutOff => {
                 self.disturbed_all =
                     self.disturbed_all.max(self.now + fault.lasts + rules::SETTLE_DELAY);
                 true
@@ -61,10 +65,11 @@ impl World {
                 server.data.set_latency(latency);
                 is_up
             }
-            FaultKind::Pause => {
+            FaultKind::Pause | FaultKind::LeaderPause => {
                 server.paused_until = self.now + fault.lasts;
                 is_up
             }
+            FaultKind::Stutter | FaultKind::SlowLeader => is_up,
             FaultKind::EngineHangs => with(&engine, |faults_config| faults_config.hangs = true),
             FaultKind::EngineSlow => {
                 with(&engine, |faults_config| faults_config.takes = (500, 4_000))
@@ -129,9 +134,33 @@ impl World {
                 _ => {}
             }
         }
-        if !ended.is_empty() {
+        if !ended.is_empty() || self.active.iter().any(|it| it.kind == FaultKind::ManagersCutOff) {
             self.apply_link_faults();
         }
+    }
+
+    /// Pauses the processes that stutter or are slow, once they have run for their moment.
+    pub(super) fn stutter(&mut self) {
+        let hosts = self.servers.len();
+        for fault in &self.active {
+            let Some((pause, run)) = fault.rhythm() else { continue };
+            let phase = (self.now - fault.at).as_millis() % (pause + run).as_millis();
+            let phase = Duration::from_millis(u64::try_from(phase).unwrap());
+            let server = &mut self.servers[fault.host(hosts)];
+            if let Some(left) = pause.checked_sub(phase).filter(|it| !it.is_zero()) {
+                server.paused_until = server.paused_until.max(self.now + left);
+            }
+        }
+    }
+
+    fn link_conditions(&self, fault: &Fault, from: Host, to: Host) -> Option<LinkConditions> {
+        if fault.kind != FaultKind::ManagersCutOff {
+            return fault.link_conditions(from, to, self.servers.len());
+        }
+        let (manager, worker) = (from.min(to), from.max(to));
+        let is_between = manager < self.plan.managers && worker >= self.plan.managers;
+        (is_between && fault.cuts_off(worker, self.now))
+            .then_some(LinkConditions { is_cut: true, ..LinkConditions::GOOD })
     }
 
     fn apply_link_faults(&self) {
@@ -140,7 +169,7 @@ impl World {
         for fault in &self.active {
             for (from, to) in (0..hosts).flat_map(|from| (0..hosts).map(move |to| (from, to))) {
                 if from != to
-                    && let Some(link_conditions) = fault.link_conditions(from, to, hosts)
+                    && let Some(link_conditions) = self.link_conditions(fault, from, to)
                 {
                     self.net.set_link(from, to, |now| {
                         *now = LinkConditions {

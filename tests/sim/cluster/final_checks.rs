@@ -131,7 +131,7 @@ impl World {
     }
 
     /// I20: whether exactly the desired tasks run, and the managers' state agrees.
-    fn is_in_desired_state(&self) -> bool {
+    pub(super) fn is_in_desired_state(&self) -> bool {
         let Some(view) = self.view() else { return false };
         let nodes = view.nodes.len();
         let mut running: BTreeSet<TaskId> = BTreeSet::new();
@@ -176,7 +176,7 @@ impl World {
         }
         self.servers.iter().filter(|it| !self.is_big() || it.host % 20 == 0).find_map(|server| {
             let agent = server.agent()?;
-            let set = Arc::clone(&agent.assignments().borrow());
+            let set = Arc::clone(&agent.routes().borrow());
             let names = NodeDnsRecords::default().next(&set, server.node?, &agent.local().borrow());
             view.services.values().find_map(|service| {
                 let found =

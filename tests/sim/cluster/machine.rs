@@ -118,7 +118,7 @@ impl Server {
             disk,
             data,
             engine,
-            fabric: Arc::default(),
+            fabric: Arc::new(SimFabric::new(host, net.clone())),
             run_dir,
             membership: None,
             node: None,

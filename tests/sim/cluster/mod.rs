@@ -15,6 +15,7 @@ mod engine;
 mod fabric;
 mod fault_injection;
 mod final_checks;
+mod harm;
 mod links;
 mod machine;
 mod roles;
@@ -42,6 +43,7 @@ use crate::oracle::Oracle;
 use crate::rng::Rng;
 use crate::timeline::{Fault, FaultKind, Plan, Profile};
 use crate::world::Outcome;
+use harm::HarmRule;
 use machine::{Manager, ProcessEvent, Server};
 use rules::{MachineSnapshot, Rules};
 use users::{RequestStats, User};
@@ -64,6 +66,7 @@ struct World {
     net: Net,
     oracle: SharedOracle,
     rules: Rules,
+    harm: HarmRule,
     stats: Arc<Mutex<RequestStats>>,
     active: Vec<Fault>,
     back_at: BTreeMap<Host, Duration>,
@@ -107,6 +110,7 @@ pub(crate) fn run(seed: u64, plan: Plan, faults: InjectedFaults) -> Outcome {
         net,
         oracle: Arc::new(Mutex::new(Oracle::new())),
         rules: Rules::default(),
+        harm: HarmRule::default(),
         stats: Arc::default(),
         active: Vec::new(),
         back_at: BTreeMap::new(),
@@ -154,6 +158,9 @@ impl World {
 
     fn run_scenario(&mut self) {
         self.bootstrap();
+        if self.plan.profile == Profile::Silence {
+            self.deploy_steady_services();
+        }
         self.has_users = true;
         self.disturbed_all = self.now + rules::SETTLE_DELAY;
         let managers: Vec<(Host, Manager)> = self.managers().collect();
@@ -167,11 +174,15 @@ impl World {
                 self.begin(fault);
             }
             self.expire();
+            self.stutter();
             self.pass(Duration::from_millis(50));
         }
         self.heal();
         self.is_over.store(true, Ordering::Relaxed);
         self.pass(Duration::from_secs(5));
+        if self.plan.profile == Profile::Silence {
+            self.check_recovery();
+        }
         self.check_final_state();
     }
 
@@ -351,7 +362,10 @@ impl World {
         if !self.is_big() {
             self.watch(host, user.api.clone(), manager.raft.store());
         }
-        self.servers[host].spawn(user.run());
+        match self.plan.profile {
+            Profile::Silence => self.servers[host].spawn(user.observe()),
+            Profile::Raft | Profile::Cluster | Profile::Big => self.servers[host].spawn(user.run()),
+        }
     }
 
     fn restart(&mut self) {
@@ -406,6 +420,9 @@ impl World {
             })
             .collect();
         self.rules.check(&view, &machines);
+        if let Some(harm) = self.find_harm(&view, &machines) {
+            self.violate(harm);
+        }
     }
 
     fn is_big(&self) -> bool {

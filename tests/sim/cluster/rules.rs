@@ -14,6 +14,7 @@
 //! | I22 | an address is not assigned again while its last task has a record, nor shortly after |
 //! | I26 | a node has the secrets of its own tasks only |
 //! | I28 | a removed node receives nothing that is newer than its removal |
+//! | I33 | silence does no harm to a task that serves (`harm`) |
 //!
 //! | | without any fault for [`SETTLE_DELAY`] |
 //! |---|---|

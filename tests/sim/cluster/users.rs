@@ -313,6 +313,21 @@ impl User {
         }
     }
 
+    /// Reads the tasks and changes nothing, until the simulation has ended.
+    pub(crate) async fn observe(self) {
+        while !self.is_over.load(Ordering::Relaxed) {
+            self.env.clock.sleep(Duration::from_secs(1)).await;
+            self.request("tasks", "GET", "/tasks", None).await;
+        }
+    }
+
+    /// Creates services.
+    pub(crate) async fn deploy(self, specs: Vec<Value>) {
+        for spec in specs {
+            self.request("create", "POST", "/services/create", Some(&spec)).await;
+        }
+    }
+
     /// Creates the secrets before any service needs them.
     pub(crate) async fn secrets(&self) -> bool {
         for number in 0..SECRETS {

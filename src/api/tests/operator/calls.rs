@@ -133,6 +133,8 @@ impl Operator {
             Command::HostOff(host) => cluster.switch_off(*host),
             Command::HostOn(host) => cluster.switch_on(*host),
             Command::Partition(host) => cluster.partition(*host),
+            Command::CutOffFromManagers(host) => cluster.cut_off_from_managers(*host),
+            Command::EnableLeases => cluster.world().has_leases = true,
             Command::BackUpCluster => cluster.back_up(),
             Command::RestoreCluster => cluster.restore(),
             Command::LeaderChange => cluster.elect(),

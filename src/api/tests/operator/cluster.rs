@@ -217,6 +217,7 @@ impl TestCluster {
         if !(0..HOSTS).any(|other| other != host && self.is_on(other)) {
             return;
         }
+        self.world().renew_leases(self.env.clock.now());
         self.world().hosts[host].switch_off(self.env.clock.now());
         self.world().csi.switch_off(host);
         self.disconnect(host);
@@ -228,6 +229,13 @@ impl TestCluster {
             self.world().hosts[host].off_since = Some(self.env.clock.now());
             self.disconnect(host);
         }
+    }
+
+    pub(super) fn cut_off_from_managers(&self, host: usize) {
+        let was_on = self.is_on(host);
+        self.partition(host);
+        let is_cut_off = was_on && !self.is_on(host);
+        self.world().hosts[host].leases.reaches_peers |= is_cut_off;
     }
 
     fn disconnect(&self, host: usize) {

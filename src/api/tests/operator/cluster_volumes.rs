@@ -258,7 +258,7 @@ fn a_volume_follows_its_task_within_its_topology_once_the_lost_host_is_fenced() 
         operator.cluster.switch_off(first);
         operator.pause(25).await;
         let in_use = format!("cluster volume v1 is in use by a task on {}", host_name(first));
-        assert_eq!(operator.task_summary("db"), [in_use.as_str()]);
+        assert_eq!(operator.task_summary("db"), [host_name(first)], "it may still run");
         // The record of the old task is gone, but the volume's record remembers it.
         services::remove(&operator.cluster.app(), &root, "db").await.unwrap();
         operator.pause(1).await;

@@ -59,6 +59,10 @@ pub(super) enum Command {
     HostOn(usize),
     /// Disconnects a host from the others, until `HostOn`. Its containers go on.
     Partition(usize),
+    /// The host still reaches the other hosts.
+    CutOffFromManagers(usize),
+    /// The agents enforce volume leases from now on.
+    EnableLeases,
     /// `swarm backup create`.
     BackUpCluster,
     /// `swarm backup restore`, with the last backup.

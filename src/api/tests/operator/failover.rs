@@ -58,7 +58,16 @@ impl World {
         let mut uses = self.hosts[from].running().flat_map(|(_, it)| &it.uses);
         let is_written = uses.any(|it| it.is_writer && it.volume == claim.volume);
         drop(uses);
-        if is_written || now.since(off_since) < Timing::DEFAULT.fence_timeout + STOP_TIME {
+        // The managers cannot tell a host that is off from one that is cut off, and writes until it has stopped its tasks.
+        let last_write = match self.hosts[from].leases.report.held.get(&claim.volume) {
+            Some(mode) => self.hosts[from]
+                .lease_end(*mode, &claim.volume)
+                .ok_or("a volume fails over without a lease")?,
+            // Only a job writes to it, and a job with a task there prevents the failover.
+            None if self.has_leases && !self.hosts[from].is_referred_to(&claim.volume) => off_since,
+            None => off_since.after(Timing::DEFAULT.fence_timeout + STOP_TIME),
+        };
+        if is_written || now < last_write {
             return Err("a volume fails over while its task may still run");
         }
         let lost = self.hosts[from].history(&claim.volume);
@@ -74,8 +83,6 @@ impl World {
         if off_since.since(as_of) > MAX_AGE {
             return Err("a volume fails over to a copy beyond the maximum age");
         }
-        // The managers cannot tell a host that is off from one that is cut off, and writes until it has stopped its tasks.
-        let last_write = off_since.after(Timing::DEFAULT.fence_timeout + STOP_TIME);
         if last_write.since(as_of) > Duration::from_secs(reported) {
             return Err("a failover may lose more writes than it reports");
         }
@@ -122,6 +129,29 @@ fn sequence_with_failover(seed: u64) -> Vec<Command> {
         }
     }
     commands
+}
+
+/// The same with agents that enforce volume leases, and with hosts that are cut off from all others or only from the managers.
+fn sequence_with_leases(seed: u64) -> Vec<Command> {
+    fn vary(command: Command, random: &mut Random) -> Command {
+        match (command, random.below(3)) {
+            (Command::HostOff(host), 0) => Command::Partition(host),
+            (Command::HostOff(host), 1) => Command::CutOffFromManagers(host),
+            (Command::Interrupted(first, delay, second), _) => {
+                Command::Interrupted(first, delay, Box::new(vary(*second, random)))
+            }
+            (other, _) => other,
+        }
+    }
+    let random = &mut Random(seed);
+    let commands = sequence_with_failover(seed).into_iter().map(|it| vary(it, random));
+    std::iter::once(Command::EnableLeases).chain(commands).collect()
+}
+
+#[test]
+fn a_volume_fails_over_only_once_its_lease_has_expired() {
+    let successes = check_sequences(super::chosen_seeds().unwrap_or(SEEDS), sequence_with_leases);
+    assert!(successes.get("failover") >= Some(&5), "volumes rarely fail over: {successes:?}");
 }
 
 #[test]

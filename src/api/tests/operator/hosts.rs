@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_domain::backup::name::BackupName;
-use swarm_domain::cluster::timing::Timing;
 use swarm_domain::container::{Mount, MountKind};
-use swarm_domain::task::ContainerStatus;
+use swarm_domain::task::{ContainerStatus, Slot};
 use swarm_domain::volume::copy::NonCurrentCopyMarker;
+use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::volume::{ReportedVolume, volume_name};
 use swarm_domain::{NodeId, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp};
@@ -16,6 +16,7 @@ use swarm_state::{Change, View};
 
 use super::blob_stores::SimulatedBlobStore;
 use super::csi_plugin::SimulatedCsi;
+use super::leases::HostLeases;
 use super::oracle::{Content, HistoryId, Oracle, Standing, VolumeUse};
 
 pub(super) const HOSTS: usize = 3;
@@ -50,12 +51,15 @@ pub(super) struct World {
     pub(super) cluster_backup: Option<View>,
     /// The containers that were there at the last restore of the cluster.
     pub(super) survivors: BTreeSet<TaskId>,
+    /// Whether the agents enforce volume leases, which those of format 6 do not.
+    pub(super) has_leases: bool,
 }
 
 #[derive(Debug, Default)]
 pub(super) struct Host {
     /// When the host was switched off, or cut off from the others.
     pub(super) off_since: Option<Timestamp>,
+    pub(super) leases: HostLeases,
     pub(super) volumes: BTreeMap<String, Volume>,
     /// The lineage files of the volumes.
     pub(super) lineages: BTreeMap<String, VolumeLineage>,
@@ -93,8 +97,8 @@ pub(super) struct Volume {
 pub(super) struct Container {
     pub(super) uses: Vec<VolumeUse>,
     pub(super) phase: Phase,
-    /// Whether the agent stops it when the host is cut off.
-    is_once: bool,
+    /// The spec and the slot of its task, if that runs at most once.
+    once: Option<(ServiceSpec, Slot)>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -122,21 +126,33 @@ impl Host {
 
     pub(super) fn switch_off(&mut self, now: Timestamp) {
         self.off_since.get_or_insert(now);
+        self.leases.reaches_peers = false;
         for container in self.containers.values_mut().filter(|it| it.phase != Phase::Created) {
             container.phase = Phase::Killed;
         }
     }
 
-    /// When the agent of a host that is cut off stops the containers that run at most once, if there are any.
+    /// When the agent of a host that is cut off stops a container that runs at most once.
+    fn fencing_time(&self, container: &Container) -> Option<Timestamp> {
+        let (spec, slot) =
+            container.once.as_ref().filter(|_| matches!(container.phase, Phase::Running(_)))?;
+        let mode = FencingMode::of_slot(spec, *slot, |volume| {
+            self.leases.report.held.get(volume).copied()
+        })?;
+        self.lease_end(mode, &spec.written_volumes(*slot).next().unwrap_or_default())
+    }
+
     fn fences_at(&self) -> Option<Timestamp> {
-        let since = self.off_since.filter(|_| self.running().any(|(_, it)| it.is_once))?;
-        Some(since.after(Timing::DEFAULT.fence_timeout))
+        self.containers.values().filter_map(|it| self.fencing_time(it)).min()
     }
 
     fn fence(&mut self, now: Timestamp) {
-        if self.fences_at().is_some_and(|at| at <= now) {
-            let fenced = self.containers.values_mut().filter(|it| it.is_once);
-            fenced.filter(|it| it.phase != Phase::Created).for_each(|it| it.phase = Phase::Killed);
+        let due = self
+            .containers
+            .iter()
+            .filter(|(_, it)| self.fencing_time(it).is_some_and(|at| at <= now));
+        for task in due.map(|(task, _)| *task).collect::<Vec<_>>() {
+            self.containers.entry(task).and_modify(|it| it.phase = Phase::Killed);
         }
     }
 
@@ -217,8 +233,12 @@ impl World {
 
     /// Lets the agents carry out their assignments, and returns their reports.
     pub(super) fn run_agents(&mut self, view: &View, now: Timestamp) -> Vec<Change> {
+        self.renew_leases(now);
         self.hosts.iter_mut().for_each(|host| host.fence(now));
         self.judge_failovers(view, now);
+        if self.has_leases {
+            self.follow_leases(view);
+        }
         for task in view.tasks.values().filter(|it| it.is_live() && it.node.is_some()) {
             let current = view.service(task.service).and_then(|it| view.current_spec(it));
             let spec = &view.spec(task.service, task.spec).unwrap().spec;
@@ -264,11 +284,13 @@ impl World {
         let mounted = &self.csi.mounted[host];
         let restored_at = view.last_restore().map(|it| it.at);
         let is_new = description.volumes != volumes
+            || description.volume_leases != self.hosts[host].leases.report
             || description.mounted_cluster_volumes != *mounted
             || description.volumes_after_restore != restored_at;
         description.volumes_after_restore = restored_at;
         description.mounted_cluster_volumes.clone_from(mounted);
         description.volumes = volumes;
+        description.volume_leases = self.hosts[host].leases.report.clone();
         is_new.then_some(Change::ReportNode { node: node.id, description, addr: node.status.addr? })
     }
 
@@ -344,9 +366,14 @@ impl World {
         for user in &uses {
             self.create_volume(host, &user.volume);
         }
-        self.hosts[host]
-            .containers
-            .insert(task.id, Container { uses, phase: Phase::Created, is_once: spec.is_once() });
+        self.hosts[host].containers.insert(
+            task.id,
+            Container {
+                uses,
+                phase: Phase::Created,
+                once: spec.is_once().then(|| (spec.clone(), task.slot)),
+            },
+        );
         Ok(())
     }
 

@@ -22,6 +22,7 @@ mod git_sources;
 mod hosts;
 mod images;
 mod imports;
+mod leases;
 mod mounts;
 mod network_size;
 mod one_offs;

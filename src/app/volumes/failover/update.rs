@@ -30,11 +30,13 @@ pub(super) async fn run(
     update: StandbyUpdate,
 ) -> Result<(), Error> {
     let (to, origin) = (update.to, ChangeOrigin::daemon());
+    let after_shutdown = group.writers_stopped_at();
     let as_of = stage_all(app, key, group, update).await?;
     let Some(unfit) = update.replaces else {
         app.change(&origin, |read| {
             let now = find_unchanged(&read.view, key, group, to)?;
-            let updated = |it| StandbyCopy { copied: as_of, error: String::new(), ..it };
+            let updated =
+                |it| StandbyCopy { copied: as_of, error: String::new(), after_shutdown, ..it };
             Ok(edit_standby(&read.view, &now, to, updated))
         })
         .await?;

@@ -25,6 +25,13 @@ pub enum FailoverObstacle {
     },
     /// The daemon of the named node has exited, so that nothing stops its containers.
     DaemonExited(String),
+    /// The standby node has renewed the lease of the lost node, or still gets responses from its host.
+    SourceResponds {
+        /// The name of the node with the current copies.
+        source: String,
+        /// The name of the node with the standby copies.
+        standby: String,
+    },
     /// No node was chosen for the standby copies. Holds the reason why the first other node is unsuitable, if any.
     NoStandbyNode(Option<String>),
     /// The named node with the standby copies is down or was removed.
@@ -69,6 +76,11 @@ impl fmt::Display for FailoverObstacle {
                 f,
                 "the daemon of {host} has exited, so its containers may still run: {}",
                 remove(host)
+            ),
+            Self::SourceResponds { source, standby } => write!(
+                f,
+                "{standby}, which has the standby copy, has not lost {source} too, so the old task may be running: \
+                 restore the connection of {source} to the managers, or switch it off"
             ),
             Self::NoStandbyNode(None) => write!(f, "no other node has a standby copy"),
             Self::NoStandbyNode(Some(reason)) => {

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use swarm_domain::node::Availability;
+use swarm_domain::node::{Availability, Role};
 use swarm_domain::volume::failover::FailoverPolicy;
 use swarm_domain::{Format, Node, NodeId, Timestamp};
 
@@ -47,8 +47,9 @@ impl<'a> FailoverGroup<'a> {
     }
 
     /// Orders nodes from best to worst: one that has an earlier copy of the same data, then one without any copy, and
-    /// last one whose copy of other data would have to be renamed. Ties go to the node with the fewest tasks.
-    fn rank(&self, node: &Node) -> (bool, bool, usize) {
+    /// last one whose copy of other data would have to be renamed. Ties go to workers, which can renew the lease while the
+    /// managers are away, and then to the node with the fewest tasks.
+    fn rank(&self, node: &Node) -> (bool, bool, Role, usize) {
         let data = self.state.data();
         let is_same_data: Vec<bool> = self
             .copies()
@@ -56,7 +57,7 @@ impl<'a> FailoverGroup<'a> {
             .filter_map(|it| Some(data.other_copy(node.id, it.volume())?.data_set == it.data_set()))
             .collect();
         let tasks = self.state.tasks_on(node.id).filter(|it| it.is_live()).count();
-        (is_same_data.contains(&false), is_same_data.is_empty(), tasks)
+        (is_same_data.contains(&false), is_same_data.is_empty(), node.spec.role, tasks)
     }
 
     /// Checks that a node can keep standby copies of the group's volumes, and could run their services.

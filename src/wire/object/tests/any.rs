@@ -16,6 +16,7 @@ use swarm_domain::network::{Subnet, Subnet6};
 use swarm_domain::node::assignment::{
     AssignmentDiff, AssignmentItem, AssignmentItemKey, OverlayPeer,
 };
+use swarm_domain::node::outage::ReplacementHold;
 use swarm_domain::node::{
     Availability, Description, ManagerStatus, Membership, NodeSpec, NodeStatus, Reachability, Role,
 };
@@ -40,6 +41,7 @@ use swarm_domain::volume::claim::{
 };
 use swarm_domain::volume::data_set::{TaskVolume, VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::failover::{FailoverPolicy, FailoverRecord};
+use swarm_domain::volume::lease::VolumeLease;
 use swarm_domain::{
     ClaimId, Cluster, ClusterId, Config, Extra, Labels, Meta, Nanos, Network, NetworkNode, Node,
     Position, RaftId, Secret, Service, ServiceSpec, SpecVersion, Task, TaskState, TaskStatus,
@@ -192,6 +194,10 @@ fn node_status() -> impl Strategy<Value = NodeStatus> {
             message,
             addr,
             applied: Revision(applied),
+            hold: (since % 2 == 0).then_some(ReplacementHold {
+                until: Timestamp(applied | 1),
+                is_widespread: since % 4 == 0,
+            }),
         },
     )
 }
@@ -524,10 +530,9 @@ fn config() -> impl Strategy<Value = Config> {
     })
 }
 
-fn claim() -> impl Strategy<Value = VolumeClaim> {
-    let ids = (any::<[u8; 16]>().prop_map(ClaimId::from_bytes), meta(), slot(), node_id());
+fn standby() -> impl Strategy<Value = StandbyCopy> {
     let standby = (node_id(), any::<[u64; 3]>(), text());
-    let standby = standby.prop_map(|(node, [every, rate, copied], error)| StandbyCopy {
+    standby.prop_map(|(node, [every, rate, copied], error)| StandbyCopy {
         node,
         every,
         rate,
@@ -535,11 +540,16 @@ fn claim() -> impl Strategy<Value = VolumeClaim> {
         host: error.to_uppercase(),
         engine: error.to_lowercase(),
         is_for_failover: rate % 2 == 0,
+        after_shutdown: (every % 2 == 1).then_some(Timestamp(every)),
         error,
-    });
+    })
+}
+
+fn claim() -> impl Strategy<Value = VolumeClaim> {
+    let ids = (any::<[u8; 16]>().prop_map(ClaimId::from_bytes), meta(), slot(), node_id());
     let switch = (node_id(), node_id(), any::<u64>(), vec(text(), 0..3))
         .prop_map(|(from, by, rate, constraints)| VolumeCutover { from, by, rate, constraints });
-    let rest = (any::<[u64; 2]>(), any::<bool>(), option::of(standby), option::of(switch));
+    let rest = (any::<[u64; 2]>(), any::<bool>(), option::of(standby()), option::of(switch));
     (ids, [text(), text(), text(), text(), text()], rest).prop_map(
         |((id, meta, slot, node), names, ([generation, since], detached, standby, switch))| {
             let ([service, source, volume, host, engine], since) = (names, Timestamp(since));
@@ -638,11 +648,28 @@ pub(super) fn change() -> impl Strategy<Value = Change> {
     prop_oneof![4 => put, 2 => delete, 1 => task, 1 => node, 1 => join]
 }
 
+fn lease() -> impl Strategy<Value = VolumeLease> {
+    (any::<[[u8; 16]; 2]>(), text(), node_id(), option::of(node_id()), any::<[bool; 2]>()).prop_map(
+        |([claim, network], volume, source, standby, [is_source_down, has_last_writes])| {
+            VolumeLease {
+                claim: ClaimId::from_bytes(claim),
+                volume,
+                source,
+                standby,
+                network: NetworkId::from_bytes(network),
+                is_source_down,
+                has_last_writes,
+            }
+        },
+    )
+}
+
 fn endpoints() -> impl Strategy<Value = EndpointSet> {
     let endpoint = (task_id(), slot(), node_id(), addr(), any::<bool>(), option::of(1..u16::MAX));
     let endpoint = endpoint.prop_map(|(task, slot, node, addr, serving, port)| Endpoint {
         unconfirmed: !serving && port.is_some(),
         started: serving || port.is_none(),
+        suspect: !serving && port.is_none(),
         task,
         slot,
         node,
@@ -714,6 +741,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
         config().prop_map(|it| AssignmentItem::Config(Arc::new(it))).boxed(),
         network().prop_map(|it| AssignmentItem::Network(Arc::new(it))).boxed(),
         part().prop_map(|it| AssignmentItem::NetworkNode(Arc::new(it))).boxed(),
+        lease().prop_map(|it| AssignmentItem::VolumeLease(Arc::new(it))).boxed(),
         peer.prop_map(|it| AssignmentItem::Peer(Arc::new(it))).boxed(),
         endpoints().prop_map(|it| AssignmentItem::Endpoints(Arc::new(it))).boxed(),
     ]

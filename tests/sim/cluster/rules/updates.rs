@@ -74,7 +74,12 @@ impl Updates {
                 && task.status.state <= TaskState::Running
                 // A task that changed earlier was stopped by the previous update.
                 && task.meta.updated_at >= update.1;
+            // A start-first update that was replaced halfway leaves two tasks in a slot.
+            let stands_in = |it: &Task| {
+                it.slot == task.slot && it.is_live() && it.status.state == TaskState::Running
+            };
             if is_withdrawn
+                && !view.tasks_of(service.id).any(|it| stands_in(it))
                 && is_undisturbed(view, task, before)
                 && is_waited_for(view, service, task.slot)
             {

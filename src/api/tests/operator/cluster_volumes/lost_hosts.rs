@@ -42,7 +42,7 @@ fn without_fencing_a_volume_waits_until_its_host_returns() {
              reconnect that node; if it is lost for good, make sure that it is off and run `swarm node demote {name}` and \
              `swarm node rm --force {name}`"
         );
-        for seconds in [10, 25 * 3600] {
+        for seconds in [60, 25 * 3600] {
             operator.pause(seconds).await;
             assert_eq!(operator.task_summary("db"), [format!("cluster volume v1 {wait}")]);
             assert_eq!(operator.volume_problems(), [format!("the volume {wait}")]);

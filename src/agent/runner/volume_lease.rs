@@ -1,0 +1,131 @@
+//! Pauses the containers of a task while the lease of its volume has expired, and resumes or kills them afterwards.
+//!
+//! A paused task that has no successor loses nothing but time. It never gets a stop signal: to handle that, it would have to
+//! run, perhaps beside its successor. The task's status records the pause, so that a restarted agent knows of it.
+
+use std::time::Duration;
+
+use swarm_domain::{TaskState, TaskStatus};
+use swarm_runtime::{Error, FenceAction, PauseState};
+
+use super::TaskRunner;
+use crate::step::{DesiredTaskState, ObservedContainer};
+use crate::volume_leases::LeaseState;
+use crate::worker::TaskAssignment;
+
+/// How often a pause is repeated. The end of a volume copy's pause, or a user of the engine, could undo it.
+const ENFORCE_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Why the lease of a volume has ended a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum LeaseEnd {
+    Killed,
+    HostShutdown,
+}
+
+impl LeaseEnd {
+    pub(super) const fn message(self) -> &'static str {
+        match self {
+            Self::Killed => {
+                "stopped: this node reached neither the managers nor the standby node of its volume"
+            }
+            Self::HostShutdown => "stopped: the host was shut down",
+        }
+    }
+}
+
+/// Completes when the lease of a task's volume expires, which interrupts whatever its runner does.
+pub(super) async fn expiry(mut wanted: tokio::sync::watch::Receiver<TaskAssignment>) {
+    if wanted.wait_for(|it| it.lease_state() >= Some(LeaseState::Expired)).await.is_err() {
+        std::future::pending().await
+    }
+}
+
+impl TaskRunner {
+    fn has_started(&self) -> bool {
+        (TaskState::Starting..=TaskState::Running).contains(&self.status.state)
+    }
+
+    /// Whether the task may be writing under a lease that has not expired yet.
+    pub(super) fn is_leased(&self, wanted: &TaskAssignment) -> bool {
+        self.has_started() && wanted.lease_state().is_some_and(|it| it < LeaseState::Expired)
+    }
+
+    /// Carries out what the lease of the task's volume demands. Returns whether the runner may take its next step.
+    pub(super) async fn enforce_lease(&mut self, wanted: &mut TaskAssignment) -> bool {
+        let (is_paused, state) = (self.status.message == TaskStatus::FENCED, wanted.lease_state());
+        let is_wanted = wanted.goal <= DesiredTaskState::Run;
+        if self.has_started() && self.fencing.lease_end != Some(LeaseEnd::Killed) {
+            match state {
+                Some(LeaseState::Expired) if is_wanted => {
+                    return self.pause_for_lease(wanted).await;
+                }
+                Some(LeaseState::Valid | LeaseState::Released) if is_paused => {
+                    return self.resume_after_lease().await;
+                }
+                Some(LeaseState::Expired | LeaseState::Revoked) => {
+                    return self.kill_for_lease().await;
+                }
+                None if is_paused => return self.kill_for_lease().await,
+                Some(LeaseState::Released) if is_wanted => {
+                    self.fencing.lease_end = Some(LeaseEnd::HostShutdown)
+                }
+                Some(LeaseState::Valid | LeaseState::Released) | None => {}
+            }
+        }
+        if self.fencing.lease_end.is_some() {
+            (wanted.goal, self.drained) = (wanted.goal.max(DesiredTaskState::Stop), true);
+        }
+        true
+    }
+
+    async fn pause_for_lease(&mut self, wanted: &mut TaskAssignment) -> bool {
+        wanted.is_paused = true;
+        self.update_probes(wanted);
+        self.publish_local(wanted);
+        if self.status.message != TaskStatus::FENCED {
+            tracing::warn!(task.id = %self.task, "neither the leader nor the standby node responds: pausing a task");
+            let status = self.status_now(
+                self.status.state,
+                TaskStatus::FENCED.to_owned(),
+                self.status.error.clone(),
+            );
+            self.publish(status).await;
+        }
+        self.fence(FenceAction::Set(PauseState::Paused)).await;
+        tokio::select! {
+            biased;
+            Ok(()) = self.wanted.changed() => {}
+            () = self.hint.notified() => {}
+            () = self.context.env.clock.sleep(ENFORCE_INTERVAL) => {}
+        }
+        false
+    }
+
+    async fn resume_after_lease(&mut self) -> bool {
+        if self.fence(FenceAction::Set(PauseState::Resumed)).await {
+            self.report_state(self.status.state).await;
+        }
+        false
+    }
+
+    async fn kill_for_lease(&mut self) -> bool {
+        if self.fence(FenceAction::Kill).await {
+            self.fencing.lease_end = Some(LeaseEnd::Killed);
+        }
+        false
+    }
+
+    /// Returns whether the action has succeeded, and otherwise waits before the next attempt.
+    async fn fence(&mut self, action: FenceAction) -> bool {
+        self.seen = ObservedContainer::Unknown;
+        match self.context.runtime.fence(self.task, action).await {
+            Ok(()) | Err(Error::Missing) => true,
+            Err(error) => {
+                tracing::warn!(task.id = %self.task, ?action, %error, "cannot enforce the lease of a volume: will retry");
+                self.context.env.clock.sleep(self.back_off.advance()).await;
+                false
+            }
+        }
+    }
+}

@@ -1,0 +1,54 @@
+//! Makes an agent wait longer for its managers after it has left some for being slow.
+//!
+//! Leaving a manager that hangs saves the node's lease. But if all managers are overloaded, every new session adds to their
+//! load, and the agent had better stay.
+
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use swarm_env::Instant;
+
+/// How long a slow session is remembered.
+const MEMORY: Duration = Duration::from_secs(60);
+/// How often the timeouts double at most.
+const MAX_DOUBLINGS: u32 = 4;
+
+/// The number of sessions in a row that have ended for a slow manager, and when the last one did.
+#[derive(Debug, Default)]
+pub(super) struct SlowSessions(Mutex<(u32, Instant)>);
+
+impl SlowSessions {
+    fn recent(&self, now: Instant) -> MutexGuard<'_, (u32, Instant)> {
+        let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if now.since(known.1) > MEMORY {
+            known.0 = 0;
+        }
+        known
+    }
+
+    pub(super) fn record(&self, now: Instant) {
+        let mut known = self.recent(now);
+        *known = (MAX_DOUBLINGS.min(known.0 + 1), now);
+    }
+
+    /// The factor by which the agent lengthens its timeouts for managers.
+    pub(super) fn multiplier(&self, now: Instant) -> u32 {
+        1 << self.recent(now).0
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn timeouts_double_with_each_slow_session_and_recover() {
+        let (sessions, second) = (SlowSessions::default(), |it| Instant(Duration::from_secs(it)));
+        let after = |at| {
+            sessions.record(second(at));
+            sessions.multiplier(second(at))
+        };
+        assert_eq!([100, 110, 120, 130, 140, 201].map(after), [2, 4, 8, 16, 16, 2]);
+        assert_eq!(sessions.multiplier(second(262)), 1);
+    }
+}

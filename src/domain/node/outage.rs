@@ -1,0 +1,31 @@
+//! What the managers know about a node that is down: why, and whether the replacement of its tasks is held back.
+
+use super::{Availability, Node, NodeStatus, Reachability};
+use crate::Timestamp;
+
+/// Delays the replacement of a lost node's tasks. If many nodes fall silent at once, the fault is more likely that of the
+/// managers or their network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ReplacementHold {
+    /// The time from which the node's tasks are replaced.
+    pub until: Timestamp,
+    /// Whether most nodes or all workers are lost. The node's tasks are then not stopped even once their replacements serve.
+    pub is_widespread: bool,
+}
+
+impl Node {
+    /// Whether the node is down without having said that its containers stop, so that they may well be running.
+    #[must_use]
+    pub fn is_silent(&self) -> bool {
+        self.status.reachability == Reachability::Unreachable
+            && self.status.message != NodeStatus::LEFT
+    }
+
+    /// The node's hold, unless an admin has overridden it by draining the node. It may have expired.
+    #[must_use]
+    pub fn replacement_hold(&self) -> Option<ReplacementHold> {
+        self.status
+            .hold
+            .filter(|_| self.is_silent() && self.spec.availability != Availability::Drain)
+    }
+}

@@ -1,0 +1,143 @@
+//! Volume leases: what keeps two at-most-once tasks from writing to copies of one local volume (docs/failures.md#databases).
+//!
+//! A node stops such a task only if a successor could start elsewhere. Without a standby copy, none can. With one, the task
+//! runs while the leader *or the standby node* renews its lease, and the standby node promises to start no task on its copy
+//! until that lease has expired. The managers rely only on what the nodes report that they enforce.
+
+use std::collections::BTreeMap;
+
+use serde::{Deserialize, Serialize};
+
+use crate::task::Slot;
+use crate::{ClaimId, NetworkId, Node, NodeId, ServiceSpec, Task, Timestamp};
+
+/// The TCP port on its gateway address at which a standby node renews leases.
+pub const LEASE_PORT: u16 = 2378;
+
+/// How a node that reaches no leader keeps a task from running beside its successor.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum FencingMode {
+    /// The node stops the task after `Timing::fence_timeout`.
+    Leader,
+    /// The node pauses the task after `Timing::volume_lease`, unless this standby node renews the lease.
+    Standby(NodeId),
+    /// The task keeps running: only its node has its data.
+    NoSuccessor,
+}
+
+impl FencingMode {
+    /// Returns the mode of a task, given that of each of its node's volumes; `None` if the task may run twice.
+    pub fn of_task(
+        task: &Task,
+        spec: &ServiceSpec,
+        of_volume: impl Fn(&str) -> Option<Self>,
+    ) -> Option<Self> {
+        if task.has_self_fencing_volume() {
+            return Some(Self::Leader);
+        }
+        Self::of_slot(spec, task.slot, of_volume)
+    }
+
+    /// Returns the mode of a slot's tasks, if they mount no cluster volume.
+    pub fn of_slot(
+        spec: &ServiceSpec,
+        slot: Slot,
+        of_volume: impl Fn(&str) -> Option<Self>,
+    ) -> Option<Self> {
+        if !spec.is_once() {
+            return None;
+        }
+        let modes: Vec<_> =
+            spec.written_volumes(slot).map(|it| of_volume(&it).unwrap_or(Self::Leader)).collect();
+        // The volumes of a task change their standby node together.
+        let common = modes.first().filter(|first| modes.iter().all(|it| it == *first));
+        Some(common.copied().unwrap_or(Self::Leader))
+    }
+}
+
+impl ServiceSpec {
+    /// The names of the local volumes to which a slot's tasks write.
+    pub fn written_volumes(&self, slot: Slot) -> impl Iterator<Item = String> + use<> {
+        self.tied_volumes(slot).into_iter().filter(|it| it.tie.is_writer()).map(|it| it.name)
+    }
+}
+
+/// The lease of one volume, as the managers assign it to the node with the current copy and to the standby node.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct VolumeLease {
+    /// One of the claims of the current copy, which identifies the lease.
+    pub claim: ClaimId,
+    /// The volume's name on both nodes.
+    pub volume: String,
+    /// The node with the current copy.
+    pub source: NodeId,
+    /// The node whose copy would take over, if any.
+    pub standby: Option<NodeId>,
+    /// The overlay network through which the two nodes reach each other.
+    pub network: NetworkId,
+    /// Whether the managers regard the source as down.
+    pub is_source_down: bool,
+    /// Whether the source is shutting down, and the standby copy has all its writes.
+    pub has_last_writes: bool,
+}
+
+impl VolumeLease {
+    /// How the source fences the volume's writers.
+    #[must_use]
+    pub fn mode(&self) -> FencingMode {
+        self.standby.map_or(FencingMode::NoSuccessor, FencingMode::Standby)
+    }
+}
+
+/// What a node reports about volume leases.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct VolumeLeaseReport {
+    /// How the node fences the writers of its volumes. Those that are not listed depend on the leader.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub held: BTreeMap<String, FencingMode>,
+    /// The node's standby copies that may take over, by volume.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub expired: BTreeMap<String, ExpiredLease>,
+    /// When the node stopped the writers of its volumes with failover, because its host is shutting down.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stopped_at: Option<Timestamp>,
+}
+
+impl VolumeLeaseReport {
+    /// Whether there is nothing to report.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        *self == Self::default()
+    }
+}
+
+/// A standby node's statement that its promise has expired, and that the source does not respond to it either.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ExpiredLease {
+    /// The node that held the lease.
+    pub source: NodeId,
+    /// When the standby node last renewed the lease; zero if it never did.
+    pub renewed_at: Timestamp,
+}
+
+impl Node {
+    /// The node's latest report about volume leases.
+    #[must_use]
+    pub fn volume_leases(&self) -> Option<&VolumeLeaseReport> {
+        self.description.as_ref().map(|it| &it.volume_leases)
+    }
+
+    /// When the node stopped the writers of its volumes with failover, if its host is shutting down or has done so.
+    #[must_use]
+    pub fn writers_stopped_at(&self) -> Option<Timestamp> {
+        self.volume_leases()?.stopped_at
+    }
+
+    /// How the node says that it fences the writers of a volume, if they do not depend on the leader.
+    #[must_use]
+    pub fn fencing_of(&self, volume: &str) -> Option<FencingMode> {
+        self.volume_leases()?.held.get(volume).copied()
+    }
+}

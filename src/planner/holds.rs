@@ -1,0 +1,136 @@
+//! Holds back the replacement of tasks when many nodes are lost at once (docs/failures.md#many-hosts-at-once).
+//!
+//! Hosts rarely die together, and from the leader a fault of its own network looks the same. Replacing their tasks would
+//! overload the remaining nodes for nothing. Traffic does not wait: each node probes the lost ones itself.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use swarm_domain::node::outage::ReplacementHold;
+use swarm_domain::node::{NodeStatus, Reachability, Role};
+use swarm_domain::{Format, Timestamp};
+
+use super::TermStart;
+use super::pass::PlanningPass;
+
+/// Nodes that are lost within this time of each other belong to one outage.
+const OUTAGE_WINDOW: Duration = Duration::from_secs(30);
+/// One in this many nodes, and always one, may be lost in an outage without a hold. Holds expire in groups of that size.
+const TOLERATED_ONE_IN: usize = 10;
+/// The length of a hold.
+const HOLD: Duration = Duration::from_secs(30);
+/// The length of a hold if most nodes or all workers are lost.
+const WIDESPREAD_HOLD: Duration = Duration::from_secs(300);
+/// The time between the expiry of two groups of holds.
+const RELEASE_INTERVAL: Duration = Duration::from_secs(10);
+
+/// What a planning pass has found out about the nodes, which are given by their index.
+#[derive(Debug, Default)]
+pub(super) struct LivenessChanges {
+    /// The nodes that the pass has marked as down, and whose containers may still run.
+    pub(super) lost: Vec<usize>,
+    /// The number of nodes that will be lost [`soon`] unless they send a heartbeat.
+    pub(super) late: usize,
+    /// For each node with a hold that has come back, the time at which it was lost.
+    pub(super) returned: BTreeSet<Timestamp>,
+}
+
+/// The nodes that were lost together.
+struct Outage {
+    /// The nodes that are down, in the order of their loss.
+    down: Vec<usize>,
+    tolerated: usize,
+    is_widespread: bool,
+}
+
+impl Outage {
+    /// Finds the silent nodes whose time of loss meets a condition. Nodes that were lost at other times do not count at all.
+    fn of(pass: &PlanningPass<'_>, belongs: impl Fn(Timestamp) -> bool) -> Self {
+        let (nodes, summaries) = (&pass.nodes, pass.nodes.summaries());
+        let having =
+            |wanted| (0..nodes.len()).filter(move |it| summaries[*it].reachability == wanted);
+        let is_member = |it: &usize| belongs(summaries[*it].since) && nodes.at(*it).is_silent();
+        let mut down: Vec<usize> = having(Reachability::Unreachable).filter(is_member).collect();
+        down.sort_by_key(|it| summaries[*it].since);
+        let total = down.len() + having(Reachability::Reachable).count();
+        let is_worker = |it: &usize| nodes.at(*it).spec.role == Role::Worker;
+        let has_all_workers =
+            down.iter().any(is_worker) && !having(Reachability::Reachable).any(|it| is_worker(&it));
+        let is_widespread = down.len() >= 2 && (down.len() * 2 > total || has_all_workers);
+        Self { down, tolerated: (total / TOLERATED_ONE_IN).max(1), is_widespread }
+    }
+
+    /// Returns the hold of the outage's `nth` node, if the first holds expire at `first`.
+    fn hold(&self, nth: usize, first: Timestamp) -> ReplacementHold {
+        let group = u32::try_from(nth / self.tolerated).unwrap_or(u32::MAX);
+        ReplacementHold {
+            until: first.after(RELEASE_INTERVAL.saturating_mul(group)),
+            is_widespread: self.is_widespread,
+        }
+    }
+}
+
+pub(super) fn decide(pass: &mut PlanningPass<'_>, changes: &LivenessChanges) {
+    if !pass.format().has(Format::REPLACEMENT_HOLDS) {
+        return;
+    }
+    if !changes.returned.is_empty() {
+        renew_after_return(pass, changes);
+    }
+    if !changes.lost.is_empty() {
+        hold_lost_nodes(pass, changes);
+    }
+}
+
+fn hold_lost_nodes(pass: &mut PlanningPass<'_>, changes: &LivenessChanges) {
+    let now = pass.now;
+    let outage = Outage::of(pass, |since| now.since(since) < OUTAGE_WINDOW);
+    let first = now.after(if outage.is_widespread { WIDESPREAD_HOLD } else { HOLD });
+    let is_large = outage.down.len() > outage.tolerated;
+    for (nth, index) in outage.down.iter().copied().enumerate() {
+        let NodeStatus { hold, since, .. } = pass.nodes.at(index).status;
+        let is_new = changes.lost.binary_search(&index).is_ok();
+        let is_provisional = hold.is_some_and(|it| it.until.since(since) < HOLD);
+        let has_spread = outage.is_widespread && !hold.is_some_and(|it| it.is_widespread);
+        let hold = if has_spread
+            || is_large && (is_new || is_provisional)
+            || is_new && may_be_booting(pass, index)
+        {
+            outage.hold(nth, first)
+        } else if is_new && outage.down.len() + changes.late > outage.tolerated {
+            ReplacementHold { until: soon(pass).min(now.after(HOLD / 2)), is_widespread: false }
+        } else {
+            continue;
+        };
+        pass.nodes.edit(index, |node| node.status.hold = Some(hold));
+    }
+}
+
+/// The time by which it is known whether the nodes that fell silent together with a lost one are lost too: their leases
+/// expire a moment apart. Until then, the lost node has a provisional hold.
+pub(super) fn soon(pass: &PlanningPass<'_>) -> Timestamp {
+    pass.now.after(pass.observed.timing.lease / 2)
+}
+
+/// Whether a leader that has started with the whole cluster has not heard from a node yet.
+fn may_be_booting(pass: &PlanningPass<'_>, index: usize) -> bool {
+    pass.observed.start == TermStart::Cold
+        && !pass.observed.leases.contains_key(&pass.nodes.id(index))
+}
+
+/// Gives the other nodes of an outage the time to follow those that have come back.
+fn renew_after_return(pass: &mut PlanningPass<'_>, changes: &LivenessChanges) {
+    let is_near = |lost: Timestamp| {
+        changes.returned.iter().any(|it| it.since(lost).max(lost.since(*it)) < OUTAGE_WINDOW)
+    };
+    let outage = Outage::of(pass, is_near);
+    let soonest = pass.now.after(HOLD);
+    for (nth, index) in outage.down.iter().copied().enumerate() {
+        let Some(hold) = pass.nodes.at(index).status.hold else { continue };
+        if hold.until < soonest || hold.is_widespread && !outage.is_widespread {
+            // The extra interval keeps each further return from rewriting all nodes.
+            let renewed = outage.hold(nth, soonest.after(RELEASE_INTERVAL));
+            pass.nodes.edit(index, |node| node.status.hold = Some(renewed));
+        }
+    }
+}

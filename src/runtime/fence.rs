@@ -1,0 +1,19 @@
+//! The ways to keep a running task from writing.
+
+/// Whether a running container is paused.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum PauseState {
+    /// The container is paused.
+    Paused,
+    /// The container is not paused.
+    Resumed,
+}
+
+/// What [`Runtime::fence`](crate::Runtime::fence) does to the containers of a task.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum FenceAction {
+    /// Pauses or resumes them.
+    Set(PauseState),
+    /// Kills them, also while they are paused.
+    Kill,
+}

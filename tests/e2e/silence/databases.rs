@@ -1,0 +1,81 @@
+//! At-most-once services with local volumes, while the managers are away and when their host shuts down.
+
+use std::thread::sleep;
+use std::time::Duration;
+
+use super::{AFTERMATH, create, swarm};
+use crate::lab::Lab;
+
+/// Saves the rows that it has found, and then appends the time to them.
+const WRITER: &str =
+    "trap exit TERM; cp /d/rows /d/found; while sleep 0.1; do date +%s >>/d/rows; done";
+
+/// Starts `db` on host 2 with a standby copy on host 3, and `plain` without one.
+fn cluster() -> Lab {
+    let lab = Lab::cluster(3, 1);
+    swarm(&lab, "node update --availability pause host-1");
+    swarm(&lab, "node update --availability pause host-3");
+    create(&lab, "--name db --once --mount source=data,target=/d", WRITER);
+    create(&lab, "--name plain --once --mount source=plain,target=/d", WRITER);
+    swarm(&lab, "node update --availability active host-3");
+    swarm(&lab, "volume copy data host-3 --every 20s --failover --max-age 30m");
+    lab
+}
+
+/// Reads a file of the volume `data`.
+fn read(lab: &Lab, host: usize, file: &str) -> String {
+    let directory = lab.docker(host, &["volume", "inspect", "-f", "{{.Mountpoint}}", "data"]);
+    lab.exec(host, &["cat", &format!("{directory}/{file}")]).out
+}
+
+/// Cuts the manager off, and lets it reach the standby node first.
+fn outlive_the_manager(lab: &Lab, absence: Duration) {
+    let containers = || ["db", "plain"].map(|it| lab.all_containers(&[2, 3], it));
+    let before = containers();
+    lab.act(&["isolate", "1"]);
+    sleep(absence);
+    lab.act(&["heal"]);
+    lab.act(&["partition", "1", "2"]);
+    lab.until("the standby node is back", || lab.ready() >= 2);
+    sleep(AFTERMATH);
+    lab.act(&["heal"]);
+    lab.until("all nodes are ready", || lab.ready() == 3);
+    sleep(AFTERMATH);
+    assert_eq!(containers(), before, "{}", swarm(lab, "service ps --no-trunc db plain"));
+    let times: Vec<u64> = read(lab, 2, "rows").lines().map(|it| it.parse().unwrap()).collect();
+    let gap = times.windows(2).map(|it| it[1] - it[0]).max().unwrap();
+    assert!(gap < 10 && !lab.log(2).contains("pausing a task"), "no write for {gap} s");
+}
+
+#[test]
+fn databases_outlive_the_manager_and_a_shutdown_loses_no_write() {
+    let lab = cluster();
+    outlive_the_manager(&lab, Duration::from_secs(45));
+
+    lab.shut_down_daemon(2);
+    lab.until("the service runs on the standby", || !read(&lab, 3, "found").is_empty());
+    assert_eq!(read(&lab, 3, "found"), read(&lab, 2, "rows"));
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn databases_outlive_ten_minutes_without_the_manager() {
+        outlive_the_manager(&cluster(), Duration::from_secs(600));
+    }
+
+    #[test]
+    fn a_database_that_reaches_nobody_is_paused_until_its_standby_responds() {
+        let lab = cluster();
+        let before = lab.containers(2, "db");
+        lab.act(&["isolate", "1"]);
+        lab.act(&["partition", "2", "3"]);
+        lab.until("it is paused", || lab.writers(2, "db") == 0);
+        assert_eq!(lab.writers(2, "plain"), 1);
+        lab.act(&["heal"]);
+        lab.act(&["isolate", "1"]);
+        lab.until("it runs again", || lab.writers(2, "db") == 1);
+        assert_eq!(lab.containers(2, "db"), before);
+    }
+}
