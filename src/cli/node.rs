@@ -168,7 +168,9 @@ async fn drain(
 ) -> anyhow::Result<()> {
     let mut ids = Vec::new();
     for node in nodes {
-        ids.push(resolve(&shell.client, node).await?);
+        let id = resolve(&shell.client, node).await?;
+        shell.client.inspect_node(&id).await?;
+        ids.push(id);
     }
     for (node, id) in nodes.iter().zip(&ids) {
         wait.prepare(shell, id).await?;
