@@ -12,6 +12,7 @@ mod devices;
 mod errors;
 mod exec;
 mod fence;
+mod freezer;
 mod group;
 mod image;
 mod network;

@@ -458,8 +458,21 @@ impl Lab {
 
     /// The number of a service's containers on a host that run and are not paused.
     pub(crate) fn writers(&self, host: usize, service: &str) -> usize {
-        let all = Self::inspect(host, &format!("com.docker.swarm.service.name={service}"), "");
-        all.iter().filter(|it| it["State"]["Status"] == "running").count()
+        // The engine may not know of a pause, and may hang if it is asked about a paused container.
+        let is_frozen = |id: String| {
+            let states = [("freezer", "freezer.state", "FROZEN\n"), ("", "cgroup.freeze", "1\n")];
+            states.into_iter().any(|(hierarchy, file, frozen)| {
+                let hosts = std::fs::read_dir(Path::new("/sys/fs/cgroup").join(hierarchy));
+                hosts.into_iter().flatten().flatten().any(|it| {
+                    std::fs::read(it.path().join(&id).join(file))
+                        .is_ok_and(|state| state == frozen.as_bytes())
+                })
+            })
+        };
+        let filters = json!({ "label": [format!("com.docker.swarm.service.name={service}")] });
+        let list = Self::engine(host, &format!("/containers/json?filters={filters}"));
+        let all = list.iter().flat_map(|list| list.as_array().into_iter().flatten());
+        all.filter(|it| it["State"] == "running" && !is_frozen(text(&it["Id"]))).count()
     }
 
     /// Stops a host's daemon as systemd does when the host shuts down.

@@ -4,6 +4,8 @@
 //! `busybox:latest` with a shell. Without the variable the tests check only the model, and print a
 //! line about it.
 
+mod fencing;
+
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::PathBuf;

@@ -307,7 +307,7 @@ impl Runtime for DockerRuntime {
     }
 
     fn unpause<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(self.unpause_container(id))
+        Box::pin(self.end_temporary_pause(id))
     }
 
     fn exec<'a>(
@@ -408,9 +408,7 @@ impl Runtime for DockerRuntime {
         task: TaskId,
         pause_state: PauseState,
     ) -> BoxFuture<'_, Result<(), Error>> {
-        Box::pin(
-            self.with_container(task, move |id| self.fence_one(id, FenceAction::Set(pause_state))),
-        )
+        Box::pin(self.with_container(task, move |id| self.set_pause_state(id, pause_state)))
     }
 
     fn fence(&self, task: TaskId, action: FenceAction) -> BoxFuture<'_, Result<(), Error>> {

@@ -30,7 +30,7 @@ use crate::{Error, TemporaryPause, TemporaryPauseStatus};
 const HEARTBEAT_INTERVAL: Duration = Duration::from_millis(500);
 /// The time without a heartbeat after which the watchdog takes the daemon for hung.
 const HEARTBEAT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the daemon waits for the watchdog's report, and for its exit. Each needs up to two requests to the engine.
+/// How long the daemon waits for the watchdog's report, and for its exit. Each needs a few requests to the engine.
 const WATCHDOG_TIMEOUT: Duration = Duration::from_secs(30);
 /// How often the watchdog tries to unpause the container, `UNPAUSE_RETRY_DELAY` apart.
 const MAX_UNPAUSE_ATTEMPTS: u32 = 120;
@@ -109,7 +109,7 @@ impl DockerRuntime {
             return Ok(());
         }
         for _ in 0..MAX_UNPAUSE_ATTEMPTS {
-            if self.unpause_container(container).await.is_ok() {
+            if self.end_temporary_pause(container).await.is_ok() {
                 return files::remove(record);
             }
             self.env.clock.sleep(UNPAUSE_RETRY_DELAY).await;
@@ -127,12 +127,10 @@ impl DockerRuntime {
         }
     }
 
-    pub(super) async fn unpause_container(&self, id: &str) -> Result<(), Error> {
-        let unpause = |docker: bollard::Docker| async move { docker.unpause_container(id).await };
-        match self.call(Act::Stop, FAST_REQUEST_TIMEOUT, unpause).await {
-            Err(error) if says(&error, "not paused") || has_exited(&error) => Ok(()),
-            other => other,
-        }
+    pub(super) async fn end_temporary_pause(&self, id: &str) -> Result<(), Error> {
+        self.unpause_container(id)
+            .await
+            .or_else(|it| if has_exited(&it) { Ok(()) } else { Err(it) })
     }
 
     pub(super) async fn inspect_paused(&self, id: &str) -> Result<bool, Error> {

@@ -1,0 +1,108 @@
+//! Freezes, thaws and kills a container through its cgroup, for when the engine does not.
+//!
+//! A pause can freeze an `exec` that is just starting, such as a health check. Docker Engine 20.10 holds a lock until that has
+//! started, and then answers no request about the container any more, not even one to unpause or kill it.
+
+use std::path::{Path, PathBuf};
+
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
+
+use super::cgroups_of;
+use crate::PauseState;
+
+const CONTAINER_ID_LENGTH: usize = 64;
+
+/// The cgroup that freezes a container's processes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) enum Freezer {
+    V1(PathBuf),
+    V2(PathBuf),
+}
+
+impl Freezer {
+    /// Finds the cgroup without asking the engine. Returns `None` if no process of the container is visible.
+    pub(super) fn find(container: &str) -> Option<Self> {
+        processes_of(container).next().map(|(_, freezer)| freezer)
+    }
+
+    /// Parses the text of `/proc/PID/cgroup`. A process may be in a cgroup below that of its container.
+    fn parse(cgroups: &str, container: &str) -> Option<Self> {
+        let path_of = |controller: &str| {
+            let mut lines = cgroups.lines().filter_map(|it| it.split_once(':')?.1.split_once(':'));
+            let (_, path) = lines.find(|(names, _)| names.split(',').any(|it| it == controller))?;
+            let is_named = |it: &&Path| {
+                let name = it.file_name().map(|name| name.to_string_lossy());
+                container.len() == CONTAINER_ID_LENGTH
+                    && name.is_some_and(|name| name.contains(container))
+            };
+            Path::new(path.trim_start_matches('/')).ancestors().filter(is_named).last()
+        };
+        let v1 =
+            path_of("freezer").map(|it| Self::V1(Path::new("/sys/fs/cgroup/freezer").join(it)));
+        v1.or_else(|| path_of("").map(|it| Self::V2(Path::new("/sys/fs/cgroup").join(it))))
+    }
+
+    /// The file that sets the state, and the text for `state` in it.
+    fn setting(&self, state: PauseState) -> (PathBuf, &'static str) {
+        match (self, state) {
+            (Self::V1(path), PauseState::Paused) => (path.join("freezer.state"), "FROZEN"),
+            (Self::V1(path), PauseState::Resumed) => (path.join("freezer.state"), "THAWED"),
+            (Self::V2(path), PauseState::Paused) => (path.join("cgroup.freeze"), "1"),
+            (Self::V2(path), PauseState::Resumed) => (path.join("cgroup.freeze"), "0"),
+        }
+    }
+
+    pub(super) fn is_frozen(&self) -> bool {
+        let (file, frozen) = self.setting(PauseState::Paused);
+        std::fs::read_to_string(file).is_ok_and(|it| it.trim() == frozen)
+    }
+
+    /// Returns whether the kernel has accepted the state.
+    pub(super) fn set(&self, state: PauseState) -> bool {
+        let (file, text) = self.setting(state);
+        std::fs::write(file, text).is_ok()
+    }
+}
+
+/// Kills the processes of a container. Frozen ones do not run again before they end.
+pub(super) fn kill_container(container: &str) {
+    let mut found = None;
+    for (pid, freezer) in processes_of(container) {
+        // This fails if the process has ended meanwhile.
+        kill(pid, Signal::SIGKILL).ok();
+        found = Some(freezer);
+    }
+    // Under cgroup v1, a frozen process ends only once it is thawed.
+    if let Some(freezer) = found {
+        freezer.set(PauseState::Resumed);
+    }
+}
+
+fn processes_of(container: &str) -> impl Iterator<Item = (Pid, Freezer)> {
+    let entries = std::fs::read_dir("/proc").into_iter().flatten().flatten();
+    entries.filter_map(move |entry| {
+        let pid: i32 = entry.file_name().to_str()?.parse().ok()?;
+        Some((Pid::from_raw(pid), Freezer::parse(&cgroups_of(pid.into()).ok()?, container)?))
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_cgroup_is_that_of_the_whole_container_and_of_nothing_else() {
+        let id = "db".repeat(32);
+        let hybrid =
+            format!("7:cpu,cpuacct:/docker/{id}\n6:freezer:/docker/{id}\n0::/docker/{id}\n");
+        let v1 = Freezer::V1(format!("/sys/fs/cgroup/freezer/docker/{id}").into());
+        assert_eq!(Freezer::parse(&hybrid, &id), Some(v1));
+        let nested = format!("0::/system.slice/docker-{id}.scope/init.scope\n");
+        let v2 = Freezer::V2(format!("/sys/fs/cgroup/system.slice/docker-{id}.scope").into());
+        assert_eq!(Freezer::parse(&nested, &id), Some(v2));
+        for other in ["", "db", &"ab".repeat(32)] {
+            assert_eq!(Freezer::parse(&hybrid, other), None);
+        }
+    }
+}
