@@ -37,6 +37,7 @@ use super::update_turns::UpdateTurn;
 mod assignments;
 mod certificates;
 mod heartbeat;
+mod silence;
 
 /// Maximum number of task statuses in the Hello message with which an agent opens its session.
 const MAX_HELLO_REPORTS: usize = 20_000;
@@ -84,6 +85,7 @@ pub(super) struct AgentSession {
     reported: Option<NodeReport>,
     amended: (Revision, Format),
     acked: u64,
+    /// When the agent's last message arrived, or the session was ready for the next one.
     last_seen: Instant,
 }
 
@@ -123,7 +125,7 @@ impl AgentSession {
     pub(super) async fn run(mut self, mut inbox: impl AgentMessageStream) {
         let node = self.peer.node;
         let ended = self.serve(&mut inbox).await;
-        self.shared.reporter.close(node, self.id);
+        drop(inbox);
         self.shared.logs.forget(node, self.id);
         match ended {
             Ok(()) => tracing::debug!(node.id = %node, "agent closed its session"),
@@ -135,6 +137,7 @@ impl AgentSession {
                 }
             }
         }
+        self.report_end().await;
     }
 
     async fn serve(&mut self, inbox: &mut impl AgentMessageStream) -> Result<(), Status> {
@@ -291,12 +294,13 @@ impl AgentSession {
         self.enqueue(changes).await;
     }
 
-    async fn enqueue(&self, changes: Vec<Change>) {
+    async fn enqueue(&mut self, changes: Vec<Change>) {
         let report =
             StatusBatch { changes, committed: self.committed.clone(), number: self.reports };
         self.shared.reporter.set_activity(self.peer.node, self.id, SessionActivity::Blocked);
         self.shared.reports.push(report).await;
         self.shared.reporter.set_activity(self.peer.node, self.id, SessionActivity::Listening);
+        self.last_seen = self.shared.env.clock.instant();
     }
 
     async fn exchange(
@@ -315,7 +319,7 @@ impl AgentSession {
                 turn.wait(&shared.updates, &shared.scope).await;
                 outbox.reserve().await.map(drop)
             };
-            let silent_for = self.shared.env.clock.instant().since(self.last_seen);
+            let lease_left = self.lease_left();
             tokio::select! {
                 biased;
                 message = inbox.next() => {
@@ -358,10 +362,7 @@ impl AgentSession {
                 changed = has_leader.changed() => {
                     changed.map_err(|_| Status::unavailable("this manager is stopping"))?;
                 }
-                () = self.shared.env.clock.sleep(self.timing.lease.saturating_sub(silent_for)) => {
-                    // Reporting the session as closed would signal to the leader that the host is alive, which is unknown
-                    // here.
-                    self.shared.reporter.forget(self.peer.node, self.id);
+                () = self.shared.env.clock.sleep(lease_left) => {
                     return Err(Status::deadline_exceeded("the agent's heartbeat timed out"));
                 }
             }
@@ -377,18 +378,6 @@ impl AgentSession {
             return Err(Status::aborted("a newer session of this node took over"));
         }
         Ok(())
-    }
-
-    /// If an agent has missed its heartbeats, stops renewing its node's liveness lease so that the lease expires. The
-    /// session is not reported to the leader as closed.
-    ///
-    /// The agent's host may have failed together with the leader. A closed session would tell the new leader that only
-    /// the agent is restarting, so the node's tasks would be replaced later.
-    fn drop_if_unresponsive(&self) {
-        let silent_for = self.shared.env.clock.instant().since(self.last_seen);
-        if silent_for > self.timing.agent_heartbeat * 2 {
-            self.shared.reporter.forget(self.peer.node, self.id);
-        }
     }
 
     async fn receive(&mut self, message: AgentMessage) -> Result<(), Status> {

@@ -35,9 +35,9 @@ use super::authorization::{
 use super::session_executor::AgentConnectionRuntime;
 use super::slots::{ConnectionSlot, KeyedConnectionLimiter};
 
-/// An idle connection is pinged after this time. That frees the resources of dead connections; a
-/// dead node is found earlier, by its missing heartbeats.
-const PING_INTERVAL: Duration = Duration::from_secs(10);
+/// The server pings a connection that has been idle for this time, and closes it unless the peer responds. To a call, that
+/// looks like a close by the peer.
+pub const PING_INTERVAL: Duration = Duration::from_secs(10);
 const PING_TIMEOUT: Duration = Duration::from_secs(4);
 
 /// The HTTP/2 flow control window of one stream.

@@ -33,7 +33,7 @@ mod webhook;
 #[cfg(test)]
 mod tests;
 
-pub use accept::{ConnectionLimits, ServerConfig, serve};
+pub use accept::{ConnectionLimits, PING_INTERVAL, ServerConfig, serve};
 pub use acme::{acme_account, acme_identifier, acme_open_order};
 pub use authorization::{
     AuthenticatedPeer, ClusterMembershipLookup, MembershipStatus, PeerIdentity, peer,

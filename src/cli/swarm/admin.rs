@@ -87,7 +87,7 @@ pub(crate) struct ClusterSpecFlags {
     #[arg(long, value_name = "PERCENT")]
     clean_above: Option<u32>,
     /// A node is down after three such periods without a heartbeat, such as 5s; 0: the default, about 2 s in all
-    #[arg(long, value_name = "DURATION", value_parser = number::duration, hide = true)]
+    #[arg(long, value_name = "DURATION", value_parser = number::duration)]
     dispatcher_heartbeat: Option<Nanos>,
     /// Number of log entries between Raft snapshots; stored for compatibility with Docker, but has no effect
     #[arg(long, value_name = "COUNT", hide = true)]

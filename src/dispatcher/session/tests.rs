@@ -99,6 +99,29 @@ async fn agent_lost_with_the_leader_is_not_reported_as_closed() {
     scope.shutdown(TIMEOUT).await;
 }
 
+#[tokio::test(start_paused = true)]
+async fn a_connection_that_times_out_before_a_long_lease_is_not_reported_as_closed() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let store = Store::in_memory(env.clone());
+    let dispatcher = leaderless_after(Duration::from_secs(3600), &env, &store, &scope);
+    let reporter = &dispatcher.shared.reporter;
+    let told = || reporter.batch(env.clock.instant()).first().map(|it| it.closed);
+    for (silence, at_once, after_lease) in [(1, Some(true), Some(true)), (14, Some(false), None)] {
+        let (outbox, _messages) = mpsc::channel(9);
+        let mut session =
+            AgentSession::new(Arc::clone(&dispatcher.shared), worker(node_id(1)), outbox);
+        session.timing = Timing::DEFAULT.with_heartbeat_period(Duration::from_secs(5));
+        reporter.open(node_id(1), session.id, Format::NEWEST);
+        env.clock.sleep(Duration::from_secs(silence)).await;
+        scope.spawn("end", session.report_end());
+        env.clock.sleep(Duration::from_millis(900)).await;
+        assert_eq!(told(), at_once);
+        env.clock.sleep(Duration::from_millis(200)).await;
+        assert_eq!(told(), after_lease);
+    }
+    scope.shutdown(TIMEOUT).await;
+}
+
 #[tokio::test]
 async fn late_stale_description_is_overwritten() {
     let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
