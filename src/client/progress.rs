@@ -3,7 +3,7 @@
 //! The counting is done by `domain::progress`. The error of a slot's last failed task stays visible until a task of the
 //! slot runs, so that the user sees why a task cannot start.
 
-use std::collections::BTreeMap;
+use std::collections::BTreeSet;
 
 use swarm_domain::node::{NodeStatus, Reachability};
 use swarm_domain::service::progress::{
@@ -79,7 +79,14 @@ pub(crate) fn service_progress(
         job.is_none_or(|job| run == Some(job.job_iteration.index))
     };
     let tasks: Vec<&reply::ApiTask> = tasks.iter().filter(of_run).collect();
-    let tried = tasks.iter().copied().map(|task| slot_task(task, slot_key_of(spec, task)));
+    // A task stays wanted on a node that is down until its replacement serves. Its state there is unknown.
+    let down: BTreeSet<&str> =
+        nodes.iter().filter(|it| it.status.state == "down").map(|it| it.id.as_str()).collect();
+    let is_lost = |task: &reply::ApiTask| {
+        state(&task.status.state) <= TaskState::Running && down.contains(task.node_id.as_str())
+    };
+    let tried = tasks.iter().copied().filter(|task| !is_lost(task));
+    let tried = tried.map(|task| slot_task(task, slot_key_of(spec, task)));
     let stopped = service.stopped.iter().map(|key| parse_slot_key(spec, key));
     let states = slot_states(&spec.restart_policy(), stopped, tried.collect());
     let began = job.and_then(|job| job.last_execution.as_deref()).and_then(units::parse_time);
@@ -98,7 +105,10 @@ pub(crate) fn service_progress(
     let (running, wanted) = (count(progress.converged()), count(progress.total));
     let is_over = running < wanted && running + errors.len() >= wanted;
     let given_up = (is_over && !errors.is_empty()).then(|| errors.swap_remove(0));
-    let slots = slots(&places, &states, nodes).into_iter().map(|(label, key)| {
+    let lost =
+        tasks.iter().filter(|it| is_lost(it) && state(&it.desired_state) < TaskState::Remove);
+    let keys = states.keys().copied().chain(lost.map(|it| slot_key_of(spec, it))).collect();
+    let slots = slots(&places, keys, nodes).into_iter().map(|(label, key)| {
         let own = || tasks.iter().copied().filter(move |task| Some(slot_key_of(spec, task)) == key);
         slot_progress(label, key.and_then(|key| states.get(&key)).copied(), own)
     });
@@ -109,14 +119,14 @@ pub(crate) fn service_progress(
 /// tasks, with its slot number or node ID.
 fn slots<'a>(
     places: &DesiredReplicas<SlotKey<'a>>,
-    states: &BTreeMap<SlotKey<'a>, ReplicaState<'_>>,
+    keys: BTreeSet<SlotKey<'a>>,
     nodes: &[reply::ApiNode],
 ) -> Vec<(String, Option<SlotKey<'a>>)> {
     match places {
         DesiredReplicas::Numbered { total, .. }
             if usize::try_from(*total).is_ok_and(|it| it <= MAX_DISPLAYED_SLOTS) =>
         {
-            let mut known = states.keys().copied();
+            let mut known = keys.into_iter();
             (1..=*total).map(|number| (format!("{number}/{total}"), known.next())).collect()
         }
         DesiredReplicas::OnNodes(all) if all.len() <= MAX_DISPLAYED_SLOTS => {
@@ -274,6 +284,19 @@ mod tests {
             "ID": id, "Status": {"State": state}, "Description": {"Hostname": format!("host-{id}")},
         }))
         .unwrap()
+    }
+
+    #[test]
+    fn a_task_on_a_node_that_is_down_does_not_count() {
+        let ids = [1, 2].map(|id| swarm_domain::NodeId::from_bytes([id; 16]).to_string());
+        let nodes = [node(&ids[0], "ready"), node(&ids[1], "down")];
+        let lost = task(2, &ids[1], "running", "running", "may still run on b, which is down");
+        let tasks = [task(1, &ids[0], "running", "running", ""), lost];
+        let replicated = service_progress(&service(Some(2)), &tasks, &nodes);
+        assert_eq!((replicated.running, replicated.wanted), (1, 2));
+        assert_eq!(replicated.slots[1].error, "may still run on b, which is down");
+        let global = service_progress(&service(None), &tasks, &nodes);
+        assert_eq!((global.running, global.wanted), (1, 1));
     }
 
     #[test]
