@@ -165,9 +165,8 @@ fn slot_holds(
     let moves = state.service(service).is_some_and(|it| it.moves_to(slot).is_some());
     assert!(
         tasks.len() <= 1
-            || was_there
-            || moves && tasks.len() == 2
-            || start_first && versions.len() + leaving >= tasks.len(),
+            || (moves || was_there) && tasks.len() == 2
+            || start_first && (was_there || versions.len() + leaving >= tasks.len()),
         "{} live tasks in {slot:?}",
         tasks.len()
     );

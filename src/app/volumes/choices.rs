@@ -50,6 +50,7 @@ pub async fn detach(app: &App, by: &ChangeOrigin, volume: &str) -> Result<Vec<St
             let text = format!("no service has its data in volume {} of {}", row.name, row.host);
             return Err(Error::conflict(text));
         }
+        relocation::check_fenced(state, row.node, &row.name)?;
         let Some(copy) = data.claimed_copy(row.node, &row.name) else { return Ok(Vec::new()) };
         // A volume that is gone leaves no copy behind.
         let presence = if data.is_missing(&copy) {
@@ -93,17 +94,6 @@ pub async fn adopt(app: &App, by: &ChangeOrigin, copies: &[String]) -> Result<()
             let present = state.claims_on(node.id, &row.name).filter(|it| !it.detached);
             all.extend(present.map(|it| VolumeClaim::clone(it)).chain(claims.iter().cloned()));
             changed.extend(claims);
-        }
-        let former = changed
-            .iter()
-            .filter_map(|it| state.claims.get(&it.id))
-            .filter(|it| it.node != node.id);
-        if let Some(advice) =
-            former.filter_map(|it| state.unfenced_writer_advice(it.node, &it.volume)).next()
-        {
-            return Err(Error::conflict(format!(
-                "a task that must never run twice may still write to the current copy: {advice}, then try again"
-            )));
         }
         relocation::check(state, node, &all, VolumeGroupSplitPolicy::Refuse)?;
         Ok(put_claims(state, changed))

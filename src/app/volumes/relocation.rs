@@ -34,6 +34,18 @@ pub(super) enum VolumeGroupSplitPolicy {
     AcceptIfStopped,
 }
 
+/// Checks that a volume can be taken from a node.
+///
+/// # Errors
+/// If nothing stops a task that writes to it there, so that its successor would wait for ever.
+pub(super) fn check_fenced(state: &State, node: NodeId, volume: &str) -> Result<(), Error> {
+    state.unfenced_writer_advice(node, volume).map_or(Ok(()), |advice| {
+        Err(Error::conflict(format!(
+            "a task that must never run twice may still write to {volume}: {advice}, then try again"
+        )))
+    })
+}
+
 /// Checks that the services that use the relocated volumes could run on `node` after the relocation.
 ///
 /// # Errors
@@ -44,6 +56,10 @@ pub(super) fn check(
     claims: &[VolumeClaim],
     splits: VolumeGroupSplitPolicy,
 ) -> Result<(), Error> {
+    let former = claims.iter().filter_map(|it| state.claims.get(&it.id));
+    for claim in former.filter(|it| it.node != node.id && !it.detached) {
+        check_fenced(state, claim.node, &claim.volume)?;
+    }
     let mut table = state.claim_table.clone();
     claims.iter().for_each(|claim| table.insert(Arc::new(claim.clone())));
     let after = VolumeOwnershipLookup { state, claims: &table };

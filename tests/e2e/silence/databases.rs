@@ -66,6 +66,28 @@ mod full {
     }
 
     #[test]
+    fn with_a_long_heartbeat_period_a_stall_is_ignored_and_a_loss_fails_over() {
+        let lab = cluster();
+        swarm(&lab, "update --dispatcher-heartbeat 6s");
+        let status = || swarm(&lab, "node inspect host-2 --format {{.Status.Message}}");
+        let tasks = swarm(&lab, "service ps --quiet db plain");
+        lab.act(&["isolate", "2"]);
+        sleep(Duration::from_secs(5));
+        assert_eq!(lab.ready(), 3);
+        lab.act(&["heal"]);
+        sleep(AFTERMATH);
+        assert_eq!(swarm(&lab, "service ps --quiet db plain"), tasks);
+
+        lab.act(&["isolate", "2"]);
+        lab.time("the node is down", || lab.ready() == 2);
+        assert_eq!(status(), "heartbeat failure");
+        lab.until("the service runs on the standby", || lab.writers(3, "db") == 1);
+        assert_eq!(lab.writers(2, "db"), 0);
+        let refused = lab.try_swarm(1, &["volume", "detach", "host-2/plain"]);
+        assert!(!refused.ok && refused.err.contains("swarm node rm --force host-2"));
+    }
+
+    #[test]
     fn a_database_that_reaches_nobody_is_paused_until_its_standby_responds() {
         let lab = cluster();
         let before = lab.containers(2, "db");
