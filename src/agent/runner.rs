@@ -8,6 +8,7 @@
 mod api_socket;
 mod at_most_once;
 mod auxiliary_containers;
+mod boot;
 mod cluster_volumes;
 mod image_mounts;
 mod lifecycle_hooks;

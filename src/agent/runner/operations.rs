@@ -42,6 +42,7 @@ impl TaskRunner {
             let _permit = self.context.operation_permits.acquire().await;
             self.context.runtime.inspect(self.task).await
         };
+        self.await_node_after_boot(&found).await;
         match found {
             Ok(container) => {
                 if self.container.is_none() && self.seen == ObservedContainer::Unknown {
