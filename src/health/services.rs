@@ -72,6 +72,12 @@ pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
     }
     let (mut waiting, mut failed, mut lost) = (None, None, None);
     let is_missing = |task: &&Arc<Task>| slots.get(&task.slot) != Some(&ReplicaState::Running);
+    let is_lost = |task: &&Arc<Task>| lost_task_note(state, task).is_some();
+    let lost_since: BTreeMap<_, _> = state
+        .tasks_of(service.id)
+        .filter(is_lost)
+        .map(|it| (it.slot, it.meta.created_at))
+        .collect();
     for task in state.tasks_of(service.id).filter(is_missing) {
         let status = &task.status;
         if let Some(note) = lost_task_note(state, task) {
@@ -84,7 +90,9 @@ pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
             let reason = away.text(&claim.host, None);
             return ServiceHealth { reason, is_failing: true, ..known };
         }
-        if matches!(status.state, TaskState::Failed | TaskState::Rejected) {
+        // A failure from before a lost task is not why its slot is vacant.
+        let is_past = lost_since.get(&task.slot).is_some_and(|it| task.meta.created_at < *it);
+        if matches!(status.state, TaskState::Failed | TaskState::Rejected) && !is_past {
             failed = failed.max(Some((status.at, &status.error)));
         }
     }
@@ -233,4 +241,31 @@ fn stalled_job(state: &State, service: &Service) -> Option<String> {
             service.name
         )
     })
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_domain::node::Reachability;
+    use swarm_domain::task::Slot;
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{commit, create, node, placed, put, small};
+
+    use super::*;
+
+    #[test]
+    fn a_lost_node_is_the_reason_rather_than_an_earlier_failure() {
+        let task = |number, state| Task { slot: Slot::Number(1), ..placed(number, 1, 1, state) };
+        let mut failed = Task { desired: TaskState::Shutdown, ..task(1, TaskState::Failed) };
+        failed.status.error = "task: non-zero exit (255)".to_owned();
+        let mut lost = node(1);
+        lost.status.reachability = Reachability::Unreachable;
+        let mut state = small();
+        for change in
+            [put(lost, Precondition::Any), create(failed), create(task(2, TaskState::Running))]
+        {
+            commit(&mut state, vec![change]).0.unwrap();
+        }
+        let reason = service_health(&state, state.services.values().next().unwrap()).reason;
+        assert!(reason.starts_with("may still run on"), "{reason}");
+    }
 }
