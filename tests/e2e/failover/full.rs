@@ -20,7 +20,8 @@ use crate::volumes::databases::{POSTGRES, load_packages};
 const IMAGE: &str = "swarm/postgres";
 const HOSTS: [usize; 3] = [1, 2, 3];
 const MAX_AGE: Duration = Duration::from_secs(40);
-const MAX_DOWNTIME: Duration = Duration::from_secs(40);
+/// Leaves room for a busy machine. The printed times are the measurement.
+const MAX_DOWNTIME: Duration = Duration::from_secs(35);
 /// The number of rows that the client inserts over one connection.
 const ROWS_PER_CONNECTION: u64 = 100;
 

@@ -59,10 +59,33 @@ fn databases_outlive_the_manager_and_a_shutdown_loses_no_write() {
 
 mod full {
     use super::*;
+    use crate::lab::IMAGE;
+    use crate::ssh_hosts::on_host;
 
     #[test]
     fn databases_outlive_ten_minutes_without_the_manager() {
         outlive_the_manager(&cluster(), Duration::from_secs(600));
+    }
+
+    #[test]
+    fn a_shutdown_by_systemd_loses_no_write() {
+        let Some(lab) = Lab::bare(3, "") else { return };
+        let make_image = concat!(env!("CARGO_MANIFEST_DIR"), "/scripts/make-image.sh");
+        lab.laptop(&format!(
+            "set -e; swarm init ssh://root@host-1; swarm node add ssh://root@host-2
+             swarm node update --availability pause host-1
+             {make_image} | docker import - {IMAGE}; swarm image push {IMAGE} db
+             swarm service create --name db --once --mount source=data,target=/d swarm.invalid/db sh -c '{WRITER}'
+             swarm node add ssh://root@host-3
+             swarm volume copy data host-3 --every 10m --failover --max-age 30m"
+        ));
+        let copied = read(&lab, 3, "rows");
+        lab.until("the copy is behind", || read(&lab, 2, "rows").len() > copied.len() + 100);
+        let directory = lab.docker(2, &["volume", "inspect", "-f", "{{.Mountpoint}}", "data"]);
+        // This stops all services in the order of a reboot, but leaves the host's files readable.
+        on_host(&lab, 2, "systemctl start shutdown.target");
+        lab.until("the service runs on the standby", || !read(&lab, 3, "found").is_empty());
+        assert_eq!(read(&lab, 3, "found"), on_host(&lab, 2, &format!("cat {directory}/rows")));
     }
 
     #[test]
@@ -83,7 +106,7 @@ mod full {
         assert_eq!(status(), "heartbeat failure");
         lab.until("the service runs on the standby", || lab.writers(3, "db") == 1);
         assert_eq!(lab.writers(2, "db"), 0);
-        let refused = lab.try_swarm(1, &["volume", "detach", "host-2/plain"]);
+        let refused = lab.try_swarm(1, &["volume", "detach", "--yes", "host-2/plain"]);
         assert!(!refused.ok && refused.err.contains("swarm node rm --force host-2"));
     }
 
