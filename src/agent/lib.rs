@@ -31,6 +31,7 @@ mod host_paths;
 mod image_mounts;
 mod images;
 mod journal;
+mod journal_writer;
 mod leaving;
 mod logs;
 mod network;

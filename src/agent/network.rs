@@ -11,19 +11,21 @@ use std::time::Duration;
 
 use swarm_domain::network::BRIDGE_PREFIX;
 use swarm_domain::{AssignmentSet, Network, NetworkId, NodeId, Position};
-use swarm_env::{Env, ExponentialBackoff};
+use swarm_env::{Env, ExponentialBackoff, Instant};
 use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope};
-use swarm_runtime::{DesiredBridgeNetwork, Runtime};
+use swarm_runtime::{DesiredBridgeNetwork, ENGINE_RULES_REMOVED, Runtime};
 use tokio::sync::watch;
 
 use super::overlay_driver::OverlayDriver;
-use super::shared_state::{NetworkStatus, SharedState};
+use super::shared_state::{NetworkStatus, SharedState, publish_if_changed};
 
-/// Interval of full resyncs, which find changes that other programs made to the kernel's network configuration.
+/// Interval of full resyncs, which find the changes that the kernel does not announce: those of most sysctls, and of the legacy
+/// variant of iptables.
 const RESYNC_INTERVAL: Duration = Duration::from_secs(30);
-/// Interval between checks that the cluster's nftables rules still exist, since reloading the host's firewall removes
-/// them.
-const RULE_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// The delay between another program's change and its repair, in which that program can finish a series of changes.
+const REPAIR_DELAY: Duration = Duration::from_millis(50);
+/// The least time from the end of a full resync to a repair, so that a program which keeps changing rules cannot occupy the node.
+const MIN_REPAIR_INTERVAL: Duration = Duration::from_millis(300);
 /// Backoff before the network reconciliation is retried after a failure.
 const BACK_OFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(200), Duration::from_secs(5));
@@ -101,16 +103,17 @@ impl NetworkReconciler {
     /// Reconciles the network with the assignments and the health of this node's tasks, for as long as the agent runs.
     pub(super) async fn run(self) {
         let mut sets = self.shared.routes.subscribe();
-        let mut engine = self.shared.engine.subscribe();
+        let (mut engine, mut lost) =
+            (self.shared.engine.subscribe(), self.shared.lost_networks.subscribe());
         let (mut local, mut started) =
             (self.shared.local.subscribe(), self.shared.started.subscribe());
         let clock = &self.env.clock;
-        let (mut back_off, mut view, mut due) =
-            (BACK_OFF, NetworkReconcileScope::Kernel, clock.instant());
+        let (mut back_off, mut view) = (BACK_OFF, NetworkReconcileScope::Kernel);
+        let (mut resynced, mut due) = (clock.instant(), clock.instant());
         let mut ensured = ExistingEngineNetworks::new();
-        // A periodic resync takes a tenth of a second, which must not delay removing a task from load balancing: changes
-        // interrupt the resync, and it restarts after them.
-        let (mut is_check, mut yields) = (false, 0);
+        // A resync takes a tenth of a second, which must not delay removing a task from load balancing: changes interrupt the
+        // resync, and it restarts after them.
+        let (mut is_check, mut yields, mut has_failed) = (false, 0, false);
         if !self.wait_for_assignments().await {
             return;
         }
@@ -128,45 +131,50 @@ impl NetworkReconciler {
                     continue;
                 }
             };
-            ensured = anew;
-            (is_check, yields) =
-                (false, if view == NetworkReconcileScope::Kernel { 0 } else { yields });
-            let pause = match brought {
-                Ok(()) => {
-                    if view == NetworkReconcileScope::Kernel {
-                        due = clock.instant().after(RESYNC_INTERVAL);
-                    }
-                    view = NetworkReconcileScope::Memory;
-                    let tunnel = self.overlay_driver.tunnel();
-                    if tunnel.is_some_and(|tunnel| !tunnel.problem.is_empty()) {
-                        back_off.advance_with_jitter(&self.env)
-                    } else {
-                        back_off.reset();
-                        due.since(clock.instant())
-                    }
-                }
-                Err(problem) => {
-                    self.publish_problem(&problem);
-                    view = NetworkReconcileScope::Kernel;
-                    back_off.advance_with_jitter(&self.env)
-                }
+            (ensured, is_check) = (anew, false);
+            if view == NetworkReconcileScope::Kernel {
+                (yields, resynced) = (0, clock.instant());
+                due = resynced.after(RESYNC_INTERVAL);
+            }
+            view = if brought.is_ok() {
+                NetworkReconcileScope::Memory
+            } else {
+                NetworkReconcileScope::Kernel
             };
+            // The next attempt finds a network that was removed, and only its failure concerns users.
+            if let (true, Err(problem)) =
+                (std::mem::replace(&mut has_failed, brought.is_err()), &brought)
+            {
+                self.publish_problem(problem);
+            }
+            if has_failed || self.overlay_driver.tunnel().is_some_and(|it| !it.problem.is_empty()) {
+                due = due.min(clock.instant().after(back_off.advance_with_jitter(&self.env)));
+            } else {
+                back_off.reset();
+            }
             tokio::select! {
                 biased;
                 changed = sets.changed() => if changed.is_err() { return },
-                changed = engine.changed() => {
-                    let Ok(()) = changed else { return };
+                Ok(()) = engine.changed() => {
+                    // The first change is the first connection.
+                    if *engine.borrow_and_update() > 1 {
+                        self.overlay_driver.forget_engine_rules().await;
+                    }
                     // The engine may have lost or recreated its bridges.
                     ensured.clear();
                     view = NetworkReconcileScope::Kernel;
                 }
-                changed = started.changed() => {
-                    let Ok(()) = changed else { return };
-                    view = view.max(NetworkReconcileScope::Containers);
+                Ok(()) = lost.changed() => {
+                    ensured.clear();
+                    view = NetworkReconcileScope::Kernel;
                 }
+                Ok(()) = started.changed() => view = view.max(NetworkReconcileScope::Containers),
                 changed = local.changed() => if changed.is_err() { return },
-                () = self.wait_for_drift() => view = NetworkReconcileScope::Kernel,
-                () = clock.sleep(pause) => (is_check, view) = (true, NetworkReconcileScope::Kernel),
+                scope = self.wait_for_drift(resynced), if !has_failed => {
+                    (is_check, view) = (scope == NetworkReconcileScope::Kernel, scope);
+                    due = if is_check { clock.instant() } else { due };
+                }
+                () = clock.sleep(due.since(clock.instant())) => (is_check, view) = (true, NetworkReconcileScope::Kernel),
             }
         }
     }
@@ -180,14 +188,14 @@ impl NetworkReconciler {
         self.shared.confirmed.subscribe().wait_for(|known| *known).await.is_ok()
     }
 
-    /// Completes when another program has removed the cluster's firewall rules, or drops client traffic.
-    async fn wait_for_drift(&self) {
-        loop {
-            self.env.clock.sleep(RULE_CHECK_INTERVAL).await;
-            if self.overlay_driver.has_drifted() {
-                return;
-            }
-        }
+    /// Completes when it is time to repair what another program has changed, and returns the scope that this needs.
+    async fn wait_for_drift(&self, resynced: Instant) -> NetworkReconcileScope {
+        let scope = self.overlay_driver.drift().await;
+        let clock = &self.env.clock;
+        clock
+            .sleep(resynced.after(MIN_REPAIR_INTERVAL).since(clock.instant()).max(REPAIR_DELAY))
+            .await;
+        scope
     }
 
     /// Reconciles the node's network with a set of assignments. Running containers need their tunnels even if the engine
@@ -207,19 +215,31 @@ impl NetworkReconciler {
         }
         let engine = self.ensure_bridges(&wanted, ensured);
         let bridges = self.reconcile_tunnels_during(engine, &mut newest, later).await;
-        let mut tunnels = self.apply(&newest, view).await.map_err(|error| error.to_string());
+        let mut tunnels = self.apply(&newest, view).await;
+        if let (Ok(()), Err(swarm_overlay::Error::BridgeMissing { bridge, .. })) =
+            (&bridges, &tunnels)
+        {
+            self.remove_network_without_bridge(&wanted, bridge).await;
+        }
         if tunnels.is_ok()
             && view >= NetworkReconcileScope::Containers
             && self.discover_containers(&wanted).await
         {
-            let again = self.apply(&newest, NetworkReconcileScope::Containers).await;
-            tunnels = again.map_err(|error| error.to_string());
+            tunnels = self.apply(&newest, NetworkReconcileScope::Containers).await;
         }
         bridges?;
         if tunnels.is_err() && !Arc::ptr_eq(&newest, set) {
             return Ok(()); // the bridges of a newer set are made next, at once
         }
-        let NetworkApplyReport { taken, firewall_warning, .. } = tunnels?;
+        let report = tunnels.map_err(|error| error.to_string())?;
+        let NetworkApplyReport {
+            taken,
+            firewall_warning,
+            are_engine_rules_removed,
+            disconnected_tasks,
+            ..
+        } = report;
+        publish_if_changed(&self.shared.disconnected_tasks, disconnected_tasks);
         let addresses = self.overlay_driver.addresses();
         self.remove_unused_networks(&wanted, view).await;
         let tunnel = self.overlay_driver.tunnel();
@@ -240,15 +260,15 @@ impl NetworkReconciler {
                     "the host's firewall drops traffic to published ports"
                 );
             }
-            let (problem, applied) = (String::new(), set.position);
+            let problem = if are_engine_rules_removed { ENGINE_RULES_REMOVED } else { "" };
             let next = NetworkStatus {
                 ready,
-                problem,
+                problem: problem.to_owned(),
                 taken,
                 shut: firewall_warning,
                 addresses,
                 tunnel,
-                applied,
+                applied: set.position,
             };
             let changed = *networks != next;
             *networks = next;
@@ -305,6 +325,15 @@ impl NetworkReconciler {
             }
         }
         Ok(())
+    }
+
+    /// Removes an engine network whose bridge is gone, so that the next attempt creates both.
+    async fn remove_network_without_bridge(&self, wanted: &NetworkPlans, bridge: &str) {
+        for (_, plan) in wanted.values().filter(|(_, plan)| plan.bridge == bridge) {
+            if let Err(error) = self.runtime.remove_network(&plan.name).await {
+                tracing::debug!(%error, plan.name, "cannot remove a network that has lost its bridge");
+            }
+        }
     }
 
     /// Removes networks that are no longer needed, once they have no containers. A full resync also finds the networks of

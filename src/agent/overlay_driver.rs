@@ -44,10 +44,14 @@ pub trait OverlayDriver: Send + Sync + Debug {
     /// Prepares the host for the first network with IPv6 addresses, before the engine creates it.
     fn expect_ipv6(&self) {}
 
-    /// Whether another program has removed the cluster's firewall rules, or drops client traffic to published ports.
-    fn has_drifted(&self) -> bool {
-        false
+    /// Completes when another program has changed the network or drops client traffic, with the scope of the reconciliation
+    /// that this needs. Cancel-safe.
+    async fn drift(&self) -> NetworkReconcileScope {
+        std::future::pending().await
     }
+
+    /// Stops expecting the firewall rules that the engine had, because it restarts.
+    async fn forget_engine_rules(&self) {}
 
     /// The VXLAN identifiers of the overlay networks in which the last reconciliation found containers whose IP addresses
     /// the overlay driver has not recorded yet.
@@ -130,8 +134,12 @@ impl OverlayDriver for swarm_overlay::OverlayHandle {
         }
     }
 
-    fn has_drifted(&self) -> bool {
-        Self::needs_reconcile(self)
+    async fn drift(&self) -> NetworkReconcileScope {
+        Self::drift(self).await
+    }
+
+    async fn forget_engine_rules(&self) {
+        Self::forget_engine_rules(self).await;
     }
 
     fn networks_with_unknown_containers(&self) -> BTreeSet<u32> {

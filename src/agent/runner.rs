@@ -10,6 +10,7 @@ mod at_most_once;
 mod auxiliary_containers;
 mod boot;
 mod cluster_volumes;
+mod forced_stop;
 mod image_mounts;
 mod lifecycle_hooks;
 mod operations;
@@ -18,7 +19,6 @@ mod probes;
 mod restart_delay;
 mod start_queue;
 mod status;
-mod time_limit;
 mod user_pause;
 mod volume_lease;
 mod volumes;
@@ -29,7 +29,7 @@ use std::time::Duration;
 
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::task::condition::TaskCondition;
-use swarm_domain::{TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_domain::{TaskId, TaskState, TaskStatus};
 use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff, InjectedBug, Instant};
 use swarm_runtime::{
     Container, ContainerHealth, ContainerPhase, DesiredBridgeNetwork, Error, Runtime,
@@ -101,10 +101,11 @@ pub(super) struct TaskRunner {
     image_missing: bool,
     pulls: operations::ImagePullAttempts,
     drained: bool,
+    network_interface: forced_stop::NetworkInterfaceState,
     fencing: at_most_once::TaskFencing,
     probes: probes::TaskProbes,
-    /// The time since which the container has been running, as far as the agent can tell.
-    running_since: Option<Timestamp>,
+    /// When the task's time limit ends, once its container runs.
+    time_limit_end: Option<Instant>,
     sidecar_restart: auxiliary_containers::SidecarRestartBackoff,
     /// The stop grace period, if the container needed all of it to stop.
     exhausted_grace: Option<Duration>,
@@ -148,9 +149,10 @@ impl TaskRunner {
             image_missing: false,
             pulls: operations::ImagePullAttempts::default(),
             drained: false,
+            network_interface: forced_stop::NetworkInterfaceState::Present,
             fencing: at_most_once::TaskFencing::default(),
             probes: probes::TaskProbes::default(),
-            running_since: None,
+            time_limit_end: None,
             sidecar_restart: auxiliary_containers::SidecarRestartBackoff::default(),
             exhausted_grace: None,
             due_at: None,
@@ -195,7 +197,7 @@ impl TaskRunner {
             start_gate: self.start_gate(wanted),
             traffic: self.traffic(wanted),
             pause_change: self.pause_change(wanted),
-            probe_stage: match self.time_limit_errors(wanted) {
+            probe_stage: match self.forced_stop_errors(wanted) {
                 Some(_) => StartupAndLivenessState::Failed,
                 None => self.probes.status.stage,
             },
@@ -327,7 +329,7 @@ impl TaskRunner {
             self.wanted.borrow().goal <= DesiredTaskState::Run && !self.fencing.is_fenced;
         let (running, text) = (is_wanted && !self.status.state.is_terminal(), error.to_string());
         if error.is_lost_network() {
-            self.context.shared.engine_changed();
+            self.context.shared.lost_networks.send_modify(|count| *count += 1);
         }
         match error {
             Error::Missing => self.seen = ObservedContainer::Unknown,

@@ -7,7 +7,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
 
 use swarm_domain::cluster_image::prefetch::ImagePrefetches;
 use swarm_domain::network::tunnel::TunnelEndpoint;
@@ -24,6 +23,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 use super::fencing::LeaderContact;
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
+use super::journal_writer::{PendingJournalEntry, write_journal};
 use super::routing::{PeerLiveness, Routing};
 use super::volume::digest_cache::DigestCaches;
 use super::volume::pause::ContainerPauses;
@@ -31,10 +31,6 @@ use super::volume_leases::VolumeLeases;
 
 /// Capacity of the queue of journal entries; writers wait while the queue is full.
 const JOURNAL_QUEUE_CAPACITY: usize = 1024;
-/// Delay before a failed journal write is retried.
-const RETRY_DELAY: Duration = Duration::from_secs(5);
-/// Maximum number of journal entries that are written with one flush.
-const MAX_BATCH_SIZE: usize = 256;
 
 /// State of the cluster's networks on this node.
 #[derive(Clone, Debug, Default, PartialEq)]
@@ -75,9 +71,6 @@ pub(super) enum ClusterLeaveProgress {
     /// No task of the node runs any more.
     TasksStopped,
 }
-
-/// A journal entry, and the channel to a caller that waits until the entry is on disk.
-type PendingJournalEntry = (JournalEntry, Option<oneshot::Sender<Result<(), String>>>);
 
 /// State that the async tasks of an agent share.
 #[derive(Debug)]
@@ -150,6 +143,10 @@ pub(super) struct SharedState {
     pub(super) alarms: watch::Sender<Vec<ReportedAlarm>>,
     /// Number of times that the connection to the engine was made or lost.
     pub(super) engine: watch::Sender<u64>,
+    /// Number of times that a task found one of its networks missing in the engine.
+    pub(super) lost_networks: watch::Sender<u64>,
+    /// The tasks whose network interface has disappeared.
+    pub(super) disconnected_tasks: watch::Sender<BTreeSet<TaskId>>,
     /// Number of containers started so far.
     pub(super) started: watch::Sender<u64>,
     /// Number of volumes that were copied, restored or removed so far.
@@ -249,6 +246,8 @@ impl SharedState {
             image_prefetches: watch::Sender::default(),
             alarms: watch::Sender::default(),
             engine: watch::Sender::default(),
+            lost_networks: watch::Sender::default(),
+            disconnected_tasks: watch::Sender::default(),
             started: watch::Sender::default(),
             volume_changes: watch::Sender::default(),
             volume_checks: watch::Sender::default(),
@@ -452,43 +451,4 @@ pub(super) fn publish_if_changed<T: PartialEq>(watched: &watch::Sender<T>, value
         *known = value;
         is_news
     });
-}
-
-/// Writes queued entries to the assignment journal in batches: all entries that arrived during the previous write share
-/// one disk flush.
-async fn write_journal(
-    journal: AssignmentJournal,
-    mut entries: mpsc::Receiver<PendingJournalEntry>,
-    failed: watch::Sender<String>,
-    scope: &AsyncTaskScope,
-) {
-    let mut journal = journal;
-    let mut batch = Vec::with_capacity(MAX_BATCH_SIZE);
-    loop {
-        // After a failure, the write is retried even without new entries: a node that accepts no tasks may never have new
-        // ones.
-        let is_failing = !failed.borrow().is_empty();
-        tokio::select! {
-            biased;
-            count = entries.recv_many(&mut batch, MAX_BATCH_SIZE) => if count == 0 { return },
-            () = journal.env().clock.sleep(RETRY_DELAY), if is_failing => {}
-        }
-        let (entries, waiting): (Vec<_>, Vec<_>) = batch.drain(..).unzip();
-        let write = move || {
-            let result = journal.write(entries);
-            (journal, result)
-        };
-        let Some((back, result)) = scope.blocking(write).await else { return };
-        journal = back;
-        if let Err(error) = &result {
-            tracing::error!(%error, "cannot write the assignment journal");
-        }
-        let result = result.map_err(|error| error.to_string());
-        let why = result.clone().err().unwrap_or_default();
-        failed.send_if_modified(|known| std::mem::replace(known, why.clone()) != why);
-        for done in waiting.into_iter().flatten() {
-            // The caller may have stopped waiting.
-            drop(done.send(result.clone()));
-        }
-    }
 }

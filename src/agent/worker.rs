@@ -135,6 +135,7 @@ pub(super) async fn run(context: Arc<TaskRunnerContext>) {
     let mut confirmed = context.shared.confirmed.subscribe();
     let mut contacts = context.shared.contact.subscribe();
     let mut leases = context.shared.volume_leases.subscribe();
+    let mut disconnected = context.shared.disconnected_tasks.subscribe();
     let mut hints = Arc::clone(&context.runtime).watch();
     let sweep = Arc::new(Notify::new());
     let mut orphans = sweeper(&context, &sweep);
@@ -159,6 +160,7 @@ pub(super) async fn run(context: Arc<TaskRunnerContext>) {
                 }
                 worker.hint(hint);
             }
+            Ok(()) = disconnected.changed() => disconnected.borrow_and_update().iter().for_each(|task| worker.hint(Some(*task))),
             Ok(()) = contacts.changed() => worker.update_contact(*contacts.borrow_and_update()),
             Ok(()) = confirmed.changed() => sweep.notify_one(),
             Some(orphan) = orphans.recv() => worker.remove_orphan(orphan, &sets.borrow()),

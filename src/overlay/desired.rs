@@ -98,7 +98,7 @@ impl ServiceChange<'_> {
 pub(super) struct DesiredNetworkState {
     /// The assignments (tasks, networks and service endpoints sent by the managers) from which the node's desired network
     /// configuration is derived.
-    source: AssignmentSet,
+    pub(super) source: AssignmentSet,
     /// The VXLAN identifiers of the networks.
     vnis: Arc<BTreeMap<NetworkId, u32>>,
     /// The networks by VXLAN identifier.
@@ -127,7 +127,7 @@ pub(super) struct DesiredNetworkState {
     /// The parts of the nftables ruleset that implement the node's desired network configuration.
     pub(super) fragments: RulesetFragments,
     /// Tasks of this node that receive no new connections, regardless of their status at the managers.
-    locally_unhealthy: Arc<BTreeSet<TaskId>>,
+    pub(super) locally_unhealthy: Arc<BTreeSet<TaskId>>,
 }
 
 /// The changes of service endpoints that can make conntrack entries stale.

@@ -25,7 +25,7 @@ pub enum Error {
     NotPermitted,
     /// The container engine has not created the Linux bridge of an overlay network.
     #[error(
-        "the bridge {bridge} of network {network} does not exist: is the container engine running?"
+        "the bridge {bridge} of network {network} does not exist: restart the container engine (`systemctl restart docker`)"
     )]
     BridgeMissing {
         /// The name of the Linux bridge that is missing.

@@ -2,7 +2,7 @@
 //! overlay can override them.
 //!
 //! Two counters show whether anything is dropped: `led` counts new connections before the filters of other programs, and
-//! `after_filters` counts them afterwards (`rules::base`). The engine's own rules are inspected too, since they drop all clients
+//! `passed` counts them afterwards (`rules::base`). The engine's own rules are inspected too, since they drop all clients
 //! of a network that was created before the engine switched to nftables.
 
 use std::collections::BTreeSet;
@@ -11,13 +11,12 @@ use std::io;
 use swarm_env::Env;
 
 use super::desired::DesiredNetworkState;
+use super::iptables::ENGINE_TABLE;
 use super::nfnetlink::NetfilterSocket;
 use super::plan::vni_of;
 use super::program::run;
 use super::rules::TABLE;
 
-/// The nftables table of a Docker Engine that uses nftables.
-const ENGINE_TABLE: &str = "ip docker-bridges";
 /// The name prefix of the Docker Engine's nftables chains for packets to a bridge. The bridge's name follows it.
 const BRIDGE_CHAIN_PREFIX: &str = "chain filter-forward-in__";
 
@@ -47,6 +46,8 @@ pub(super) struct FirewallCheck {
     /// A warning that describes the firewall rules that block published ports, and how to fix them; empty if nothing is
     /// blocked.
     text: String,
+    /// Whether the administrator closes published ports with iptables, so that drops there are intended.
+    pub(super) are_drops_intended: bool,
 }
 
 impl FirewallCheck {
@@ -60,7 +61,9 @@ impl FirewallCheck {
     /// shown yet. This only reads two nftables counters.
     pub(super) fn has_new_drops(&mut self) -> bool {
         let now = self.count();
-        self.text.is_empty() && now.is_ok_and(|now| now.are_dropped_since(self.before))
+        self.text.is_empty()
+            && !self.are_drops_intended
+            && now.is_ok_and(|now| now.are_dropped_since(self.before))
     }
 
     /// Checks again which firewall rules of other programs drop connections to published ports.
@@ -75,9 +78,9 @@ impl FirewallCheck {
         let text = match engine_warning(env, desired).await {
             Some(text) => text,
             None if dropped => {
-                let found = filters_that_drop(env).await;
+                let found = filters_that_drop(env, self.are_drops_intended).await;
                 // If no responsible filter is found, the warning is cleared once the drops stop.
-                if found.is_empty() && !has_changed {
+                if found.is_empty() && (!has_changed || self.are_drops_intended) {
                     String::new()
                 } else {
                     foreign_firewall_warning(&found)
@@ -110,7 +113,7 @@ impl FirewallCheck {
 
 /// Returns the warning for networks whose client traffic the engine drops, if there are any.
 async fn engine_warning(env: &Env, desired: &DesiredNetworkState) -> Option<String> {
-    let line: Vec<_> = ["list", "table"].into_iter().chain(ENGINE_TABLE.split(' ')).collect();
+    let line = ["list", "table", "ip", ENGINE_TABLE];
     let listed = run(env, "nft", &line, "").await.ok().filter(|listed| listed.success)?;
     let blocked = blocked_networks(&listed.stdout);
     let networks = desired.segments.values().filter(|it| !it.is_internal);
@@ -142,13 +145,16 @@ fn blocked_networks(table: &str) -> BTreeSet<u32> {
 }
 
 /// Returns the filter chains of other programs that may drop client traffic.
-async fn filters_that_drop(env: &Env) -> Vec<String> {
+async fn filters_that_drop(env: &Env, skips_iptables: bool) -> Vec<String> {
     let chains = match run(env, "nft", &["list", "chains"], "").await {
         Ok(listed) if listed.success => filters(&listed.stdout),
         _ => Vec::new(),
     };
     let mut named = Vec::new();
     for HostFirewallChain { table, name, drops } in chains {
+        if skips_iptables && table == "ip filter" {
+            continue;
+        }
         let mut line = vec!["list", "chain"];
         line.extend(table.split(' ').chain([name.as_str()]));
         let drops =
@@ -193,7 +199,7 @@ fn filters(chains: &str) -> Vec<HostFirewallChain> {
             name = rest.trim_end_matches(['{', ' ']);
         } else if line.starts_with("type filter hook forward ") {
             let is_seen = table.starts_with("ip ") || table.starts_with("inet ");
-            if is_seen && table.split(' ').nth(1) != Some(TABLE) && table != ENGINE_TABLE {
+            if is_seen && !matches!(table.split(' ').nth(1), Some(TABLE | ENGINE_TABLE)) {
                 let drops = line.contains("policy drop");
                 found.push(HostFirewallChain {
                     table: table.to_owned(),

@@ -8,15 +8,17 @@
 //!
 //! Level-triggered: [`OverlayHandle::apply`] computes the network that a node must have (`desired`, `rules`), compares it with
 //! the kernel's (`plan`, `netlink`, `nft`, `iptables`) and applies the difference. Changes of tasks alone are applied without
-//! reading the kernel's state. No addresses are learned from traffic and no tables are flushed; existing connections continue
+//! reading the kernel's state, whose notifications show what other programs change (`drift`, `ruleset_monitor`). No addresses are learned from traffic and no tables are flushed; existing connections continue
 //! while the daemon is down. The engine creates the bridges (`runtime`), the managers choose the addresses.
 
+mod bridge;
 mod child;
 mod connections;
 mod conntrack;
 mod counts;
 mod desired;
 mod difference;
+mod drift;
 mod error;
 mod firewall_check;
 mod iptables;
@@ -25,6 +27,7 @@ mod missing;
 mod netlink;
 mod nfnetlink;
 mod nft;
+mod notifications;
 mod plan;
 mod policy;
 pub mod port_check;
@@ -33,9 +36,11 @@ mod probe;
 mod program;
 mod proxy_ndp;
 mod published;
+mod reconcile;
 mod return_path;
 mod router_advertisements;
 mod rules;
+mod ruleset_monitor;
 mod service;
 mod underlay;
 mod veth;
@@ -45,23 +50,25 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use rtnetlink::sys::protocols::NETLINK_ROUTE;
 use swarm_domain::network::DualStackSubnets;
 use swarm_domain::network::rule::ProtectedDestinations;
 use swarm_domain::network::tunnel::TunnelEndpoint;
 use swarm_domain::node::TakenPorts;
 use swarm_domain::{AssignmentSet, NodeId, TaskId};
-use swarm_env::{AsyncTaskScope, Env, Outcome};
+use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::watch;
 
 use conntrack::PendingConntrackScan;
 use desired::{DesiredNetworkState, LocalNetworkInputs};
 pub use error::Error;
 use firewall_check::FirewallCheck;
+use iptables::EngineRules;
 pub use listeners::other_tcp_listeners;
-use missing::missing;
 use netlink::RouteSocket;
 use nft::LoadedRuleset;
-use plan::{KernelNetworkState, LinkOp};
+use notifications::Notifications;
+use plan::{KernelNetworkInterface, KernelNetworkState};
 pub use plan::{encryption_overhead, inner_mtu};
 pub use policy::RejectedFlow;
 pub use port_proxy::run as run_port_proxy;
@@ -69,6 +76,7 @@ use port_proxy::{PortProxy, PortProxyListenPorts};
 use published::HostPort;
 pub use published::ReverseProxyPorts;
 use rules::RulesetFragmentKey;
+use ruleset_monitor::RulesetMonitor;
 use underlay::WireGuardManager;
 pub use underlay::{run as run_tunnel, run_relay};
 use veth::{MacTable, VethPorts};
@@ -101,6 +109,11 @@ pub struct NetworkApplyReport {
     /// A description of the firewall rules that block published ports on this host, and the remedy; empty if there are
     /// none.
     pub firewall_warning: String,
+    /// Whether another program has removed the engine's firewall rules, without which the engine creates no network and
+    /// publishes no port.
+    pub are_engine_rules_removed: bool,
+    /// The tasks that should receive requests, and whose network interface has disappeared.
+    pub disconnected_tasks: BTreeSet<TaskId>,
 }
 
 /// How much of the node's actual network state a reconciliation ([`OverlayHandle::apply`]) reads from the kernel before
@@ -130,6 +143,8 @@ struct OverlayState {
     env: Env,
     scope: AsyncTaskScope,
     kernel: RouteSocket,
+    link_changes: Notifications,
+    ruleset_changes: RulesetMonitor,
     underlay: WireGuardManager,
     port_proxy: PortProxy,
     /// The network state that was last applied. The lock ensures that only one reconciliation runs at a time, since two
@@ -150,7 +165,7 @@ struct OverlayState {
 }
 
 /// The network state that was last applied to the kernel, and the data that was read from the host for it.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 struct AppliedNetworkState {
     desired: DesiredNetworkState,
     loaded: LoadedRuleset,
@@ -163,6 +178,11 @@ struct AppliedNetworkState {
     /// The host-side veth interfaces of containers on the overlay's bridges.
     veth_ports: VethPorts,
     firewall_check: FirewallCheck,
+    engine_rules: EngineRules,
+    /// The overlay's interfaces, as they were last read.
+    links: BTreeMap<String, KernelNetworkInterface>,
+    /// The reconciliation that the kernel's notifications have called for since the last one of that scope began.
+    drift: Option<NetworkReconcileScope>,
 }
 
 /// Opens the connection to the kernel and reads its state; changes nothing yet.
@@ -176,15 +196,30 @@ pub async fn start(
 ) -> Result<OverlayHandle, Error> {
     let kernel = RouteSocket::open(&scope)?;
     let underlay = WireGuardManager::open(&settings.run_dir, &env);
+    let ruleset_changes = RulesetMonitor::subscribe()?;
+    let state = AppliedNetworkState {
+        desired: DesiredNetworkState::default(),
+        loaded: LoadedRuleset::new(ruleset_changes.clone()),
+        is_fully_applied: false,
+        taken: BTreeSet::new(),
+        proxied: PortProxyListenPorts::default(),
+        veth_ports: VethPorts::default(),
+        firewall_check: FirewallCheck::default(),
+        engine_rules: EngineRules::new(&settings.run_dir),
+        links: BTreeMap::new(),
+        drift: None,
+    };
     let handle = OverlayHandle {
         inner: Arc::new(OverlayState {
+            link_changes: Notifications::subscribe(NETLINK_ROUTE, &drift::GROUPS)?,
+            ruleset_changes,
             underlay,
             port_proxy: PortProxy::new(&settings.run_dir),
             settings,
             env,
             scope,
             kernel,
-            state: tokio::sync::Mutex::default(),
+            state: tokio::sync::Mutex::new(state),
             mtus: Mutex::default(),
             outer: Mutex::default(),
             nets: Mutex::default(),
@@ -217,6 +252,12 @@ impl OverlayHandle {
         depth: NetworkReconcileScope,
     ) -> Result<NetworkApplyReport, Error> {
         let mut state = self.inner.state.lock().await;
+        // The notifications are read even while changes follow each other without a pause, or their queue would overflow.
+        self.announced_drift(&mut state);
+        state.drift.take_if(|needed| *needed <= depth);
+        if depth == NetworkReconcileScope::Kernel {
+            state.loaded.begin_resync();
+        }
         let OverlaySettings { node, reverse_proxy, guarded, .. } = &self.inner.settings;
         if depth == NetworkReconcileScope::Kernel
             || !state.desired.has_same_published_ports(set, *node)
@@ -250,12 +291,19 @@ impl OverlayHandle {
         if result.is_ok() {
             self.inner.applied.send_replace(set.clone());
         }
-        let AppliedNetworkState { desired, firewall_check, .. } = &mut *state;
+        let AppliedNetworkState { desired, firewall_check, engine_rules, veth_ports, .. } =
+            &mut *state;
         if depth == NetworkReconcileScope::Kernel {
             firewall_check.check(&self.inner.env, desired).await;
         }
         result.map(|report| NetworkApplyReport {
             firewall_warning: firewall_check.text().to_owned(),
+            are_engine_rules_removed: engine_rules.are_removed(),
+            disconnected_tasks: veth_ports
+                .vanished
+                .iter()
+                .filter_map(|addr| desired.ready_task_at(*addr))
+                .collect(),
             ..report
         })
     }
@@ -272,18 +320,9 @@ impl OverlayHandle {
         router_advertisements::keep_accepting();
     }
 
-    /// Whether the network must be reconciled: another program has removed the overlay's rules (as a firewall does when
-    /// it reloads) or drops client traffic, a helper process has exited, or the tunnel's status has changed. Cheap.
-    #[must_use]
-    pub fn needs_reconcile(&self) -> bool {
-        let state = self.inner.state.try_lock();
-        state.is_ok_and(|mut state| {
-            state.loaded.was_removed_externally()
-                || state.loaded.is_loaded() && state.firewall_check.has_new_drops()
-                || state.desired.tunnel.is_some() && self.inner.underlay.has_disappeared()
-                || self.inner.port_proxy.has_exited()
-                || self.inner.underlay.take_changed()
-        })
+    /// Stops expecting the firewall rules that the engine had, because it restarts.
+    pub async fn forget_engine_rules(&self) {
+        self.inner.state.lock().await.engine_rules.forget();
     }
 
     /// Rotates this node's key for encrypted networks. The new key is used once all other nodes have it.
@@ -353,116 +392,8 @@ impl OverlayHandle {
             .await;
         // The files are removed last, because the relay is stopped through a socket among them.
         underlay.remove_files();
+        state.engine_rules.forget();
         removed.map(|_| ())
-    }
-
-    async fn reconcile(
-        &self,
-        next: DesiredNetworkState,
-        depth: NetworkReconcileScope,
-        state: &mut AppliedNetworkState,
-    ) -> Result<NetworkApplyReport, Error> {
-        let OverlayState { env, .. } = &*self.inner;
-        let began = env.clock.instant();
-        let result = self.apply_changes(&next, depth, state).await;
-        let ended = if result.is_ok() { Outcome::Success } else { Outcome::Failure };
-        let meters = &env.metrics;
-        meters.overlay.with_label(ended).observe(env.clock.instant().since(began));
-        let operations = result.as_ref().map_or(0, |report| report.operations);
-        meters.overlay_operations.add(u64::try_from(operations).unwrap_or_default());
-        meters.overlay_networks.set(next.segments.len());
-        let gateways = next.segments.values().map(|segment| segment.gateways.len());
-        meters.overlay_neighbours.set(gateways.sum::<usize>() + next.neighbours);
-        state.is_fully_applied = result.is_ok();
-        state.desired = next;
-        result
-    }
-
-    async fn apply_changes(
-        &self,
-        next: &DesiredNetworkState,
-        depth: NetworkReconcileScope,
-        state: &mut AppliedNetworkState,
-    ) -> Result<NetworkApplyReport, Error> {
-        let mut report = NetworkApplyReport {
-            taken: published::conflicts(&next.published),
-            ..NetworkApplyReport::default()
-        };
-        let is_quick = depth < NetworkReconcileScope::Kernel && state.is_fully_applied;
-        let quick = is_quick.then(|| plan::plan_incremental(&state.desired, next)).flatten();
-        // The rules come first, so that no tunnel is ever up without them.
-        let rules = self.load_ruleset(next, depth, &mut state.loaded).await;
-        report.rules_loaded = *rules.as_ref().unwrap_or(&false);
-        if !next.segments.is_empty() {
-            // Without the rules, tasks could reach the host and other networks, so neither tunnels
-            // nor exceptions in other firewalls are set up.
-            rules.clone()?;
-        }
-        let done = match quick {
-            Some(ops) => self.perform(ops, &mut report).await,
-            None => self.reconcile_with_kernel(next, &mut state.loaded, &mut report).await,
-        };
-        self.delete_stale_connections(next, &state.desired).await;
-        rules?;
-        done.map(|()| report)
-    }
-
-    async fn load_ruleset(
-        &self,
-        next: &DesiredNetworkState,
-        depth: NetworkReconcileScope,
-        loaded: &mut LoadedRuleset,
-    ) -> Result<bool, Error> {
-        let OverlayState { env, settings, .. } = &*self.inner;
-        if next.segments.is_empty() {
-            let is_there = depth == NetworkReconcileScope::Kernel || loaded.is_loaded();
-            return if is_there { loaded.unload(env).await } else { Ok(false) };
-        }
-        loaded.reconcile(env, (settings.dns_port, &next.fragments), depth).await
-    }
-
-    /// Compares everything but the overlay's own nftables tables with the kernel's state, and
-    /// applies the difference.
-    async fn reconcile_with_kernel(
-        &self,
-        next: &DesiredNetworkState,
-        loaded: &mut LoadedRuleset,
-        report: &mut NetworkApplyReport,
-    ) -> Result<(), Error> {
-        let before = loaded.current_generation();
-        let env = &self.inner.env;
-        let forward = iptables::open_forward(env, next).await;
-        match iptables::open_ipv6(env, next).await {
-            Ok(changed) => report.operations += changed,
-            // The host may have no IPv6.
-            Err(error) => {
-                tracing::debug!(%error, "cannot update ip6tables; IPv6 client traffic may be dropped")
-            }
-        }
-        loaded.accept_own_changes(before);
-        report.operations += *forward.as_ref().unwrap_or(&0);
-        let OverlayState { kernel, scope, underlay, .. } = &*self.inner;
-        underlay.reconcile((kernel, env, scope), next.tunnel.as_deref()).await;
-        let observed = self.observe(next).await?;
-        let problem = missing(next, &observed).map_or(Ok(()), Err);
-        let done = self.perform(plan::plan(next, &observed), report).await;
-        forward?;
-        problem.and(done)
-    }
-
-    async fn perform(
-        &self,
-        ops: Vec<LinkOp>,
-        report: &mut NetworkApplyReport,
-    ) -> Result<(), Error> {
-        let mut problem = Ok(());
-        for op in ops {
-            tracing::debug!(?op, "changing the overlay network");
-            let done = self.inner.kernel.perform(&op).await;
-            report.operations += usize::from(done.is_ok());
-            problem = problem.and(done);
-        }
-        problem
     }
 
     fn mac_table(&self) -> MutexGuard<'_, MacTable> {

@@ -308,7 +308,7 @@ pub(super) async fn next<T>(
     stream.next().await.transpose().map_err(|error| failed(act.to_owned(), &error))
 }
 
-fn read_link(message: &LinkMessage) -> Option<(String, KernelNetworkInterface)> {
+pub(super) fn read_link(message: &LinkMessage) -> Option<(String, KernelNetworkInterface)> {
     let mut name = None;
     let mut link = KernelNetworkInterface {
         index: message.header.index,

@@ -108,10 +108,10 @@ impl NetfilterSocket {
         })
     }
 
-    /// Whether a table of the family `inet` with a name exists.
-    pub(super) fn has_table(&mut self, name: &str) -> io::Result<bool> {
+    /// Whether a table of the family `ip` with a name exists.
+    pub(super) fn has_ipv4_table(&mut self, name: &str) -> io::Result<bool> {
         let name = encode(TABLE_NAME, &[name.as_bytes(), &[0]].concat());
-        let request = message(GET_TABLE, REQUEST, (INET, 0), &name);
+        let request = message(GET_TABLE, REQUEST, (IPV4, 0), &name);
         match self.round_trip(&request, REQUEST, |_| {}) {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             other => other.map(|()| true),
@@ -315,7 +315,7 @@ fn attributes(mut bytes: &[u8]) -> impl Iterator<Item = (u16, &[u8], &[u8])> {
     })
 }
 
-fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
+pub(super) fn attribute(bytes: &[u8], wanted: u16) -> Option<&[u8]> {
     attributes(bytes).find(|(kind, _, _)| *kind == wanted).map(|(_, content, _)| content)
 }
 

@@ -1,44 +1,53 @@
 //! Loads the overlay's nftables tables. Changes form one transaction, sent over netlink if only tasks have changed, and
 //! through `nft` otherwise. Without changes, nothing runs.
 //!
-//! The kernel's count of ruleset changes (`NetfilterSocket::generation`) shows whether another program
-//! has changed rules. It covers all tables, so after any foreign change the overlay's tables are
-//! loaded again, which ends no connection.
+//! After another program has changed the overlay's tables, they are loaded again, which ends no connection. The kernel announces
+//! the overlay's own transactions too; its count of transactions shows whether they were the only ones.
 
 use std::io::ErrorKind;
 
 use swarm_env::Env;
 
+use super::Error;
 use super::nfnetlink::NetfilterSocket;
 use super::program::{first_line, run};
-use super::rules::{RulesetFragments, TABLE, TABLES, complete, removal, steps};
-use super::{Error, NetworkReconcileScope};
+use super::rules::{RulesetFragments, TABLES, complete, removal, steps};
+use super::ruleset_monitor::{RulesetChange, RulesetMonitor};
 
 /// The nftables ruleset that was last loaded.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct LoadedRuleset {
     filter: NetfilterSocket,
+    monitor: RulesetMonitor,
     /// The parts of the ruleset that were last loaded; `None` while the kernel's rules are unknown.
     fragments: Option<RulesetFragments>,
-    /// The nftables ruleset generation (the kernel's count of ruleset changes) after the last load; `None` if another
-    /// program changed rules at the same time.
-    generation: Option<u32>,
+    /// What other programs have changed since the last full reconciliation began.
+    foreign: RulesetChange,
 }
 
 impl LoadedRuleset {
-    /// Whether the overlay's tables were loaded and not removed since.
+    pub(super) fn new(monitor: RulesetMonitor) -> Self {
+        let foreign = RulesetChange::Nothing;
+        Self { filter: NetfilterSocket::default(), monitor, fragments: None, foreign }
+    }
+
+    /// Whether the overlay has loaded its tables.
     pub(super) const fn is_loaded(&self) -> bool {
         self.fragments.is_some()
     }
 
-    /// Whether another program has removed the overlay's tables.
-    pub(super) fn was_removed_externally(&mut self) -> bool {
-        self.is_loaded() && matches!(self.filter.has_table(TABLE), Ok(false))
+    /// Whether another program has changed rules that the overlay relies on.
+    pub(super) fn has_foreign_changes(&mut self) -> bool {
+        self.foreign = self.foreign.max(self.monitor.take_changes());
+        self.foreign != RulesetChange::Nothing
     }
 
-    /// The kernel's count of ruleset changes, if it can be read.
-    pub(super) fn current_generation(&mut self) -> Option<u32> {
-        self.filter.generation().ok()
+    /// Begins a full reconciliation, which repairs all changes of other programs so far.
+    pub(super) fn begin_resync(&mut self) {
+        self.has_foreign_changes();
+        if std::mem::take(&mut self.foreign) == RulesetChange::Own {
+            self.fragments = None;
+        }
     }
 
     /// Updates the overlay's nftables tables to match the desired ruleset. Returns whether any rules were loaded into the
@@ -46,18 +55,16 @@ impl LoadedRuleset {
     pub(super) async fn reconcile(
         &mut self,
         env: &Env,
-        (dns_port, wanted): (u16, &RulesetFragments),
-        depth: NetworkReconcileScope,
+        dns_port: u16,
+        wanted: &RulesetFragments,
     ) -> Result<bool, Error> {
-        let before = self.current_generation();
-        let is_known =
-            depth < NetworkReconcileScope::Kernel || before.is_some() && self.generation == before;
-        if let Some(loaded) = self.fragments.as_ref().filter(|_| is_known) {
-            let steps = steps(loaded, wanted);
+        if let Some(loaded) = self.fragments.clone() {
+            let steps = steps(&loaded, wanted);
             if steps.is_empty() {
                 self.fragments = Some(wanted.clone());
                 return Ok(false);
             }
+            let before = self.begin_transaction();
             let done = match steps.batch() {
                 Some(batch) => {
                     self.filter.commit(&batch).map_err(|error| refused(error.to_string()))
@@ -66,8 +73,7 @@ impl LoadedRuleset {
             };
             match done {
                 Ok(()) => {
-                    let counts = self.generation == before;
-                    self.remember(wanted, before.filter(|_| counts));
+                    self.end_transaction(wanted, before);
                     return Ok(true);
                 }
                 Err(Error::NftMissing) => return Err(Error::NftMissing),
@@ -78,16 +84,16 @@ impl LoadedRuleset {
             }
         }
         self.fragments = None;
-        let before = self.current_generation();
+        let before = self.begin_transaction();
         nft(env, &complete(dns_port, wanted)).await?;
-        self.remember(wanted, before);
+        self.end_transaction(wanted, before);
         Ok(true)
     }
 
     /// Removes the overlay's tables if they exist. Returns whether they did; a host without `nft`
     /// has none.
     pub(super) async fn unload(&mut self, env: &Env) -> Result<bool, Error> {
-        *self = Self::default();
+        self.fragments = None;
         let mut is_there = false;
         for table in TABLES {
             let list = ["list", "table"].into_iter().chain(table.split(' ')).collect::<Vec<_>>();
@@ -103,21 +109,20 @@ impl LoadedRuleset {
         Ok(is_there)
     }
 
-    /// Updates the stored nftables ruleset generation after the daemon itself has changed other tables, so that those
-    /// changes do not cause a reload of the overlay's rules.
-    pub(super) fn accept_own_changes(&mut self, before: Option<u32>) {
-        if before.is_some() && self.generation == before {
-            self.generation = self.current_generation();
-        }
+    /// Returns the kernel's count of transactions, all of whose notifications have been read.
+    fn begin_transaction(&mut self) -> Option<u32> {
+        let before = self.filter.generation().ok();
+        self.has_foreign_changes();
+        before
     }
 
-    /// Stores the loaded ruleset fragments and the new ruleset generation. One transaction increases the generation by
-    /// one, so a larger increase means that another program has also changed rules.
-    fn remember(&mut self, fragments: &RulesetFragments, before: Option<u32>) {
-        let now = self.current_generation();
-        let expected = before.map(|before| before.wrapping_add(1));
+    fn end_transaction(&mut self, fragments: &RulesetFragments, before: Option<u32>) {
         self.fragments = Some(fragments.clone());
-        self.generation = now.filter(|_| now == expected);
+        let announced = self.monitor.take_changes();
+        let now = self.filter.generation().ok();
+        if now.is_none() || now != before.map(|before| before.wrapping_add(1)) {
+            self.foreign = self.foreign.max(announced);
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use rtnetlink::LinkBridgePort;
 use rtnetlink::packet_route::link::{
     InfoBridgePort, InfoKind, InfoPortData, LinkAttribute, LinkInfo, LinkMessage,
 };
+use swarm_domain::TaskId;
 
 use super::Error;
 use super::desired::DesiredNetworkState;
@@ -31,6 +32,8 @@ pub(super) struct VethPorts {
     pub(super) ports: BTreeMap<String, u32>,
     /// The VNIs of the networks that have containers with unknown addresses.
     pub(super) unresolved_vnis: BTreeSet<u32>,
+    /// The addresses of tasks whose interface has disappeared.
+    pub(super) vanished: BTreeSet<Ipv4Addr>,
 }
 
 /// The IP and MAC address of a container in one network.
@@ -74,11 +77,13 @@ impl RouteSocket {
         }
         let mut found = VethPorts::default();
         for interface in interfaces {
-            let Some(vni) = interface.controller.and_then(|index| bridges.get(&index)) else {
-                continue;
+            let vni = match interface.controller {
+                Some(index) => bridges.get(&index).copied(),
+                None => self.network_of_detached(&interface, known, desired).await?,
             };
+            let Some(vni) = &vni else { continue };
             found.ports.insert(interface.name.clone(), *vni);
-            if !interface.is_hairpin {
+            if !interface.is_hairpin && interface.controller.is_some() {
                 let port = LinkBridgePort::new(interface.index).hairpin(true).build();
                 let set = self.handle.link().set_port(port).execute().await;
                 // The container may have ended in the meantime.
@@ -100,7 +105,26 @@ impl RouteSocket {
                 None => drop(found.unresolved_vnis.insert(*vni)),
             }
         }
+        let present: BTreeSet<_> = found.tasks.values().map(|it| it.addr).collect();
+        let earlier = known.tasks.values().map(|it| it.addr).chain(known.vanished.iter().copied());
+        found.vanished =
+            earlier.filter(|it| !present.contains(it) && desired.task_at(*it).is_some()).collect();
         Ok(found)
+    }
+
+    /// Returns the network of a container's interface that is on no bridge; `None` for the interfaces of other programs.
+    async fn network_of_detached(
+        &self,
+        interface: &HostInterface,
+        known: &VethPorts,
+        desired: &DesiredNetworkState,
+    ) -> Result<Option<u32>, Error> {
+        if let Some(vni) = known.ports.get(&interface.name) {
+            return Ok(Some(*vni));
+        }
+        let mac = self.peer_mac(interface).await?;
+        let mut addresses = desired.tasks.iter().flatten();
+        Ok(addresses.find(|(_, addr)| Some(mac_of((*addr).into())) == mac).map(|(vni, _)| *vni))
     }
 
     /// Returns the MAC address of the veth peer; `None` if the container has exited.
@@ -127,6 +151,15 @@ impl DesiredNetworkState {
     /// Returns all addresses of the local task that has the given address.
     pub(super) fn task_at(&self, addr: Ipv4Addr) -> Option<&Vec<(u32, Ipv4Addr)>> {
         self.tasks.iter().find(|task| task.iter().any(|(_, own)| *own == addr))
+    }
+
+    /// Returns the local task with an address, if it receives requests.
+    pub(super) fn ready_task_at(&self, addr: Ipv4Addr) -> Option<TaskId> {
+        let mut ready = self
+            .source
+            .tasks()
+            .filter(|it| it.is_live() && !self.locally_unhealthy.contains(&it.id));
+        ready.find(|task| task.addresses.iter().any(|it| it.addr == addr)).map(|task| task.id)
     }
 
     /// Returns the IP address of the local task to which this node assigned the given MAC address.

@@ -34,3 +34,7 @@ impl Error {
         matches!(self, Self::Transient(text) if text.contains("network") && text.contains("not found"))
     }
 }
+
+/// The message for an engine whose chains of iptables are gone.
+pub const ENGINE_RULES_REMOVED: &str = "another program has removed the container engine's firewall rules, so it cannot create \
+    networks or publish ports: restart the engine (`systemctl restart docker`)";

@@ -44,7 +44,7 @@ use tokio::sync::mpsc;
 
 use self::command::{CommandEvent, StreamedCommand};
 pub use self::container::{AuxiliaryContainer, Container, ContainerHealth, ContainerPhase};
-pub use self::error::Error;
+pub use self::error::{ENGINE_RULES_REMOVED, Error};
 pub use self::fence::{FenceAction, PauseState};
 pub use self::image::EngineImageIds;
 pub use self::loopback_registry::ClusterImageSource;

@@ -11,14 +11,18 @@ use crate::lab::{Lab, in_namespace, name};
 /// The flags with which a service becomes the site.
 pub(crate) const SITE_FLAGS: [&str; 4] = ["--route", "http://shop.test", "--publish", "8080:80"];
 
+fn exchange(stream: &mut TcpStream) -> std::io::Result<String> {
+    stream.write_all(b"GET / HTTP/1.1\r\nhost: shop.test\r\nconnection: close\r\n\r\n")?;
+    let mut response = String::new();
+    stream.read_to_string(&mut response).map(|_| response)
+}
+
 /// Requests the site from a port of a host.
 fn request(host: usize, port: u16) -> Result<(), String> {
     let send = || {
         let mut stream = TcpStream::connect(format!("10.99.0.{host}:{port}"))?;
         stream.set_read_timeout(Some(Duration::from_secs(20)))?;
-        stream.write_all(b"GET / HTTP/1.1\r\nhost: shop.test\r\nconnection: close\r\n\r\n")?;
-        let mut response = String::new();
-        stream.read_to_string(&mut response).map(|_| response)
+        exchange(&mut stream)
     };
     match send() {
         Ok(response) if response.starts_with("HTTP/1.1 200") => Ok(()),
@@ -36,6 +40,18 @@ pub(crate) fn wait_until_served(lab: &Lab, hosts: usize) {
     let serves =
         || (1..=hosts).all(|host| request(host, 80).is_ok() && request(host, 8080).is_ok());
     lab.until("all hosts serve the site", || outside(serves));
+}
+
+/// Whether a client beside the hosts gets a response from a port of a host, without a retransmission of its SYN.
+pub(crate) fn answers(host: usize, port: u16) -> bool {
+    let timeout = Duration::from_millis(800);
+    let send = || {
+        let address = format!("10.99.0.{host}:{port}").parse().unwrap();
+        let mut stream = TcpStream::connect_timeout(&address, timeout)?;
+        stream.set_read_timeout(Some(timeout))?;
+        exchange(&mut stream)
+    };
+    outside(send).is_ok_and(|response| response.starts_with("HTTP/1.1 200"))
 }
 
 /// Runs a closure while clients request the site from some hosts. No request may fail.

@@ -69,6 +69,7 @@ mod rotation;
 mod secret_leaks;
 mod segments;
 mod service_traffic;
+mod shared_host;
 mod silence;
 #[path = "../support/skip.rs"]
 mod skip;

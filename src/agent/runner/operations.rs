@@ -38,6 +38,7 @@ pub(super) struct ImagePullAttempts {
 
 impl TaskRunner {
     pub(super) async fn inspect(&mut self) {
+        self.network_interface = self.current_network_interface();
         let found = {
             let _permit = self.context.operation_permits.acquire().await;
             self.context.runtime.inspect(self.task).await
@@ -407,7 +408,7 @@ impl TaskRunner {
     }
 
     pub(super) async fn stop_unhealthy(&mut self, wanted: &TaskAssignment) {
-        let late = self.time_limit_errors(wanted);
+        let late = self.forced_stop_errors(wanted);
         let (told, reason) = late.unwrap_or_else(|| self.probes.reason_to_stop());
         self.stop_serving(&told).await;
         let left = self.run_pre_stop_hooks(wanted).await;

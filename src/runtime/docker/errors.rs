@@ -3,7 +3,7 @@
 use bollard::errors::Error as EngineError;
 
 use super::Act;
-use crate::Error;
+use crate::{ENGINE_RULES_REMOVED, Error};
 
 /// The innermost cause of an error; the outer layers only say that something failed.
 pub(super) fn cause(error: &EngineError) -> String {
@@ -44,6 +44,9 @@ pub(crate) fn classify_response(status: u16, message: &str, operation: Act) -> E
         404 => Error::Transient(text),
         409 if operation == Act::Network => Error::Transient(text),
         409 | 503 => Error::Transient(text),
+        _ if has(&["No chain/target/match by that name"]) && has(&[" DOCKER"]) => {
+            Error::Permanent(format!("{ENGINE_RULES_REMOVED}; the engine says: {text}"))
+        }
         _ if has(&["port is already allocated"]) => Error::PortInUse(text),
         _ if has(&["bind: address already in use"]) => Error::PortInUse(text),
         // Engine 28 and later use this text.

@@ -1,0 +1,99 @@
+//! Repairs what the engine has set up for a network and never checks again: the bridge, its addresses and routes, and the
+//! containers' ports on it. A restart of the host's network manager may remove any of them.
+
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
+
+use nix::errno::Errno;
+use nix::net::if_::if_nametoindex;
+use rtnetlink::packet_route::address::{AddressAttribute, AddressFlags};
+use rtnetlink::packet_route::route::{RouteProtocol, RouteScope};
+use rtnetlink::{LinkBridge, LinkBridgePort, LinkUnspec, RouteMessageBuilder};
+
+use super::Error;
+use super::desired::DesiredOverlayNetwork;
+use super::netlink::{RouteSocket, code, failed};
+use super::plan::{KernelNetworkState, bridge_name};
+use super::veth::VethPorts;
+
+/// The metric of the kernel's own route to the IPv6 subnet of an interface.
+const IPV6_SUBNET_METRIC: u32 = 256;
+
+impl RouteSocket {
+    /// Repairs the bridge of a network, and returns the number of changes. A bridge without containers is left to the engine,
+    /// which may be creating or removing it.
+    pub(super) async fn repair_bridge(
+        &self,
+        segment: &DesiredOverlayNetwork,
+        observed: &KernelNetworkState,
+        veth_ports: &VethPorts,
+    ) -> Result<usize, Error> {
+        let name = bridge_name(segment.vni);
+        let detached = veth_ports.ports.iter().filter(|(_, vni)| **vni == segment.vni);
+        let detached = detached.filter_map(|(port, _)| observed.links.get(port));
+        let detached: Vec<_> = detached.filter(|link| link.controller.is_none()).collect();
+        let bridge = observed.links.get(&name);
+        if detached.is_empty() && !bridge.is_some_and(|it| it.up) {
+            return Ok(0);
+        }
+        let mut changes = 0;
+        let mut count = |done: Result<(), rtnetlink::Error>| match done {
+            Ok(()) => {
+                changes += 1;
+                Ok(())
+            }
+            // The object is in place, or its container or network has just been removed.
+            Err(error)
+                if matches!(
+                    Errno::from_raw(code(&error)),
+                    Errno::EEXIST | Errno::ENODEV | Errno::ENETDOWN
+                ) =>
+            {
+                Ok(())
+            }
+            Err(error) => Err(failed(format!("repair the bridge {name}"), &error)),
+        };
+        if bridge.is_none() {
+            count(self.handle.link().add(LinkBridge::new(&name).up().build()).execute().await)?;
+        }
+        let Ok(index) = if_nametoindex(name.as_str()) else { return Ok(0) };
+        for port in detached {
+            let attached = LinkUnspec::new_with_index(port.index).controller(index).build();
+            count(self.handle.link().set(attached).execute().await)?;
+            let hairpin = LinkBridgePort::new(port.index).hairpin(true).build();
+            count(self.handle.link().set_port(hairpin).execute().await)?;
+        }
+        let (base, prefix) = segment.subnet;
+        if !observed.addresses.contains_key(&segment.gateway.into()) {
+            count(self.add_gateway(index, segment.gateway.into(), prefix).await)?;
+        }
+        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+            .destination_prefix(base, prefix)
+            .pref_source(segment.gateway)
+            .scope(RouteScope::Link);
+        let route = route.output_interface(index).protocol(RouteProtocol::Kernel).build();
+        count(self.handle.route().add(route).execute().await)?;
+        if let (Some(net), Some(gateway)) = (segment.dual, segment.ipv6_of(segment.gateway)) {
+            if !observed.addresses.contains_key(&gateway.into()) {
+                count(self.add_gateway(index, gateway.into(), net.ipv6.prefix).await)?;
+            }
+            let route = RouteMessageBuilder::<Ipv6Addr>::new()
+                .destination_prefix(net.ipv6.base, net.ipv6.prefix)
+                .priority(IPV6_SUBNET_METRIC);
+            let route = route.output_interface(index).protocol(RouteProtocol::Kernel).build();
+            count(self.handle.route().add(route).execute().await)?;
+        }
+        Ok(changes)
+    }
+
+    async fn add_gateway(
+        &self,
+        index: u32,
+        addr: IpAddr,
+        prefix: u8,
+    ) -> Result<(), rtnetlink::Error> {
+        let mut request = self.handle.address().add(index, addr, prefix);
+        let at_once = addr.is_ipv6().then_some(AddressAttribute::Flags(AddressFlags::Nodad));
+        request.message_mut().attributes.extend(at_once);
+        request.execute().await
+    }
+}
