@@ -68,6 +68,13 @@ pub fn connection_options(target: &SshTarget, connect_timeout_seconds: u32) -> V
     options.into_iter().flat_map(|option| ["-o".to_owned(), option]).collect()
 }
 
+/// Whether the `ssh` processes for a host share a connection, after one has logged in.
+#[must_use]
+pub fn is_shared(target: &SshTarget) -> bool {
+    control_socket(target).is_some_and(|it| it.exists())
+        || SshConfig::read(target).shares_connection()
+}
+
 /// Makes the next `ssh` process for a host log in anew, as it must for a change of the user's groups to apply. Running
 /// processes keep the old connection.
 pub fn stop_sharing(target: &SshTarget) {

@@ -97,6 +97,12 @@ pub(super) struct NetworkFacts {
     pub(super) addresses: Vec<(String, IpNet)>,
     /// The host's own address of the SSH connection.
     pub(super) ssh_address: Option<IpAddr>,
+    /// The host's port of the SSH connection.
+    pub(super) ssh_port: Option<u16>,
+    /// This machine's address in the SSH connection, as the host sees it.
+    pub(super) ssh_client: Option<IpAddr>,
+    /// The host's own address at which the other nodes reach it, once that is known.
+    pub(super) node_address: Option<IpAddr>,
     /// The address to which `ssh` connects, if the host does not have it: NAT maps it to `ssh_address`.
     pub(super) translated_address: Option<IpAddr>,
     /// The source address of the host's default route.
@@ -110,7 +116,19 @@ pub(super) struct NetworkFacts {
 impl NetworkFacts {
     /// Whether an interface of the host has an address.
     pub(super) fn has_address(&self, ip: IpAddr) -> bool {
-        self.addresses.iter().any(|(_, own)| own.addr() == ip)
+        self.interface_of(ip).is_some()
+    }
+
+    /// Returns the interface that has an address, and the address with its prefix.
+    pub(super) fn interface_of(&self, ip: IpAddr) -> Option<(&str, IpNet)> {
+        self.addresses.iter().find(|it| it.1.addr() == ip).map(|it| (it.0.as_str(), it.1))
+    }
+
+    /// Returns the interface and the address at which packets of other nodes arrive. NAT sends them to those of the default route.
+    pub(super) fn node_interface(&self) -> (&str, IpNet) {
+        let mut known = [self.node_address, self.route_source].into_iter().flatten();
+        let unknown = ("", IpAddr::from([0; 4]).into());
+        known.find_map(|ip| self.interface_of(ip)).unwrap_or(unknown)
     }
 
     /// Notes the addresses to which the host's name in its SSH address resolves on this machine.
@@ -243,9 +261,7 @@ impl HostFacts {
         let time: i64 = lines.text("time").parse().unwrap_or(before);
         let address = |line: &str| {
             let (interface, address) = line.split_once(' ')?;
-            let address =
-                address.parse().ok().or_else(|| address.parse::<IpAddr>().ok().map(IpNet::from));
-            Some((interface.to_owned(), address?))
+            Some((interface.to_owned(), parse_network(address)?))
         };
         Self {
             login: LoginFacts {
@@ -267,6 +283,9 @@ impl HostFacts {
             network: NetworkFacts {
                 addresses: lines.all("address").filter_map(address).collect(),
                 ssh_address: lines.text("ssh_address").parse().ok(),
+                ssh_port: lines.text("ssh_port").parse().ok(),
+                ssh_client: lines.text("ssh_client").parse().ok(),
+                node_address: None,
                 translated_address: None,
                 route_source: lines.text("route_source").parse().ok(),
                 tcp_ports: lines.ports("tcp_port"),
@@ -295,6 +314,11 @@ impl HostFacts {
             }
         }
     }
+}
+
+/// Parses an address with or without a prefix length.
+pub(super) fn parse_network(text: &str) -> Option<IpNet> {
+    text.parse().ok().or_else(|| text.parse::<IpAddr>().ok().map(IpNet::from))
 }
 
 fn parse_engine(lines: FactLines<'_>) -> EngineFacts {

@@ -3,37 +3,29 @@
 //! The ports are opened to all sources, so that a new node needs no change on the others, and workers behind NAT can connect.
 //! TLS and WireGuard authenticate their peers, and the daemon's own rules drop VXLAN packets that come from no node.
 
+mod firewalld;
+mod ports;
+mod ufw;
+
 use std::fmt;
-use std::ops::RangeInclusive;
+use std::net::IpAddr;
 
 use anyhow::Context as _;
+use ipnet::IpNet;
 use swarm_domain::node::connectivity::{OverlayTransport, RELAY_PORT_OFFSET, WIREGUARD_INTERFACE};
 
-use super::facts::FactLines;
+use self::firewalld::Firewalld;
+use self::ports::ProtocolPort;
+use self::ufw::Ufw;
+use super::facts::{FactLines, NetworkFacts};
 use super::plan::NodeGoal;
 use super::session::HostSession;
 
-/// A firewall that refuses inbound connections unless a rule allows them.
+/// The active firewall of a host.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct HostFirewall {
-    program: FirewallProgram,
-    open: Vec<OpenPorts>,
-}
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum FirewallProgram {
-    /// The daemon opens its own interfaces in the iptables chains that ufw uses.
-    Ufw,
-    /// firewalld has a table of its own, in which only firewalld can accept the WireGuard interface.
-    Firewalld { zone: String, trusts_tunnel: bool },
-}
-
-/// The ports that a rule opens, to all sources or to some.
-#[derive(Clone, Debug, PartialEq, Eq)]
-struct OpenPorts {
-    ports: RangeInclusive<u16>,
-    /// `tcp` or `udp`; `None` for both.
-    protocol: Option<String>,
+pub(super) enum HostFirewall {
+    Ufw(Ufw),
+    Firewalld(Firewalld),
 }
 
 /// The commands that open a firewall for a node.
@@ -46,72 +38,88 @@ pub(super) struct FirewallChange {
 impl HostFirewall {
     /// Parses the output of `observe_firewall`; `None` if the host has no such firewall.
     pub(super) fn parse(lines: FactLines<'_>) -> Option<Self> {
-        let program = match lines.text("firewall") {
-            "ufw" => FirewallProgram::Ufw,
-            "firewalld" => FirewallProgram::Firewalld {
-                zone: lines.text("firewall_zone").to_owned(),
-                trusts_tunnel: lines.has("firewall_trusts_tunnel"),
-            },
-            _ => return None,
-        };
-        Some(Self { program, open: lines.all("firewall_ports").flat_map(parse_ports).collect() })
+        Firewalld::parse(lines).map(Self::Firewalld).or_else(|| Ufw::parse(lines).map(Self::Ufw))
     }
 
     /// Returns the commands for what no rule opens yet. A rule for some sources only is the user's choice, and is kept.
-    pub(super) fn missing(&self, goal: NodeGoal) -> Option<FirewallChange> {
-        let is_open = |port: u16, protocol: &str| {
-            self.open.iter().any(|it| {
-                it.ports.contains(&port) && it.protocol.as_deref().is_none_or(|it| it == protocol)
-            })
+    pub(super) fn missing(&self, network: &NetworkFacts, goal: NodeGoal) -> Option<FirewallChange> {
+        let (interface, address) = network.node_interface();
+        let all = node_ports(goal);
+        let closed = |opens: &dyn Fn(ProtocolPort) -> bool| -> Vec<_> {
+            all.iter().copied().filter(|port| !opens(*port)).collect()
         };
-        self.change(node_ports(goal).filter(|(port, protocol)| !is_open(*port, protocol)))
+        match self {
+            Self::Ufw(ufw) => {
+                ufw_change(ufw, &closed(&|port| ufw.opens(interface, address.addr(), port)))
+            }
+            Self::Firewalld(firewalld) => {
+                let zone = firewalld.zone_of_nodes(IpNet::trunc(&address), &all);
+                let zone = zone.unwrap_or_else(|| firewalld.zone_of(interface));
+                firewalld_change(firewalld, zone, &closed(&|port| firewalld.opens(interface, port)))
+            }
+        }
     }
 
     /// Returns the commands that open all ports of a node to all sources.
-    pub(super) fn complete(&self, goal: NodeGoal) -> Option<FirewallChange> {
-        self.change(node_ports(goal))
+    pub(super) fn complete(
+        &self,
+        network: &NetworkFacts,
+        goal: NodeGoal,
+    ) -> Option<FirewallChange> {
+        match self {
+            Self::Ufw(ufw) => ufw_change(ufw, &node_ports(goal)),
+            Self::Firewalld(it) => {
+                firewalld_change(it, it.zone_of(network.node_interface().0), &node_ports(goal))
+            }
+        }
     }
 
-    fn change(&self, ports: impl Iterator<Item = (u16, &'static str)>) -> Option<FirewallChange> {
-        let ports: Vec<_> = ports.map(|(port, protocol)| format!("{port}/{protocol}")).collect();
-        let (program, commands): (_, Vec<Vec<String>>) = match &self.program {
-            FirewallProgram::Ufw => (
-                "ufw",
-                ports
-                    .into_iter()
-                    .map(|port| vec!["ufw".to_owned(), "allow".to_owned(), port])
-                    .collect(),
-            ),
-            FirewallProgram::Firewalld { zone, trusts_tunnel } => {
-                let mut changes: Vec<Vec<String>> = Vec::new();
-                if !ports.is_empty() {
-                    let added = ports.iter().map(|port| format!("--add-port={port}"));
-                    changes.push([format!("--zone={zone}")].into_iter().chain(added).collect());
-                }
-                if !trusts_tunnel {
-                    changes.push(vec![
-                        "--zone=trusted".to_owned(),
-                        format!("--add-interface={WIREGUARD_INTERFACE}"),
-                    ]);
-                }
-                // Each change is made twice, since a reload would discard the user's other runtime rules.
-                let starts = [
-                    vec!["firewall-cmd".to_owned(), "--permanent".to_owned()],
-                    vec!["firewall-cmd".to_owned()],
-                ];
-                (
-                    "firewalld",
-                    starts
-                        .iter()
-                        .flat_map(|start| {
-                            changes.iter().map(|it| [start.clone(), it.clone()].concat())
-                        })
-                        .collect(),
-                )
-            }
-        };
-        (!commands.is_empty()).then_some(FirewallChange { program, commands })
+    /// Returns the command that exempts this machine from the firewall's limit on SSH logins, if it has one.
+    pub(super) fn login_limit_remedy(&self, network: &NetworkFacts) -> Option<String> {
+        let Self::Ufw(ufw) = self else { return None };
+        let (client, address, port): (IpAddr, _, _) =
+            (network.ssh_client?, network.ssh_address?, network.ssh_port?);
+        let interface = network.interface_of(address).map_or("", |it| it.0);
+        ufw.limits(client, interface, address, (port, "tcp"))
+            .then(|| format!("ufw prepend allow from {client} to any port {port} proto tcp"))
     }
+}
+
+/// Whether a rule's interface, which may end with the wildcard `+`, stands for an interface.
+fn names_interface(pattern: &str, interface: &str) -> bool {
+    pattern.strip_suffix('+').map_or(pattern == interface, |it| interface.starts_with(it))
+}
+
+fn ufw_change(ufw: &Ufw, ports: &[ProtocolPort]) -> Option<FirewallChange> {
+    let allow = |(port, protocol): &ProtocolPort| {
+        vec!["ufw".to_owned(), "allow".to_owned(), format!("{port}/{protocol}")]
+    };
+    (ufw.refuses_by_default() && !ports.is_empty())
+        .then(|| FirewallChange { program: "ufw", commands: ports.iter().map(allow).collect() })
+}
+
+fn firewalld_change(
+    firewalld: &Firewalld,
+    zone: &str,
+    ports: &[ProtocolPort],
+) -> Option<FirewallChange> {
+    let mut changes: Vec<Vec<String>> = Vec::new();
+    if !ports.is_empty() {
+        let added = ports.iter().map(|(port, protocol)| format!("--add-port={port}/{protocol}"));
+        changes.push([format!("--zone={zone}")].into_iter().chain(added).collect());
+    }
+    if !firewalld.trusts_tunnel() {
+        let interface = format!("--add-interface={WIREGUARD_INTERFACE}");
+        changes.push(vec!["--zone=trusted".to_owned(), interface]);
+    }
+    // Each change is made twice, since a reload would discard the user's other runtime rules.
+    let starts = [&["firewall-cmd", "--permanent"][..], &["firewall-cmd"]];
+    let commands = starts.into_iter().flat_map(|start| {
+        let start = start.iter().map(|it| (*it).to_owned());
+        changes.iter().map(move |it| start.clone().chain(it.iter().cloned()).collect())
+    });
+    (!changes.is_empty())
+        .then(|| FirewallChange { program: "firewalld", commands: commands.collect() })
 }
 
 impl FirewallChange {
@@ -141,24 +149,15 @@ impl fmt::Display for FirewallChange {
 }
 
 /// Returns the ports on which a node may receive packets from other nodes, whatever its later role.
-fn node_ports(goal: NodeGoal) -> impl Iterator<Item = (u16, &'static str)> {
+fn node_ports(goal: NodeGoal) -> Vec<ProtocolPort> {
     let ports = [
         (goal.listen_port, "tcp"),
         (OverlayTransport::Vxlan.udp_port(goal.data_path_port), "udp"),
         (OverlayTransport::WireGuard.udp_port(goal.data_path_port), "udp"),
         (goal.data_path_port.saturating_add(RELAY_PORT_OFFSET), "udp"),
     ];
-    ports.into_iter().filter(move |_| !goal.is_behind_nat)
+    if goal.is_behind_nat { Vec::new() } else { ports.to_vec() }
 }
 
-/// Parses ports as the firewalls list them, such as `2377`, `80,443/tcp`, `4789:4790/udp` and `4789-4790/udp`.
-fn parse_ports(text: &str) -> impl Iterator<Item = OpenPorts> {
-    let (list, protocol) = text.split_once('/').map_or((text, None), |(list, it)| (list, Some(it)));
-    list.split(',').filter_map(move |range| {
-        let (first, last) = range.split_once([':', '-']).unwrap_or((range, range));
-        Some(OpenPorts {
-            ports: first.parse().ok()?..=last.parse().ok()?,
-            protocol: protocol.map(str::to_owned),
-        })
-    })
-}
+#[cfg(test)]
+mod tests;

@@ -41,7 +41,9 @@ release_of() { echo "$("$1" --version | cut -d' ' -f2) $("$1" system data-format
 observe_login() {
     fact uid "$(id -u)"
     fact user "$(id -un)"
+    fact ssh_client "$(echo "${SSH_CONNECTION:-}" | cut -d' ' -f1)"
     fact ssh_address "$(echo "${SSH_CONNECTION:-}" | cut -d' ' -f3)"
+    fact ssh_port "$(echo "${SSH_CONNECTION:-}" | cut -d' ' -f4)"
     if [ "$(id -u)" != 0 ] && has sudo; then
         if sudo -k -n true </dev/null >/dev/null 2>&1; then fact sudo passwordless; else fact sudo password; fi
     fi
@@ -103,22 +105,18 @@ observe_connection() { # address port
     if "$@" </dev/null >/dev/null 2>&1; then fact connects yes; else fact connects no; fi
 }
 
-# Prints the firewall if it refuses connections by default, and the ports that it opens, to whatever source.
+# Prints the rules of ufw, or the zones that firewalld uses and the ports of their services.
 observe_firewall() {
     if has firewall-cmd && firewall-cmd --state >/dev/null 2>&1; then
-        zone=$(firewall-cmd --get-zone-of-interface="$(route_to $outside dev)" 2>/dev/null) || zone=$(firewall-cmd --get-default-zone)
-        fact firewall firewalld
-        fact firewall_zone "$zone"
-        firewall-cmd --zone="$zone" --list-all | awk '
-            $1 == "target:" && $2 == "ACCEPT" { print "firewall_ports=1-65535" }
-            $1 == "ports:" { for (i = 2; i <= NF; i++) print "firewall_ports=" $i }'
-        case $(firewall-cmd --get-zone-of-interface=swarm-wg 2>/dev/null || firewall-cmd --get-default-zone) in
-        trusted) fact firewall_trusts_tunnel yes ;;
-        esac
+        zone=$(firewall-cmd --get-default-zone)
+        fact firewalld_default_zone "$zone"
+        zones=$(firewall-cmd --list-all-zones | awk -v zone="$zone" '/^[^ \t]/ { is_used = /active\)/ || $1 == zone } is_used')
+        echo "$zones" | sed 's/^/firewalld=/'
+        for service in $(echo "$zones" | sed -n 's/^  services://p; s/.* service name="\([^"]*\)".*/\1/p' | tr ' ' '\n' | sort -u); do
+            fact firewalld_service "$service $(firewall-cmd --info-service="$service" | sed -n 's/^  ports: //p')"
+        done
     elif has ufw; then
-        ufw status verbose 2>/dev/null | awk '
-            /^Default: (deny|reject) \(incoming\)/ { print "firewall=ufw" }
-            / (ALLOW|LIMIT) IN / { print "firewall_ports=" ($1 == "Anywhere" && $2 != "on" ? "1-65535" : $1) }'
+        ufw status verbose 2>/dev/null | sed 's/^/ufw=/'
     fi
 }
 

@@ -52,7 +52,10 @@ impl PlannedHost {
         route: Option<ManagerRoute>,
     ) {
         match advertise::choose(&self.host.facts.network, request, route) {
-            Ok(address) => self.address = Some(address),
+            Ok(address) => {
+                self.host.facts.network.node_address = Some(address.local.unwrap_or(address.ip));
+                self.address = Some(address);
+            }
             Err(reason) => self.plan.obstacles.push(reason),
         }
     }

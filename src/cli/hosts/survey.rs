@@ -9,7 +9,7 @@ use futures::{StreamExt as _, stream};
 use swarm_client::Client;
 use swarm_client::address::SshTarget;
 use swarm_client::reply::SwarmInfo;
-use swarm_client::ssh_options::SshConfig;
+use swarm_client::ssh_options::{self, SshConfig};
 
 use super::MAX_CONCURRENT_HOSTS;
 use super::facts::{DaemonSupervisor, FactLines, HostFacts, LoginPrivilege};
@@ -46,9 +46,11 @@ impl SurveyedHost {
     /// Returns the end of a message that tells how to open the host's firewall; empty if it has none.
     pub(super) fn firewall_remedy(&self, goal: NodeGoal) -> String {
         let Some(firewall) = &self.facts.firewall else { return String::new() };
-        let (flag, change) = match firewall.missing(goal) {
+        let (flag, change) = match firewall.missing(&self.facts.network, goal) {
             Some(missing) => ("pass --open-ports, or ", Some(missing)),
-            None => ("if its rules name other sources, ", firewall.complete(goal)),
+            None => {
+                ("if its rules name other sources, ", firewall.complete(&self.facts.network, goal))
+            }
         };
         change
             .map(|it| format!("; {} has {}: {flag}run there:{it}", self.name(), it.program()))
@@ -70,7 +72,7 @@ impl SurveyedHost {
 
     /// Returns the commands that the host's firewall needs for a node, if any.
     pub(super) fn missing_firewall_rules(&self, goal: NodeGoal) -> Option<FirewallChange> {
-        self.facts.firewall.as_ref()?.missing(goal)
+        self.facts.firewall.as_ref()?.missing(&self.facts.network, goal)
     }
 
     /// Returns the path of a file in the directory of the host's program.
@@ -196,12 +198,20 @@ async fn observe(mut login: HostLogin, password: Option<&str>) -> anyhow::Result
         privilege,
         [before, unix_time()],
     );
+    let limit = facts.firewall.as_ref().and_then(|it| it.login_limit_remedy(&facts.network));
+    if let Some(remedy) = limit.filter(|_| !ssh_options::is_shared(&session.target)) {
+        anyhow::bail!(
+            "ufw limits the rate of SSH logins, and `ssh` cannot share a connection here, so this command would lock you out: \
+             use WSL instead of Windows, or run there: {remedy}"
+        );
+    }
     facts.network.set_resolved_addresses(&resolve(&session.target).await);
     let client = session.client(&facts.installation.program);
     let mut membership = None;
     if facts.installation.daemon.is_some() {
         let info =
             client.system_info().await.context("the swarm daemon runs, but does not respond")?;
+        facts.network.node_address = info.swarm.node_addr.parse().ok();
         membership = Some(info.swarm);
     }
     Ok(SurveyedHost { session, facts, client, membership })

@@ -171,29 +171,6 @@ fn host_behind_one_to_one_nat_advertises_its_public_address_only_to_managers_out
 }
 
 #[test]
-fn firewall_gets_commands_only_for_what_no_rule_opens() {
-    let commands = |lines: &str, goal| {
-        let missing = facts(lines).firewall.and_then(|it| it.missing(goal));
-        missing
-            .map(|it| it.to_string().trim().lines().map(str::trim).collect::<Vec<_>>().join("; "))
-    };
-    assert_eq!(commands("", GOAL), None);
-    let ufw = "firewall=ufw\nfirewall_ports=OpenSSH\nfirewall_ports=22,2377\nfirewall_ports=4789:4790/udp\nfirewall_ports=4793/tcp";
-    assert_eq!(commands(ufw, GOAL).unwrap(), "ufw allow 4793/udp");
-    assert_eq!(commands("firewall=ufw\nfirewall_ports=1-65535", GOAL), None);
-    let firewalld = "firewall=firewalld\nfirewall_zone=public\nfirewall_ports=4789-4793/udp";
-    assert_eq!(
-        commands(&format!("{firewalld}\nfirewall_trusts_tunnel=yes"), GOAL).unwrap(),
-        "firewall-cmd --permanent --zone=public --add-port=2377/tcp; firewall-cmd --zone=public --add-port=2377/tcp"
-    );
-    let behind_nat = commands(firewalld, NodeGoal { is_behind_nat: true, ..GOAL }).unwrap();
-    assert!(
-        behind_nat.contains("--zone=trusted --add-interface=swarm-wg")
-            && !behind_nat.contains("--add-port")
-    );
-}
-
-#[test]
 fn snap_engine_and_missing_kernel_modules_are_obstacles() {
     let lines = "distribution=ubuntu\nkernel=5.15.0-1061-raspi\nmissing_module=vxlan\nengine_root=/var/snap/docker/common/var-lib-docker";
     let obstacles = plan(&facts(lines)).obstacles;

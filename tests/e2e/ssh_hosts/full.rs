@@ -77,14 +77,18 @@ fn ufw_and_firewalld_are_found_and_opened() {
     on_host(&lab, 1, "! ufw status | grep 2377");
     lab.laptop(&format!("{add} --open-ports"));
 
-    // The ports are open, but decrypted packets are rejected.
-    on_host(&lab, 3, "firewall-cmd --add-port=2377/tcp --add-port=4789-4790/udp");
+    // The ports are open to the nodes, but decrypted packets are rejected.
+    let nodes = "firewall-cmd --zone=work --add-source=10.99.0.1; firewall-cmd --zone=work --add-source=10.99.0.2";
+    on_host(&lab, 3, nodes);
+    on_host(&lab, 3, "firewall-cmd --zone=work --add-service=docker-swarm");
+    on_host(&lab, 3, "firewall-cmd --zone=work --add-port=4790/udp");
     let add = "swarm node add ssh://root@host-3";
     let refused = lab.try_laptop(add);
     assert!(!refused.ok && refused.err.contains("host-3: no packet passes"), "{refused:?}");
     let printed = refused.err.lines().map(str::trim).filter(|it| it.starts_with("firewall-cmd "));
     printed.for_each(|command| drop(on_host(&lab, 3, command)));
     lab.laptop(add);
+    assert_eq!(on_host(&lab, 3, "firewall-cmd --zone=public --list-ports"), "");
     on_host(&lab, 1, "ufw reload");
     on_host(&lab, 2, "firewall-cmd --reload");
     assert_tasks_reach_each_other(&lab, &[1, 2, 3], "swarm");
@@ -94,6 +98,8 @@ fn ufw_and_firewalld_are_found_and_opened() {
     ));
     under_load(1..=3, || std::thread::sleep(std::time::Duration::from_secs(2)));
     assert_eq!(logins(1), 1, "ufw limits the logins");
+    let unshared = "env -u HOME -u XDG_RUNTIME_DIR swarm init --dry-run ssh://root@host-1";
+    assert_refused(&lab, unshared, &["would lock you out", "ufw prepend allow from 10.99.0.99"]);
 }
 
 #[test]
