@@ -43,7 +43,8 @@ pub(super) async fn run(
         (shared.images.subscribe(), shared.connectivity.subscribe());
     let (mut image_volumes, mut alarms) =
         (shared.image_volumes.subscribe(), shared.alarms.subscribe());
-    let mut leases = shared.volume_leases.subscribe();
+    let (mut leases, mut shortage) =
+        (shared.volume_leases.subscribe(), shared.shortage.subscribe());
     loop {
         let (described, pause) = describe_engine(&env, &*runtime).await;
         let description =
@@ -53,6 +54,7 @@ pub(super) async fn run(
             // A journal error comes first: without the journal, the node applies no new assignments at all.
             let problems = [
                 journal_error.borrow_and_update().clone(),
+                shortage.borrow_and_update().clone(),
                 networks.borrow_and_update().problem.clone(),
                 node_problem.borrow_and_update().clone(),
             ];
@@ -87,6 +89,7 @@ pub(super) async fn run(
                 }
                 changed = networks.changed() => if changed.is_err() { return },
                 changed = node_problem.changed() => if changed.is_err() { return },
+                changed = shortage.changed() => if changed.is_err() { return },
                 changed = volumes.changed() => if changed.is_err() { return },
                 changed = journal_error.changed() => if changed.is_err() { return },
                 changed = csi.changed() => if changed.is_err() { return },

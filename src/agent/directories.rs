@@ -1,9 +1,16 @@
 //! The data directories of a node, whose disk space the daemon measures and the agent reports with its resource usage.
 
+use std::collections::BTreeMap;
+use std::path::Path;
+
 use swarm_domain::node::usage::DirectoryDiskSpace;
 use swarm_runtime::DataDirectory;
 
 use super::AgentHandle;
+use super::shared_state::publish_if_changed;
+
+/// The size from which a log without rotation is reported.
+const LARGE_LOG_BYTES: u64 = 100 << 20;
 
 impl AgentHandle {
     /// The directories in which the engine keeps images, containers and volumes; none if the engine does not respond.
@@ -14,5 +21,37 @@ impl AgentHandle {
     /// Sets the disk space of the node's data directories, which the agent reports with its current resource usage.
     pub fn set_directory_disk_space(&self, directories: Vec<DirectoryDiskSpace>) {
         self.shared.directories.send_replace(directories);
+    }
+
+    /// Sets the reason why this node takes no new tasks for lack of a resource; empty if it lacks none.
+    pub fn set_shortage(&self, reason: String) {
+        publish_if_changed(&self.shared.shortage, reason);
+    }
+
+    /// Returns the bytes in the large logs of running tasks that are not rotated, by the name of the service.
+    pub async fn large_logs(&self, engine_root: &Path) -> BTreeMap<String, u64> {
+        let mut auxiliaries = self.shared.auxiliary_containers();
+        let mut files = Vec::new();
+        for (task, main) in self.shared.containers() {
+            for id in auxiliaries.remove(&task).into_iter().flatten().chain([main.id]) {
+                files.push((engine_root.join(format!("containers/{id}/{id}-json.log")), task, id));
+            }
+        }
+        let sizes = self.scope.blocking(move || {
+            let sizes = files
+                .into_iter()
+                .filter_map(|(file, task, id)| Some((file.metadata().ok()?.len(), task, id)));
+            sizes.filter(|(bytes, ..)| *bytes >= LARGE_LOG_BYTES).collect::<Vec<_>>()
+        });
+        let (set, mut logs) = (self.shared.assignments.borrow().clone(), BTreeMap::new());
+        for (bytes, task, id) in sizes.await.unwrap_or_default() {
+            let version = set.task(task).and_then(|it| set.spec(it.service, it.spec));
+            if let Some(version) = version
+                && self.deps.runtime.has_unlimited_log(&id).await == Ok(true)
+            {
+                *logs.entry(version.spec.name.clone()).or_default() += bytes;
+            }
+        }
+        logs
     }
 }

@@ -17,6 +17,7 @@ mod operations;
 mod policy_check;
 mod probes;
 mod restart_delay;
+mod slow_operations;
 mod start_queue;
 mod status;
 mod user_pause;
@@ -57,8 +58,6 @@ const MAX_BACKOFF: Duration = Duration::from_secs(3);
 /// How often to inspect a running task whose health check is back in the state `starting`. Polling is needed because the
 /// engine marks a container as unhealthy right after a pause, and sends no event when later health checks confirm that.
 const HEALTH_POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// If an engine operation takes longer than this, the task's status gets an error that says the engine is not responding.
-const SLOW_THRESHOLD: Duration = Duration::from_secs(10);
 /// How long the task's files (secrets, configs, `resolv.conf`) are kept after its container has exited. A manual `docker
 /// restart` starts the container again a moment later, and the engine refuses to start it without these files.
 const FILE_RETENTION: Duration = Duration::from_secs(2);
@@ -376,20 +375,6 @@ impl TaskRunner {
             let status = self.status_now(state, message, error);
             self.publish(status).await;
         }
-    }
-
-    /// Awaits an engine operation, and reports an error if it takes longer than `SLOW_THRESHOLD`.
-    async fn report_if_slow<T>(&mut self, operation: impl Future<Output = T>) -> T {
-        let mut operation = std::pin::pin!(operation);
-        let slow = self.context.env.clock.sleep(SLOW_THRESHOLD);
-        tokio::select! {
-            biased;
-            done = &mut operation => return done,
-            () = slow => {}
-        }
-        let seconds = SLOW_THRESHOLD.as_secs();
-        self.report_error(format!("the container engine has not responded for {seconds} s")).await;
-        operation.await
     }
 
     async fn retry_later(&mut self, error: String) {

@@ -126,6 +126,8 @@ pub(super) struct SharedState {
     /// Why this node cannot run tasks although its engine and network work; empty if there is no such problem. Written
     /// through the agent's `Handle`.
     pub(super) node_problem: watch::Sender<String>,
+    /// The resource that the host has run out of, as text for users; written through the agent's `Handle`.
+    pub(super) shortage: watch::Sender<String>,
     /// The node's progress in leaving the cluster; written through the agent's `Handle`.
     pub(super) leaving: watch::Sender<ClusterLeaveProgress>,
     pub(super) description: watch::Sender<Option<Description>>,
@@ -237,6 +239,7 @@ impl SharedState {
             connectivity: watch::Sender::default(),
             traffic: watch::Sender::default(),
             node_problem: watch::Sender::default(),
+            shortage: watch::Sender::default(),
             leaving: watch::Sender::default(),
             description: watch::Sender::default(),
             volumes: watch::Sender::default(),

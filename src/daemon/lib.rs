@@ -166,7 +166,7 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
     );
     notify_ready();
     scope.spawn("alarm reports", alarm_reports::report(node.clone()));
-    scope.spawn("disk measurements", alarm_reports::measure_disks(node.clone()));
+    scope.spawn("resource measurements", swarm_node::resources::measure(node.clone()));
     node.resume().await;
     let host = shutdown::wait(&env).await?;
     match host {

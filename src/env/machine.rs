@@ -28,6 +28,11 @@ pub trait HostInfo: Send + Sync + Debug {
         None
     }
 
+    /// The numbers of all and of free inodes of the file system that contains a path; `None` if it has no such limit.
+    fn inodes(&self, _path: &str) -> Option<(u64, u64)> {
+        None
+    }
+
     /// Whether the given IP address is currently assigned to a network interface of the machine.
     fn has_address(&self, _addr: IpAddr) -> bool {
         true
@@ -66,6 +71,11 @@ impl HostInfo for SystemHostInfo {
         let free = stats.blocks_available();
         let bytes = |blocks: u64| blocks.saturating_mul(stats.fragment_size());
         Some((bytes(taken.saturating_add(free)), bytes(free)))
+    }
+
+    fn inodes(&self, path: &str) -> Option<(u64, u64)> {
+        let stats = nix::sys::statvfs::statvfs(path).ok()?;
+        (stats.files() > 0).then(|| (stats.files(), stats.files_available()))
     }
 
     fn has_address(&self, addr: IpAddr) -> bool {

@@ -138,6 +138,8 @@ names! {
     EvenManagers = "even-managers", Warning, 60;
     /// A node's disk is almost full.
     DiskLow = "disk-low", Warning, 60;
+    /// A task's log is large, and is not rotated.
+    LogLarge = "log-large", Warning, 0;
     /// This machine's clock has jumped, or lags behind the latest timestamp in the replicated state.
     ClockStepped = "clock-stepped", Warning, 0;
     /// Scheduled backups are overdue. The delay allows for the first backup after the machine was suspended.
@@ -292,6 +294,9 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     }
     if let Some((name, text)) = super::disks::condition(local) {
         alarm(name, text);
+    }
+    if let Some(text) = super::disks::large_logs(local) {
+        alarm(AlarmName::LogLarge, text);
     }
     if let Some(text) = &local.backup_overdue {
         alarm(AlarmName::BackupOverdue, text.clone());

@@ -1,4 +1,4 @@
-//! Alarms for full disks: the disk of a manager's Raft log, and the disks that hold any node's containers and volumes.
+//! Alarms for large logs and for full disks: the disk of a manager's Raft log, and the disks that hold any node's containers and volumes.
 
 use super::alarm::AlarmName;
 use super::facts::{DataDiskFreeSpace, LocalNodeStatus};
@@ -6,7 +6,12 @@ use super::facts::{DataDiskFreeSpace, LocalNodeStatus};
 /// The free space in bytes below which the `disk-low` alarm is raised.
 const DISK_LOW_THRESHOLD: u64 = 512 << 20;
 /// The free space in bytes below which a disk counts as full. The Raft log also stops accepting writes at this point.
-const DISK_FULL_THRESHOLD: u64 = 64 << 20;
+pub(super) const DISK_FULL_THRESHOLD: u64 = 64 << 20;
+/// The numbers of free inodes below which a disk counts as almost full, and as full.
+const INODES_LOW_THRESHOLD: u64 = 8192;
+pub(super) const INODES_FULL_THRESHOLD: u64 = 256;
+/// The number of logs that the alarm about large logs names.
+const MAX_LISTED_LOGS: usize = 5;
 
 /// Returns the most urgent alarm about the node's disks, with its message.
 pub(super) fn condition(local: &LocalNodeStatus) -> Option<(AlarmName, String)> {
@@ -25,7 +30,16 @@ pub(super) fn condition(local: &LocalNodeStatus) -> Option<(AlarmName, String)> 
             free >> 20
         ))
     };
-    if let Some(text) = data(DISK_FULL_THRESHOLD, "writes to it fail") {
+    let inodes = |below: u64, consequence: &str| {
+        let DataDiskFreeSpace { path, free } =
+            local.data_inodes.as_ref().filter(|it| it.free < below)?;
+        Some(format!(
+            "{free} inodes are free on the file system of {path}, so {consequence}: delete small \
+             files there (`du --inodes` finds them)"
+        ))
+    };
+    let full = data(DISK_FULL_THRESHOLD, "writes to it fail");
+    if let Some(text) = full.or_else(|| inodes(INODES_FULL_THRESHOLD, "no file can be created")) {
         return Some((AlarmName::DiskFull, text));
     }
     let log = local.log_disk.as_ref().filter(|room| room.free < DISK_LOW_THRESHOLD).map(|room| {
@@ -35,8 +49,23 @@ pub(super) fn condition(local: &LocalNodeStatus) -> Option<(AlarmName, String)> 
             room.free >> 20
         )
     });
-    Some((
-        AlarmName::DiskLow,
-        log.or_else(|| data(DISK_LOW_THRESHOLD, "writes to it will soon fail"))?,
+    let low = log.or_else(|| data(DISK_LOW_THRESHOLD, "writes to it will soon fail"));
+    let low = low.or_else(|| inodes(INODES_LOW_THRESHOLD, "new files will soon fail"));
+    Some((AlarmName::DiskLow, low?))
+}
+
+/// Returns the message about the logs that are large and have no limit.
+pub(super) fn large_logs(local: &LocalNodeStatus) -> Option<String> {
+    let mut logs: Vec<_> = local.large_logs.iter().collect();
+    logs.sort_by_key(|(_, bytes)| std::cmp::Reverse(**bytes));
+    let (largest, _) = logs.first()?;
+    let listed = logs.iter().take(MAX_LISTED_LOGS);
+    let listed: Vec<_> =
+        listed.map(|(name, bytes)| format!("{name} ({} MiB)", **bytes >> 20)).collect();
+    Some(format!(
+        "the logs of {} grow without a limit: `swarm service update --force {largest}` starts \
+         tasks whose logs are rotated, and `docker container prune` on this node then deletes the \
+         old logs",
+        listed.join(", ")
     ))
 }

@@ -56,7 +56,7 @@ pub struct RaftLogDiskSpace {
 pub struct DataDiskFreeSpace {
     /// The directory whose file system was measured.
     pub path: String,
-    /// The free space on the node's data disk, in bytes.
+    /// The free bytes, or the free inodes.
     pub free: u64,
 }
 
@@ -109,6 +109,10 @@ pub struct LocalNodeStatus {
     pub log_disk: Option<RaftLogDiskSpace>,
     /// Free space for containers and volumes, once it is measured.
     pub data_disk: Option<DataDiskFreeSpace>,
+    /// Free inodes for containers and volumes, where their number is limited.
+    pub data_inodes: Option<DataDiskFreeSpace>,
+    /// The bytes of large logs that are not rotated, by the name of their service.
+    pub large_logs: BTreeMap<String, u64>,
     /// The reasons why this manager is not healthy enough to be the Raft leader, as messages for users; empty if there
     /// are none.
     pub unfit_reasons: Vec<String>,

@@ -39,6 +39,7 @@ mod route_conflicts;
 mod route_findings;
 pub mod routes;
 pub mod services;
+pub mod shortage;
 pub mod task_failures;
 pub mod tracker;
 mod tunnels;

@@ -8,13 +8,14 @@ use super::facts::{HealthInputs, name_of};
 
 /// The alarms that a node reports to the managers: they endanger data, routes or the node's membership, and cannot be
 /// derived from the replicated state.
-const REPORTED: [AlarmName; 7] = [
+const REPORTED: [AlarmName; 8] = [
     AlarmName::ProxyDown,
     AlarmName::NodeBroken,
     AlarmName::DiskFull,
     AlarmName::IdentityTwice,
     AlarmName::CertificateExpiring,
     AlarmName::DiskLow,
+    AlarmName::LogLarge,
     AlarmName::BackupOverdue,
 ];
 

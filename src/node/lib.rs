@@ -25,6 +25,7 @@ mod node_control;
 mod record;
 mod recover;
 pub mod remote_api;
+pub mod resources;
 mod resume;
 mod role;
 mod settings;

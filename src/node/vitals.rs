@@ -2,14 +2,13 @@
 //! engine, so the node can respond while those hang.
 
 use swarm_api::NodeDiagnostics;
-use swarm_health::{
-    CertificateValidity, DataDiskFreeSpace, LocalNodeStatus, RaftLogDiskSpace, SelfFencingTasks,
-};
+use swarm_health::{CertificateValidity, LocalNodeStatus, RaftLogDiskSpace, SelfFencingTasks};
 use swarm_identity::TlsIdentityHandle;
 use swarm_leader::LeaseTable;
 
 use super::backups::overdue;
 use super::membership::NodeHandle;
+use super::resources::DiskMeasurements;
 
 /// The components of a node that report their health.
 #[derive(Clone, Debug, Default)]
@@ -22,8 +21,7 @@ pub(super) struct NodeHealthSources {
     /// The Raft member, on managers only.
     pub(super) raft: Option<swarm_raft::RaftMemberHandle>,
     pub(super) leases: Option<LeaseTable>,
-    /// The latest measurement of free space on the fullest data disk (see `alarm_reports`).
-    pub(super) data_disk: Option<DataDiskFreeSpace>,
+    pub(super) disks: DiskMeasurements,
 }
 
 impl NodeHandle {
@@ -58,7 +56,9 @@ impl NodeHandle {
             degraded: parts.agent.as_ref().map(|it| it.describe().degraded).unwrap_or_default(),
             proxy_error: parts.agent.as_ref().and_then(swarm_agent::AgentHandle::proxy_error),
             log_disk,
-            data_disk: parts.data_disk,
+            data_disk: parts.disks.least_space,
+            data_inodes: parts.disks.fewest_inodes,
+            large_logs: parts.disks.large_logs,
             unfit_reasons: unfit_reasons.collect(),
             // Only the leader's clock stamps the replicated state, so only the leader's clock
             // matters.

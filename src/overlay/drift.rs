@@ -72,6 +72,8 @@ impl ExpectedNetwork<'_> {
             read_link(message).filter(|_| message.header.interface_family == AddressFamily::Unspec);
         link.is_some_and(|(name, link)| match self.links.get(&name) {
             Some(known) => *known != link,
+            // It was created after the last reading, and its next change would go unnoticed.
+            None if is_overlay_interface(&name) => true,
             None => {
                 self.veth_ports.tasks.contains_key(&name) && link.controller.is_none() && link.up
             }

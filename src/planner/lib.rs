@@ -24,6 +24,7 @@ mod claims;
 mod cluster_volumes;
 mod cron;
 mod data;
+mod degraded;
 mod dirty;
 mod disruption;
 mod drain;

@@ -26,6 +26,7 @@ use swarm_domain::service::{UpdateState, UpdateStatus};
 use swarm_domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState, Timestamp};
 
 use super::data::update_started_message;
+use super::degraded::waits_for_repair;
 use super::fallback::is_fallback_task;
 use super::node_loss;
 use super::pass::PlanningPass;
@@ -356,8 +357,10 @@ fn update_next_slots(
     due.sort_by_key(|slot| precedence(pass, plan, slot));
     // A slot whose images are on their way keeps its turn. One whose prefetch has failed lets the others pass.
     due.retain(|slot| !matches!(prefetch_state(pass, plan, slot), SlotPrefetchState::Failed(_)));
-    let ready: Vec<&SlotUpdateState> =
-        due.into_iter().filter(|slot| may_try_again(pass, plan, slot)).take(free).collect();
+    let is_ready = |slot: &&SlotUpdateState| {
+        may_try_again(pass, plan, slot) && !waits_for_repair(pass, plan, slot)
+    };
+    let ready: Vec<&SlotUpdateState> = due.into_iter().filter(is_ready).take(free).collect();
     for slot in ready {
         if prefetch_state(pass, plan, slot) == SlotPrefetchState::Running {
             continue;

@@ -9,12 +9,15 @@ mod cluster_image;
 mod cluster_volume;
 mod command;
 mod devices;
+mod engine_socket;
 mod errors;
 mod exec;
 mod fence;
 mod freezer;
 mod group;
+mod health_checks;
 mod image;
+mod log_rotation;
 mod network;
 mod non_root;
 pub mod pause_watchdog;
@@ -36,14 +39,15 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use bollard::errors::Error as EngineError;
-use bollard::models::ContainerSummary;
+use bollard::models::{ContainerInspectResponse, ContainerSummary};
 use bollard::query_parameters as query;
 use bollard::{API_DEFAULT_VERSION, Docker};
 use swarm_domain::{NodeId, TaskId};
 use swarm_env::{AsyncTaskScope, Env};
+use tokio::sync::mpsc;
 
 use super::rate_limit::RegistryRateLimits;
-use super::{Container, Error, RootUserMapping, credentials, spec};
+use super::{Container, ContainerChangeHint, Error, RootUserMapping, credentials, spec};
 
 /// Timeout for requests that the engine serves from memory.
 const FAST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
@@ -79,6 +83,10 @@ pub struct DockerRuntime {
     client: Mutex<Option<Docker>>,
     /// The host UID and GID of the containers' root user, cached until the connection to the engine is lost.
     root: Mutex<Option<RootUserMapping>>,
+    /// Cached until the connection to the engine is lost.
+    missing_log_options: Mutex<log_rotation::MissingLogOptions>,
+    /// The results of the health checks that this process runs in place of the engine, by container ID.
+    health_results: Mutex<BTreeMap<String, health_checks::HealthResult>>,
     /// The engine's container ids by task. An outdated id is replaced after a search by label.
     ids: Mutex<BTreeMap<TaskId, ContainerIds>>,
     /// The tasks whose containers this process has started, and whose `start` event has not arrived from the engine yet.
@@ -112,6 +120,8 @@ pub fn start(
         scope: scope.child("engine"),
         client: Mutex::new(None),
         root: Mutex::new(None),
+        missing_log_options: Mutex::default(),
+        health_results: Mutex::default(),
         ids: Mutex::new(BTreeMap::new()),
         started: Mutex::default(),
         swept: Mutex::default(),
@@ -163,6 +173,29 @@ impl DockerRuntime {
     pub(super) fn disconnect(&self) {
         *self.client.lock().unwrap_or_else(PoisonError::into_inner) = None;
         *self.root.lock().unwrap_or_else(PoisonError::into_inner) = None;
+        self.missing_log_options.lock().unwrap_or_else(PoisonError::into_inner).clear();
+    }
+
+    /// Restores what a restart of the engine with `live-restore` takes from running containers. Never completes.
+    pub(super) async fn restore_after_restart(&self, hints: &mpsc::Sender<ContainerChangeHint>) {
+        let own = format!("{}={}", spec::LABEL_NODE, self.settings.node);
+        let filters = || {
+            [
+                ("label", vec![own.clone()]),
+                ("status", vec!["running".to_owned(), "paused".to_owned()]),
+            ]
+        };
+        let running = loop {
+            match self.containers(filters()).await {
+                Ok(running) => break running,
+                Err(_) => self.env.clock.sleep(FAST_REQUEST_TIMEOUT).await,
+            }
+        };
+        tokio::join!(
+            self.remount_engine_socket(&running),
+            self.resume_health_checks(&running, hints)
+        );
+        std::future::pending().await
     }
 
     async fn call<T, F, A>(&self, operation: Act, limit: Duration, request: A) -> Result<T, Error>
@@ -269,12 +302,16 @@ impl DockerRuntime {
         .await
     }
 
+    async fn inspect_raw(&self, id: &str) -> Result<ContainerInspectResponse, Error> {
+        self.call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move {
+            docker.inspect_container(id, None).await
+        })
+        .await
+    }
+
     async fn inspect_by_id(&self, id: String) -> Result<Option<Container>, Error> {
-        let found = self
-            .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move {
-                docker.inspect_container(&id, None).await
-            })
-            .await?;
+        let mut found = self.inspect_raw(&id).await?;
+        self.apply_health_result(&id, &mut found);
         let container = super::docker_models::container(found);
         if let Some(container) = &container
             && container.pid > 0

@@ -31,7 +31,7 @@ const GATEWAY_MODE6: &str = "com.docker.network.bridge.gateway_mode_ipv6";
 /// block packets to unpublished ports.
 const NAT_UNPROTECTED_MIN_API_VERSION: (usize, usize) = (1, 48);
 /// Docker's default number of consecutive failed health checks that make a container unhealthy.
-const DEFAULT_HEALTH_RETRIES: i64 = 3;
+pub(crate) const DEFAULT_HEALTH_RETRIES: i64 = 3;
 
 /// Whether the engine is in a swarm of its own.
 pub(super) fn swarm_mode(info: &SystemInfo) -> SwarmMode {

@@ -480,6 +480,11 @@ pub trait Runtime: Send + Sync + Debug {
         Box::pin(async move { Err(Error::Missing) })
     }
 
+    /// Whether the engine writes a container's log to a file that it does not rotate.
+    fn has_unlimited_log<'a>(&'a self, _container: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { Ok(false) })
+    }
+
     /// Whether a container's process has exited, according to the machine's process list, which works while the engine
     /// does not respond; `false` if unknown.
     fn has_ended(&self, container: &ContainerStatus) -> bool;

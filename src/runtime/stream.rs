@@ -84,6 +84,7 @@ async fn follow(runtime: &DockerRuntime, hints: &mpsc::Sender<ContainerChangeHin
                 // hint to inspect all tasks (`None`) and the first event.
                 let since = runtime.env.clock.now().0 / 1_000_000_000;
                 let events = events(&docker, runtime, since.saturating_sub(1));
+                let events = events.take_until(runtime.restore_after_restart(hints));
                 futures::pin_mut!(events);
                 if hints.send(None).await.is_err() {
                     return;

@@ -1,7 +1,10 @@
 //! Hosts on which administrators and other programs work, too.
 
+mod clocks;
+mod engine_restart;
 mod firewall;
 mod removals;
+mod shortages;
 
 use crate::lab::Lab;
 

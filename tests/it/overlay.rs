@@ -421,7 +421,14 @@ fn a_second_apply_does_nothing_and_drift_is_repaired() {
         assert_eq!(resync_and_apply(&overlay, &set).await.unwrap(), nothing);
         assert_eq!(overlay.mtu([10, 99, 0, 1].into()), 1450);
         for damage in damages {
+            let clock = swarm_env::Env::system().clock;
+            let drift = |seconds| clock.timeout(std::time::Duration::from_secs_f32(seconds), overlay.drift());
+            while drift(0.05).await.is_ok() {
+                resync_and_apply(&overlay, &set).await.unwrap();
+            }
             run(&format!("ip netns exec {host} {damage}"));
+            // The kernel announces only some sysctls.
+            assert!(damage.starts_with("sysctl") || drift(60.0).await.is_ok(), "{damage}: no event");
             let report = resync_and_apply(&overlay, &set).await.unwrap();
             assert_ne!(report, nothing, "{damage}: not seen");
             assert_eq!(resync_and_apply(&overlay, &set).await.unwrap(), nothing, "{damage}: not repaired");

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use swarm_domain::Task;
 
-use super::{SLOW_THRESHOLD, TaskRunner};
+use super::TaskRunner;
+use super::slow_operations::SLOW_THRESHOLD;
 use crate::step::DesiredTaskState;
 
 impl TaskRunner {

@@ -243,7 +243,7 @@ impl TaskRunner {
             biased;
             // Checking a mount may hang indefinitely if its file server is down.
             _ = ends.wait_for(|wanted| wanted.goal > DesiredTaskState::Run) => return,
-            permitted = self.report_if_slow(check_node_policy(&context, &plan, inputs)) => permitted,
+            permitted = self.report_if_slow(Some(&plan), check_node_policy(&context, &plan, inputs)) => permitted,
         };
         if let Err(error) = permitted {
             return self.handle_error(error).await;
@@ -263,7 +263,7 @@ impl TaskRunner {
             check_restricted_images(&context, inputs).await?;
             context.runtime.create(&plan).await
         };
-        let created = self.report_if_slow(with_permit(&context, turn, create)).await;
+        let created = self.report_if_slow(Some(&plan), with_permit(&context, turn, create)).await;
         match created {
             Ok(id) => {
                 self.failpoint(Failpoint::AgentAfterCreate).await;
@@ -336,7 +336,7 @@ impl TaskRunner {
                 self.seen = ObservedContainer::Unknown;
                 return;
             }
-            started = self.report_if_slow(with_permit(&context, turn, begin)) => started,
+            started = self.report_if_slow(plan.as_ref(), with_permit(&context, turn, begin)) => started,
         };
         match started {
             Ok(()) => {

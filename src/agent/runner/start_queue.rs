@@ -2,7 +2,8 @@
 
 use tokio::sync::{Semaphore, SemaphorePermit, watch};
 
-use super::{SLOW_THRESHOLD, TaskRunnerContext};
+use super::TaskRunnerContext;
+use super::slow_operations::SLOW_THRESHOLD;
 use crate::step::DesiredTaskState;
 use crate::worker::TaskAssignment;
 

@@ -7,7 +7,8 @@ use swarm_domain::volume::subpath::MissingSubpathPolicy;
 use swarm_runtime::spec::{self, SubpathMount};
 use swarm_runtime::{ContainerCreationInput, EngineVolume, Error};
 
-use super::{SLOW_THRESHOLD, TaskRunner, TaskRunnerContext};
+use super::slow_operations::SLOW_THRESHOLD;
+use super::{TaskRunner, TaskRunnerContext};
 use crate::step::DesiredTaskState;
 use crate::volume::marker::unusable_volume;
 use crate::{host_paths, subpaths};

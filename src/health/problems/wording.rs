@@ -45,6 +45,7 @@ fn title_of_alarm(name: AlarmName, subject: &str) -> String {
         AlarmName::Alert => format!("the alert {subject} is firing"),
         AlarmName::EvenManagers => "the number of managers is even".to_owned(),
         AlarmName::DiskLow => format!("{subject} is running out of disk space"),
+        AlarmName::LogLarge => format!("{subject} has large logs"),
         AlarmName::ClockStepped => format!("the clock of {subject} is wrong"),
         AlarmName::BackupOverdue => format!("the cluster backup on {subject} is overdue"),
         AlarmName::GitDeployFailed => {
@@ -69,10 +70,11 @@ pub(super) fn first_remedy(cause: &Cause) -> Option<Remedy> {
              port 2377"
         ),
         NodeFault::DiskFull => format!("free space on {node}"),
-        NodeFault::Degraded => format!(
-            "fix the cause on {node}, for example by starting its container engine; the daemon \
-             needs no restart"
-        ),
+        NodeFault::Degraded => {
+            format!(
+                "fix that cause on {node}; it takes tasks again without a restart of its daemon"
+            )
+        }
         NodeFault::Drained | NodeFault::Paused => activate(node),
         NodeFault::Removed | NodeFault::Unresponsive => return None,
     };

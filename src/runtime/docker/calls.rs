@@ -447,6 +447,10 @@ impl Runtime for DockerRuntime {
         Box::pin(self.read_auxiliary_logs(task, name, options))
     }
 
+    fn has_unlimited_log<'a>(&'a self, container: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
+        Box::pin(async move { Ok(!self.missing_log_options(container).await?.is_empty()) })
+    }
+
     fn has_ended(&self, container: &ContainerStatus) -> bool {
         self.shares_pids.load(Ordering::Relaxed)
             && container.pid > 0

@@ -48,14 +48,7 @@ impl DockerRuntime {
         self.check_non_root(&plan.spec.task_template.container_spec).await?;
         Box::pin(self.copy_owners_from_image(plan, &body)).await?;
         let writable = spec::writable_mounts(&body);
-        let name = spec::container_name(plan);
-        let options = query::CreateContainerOptionsBuilder::default().name(&name).build();
-        let created = self
-            .call(Act::Create, SLOW_REQUEST_TIMEOUT, |docker| async move {
-                docker.create_container(Some(options), body).await
-            })
-            .await;
-        match created {
+        match Box::pin(self.create_with_log_rotation(&spec::container_name(plan), body)).await {
             Ok(created) => {
                 self.remember(task, &plan.part, &created.id);
                 if let Some(of) = platform::platform_from_warning(&created.warnings)

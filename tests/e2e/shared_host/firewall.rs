@@ -13,6 +13,7 @@ fn ports_that_the_administrator_has_closed_stay_closed() {
     let lab = Lab::hosts(2);
     for host in [1, 2] {
         sh(&lab, host, &format!("iptables -I {}; iptables -I {}", close(5432), close(5433)));
+        sh(&lab, host, "iptables -P FORWARD DROP");
         sh(&lab, host, "iptables -I DOCKER-USER -p tcp --dport 80 -s 10.0.0.0/16 -j DROP");
     }
     lab.form(1);

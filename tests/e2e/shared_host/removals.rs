@@ -24,10 +24,11 @@ const REMOVALS: [&str; 16] = [
     "iptables -F",
 ];
 
-/// Makes each removal on host 2, and waits until it serves again. The periodic resync would repair them too, but only one every
-/// 30 s, and so not within the test's time limit.
+/// Makes each removal on host 2, and waits until it serves again.
 #[expect(clippy::print_stdout, reason = "the times are for people")]
 fn remove_each(lab: &Lab, removals: &[&str], serves: impl Fn() -> bool) {
+    // The engine sets this policy on a host that did not forward before.
+    sh(lab, 2, "iptables -P FORWARD DROP");
     let names = "ov=$(ls /sys/class/net | grep '^ov[0-9]'); vx=vx${ov#ov}";
     for removal in removals {
         sh(lab, 2, &format!("{names}; {removal}"));

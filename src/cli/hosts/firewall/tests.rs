@@ -1,4 +1,4 @@
-use swarm_domain::Role;
+use swarm_domain::node::Role;
 
 use crate::hosts::facts::{FactLines, HostFacts, LoginPrivilege};
 use crate::hosts::plan::NodeGoal;
