@@ -424,7 +424,7 @@ impl AcmeClient {
 
     /// Commits changes to the cluster state, provided that this manager is still the leader in the same Raft term.
     pub(super) async fn write(&self, changes: Vec<Change>) -> Result<Revision, ProposeError> {
-        let led = ProposalOrigin { term: self.term, at: self.env.clock.now() };
+        let led = ProposalOrigin { term: self.term, at: swarm_domain::Timestamp::default() };
         self.store.propose_in_term(led, changes, PROPOSE_TIMEOUT).await
     }
 }

@@ -267,6 +267,6 @@ fn task(task: &Task) -> ClusterOverviewTask {
         live: task.is_live(),
         paused: task.paused,
         error: task.status.error.clone(),
-        at: task.status.at.0 / 1_000_000,
+        at: task.status_time().0 / 1_000_000,
     }
 }

@@ -101,7 +101,7 @@ fn summary(state: &ClusterState, task: &Task, caller: &Caller, now: Timestamp) -
         live: task.is_live(),
         paused: task.paused,
         created_at: task.meta.created_at.to_string(),
-        changed_at: status.at.max(task.meta.created_at).to_string(),
+        changed_at: task.status_time().max(task.meta.created_at).to_string(),
         node_id: node.map(|id| id.to_string()),
         node: node.and_then(|id| state.node(id)).map(|node| node.title()),
         version: task.spec,

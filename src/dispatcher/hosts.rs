@@ -1,5 +1,5 @@
-//! Collects the resource usage of the nodes' machines, so that the planner schedules tasks where there is free capacity.
-//! Only the leader does this.
+//! Collects the resource usage of the nodes' machines, so that the planner schedules tasks where there is free capacity,
+//! and the readings of their clocks. Only the leader does this.
 
 use std::time::Duration;
 
@@ -26,6 +26,6 @@ async fn sample_hosts(env: &Env, usage: &ClusterUsageCollector, loads: &ServiceL
         env.clock.sleep(SAMPLE_INTERVAL).await;
         let query = UsageQuery { about: UsageReportKind::Nodes, ..UsageQuery::default() };
         let readings = usage.query(&query).await;
-        loads.record_host_usage(readings.into_iter().map(|it| (it.node, it.host)).collect());
+        loads.record_hosts(&readings, env.clock.now());
     }
 }

@@ -87,6 +87,14 @@ pub struct Task {
 }
 
 impl Task {
+    /// When the task's status was observed, unless the observer's clock was far ahead: then when it was stored.
+    #[must_use]
+    pub fn status_time(&self) -> Timestamp {
+        const MAX_CLOCK_OFFSET: std::time::Duration = std::time::Duration::from_secs(300);
+        let (observed, stored) = (self.status.at, self.meta.updated_at);
+        if observed.since(stored) > MAX_CLOCK_OFFSET { stored } else { observed }
+    }
+
     /// Whether the task occupies its slot: neither its desired state nor its observed state is past `Running`.
     #[must_use]
     pub fn is_live(&self) -> bool {

@@ -324,13 +324,19 @@ fn clock_problem(facts: &HealthInputs<'_>) -> Option<String> {
     if newest.since(facts.now) > MAX_CLOCK_LAG {
         return Some(format!(
             "the clock of this machine shows {}, but the swarm's time has already reached {}: \
-             compare `date` with another machine's; {REPAIR}. Certificates are issued using this \
-             clock",
+             compare `date` with another machine's. If it is wrong, {REPAIR}. If it is right, the \
+             swarm's time is set back once the leader and most nodes have agreed for a minute",
             facts.now.brief(),
             newest.brief()
         ));
     }
-    facts.local.has_clock_stepped.then(|| format!("the clock of this machine has jumped; {REPAIR}"))
+    facts.local.has_clock_stepped.then(|| {
+        format!(
+            "the clock of this machine has jumped, and shows {}: if that is wrong, {REPAIR}. If it \
+             is right, the swarm's time follows by itself",
+            facts.now.brief()
+        )
+    })
 }
 
 /// Returns the message for a certificate that should have been renewed or is not valid now. In the latter case it advises

@@ -126,7 +126,7 @@ pub(super) fn crash_loop(state: &State, service: &Service, now: Timestamp) -> Op
     let worst = restarts.max_by_key(|task| task.restarts.count)?;
     let ended = state.tasks_of(service.id).filter(|task| task.slot == worst.slot);
     let ended = ended.filter(|task| task.status.state.is_terminal());
-    let last = ended.max_by_key(|task| task.status.at).map(|task| task.status.error.as_str());
+    let last = ended.max_by_key(|task| task.status_time()).map(|task| task.status.error.as_str());
     let reason = last.filter(|it| !it.is_empty()).map(|it| format!(" ({it})")).unwrap_or_default();
     let (restart_summary, name) = (worst.restart_summary(), &service.name);
     Some(format!(
@@ -205,7 +205,7 @@ fn failing_replacements(state: &State, service: &Service) -> Option<String> {
             has_failed(task) && task.meta.created_at > since && !state.is_outdated(service, task)
         };
         let failed: Vec<&Task> = slot.into_iter().filter(is_failed).collect();
-        let last = failed.iter().copied().max_by_key(|it| it.status.at);
+        let last = failed.iter().copied().max_by_key(|it| it.status_time());
         last.filter(|_| failed.len() >= STUCK_FAILURE_THRESHOLD)
     })?;
     let (reason, name) = (&last.status.error, &service.name);
@@ -229,7 +229,7 @@ fn stalled_job(state: &State, service: &Service) -> Option<String> {
         let is_done = task.status.state == TaskState::Complete;
         *slots.entry(task.slot).or_insert(false) |= is_done;
         if !is_done {
-            last = last.max(Some((task.status.at, &task.status.error)));
+            last = last.max(Some((task.status_time(), &task.status.error)));
         }
     }
     let failed = slots.values().filter(|is_done| !**is_done).count();

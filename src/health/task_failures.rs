@@ -14,7 +14,7 @@ pub fn current_failures<'a>(state: &'a State, service: &Service, now: Timestamp)
     }
     let failures = slots.values().filter_map(|tasks| failure_of_slot(service, tasks, now));
     let mut failures: Vec<&Task> = failures.filter(|it| !state.is_outdated(service, it)).collect();
-    failures.sort_by_key(|task| std::cmp::Reverse(task.status.at));
+    failures.sort_by_key(|task| std::cmp::Reverse(task.status_time()));
     failures
 }
 

@@ -14,7 +14,10 @@
 //! The leader's in-memory state (`observations`) is lost when its leadership term ends; the loss only delays decisions.
 
 mod address;
+mod clock;
+mod clock_check;
 mod health_checks;
+mod injected_bugs;
 mod lease_transport;
 mod leases;
 mod loads;
@@ -31,23 +34,22 @@ pub use leases::{LeaseRenewal, LeaseResponse, LeaseTable};
 pub use loads::{ServiceLoadTable, autoscaled_services};
 
 use std::collections::BTreeSet;
-use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::cluster::timing::Timing;
-use swarm_domain::service::UpdateState;
-use swarm_domain::{ServiceId, Task, TaskState, Timestamp};
+use swarm_domain::{ServiceId, Timestamp};
 use swarm_env::{AsyncTaskScope, Env, InjectedBug, Instant};
 use swarm_planner::{
     LeaderObservations, ObjectsToReplan, Plan, Planner, RaftMembershipOrLeaderChange, TermStart,
 };
 use swarm_raft::{Leadership, ProposalOrigin, ProposeError, Store};
-use swarm_state::{Change, Object, ObjectKey, Precondition, View};
+use swarm_state::{Change, Object, ObjectKey, View};
 use tokio::sync::broadcast::error::RecvError;
 
 use self::timers::ReplanTimers;
 use address::LeaderAddress;
 use health_checks::ExternalInstanceHealthChecks;
+use injected_bugs::shut_down_all_outdated_tasks;
 use observations::PlannerInputBuilder;
 
 /// How long the leader waits for a proposed batch of changes to be applied, before it proposes an empty batch to find out
@@ -99,6 +101,8 @@ pub struct PlannerObservations {
 enum TermEndReason {
     /// This manager is no longer the leader.
     Deposed,
+    /// Cluster time was set. The loop starts anew, so that grace periods and fences start anew, too.
+    ClockSet,
     /// The cluster state store has shut down.
     Stopped,
 }
@@ -156,6 +160,9 @@ impl LeaderLoop {
             let ended = self.run_term(elected.term, started, start).await;
             start = TermStart::Succession;
             self.leases.close();
+            if ended == TermEndReason::ClockSet {
+                continue;
+            }
             tracing::info!(term = elected.term, ?ended, "this manager is no longer the leader");
             if ended == TermEndReason::Stopped {
                 return;
@@ -169,14 +176,14 @@ impl LeaderLoop {
         let mut leadership = self.store.leadership();
         let mut events = self.store.events();
         let mut members = self.raft.members();
-        let base = self.env.clock.now().max(self.store.view().clock);
+        let base = self.store.view().time_of_new_term(self.env.clock.now());
         let mut observations = PlannerInputBuilder::new(base, started);
         observations.start = start;
         let mut timers = ReplanTimers::default();
         let mut planner = Planner::default();
         let mut dirty = ObjectsToReplan::All;
         let mut full_pass_due = started.after(FULL_RECONCILE_INTERVAL);
-        let mut rejections = 0;
+        let (mut rejections, mut clock_check) = (0, clock_check::ClockCheck::default());
         loop {
             let leads = |now: &Leadership| now.is_self && now.term == term;
             if !leads(&leadership.borrow_and_update()) {
@@ -190,6 +197,11 @@ impl LeaderLoop {
                 dirty = ObjectsToReplan::All;
                 let view = self.store.view();
                 self.leases.prune(now, FULL_RECONCILE_INTERVAL, |node| view.node(node).is_none());
+                observations.advance_to(now, view.clock);
+                let planned = ProposalOrigin { term, at: observations.time_of(now) };
+                if self.correct_clock(&mut clock_check, planned).await {
+                    return TermEndReason::ClockSet;
+                }
             }
             let group = members.borrow_and_update().clone();
             let address = LeaderAddress::of(&group, &self.env);
@@ -429,24 +441,6 @@ impl LeaderLoop {
             }
         }
     }
-}
-
-/// For an injected bug in tests: returns the changes that shut down all outdated tasks at once, which a rolling update
-/// would replace in turn.
-fn shut_down_all_outdated_tasks(view: &View) -> Vec<Change> {
-    let services = view.services.values().filter(|service| {
-        let state = service.update.as_ref().map(|update| update.state);
-        state == Some(UpdateState::Updating)
-    });
-    let old = services.flat_map(|service| {
-        view.tasks_of(service.id).filter(|task| task.spec < service.current && task.is_live())
-    });
-    old.map(|task| {
-        let expect = Precondition::At(task.meta.revision);
-        let task = Task { desired: TaskState::Shutdown, ..(**task).clone() };
-        Change::Put { object: Object::Task(Arc::new(task)), expect }
-    })
-    .collect()
 }
 
 /// The outcome of executing a plan.

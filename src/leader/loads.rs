@@ -6,14 +6,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
-use swarm_domain::node::usage::Usage;
+use swarm_domain::node::usage::{NodeUsage, Usage};
 use swarm_domain::service::autoscale::{Autoscale, ServiceUsage, scale_down_window as low_since};
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::{NodeId, ServiceId, Timestamp};
 use swarm_env::Instant;
 use swarm_state::State;
 use tokio::sync::Notify;
+
+use super::clock_check::distance;
 
 /// The last measured load of an autoscaled service.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -37,6 +40,8 @@ struct ServiceLoadTableState {
     table: Mutex<(BTreeMap<ServiceId, ServiceLoadEntry>, BTreeSet<ServiceId>)>,
     /// The resource usage of each node's host.
     hosts: Mutex<BTreeMap<NodeId, Usage>>,
+    /// The distance of each node's clock from this manager's, at the same measurement.
+    clock_offsets: Mutex<Vec<Duration>>,
     changed: Notify,
 }
 
@@ -86,9 +91,18 @@ impl ServiceLoadTable {
         }
     }
 
-    /// Replaces the resource usage of all hosts; nodes that did not report are dropped.
-    pub fn record_host_usage(&self, hosts: BTreeMap<NodeId, Usage>) {
-        *self.inner.hosts.lock().unwrap_or_else(PoisonError::into_inner) = hosts;
+    /// Replaces the resource usage and the clock readings of all hosts; nodes that did not report are dropped. `now` is this
+    /// manager's wall clock.
+    pub fn record_hosts(&self, readings: &[NodeUsage], now: Timestamp) {
+        let by_node = readings.iter().map(|it| (it.node, it)).collect::<BTreeMap<_, _>>();
+        *self.inner.hosts.lock().unwrap_or_else(PoisonError::into_inner) =
+            by_node.iter().map(|(node, it)| (*node, it.host)).collect();
+        *self.inner.clock_offsets.lock().unwrap_or_else(PoisonError::into_inner) =
+            by_node.values().map(|it| distance(it.at, now)).collect();
+    }
+
+    pub(super) fn clock_offsets(&self) -> Vec<Duration> {
+        self.inner.clock_offsets.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// The latest resource usage of each node's host.
@@ -114,8 +128,6 @@ impl ServiceLoadTable {
 
 #[cfg(test)]
 mod tests {
-    use std::time::Duration;
-
     use swarm_domain::{Service, ServiceSpec};
     use swarm_state::fixtures::{commit, create, service, service_id, small, version};
 

@@ -12,6 +12,7 @@
 
 pub mod archive;
 mod codec;
+mod entry_clock;
 mod error;
 mod fitness;
 mod floor;

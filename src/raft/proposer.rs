@@ -12,11 +12,12 @@ use openraft::impls::ProgressResponder;
 use openraft::vote::leader_id_adv::LeaderId;
 use prost::Message;
 use swarm_domain::{Format, RaftId, RequestId, Revision, Timestamp};
-use swarm_env::{Env, Failpoint, Instant, ProposalOutcome};
-use swarm_state::{Change, Command, Object, Rejection};
+use swarm_env::{Env, Failpoint, ProposalOutcome};
+use swarm_state::{Change, Command, Object, Rejection, State};
 use swarm_wire::types;
-use tokio::sync::{mpsc, oneshot};
+use tokio::sync::{mpsc, oneshot, watch};
 
+use super::entry_clock::LogEntryTimestampClock;
 use super::machine::StateMachine;
 use super::space::DiskSpaceMonitor;
 use super::stall_monitor::StallMonitor;
@@ -31,11 +32,6 @@ const ENTRY_SOFT_LIMIT: usize = 100 << 10;
 const MAX_COMMANDS_PER_ENTRY: usize = 512;
 /// The maximum size of one command, chosen so that a secret or config of 1 MB fits.
 pub(super) const MAX_COMMAND_SIZE: usize = 2 << 20;
-/// The largest jump of the wall clock that is accepted immediately when Raft log entries are timestamped.
-const MAX_CLOCK_STEP: Duration = Duration::from_secs(1);
-/// How long the wall clock must run steadily after a large jump before it is used again to timestamp Raft log entries.
-/// The jump may be correct, for example if the machine was suspended or its time synchronisation started late.
-const CLOCK_STABILIZATION_DELAY: Duration = Duration::from_secs(600);
 /// How often a wall clock that has jumped is checked while there are no proposals.
 const CLOCK_POLL_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -81,6 +77,7 @@ pub(super) struct Proposer {
     pub(super) space: Arc<DiskSpaceMonitor>,
     pub(super) queue: mpsc::Receiver<Proposal>,
     pub(super) time: LogEntryTimestampClock,
+    pub(super) clock_lag: watch::Sender<Duration>,
     pub(super) stalls: Arc<StallMonitor>,
 }
 
@@ -113,12 +110,11 @@ impl Proposer {
                 () = env.clock.sleep(CLOCK_POLL_INTERVAL), if self.time.is_alarmed => {}
             }
             if let Some(term) = self.leader_term() {
-                self.time.stamp(&self.env, term, self.machine.clock());
+                self.stamp(term, self.machine.clock());
             } else {
                 // Another member leads now and checks its own clock.
-                self.time = LogEntryTimestampClock::default();
+                self.reset_clock();
             }
-            self.report_clock_state();
         }
     }
 
@@ -129,12 +125,25 @@ impl Proposer {
         (metrics.current_leader == Some(self.me.0)).then_some(metrics.current_term)
     }
 
-    fn report_clock_state(&self) {
+    /// Returns the timestamp for an entry, and publishes how it compares with the wall clock.
+    fn stamp(&mut self, term: u64, earliest: Timestamp) -> Timestamp {
+        let views = self.machine.views();
+        self.time.enter_term(&self.env, term, || State::clone(&views.borrow()));
+        let wall = self.env.clock.now();
+        let stamp = self.time.stamp(&self.env, earliest);
+        self.clock_lag.send_replace(wall.since(stamp));
         if self.time.is_alarmed {
             self.stalls.set_clock_stepped();
         } else {
             self.stalls.clear_clock_stepped();
         }
+        stamp
+    }
+
+    fn reset_clock(&mut self) {
+        self.time = LogEntryTimestampClock::default();
+        self.clock_lag.send_replace(Duration::ZERO);
+        self.stalls.clear_clock_stepped();
     }
 
     /// Collects the queued proposals for the next log entry. A proposal that does not fit is stored in `held` for the
@@ -170,8 +179,8 @@ impl Proposer {
         // The entry must not be earlier than the timestamps that its plans have written into
         // objects.
         let planned = group.iter().map(|proposal| proposal.at).fold(self.machine.clock(), Ord::max);
-        let proposed_at = self.time.stamp(&self.env, current, planned);
-        self.report_clock_state();
+        let sets_clock = first.changes.iter().any(|it| matches!(it, Change::SetClockBack(_)));
+        let proposed_at = self.stamp(current, planned);
         let mut responses = Vec::with_capacity(group.len());
         let commands = group.into_iter().map(|proposal| {
             responses.push(proposal.reply);
@@ -196,6 +205,9 @@ impl Proposer {
         for (response, outcome) in responses.into_iter().zip(outcomes) {
             metrics.raft_proposals.with_label(outcome_label(&outcome)).inc();
             response.send(outcome).ok();
+        }
+        if sets_clock {
+            self.reset_clock();
         }
     }
 
@@ -247,9 +259,10 @@ impl Proposer {
 }
 
 /// Whether a proposal needs a Raft log entry of its own. A proposal that adds a manager does, because the index of that
-/// entry becomes the new manager's Raft ID.
+/// entry becomes the new manager's Raft ID. So does one that sets the clock back, because all commands of an entry have the same time.
 fn needs_own_entry(proposal: &Proposal) -> bool {
-    proposal.changes.iter().any(|change| matches!(change, Change::JoinManager { .. }))
+    let mut changes = proposal.changes.iter();
+    changes.any(|change| matches!(change, Change::JoinManager { .. } | Change::SetClockBack(_)))
 }
 
 /// The label under which the metrics count an outcome.
@@ -274,140 +287,5 @@ fn propose_error(error: &ClientWriteError<TypeConfig>) -> ProposeError {
         }
         ClientWriteError::LogEntryDiscarded(_) => ProposeError::Unknown,
         ClientWriteError::ChangeMembershipError(_) => ProposeError::Unavailable(error.to_string()),
-    }
-}
-
-/// The clock with which a leader timestamps Raft log entries; its time is called cluster time. It never goes back or
-/// stands still. It follows a forward jump of the wall clock only after the wall clock has run steadily for a while.
-#[derive(Debug, Default)]
-pub(super) struct LogEntryTimestampClock {
-    term: u64,
-    wall: Timestamp,
-    at: Instant,
-    /// The readings of the wall clock and the monotonic clock when the last jump of the wall clock was detected; `None`
-    /// once log entry timestamps follow the wall clock again.
-    stepped: Option<(Timestamp, Instant)>,
-    is_alarmed: bool,
-}
-
-impl LogEntryTimestampClock {
-    /// Returns the timestamp for the next Raft log entry. It is never earlier than the argument `applied`, which is the
-    /// timestamp of the newest applied entry or the time at which the leader computed the proposed changes.
-    pub(super) fn stamp(&mut self, env: &Env, term: u64, applied: Timestamp) -> Timestamp {
-        let (wall, at) = (env.clock.now(), env.clock.instant());
-        if self.term != term {
-            *self = Self { term, wall: wall.max(applied), at, ..Self::default() };
-            return self.wall;
-        }
-        let step = |(was, then): (Timestamp, Instant)| {
-            let expected = was.after(at.since(then));
-            wall.since(expected).max(expected.since(wall))
-        };
-        let found = step((self.wall, self.at));
-        let is_even = self.stepped.is_some_and(|was| step(was) <= MAX_CLOCK_STEP);
-        let is_steady = is_even
-            && self.stepped.is_some_and(|(_, since)| at.since(since) >= CLOCK_STABILIZATION_DELAY);
-        let passed = self.wall.after(at.since(self.at)).max(applied);
-        // Following a clock that was set back would make cluster time stand still. Such a clock
-        // counts again in the next term, if it has caught up by then.
-        if found <= MAX_CLOCK_STEP || is_steady && wall >= passed {
-            self.stepped = None;
-            if std::mem::take(&mut self.is_alarmed) {
-                tracing::info!("the clock of this machine agrees with cluster time again");
-            }
-            // The wall clock is compared with its own last reading, so that small steps back do not
-            // add up.
-            (self.wall, self.at) = (wall, at);
-            return wall.max(applied);
-        }
-        let was_alarmed = std::mem::replace(&mut self.is_alarmed, !is_steady);
-        if self.is_alarmed && !was_alarmed {
-            tracing::error!(
-                step = ?found,
-                "the clock of this machine was set; cluster time ignores the jump. Check its \
-                 time synchronisation"
-            );
-        }
-        if !is_even {
-            self.stepped = Some((wall, at));
-        }
-        (self.wall, self.at) = (passed, at);
-        passed
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use std::fmt::Debug;
-    use std::future::Future;
-    use std::pin::Pin;
-    use std::sync::Mutex;
-
-    use swarm_env::Clock;
-
-    use super::*;
-
-    #[derive(Debug, Default)]
-    struct ManualClock {
-        seconds: Mutex<(u64, u64)>,
-    }
-
-    impl Clock for ManualClock {
-        fn now(&self) -> Timestamp {
-            Timestamp(self.seconds.lock().unwrap().0 * 1_000_000_000)
-        }
-
-        fn instant(&self) -> Instant {
-            Instant(Duration::from_secs(self.seconds.lock().unwrap().1))
-        }
-
-        fn sleep(&self, _: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
-            Box::pin(std::future::pending())
-        }
-    }
-
-    #[test]
-    fn wall_clock_steps_are_ignored() {
-        let dials = Arc::new(ManualClock::default());
-        let env = Env { clock: Arc::clone(&dials) as Arc<dyn Clock>, ..Env::system() };
-        let mut stamps = LogEntryTimestampClock::default();
-        let mut seconds = |wall, monotonic, term, applied: u64| {
-            *dials.seconds.lock().unwrap() = (wall, monotonic);
-            let applied = Timestamp(applied * 1_000_000_000);
-            stamps.stamp(&env, term, applied).0 / 1_000_000_000
-        };
-        assert_eq!(seconds(100, 0, 1, 0), 100);
-        assert_eq!(seconds(105, 5, 1, 100), 105);
-        assert_eq!(seconds(9_999, 6, 1, 105), 106, "a step ahead");
-        assert_eq!(seconds(50, 8, 1, 106), 108, "a step back");
-        assert_eq!(seconds(109, 9, 1, 108), 109, "the clock was put right");
-        assert_eq!(seconds(50, 9, 2, 109), 109, "the next leader's clock is behind");
-        assert_eq!(seconds(60, 19, 2, 109), 119);
-    }
-
-    #[test]
-    fn steady_wall_clock_is_followed_again_after_a_step() {
-        let dials = Arc::new(ManualClock::default());
-        let env = Env { clock: Arc::clone(&dials) as Arc<dyn Clock>, ..Env::system() };
-        let mut stamps = LogEntryTimestampClock::default();
-        let mut applied = Timestamp(0);
-        let mut seconds = |wall, monotonic| {
-            *dials.seconds.lock().unwrap() = (wall, monotonic);
-            applied = stamps.stamp(&env, 1, applied);
-            (applied.0 / 1_000_000_000, stamps.is_alarmed)
-        };
-        assert_eq!(seconds(100, 0), (100, false));
-        // The machine slept for a day.
-        assert_eq!(seconds(86_510, 10), (110, true));
-        assert_eq!(seconds(86_910, 410), (510, true));
-        // The clock was set once more, so the wait begins anew.
-        assert_eq!(seconds(90_100, 600), (700, true));
-        assert_eq!(seconds(90_699, 1_199), (1_299, true));
-        assert_eq!(seconds(90_700, 1_200), (90_700, false));
-        assert_eq!(seconds(90_701, 1_201), (90_701, false));
-        // The clock was set back: cluster time goes on until the clock has caught up.
-        assert_eq!(seconds(90_002, 1_202), (90_702, true));
-        assert_eq!(seconds(90_602, 1_802), (91_302, false));
-        assert_eq!(seconds(90_702, 1_902), (91_402, false));
     }
 }

@@ -39,6 +39,7 @@ pub(super) struct LocalReplica {
     pub(super) machine: StateMachine,
     pub(super) link: Arc<dyn PeerTransport>,
     pub(super) leadership: watch::Sender<Leadership>,
+    pub(super) clock_lag: watch::Sender<Duration>,
     pub(super) proposals: mpsc::Sender<Proposal>,
     pub(super) reads: mpsc::Sender<ReadWaiter>,
 }
@@ -188,6 +189,10 @@ impl RaftReplica for LocalReplica {
 
     fn leadership(&self) -> watch::Receiver<Leadership> {
         self.leadership.subscribe()
+    }
+
+    fn clock_lag(&self) -> Duration {
+        *self.clock_lag.borrow()
     }
 
     fn events(&self) -> broadcast::Receiver<Arc<Vec<Event>>> {

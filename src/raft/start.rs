@@ -11,6 +11,7 @@ use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::Error;
+use super::entry_clock::LogEntryTimestampClock;
 use super::handle::{RaftMemberHandle, RaftSettings};
 use super::heartbeater::LeaderHeartbeatTask;
 use super::inbound::{InboundRpcHandler, LeaderContact};
@@ -18,7 +19,7 @@ use super::log::{RaftLog, RaftLogOpenOptions};
 use super::log_writer;
 use super::machine::StateMachine;
 use super::peer::{PeerFactory, PeerTransport};
-use super::proposer::{self, LogEntryTimestampClock, Proposal, Proposer};
+use super::proposer::{self, Proposal, Proposer};
 use super::replica::{self, LocalReplica, ReadBatcher, ReadWaiter};
 use super::snapshots::SnapshotStore;
 use super::space::DiskSpaceMonitor;
@@ -74,6 +75,7 @@ pub async fn start(
         machine,
         link,
         leadership: watch::Sender::new(Leadership::default()),
+        clock_lag: watch::Sender::default(),
         proposals,
         reads,
     });
@@ -126,6 +128,7 @@ fn spawn(
         space: Arc::clone(&space),
         queue: queues.proposals,
         time: LogEntryTimestampClock::default(),
+        clock_lag: local.clock_lag.clone(),
         stalls: Arc::clone(&queues.stalls),
     };
     scope.spawn("propose", proposer.run());

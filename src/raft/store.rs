@@ -72,6 +72,9 @@ pub(super) trait RaftReplica: Send + Sync + Debug {
     fn views(&self) -> watch::Receiver<View>;
     fn leadership(&self) -> watch::Receiver<Leadership>;
     fn events(&self) -> broadcast::Receiver<Arc<Vec<Event>>>;
+    fn clock_lag(&self) -> Duration {
+        Duration::ZERO
+    }
     async fn propose(
         &self,
         request: Option<RequestId>,
@@ -140,6 +143,12 @@ impl Store {
     #[must_use]
     pub fn leadership(&self) -> watch::Receiver<Leadership> {
         self.replica.leadership()
+    }
+
+    /// On the leader, how far cluster time was behind the wall clock at the last entry.
+    #[must_use]
+    pub fn clock_lag(&self) -> Duration {
+        self.replica.clock_lag()
     }
 
     /// Proposes changes to the cluster state, atomically, through the current Raft leader. Returns when this manager has

@@ -91,6 +91,7 @@ impl Authorizer<'_> {
             Change::ReportTask { .. }
             | Change::ReportNode { .. }
             | Change::ReportTrust { .. }
+            | Change::SetClockBack(_)
             | Change::JoinManager { .. } => self.require(Permission::Admin, None, None),
             // The API writes audit records for every caller.
             Change::Note { .. } => Ok(()),

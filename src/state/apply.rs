@@ -10,9 +10,10 @@ use std::sync::Arc;
 use swarm_domain::cluster::MANAGERS_MAX;
 use swarm_domain::node::{Description, ManagerStatus, Membership};
 use swarm_domain::{
-    Meta, Node, NodeId, Position, RaftId, Revision, Task, TaskId, TaskState, TaskStatus,
+    Meta, Node, NodeId, Position, RaftId, Revision, Task, TaskId, TaskState, TaskStatus, Timestamp,
 };
 
+use super::clock::ClockCorrection;
 use super::{
     Change, Command, Event, EventKind, Object, ObjectKey, Outcome, Precondition, Rejection, State,
     rules,
@@ -68,6 +69,10 @@ impl ClusterStateWorkingCopy {
             }
             Change::ReportTrust { node, trust } => self.report_trust(*node, *trust),
             Change::JoinManager { node, addr } => self.join_manager(*node, *addr),
+            Change::SetClockBack(correction) => {
+                self.set_clock_back(*correction);
+                Ok(())
+            }
             Change::Note { text } => {
                 if self.is_audit_only || !self.events.is_empty() {
                     self.state.record(text);
@@ -159,6 +164,24 @@ impl ClusterStateWorkingCopy {
         let mut joined = (*node).clone();
         joined.manager = Some(manager);
         self.write(&Object::Node(Arc::new(joined)), Some(Object::Node(node)))
+    }
+
+    fn set_clock_back(&mut self, correction: ClockCorrection) {
+        let before = self.state.clone();
+        self.state.clock = Timestamp(before.clock.0.saturating_sub(correction.by.0));
+        for current in before.objects() {
+            let shifted = correction.applied_to(&current, self.state.clock);
+            if let Some(mut meta) = shifted.meta().filter(|_| shifted != current) {
+                meta.revision = self.revision;
+                // Users write the keys of accounts as a part of the cluster's spec.
+                if matches!(shifted, Object::Cluster(_)) && shifted.spec_differs(&current) {
+                    meta.spec_revision = self.revision;
+                }
+                let stored = shifted.with_meta(meta);
+                self.state.store(stored.clone());
+                self.push_event(EventKind::Updated, stored, Some(current));
+            }
+        }
     }
 
     /// Returns the Raft ID for a manager that joins the cluster through the command being applied.

@@ -55,6 +55,7 @@ impl AuditEventBuilder<'_> {
             Change::ReportTask { .. }
             | Change::ReportNode { .. }
             | Change::ReportTrust { .. }
+            | Change::SetClockBack(_)
             | Change::JoinManager { .. }
             | Change::Note { .. } => Vec::new(),
         }

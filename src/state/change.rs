@@ -84,6 +84,8 @@ pub enum Change {
         /// The address of the joining manager's cluster management port, 2377.
         addr: SocketAddr,
     },
+    /// Sets cluster time back, together with the timestamps that were taken while it was ahead.
+    SetClockBack(crate::clock::ClockCorrection),
     /// Adds a record to the audit log. The record is skipped if it follows other changes in the same command and those
     /// had no effect, as when a request is retried.
     Note {

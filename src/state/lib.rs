@@ -19,6 +19,7 @@ pub mod canary;
 mod certificates;
 mod change;
 mod claims;
+pub mod clock;
 mod cluster_images;
 pub mod cluster_volumes;
 pub mod data;

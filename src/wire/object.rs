@@ -214,6 +214,9 @@ impl From<&Change> for types::Change {
                 node: encode_id(node.to_bytes()),
                 addr: addr.to_string(),
             }),
+            Change::SetClockBack(it) => {
+                Kind::SetClockBack(types::SetClockBack { by: it.by.0, since: it.since.0 })
+            }
             Change::Note { text } => Kind::Note(types::Note { text: text.clone() }),
         };
         Self { kind: Some(kind) }
@@ -252,6 +255,10 @@ impl TryFrom<types::Change> for Change {
                 node: id("node", &it.node, NodeId::from_slice)?,
                 addr: socket("addr", &it.addr)?,
             },
+            Kind::SetClockBack(it) => Self::SetClockBack(swarm_state::clock::ClockCorrection {
+                by: swarm_domain::Nanos(it.by),
+                since: swarm_domain::Timestamp(it.since),
+            }),
             Kind::Note(it) => Self::Note { text: it.text },
         })
     }

@@ -11,8 +11,9 @@ pub(crate) fn step(world: &mut World, words: &[&str]) {
     let by = |text| u64::try_from(duration(text).as_nanos()).unwrap();
     match *words {
         ["forward", time] => world.now.0 += by(time),
+        ["corrected", time] => return world.set_clock_back(duration(time)),
         ["back", time] => {
-            // Leases are kept in cluster time, which never goes back.
+            // Leases are kept in cluster time, which has not been corrected yet.
             world.horizon = world.now;
             world.now.0 -= by(time);
         }

@@ -47,11 +47,12 @@ impl TaskRunner {
             Some(ContainerPhase::Exited { code, oom_killed, .. }) => (Some(code), oom_killed),
             Some(ContainerPhase::Created | ContainerPhase::Running(_)) | None => (None, false),
         };
+        // Of two reports of the same state the later one counts, so `at` must grow even if the host's clock was set back.
+        let earliest =
+            (state <= self.status.state).then(|| self.status.at.after(Duration::from_nanos(1)));
         TaskStatus {
             state,
-            // Of two reports of the same state the later one counts, so `at` must grow even if the
-            // host's clock was set back.
-            at: self.context.env.clock.now().max(self.status.at.after(Duration::from_nanos(1))),
+            at: self.context.env.clock.now().max(earliest.unwrap_or_default()),
             message,
             error,
             container: container.map_or_else(

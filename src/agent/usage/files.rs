@@ -28,6 +28,9 @@ pub(super) struct UsageHistoryFiles {
     pub(super) max_total_bytes: u64,
 }
 
+/// The number of old files that are removed for each new one. A clock that jumps ahead would otherwise remove all.
+const MAX_EXPIRED_PER_FILE: usize = 2;
+
 impl UsageHistoryFiles {
     /// Creates or replaces the file whose start time is `at`, and removes expired files. Returns a handle for appending
     /// readings to the file; a power failure may lose the readings of the last half minute.
@@ -60,8 +63,9 @@ impl UsageHistoryFiles {
         let files = self.list()?;
         let length = |path: &PathBuf| self.device.length(path).unwrap_or_default();
         let mut bytes: u64 = files.iter().map(|(_, path)| length(path)).sum();
-        for (since, path) in files {
-            if now.since(since) > self.retention || bytes > self.max_total_bytes {
+        for (index, (since, path)) in files.into_iter().enumerate() {
+            let is_expired = index < MAX_EXPIRED_PER_FILE && now.since(since) > self.retention;
+            if is_expired || bytes > self.max_total_bytes {
                 bytes = bytes.saturating_sub(length(&path));
                 self.device.remove(&path)?;
             }

@@ -91,7 +91,8 @@ impl BackupQueue {
         }
         let scheduled = it.plan.last_scheduled(now, &self.time_zones);
         let (Some(last), Ok(scheduled)) = (self.last_of(it), scheduled) else { return true };
-        scheduled > Some(last)
+        // The clock was wrong at the last backup, and the next one must not wait for that date.
+        scheduled > Some(last) || last.since(now) > RETRY_DELAY
     }
 
     fn last_of(&self, it: &VolumeWithBackupSchedule) -> Option<Timestamp> {

@@ -79,7 +79,7 @@ pub(crate) fn add_restart_info(shown: &mut Value, state: &State, task: &Task, no
     let reason = own.or_else(|| {
         let ended = state.tasks_of(task.service).filter(|it| it.slot == task.slot);
         let ended = ended.filter(|it| it.status.state.is_terminal() && !it.status.error.is_empty());
-        ended.max_by_key(|it| it.status.at).map(|it| &it.status.error)
+        ended.max_by_key(|it| it.status_time()).map(|it| &it.status.error)
     });
     let reason = reason.map(|error| format!(": {error}")).unwrap_or_default();
     if let Some(Value::Object(status)) = shown.get_mut("Status") {
@@ -114,7 +114,7 @@ pub(crate) fn desired(state: &State, task: &Task) -> TaskState {
 fn status(state: &State, task: &Task, now: Timestamp) -> Value {
     let status = &task.status;
     let mut members = Map::new();
-    let at = if status.at.0 == 0 { task.meta.created_at } else { status.at };
+    let at = if status.at.0 == 0 { task.meta.created_at } else { task.status_time() };
     put(&mut members, "Timestamp", Value::String(at.to_string()));
     put(&mut members, "State", Value::from(status.state.as_str()));
     put(&mut members, "Message", Value::from(status.message.clone()));

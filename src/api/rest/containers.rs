@@ -184,7 +184,7 @@ pub(super) fn health_of(state: &Replicated, task: &Task) -> Value {
         "State": task.status.state.as_str(),
         "Health": health,
         "Error": task.status.error,
-        "Since": task.status.at.to_string(),
+        "Since": task.status_time().to_string(),
     })
 }
 

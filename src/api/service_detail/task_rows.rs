@@ -47,7 +47,7 @@ fn row(state: &State, service: &Service, task: &Task) -> ServiceTaskRow {
         error: task.status.error.clone(),
         exit_code: exit.map(|it| it.code),
         exit_description: exit.map(ProcessExit::describe),
-        since: task.status.at.to_string(),
+        since: task.status_time().to_string(),
     }
 }
 

@@ -16,8 +16,9 @@ use swarm_domain::volume::claim::{StandbyCopy, VolumeCutover};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::failover::FailoverRecord;
 use swarm_domain::{Format, NodeId, Timestamp, VolumeClaim};
-use swarm_env::AsyncTaskScope;
+use swarm_env::{AsyncTaskScope, Clock, Instant};
 use swarm_raft::Store;
+use swarm_state::clock::CLOCK_TOLERANCE;
 use swarm_state::data::failover::{
     FailoverGroup, FailoverPlan, FailoverStep, StandbyAttempts, standby_on,
 };
@@ -33,6 +34,8 @@ use crate::{App, ChangeOrigin, Error};
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a failed update or failover is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// The largest step of the wall clock that is taken for an error of measurement.
+const MAX_CLOCK_STEP: Duration = Duration::from_millis(250);
 
 /// Identifies a group of volumes in any state, by its node and one of its volumes.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -56,6 +59,28 @@ impl Drop for TermScope {
     }
 }
 
+/// Measures for how long this leader's wall clock has run without a step forward, and has not been far ahead of cluster time.
+struct SteadyClock {
+    since: Instant,
+    last: (Timestamp, Instant),
+}
+
+impl SteadyClock {
+    fn new(clock: &dyn Clock) -> Self {
+        Self { since: clock.instant(), last: (clock.now(), clock.instant()) }
+    }
+
+    fn observe(&mut self, clock: &dyn Clock, lag: Duration) -> Duration {
+        let (wall, instant) = (clock.now(), clock.instant());
+        let (last_wall, last_instant) = std::mem::replace(&mut self.last, (wall, instant));
+        let step = wall.since(last_wall.after(instant.since(last_instant)));
+        if step > MAX_CLOCK_STEP || lag > CLOCK_TOLERANCE {
+            self.since = instant;
+        }
+        instant.since(self.since)
+    }
+}
+
 /// Keeps standby copies up to date and fails volumes over, while this manager is the leader.
 pub async fn run(app: App) {
     app.run_while_leading(|store| reconcile(&app, store)).await;
@@ -64,9 +89,10 @@ pub async fn run(app: App) {
 async fn reconcile(app: &App, store: Store) {
     let term = TermScope(app.scope.child("volume-failover"));
     let mut attempts: BTreeMap<FailoverGroupKey, watch::Sender<StandbyAttempts>> = BTreeMap::new();
-    let (elected, mut pause) = (app.env.clock.instant(), POLL_INTERVAL);
+    let (mut steady, mut pause) = (SteadyClock::new(&*app.env.clock), POLL_INTERVAL);
     loop {
         app.env.clock.sleep(std::mem::replace(&mut pause, POLL_INTERVAL)).await;
+        let steady_for = steady.observe(&*app.env.clock, store.clock_lag());
         let (view, mut earlier) = (store.view(), std::mem::take(&mut attempts));
         for group in FailoverGroup::all(&view) {
             let key = FailoverGroupKey {
@@ -79,9 +105,10 @@ async fn reconcile(app: &App, store: Store) {
                 FailoverStep::Wait => {
                     pause = pause.min(time_to_failover(&group, app.env.clock.now()))
                 }
-                // The previous leader may have renewed the lost node's lease.
+                // The previous leader may have renewed the lost node's lease, and a clock that is ahead ends a fence early.
                 FailoverStep::FailOver(plan)
-                    if app.env.clock.instant().since(elected) < plan.delay => {}
+                    if steady_for < plan.delay
+                        || app.env.clock.now().since(plan.not_before) < store.clock_lag() => {}
                 // One after the other, so that two replicas with volumes of the same name do not get the same node.
                 FailoverStep::SetStandby(_) | FailoverStep::RemoveStandby => {
                     if let Err(error) = assign_standby(app, &key, &of_group).await {

@@ -49,8 +49,8 @@ impl FromStr for RetentionPolicy {
 }
 
 /// Lists the backups that expire now that the new backup `made` is stored. The retention policy counts file backups and
-/// dumps separately, and also the backups of unrelated volumes that share a name. Neither the new backup nor the newest
-/// backup ever expires.
+/// dumps separately, and also the backups of unrelated volumes that share a name. The new backup never expires. Those with
+/// a later date, from a wrong clock, neither expire nor count.
 #[must_use]
 pub fn expired_backups(
     made: &BackupName,
@@ -60,7 +60,8 @@ pub fn expired_backups(
     if *keep == RetentionPolicy::default() {
         return Vec::new();
     }
-    let mut group: Vec<_> = stored.iter().filter(|it| may_displace(made, it)).collect();
+    let mut group: Vec<_> =
+        stored.iter().filter(|it| may_displace(made, it) && it.time <= made.time).collect();
     group.sort_unstable_by(|a, b| b.cmp(a));
     let periods: [(usize, PeriodName); 6] = [
         (keep.last, str::to_owned),

@@ -157,6 +157,8 @@ impl Format {
     /// The first data format version in which the writer of a local volume outlives the managers, and whose agents renew
     /// its lease with the standby node.
     pub const VOLUME_LEASES: Self = Self(7);
+    /// The first data format version in which the leader can set cluster time back, and doubts a date that is far ahead.
+    pub const CLOCK_CORRECTIONS: Self = Self(7);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(7);
 

@@ -46,7 +46,7 @@ fn title_of_alarm(name: AlarmName, subject: &str) -> String {
         AlarmName::EvenManagers => "the number of managers is even".to_owned(),
         AlarmName::DiskLow => format!("{subject} is running out of disk space"),
         AlarmName::LogLarge => format!("{subject} has large logs"),
-        AlarmName::ClockStepped => format!("the clock of {subject} is wrong"),
+        AlarmName::ClockStepped => format!("the clock of {subject} differs from the swarm's time"),
         AlarmName::BackupOverdue => format!("the cluster backup on {subject} is overdue"),
         AlarmName::GitDeployFailed => {
             format!("the newest commit of {subject} has failed to deploy")

@@ -114,11 +114,11 @@ pub(super) fn verified(files: Vec<PathBuf>) -> Vec<PathBuf> {
 }
 
 /// Returns the backup files to delete so that only the number `keep` remain. The oldest by file name are chosen, but
-/// never the backup that was just written (`made`).
+/// never the backup that was just written (`made`). Those with a later date, from a wrong clock, neither expire nor count.
 pub(super) fn expired(verified: &[PathBuf], keep: usize, made: &Path) -> Vec<PathBuf> {
-    let others = verified.iter().filter(|path| *path != made);
-    let count = verified.len().saturating_sub(keep.max(1));
-    others.take(count).cloned().collect()
+    let earlier = verified.iter().filter(|path| path.as_path() < made);
+    let count = earlier.clone().count().saturating_sub(keep.saturating_sub(1));
+    earlier.take(count).cloned().collect()
 }
 
 #[cfg(test)]

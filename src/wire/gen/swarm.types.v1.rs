@@ -1038,7 +1038,7 @@ pub struct Expect {
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct Change {
-    #[prost(oneof = "change::Kind", tags = "1, 2, 3, 4, 5, 20, 60")]
+    #[prost(oneof = "change::Kind", tags = "1, 2, 3, 4, 5, 20, 60, 80")]
     pub kind: ::core::option::Option<change::Kind>,
 }
 /// Nested message and enum types in `Change`.
@@ -1059,7 +1059,18 @@ pub mod change {
         ReportTrust(super::ReportTrust),
         #[prost(message, tag = "60")]
         Note(super::Note),
+        #[prost(message, tag = "80")]
+        SetClockBack(super::SetClockBack),
     }
+}
+/// From format 7 on. Both times are in nanoseconds.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SetClockBack {
+    #[prost(uint64, tag = "1")]
+    pub by: u64,
+    /// The earliest timestamp that moves with the clock.
+    #[prost(uint64, tag = "2")]
+    pub since: u64,
 }
 /// For the audit log.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
