@@ -70,6 +70,8 @@ enum ManagerConnectFailure {
     Declined,
     /// A manager responded that this node is not in the cluster.
     Removed,
+    /// A manager responded that another host is connected as this node.
+    Duplicate,
 }
 
 /// The connection attempts in progress, at most one for each manager.
@@ -81,7 +83,7 @@ struct Attempts<'a> {
 }
 
 impl ManagerConnector {
-    /// Keeps a session open until the node leaves the cluster.
+    /// Keeps a session open until the node leaves the cluster, or turns out to be a clone.
     pub(super) async fn run(self) {
         let (mut back_off, mut lost, mut pause) = (BACK_OFF, None, Duration::ZERO);
         let mut migration = SessionMigrationBackoff::new(self.timing.restart_grace / 2);
@@ -104,6 +106,11 @@ impl ManagerConnector {
                         self.failures.lock().unwrap_or_else(PoisonError::into_inner).clear();
                     }
                     (worked, self.log_failure(addr, &ended) == ManagerConnectFailure::Removed)
+                }
+                // Another attempt could succeed while the other host reconnects.
+                Err(ManagerConnectFailure::Duplicate) => {
+                    self.shared.is_duplicate.send_replace(true);
+                    return;
                 }
                 Err(fruitless) => (false, fruitless == ManagerConnectFailure::Removed),
             };
@@ -219,15 +226,19 @@ impl ManagerConnector {
         if matches!(ended, SessionEndReason::EchoTimeout | SessionEndReason::SendTimeout) {
             self.slow_sessions.record(now);
         }
-        let is_removed = matches!(ended, SessionEndReason::Link(LinkError::Removed));
+        let failure = match ended {
+            SessionEndReason::Link(LinkError::Removed) => ManagerConnectFailure::Removed,
+            SessionEndReason::Link(LinkError::Duplicate) => ManagerConnectFailure::Duplicate,
+            _ => ManagerConnectFailure::Declined,
+        };
         match times {
-            Some(_) if is_removed => tracing::error!("{ended}"),
+            Some(_) if failure != ManagerConnectFailure::Declined => tracing::error!("{ended}"),
             Some(times) => {
                 tracing::info!(manager = %addr, reason = %ended, times, "no session with this manager");
             }
             None => {}
         }
-        if is_removed { ManagerConnectFailure::Removed } else { ManagerConnectFailure::Declined }
+        failure
     }
 
     /// Whether a manager runs on this node, in the same process as this agent.

@@ -426,6 +426,12 @@ impl AgentHandle {
         self.shared.removed.subscribe()
     }
 
+    /// Whether the managers have refused this host because another one is connected as the same node.
+    #[must_use]
+    pub fn is_duplicate(&self) -> bool {
+        *self.shared.is_duplicate.borrow()
+    }
+
     /// Sets the reason why this node cannot run tasks although its container engine and network work. An empty text
     /// clears the reason.
     pub fn set_problem(&self, text: String) {

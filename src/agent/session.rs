@@ -277,6 +277,7 @@ impl<'a> ManagerSession<'a> {
             lines: true,
             slices: true,
             shards: self.known_shards.digests(),
+            first: !*shared.confirmed.borrow() && shared.connected.borrow().is_none(),
         };
         self.described = Some(description);
         self.send(ToManager::Hello(hello)).await

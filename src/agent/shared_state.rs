@@ -114,6 +114,8 @@ pub(super) struct SharedState {
     /// task runners.
     pub(super) draining: watch::Sender<usize>,
     pub(super) removed: watch::Sender<bool>,
+    /// Whether a manager has refused this host because another one is connected as the same node.
+    pub(super) is_duplicate: watch::Sender<bool>,
     /// The Raft log position that the reverse proxy has applied: it sends no more requests to tasks that were removed
     /// from load balancing up to this position. `None` without a reverse proxy. Written through the agent's `Handle`.
     pub(super) proxy_position: watch::Sender<Option<Position>>,
@@ -234,6 +236,7 @@ impl SharedState {
             is_disk_hanging: watch::Sender::default(),
             draining: watch::Sender::default(),
             removed: watch::Sender::default(),
+            is_duplicate: watch::Sender::default(),
             proxy_position: watch::Sender::default(),
             proxy_status: watch::Sender::default(),
             connectivity: watch::Sender::default(),

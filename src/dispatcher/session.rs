@@ -10,7 +10,7 @@ use swarm_domain::node::Role;
 use swarm_domain::{Format, Position, Revision, SessionId, TaskId, TaskStatus};
 use swarm_env::Instant;
 use swarm_identity::NodeIdentity;
-use swarm_state::Change;
+use swarm_state::{Change, View};
 use swarm_wire::DecodeError;
 use swarm_wire::node::agent_message::Kind as FromAgent;
 use swarm_wire::node::manager_message::Kind as ToAgent;
@@ -36,6 +36,7 @@ use super::update_turns::UpdateTurn;
 
 mod assignments;
 mod certificates;
+mod clones;
 mod heartbeat;
 mod silence;
 
@@ -146,6 +147,7 @@ impl AgentSession {
         let slot = self.shared.handshakes.enter(node);
         let handshake = async {
             let hello = self.receive_hello(inbox).await?;
+            self.refuse_clone(&hello).await?;
             self.catch_up(&mut frames, &hello).await.map(|()| hello)
         };
         let hello = tokio::select! {
@@ -191,6 +193,12 @@ impl AgentSession {
     ) -> Result<(), Status> {
         let known = hello.position.map(Position::from).unwrap_or_default();
         let mut has_leader = self.shared.reporter.has_leader();
+        // Only this manager can have written what the agent has seen.
+        let is_lost = |view: &View| {
+            view.position < known
+                && view.managers().count() == 1
+                && self.shared.store.leadership().borrow().is_self
+        };
         let reached = frames.wait_for(|frame| frame.index.shared().position >= known);
         tokio::select! {
             biased;
@@ -199,6 +207,10 @@ impl AgentSession {
             reached = self.shared.env.clock.timeout(CATCH_UP_TIMEOUT, reached) => match reached {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(_)) => Err(Status::unavailable("this manager is stopping")),
+                Err(_) if is_lost(&self.shared.store.view()) => {
+                    self.shared.refused_newer_agent.send_replace(Some(self.shared.env.clock.instant()));
+                    Err(Status::unavailable("its data is older than this node's: run `swarm status` there"))
+                }
                 Err(_) => Err(Status::unavailable("this manager has not caught up with the Raft log yet")),
             },
         }

@@ -79,6 +79,8 @@ names! {
     DiskFull = "disk-full", Critical, 0;
     /// Two agents use the same node identity.
     IdentityTwice = "identity-twice", Critical, 0;
+    /// This leader's data is older than what the nodes have seen, as after its machine was put back to a snapshot.
+    StateOutdated = "state-outdated", Critical, 0;
     /// Several nodes were lost together, and their tasks are not replaced yet.
     ReplacementsHeld = "replacements-held", Critical, 0;
     /// A service cannot start because the node that holds its volume data is down or was removed.
@@ -256,6 +258,7 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         alarm(AlarmName::NoQuorum, text);
     }
     if local.is_connected == Some(false)
+        && local.node.is_none_or(|own| !local.duplicate_identities.contains(&own))
         && matches!(local.phase, NodeLifecyclePhase::Worker | NodeLifecyclePhase::Manager)
     {
         let text = if local.is_removed {
@@ -269,6 +272,13 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
             )
         };
         alarm(AlarmName::NoSession, text);
+    }
+    if local.is_state_outdated {
+        let text = "nodes have seen a later state than this manager, which therefore refuses them: its \
+                    disk was put back to a snapshot. Bring the newer disk back, or restore a newer \
+                    backup; to go on with this state, and stop what was deployed since, run `swarm \
+                    recover --force` here";
+        alarm(AlarmName::StateOutdated, text.to_owned());
     }
     if !local.degraded.is_empty() {
         alarm(AlarmName::NodeDegraded, format!("this node cannot run tasks: {}", local.degraded));
@@ -311,7 +321,8 @@ fn duplicate_identity(state: Option<&State>, id: NodeId) -> Alarm {
     let subject = node.map_or_else(|| id.to_string(), |node| name_of(node));
     let text = format!(
         "two agents claim to be node {id}: a disk or virtual machine was cloned; on the clone, \
-         run `swarm leave --force` and join again"
+         run `swarm leave --force` and join again; to use the clone instead, shut the original \
+         down and restart the clone's daemon"
     );
     Alarm { name: AlarmName::IdentityTwice, subject, text }
 }

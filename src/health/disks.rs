@@ -1,4 +1,5 @@
-//! Alarms for large logs and for full disks: the disk of a manager's Raft log, and the disks that hold any node's containers and volumes.
+//! Alarms for large logs and for full disks: the disk of a manager's Raft log, and the disks that hold any node's containers
+//! and volumes.
 
 use super::alarm::AlarmName;
 use super::facts::{DataDiskFreeSpace, LocalNodeStatus};

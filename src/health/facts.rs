@@ -120,8 +120,10 @@ pub struct LocalNodeStatus {
     pub has_clock_stepped: bool,
     /// The validity of the node's certificate.
     pub certificate: Option<CertificateValidity>,
-    /// The nodes whose identity is used by two agents at once. Only the Raft leader fills this set.
+    /// The nodes whose identity is used by two agents at once. The leader finds them, and a clone knows it of itself.
     pub duplicate_identities: BTreeSet<NodeId>,
+    /// Whether this leader refuses agents because they have seen a later state than its own.
+    pub is_state_outdated: bool,
     /// The newest data format version that each connected node's release supports; only known on the leader.
     pub formats: Option<BTreeMap<NodeId, Format>>,
     /// The message about an overdue backup, if backups are scheduled.

@@ -101,6 +101,13 @@ fn every_local_problem_raises_its_alarm() {
     one("node-degraded", &|it| it.degraded = "no engine".into());
     one("manager-unfit", &|it| it.unfit_reasons.push("the disk does not answer".into()));
     one("clock-stepped", &|it| it.has_clock_stepped = true);
+    one("state-outdated", &|it| it.is_state_outdated = true);
+    one("log-large", &|it| it.large_logs = [("web".to_owned(), 200 << 20)].into());
+    for (name, free) in [("disk-low", 5000), ("disk-full", 3)] {
+        one(name, &|it| {
+            it.data_inodes = Some(crate::DataDiskFreeSpace { path: "/d".to_owned(), free })
+        });
+    }
     one("certificate-expiring", &|it| {
         it.certificate = Some(CertificateValidity { from: at(0), until: at(124) });
     });

@@ -36,7 +36,8 @@ pub(super) fn distance(one: Timestamp, other: Timestamp) -> Duration {
 }
 
 impl ClockCheck {
-    /// Whether cluster time must be set to the wall clock now. `offsets` are the distances of the nodes' clocks from the leader's.
+    /// Whether cluster time must be set to the wall clock now. `offsets` are the distances of the nodes' clocks from the
+    /// leader's.
     pub(super) fn is_correction_due(
         &mut self,
         state: &State,

@@ -227,7 +227,8 @@ impl NodeHandle {
             });
             running.manager_overrides = met;
             let known = running.recorded_manager_address(running.record.node);
-            if known.is_none_or(|known| known == running.record.advertise) {
+            let is_clone = running.worker.as_ref().is_some_and(|it| it.agent().is_duplicate());
+            if is_clone || known.is_none_or(|known| known == running.record.advertise) {
                 return Ok(());
             }
             let mut record = running.record.clone();

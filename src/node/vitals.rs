@@ -21,6 +21,7 @@ pub(super) struct NodeHealthSources {
     /// The Raft member, on managers only.
     pub(super) raft: Option<swarm_raft::RaftMemberHandle>,
     pub(super) leases: Option<LeaseTable>,
+    pub(super) dispatcher: Option<swarm_dispatcher::Dispatcher>,
     pub(super) disks: DiskMeasurements,
 }
 
@@ -41,6 +42,12 @@ impl NodeHandle {
             let certificate = &identity.current().certificate;
             CertificateValidity { from: certificate.not_before, until: certificate.not_after }
         });
+        let mut duplicates = parts.leases.as_ref().map(|it| it.contested(now)).unwrap_or_default();
+        duplicates.extend(
+            state.node.filter(|_| {
+                parts.agent.as_ref().is_some_and(swarm_agent::AgentHandle::is_duplicate)
+            }),
+        );
         let local = LocalNodeStatus {
             node: state.node,
             addr: state.addr,
@@ -65,11 +72,8 @@ impl NodeHandle {
             has_clock_stepped: raft.as_ref().is_some_and(|it| it.clock_stepped)
                 && leadership.is_some_and(|now| now.is_self),
             certificate: certificate.or(parts.locked_certificate),
-            duplicate_identities: parts
-                .leases
-                .as_ref()
-                .map(|it| it.contested(now))
-                .unwrap_or_default(),
+            duplicate_identities: duplicates,
+            is_state_outdated: parts.dispatcher.is_some_and(|it| it.is_state_outdated()),
             formats: parts.leases.and_then(|it| it.formats(now)),
             backup_overdue: state.backups.as_ref().and_then(|it| overdue(it, wall)),
             time_zones: self.inner.env.time_zones.database(),

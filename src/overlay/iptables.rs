@@ -8,8 +8,8 @@
 //!                                                                          clients of the proxies
 //! ```
 //!
-//! Traffic within a network comes before `DOCKER-USER`, because a rule that closes a published port would also match it. Forbidden
-//! traffic is dropped earlier, by the overlay's own nftables table.
+//! Traffic within a network comes before `DOCKER-USER`, because a rule that closes a published port would also match it.
+//! Forbidden traffic is dropped earlier, by the overlay's own nftables table.
 
 mod engine_rules;
 mod plan;

@@ -8,8 +8,9 @@
 //!
 //! Level-triggered: [`OverlayHandle::apply`] computes the network that a node must have (`desired`, `rules`), compares it with
 //! the kernel's (`plan`, `netlink`, `nft`, `iptables`) and applies the difference. Changes of tasks alone are applied without
-//! reading the kernel's state, whose notifications show what other programs change (`drift`, `ruleset_monitor`). No addresses are learned from traffic and no tables are flushed; existing connections continue
-//! while the daemon is down. The engine creates the bridges (`runtime`), the managers choose the addresses.
+//! reading the kernel's state. Its notifications show what other programs change (`drift`, `ruleset_monitor`). No addresses are
+//! learned from traffic and no tables are flushed; existing connections continue while the daemon is down. The engine creates
+//! the bridges (`runtime`), the managers choose the addresses.
 
 mod bridge;
 mod child;

@@ -37,7 +37,10 @@ impl Notifications {
             // The kernel silently applies its own limit.
             socket.set_rx_buf_sz(QUEUE_BYTES)?;
             groups.iter().try_for_each(|group| socket.add_membership(*group))?;
-            #[expect(deprecated, reason = "sound for an `OwnedFd`; its successor is unsafe")]
+            #[expect(
+                deprecated,
+                reason = "sound for an `OwnedFd`, and its successor has no safe signature"
+            )]
             let readiness =
                 AsyncFd::with_interest(socket.as_fd().try_clone_to_owned()?, Interest::READABLE)?;
             Ok(Self(Arc::new(Subscription { socket, readiness })))

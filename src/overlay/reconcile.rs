@@ -19,7 +19,8 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl OverlayHandle {
     /// Completes when the network must be reconciled, with the scope that this needs: another program has changed something that
-    /// the overlay relies on or drops client traffic, a helper process has exited, or the tunnel's status has changed. Cancel-safe.
+    /// the overlay relies on or drops client traffic, a helper process has exited, or the tunnel's status has changed.
+    /// Cancel-safe.
     pub async fn drift(&self) -> NetworkReconcileScope {
         let OverlayState { env, link_changes, ruleset_changes, underlay, port_proxy, .. } =
             &*self.inner;

@@ -16,7 +16,8 @@ const CLOCK_STABILIZATION_DELAY: Duration = Duration::from_secs(600);
 const UNCONFIRMED_DATE_DELAY: Duration = Duration::from_secs(24 * 3600);
 
 /// The clock with which a leader timestamps Raft log entries; its time is called cluster time. It never stands still,
-/// and only a new one goes back. It follows a forward jump of the wall clock only after the wall clock has run steadily for a while.
+/// and only a new one goes back. It follows a forward jump of the wall clock only after the wall clock has run steadily for a
+/// while.
 #[derive(Debug, Default)]
 pub(super) struct LogEntryTimestampClock {
     term: u64,

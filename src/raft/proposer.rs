@@ -259,7 +259,8 @@ impl Proposer {
 }
 
 /// Whether a proposal needs a Raft log entry of its own. A proposal that adds a manager does, because the index of that
-/// entry becomes the new manager's Raft ID. So does one that sets the clock back, because all commands of an entry have the same time.
+/// entry becomes the new manager's Raft ID. So does one that sets the clock back, because all commands of an entry have the
+/// same time.
 fn needs_own_entry(proposal: &Proposal) -> bool {
     let mut changes = proposal.changes.iter();
     changes.any(|change| matches!(change, Change::JoinManager { .. } | Change::SetClockBack(_)))

@@ -21,8 +21,8 @@ const MAX_UNREPEATED_SCHEDULE: Duration = Duration::from_secs(3 * 3600);
 pub struct ClockCorrection {
     /// The size of the step.
     pub by: Nanos,
-    /// The earliest timestamp that moves with the clock. Later ones keep their age, and earlier ones get younger, so no timer ends
-    /// sooner than it would have.
+    /// The earliest timestamp that moves with the clock. Later ones keep their age, and earlier ones get younger, so no timer
+    /// ends sooner than it would have.
     pub since: Timestamp,
 }
 

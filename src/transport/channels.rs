@@ -229,6 +229,7 @@ impl ManagerChannelPool {
         let message_of = |status: &tonic::Status| status.message().to_owned();
         match (status.code(), std::error::Error::source(status)) {
             (Code::NotFound, _) => LinkError::Removed,
+            (Code::AlreadyExists, _) if class == TrafficClass::Session => LinkError::Duplicate,
             (Code::Unauthenticated | Code::PermissionDenied, _) => {
                 LinkError::Refused { addr, reason: message_of(status) }
             }

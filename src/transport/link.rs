@@ -95,4 +95,9 @@ pub enum LinkError {
         "this node was removed from the swarm; run `swarm leave --force` and join again to use it"
     )]
     Removed,
+    /// Another host is connected with this node's identity.
+    #[error(
+        "another host is connected as this node; this one stays away until its daemon restarts"
+    )]
+    Duplicate,
 }

@@ -1,6 +1,7 @@
 //! Hosts on which administrators and other programs work, too.
 
 mod clocks;
+mod copies;
 mod engine_restart;
 mod firewall;
 mod removals;

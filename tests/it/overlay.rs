@@ -427,8 +427,8 @@ fn a_second_apply_does_nothing_and_drift_is_repaired() {
                 resync_and_apply(&overlay, &set).await.unwrap();
             }
             run(&format!("ip netns exec {host} {damage}"));
-            // The kernel announces only some sysctls.
-            assert!(damage.starts_with("sysctl") || drift(60.0).await.is_ok(), "{damage}: no event");
+            // The kernel announces only some sysctls, and a permanent neighbour looks like one that the overlay has set.
+            assert!(damage.starts_with("sysctl") || damage.ends_with("permanent") || drift(60.0).await.is_ok(), "{damage}: no event");
             let report = resync_and_apply(&overlay, &set).await.unwrap();
             assert_ne!(report, nothing, "{damage}: not seen");
             assert_eq!(resync_and_apply(&overlay, &set).await.unwrap(), nothing, "{damage}: not repaired");

@@ -339,7 +339,11 @@ fn perform(world: &mut World, step: &Step, count: usize) {
             world.pass();
         }
         Step::Elect if count.is_multiple_of(2) => {
-            world.set_clock_back(Duration::from_secs(if count.is_multiple_of(4) { 7 } else { 864_000 }));
+            world.set_clock_back(Duration::from_secs(if count.is_multiple_of(4) {
+                7
+            } else {
+                864_000
+            }));
         }
         Step::Elect => world.elect(),
         // The ingress settings follow from other steps, so that the stored seeds of earlier failures keep their steps.

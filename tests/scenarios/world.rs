@@ -429,13 +429,17 @@ impl World {
 
     /// The leader sets cluster time back. What it has observed keeps its age.
     pub(crate) fn set_clock_back(&mut self, by: Duration) {
-        let back = |time: &mut Timestamp| time.0 = time.0.saturating_sub(by.as_nanos().try_into().unwrap());
+        let back = |time: &mut Timestamp| {
+            time.0 = time.0.saturating_sub(by.as_nanos().try_into().unwrap())
+        };
         let mut wall = self.now;
         back(&mut wall);
         let correction = self.state.clock_correction(self.now, wall);
         self.commit(vec![Change::SetClockBack(correction)]).unwrap();
         let leases = self.silent.values_mut();
-        let leases = leases.flat_map(|it| [&mut it.renewed_at, &mut it.since].into_iter().chain(&mut it.closed_at));
+        let leases = leases.flat_map(|it| {
+            [&mut it.renewed_at, &mut it.since].into_iter().chain(&mut it.closed_at)
+        });
         let own = [&mut self.now, &mut self.horizon, &mut self.moved_at];
         let releases = self.releases.values_mut().map(|it| &mut it.1);
         leases.chain(own).chain(releases).chain(&mut self.reachable_since).for_each(back);

@@ -53,6 +53,7 @@ impl CumulativeUsageStore {
             folder,
             prefix,
             retention: RETENTION,
+            max_expired_at_once: 2,
             max_total_bytes: MAX_TOTAL_BYTES,
         };
         let (hour, hours, unwritten) = (start(now, HOUR), BTreeMap::new(), Vec::new());

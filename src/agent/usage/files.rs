@@ -24,12 +24,11 @@ pub(super) struct UsageHistoryFiles {
     pub(super) prefix: &'static str,
     /// How long a usage file is kept, counted from the start of the period that it covers.
     pub(super) retention: Duration,
+    /// The number of expired files that are removed for each new one. A clock that jumps ahead makes all of them expire.
+    pub(super) max_expired_at_once: usize,
     /// Maximum total size in bytes of all usage files in this series.
     pub(super) max_total_bytes: u64,
 }
-
-/// The number of old files that are removed for each new one. A clock that jumps ahead would otherwise remove all.
-const MAX_EXPIRED_PER_FILE: usize = 2;
 
 impl UsageHistoryFiles {
     /// Creates or replaces the file whose start time is `at`, and removes expired files. Returns a handle for appending
@@ -64,7 +63,7 @@ impl UsageHistoryFiles {
         let length = |path: &PathBuf| self.device.length(path).unwrap_or_default();
         let mut bytes: u64 = files.iter().map(|(_, path)| length(path)).sum();
         for (index, (since, path)) in files.into_iter().enumerate() {
-            let is_expired = index < MAX_EXPIRED_PER_FILE && now.since(since) > self.retention;
+            let is_expired = index < self.max_expired_at_once && now.since(since) > self.retention;
             if is_expired || bytes > self.max_total_bytes {
                 bytes = bytes.saturating_sub(length(&path));
                 self.device.remove(&path)?;

@@ -34,6 +34,7 @@ impl UsageHistory {
                 folder,
                 prefix: "usage-",
                 retention: RETENTION,
+                max_expired_at_once: usize::MAX,
                 max_total_bytes: MAX_TOTAL_BYTES,
             },
             open: None,

@@ -124,7 +124,8 @@ impl NetworkFacts {
         self.addresses.iter().find(|it| it.1.addr() == ip).map(|it| (it.0.as_str(), it.1))
     }
 
-    /// Returns the interface and the address at which packets of other nodes arrive. NAT sends them to those of the default route.
+    /// Returns the interface and the address at which packets of other nodes arrive. NAT sends them to those of the default
+    /// route.
     pub(super) fn node_interface(&self) -> (&str, IpNet) {
         let mut known = [self.node_address, self.route_source].into_iter().flatten();
         let unknown = ("", IpAddr::from([0; 4]).into());

@@ -185,6 +185,12 @@ impl<'a> Causes<'a> {
             AlarmName::NoQuorum | AlarmName::NoSession if self.has_no_leader() => {
                 Some(Cause::NoLeader)
             }
+            AlarmName::NodeDown | AlarmName::ReplacementsHeld
+                if self.facts.local.is_state_outdated =>
+            {
+                let own = self.raised.iter().find(|it| it.0 == AlarmName::StateOutdated)?;
+                Some(Cause::Alarm(own.0, own.1.to_owned()))
+            }
             AlarmName::NodeDown | AlarmName::ManagerUnreachable => {
                 let is_lost = nodes.iter().any(|node| is_down(node));
                 of_node(if is_lost { NodeFault::Down } else { NodeFault::Unresponsive })

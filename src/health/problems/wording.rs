@@ -36,6 +36,7 @@ fn title_of_alarm(name: AlarmName, subject: &str) -> String {
         AlarmName::NodeBroken => format!("{subject} cannot work in its role"),
         AlarmName::ManagerLocked => format!("{subject} is locked"),
         AlarmName::IdentityTwice => format!("two hosts claim to be {subject}"),
+        AlarmName::StateOutdated => format!("the data of {subject} is out of date"),
         AlarmName::OverlayBlocked => format!("nodes do not reach each other on {subject}"),
         AlarmName::ProxyDown => format!("the reverse proxy on {subject} is down"),
         AlarmName::CertificateExpiring => format!("{subject} needs a new certificate"),

@@ -226,7 +226,11 @@ mod tests {
         assert_eq!(good, paths(&["a.swarm", "b.swarm", "c.swarm"]));
         assert_eq!(expired(&good, 2, Path::new("c.swarm")), paths(&["a.swarm"]));
         assert_eq!(expired(&good, 0, Path::new("c.swarm")), paths(&["a.swarm", "b.swarm"]));
-        assert_eq!(expired(&good, 1, Path::new("a.swarm")), paths(&["b.swarm", "c.swarm"]));
+        assert_eq!(
+            expired(&good, 1, Path::new("b.swarm")),
+            paths(&["a.swarm"]),
+            "c is dated ahead"
+        );
         assert_eq!(expired(&good, 9, Path::new("c.swarm")), paths(&[]));
     }
 

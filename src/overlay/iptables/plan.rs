@@ -188,7 +188,8 @@ fn place_input_jump(table: &FilterTable, rules: &[Rule]) -> Vec<String> {
     layout.commands(&[(0, layout.after_particular_rules(table, 0))])
 }
 
-/// Engine 20.10 moves its jumps to the top for each new network, and when it restarts, those to its own rules above `DOCKER-USER`.
+/// Engine 20.10 moves its jumps to the top for each new network, and when it restarts, those to its own rules above
+/// `DOCKER-USER`.
 fn place_forward_jumps(table: &FilterTable, rules: &[Rule]) -> Vec<String> {
     const OVERLAY: usize = 0;
     const USER: usize = 1;

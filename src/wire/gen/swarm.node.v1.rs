@@ -102,6 +102,9 @@ pub struct Hello {
     /// digests of the shared items that it has, 16 bytes each; see AssignmentDiff.kept
     #[prost(bytes = "bytes", tag = "10")]
     pub shards: ::prost::bytes::Bytes,
+    /// this process has had no session yet; ALREADY_EXISTS tells it that it is a clone
+    #[prost(bool, tag = "11")]
+    pub first: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heartbeat {

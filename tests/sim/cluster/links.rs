@@ -191,6 +191,7 @@ fn link_error(addr: SocketAddr, status: &Status) -> LinkError {
     let reason = status.message().to_owned();
     match status.code() {
         Code::NotFound => LinkError::Removed,
+        Code::AlreadyExists => LinkError::Duplicate,
         Code::Unauthenticated | Code::PermissionDenied => LinkError::Refused { addr, reason },
         _ => LinkError::Closed { addr, reason },
     }

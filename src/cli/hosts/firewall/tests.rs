@@ -1,3 +1,5 @@
+//! Tests with listings in the formats of ufw and firewalld.
+
 use swarm_domain::node::Role;
 
 use crate::hosts::facts::{FactLines, HostFacts, LoginPrivilege};
