@@ -10,8 +10,8 @@ use tokio::signal::unix::{SignalKind, signal};
 
 /// A directory that exists only if systemd is the init process (sd_booted(3)).
 const SYSTEMD: &str = "/run/systemd/system";
-/// How long `systemctl` may take to report the system state.
-const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long systemd may take to tell whether the host is shutting down. It is then busy stopping all other units.
+const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// Waits for the signal that stops the daemon.
 ///
@@ -39,7 +39,7 @@ async fn query_systemd(env: &Env) -> ShutdownKind {
         Ok(Ok(output)) if output.stdout.trim_ascii() == b"stopping" => ShutdownKind::WholeHost,
         Ok(Ok(_)) => ShutdownKind::DaemonOnly,
         Ok(Err(_)) | Err(_) => {
-            tracing::debug!("cannot query systemd for whether the host is shutting down");
+            tracing::warn!("cannot query systemd for whether the host is shutting down");
             ShutdownKind::DaemonOnly
         }
     }

@@ -65,7 +65,9 @@ impl HostResourceReading {
             | HostResource::KernelKeys
             | HostResource::Terminals
             | HostResource::Mounts
-            | HostResource::MemoryCgroups => return (self.limit / 50, self.limit / 10),
+            | HostResource::MemoryCgroups => {
+                return (self.limit.div_ceil(50), self.limit.div_ceil(10));
+            }
         };
         (least, 2 * least)
     }

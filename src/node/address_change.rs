@@ -25,6 +25,11 @@ const POLL_INTERVAL: Duration = Duration::from_secs(2);
 type AddressCandidate = (IpAddr, Instant);
 
 impl RunningNode {
+    /// Whether the managers have refused this host because another one is connected as the same node.
+    pub(super) fn is_clone(&self) -> bool {
+        self.worker.as_ref().is_some_and(|it| it.agent().is_duplicate())
+    }
+
     /// Returns the address of a manager as recorded in this node's copy of the cluster state.
     fn recorded_manager_address(&self, node: NodeId) -> Option<SocketAddr> {
         let view = self.manager.as_ref()?.store().view();
@@ -227,8 +232,7 @@ impl NodeHandle {
             });
             running.manager_overrides = met;
             let known = running.recorded_manager_address(running.record.node);
-            let is_clone = running.worker.as_ref().is_some_and(|it| it.agent().is_duplicate());
-            if is_clone || known.is_none_or(|known| known == running.record.advertise) {
+            if running.is_clone() || known.is_none_or(|known| known == running.record.advertise) {
                 return Ok(());
             }
             let mut record = running.record.clone();

@@ -151,7 +151,8 @@ impl NodeControl for NodeHandle {
                     return Err(stopped_manager_error(running));
                 }
                 (LeaveMode::Gracefully, None) => {}
-                (LeaveMode::Force, _) if running.is_manager() => {
+                // A clone would remove its original from the managers.
+                (LeaveMode::Force, _) if running.is_manager() && !running.is_clone() => {
                     let others = running.worker.iter().flat_map(|worker| worker.managers());
                     let others: Vec<_> =
                         others.filter(|(other, _)| *other != node).map(|(_, addr)| addr).collect();

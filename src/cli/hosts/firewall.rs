@@ -12,7 +12,9 @@ use std::net::IpAddr;
 
 use anyhow::Context as _;
 use ipnet::IpNet;
-use swarm_domain::node::connectivity::{OverlayTransport, RELAY_PORT_OFFSET, WIREGUARD_INTERFACE};
+use swarm_domain::node::connectivity::{
+    INNER_VXLAN_PORT_OFFSET, OverlayTransport, RELAY_PORT_OFFSET, WIREGUARD_INTERFACE,
+};
 
 use self::firewalld::Firewalld;
 use self::ports::ProtocolPort;
@@ -53,9 +55,13 @@ impl HostFirewall {
                 ufw_change(ufw, &closed(&|port| ufw.opens(interface, address.addr(), port)))
             }
             Self::Firewalld(firewalld) => {
-                let zone = firewalld.zone_of_nodes(IpNet::trunc(&address), &all);
-                let zone = zone.unwrap_or_else(|| firewalld.zone_of(interface));
-                firewalld_change(firewalld, zone, &closed(&|port| firewalld.opens(interface, port)))
+                let mut ports = closed(&|port| firewalld.opens(interface, port));
+                let of_nodes = firewalld.zone_of_nodes(IpNet::trunc(&address), &all);
+                // Decrypted packets have the nodes' addresses, so they get into that zone, and not into the tunnel's.
+                let inner = (goal.data_path_port.saturating_add(INNER_VXLAN_PORT_OFFSET), "udp");
+                ports.extend(of_nodes.filter(|it| !firewalld.zone_opens(it, inner)).map(|_| inner));
+                let zone = of_nodes.unwrap_or_else(|| firewalld.zone_of(interface));
+                firewalld_change(firewalld, zone, &ports)
             }
         }
     }

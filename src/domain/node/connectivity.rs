@@ -84,6 +84,9 @@ pub enum OverlayTransport {
 pub const WIREGUARD_INTERFACE: &str = "swarm-wg";
 /// The offset from the cluster's data path port of the UDP port on which relays receive the packets of nodes behind NAT.
 pub const RELAY_PORT_OFFSET: u16 = 4;
+/// The offset from that port of the VXLAN port inside the WireGuard tunnel. Offset 2 is skipped, because RoCE (RDMA over
+/// Converged Ethernet) uses that port.
+pub const INNER_VXLAN_PORT_OFFSET: u16 = 3;
 
 impl OverlayTransport {
     /// Returns the protocol's UDP port in a cluster with this data path port.

@@ -73,7 +73,7 @@ pub(super) fn first_remedy(cause: &Cause) -> Option<Remedy> {
         NodeFault::DiskFull => format!("free space on {node}"),
         NodeFault::Degraded => {
             format!(
-                "fix that cause on {node}; it takes tasks again without a restart of its daemon"
+                "fix that on {node}; it then takes tasks again, without a restart of its daemon"
             )
         }
         NodeFault::Drained | NodeFault::Paused => activate(node),

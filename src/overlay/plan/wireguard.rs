@@ -20,7 +20,9 @@ use swarm_domain::network::nat::is_tunnel_address;
 use swarm_domain::network::tunnel::TunnelKey;
 use swarm_domain::node::assignment::OverlayPeer;
 pub(crate) use swarm_domain::node::connectivity::WIREGUARD_INTERFACE;
-use swarm_domain::node::connectivity::{OverlayTransport, RELAY_PORT_OFFSET};
+use swarm_domain::node::connectivity::{
+    INNER_VXLAN_PORT_OFFSET, OverlayTransport, RELAY_PORT_OFFSET,
+};
 use swarm_domain::{AssignmentSet, NodeId};
 
 use super::{
@@ -30,9 +32,6 @@ use super::{
 
 /// The offset of the WireGuard port from the VXLAN port.
 const WIREGUARD_PORT_OFFSET: u16 = OverlayTransport::WireGuard.udp_port(0);
-/// The offset of the VXLAN port inside the WireGuard tunnel from the cluster's normal VXLAN port. Offset 2 is skipped,
-/// because RoCE (RDMA over Converged Ethernet) uses that port.
-const INNER_VXLAN_PORT_OFFSET: u16 = 3;
 
 /// A routing rule that forces packets for one UDP port of other nodes through the WireGuard tunnel.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

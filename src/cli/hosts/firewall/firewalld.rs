@@ -89,6 +89,10 @@ impl Firewalld {
         self.zones.iter().any(|it| (it.name == own || !it.sources.is_empty()) && it.opens(port))
     }
 
+    pub(super) fn zone_opens(&self, zone: &str, port: ProtocolPort) -> bool {
+        self.zones.iter().any(|it| it.name == zone && it.opens(port))
+    }
+
     /// Returns the zone of sources that the other nodes belong to, if there is one: it lists one of their ports, or has the
     /// whole subnet.
     pub(super) fn zone_of_nodes(&self, subnet: IpNet, ports: &[ProtocolPort]) -> Option<&str> {

@@ -122,7 +122,7 @@ fn firewalld_keeps_ports_restricted_to_the_sources_that_it_admits() {
     let listed = ["nodes (active)", "  sources: 10.1.0.2 ipset:more", "  services: docker-swarm"];
     assert_eq!(
         commands(&firewalld(&listed), GOAL)[1],
-        "firewall-cmd --zone=nodes --add-port=4790/udp --add-port=4793/udp"
+        "firewall-cmd --zone=nodes --add-port=4790/udp --add-port=4793/udp --add-port=4792/udp"
     );
     let subnet = commands(&firewalld(&["work (active)", "  sources: 10.0.0.0/16"]), GOAL);
     assert!(subnet[1].starts_with("firewall-cmd --zone=work --add-port=2377/tcp"), "{subnet:?}");
