@@ -52,13 +52,10 @@ pub(super) async fn run(
         let due = env.clock.instant().after(pause);
         loop {
             // A journal error comes first: without the journal, the node applies no new assignments at all.
-            let problems = [
-                journal_error.borrow_and_update().clone(),
-                shortage.borrow_and_update().clone(),
-                networks.borrow_and_update().problem.clone(),
-                node_problem.borrow_and_update().clone(),
-            ];
-            let problem = problems.into_iter().find(|it| !it.is_empty()).unwrap_or_default();
+            let problems = [&mut journal_error, &mut shortage, &mut node_problem];
+            let mut problems = problems.map(|it| it.borrow_and_update().clone()).into_iter();
+            let of_network = networks.borrow_and_update().problem.clone();
+            let problem = problems.find(|it| !it.is_empty()).unwrap_or(of_network);
             let NetworkStatus { taken, shut, addresses, tunnel, .. } = networks.borrow().clone();
             let CsiReport { plugins, mounted } = csi.borrow_and_update().clone();
             let whole = Description {

@@ -142,10 +142,9 @@ impl NetworkReconciler {
                 NetworkReconcileScope::Kernel
             };
             // The next attempt finds a network that was removed, and only its failure concerns users.
-            if let (true, Err(problem)) =
-                (std::mem::replace(&mut has_failed, brought.is_err()), &brought)
-            {
-                self.publish_problem(problem);
+            let had_failed = std::mem::replace(&mut has_failed, brought.is_err());
+            if let Some(problem) = brought.err().filter(|_| had_failed) {
+                self.publish_problem(&problem);
             }
             if has_failed || self.overlay_driver.tunnel().is_some_and(|it| !it.problem.is_empty()) {
                 due = due.min(clock.instant().after(back_off.advance_with_jitter(&self.env)));
@@ -161,12 +160,10 @@ impl NetworkReconciler {
                         self.overlay_driver.forget_engine_rules().await;
                     }
                     // The engine may have lost or recreated its bridges.
-                    ensured.clear();
-                    view = NetworkReconcileScope::Kernel;
+                    (ensured, view) = (ExistingEngineNetworks::new(), NetworkReconcileScope::Kernel);
                 }
                 Ok(()) = lost.changed() => {
-                    ensured.clear();
-                    view = NetworkReconcileScope::Kernel;
+                    (ensured, view) = (ExistingEngineNetworks::new(), NetworkReconcileScope::Kernel);
                 }
                 Ok(()) = started.changed() => view = view.max(NetworkReconcileScope::Containers),
                 changed = local.changed() => if changed.is_err() { return },
@@ -232,6 +229,13 @@ impl NetworkReconciler {
             return Ok(()); // the bridges of a newer set are made next, at once
         }
         let report = tunnels.map_err(|error| error.to_string())?;
+        self.remove_unused_networks(&wanted, view).await;
+        self.publish(wanted, report, set.position);
+        Ok(())
+    }
+
+    /// Publishes the state of the networks after the assignments up to `applied` were applied.
+    fn publish(&self, wanted: NetworkPlans, report: NetworkApplyReport, applied: Position) {
         let NetworkApplyReport {
             taken,
             firewall_warning,
@@ -241,7 +245,6 @@ impl NetworkReconciler {
         } = report;
         publish_if_changed(&self.shared.disconnected_tasks, disconnected_tasks);
         let addresses = self.overlay_driver.addresses();
-        self.remove_unused_networks(&wanted, view).await;
         let tunnel = self.overlay_driver.tunnel();
         let is_closed = tunnel.as_ref().is_none_or(|tunnel| !tunnel.problem.is_empty());
         let is_ready = |network: &Network| !(is_closed && network.is_encrypted());
@@ -268,13 +271,12 @@ impl NetworkReconciler {
                 shut: firewall_warning,
                 addresses,
                 tunnel,
-                applied: set.position,
+                applied,
             };
             let changed = *networks != next;
             *networks = next;
             changed
         });
-        Ok(())
     }
 
     async fn apply(

@@ -196,15 +196,7 @@ impl SharedState {
         managers: &[SocketAddr],
         scope: &AsyncTaskScope,
     ) -> Arc<Self> {
-        let JournalContent { set, statuses, managers: mut known } = journal.content().clone();
-        // A manager address from the settings has no node ID yet; the first manager list that arrives replaces it.
-        known.extend(
-            managers
-                .iter()
-                .filter(|addr| !journal.content().managers.iter().any(|(_, known)| known == *addr))
-                .map(|addr| (NodeId::default(), *addr))
-                .collect::<Vec<_>>(),
-        );
+        let JournalContent { set, statuses, managers: known } = journal.content().clone();
         let are_certificates_pending = watch::Sender::new(journal.has_lost_certificates());
         let (entries, receiver) = mpsc::channel(JOURNAL_QUEUE_CAPACITY);
         let (writer, journal_error) = (scope.clone(), watch::Sender::default());
@@ -222,7 +214,7 @@ impl SharedState {
             are_certificates_pending,
             networks: watch::Sender::default(),
             local: watch::Sender::default(),
-            managers: watch::Sender::new(known),
+            managers: watch::Sender::new(with_configured_managers(&known, managers)),
             addr: watch::Sender::new(addr),
             local_addr: watch::Sender::default(),
             role: watch::Sender::default(),
@@ -448,6 +440,15 @@ impl SharedState {
     pub(super) fn engine_changed(&self) {
         self.engine.send_modify(|count| *count += 1);
     }
+}
+
+/// Adds the managers' addresses from the settings. They have no node ID yet; the first manager list that arrives replaces them.
+fn with_configured_managers(
+    known: &[(NodeId, SocketAddr)],
+    configured: &[SocketAddr],
+) -> Vec<(NodeId, SocketAddr)> {
+    let new = configured.iter().filter(|addr| known.iter().all(|(_, known)| known != *addr));
+    known.iter().copied().chain(new.map(|addr| (NodeId::default(), *addr))).collect()
 }
 
 /// Sets a watched value, and wakes its watchers only if it differs from the previous one.

@@ -7,7 +7,9 @@ use swarm_domain::node::{Node, Reachability, Role};
 use swarm_domain::{NodeId, Timestamp};
 use swarm_state::State;
 
-use super::facts::{CertificateValidity, HealthInputs, NodeLifecyclePhase, name_of};
+use super::facts::{
+    CertificateValidity, HealthInputs, LocalNodeStatus, NodeLifecyclePhase, name_of,
+};
 use super::quorum;
 
 /// How far a node's clock may lag behind the latest timestamp in the replicated state. The limit is well below the hour
@@ -257,20 +259,7 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         let text = if local.is_removed { REMOVED.to_owned() } else { quorum::alarm_text(facts) };
         alarm(AlarmName::NoQuorum, text);
     }
-    if local.is_connected == Some(false)
-        && local.node.is_none_or(|own| !local.duplicate_identities.contains(&own))
-        && matches!(local.phase, NodeLifecyclePhase::Worker | NodeLifecyclePhase::Manager)
-    {
-        let text = if local.is_removed {
-            REMOVED.to_owned()
-        } else {
-            format!(
-                "this node cannot reach any manager, so no new tasks start; {}; check `session` in \
-                 the daemon's log, TCP port 2377 and the managers; if their addresses have \
-                 changed, run `swarm recover --manager ADDRESS` here",
-                local.self_fencing.outlook()
-            )
-        };
+    if let Some(text) = session_problem(local) {
         alarm(AlarmName::NoSession, text);
     }
     if local.is_state_outdated {
@@ -313,6 +302,22 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     }
     found.extend(local.duplicate_identities.iter().map(|id| duplicate_identity(facts.state, *id)));
     found
+}
+
+/// Returns the message for a node that has no session with a manager. A clone has its own alarm.
+fn session_problem(local: &LocalNodeStatus) -> Option<String> {
+    let has_none = local.is_connected == Some(false)
+        && local.node.is_none_or(|own| !local.duplicate_identities.contains(&own))
+        && matches!(local.phase, NodeLifecyclePhase::Worker | NodeLifecyclePhase::Manager);
+    has_none.then(|| match local.is_removed {
+        true => REMOVED.to_owned(),
+        false => format!(
+            "this node cannot reach any manager, so no new tasks start; {}; check `session` in the \
+             daemon's log, TCP port 2377 and the managers; if their addresses have changed, run \
+             `swarm recover --manager ADDRESS` here",
+            local.self_fencing.outlook()
+        ),
+    })
 }
 
 /// Returns the alarm for a node whose identity two agents use.

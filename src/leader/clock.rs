@@ -6,16 +6,21 @@ use swarm_state::clock::MAX_IDLE_TIME;
 
 use super::LeaderLoop;
 use super::clock_check::{ClockCheck, LeaderClocks};
+use super::observations::PlannerInputBuilder;
 
 impl LeaderLoop {
-    /// Compares cluster time, which is that of `planned`, with the wall clock. Returns whether it may have been set.
+    /// Compares cluster time with the wall clock. Returns whether it may have been set.
     pub(super) async fn correct_clock(
         &self,
         check: &mut ClockCheck,
-        planned: ProposalOrigin,
+        observations: &mut PlannerInputBuilder,
+        term: u64,
     ) -> bool {
-        let (view, wall) = (self.store.view(), self.env.clock.now());
-        let now = LeaderClocks { cluster: planned.at, wall, instant: self.env.clock.instant() };
+        let (view, wall, instant) =
+            (self.store.view(), self.env.clock.now(), self.env.clock.instant());
+        observations.advance_to(instant, view.clock);
+        let planned = ProposalOrigin { term, at: observations.time_of(instant) };
+        let now = LeaderClocks { cluster: planned.at, wall, instant };
         if !check.is_correction_due(&view, now, &self.loads.clock_offsets()) {
             if wall.since(view.clock) > MAX_IDLE_TIME {
                 // The next check repeats a proposal that fails.

@@ -174,13 +174,11 @@ impl LeaderLoop {
     /// Runs the control loop for one leadership term.
     async fn run_term(&self, term: u64, started: Instant, start: TermStart) -> TermEndReason {
         let mut leadership = self.store.leadership();
-        let mut events = self.store.events();
-        let mut members = self.raft.members();
+        let (mut events, mut members) = (self.store.events(), self.raft.members());
         let base = self.store.view().time_of_new_term(self.env.clock.now());
         let mut observations = PlannerInputBuilder::new(base, started);
         observations.start = start;
-        let mut timers = ReplanTimers::default();
-        let mut planner = Planner::default();
+        let (mut timers, mut planner) = (ReplanTimers::default(), Planner::default());
         let mut dirty = ObjectsToReplan::All;
         let mut full_pass_due = started.after(FULL_RECONCILE_INTERVAL);
         let (mut rejections, mut clock_check) = (0, clock_check::ClockCheck::default());
@@ -197,9 +195,7 @@ impl LeaderLoop {
                 dirty = ObjectsToReplan::All;
                 let view = self.store.view();
                 self.leases.prune(now, FULL_RECONCILE_INTERVAL, |node| view.node(node).is_none());
-                observations.advance_to(now, view.clock);
-                let planned = ProposalOrigin { term, at: observations.time_of(now) };
-                if self.correct_clock(&mut clock_check, planned).await {
+                if self.correct_clock(&mut clock_check, &mut observations, term).await {
                     return TermEndReason::ClockSet;
                 }
             }

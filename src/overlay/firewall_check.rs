@@ -78,7 +78,8 @@ impl FirewallCheck {
         let text = match engine_warning(env, desired).await {
             Some(text) => text,
             None if dropped => {
-                let found = filters_that_drop(env, self.are_drops_intended).await;
+                let found =
+                    filters_that_drop(env, self.are_drops_intended.then_some("ip filter")).await;
                 // If no responsible filter is found, the warning is cleared once the drops stop.
                 if found.is_empty() && (!has_changed || self.are_drops_intended) {
                     String::new()
@@ -145,14 +146,14 @@ fn blocked_networks(table: &str) -> BTreeSet<u32> {
 }
 
 /// Returns the filter chains of other programs that may drop client traffic.
-async fn filters_that_drop(env: &Env, skips_iptables: bool) -> Vec<String> {
+async fn filters_that_drop(env: &Env, skipped_table: Option<&str>) -> Vec<String> {
     let chains = match run(env, "nft", &["list", "chains"], "").await {
         Ok(listed) if listed.success => filters(&listed.stdout),
         _ => Vec::new(),
     };
     let mut named = Vec::new();
     for HostFirewallChain { table, name, drops } in chains {
-        if skips_iptables && table == "ip filter" {
+        if skipped_table == Some(&table) {
             continue;
         }
         let mut line = vec!["list", "chain"];

@@ -44,7 +44,8 @@ pub(super) async fn reconcile_ipv4(
 ) -> Result<IptablesReport, Error> {
     let listing = call(env, "iptables", &["-S"], "").await?;
     engine.check(env, listing.as_deref().map(FilterTable::parse).as_ref()).await;
-    let exceptions = Exceptions::ipv4(desired, engine.are_expected());
+    let exceptions =
+        Exceptions { engine_had_chains: engine.are_expected(), ..Exceptions::ipv4(desired) };
     reconcile(env, "iptables", listing, &exceptions).await
 }
 

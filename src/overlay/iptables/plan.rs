@@ -27,14 +27,14 @@ pub(super) struct Exceptions {
 }
 
 impl Exceptions {
-    pub(super) fn ipv4(desired: &DesiredNetworkState, engine_had_chains: bool) -> Self {
+    pub(super) fn ipv4(desired: &DesiredNetworkState) -> Self {
         let ports = desired.published.reverse_proxy.iter().flat_map(|it| [it.http, it.https]);
         let clients = |port| format!("-p tcp -m tcp --dport {port} -m conntrack --ctstate DNAT");
         Self {
             bridges: desired.segments.keys().map(|vni| bridge_name(*vni)).collect(),
             has_tunnel: desired.tunnel.is_some(),
             proxy_clients: ports.map(clients).collect(),
-            engine_had_chains,
+            engine_had_chains: false,
         }
     }
 

@@ -76,30 +76,33 @@ fn logs_are_rotated_unless_the_engine_or_the_service_says_otherwise() {
         configs,
         [plain, plain, [rotated, of_engine, rotated], ["{json-file map[max-size:5m]}"; 3]]
     );
+    check_large_log_is_named(&lab);
+}
 
+fn check_large_log_is_named(lab: &Lab) {
     // The container gets the settings that an earlier release gave it. The log of host 2 has a limit.
-    let (id, life) = &lab.containers(1, "plain")[0];
+    let (id, life) = lab.containers(1, "plain")[0];
     lab.act(&["kill", "1", "dockerd"]);
     let grow = |host, id: &str| {
         let root = crate::lab::disk(host);
         let directory = sh(
-            &lab,
+            lab,
             host,
             &format!("find {} -maxdepth 3 -path '*/containers/{id}'", root.display()),
         );
-        sh(&lab, host, &format!("truncate -s 289M {directory}/{id}-json.log"));
+        sh(lab, host, &format!("truncate -s 289M {directory}/{id}-json.log"));
         directory
     };
     let directory = grow(1, id);
     sh(
-        &lab,
+        lab,
         1,
         &format!(r#"sed -i 's/"max-file":"3","max-size":"10m"//' {directory}/hostconfig.json"#),
     );
     lab.act(&["start", "1", "dockerd"]);
     grow(2, &lab.containers(2, "plain")[0].0);
     status_names(
-        &lab,
+        lab,
         &["host-1 has large logs", "plain (289 MiB)", "swarm service update --force plain"],
     );
     assert_eq!(&lab.containers(1, "plain")[0].1, life);
@@ -114,7 +117,7 @@ fn logs_are_rotated_unless_the_engine_or_the_service_says_otherwise() {
             "plain",
         ],
     );
-    lab.until("no log is named", || !status(&lab).contains("large logs"));
+    lab.until("no log is named", || !status(lab).contains("large logs"));
 }
 
 #[test]
