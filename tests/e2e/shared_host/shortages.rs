@@ -81,7 +81,7 @@ fn logs_are_rotated_unless_the_engine_or_the_service_says_otherwise() {
 
 fn check_large_log_is_named(lab: &Lab) {
     // The container gets the settings that an earlier release gave it. The log of host 2 has a limit.
-    let (id, life) = lab.containers(1, "plain")[0];
+    let (id, life) = &lab.containers(1, "plain")[0];
     lab.act(&["kill", "1", "dockerd"]);
     let grow = |host, id: &str| {
         let root = crate::lab::disk(host);

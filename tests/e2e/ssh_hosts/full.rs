@@ -98,7 +98,7 @@ fn ufw_and_firewalld_are_found_and_opened() {
     ));
     under_load(1..=3, || std::thread::sleep(std::time::Duration::from_secs(2)));
     assert_eq!(logins(1), 1, "ufw limits the logins");
-    let unshared = "env -u HOME -u XDG_RUNTIME_DIR swarm init --dry-run ssh://root@host-1";
+    let unshared = "XDG_RUNTIME_DIR=/proc swarm init --dry-run ssh://root@host-1";
     assert_refused(&lab, unshared, &["would lock you out", "ufw prepend allow from 10.99.0.99"]);
 }
 
