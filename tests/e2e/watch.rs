@@ -52,7 +52,8 @@ fn metrics_and_status_report_problems_and_their_resolution() {
         }
         assert!(number(&lab, host, "process_resident_memory_bytes").unwrap() > 1e6);
         let asked = "swarm_engine_request_duration_seconds_count{act=\"create\"}";
-        assert_eq!(number(&lab, host, asked), Some(1.0), "host {host} made one container");
+        // A node's first container shows the engine's log options, and is created again with rotation.
+        assert_eq!(number(&lab, host, asked), Some(2.0), "host {host} made one container");
         assert_eq!(number(&lab, host, "swarm_overlay_networks"), Some(1.0));
     }
     for host in 1..=3 {
