@@ -65,8 +65,8 @@ pub(super) fn large_logs(local: &LocalNodeStatus) -> Option<String> {
         listed.map(|(name, bytes)| format!("{name} ({} MiB)", **bytes >> 20)).collect();
     Some(format!(
         "the logs of {} grow without a limit: `swarm service update --force {largest}` starts \
-         tasks whose logs are rotated, and `docker container prune` on this node then deletes the \
-         old logs",
+         tasks whose logs are rotated, and `docker container prune --filter \
+         label=com.docker.swarm.service.name={largest}` on this node then deletes the old logs",
         listed.join(", ")
     ))
 }

@@ -78,7 +78,6 @@ impl NodeHandle {
         self.inner.parts.send_modify(|parts| {
             parts.raft = Some(manager.raft());
             parts.leases = Some(manager.leases());
-            parts.dispatcher = Some(manager.dispatcher());
         });
         let (node, mut unsupported_format) = (self.clone(), manager.unsupported_format());
         running.scope.spawn("newer-format", async move {
@@ -157,9 +156,7 @@ impl NodeHandle {
         if let Some(manager) = running.manager.take() {
             self.inner.store.send_replace(None);
             self.inner.dispatcher.send_replace(None);
-            self.inner.parts.send_modify(|parts| {
-                (parts.raft, parts.leases, parts.dispatcher) = (None, None, None)
-            });
+            self.inner.parts.send_modify(|parts| (parts.raft, parts.leases) = (None, None));
             manager.stop().await;
             // Backups are not written any more, so their status would only become outdated.
             self.inner.local.send_modify(|local| local.backups = None);

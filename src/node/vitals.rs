@@ -21,7 +21,6 @@ pub(super) struct NodeHealthSources {
     /// The Raft member, on managers only.
     pub(super) raft: Option<swarm_raft::RaftMemberHandle>,
     pub(super) leases: Option<LeaseTable>,
-    pub(super) dispatcher: Option<swarm_dispatcher::Dispatcher>,
     pub(super) disks: DiskMeasurements,
 }
 
@@ -73,7 +72,12 @@ impl NodeHandle {
                 && leadership.is_some_and(|now| now.is_self),
             certificate: certificate.or(parts.locked_certificate),
             duplicate_identities: duplicates,
-            is_state_outdated: parts.dispatcher.is_some_and(|it| it.is_state_outdated()),
+            is_state_outdated: self
+                .inner
+                .dispatcher
+                .borrow()
+                .as_ref()
+                .is_some_and(swarm_dispatcher::Dispatcher::is_state_outdated),
             formats: parts.leases.and_then(|it| it.formats(now)),
             backup_overdue: state.backups.as_ref().and_then(|it| overdue(it, wall)),
             time_zones: self.inner.env.time_zones.database(),

@@ -18,7 +18,7 @@ mod table;
 use swarm_env::Env;
 
 pub(super) use self::engine_rules::{ENGINE_TABLE, EngineRules};
-use self::plan::Exceptions;
+use self::plan::FirewallExceptions;
 use self::table::FilterTable;
 use super::Error;
 use super::desired::DesiredNetworkState;
@@ -44,8 +44,10 @@ pub(super) async fn reconcile_ipv4(
 ) -> Result<IptablesReport, Error> {
     let listing = call(env, "iptables", &["-S"], "").await?;
     engine.check(env, listing.as_deref().map(FilterTable::parse).as_ref()).await;
-    let exceptions =
-        Exceptions { engine_had_chains: engine.are_expected(), ..Exceptions::ipv4(desired) };
+    let exceptions = FirewallExceptions {
+        engine_had_chains: engine.are_expected(),
+        ..FirewallExceptions::ipv4(desired)
+    };
     reconcile(env, "iptables", listing, &exceptions).await
 }
 
@@ -55,14 +57,14 @@ pub(super) async fn reconcile_ipv6(
     desired: &DesiredNetworkState,
 ) -> Result<IptablesReport, Error> {
     let listing = call(env, "ip6tables", &["-S"], "").await?;
-    reconcile(env, "ip6tables", listing, &Exceptions::ipv6(desired)).await
+    reconcile(env, "ip6tables", listing, &FirewallExceptions::ipv6(desired)).await
 }
 
 async fn reconcile(
     env: &Env,
     program: &str,
     mut listing: Option<String>,
-    exceptions: &Exceptions,
+    exceptions: &FirewallExceptions,
 ) -> Result<IptablesReport, Error> {
     let mut attempts = 1;
     loop {

@@ -8,7 +8,7 @@ use std::time::Duration;
 use swarm_domain::{ServiceSpec, TaskState};
 
 use super::TaskRunner;
-use crate::step::{DesiredTaskState, TaskStartCondition};
+use crate::step::{DesiredTaskState, ObservedContainer, TaskStartCondition};
 use crate::worker::TaskAssignment;
 
 /// Returns the first device in a container spec that does not exist on this host. The engine checks devices only when a
@@ -53,6 +53,8 @@ impl TaskRunner {
         tokio::select! {
             biased;
             _ = self.wanted.changed() => {}
+            // `docker system prune` removes a container that has not started yet.
+            () = self.hint.notified() => self.seen = ObservedContainer::Unknown,
             () = self.context.env.clock.sleep(rest) => {}
         }
     }

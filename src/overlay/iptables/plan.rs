@@ -15,7 +15,7 @@ const OWN_CHAINS: [&str; 3] = [OVERLAY_CHAIN, FORWARD_CHAIN, INPUT_CHAIN];
 
 /// The traffic of one address family that the table must accept.
 #[derive(Debug, Default)]
-pub(super) struct Exceptions {
+pub(super) struct FirewallExceptions {
     pub(super) bridges: Vec<String>,
     /// Whether VXLAN packets arrive a second time, on the WireGuard interface.
     pub(super) has_tunnel: bool,
@@ -26,7 +26,7 @@ pub(super) struct Exceptions {
     pub(super) engine_had_chains: bool,
 }
 
-impl Exceptions {
+impl FirewallExceptions {
     pub(super) fn ipv4(desired: &DesiredNetworkState) -> Self {
         let ports = desired.published.reverse_proxy.iter().flat_map(|it| [it.http, it.https]);
         let clients = |port| format!("-p tcp -m tcp --dport {port} -m conntrack --ctstate DNAT");
@@ -87,7 +87,7 @@ fn own_rule(matches: &str, target: &str) -> Rule {
 }
 
 /// Returns the commands of one transaction; none if the table is as it should be.
-pub(super) fn commands(table: &FilterTable, exceptions: &Exceptions) -> Vec<String> {
+pub(super) fn commands(table: &FilterTable, exceptions: &FirewallExceptions) -> Vec<String> {
     let mut missing = exceptions.rules(table);
     let used: BTreeSet<_> = missing.iter().map(|(chain, _)| *chain).collect();
     let is_new = |chain: &&str| used.contains(chain) && !table.has_chain(chain);

@@ -1,14 +1,18 @@
 //! The order of the overlay's rules among those of engines, firewalls and administrators.
 
-use super::plan::{Exceptions, commands, restricts_clients};
+use super::plan::{FirewallExceptions, commands, restricts_clients};
 use super::table::FilterTable;
 
 const ENGINE: &str = "-P INPUT ACCEPT\n-P FORWARD DROP\n-N DOCKER\n-N DOCKER-USER\n-N DOCKER-ISOLATION-STAGE-1\n\
     -A FORWARD -j DOCKER-USER\n-A FORWARD -j DOCKER-ISOLATION-STAGE-1\n-A FORWARD -i ov9 ! -o ov9 -j ACCEPT\n";
 
-fn exceptions() -> Exceptions {
+fn exceptions() -> FirewallExceptions {
     let proxy_clients = vec!["-p tcp -m tcp --dport 40080".to_owned()];
-    Exceptions { bridges: vec!["ov9".to_owned()], proxy_clients, ..Exceptions::default() }
+    FirewallExceptions {
+        bridges: vec!["ov9".to_owned()],
+        proxy_clients,
+        ..FirewallExceptions::default()
+    }
 }
 
 /// Changes a listing as `iptables` changes the table.
@@ -37,7 +41,7 @@ fn run(listing: &str, command: &str) -> String {
 }
 
 /// Returns the listing after a reconciliation, which a second one must leave as it is.
-fn reconciled(listing: &str, exceptions: &Exceptions) -> String {
+fn reconciled(listing: &str, exceptions: &FirewallExceptions) -> String {
     let planned = commands(&FilterTable::parse(listing), exceptions);
     let after = planned.iter().fold(listing.to_owned(), |listing, it| run(&listing, it));
     assert_eq!(commands(&FilterTable::parse(&after), exceptions), [""; 0], "{after}");
@@ -54,10 +58,10 @@ fn unfiltered_chains_get_no_rules_and_leaving_removes_all() {
     let open = "-P INPUT ACCEPT\n-P FORWARD ACCEPT\n";
     assert_eq!(reconciled(open, &exceptions()), open);
     let closed = ENGINE.replace("INPUT ACCEPT", "INPUT DROP");
-    let opened = reconciled(&closed, &Exceptions { has_tunnel: true, ..exceptions() });
+    let opened = reconciled(&closed, &FirewallExceptions { has_tunnel: true, ..exceptions() });
     assert_eq!(targets(&opened, "INPUT"), "ACCEPT ACCEPT SWARM-INPUT");
     assert!(opened.contains("-A INPUT -i swarm-wg ") && opened.contains("-A INPUT -i ov9 "));
-    assert_eq!(reconciled(&opened, &Exceptions::default()), closed);
+    assert_eq!(reconciled(&opened, &FirewallExceptions::default()), closed);
 }
 
 #[test]
@@ -93,7 +97,7 @@ fn flushed_rules_of_the_engine_are_replaced_for_the_overlays_bridges_only_if_it_
     let flushed = reconciled(&run(ENGINE, "-F FORWARD"), &exceptions());
     assert_eq!(targets(&flushed, "FORWARD"), "SWARM-OVERLAY DOCKER-USER SWARM-FORWARD");
     assert!(flushed.contains(outgoing));
-    let had_chains = Exceptions { engine_had_chains: true, ..exceptions() };
+    let had_chains = FirewallExceptions { engine_had_chains: true, ..exceptions() };
     assert!(reconciled("-P FORWARD DROP\n", &had_chains).contains(outgoing));
     assert!(!reconciled("-P FORWARD DROP\n", &exceptions()).contains(outgoing));
     assert!(!reconciled(ENGINE, &had_chains).contains(outgoing));
@@ -103,7 +107,10 @@ fn flushed_rules_of_the_engine_are_replaced_for_the_overlays_bridges_only_if_it_
 fn clients_are_accepted_after_particular_rules_and_before_the_default() {
     let input = |rules: &str| {
         let listing = format!("-P INPUT ACCEPT\n-P FORWARD ACCEPT\n{rules}\n");
-        targets(&reconciled(&listing, &Exceptions { bridges: Vec::new(), ..exceptions() }), "INPUT")
+        targets(
+            &reconciled(&listing, &FirewallExceptions { bridges: Vec::new(), ..exceptions() }),
+            "INPUT",
+        )
     };
     for particular in [
         "-s 192.0.2.7/32",

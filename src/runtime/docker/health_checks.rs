@@ -86,7 +86,7 @@ fn health_of(container: &ContainerInspectResponse) -> Option<&Health> {
 
 /// What an inspection means for a container whose health log had stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum HealthCheckTurn {
+enum HealthCheckAction {
     Run,
     /// The container is paused, or the engine does not respond.
     Skip,
@@ -141,16 +141,18 @@ impl DockerRuntime {
         let mut result = results().get(id).copied().unwrap_or(of_engine);
         loop {
             self.env.clock.sleep(check.interval).await;
-            match self.health_check_turn(id, health).await {
-                HealthCheckTurn::Run => {}
-                HealthCheckTurn::Skip => continue,
-                HealthCheckTurn::End => return None,
+            match self.health_check_action(id, health).await {
+                HealthCheckAction::Run => {}
+                HealthCheckAction::Skip => continue,
+                HealthCheckAction::End => return None,
             }
             let next = match self.run_check(id, command(&check.argv), check.timeout).await {
                 Ok(Ok(())) => HealthResult { status: HealthStatusEnum::HEALTHY, failing_streak: 0 },
                 Err(Error::Unreachable(_)) => continue,
                 // A pause makes a check fail.
-                _ if self.health_check_turn(id, health).await != HealthCheckTurn::Run => continue,
+                _ if self.health_check_action(id, health).await != HealthCheckAction::Run => {
+                    continue;
+                }
                 _ => check.after_failure(result, self.env.clock.now()),
             };
             results().insert(id.to_owned(), next);
@@ -160,17 +162,17 @@ impl DockerRuntime {
         }
     }
 
-    async fn health_check_turn(&self, id: &str, first: &Health) -> HealthCheckTurn {
+    async fn health_check_action(&self, id: &str, first: &Health) -> HealthCheckAction {
         let found = match self.inspect_raw(id).await {
             Ok(found) => found,
-            Err(Error::Missing) => return HealthCheckTurn::End,
-            Err(_) => return HealthCheckTurn::Skip,
+            Err(Error::Missing) => return HealthCheckAction::End,
+            Err(_) => return HealthCheckAction::Skip,
         };
         match found.state.as_ref().and_then(|it| it.status) {
-            _ if health_of(&found).is_none_or(|it| it.log != first.log) => HealthCheckTurn::End,
-            Some(ContainerStateStatusEnum::RUNNING) => HealthCheckTurn::Run,
-            Some(ContainerStateStatusEnum::PAUSED) => HealthCheckTurn::Skip,
-            _ => HealthCheckTurn::End,
+            _ if health_of(&found).is_none_or(|it| it.log != first.log) => HealthCheckAction::End,
+            Some(ContainerStateStatusEnum::RUNNING) => HealthCheckAction::Run,
+            Some(ContainerStateStatusEnum::PAUSED) => HealthCheckAction::Skip,
+            _ => HealthCheckAction::End,
         }
     }
 

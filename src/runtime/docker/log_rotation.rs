@@ -21,11 +21,11 @@ const ROTATION: [LogOption; 2] = [(MAX_SIZE, "10m"), (MAX_FILES, "3")];
 type LogOption = (&'static str, &'static str);
 
 /// The options that containers lack with the engine's present settings.
-pub(super) type MissingLogOptions = BTreeMap<LogRequest, Vec<LogOption>>;
+pub(super) type MissingLogOptions = BTreeMap<RequestedLogConfig, Vec<LogOption>>;
 
 /// What a create request says about a log that may have no limit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct LogRequest {
+pub(super) struct RequestedLogConfig {
     names_driver: bool,
     has_max_files: bool,
 }
@@ -34,7 +34,7 @@ fn has_option(config: Option<&HostConfigLogConfig>, name: &str) -> bool {
     config.and_then(|it| it.config.as_ref()).is_some_and(|it| it.contains_key(name))
 }
 
-impl LogRequest {
+impl RequestedLogConfig {
     /// Returns `None` if the request limits the log, or has another driver.
     fn of(body: &ContainerCreateBody) -> Option<Self> {
         let config = body.host_config.as_ref().and_then(|it| it.log_config.as_ref());
@@ -68,7 +68,7 @@ impl DockerRuntime {
                 docker.create_container(Some(options), body).await
             })
         };
-        let Some(request) = LogRequest::of(&body) else { return create(body).await };
+        let Some(request) = RequestedLogConfig::of(&body) else { return create(body).await };
         let cache = || self.missing_log_options.lock().unwrap_or_else(PoisonError::into_inner);
         let known = cache().get(&request).cloned();
         if let Some(options) = known {

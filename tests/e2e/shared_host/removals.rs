@@ -1,7 +1,7 @@
 //! Other programs remove what a node relies on, in the engine and in the kernel.
 
 use super::{on, restart_engine, sh, status, status_names};
-use crate::lab::Lab;
+use crate::lab::{IMAGE, Lab};
 use crate::load::{SITE_FLAGS, answers, under_load, wait_until_served};
 
 /// What the node repairs without touching a container.
@@ -109,4 +109,20 @@ fn node_whose_engine_lost_its_rules_gets_no_tasks_until_the_engine_restarts() {
     assert_eq!(lab.containers(2, "web"), before);
     lab.web(1, "direct", 1, &["-p=mode=host,published=8081,target=80", &on(2)]);
     lab.until("the engine publishes ports", || answers(2, 8081));
+}
+
+#[test]
+fn pruned_container_of_a_waiting_task_is_created_again() {
+    let lab = Lab::cluster(1, 1);
+    lab.swarm(
+        1,
+        &["service", "create", "--detach", "--name=job", "--restart-delay=24h", IMAGE, "false"],
+    );
+    let waiting = || sh(&lab, 1, "docker ps --quiet --filter status=created");
+    let tasks = || lab.swarm(1, &["service", "ps", "--no-trunc", "job"]);
+    lab.until("the second task waits", || tasks().contains("next try") && !waiting().is_empty());
+    let before = waiting();
+    sh(&lab, 1, "docker system prune --force");
+    lab.until("it has a new container", || ![before.as_str(), ""].contains(&waiting().as_str()));
+    assert!(!tasks().contains("destroyed"), "{}", tasks());
 }

@@ -117,6 +117,8 @@ fn check_large_log_is_named(lab: &Lab) {
             "plain",
         ],
     );
+    sh(lab, 1, "docker container prune --force --filter label=com.docker.swarm.service.name=plain");
+    assert!(!std::path::Path::new(&directory).exists());
     lab.until("no log is named", || !status(lab).contains("large logs"));
 }
 
