@@ -15,6 +15,7 @@
 #   scripts/tool.sh node-modules  the directory of the npm packages in scripts/npm/package-lock.json; needs node
 #   scripts/tool.sh cross-cargo   Rust with the standard libraries of other systems, and zig beside it, from conda-forge; needs micromamba
 #   scripts/tool.sh actionlint    from conda-forge; needs micromamba
+#   scripts/tool.sh compose       Docker Compose, from conda-forge; needs micromamba
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tools=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/tools")
@@ -190,5 +191,6 @@ node-modules) unpacked "npm-$(checksum npm/package-lock.json)" node_modules fetc
 cross-cargo) conda_environment "cross-rust-$CROSS_RUST_VERSION" cargo zig=0.13 \
     {rust,rust-src,rust-std-aarch64-apple-darwin,rust-std-x86_64-pc-windows-msvc}="$CROSS_RUST_VERSION" ;;
 actionlint) conda_environment actionlint actionlint actionlint ;;
+compose) conda_environment compose docker-compose docker-compose ;;
 *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;
 esac
