@@ -1,25 +1,69 @@
 //! The network attachment task of a standalone container that joins a cluster network. The task keeps the container's
 //! address reserved for as long as the engine has the container in the network. It does not start, stop or remove any
-//! container.
+//! container. While the container is stopped or gone, the task is not ready, so that its names do not resolve.
 
+use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::task::condition::TaskCondition;
 use swarm_domain::{Position, TaskId, TaskState, TaskStatus};
-use swarm_runtime::{Error, NameServerChange};
+use swarm_runtime::{Error, NameServerChange, Runtime, StandaloneContainer};
 use tokio::sync::{Notify, watch};
 
+use super::AgentHandle;
 use super::runner::TaskRunnerContext;
+use super::shared_state::SharedState;
 use super::step::DesiredTaskState;
 use super::worker::TaskAssignment;
 
 /// How long an IP address in an attachable network stays reserved for a standalone container that does not exist yet.
 const RESERVATION_TTL: Duration = Duration::from_secs(60);
+/// How long the address of a removed container stays reserved. An updater at the engine's own socket creates the container again
+/// with the same address, and the cluster does not see its request.
+const RELEASE_DELAY: Duration = Duration::from_secs(10);
 /// How often to check whether a standalone container that is attached to a cluster network exists, in addition to
-/// watching the engine's events: `INITIAL_POLL_INTERVAL` until the container was seen, `POLL_INTERVAL` afterwards.
+/// watching the engine's events: `INITIAL_POLL_INTERVAL` while the container is absent, else `POLL_INTERVAL`.
 const INITIAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
+
+impl AgentHandle {
+    /// Watches the network namespaces, by address, of the containers that bypass the engine's DNS server.
+    #[must_use]
+    pub fn engine_resolvers(&self) -> watch::Receiver<BTreeMap<IpAddr, PathBuf>> {
+        self.shared.engine_resolvers.subscribe()
+    }
+
+    /// Changes the DNS servers of a standalone container with this address, without waiting for its attachment task.
+    pub async fn set_name_server(&self, container: &str, addr: Ipv4Addr, change: NameServerChange) {
+        set_name_server(&*self.deps.runtime, &self.shared, (container, addr), change).await;
+    }
+}
+
+/// Adds this node's DNS server for a network to the DNS configuration of a standalone container with this address, or removes it.
+async fn set_name_server(
+    runtime: &dyn Runtime,
+    shared: &SharedState,
+    (container, addr): (&str, Ipv4Addr),
+    change: NameServerChange,
+) {
+    let addr = IpAddr::V4(addr);
+    let namespace = match runtime.set_name_server(container, change).await {
+        Ok(namespace) => namespace,
+        Err(Error::Missing) => None,
+        Err(error) => {
+            return tracing::warn!(%error, container, "cannot set the container's DNS server: it may fail to resolve service names");
+        }
+    };
+    shared.engine_resolvers.send_modify(|all| match (change, namespace) {
+        (NameServerChange::Add(_), Some(namespace)) => drop(all.insert(addr, namespace)),
+        // The DNS server waits for the new namespace of a container that is restarting.
+        (NameServerChange::Add(_), None) => {}
+        (NameServerChange::Remove(_), _) => drop(all.remove(&addr)),
+    });
+}
 
 /// Runs the network attachment task that represents a standalone container.
 #[derive(Debug)]
@@ -31,13 +75,21 @@ pub(super) struct NetworkAttachmentTaskRunner {
     pub(super) status: TaskStatus,
 }
 
+/// A standalone container with its place in the network.
+struct AttachedContainer {
+    container: StandaloneContainer,
+    addr: Ipv4Addr,
+    gateway: Ipv4Addr,
+}
+
 impl NetworkAttachmentTaskRunner {
     /// Runs the network attachment task until it is no longer assigned to this node.
     pub(super) async fn run(mut self) {
         let clock = self.context.env.clock.clone();
         let shared = Arc::clone(&self.context.shared);
         let mut networks = shared.networks.subscribe();
-        let deadline = clock.instant().after(RESERVATION_TTL);
+        // When the reservation ends; `None` while the container exists.
+        let mut deadline = Some(clock.instant().after(RESERVATION_TTL));
         let arrived = shared.assignments.borrow().position;
         let mut joined = None;
         loop {
@@ -58,14 +110,21 @@ impl NetworkAttachmentTaskRunner {
                 DesiredTaskState::Prepare | DesiredTaskState::Run => {
                     match self.find_container().await {
                         Ok(Some(found)) => {
-                            // The container may have just been started: the network reconciler must find its bridge port, and
-                            // the engine has rewritten its files.
+                            // The container may have just been started, and the network reconciler must find its bridge port.
                             shared.container_started();
-                            self.set_name_server(&found.0, NameServerChange::Add(found.1)).await;
-                            joined = Some(found);
+                            self.set_name_server(&found, NameServerChange::Add(found.gateway))
+                                .await;
+                            let has_exited = found.container.has_exited;
+                            self.report_absence(has_exited.then_some("the container has exited"))
+                                .await;
+                            (joined, deadline) = (Some(found), None);
                         }
-                        Ok(None) if joined.is_some() || clock.instant() >= deadline => {
+                        Ok(None) if deadline.is_some_and(|it| clock.instant() >= it) => {
                             self.report(TaskState::Complete, "the container is gone").await;
+                        }
+                        Ok(None) if deadline.is_none() => {
+                            self.report_absence(Some("the container is gone")).await;
+                            deadline = Some(clock.instant().after(RELEASE_DELAY));
                         }
                         Ok(None) => {}
                         Err(error) => tracing::debug!(%error, "cannot inspect containers"),
@@ -77,28 +136,22 @@ impl NetworkAttachmentTaskRunner {
                 changed = self.wanted.changed() => if changed.is_err() { return },
                 _ = networks.changed(), if !is_ready => {}
                 () = self.hint.notified() => {}
-                () = clock.sleep(if joined.is_some() { POLL_INTERVAL } else { INITIAL_POLL_INTERVAL }) => {}
+                () = clock.sleep(if deadline.is_none() { POLL_INTERVAL } else { INITIAL_POLL_INTERVAL }) => {}
             }
         }
-        if let Some((container, gateway)) = joined {
-            self.set_name_server(&container, NameServerChange::Remove(gateway)).await;
+        if let Some(joined) = joined {
+            self.set_name_server(&joined, NameServerChange::Remove(joined.gateway)).await;
         }
         shared.forget(self.task);
     }
 
-    /// Adds this node's DNS server for the attached network to a standalone container's DNS configuration, or removes it.
-    async fn set_name_server(&self, container: &str, server: NameServerChange) {
-        match self.context.runtime.set_name_server(container, server).await {
-            Ok(()) | Err(Error::Missing) => {}
-            Err(error) => {
-                tracing::warn!(%error, container, "cannot set the container's DNS server: it may fail to resolve service names")
-            }
-        }
+    async fn set_name_server(&self, attached: &AttachedContainer, change: NameServerChange) {
+        let container = (attached.container.id.as_str(), attached.addr);
+        set_name_server(&*self.context.runtime, &self.context.shared, container, change).await;
     }
 
-    /// Finds the standalone container that has the IP address reserved by this network attachment task. Returns the
-    /// container's ID and the gateway of its network.
-    async fn find_container(&self) -> Result<Option<(String, Ipv4Addr)>, Error> {
+    /// Finds the standalone container that has the IP address reserved by this network attachment task.
+    async fn find_container(&self) -> Result<Option<AttachedContainer>, Error> {
         let inputs = self.wanted.borrow().inputs.clone();
         for address in inputs.iter().flat_map(|it| &it.task.addresses) {
             let network =
@@ -106,8 +159,8 @@ impl NetworkAttachmentTaskRunner {
             let (Some(network), IpAddr::V4(addr)) = (network, address.addr) else {
                 return Err(Error::Transient("its network is not ready".to_owned()));
             };
-            if let Some(found) = self.context.runtime.container_at(&network.name, addr).await? {
-                return Ok(Some((found, network.gateway)));
+            if let Some(container) = self.context.runtime.container_at(&network.name, addr).await? {
+                return Ok(Some(AttachedContainer { container, addr, gateway: network.gateway }));
             }
         }
         Ok(None)
@@ -123,11 +176,23 @@ impl NetworkAttachmentTaskRunner {
         networks.applied >= arrived && inputs.networks().all(|id| networks.ready.contains_key(&id))
     }
 
+    /// Reports why the container does not run, or that it does, if that is news.
+    async fn report_absence(&mut self, reason: Option<&str>) {
+        let error = reason.map_or(TaskCondition::Normal, TaskCondition::NotReady).to_string();
+        if self.status.state == TaskState::Running && self.status.error != error {
+            self.publish(TaskStatus { error, ..self.status.clone() }).await;
+        }
+    }
+
     async fn report(&mut self, state: TaskState, message: &str) {
-        let at = self.context.env.clock.now().max(self.status.at.after(Duration::from_nanos(1)));
-        self.status =
-            TaskStatus { state, at, message: message.to_owned(), ..TaskStatus::default() };
         tracing::info!(task.id = %self.task, %state, "network attachment changed state");
+        self.publish(TaskStatus { state, message: message.to_owned(), ..TaskStatus::default() })
+            .await;
+    }
+
+    async fn publish(&mut self, status: TaskStatus) {
+        let at = self.context.env.clock.now().max(self.status.at.after(Duration::from_nanos(1)));
+        self.status = TaskStatus { at, ..status };
         self.context.shared.report(self.task, self.status.clone()).await;
     }
 }

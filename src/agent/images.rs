@@ -32,7 +32,7 @@ const MAX_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Keeps the agent's record of its tasks' images (image IDs and `VOLUME` paths) up to date. The engine is queried only if
 /// a task needs that information.
 pub(super) async fn run(env: Env, shared: Arc<SharedState>, runtime: Arc<dyn Runtime>) {
-    let mut events = Arc::clone(&runtime).watch_images();
+    let mut events = Arc::clone(&runtime).watch_objects(swarm_runtime::EngineObjectKind::Image);
     let (mut sets, mut started) = (shared.assignments.subscribe(), shared.started.subscribe());
     loop {
         let set = Arc::clone(&sets.borrow_and_update());

@@ -108,6 +108,8 @@ pub struct AgentSettings {
     /// Directory of the task files, which include secrets and must not survive a reboot. It must be on an in-memory file
     /// system that the engine can access.
     pub run_dir: PathBuf,
+    /// The socket that containers may get in place of the engine's.
+    pub node_socket: PathBuf,
     /// ID of this node.
     pub node: NodeId,
     /// Address at which other nodes reach this node when the agent starts.
@@ -313,6 +315,7 @@ impl AgentHandle {
             image_mounts: image_mounts::ImageMountStore::new(&settings.data_dir),
             node: settings.node,
             node_policy: settings.node_policy.clone(),
+            node_socket: settings.node_socket.clone(),
             timing: settings.timing,
             start_permits: Semaphore::new(env.machine.cores() * STARTS_PER_CORE),
             operation_permits: Semaphore::new(MAX_CONCURRENT_OPERATIONS),

@@ -75,6 +75,7 @@ pub(super) struct TaskRunnerContext {
     pub(super) image_mounts: ImageMountStore,
     pub(super) node: swarm_domain::NodeId,
     pub(super) node_policy: NodeAdmissionPolicyEnforcer,
+    pub(super) node_socket: std::path::PathBuf,
     pub(super) timing: Timing,
     /// Semaphore that limits how many containers are created or started concurrently; more at a time would only be
     /// slower.

@@ -89,6 +89,8 @@ pub(super) struct SharedState {
     pub(super) are_certificates_pending: watch::Sender<bool>,
     pub(super) networks: watch::Sender<NetworkStatus>,
     pub(super) local: watch::Sender<Arc<BTreeMap<TaskId, bool>>>,
+    /// The network namespaces of the standalone containers that query this node's DNS server instead of the engine's, by address.
+    pub(super) engine_resolvers: watch::Sender<BTreeMap<IpAddr, std::path::PathBuf>>,
     pub(super) managers: watch::Sender<Vec<(NodeId, SocketAddr)>>,
     /// Address at which other nodes reach this node; written through the agent's `Handle`.
     pub(super) addr: watch::Sender<IpAddr>,
@@ -214,6 +216,7 @@ impl SharedState {
             are_certificates_pending,
             networks: watch::Sender::default(),
             local: watch::Sender::default(),
+            engine_resolvers: watch::Sender::default(),
             managers: watch::Sender::new(with_configured_managers(&known, managers)),
             addr: watch::Sender::new(addr),
             local_addr: watch::Sender::default(),

@@ -261,6 +261,7 @@ async fn agent_recovers_from_crash_between_create_and_start() {
         networks: Vec::new(),
         files_dir: PathBuf::from("/nonexistent"),
         part: String::new(),
+        node_socket: None,
         secrets: Vec::new(),
         configs: Vec::new(),
     };
@@ -285,6 +286,7 @@ async fn unassigned_container_is_removed_once_assignments_arrive() {
         networks: Vec::new(),
         files_dir: PathBuf::from("/nonexistent"),
         part: String::new(),
+        node_socket: None,
         secrets: Vec::new(),
         configs: Vec::new(),
     };

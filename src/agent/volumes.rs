@@ -1,9 +1,9 @@
 //! Lists the named volumes of this node's engine for the node's description, so that the managers schedule tasks where
 //! their data is.
 //!
-//! A volume that disappears while the engine runs was removed by a user. If all volumes are gone after the engine or the
-//! machine has restarted, a disk is not mounted or the engine was reinstalled: then they are reported as missing, and no
-//! task starts with an empty volume. A file keeps the names for that comparison.
+//! A volume that disappears while the engine runs was removed by a user. If one is gone after the engine, the machine or this
+//! process has restarted, its disk may not be mounted or the engine was reinstalled: then it is reported as missing, and no task
+//! starts with an empty volume. A file keeps the names for that comparison.
 
 mod last_use;
 
@@ -20,14 +20,13 @@ use swarm_domain::volume::{
     BackupState, ReportedVolume, VOLUMES_MAX, is_anonymous_name, options_digest, volume_name,
 };
 use swarm_env::{AsyncTaskScope, Env};
-use swarm_runtime::{EngineVolume, Runtime};
+use swarm_runtime::{EngineObjectKind, EngineVolume, Runtime};
 
 use self::last_use::{VolumeUseByTasks, last_change};
 use super::shared_state::SharedState;
 use super::volume::lineage;
 
-/// Interval between two listings of the engine's volumes, which find volumes that were created or removed directly in the
-/// engine.
+/// Interval between two listings of the engine's volumes, which find changes of their content.
 const POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Delay between a container's start and the next listing of the volumes, so that one listing covers several containers
 /// that start together.
@@ -74,10 +73,16 @@ impl VolumeMonitor {
         let (mut backups, mut copies) =
             (self.shared.backups.subscribe(), self.shared.volume_changes.subscribe());
         let mut checks = self.shared.volume_checks.subscribe();
+        let mut events = Arc::clone(&self.runtime).watch_objects(EngineObjectKind::Volume);
         // The first list follows a start of this process, perhaps of the whole machine.
         let mut engine_run = EngineRestartSinceVolumeListing::Restarted;
         loop {
-            if let Some(found) = self.list(&mut usage).await {
+            // A restart during the listing may already show in it.
+            let listed = self.list(&mut usage).await;
+            if engine.has_changed().unwrap_or_default() {
+                engine_run = EngineRestartSinceVolumeListing::Restarted;
+            }
+            if let Some(found) = listed {
                 let names: BTreeSet<String> = found.iter().map(|it| it.name.clone()).collect();
                 self.shared.volume_digests.retain(|volume| names.contains(volume));
                 missing = vanished(&known, &names, &missing, engine_run);
@@ -105,16 +110,9 @@ impl VolumeMonitor {
                     self.env.clock.sleep(DEBOUNCE_DELAY).await;
                     started.mark_unchanged();
                 }
-                changed = backups.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                }
-                changed = copies.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                }
+                changed = backups.changed() => if changed.is_err() { return },
+                changed = copies.changed() => if changed.is_err() { return },
+                Some(()) = events.recv() => self.env.clock.sleep(DEBOUNCE_DELAY).await,
                 changed = checks.changed() => {
                     if changed.is_err() {
                         return;
@@ -221,10 +219,11 @@ fn vanished(
     missing: &BTreeSet<String>,
     engine_run: EngineRestartSinceVolumeListing,
 ) -> BTreeSet<String> {
-    if engine_run == EngineRestartSinceVolumeListing::Restarted && found.is_disjoint(known) {
-        return known.clone();
-    }
-    missing.difference(found).cloned().collect()
+    let expected = match engine_run {
+        EngineRestartSinceVolumeListing::Restarted => known,
+        EngineRestartSinceVolumeListing::Uninterrupted => missing,
+    };
+    expected.difference(found).cloned().collect()
 }
 
 /// Records the lineage that volumes have got after their tasks started, as by `volume use` or an upgrade.
@@ -281,7 +280,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn volumes_are_missing_only_if_all_vanish_after_a_restart() {
+    fn volumes_are_missing_only_if_they_vanish_during_a_restart() {
         let set = |names: &[&str]| names.iter().map(|it| (*it).to_owned()).collect::<BTreeSet<_>>();
         let none = set(&[]);
         assert_eq!(
@@ -291,8 +290,8 @@ mod tests {
                 &none,
                 EngineRestartSinceVolumeListing::Restarted
             ),
-            none,
-            "removed"
+            set(&["b"]),
+            "it may have a disk of its own"
         );
         assert_eq!(
             vanished(&set(&["a"]), &none, &none, EngineRestartSinceVolumeListing::Uninterrupted),

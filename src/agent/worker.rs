@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use swarm_domain::admission::{AllowedMountPaths, VolumeLimits};
 use swarm_domain::cluster_image::RestrictedImages;
+use swarm_domain::task::attachment;
 use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{AssignmentSet, Config, Secret, ServiceSpec, Task, TaskId, TaskState};
 use swarm_env::InjectedBug;
@@ -275,7 +276,7 @@ impl TaskRunnerSupervisor {
         let context = Arc::clone(&self.context);
         let inputs = receiver.borrow().inputs.clone();
         let is_attachment = inputs.as_ref().is_some_and(|it| it.spec.is_attachment());
-        let attached = inputs.and_then(|it| it.spec.attached()?.parse().ok());
+        let attached = inputs.and_then(|it| attachment::event_key(it.spec.attached()?));
         let (ended, hints) = (self.ended.clone(), Arc::clone(&hint));
         self.context.scope.spawn("runner", async move {
             if is_attachment {

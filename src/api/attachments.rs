@@ -10,7 +10,8 @@ use axum::response::Response;
 use http::{Request, StatusCode, header, request};
 use serde_json::{Map, Value, json};
 use swarm_app::attachments::{
-    self, ExistingContainer, bridge, exists_on_engine, is_predefined, release, reserve,
+    self, ExistingContainer, NetworkChange, bridge, exists_on_engine, is_predefined, release,
+    reserve,
 };
 use swarm_domain::TaskId;
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest, LABEL};
@@ -20,6 +21,7 @@ use swarm_domain::text::url::escape;
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::{ApiRequest, BODY_BYTES_MAX};
+use super::translation::{EngineTranslation, mounts_engine_socket};
 use super::version::{ApiVersion, RequestedVersion, VersionPrefix};
 
 /// `POST /containers/create`: creates a standalone container, with an address in each cluster network that it joins.
@@ -29,7 +31,14 @@ pub(super) async fn create(
     axum::Extension(RequestedVersion(version)): VersionPrefix,
     request: Request<Body>,
 ) -> Result<Response, Error> {
-    let (parts, body, wanted) = read(request).await?;
+    let (parts, mut body, mut wanted) = read(request).await?;
+    EngineTranslation::of(&ctx).normalize_container(&mut wanted);
+    if mounts_engine_socket(&wanted)
+        && let Some(socket) = ctx.deps.control.node_socket().await
+    {
+        EngineTranslation::exchange_socket(&mut wanted, &socket.to_string_lossy());
+        body = wanted.to_string().into();
+    }
     let name = req.params.get("name").unwrap_or_default();
     let container = TaskId::from_bytes(ctx.deps.env.entropy.id()).to_string();
     let attachments =
@@ -37,6 +46,14 @@ pub(super) async fn create(
     if attachments.is_empty() {
         return ctx.engine.forward(Request::from_parts(parts, Body::from(body)), version).await;
     }
+    // A worker has only now got to know the networks that the request names by ID.
+    let known = EngineTranslation::of(&ctx);
+    known.normalize_container(&mut wanted);
+    let renamed = |it: AttachmentAddress| AttachmentAddress {
+        requested_network: known.network_name(&it.requested_network).to_owned(),
+        ..it
+    };
+    let attachments: Vec<_> = attachments.into_iter().map(renamed).collect();
     let node = ctx.deps.control.state().node.map(|node| node.to_string()).unwrap_or_default();
     let labels = [(LABEL, container), (LABEL_NODE, node)];
     let request = rewrite_create_request(&attachments, labels, wanted)
@@ -57,7 +74,8 @@ pub(super) async fn connect(
         Some(found) if !is_predefined(&text) => {
             let name = found["Name"].as_str().unwrap_or_default();
             let id = found["Config"]["Labels"][LABEL].as_str().or_else(|| found["Id"].as_str());
-            let wanted_network = attachment_request(&text, &wanted["EndpointConfig"], name);
+            let network = EngineTranslation::of(&ctx).network_name(&text).to_owned();
+            let wanted_network = attachment_request(&network, &wanted["EndpointConfig"], name);
             let attachments =
                 reserve(&ctx.app, &req.by.caller, id.unwrap_or_default(), &[wanted_network])
                     .await?;
@@ -72,7 +90,13 @@ pub(super) async fn connect(
     let path = format!("/networks/{}/connect", escape(&bridge(&attachment.network)));
     let request = rewrite_connect_request(&attachment, &found, wanted)
         .and_then(|body| with_path(parts, &path, Body::from(body.to_string())));
-    forward(&ctx, &[attachment], request, version).await
+    let change = NetworkChange::Joined { addr: attachment.addr, gateway: attachment.gateway };
+    let response = forward(&ctx, &[attachment], request, version).await?;
+    if let Some(id) = found["Id"].as_str().filter(|_| response.status().is_success()) {
+        // The agent does the same, but the user's next command may come first.
+        ctx.deps.control.set_name_server(id, change).await;
+    }
+    Ok(response)
 }
 
 /// `POST /networks/{id}/disconnect`: disconnects a standalone container from a network.
@@ -84,12 +108,9 @@ pub(super) async fn disconnect(
 ) -> Result<Response, Error> {
     let (parts, body, wanted) = read(request).await?;
     let found = inspect(&ctx, &wanted, version).await.unwrap_or_default();
-    let ours = super::networks::view(&ctx).and_then(|view| {
-        super::networks::find_cluster_network(&view, &text).map(|it| it.name.clone())
-    });
-    let ours = bridge(&ours.unwrap_or_else(|| text.clone()));
+    let ours = bridge(EngineTranslation::of(&ctx).network_name(&text));
     let networks = &found["NetworkSettings"]["Networks"];
-    if !networks[&text].is_null() || networks[&ours].is_null() {
+    if text != ours && !networks[&text].is_null() || networks[&ours].is_null() {
         if found.is_null() || exists_on_engine(&ctx.app, &text).await {
             return ctx.engine.forward(Request::from_parts(parts, Body::from(body)), version).await;
         }
@@ -104,6 +125,10 @@ pub(super) async fn disconnect(
     if let (true, Some(addr)) =
         (response.status().is_success(), addr.and_then(|it| it.parse().ok()))
     {
+        let gateway = networks[&ours]["Gateway"].as_str().and_then(|it| it.parse().ok());
+        if let (Some(id), Some(gateway)) = (found["Id"].as_str(), gateway) {
+            ctx.deps.control.set_name_server(id, NetworkChange::Left { addr, gateway }).await;
+        }
         release(&ctx.app, &[addr]).await;
     }
     Ok(response)
@@ -241,6 +266,8 @@ fn endpoint(attachment: &AttachmentAddress, given: Value) -> Result<Value, Error
         let own = endpoint["IPAMConfig"][member].as_str().unwrap_or_default();
         attachments::reject_static_address(&attachment.network, flag, own)?;
     }
+    // The engine would prefer this ID to the network's name.
+    endpoint["NetworkID"] = "".into();
     endpoint["IPAMConfig"] = json!({ "IPv4Address": attachment.addr.to_string() });
     if let Some(addr) = attachment.ipv6 {
         endpoint["IPAMConfig"]["IPv6Address"] = addr.to_string().into();

@@ -1,5 +1,5 @@
-//! `docker ps --filter is-task=true`: lists the containers of all tasks on all nodes. Without this Docker filter, the
-//! list comes from this host's engine alone.
+//! `docker ps --filter is-task=true`: lists the containers of all tasks on all nodes. Without this Docker filter, and for
+//! a container that has this API in place of its engine's, the list comes from this host's engine alone.
 
 use std::collections::BTreeSet;
 
@@ -15,6 +15,7 @@ use swarm_domain::{Labels, NodeId};
 use swarm_health::name_of;
 use swarm_state::View;
 
+use super::access::RequestSource;
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::QueryParams;
@@ -41,6 +42,9 @@ impl TaskContainerQuery {
         request: &Request<Body>,
     ) -> Option<Result<Self, Error>> {
         if request.method() != Method::GET || request.uri().path() != "/containers/json" {
+            return None;
+        }
+        if matches!(request.extensions().get(), Some(RequestSource::NodeSocket)) {
             return None;
         }
         let params = QueryParams::parse(request.uri().query().unwrap_or_default());

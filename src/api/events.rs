@@ -24,6 +24,7 @@ use super::error::Error;
 use super::extract::{ApiRequest, QueryParams};
 use super::filter::FilterMap;
 use super::stream_body::{self, IncompleteStreamError};
+use super::translation::EngineTranslation;
 use super::version::{ApiVersion, RequestedVersion};
 
 /// The number of the local engine's events that are queued for a slow client. Reading from the engine pauses while the
@@ -174,7 +175,11 @@ async fn engine_lines(
     params: &QueryParams,
 ) -> Result<Option<mpsc::Receiver<Bytes>>, Error> {
     let mut query = Vec::new();
-    for name in ["since", "until", "filters"] {
+    let filters = EngineTranslation::of(ctx).filters(FilterMap::parse(params)?);
+    if filters != FilterMap::default() {
+        query.push(format!("filters={}", url::escape(&filters.to_json().to_string())));
+    }
+    for name in ["since", "until"] {
         if let Some(value) = params.get(name) {
             query.push(format!("{name}={}", url::escape(value)));
         }
@@ -196,6 +201,7 @@ async fn engine_lines(
             return Ok(params.get("until").is_none_or(str::is_empty).then_some(receiver));
         }
     };
+    let own = ctx.clone();
     ctx.scope.spawn("engine events", async move {
         let mut chunks = response.into_body().into_data_stream();
         let mut rest = Vec::new();
@@ -208,9 +214,7 @@ async fn engine_lines(
             rest.extend_from_slice(&chunk);
             while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = rest.drain(..=end).collect();
-                if is_engine_swarm_event(&line) {
-                    continue;
-                }
+                let Some(line) = translated(&own, line) else { continue };
                 if sender.send(line.into()).await.is_err() {
                     return;
                 }
@@ -237,11 +241,12 @@ async fn await_engine(ctx: HandlerContext, events: mpsc::Sender<Bytes>) {
     }
 }
 
-/// Whether a line of the Docker Engine's event stream is about an object of the engine's built-in swarm mode, which is
-/// separate from this cluster.
-fn is_engine_swarm_event(line: &[u8]) -> bool {
-    let value: Option<Value> = serde_json::from_slice(line).ok();
-    value.is_some_and(|value| value.get("scope").is_some_and(|scope| scope == "swarm"))
+/// Translates a line of the Docker Engine's event stream; `None` if it is about an object of the engine's built-in swarm mode,
+/// which is separate from this cluster.
+fn translated(ctx: &HandlerContext, line: Vec<u8>) -> Option<Vec<u8>> {
+    let Ok(mut event) = serde_json::from_slice::<Value>(&line) else { return Some(line) };
+    EngineTranslation::of(ctx).event(&mut event);
+    (event["scope"] != "swarm").then(|| format!("{event}\n").into_bytes())
 }
 
 /// Parses a time in the format that Docker clients send: Unix seconds with an optional fraction.

@@ -94,6 +94,7 @@ mod task_containers;
 mod task_details;
 mod tasks;
 mod terminal;
+mod translation;
 mod usage;
 mod usage_series;
 mod version;
@@ -114,6 +115,7 @@ pub use node_control::{
 pub use oidc_client::NodeControlWithHttp;
 pub use server::{ApiListenError, ApiServerHandle, LocalApi, RemoteApi, serve};
 pub use stack_job_runner::{StackJobCaller, StackJobRunner};
+pub use swarm_app::attachments::NetworkChange;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

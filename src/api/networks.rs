@@ -7,6 +7,7 @@ use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::{Request, StatusCode, Uri};
 use serde_json::{Value, json};
+use swarm_app::attachments::{bridge, exists_on_engine, is_predefined};
 use swarm_app::networks;
 use swarm_domain::Network;
 use swarm_domain::network::BRIDGE_LABEL;
@@ -18,11 +19,9 @@ use super::context::{HandlerContext, json};
 use super::error::{Error, GrpcStatusCode};
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
+use super::translation::EngineTranslation;
 use super::version::{RequestedVersion, VersionPrefix};
-use super::{convert, lookup, network_spec, schemas};
-
-/// The number of characters of a network ID that `docker network ls` shows.
-const SHORT_ID_LENGTH: usize = 12;
+use super::{convert, network_spec, schemas};
 
 /// Returns this manager's local snapshot of the cluster state, which has the cluster's networks. Returns `None` on a
 /// worker and outside of a cluster.
@@ -39,24 +38,30 @@ pub(super) async fn list(
     let filters = FilterMap::parse(&req.params)?;
     let query = req.params.get("filters").map(url::escape);
     let path = query.map_or_else(|| "/networks".to_owned(), |it| format!("/networks?filters={it}"));
-    let view = view(&ctx);
-    let mut networks = match ctx.engine.is_available().await || view.is_none() {
+    let known = EngineTranslation::of(&ctx);
+    let mut networks = match ctx.engine.is_available().await || known.view.is_none() {
         true => ctx.engine.list(&ctx.engine.versioned_path(&path, version).await).await?,
         // The cluster's networks can be listed without the engine.
         false => Vec::new(),
     };
     // The engine's own swarm mode is unused, or belongs to another cluster.
-    networks.retain(|network| network.get("Scope").is_none_or(|scope| scope != "swarm"));
-    if let Some(view) = view {
-        let there = view.networks.values().filter(|network| !network.removing);
-        let ours = there.filter(|network| matches(&view, network, &filters));
-        networks.extend(ours.map(|network| convert::network(&view.effective_network(network))));
-    }
+    networks.retain(|it| it["Scope"] != "swarm" && it["Labels"].get(BRIDGE_LABEL).is_none());
+    let ours = known.networks().filter(|network| matches(&known, network, &filters));
+    networks.extend(ours.map(|network| convert_network(&known, network)));
     Ok(json(StatusCode::OK, &Value::Array(networks)))
 }
 
-fn matches(view: &View, network: &Network, filters: &FilterMap) -> bool {
-    let is_used = || view.addresses_taken(network.id).next().is_some();
+fn convert_network(known: &EngineTranslation, network: &Arc<Network>) -> Value {
+    match &known.view {
+        Some(view) => convert::network(&view.effective_network(network)),
+        None => convert::network(network),
+    }
+}
+
+fn matches(known: &EngineTranslation, network: &Network, filters: &FilterMap) -> bool {
+    // A worker knows only the networks that it uses.
+    let is_used =
+        || known.view.as_ref().is_none_or(|it| it.addresses_taken(network.id).next().is_some());
     filters.prefix("id", &[&network.id.to_string()])
         && filters.any("name", |name| is_named(&network.name, name))
         && filters.any("driver", |driver| driver == "overlay")
@@ -79,12 +84,18 @@ fn is_named(name: &str, pattern: &str) -> bool {
     }
 }
 
-/// Finds a cluster network by name, ID or ID prefix. An ID prefix must be at least as long as the short ID in `docker
-/// network ls`, because a shorter string may be the name of a local Docker Engine network.
-pub(super) fn find_cluster_network<'v>(view: &'v View, text: &str) -> Option<&'v Arc<Network>> {
-    let by_prefix = || lookup::network(view, text).ok().filter(|_| text.len() >= SHORT_ID_LENGTH);
-    let id = view.network_by_target(text).or_else(by_prefix)?;
-    view.networks.get(&id).filter(|network| !network.removing)
+/// Finds a network of the cluster. A short prefix of its ID counts unless the engine has a network that the text names.
+async fn find<'a>(
+    ctx: &HandlerContext,
+    known: &'a EngineTranslation,
+    text: &str,
+) -> Option<&'a Arc<Network>> {
+    if let Some(network) = known.find(text) {
+        return Some(network);
+    }
+    let mut found = known.networks().filter(|it| it.id.to_string().starts_with(text));
+    let network = found.next().filter(|_| found.next().is_none())?;
+    (!exists_on_engine(&ctx.app, text).await).then_some(network)
 }
 
 /// `GET /networks/{id}`: returns a network of the cluster or of the local engine.
@@ -97,46 +108,33 @@ pub(super) async fn inspect(
 ) -> Result<Response, Error> {
     let in_swarm = req.params.get("scope") == Some("swarm");
     let is_verbose = req.params.strict_bool("verbose")?;
-    if let Some(view) = view(&ctx) {
-        if let Some(network) = find_cluster_network(&view, &text) {
-            let mut shown = convert::network(&view.effective_network(network));
-            let here = ctx.deps.control.state().node;
-            convert::network_members(&view, network, here, &mut shown);
-            if is_verbose {
-                shown["Services"] = convert::network_services(&view, network);
-            }
-            return Ok(json(StatusCode::OK, &shown));
+    let known = EngineTranslation::of(&ctx);
+    if let Some(network) = find(&ctx, &known, &text).await {
+        let mut shown = convert_network(&known, network);
+        match &known.view {
+            Some(view) => convert::network_members(view, network, known.node, &mut shown),
+            None => shown["Peers"] = convert::assigned_peers(&known.assigned, network),
         }
-        if in_swarm && ENGINE_NETWORKS.contains(&text.as_str()) {
-            let driver = if text == "none" { "null" } else { "host" };
-            return Ok(json(StatusCode::OK, &convert::predefined(&text, driver)));
+        if let Some(view) = known.view.as_ref().filter(|_| is_verbose) {
+            shown["Services"] = convert::network_services(view, network);
         }
+        // Only the engine knows the standalone containers.
+        if req.by.caller.is_admin()
+            && let path = format!("/networks/{}", url::escape(&bridge(&network.name)))
+            && let Some(mut local) = ctx.engine.query(&path, version).await
+        {
+            shown["Containers"] = local["Containers"].take();
+        }
+        return Ok(json(StatusCode::OK, &shown));
+    }
+    if in_swarm && known.view.is_some() && ENGINE_NETWORKS.contains(&text.as_str()) {
+        let driver = if text == "none" { "null" } else { "host" };
+        return Ok(json(StatusCode::OK, &convert::predefined(&text, driver)));
     }
     if in_swarm {
         return Err(Error::not_found("network", &text));
     }
-    show_bridge_as_overlay(ctx.engine.forward(request, version).await?).await
-}
-
-/// Rewrites the Docker Engine's network inspect response so that the local bridge which backs a cluster network appears
-/// as an overlay network. Programs that discover their peers through their container's network (such as Portainer's
-/// agent) expect a network that spans nodes.
-async fn show_bridge_as_overlay(response: Response) -> Result<Response, Error> {
-    if !response.status().is_success() {
-        return Ok(response);
-    }
-    let (parts, body) = response.into_parts();
-    let body = axum::body::to_bytes(body, super::engine::RESPONSE_BYTES_MAX).await;
-    let body = body.map_err(|error| Error::bad_gateway(&error))?;
-    let shown = serde_json::from_slice::<Value>(&body).ok();
-    match shown.filter(|it| it["Labels"].get(BRIDGE_LABEL).is_some()) {
-        Some(mut network) => {
-            network["Scope"] = "swarm".into();
-            network["Driver"] = "overlay".into();
-            Ok(json(StatusCode::OK, &network))
-        }
-        None => Ok(Response::from_parts(parts, Body::from(body))),
-    }
+    ctx.engine.forward(request, version).await
 }
 
 /// `POST /networks/create`: creates a cluster network; requests for local ones go to the engine.
@@ -152,6 +150,9 @@ pub(super) async fn create(
         .map_err(|error| Error::bad_request(error.to_string()))?;
     let wanted = extract::json(&body, schemas::NETWORK)?;
     let text = |name: &str| wanted.get(name).and_then(Value::as_str).unwrap_or_default();
+    let name = text("Name");
+    let exists =
+        || Error::new(StatusCode::CONFLICT, format!("network with name {name} already exists"));
     if network_spec::is_cluster_network(&wanted) {
         if !matches!(text("Driver"), "" | "overlay") {
             let text = format!(
@@ -160,8 +161,16 @@ pub(super) async fn create(
             );
             return Err(Error::rpc(GrpcStatusCode::InvalidArgument, text));
         }
+        let local = ctx.engine.query(&format!("/networks/{}", url::escape(name)), version).await;
+        let is_taken = local.is_some_and(|it| it["Name"] == name && it["Scope"] == "local");
+        if is_taken && ctx.store().is_ok() && !is_predefined(name) {
+            return Err(exists());
+        }
         let id = networks::create(&ctx.app, &req.by, network_spec::read(wanted)?).await?;
         return Ok(json(StatusCode::CREATED, &json!({ "Id": id.to_string(), "Warning": "" })));
+    }
+    if EngineTranslation::of(&ctx).networks().any(|it| it.name == name) {
+        return Err(exists());
     }
     ctx.engine.forward(Request::from_parts(parts, Body::from(body)), version).await
 }
@@ -222,8 +231,7 @@ pub(super) async fn remove(
     axum::Extension(RequestedVersion(version)): VersionPrefix,
     request: Request<Body>,
 ) -> Result<Response, Error> {
-    let Some(network) = view(&ctx).and_then(|view| find_cluster_network(&view, &text).cloned())
-    else {
+    let Some(network) = find(&ctx, &EngineTranslation::of(&ctx), &text).await.cloned() else {
         return ctx.engine.forward(request, version).await;
     };
     networks::remove(&ctx.app, &req.by, (&network, &text)).await?;

@@ -17,12 +17,14 @@ use tower::ServiceExt;
 use super::account_exec::{self, ExecSessionRequest};
 use super::container_list::TaskContainerQuery;
 use super::context::HandlerContext;
+use super::engine::LocalEngineClient;
 use super::error::Error;
 use super::extract::BODY_BYTES_MAX;
 use super::extract::caller_of;
 use super::route_entry::ApiRoute;
+use super::translation::{ContainerKind, EngineTranslation, shows_containers};
 use super::version::{ApiVersion, RequestedVersion, VERSION_MAX, VERSION_MIN, split_prefix};
-use super::{access, cluster_volumes, secret_masking, table, task_containers, websocket};
+use super::{access, cluster_volumes, table, task_containers, websocket};
 
 /// The API as an HTTP service that turns requests into responses. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -31,11 +33,12 @@ pub(super) struct ApiHttpService {
     /// The paths of all routes; all other paths are forwarded to the engine.
     paths: Arc<[&'static str]>,
     env: Env,
+    engine: LocalEngineClient,
 }
 
 impl ApiHttpService {
     pub(super) fn new(ctx: HandlerContext) -> Self {
-        let env = ctx.deps.env.clone();
+        let (env, engine) = (ctx.deps.env.clone(), ctx.engine.clone());
         let routes = LocallyHandledRoutes::all();
         let paths = routes.paths();
         let others = with_auth(&ctx, "", any(pass_through)).with_state(ctx.clone());
@@ -46,18 +49,18 @@ impl ApiHttpService {
             .layer(axum::Extension(table::all()))
             .layer(DefaultBodyLimit::max(BODY_BYTES_MAX))
             .with_state(ctx);
-        Self { router, paths, env }
+        Self { router, paths, env, engine }
     }
 
     /// Creates an API with only the metrics and health routes, for unauthenticated listeners.
     pub(super) fn monitoring(ctx: HandlerContext) -> Self {
-        let env = ctx.deps.env.clone();
+        let (env, engine) = (ctx.deps.env.clone(), ctx.engine.clone());
         let nothing = async || Error::no_route();
         let routes = LocallyHandledRoutes::monitored();
         let paths = routes.paths();
         let router =
             routes.into_router(&ctx).method_not_allowed_fallback(nothing).fallback(nothing);
-        Self { router: router.with_state(ctx), paths, env }
+        Self { router: router.with_state(ctx), paths, env, engine }
     }
 
     /// Handles a request and records its metrics.
@@ -77,15 +80,19 @@ impl ApiHttpService {
     }
 
     async fn route(&self, mut request: Request<Body>) -> Response {
-        let response = match unprefixed(request.uri()) {
-            Err(error) => error.into_response(),
-            Ok((version, uri)) => {
-                *request.uri_mut() = uri;
-                request.extensions_mut().insert(RequestedVersion(version));
-                let Ok(response) = self.router.clone().oneshot(request).await;
-                response
-            }
-        };
+        // A program that is fixed to its engine's version must keep working when this API takes the engine's place.
+        let wanted = split_prefix(request.uri().path()).map(|(version, _)| version);
+        let newer = if wanted > Some(VERSION_MAX) { self.engine.newest().await } else { None };
+        let response =
+            match unprefixed(request.uri(), newer.unwrap_or(VERSION_MAX).max(VERSION_MAX)) {
+                Err(error) => error.into_response(),
+                Ok((version, uri)) => {
+                    *request.uri_mut() = uri;
+                    request.extensions_mut().insert(RequestedVersion(version));
+                    let Ok(response) = self.router.clone().oneshot(request).await;
+                    response
+                }
+            };
         with_headers(response)
     }
 }
@@ -175,36 +182,49 @@ async fn pass_through(
     mut request: Request<Body>,
 ) -> Result<Response, Error> {
     let caller = caller_of(request.extensions());
+    task_containers::refuse_inspect_by_task_id(&ctx, &request)?;
     if let Some(step) =
         ExecSessionRequest::of(request.method(), request.uri()).filter(|_| !caller.is_admin())
     {
         return account_exec::serve(&ctx, step, request, version).await;
     }
-    if let Some(wanted) = TaskContainerQuery::from_request(&ctx, &request) {
-        return wanted?.list(&ctx).await;
-    }
     if caller.is_admin() && cluster_volumes::docker::is_volume_path(request.uri().path()) {
         return Box::pin(cluster_volumes::docker::serve(ctx, request, version)).await;
     }
-    let is_inspect = secret_masking::is_container_inspect(&request);
+    if !shows_containers(&request) {
+        return forward(&ctx, request, version).await;
+    }
+    let translation = EngineTranslation::of(&ctx);
+    translation.translate_filters(&mut request);
+    if let Some(wanted) = TaskContainerQuery::from_request(&ctx, &request) {
+        return translation.containers(wanted?.list(&ctx).await?, Some(ContainerKind::Task)).await;
+    }
+    let kind = ContainerKind::take_filter(&mut request);
+    translation.containers(forward(&ctx, request, version).await?, kind).await
+}
+
+async fn forward(
+    ctx: &HandlerContext,
+    mut request: Request<Body>,
+    version: Option<ApiVersion>,
+) -> Result<Response, Error> {
     let exec = ctx.execs.before(&mut request)?;
-    let response = match task_containers::try_forward(&ctx, request, version).await {
+    let response = match task_containers::try_forward(ctx, request, version).await {
         Ok(response) => response,
         Err(request) => ctx.engine.forward(request, version).await,
     }?;
-    let response = ctx.execs.after(exec, response).await?;
-    if is_inspect { secret_masking::mask_response(response).await } else { Ok(response) }
+    ctx.execs.after(exec, response).await
 }
 
 /// Removes the version prefix from a path and checks the version.
-fn unprefixed(uri: &Uri) -> Result<(Option<ApiVersion>, Uri), Error> {
+fn unprefixed(uri: &Uri, newest: ApiVersion) -> Result<(Option<ApiVersion>, Uri), Error> {
     let whole = uri.path_and_query().map_or("/", http::uri::PathAndQuery::as_str);
     let Some((version, rest)) = split_prefix(whole) else {
         return Ok((None, whole.parse().map_err(|_| Error::no_route())?));
     };
-    if version > VERSION_MAX {
+    if version > newest {
         return Err(Error::bad_request(format!(
-            "client version {version} is too new. Maximum supported API version is {VERSION_MAX}"
+            "client version {version} is too new. Maximum supported API version is {newest}"
         )));
     }
     if version < VERSION_MIN {
@@ -233,8 +253,8 @@ mod tests {
     use super::*;
 
     fn split(path: &str) -> Result<(Option<String>, String), String> {
-        let (version, uri) =
-            unprefixed(&path.parse().unwrap()).map_err(|error| error.message.clone())?;
+        let (version, uri) = unprefixed(&path.parse().unwrap(), VERSION_MAX)
+            .map_err(|error| error.message.clone())?;
         Ok((version.map(|version| version.to_string()), uri.to_string()))
     }
 

@@ -324,6 +324,7 @@ pub(super) const CLUSTER: Schema = &[
     ("GuardHosts", Leaf),
     ("IngressConstraints", Leaf),
     ("WorkerReads", Leaf),
+    ("NodeSocket", Leaf),
     ("FencingCsiPlugins", Leaf),
     (
         "Front",

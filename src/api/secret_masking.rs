@@ -1,44 +1,14 @@
 //! Masks the values of secrets in an engine's response to a container inspect request.
 
-use axum::body::Body;
-use axum::response::Response;
-use http::{Method, Request, header};
 use serde_json::Value;
 use swarm_domain::task::{LABEL_SECRET_VARIABLES, parse_secret_variables};
-
-use super::engine::RESPONSE_BYTES_MAX;
-use super::error::Error;
 
 /// The placeholder for a secret's value.
 const MASK: &str = "(secret)";
 
-/// Whether a request inspects a container.
-pub(super) fn is_container_inspect(request: &Request<Body>) -> bool {
-    let path = request.uri().path();
-    request.method() == Method::GET
-        && path.ends_with("/json")
-        && path.strip_prefix("/containers/").is_some_and(|rest| rest != "json")
-}
-
-/// Returns the response with the values of secrets masked.
-pub(super) async fn mask_response(response: Response) -> Result<Response, Error> {
-    if !response.status().is_success() {
-        return Ok(response);
-    }
-    let (mut parts, body) = response.into_parts();
-    let bytes = axum::body::to_bytes(body, RESPONSE_BYTES_MAX).await;
-    let bytes = bytes.map_err(|error| Error::bad_gateway(&error))?;
-    let mut inspected: Value = serde_json::from_slice(&bytes).unwrap_or_default();
-    if !mask_secret_variables(&mut inspected) {
-        return Ok(Response::from_parts(parts, Body::from(bytes)));
-    }
-    parts.headers.remove(header::CONTENT_LENGTH);
-    Ok(Response::from_parts(parts, Body::from(inspected.to_string())))
-}
-
 /// Masks the values of secret environment variables in a container inspect response. A label of the container lists which
 /// variables are secret. Returns whether there are any.
-fn mask_secret_variables(inspected: &mut Value) -> bool {
+pub(super) fn mask_secret_variables(inspected: &mut Value) -> bool {
     let Some(config) = inspected.get_mut("Config") else { return false };
     let names = config.get("Labels").and_then(|it| it.get(LABEL_SECRET_VARIABLES)?.as_str());
     let Some(names) = names.map(str::to_owned) else { return false };

@@ -127,6 +127,12 @@ impl RemoteApi {
             .spawn("container", connection(stream, api, scope, RequestSource::Container(role)));
     }
 
+    /// Serves an API connection from a container that has the node's socket in place of the engine's.
+    pub fn serve_node_socket(&self, stream: UnixStream) {
+        let (api, scope) = (self.api.clone(), self.scope.clone());
+        self.scope.spawn("container", connection(stream, api, scope, RequestSource::NodeSocket));
+    }
+
     /// Serves an API connection from the process that deploys a commit. It has a deployer's rights for the job's stack.
     pub fn serve_git_job(&self, stream: UnixStream, job: Arc<GitDeployJob>) {
         let (api, scope) = (self.api.clone(), self.scope.clone());
@@ -283,6 +289,10 @@ async fn refuse_if_taken(path: &Path) -> Result<(), ApiListenError> {
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(()),
         Err(source) => return Err(ApiListenError::Io { path: path.to_owned(), source }),
     };
+    // The engine creates a directory if a container mounts the socket while it does not exist, as at boot.
+    if found.is_dir() && std::fs::remove_dir(path).is_ok() {
+        return Ok(());
+    }
     if !found.file_type().is_socket() {
         return Err(ApiListenError::NotASocket { path: path.to_owned() });
     }

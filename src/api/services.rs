@@ -43,6 +43,9 @@ pub(super) async fn list(
         .filter(|service| !hides_canaries || !is_managed_canary(&read.view, service))
         .map(|service| {
             let mut shown = convert::service(&read.view, service, reports, &zones);
+            if req.is_own_client && selects_one_stack(&filters) {
+                convert::show_obstacle(&mut shown, &read.view, service, ctx.deps.env.clock.now());
+            }
             if with_status {
                 shown["ServiceStatus"] = convert::service_status(&read.view, service);
                 shown["Progress"] = progress(&read.view, service).to_string().into();
@@ -96,7 +99,9 @@ pub(super) async fn inspect(
     );
     let mut shown = convert::service(&read.view, service, reports, &zones);
     convert::show_new_rollback(&mut shown, service, ctx.deps.env.clock.now());
-    if !req.is_own_client {
+    if req.is_own_client {
+        convert::show_obstacle(&mut shown, &read.view, service, ctx.deps.env.clock.now());
+    } else {
         convert::show_cron_job_update(&mut shown, &read.view, service);
     }
     if with_defaults {

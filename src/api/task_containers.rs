@@ -71,6 +71,23 @@ struct ForwardTarget {
     is_exec_create: bool,
 }
 
+/// Refuses to show a container to the stock client by its task's ID. `docker inspect` asks for a container first, and must go
+/// on to the task.
+pub(super) fn refuse_inspect_by_task_id(
+    ctx: &HandlerContext,
+    request: &Request<Body>,
+) -> Result<(), Error> {
+    let agent = request.headers().get(http::header::USER_AGENT);
+    let is_stock = agent.is_some_and(|it| it.as_bytes().starts_with(b"Docker-Client/"));
+    let name =
+        request.uri().path().strip_prefix("/containers/").and_then(|it| it.strip_suffix("/json"));
+    let (Some(name), Ok(store)) = (name.filter(|_| is_stock), ctx.store()) else { return Ok(()) };
+    if task(&store.view(), name).is_some_and(|it| it.id.to_string().starts_with(name)) {
+        return Err(Error::new(StatusCode::NOT_FOUND, format!("No such container: {name}")));
+    }
+    Ok(())
+}
+
 /// Handles a request for a task's container or for an exec instance in one; returns any other request unchanged.
 pub(super) async fn try_forward(
     ctx: &HandlerContext,

@@ -193,6 +193,17 @@ pub struct RouteFailure {
     pub is_misconfigured: bool,
 }
 
+/// What a service that has not converged is waiting for.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct ServiceObstacle {
+    /// The cause, followed by the remedies.
+    pub message: String,
+    /// If the obstacle lasts for this long, only an operator can remove it. Absent while the cluster is removing it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub timeout_seconds: Option<u64>,
+}
+
 /// The number of managers, and how many a quorum needs.
 #[derive(Clone, Copy, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -50,6 +50,11 @@ impl AuditActor {
         Self::new(who, String::new(), "socket".to_owned())
     }
 
+    /// Returns the actor for a container that has the node's socket in place of the engine's.
+    pub fn at_node_socket() -> Self {
+        Self { who: "container".to_owned(), ..Self::at_socket(0) }
+    }
+
     /// Returns the same originator for another request, which has no audit record yet.
     pub fn for_next_request(&self) -> Self {
         Self { written: Arc::default(), ..self.clone() }

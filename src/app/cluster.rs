@@ -102,6 +102,7 @@ fn merge_specs(existing: &ClusterSpec, given: &ClusterSpec) -> ClusterSpec {
     spec.guard_hosts = given.guard_hosts.or(spec.guard_hosts);
     spec.ingress_constraints = given.ingress_constraints.clone().or(spec.ingress_constraints);
     spec.worker_reads = given.worker_reads.or(spec.worker_reads);
+    spec.node_socket = given.node_socket.or(spec.node_socket);
     spec.raft.extend(given.raft.clone());
     spec.encryption_config.auto_lock_managers |= given.encryption_config.auto_lock_managers;
     // A policy with exceptions is not replaced by one without.
@@ -191,6 +192,13 @@ pub async fn update(
     if spec.ingress_nodes() != cluster.spec.ingress_nodes() {
         check_ingress_nodes(&read.view, &spec)?;
     }
+    if spec.mounts_node_socket() && !cluster.spec.mounts_node_socket() {
+        super::admit::require_format(
+            &read.view,
+            Format::NODE_SOCKET,
+            "mounts of the node's socket",
+        )?;
+    }
     if spec.acme != cluster.spec.acme {
         check_acme_secrets(&read.view, &spec)?;
     }
@@ -231,6 +239,7 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.ingress_constraints =
         spec.ingress_constraints.take().or_else(|| known.ingress_constraints.clone());
     spec.worker_reads = spec.worker_reads.or(known.worker_reads);
+    spec.node_socket = spec.node_socket.or(known.node_socket);
     spec.former_managers.clone_from(&known.former_managers);
     spec.last_restore.clone_from(&known.last_restore);
     spec.access.clone_from(&known.access);

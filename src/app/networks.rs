@@ -1,17 +1,20 @@
 //! Creates and removes cluster networks.
 
 use std::sync::Arc;
+use std::time::Duration;
 
-use swarm_domain::{Network, NetworkId};
-use swarm_state::{Change, Object, Precondition};
+use swarm_domain::{Network, NetworkId, Service};
+use swarm_state::{Change, IpAddressOwner, Object, Precondition, State};
 
 use super::error::{Error, ErrorKind, GrpcStatusCode};
 use super::network_request::{CreateNetworkRequest, VNI};
-use super::services::REMOVAL_TIMEOUT;
+use super::services::{self, REMOVAL_TIMEOUT};
 use super::{App, ChangeOrigin, RequestStateSnapshot, admit};
 
 /// The maximum number of attempts to create a network while concurrent requests take the free subnets.
 const MAX_ATTEMPTS: u32 = 8;
+/// How long the removal of a network waits for a node to report that a standalone container has just stopped.
+const CONTAINER_STOP_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Creates a cluster network. A retried request with the same idempotency key returns the network that the first attempt
 /// created.
@@ -97,12 +100,16 @@ fn removal(network: &Network) -> Change {
     Change::Put { object: Object::Network(Arc::new(gone)), expect }
 }
 
-/// Removes a cluster network. `text` is the name or ID that the user gave, and is used in error messages.
+/// Removes a cluster network, even if stopped containers refer to it. `text` is the name or ID that the user gave, and is used
+/// in error messages.
 pub async fn remove(
     app: &App,
     by: &ChangeOrigin,
     (network, text): (&Network, &str),
 ) -> Result<(), Error> {
+    let mut views = app.store()?.watch();
+    let is_free = views.wait_for(|view| attachments(view, network).all(|(_, runs)| !runs));
+    drop(app.env.clock.timeout(CONTAINER_STOP_REPORT_TIMEOUT, is_free).await);
     let remove = |read: &RequestStateSnapshot| {
         let default = read.view.cluster.as_ref().map(|cluster| cluster.default_network);
         if default == Some(network.id) {
@@ -113,7 +120,42 @@ pub async fn remove(
             return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
         }
         let found = read.view.networks.get(&network.id).filter(|it| !it.removing);
-        Ok(vec![removal(found.ok_or_else(|| Error::not_found("network", text))?)])
+        let found = found.ok_or_else(|| Error::not_found("network", text))?;
+        let mut changes = Vec::new();
+        for (service, runs) in attachments(&read.view, network) {
+            if runs {
+                return Err(attached_error(&read.view, network, service));
+            }
+            changes.push(services::removal(service));
+        }
+        changes.push(removal(found));
+        Ok(changes)
     };
     app.change(by, remove).await
+}
+
+/// Returns the services that stand for the standalone containers of a network, each with whether its container may run.
+fn attachments<'a>(
+    state: &'a State,
+    network: &Network,
+) -> impl Iterator<Item = (&'a Service, bool)> + use<'a> {
+    let tasks = state.addresses_taken(network.id).filter_map(|(_, owner)| match owner {
+        IpAddressOwner::Task(id) => state.task(id),
+        IpAddressOwner::Gateway(_) | IpAddressOwner::Service(_) => None,
+    });
+    tasks.filter_map(|task| {
+        let service = state.service(task.service).filter(|it| !it.removing)?;
+        let runs = task.is_live() && !task.status.condition().is_not_ready();
+        state.current_spec(service)?.is_attachment().then_some((&**service, runs))
+    })
+}
+
+fn attached_error(state: &State, network: &Network, attachment: &Service) -> Error {
+    let node = state.current_spec(attachment).and_then(|it| state.node(it.attached_on()?));
+    let (name, host) = (&network.name, node.map(|it| it.title()).unwrap_or_default());
+    let text = format!(
+        "network {name} has active endpoints: stop the containers that `docker ps --filter \
+         network={name}` lists on {host}"
+    );
+    Error::control(GrpcStatusCode::FailedPrecondition, text)
 }

@@ -429,6 +429,25 @@ pub trait NodeControl: Send + Sync + Debug {
     /// Releases the addresses of standalone containers on this node. Failures are retried later.
     fn detach<'a>(&'a self, addrs: &'a [Ipv4Addr]) -> BoxFuture<'a, ()>;
 
+    /// Returns the node's assignments, from which a worker knows its networks.
+    fn assignments(&self) -> Option<std::sync::Arc<swarm_domain::AssignmentSet>> {
+        None
+    }
+
+    /// Makes a standalone container use the DNS server of a cluster network that it has joined, or stop using it.
+    fn set_name_server<'a>(
+        &'a self,
+        _container: &'a str,
+        _change: crate::attachments::NetworkChange,
+    ) -> BoxFuture<'a, ()> {
+        Box::pin(async {})
+    }
+
+    /// Returns the socket that a new standalone container gets in place of the engine's, if the cluster says so.
+    fn node_socket(&self) -> BoxFuture<'_, Option<std::path::PathBuf>> {
+        Box::pin(async { None })
+    }
+
     /// Creates the next root CA certificate for a root rotation, cross-signed by the cluster's current root.
     fn next_root(&self, cluster: &Cluster) -> Result<RootRotation, NodeControlError>;
 

@@ -100,6 +100,7 @@ async fn admit_and_create(
     volumes::names::check(&spec, None)?;
     let leads = admit::admit(view, &spec, None)?;
     wait_for_name(app, store, &spec.name).await?;
+    Box::pin(volumes::deleted::forget_before_use(app, &spec)).await;
     let mut warnings = spec.without_effect();
     warnings.extend(ServiceCapacity::capacity_warning(view, id, &spec));
     let mut made = Service::create(id, spec, view.format());
@@ -243,6 +244,7 @@ async fn admit_and_update(
         force_update_for_newer_build(view, service, &current.spec, &mut spec);
         warnings.extend(LocalImageIndex::for_service(view, service).different_images(service));
     }
+    Box::pin(volumes::deleted::forget_before_use(app, &spec)).await;
     let of_canary = canaries::privilege_changes(&target.read, &current.spec, &spec)?;
     let changes = with_new_spec(&target.read, service, spec)?;
     commit_update(app, admission, target, (changes, warnings), of_canary).await
@@ -453,6 +455,7 @@ pub async fn remove(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Erro
         Err(_) if canaries::is_removed_with_primary(&read.view, text) => Ok(Vec::new()),
         Err(error) => Err(error),
     };
+    volumes::deleted::record_vanished(app, text).await?;
     app.change(by, remove).await
 }
 

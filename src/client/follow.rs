@@ -4,10 +4,12 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::bail;
+use swarm_api_types::status::ServiceObstacle;
 use swarm_domain::route::has_routing_labels;
 use swarm_domain::service::policy::{RestartCondition, UpdatePolicy};
 use swarm_values::units;
 
+use super::blocked::BlockedDetector;
 use super::crash_loop::{CrashLoopDetector, OtherServicesState};
 use super::filters::FilterArgs;
 use super::os::{self, MonotonicInstant};
@@ -25,6 +27,8 @@ const ROUTE_CHECK_PERIOD: Duration = Duration::from_secs(3);
 /// How long the client waits for a service with a reverse proxy route while its running tasks listen on no port or fail
 /// the route's health check, since they may still be starting.
 const ROUTE_START_TIMEOUT: Duration = Duration::from_secs(120);
+/// After this time without progress, a command says what it is waiting for.
+const SLOW_PROGRESS: Duration = Duration::from_secs(15);
 /// How many tasks per replica may exit with status 0 and be restarted before a wait for the service fails.
 const MAX_EARLY_EXITS: usize = 3;
 /// The prefix of the daemon's message for a completed rollback.
@@ -100,6 +104,34 @@ impl ObservedServiceState {
             has_active_task,
             completed_tasks,
             has_only_ended_tasks,
+        }
+    }
+
+    /// Returns what the managers say that the service is waiting for, unless it has converged.
+    fn obstacle(&self) -> Option<&ServiceObstacle> {
+        self.service.obstacle.as_ref().filter(|_| !self.progress.converged() || self.is_updating())
+    }
+
+    /// Returns why the service has not converged, as far as that is known.
+    pub(crate) fn unready_reason(&self) -> String {
+        let (service, progress) = (&self.service, &self.progress);
+        let errors = progress.slots.iter().map(|slot| slot.error.as_str());
+        let error = errors.chain([self.last_error.as_str()]).find(|it| !it.is_empty());
+        let states =
+            progress.slots.iter().map(|slot| slot.state.as_str()).filter(|it| !it.is_empty());
+        let states = Vec::from_iter(states.collect::<BTreeSet<_>>()).join(", ");
+        match (self.obstacle(), error, &service.route_failure) {
+            (Some(obstacle), ..) => obstacle.message.clone(),
+            (_, Some(error), _) if !progress.converged() => error.to_owned(),
+            (.., Some(failure)) => failure.message.clone(),
+            _ if progress.converged() => {
+                "its tasks are still running or being monitored".to_owned()
+            }
+            _ if states.is_empty() && self.is_updating() => {
+                "its rolling update is still in progress".to_owned()
+            }
+            _ if states.is_empty() => "its tasks have not all started".to_owned(),
+            _ => format!("its tasks are {states}"),
         }
     }
 
@@ -212,8 +244,11 @@ pub struct ServiceConvergenceTracker {
     /// The time since which all of the service's tasks have been running; `None` while they are not.
     pub converged: Option<MonotonicInstant>,
     begun: MonotonicInstant,
+    /// The number of running tasks, and when it last changed.
+    last_progress: (usize, MonotonicInstant),
     progress_deadline: ProgressDeadline,
     crash_loop: CrashLoopDetector,
+    blocked: BlockedDetector,
     /// The IDs of the service's completed tasks that any poll has seen so far; `None` before the first poll.
     completed_tasks: Option<BTreeSet<String>>,
     /// The number of the service's tasks that have exited with status 0 since the client began to wait for the service.
@@ -229,11 +264,23 @@ impl ServiceConvergenceTracker {
             rolled_back: None,
             converged: None,
             begun,
+            last_progress: (0, begun),
             progress_deadline,
             crash_loop: CrashLoopDetector::default(),
+            blocked: BlockedDetector::default(),
             completed_tasks: None,
             new_completions: 0,
         }
+    }
+
+    /// Returns what the command is waiting for, once that is more than the usual start of tasks.
+    pub fn waiting_reason(&self, snapshot: &ObservedServiceState) -> Option<String> {
+        let (running, since) = self.last_progress;
+        let is_slow = running == snapshot.progress.running && since.elapsed() >= SLOW_PROGRESS;
+        let is_unexplained = is_slow
+            && !snapshot.progress.converged()
+            && snapshot.progress.slots.iter().all(|slot| slot.error.is_empty());
+        (snapshot.obstacle().is_some() || is_unexplained).then(|| snapshot.unready_reason())
     }
 
     /// Ends the wait for a cron job, which has converged as soon as it is scheduled.
@@ -293,6 +340,9 @@ impl ServiceConvergenceTracker {
         if snapshot.service.is_cron_job_without_manual_run() {
             return self.finish_cron_job(&snapshot.service);
         }
+        if self.last_progress.0 != snapshot.progress.running {
+            self.last_progress = (snapshot.progress.running, MonotonicInstant::now());
+        }
         self.check_early_exits(snapshot)?;
         let name = &snapshot.service.spec.name;
         let status = snapshot.service.update_status.as_ref();
@@ -332,6 +382,7 @@ impl ServiceConvergenceTracker {
         }
         let waited = self.begun.elapsed();
         self.crash_loop.check(&snapshot.service.spec, &snapshot.failed_tasks, others, waited)?;
+        self.blocked.check(name, snapshot.obstacle(), waited)?;
         // An update replaces tasks one at a time, so the number of running tasks says nothing about its progress.
         let last_error = if snapshot.is_updating() { "" } else { snapshot.last_error.as_str() };
         let is_over =
@@ -364,82 +415,4 @@ pub(crate) async fn wait_until_converged(client: &Client, id: &str) -> anyhow::R
 }
 
 #[cfg(test)]
-mod tests {
-    use serde_json::json;
-
-    use super::*;
-
-    #[test]
-    fn closed_route_port_delays_convergence_and_then_fails_it() {
-        let outcome = |failure: serde_json::Value, seconds| {
-            let service = json!({"ID": "s", "Spec": {"Name": "web"}, "RouteFailure": failure});
-            let snapshot =
-                ObservedServiceState::new(serde_json::from_value(service).unwrap(), &[], &[]);
-            snapshot.is_stable_after(Duration::from_secs(seconds)).map_err(|it| it.to_string())
-        };
-        let failure = |is_final: bool| json!({"Message": "closed", "IsMisconfigured": is_final});
-        assert_eq!(outcome(json!(null), 10), Ok(true));
-        assert_eq!(outcome(failure(false), 100), Ok(false));
-        assert_eq!(outcome(failure(false), 120), Err("closed".to_owned()));
-        assert_eq!(outcome(failure(true), 10), Err("closed".to_owned()));
-        assert_eq!(
-            outcome(failure(true), 1),
-            Ok(false),
-            "the report may be about the previous port"
-        );
-    }
-
-    fn snapshot(service: serde_json::Value, tasks: &[(&str, &str)]) -> ObservedServiceState {
-        let task = |(number, (desired, state)): (usize, &(&str, &str))| {
-            let task = json!({"ID": number.to_string(), "Slot": 1, "NodeID": "n",
-                              "DesiredState": desired, "Status": {"State": state}});
-            serde_json::from_value(task).unwrap()
-        };
-        let tasks: Vec<reply::ApiTask> = tasks.iter().enumerate().map(task).collect();
-        ObservedServiceState::new(serde_json::from_value(service).unwrap(), &tasks, &[])
-    }
-
-    #[test]
-    fn cron_job_converges_at_once_unless_a_user_has_started_a_run() {
-        let job = |run: serde_json::Value| {
-            let status = json!({"JobIteration": {"Index": 1}, "LastExecution": "2026"});
-            let spec =
-                json!({"Name": "report", "Mode": {"ReplicatedJob": {"TotalCompletions": 1}}});
-            snapshot(json!({"Spec": spec, "JobStatus": status, "Schedule": {"Runs": [run]}}), &[])
-        };
-        let tracker = || ServiceConvergenceTracker::new(AwaitedServiceChange::Update);
-        let failed = job(json!({"Number": 1, "Ended": "2026", "Error": "exit 1"}));
-        assert!(tracker().step(&job(json!({"Number": 1, "Due": "2026"}))).unwrap());
-        assert!(tracker().step(&failed).unwrap(), "the run had failed before the update");
-        let mut waiting = tracker();
-        assert!(!waiting.step(&job(json!({"Number": 1}))).unwrap());
-        assert!(waiting.step(&failed).unwrap_err().to_string().contains("failed: exit 1"));
-    }
-
-    #[test]
-    fn tasks_that_keep_exiting_successfully_end_the_wait() {
-        let service = json!({"Spec": {"Name": "seed", "Mode": {"Replicated": {"Replicas": 1}}}});
-        let after = |exits| snapshot(service.clone(), &vec![("shutdown", "complete"); exits]);
-        let mut tracker = ServiceConvergenceTracker::new(AwaitedServiceChange::Update);
-        assert!(!tracker.step(&after(4)).unwrap() && !tracker.step(&after(6)).unwrap());
-        assert!(tracker.step(&after(7)).unwrap_err().to_string().contains("status 0"));
-    }
-
-    #[test]
-    fn a_service_is_starting_only_while_a_node_works_on_a_task_and_none_has_failed() {
-        let service = json!({"Spec": {"Mode": {"Replicated": {"Replicas": 1}}}});
-        let is_starting = |tasks: &[(&str, &str)]| snapshot(service.clone(), tasks).is_starting();
-        assert!(is_starting(&[("running", "preparing")]));
-        assert!(!is_starting(&[("running", "pending")]) && !is_starting(&[("running", "running")]));
-        assert!(!is_starting(&[("shutdown", "rejected"), ("running", "preparing")]));
-    }
-
-    #[test]
-    fn one_shot_task_on_a_lost_node_has_failed() {
-        let service = json!({"Spec": {"Mode": {"Replicated": {"Replicas": 1}},
-                                      "TaskTemplate": {"RestartPolicy": {"Condition": "none"}}}});
-        let has_failed = |task| snapshot(service.clone(), &[task]).has_failed();
-        assert!(has_failed(("shutdown", "running")) && has_failed(("shutdown", "failed")));
-        assert!(!has_failed(("running", "running")) && !has_failed(("shutdown", "complete")));
-    }
-}
+mod tests;

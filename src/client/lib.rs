@@ -11,6 +11,7 @@
 pub mod address;
 mod api_path;
 pub mod auth;
+pub mod blocked;
 #[warn(missing_docs, reason = "these are the methods and types of `swarm::client`")]
 mod calls;
 pub mod connection;

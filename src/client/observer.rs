@@ -2,6 +2,7 @@
 
 use std::fmt::Arguments;
 use std::io;
+use std::time::Duration;
 
 use futures::future::{BoxFuture, pending};
 
@@ -61,4 +62,30 @@ pub struct ByteProgress<'a> {
 pub struct ClientWithOutputObserver<'a> {
     pub client: &'a Client,
     pub out: &'a mut dyn Observer,
+}
+
+/// After this time, a command says what a request or a step is waiting for.
+pub const SLOW_STEP: Duration = Duration::from_secs(5);
+
+/// Runs a step of a command, and calls `note` once if the step takes long, so that no command waits in silence.
+///
+/// # Errors
+/// Fails if the step fails or the note cannot be written.
+pub async fn note_if_slow<T>(
+    step: impl Future<Output = anyhow::Result<T>>,
+    note: impl FnOnce() -> io::Result<()>,
+) -> anyhow::Result<T> {
+    let mut step = std::pin::pin!(step);
+    if let Some(result) = crate::os::timeout(SLOW_STEP, &mut step).await {
+        return result;
+    }
+    note()?;
+    step.await
+}
+
+/// Returns the note for a request to create a service that takes long.
+pub fn slow_creation_note(service: &str) -> String {
+    format!(
+        "Waiting for the managers to create {service}; the tasks of a removed service with that name must stop first..."
+    )
 }

@@ -1,7 +1,7 @@
 //! The daemon's response types, limited to the fields that the client uses. Specs use the types of `domain`.
 
 use serde::Deserialize;
-use swarm_api_types::status::RouteFailure;
+use swarm_api_types::status::{RouteFailure, ServiceObstacle};
 use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::cluster::alert::FiringAlert;
 use swarm_domain::container::auxiliary::Companion;
@@ -204,6 +204,8 @@ pub struct ApiService {
     pub warnings: Vec<String>,
     /// Why the reverse proxy cannot forward the requests of the service's route to its running tasks.
     pub route_failure: Option<RouteFailure>,
+    /// What the service is waiting for.
+    pub obstacle: Option<ServiceObstacle>,
 }
 
 impl ApiService {

@@ -326,7 +326,24 @@ impl NodeTunnels {
         node: NodeId,
         volume: &str,
     ) -> Result<Vec<VolumeDiskUsage>, TunnelError> {
-        let kind = Some(Request::VolumeCount(VolumeCount { volume: volume.to_owned() }));
+        self.count(node, VolumeCount { volume: volume.to_owned(), without_sizes: false }).await
+    }
+
+    /// Whether a node has a volume now. The node also renews its report of its volumes.
+    ///
+    /// # Errors
+    /// As [`Self::disk_usage`].
+    pub async fn has_volume(&self, node: NodeId, volume: &str) -> Result<bool, TunnelError> {
+        let request = VolumeCount { volume: volume.to_owned(), without_sizes: true };
+        Ok(!self.count(node, request).await?.is_empty())
+    }
+
+    async fn count(
+        &self,
+        node: NodeId,
+        request: VolumeCount,
+    ) -> Result<Vec<VolumeDiskUsage>, TunnelError> {
+        let kind = Some(Request::VolumeCount(request));
         let mut tunnel = self.open(node, LineRequest { kind }).await?;
         let counted = loop {
             let frame = next_frame(&mut tunnel).await;

@@ -12,6 +12,7 @@
 //! Separately, `zone_client` and `update` (pure) query and update public DNS zones for ACME DNS-01 challenges.
 
 mod answer;
+mod engine_resolver;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
 mod limits;
@@ -79,6 +80,8 @@ pub struct DnsRecordSources {
     /// The health of local tasks, which is available on this node before it reaches the managers: `false` removes a task
     /// from all answers.
     pub local: watch::Receiver<Arc<BTreeMap<TaskId, bool>>>,
+    /// The network namespaces, by address, of the containers whose other names the engine's DNS server resolves.
+    pub engine_resolvers: watch::Receiver<BTreeMap<IpAddr, std::path::PathBuf>>,
 }
 
 /// A handle to the running DNS server.
@@ -114,6 +117,7 @@ pub async fn start(
         port,
         scope: scope.clone(),
         zone: ArcSwap::from_pointee(next_zone(&Zone::default(), &mut sources, node)),
+        engine_resolvers: engine_resolver::EngineResolvers(sources.engine_resolvers.clone()),
         limits: QueryLimits::default(),
     });
     scope.spawn("dns zone", watch_sources(Arc::clone(&shared), sources, node));

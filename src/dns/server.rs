@@ -11,6 +11,7 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
 
 use super::answer::{DnsQueryDecision, Transport, decide, failure};
+use super::engine_resolver::EngineResolvers;
 use super::limits::{ConcurrencyLimit, RateLimiter};
 use super::upstream::UpstreamForwarder;
 use super::zone::Zone;
@@ -41,6 +42,7 @@ pub(super) struct DnsServerState {
     pub(super) scope: AsyncTaskScope,
     pub(super) zone: ArcSwap<Zone>,
     pub(super) upstream: UpstreamForwarder,
+    pub(super) engine_resolvers: EngineResolvers,
     pub(super) limits: QueryLimits,
 }
 
@@ -78,6 +80,13 @@ impl DnsServerState {
             DnsQueryDecision::Forward => {}
         }
         decision
+    }
+
+    async fn forward_datagram(&self, client: IpAddr, query: &[u8]) -> Option<Vec<u8>> {
+        match self.engine_resolvers.query((&self.env, &self.scope), client, query).await {
+            Some(reply) => Some(reply),
+            None => self.forward(query, Transport::Udp).await,
+        }
     }
 
     /// Forwards a query and returns the reply; SERVFAIL if no upstream server answers.
@@ -143,7 +152,7 @@ pub(super) async fn serve_udp(shared: Arc<DnsServerState>, socket: Arc<UdpSocket
                     let (socket, query) = (Arc::clone(&socket), query.to_vec());
                     let forwarder = Arc::clone(&shared);
                     shared.scope.spawn("dns forward", async move {
-                        if let Some(reply) = forwarder.forward(&query, Transport::Udp).await {
+                        if let Some(reply) = forwarder.forward_datagram(client.ip(), &query).await {
                             send(&socket, &reply, client).await;
                         }
                         drop(permit);

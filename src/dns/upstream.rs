@@ -88,8 +88,7 @@ impl UpstreamForwarder {
             let limit = start.unwrap_or_else(|| end.since(clock.instant()));
             match clock.timeout(limit, pending.next()).await {
                 Ok(None) => return refusal,
-                // The codes SERVFAIL, NOTIMP and REFUSED.
-                Ok(Some((_, Ok(reply)))) if matches!(reply[3] & 0x0f, 2 | 4 | 5) => {
+                Ok(Some((_, Ok(reply)))) if is_refusal(&reply) => {
                     refusal = Some(reply);
                 }
                 Ok(Some((server, Ok(reply)))) => {
@@ -177,6 +176,16 @@ pub(super) async fn exchange_udp(server: SocketAddr, sent: &[u8]) -> std::io::Re
     // datagrams.
     let socket = UdpSocket::bind((any, 0)).await?;
     socket.connect(server).await?;
+    exchange_on(&socket, sent).await
+}
+
+/// Whether a reply has the code SERVFAIL, NOTIMP or REFUSED.
+pub(super) fn is_refusal(reply: &[u8]) -> bool {
+    matches!(reply[3] & 0x0f, 2 | 4 | 5)
+}
+
+/// Sends a query on a connected socket, and returns the reply.
+pub(super) async fn exchange_on(socket: &UdpSocket, sent: &[u8]) -> std::io::Result<Vec<u8>> {
     socket.send(sent).await?;
     let mut buffer = vec![0; MAX_REPLY_BYTES + 1];
     for _ in 0..MAX_UNRELATED_DATAGRAMS {

@@ -193,6 +193,9 @@ pub struct ClusterSpec {
     /// Whether the API sockets of workers serve read requests, with a viewer's permissions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub worker_reads: Option<bool>,
+    /// Whether a mount of the engine's socket gets the API of its node; read it with [`Self::mounts_node_socket`].
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub node_socket: Option<bool>,
     /// The accounts and identity providers for remote API access. The API never returns this field, and changes it
     /// through dedicated endpoints. Releases that do not know this field preserve it as an unknown JSON field.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -274,6 +277,7 @@ impl Default for ClusterSpec {
             guard_hosts: None,
             ingress_constraints: None,
             worker_reads: None,
+            node_socket: None,
             access: None,
             admission_webhooks: Vec::new(),
             storage_classes: Vec::new(),

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use swarm_app::cluster_volumes::reconciler;
 use swarm_app::git_sources::job::GitJobRunner;
 use swarm_app::git_sources::poller;
-use swarm_app::volumes::{failover, maintenance, standby};
+use swarm_app::volumes::{deleted, failover, maintenance, standby};
 use swarm_app::{App, UseCases, cluster_images, full_disks, one_off, rebalance, stack_history};
 use swarm_dispatcher::{Dispatcher, hosts, loads};
 use swarm_domain::cluster::timing::Timing;
@@ -72,12 +72,13 @@ pub fn start_use_cases(use_cases: UseCases) {
     app.scope.spawn("full-disks", full_disks::collect_garbage(app.clone(), usage));
 }
 
-/// Starts the duties that update standby copies, fail volumes over, finish the volume operations of lost managers, and call
-/// CSI plugins.
+/// Starts the duties that update standby copies, fail volumes over, finish the volume operations of lost managers, forget
+/// deleted volumes and call CSI plugins.
 pub fn start_volumes(app: &App) {
     app.scope.spawn("standby-copies", standby::run(app.clone()));
     app.scope.spawn("volume-failover", failover::run(app.clone()));
     app.scope.spawn("volume-maintenance", maintenance::run(app.clone()));
+    app.scope.spawn("deleted-volumes", deleted::run(app.clone()));
     app.scope.spawn("cluster-volumes", reconciler::run(app.clone()));
 }
 

@@ -9,7 +9,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::VolumeExistenceCertainty;
 use swarm_domain::volume::copy::InactiveVolumeCopyKind;
 use swarm_domain::volume::{VolumeNodeUnavailableReason, volume_name};
-use swarm_domain::{Node, NodeId, ServiceSpec, Task, TaskState, Timestamp, VolumeClaim};
+use swarm_domain::{Node, NodeId, Service, ServiceSpec, Task, TaskState, Timestamp, VolumeClaim};
 use swarm_state::State;
 use swarm_state::data::copies::{CurrentVolumeCopy, VolumeOwnershipLookup};
 use swarm_state::data::group::{VolumeGroup, VolumeGroupMember, refusal_to_run};
@@ -26,37 +26,42 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
     if state.claims.is_empty() && state.nodes.values().all(|node| node.volumes().is_empty()) {
         return Vec::new();
     }
-    let (data, placer, mut found) = (state.data(), VolumePlacementResolver::default(), Vec::new());
-    for service in state.user_services() {
-        let Some(spec) = state.current_spec(service) else { continue };
-        let is_held = |task: &&Arc<Task>| {
-            task.is_live()
-                && (task.status.state < TaskState::Ready || state.is_on_unreachable_node(task))
-        };
-        let of_task = |task: &Arc<Task>| {
-            let placement = state.data_placement(&placer, task)?;
-            // An assigned task has passed the constraint and resource checks, and continues to start while its node is
-            // paused.
-            let is_paused =
-                matches!(placement.away(data), Some((_, VolumeNodeUnavailableReason::Paused)));
-            if task.node.is_some() && is_paused {
-                return None;
-            }
-            let exclusion = || excluded(data, (spec, task.slot), &placement);
-            problem(data, spec, &placement).or_else(|| task.node.is_none().then(exclusion)?)
-        };
-        let newer = lineage::newer_copy(data, &placer, spec);
-        let problem = newer
-            .map(|it| (AlarmName::DataBlocked, lineage::advice(data, &it)))
-            .or_else(|| state.tasks_of(service.id).filter(is_held).find_map(of_task))
-            .or_else(|| without_task(data, spec));
-        found.extend(problem.map(|(name, text)| Alarm {
-            name,
-            subject: service.name.clone(),
-            text,
-        }));
-    }
-    found
+    let placer = VolumePlacementResolver::default();
+    let alarm = |service: &Service| {
+        let (name, text) = problem_of_service(state, &placer, service)?;
+        Some(Alarm { name, subject: service.name.clone(), text })
+    };
+    state.user_services().filter_map(|service| alarm(service)).collect()
+}
+
+/// Returns the volume problem, if any, that keeps a replica of a service from running.
+pub(super) fn problem_of_service(
+    state: &State,
+    placer: &VolumePlacementResolver,
+    service: &Service,
+) -> Option<VolumeProblem> {
+    let (data, spec) = (state.data(), state.current_spec(service)?);
+    let is_held = |task: &&Arc<Task>| {
+        task.is_live()
+            && (task.status.state < TaskState::Ready || state.is_on_unreachable_node(task))
+    };
+    let of_task = |task: &Arc<Task>| {
+        let placement = state.data_placement(placer, task)?;
+        // An assigned task has passed the constraint and resource checks, and continues to start while its node is
+        // paused.
+        let is_paused =
+            matches!(placement.away(data), Some((_, VolumeNodeUnavailableReason::Paused)));
+        if task.node.is_some() && is_paused {
+            return None;
+        }
+        let exclusion = || excluded(data, (spec, task.slot), &placement);
+        problem(data, spec, &placement).or_else(|| task.node.is_none().then(exclusion)?)
+    };
+    let newer = lineage::newer_copy(data, placer, spec);
+    newer
+        .map(|it| (AlarmName::DataBlocked, lineage::advice(data, &it)))
+        .or_else(|| state.tasks_of(service.id).filter(is_held).find_map(of_task))
+        .or_else(|| without_task(data, spec))
 }
 
 /// Returns the reasons why service replicas (slots) cannot run with their service's current spec, whether or not they

@@ -53,7 +53,7 @@ fn failed_over(claim: &VolumeClaim, now: Timestamp) -> Option<Alarm> {
 /// Whether a volume on a lost node is going to fail over.
 #[derive(Debug)]
 pub(crate) struct FailoverOutlook {
-    is_planned: bool,
+    pub(crate) is_planned: bool,
     /// When the volume fails over, or why it does not.
     pub(crate) text: String,
 }

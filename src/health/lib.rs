@@ -40,11 +40,13 @@ mod route_findings;
 pub mod routes;
 pub mod services;
 pub mod shortage;
+mod socket_mounts;
 pub mod task_failures;
 pub mod tracker;
 mod tunnels;
 mod unmounted_data;
 pub mod volumes;
+pub mod waits;
 mod web_ports;
 
 #[cfg(test)]

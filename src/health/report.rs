@@ -122,6 +122,7 @@ pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport 
         let former_managers = state.cluster.iter().flat_map(|it| &it.spec.former_managers);
         summary.hints.extend(former_managers.map(former_manager_hint));
         summary.hints.extend(super::lineage::hints(state));
+        summary.hints.extend(super::socket_mounts::hint(state));
         let expiring_keys = super::accounts::expiry_warnings(state, facts.now);
         summary
             .hints

@@ -49,12 +49,17 @@ impl ServiceHealth {
 pub fn lost_task_note(state: &State, task: &Task) -> Option<String> {
     let node = state.node(task.node.filter(|_| task.is_live())?).filter(|it| it.is_silent())?;
     let host = node.title();
-    let waits_for_admin =
-        node.status.message == NodeStatus::DAEMON_CLOSED && state.fencing_of(task).is_some();
-    Some(match waits_for_admin {
+    Some(match waits_for_admin(state, task) {
         true => format!("may still run on {host}: start that, or swarm node rm --force {host}"),
         false => format!("may still run on {host}, which is down"),
     })
+}
+
+/// Whether a task is not replaced because only the daemon of its node has stopped, so that its container may still run.
+pub(super) fn waits_for_admin(state: &State, task: &Task) -> bool {
+    let node = task.node.and_then(|id| state.node(id));
+    node.is_some_and(|it| it.status.message == NodeStatus::DAEMON_CLOSED)
+        && state.fencing_of(task).is_some()
 }
 
 /// Returns a service's progress, with the reason why tasks are missing.

@@ -148,6 +148,8 @@ pub fn volumes(state: &State) -> Vec<VolumeRow> {
             tied: tied(state, &claims),
         }
     };
+    // A node also reports a volume as missing that a user has deleted while its daemon was stopped.
+    found.retain(|_, it| !it.claims.is_empty() || it.held.is_none_or(|held| !held.missing));
     found.into_iter().map(row).collect()
 }
 

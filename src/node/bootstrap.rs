@@ -135,6 +135,7 @@ pub fn changes(
     // everything, as Docker does.
     bootstrap.spec.policy.get_or_insert_with(SpecPolicy::everything);
     bootstrap.spec.guard_hosts.get_or_insert(true);
+    bootstrap.spec.node_socket.get_or_insert(true);
     let subnet = default_subnet(pools, &bootstrap.host)?;
     let Some((pool, more_pools)) = pools.split_first() else {
         return Err(AddressPoolError("a cluster needs at least one address pool".to_owned()));

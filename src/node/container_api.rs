@@ -1,41 +1,48 @@
-//! Exposes the swarm's API inside containers (`domain/access/swarm_api`).
+//! Exposes the API inside containers (`domain/access/swarm_api`).
 //!
 //! ```text
 //!   container ─▶ api/viewer.sock ─ swarm relay ─▶ api/viewer.here ─ this daemon ─▶ a manager's API
+//!   container ─▶ api/node.sock   ─ swarm relay ─▶ api/node.here   ─ this daemon
 //! ```
 //!
-//! A container keeps the socket inode that it was started with. So a small separate process holds that socket, and keeps
-//! running while the daemon restarts.
+//! A container keeps the socket inode that it was started with. So a small separate process (`relay`) holds that socket, and
+//! keeps running while the daemon restarts. If the socket is replaced nevertheless, the new one is mounted in the running
+//! containers.
 
-use std::collections::BTreeSet;
-use std::ffi::OsString;
-use std::os::unix::fs::PermissionsExt as _;
-use std::path::{Path, PathBuf};
-use std::process::{ExitCode, Stdio};
+mod relay;
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use nix::fcntl::{Flock, FlockArg};
 use swarm_api::RemoteApi;
 use swarm_dispatcher::ForwardedApiClient;
+use swarm_domain::NodeId;
 use swarm_domain::access::AccessRole;
-use swarm_domain::access::swarm_api::socket;
+use swarm_domain::access::swarm_api::{ROLES, node_socket, socket};
 use swarm_domain::node::assignment::{AssignmentItem, AssignmentSet};
-use swarm_env::{AsyncTaskScope, Env, files};
+use swarm_env::{AsyncTaskScope, files};
 use swarm_raft::Store;
 use swarm_state::spec_index::SpecFeature;
 use tokio::net::{UnixListener, UnixStream};
 
+pub use self::relay::relay;
+use self::relay::{copy_permissions, daemon_socket_path};
 use super::membership::NodeHandle;
 
 /// The interval between checks that the relay processes, which hold the API sockets mounted into containers, are running.
 /// It is also the retry delay after a failure.
 const POLL_INTERVAL: Duration = Duration::from_secs(5);
-/// How long the relay process waits after it has failed to accept a connection.
-const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
+/// The interval between checks whether the file of a socket was replaced.
+const REPLACEMENT_CHECK_INTERVAL: Duration = Duration::from_secs(1);
+/// How long the creation of a standalone container waits for the node's socket, and how often it checks.
+const OPEN_TIMEOUT: Duration = Duration::from_secs(10);
+const OPEN_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Serves the API sockets that are mounted into containers on this node.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ContainerApiSockets {
     /// The node whose services and tasks determine which sockets are open.
     pub node: NodeHandle,
@@ -45,20 +52,44 @@ pub struct ContainerApiSockets {
     pub scope: AsyncTaskScope,
 }
 
-/// Returns the path of the daemon's own socket, to which the relay process forwards connections from an API socket that
-/// is mounted into containers.
-fn daemon_socket_path(socket: &Path) -> PathBuf {
-    socket.with_extension("here")
+/// What a socket for containers serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum SocketKind {
+    /// The cluster's API, with a role.
+    Role(AccessRole),
+    /// This node's own API, with full access.
+    Node,
+}
+
+impl NodeHandle {
+    /// Returns the socket that a new standalone container gets in place of the engine's, once it accepts connections; `None` if
+    /// the cluster has another setting.
+    pub(super) async fn open_node_socket(&self) -> Option<PathBuf> {
+        let set = self.current_assignments()?;
+        set.peer(self.local().node?).filter(|it| it.mounts_node_socket)?;
+        self.inner.is_node_socket_requested.send_replace(true);
+        let (path, clock) = (node_socket(&self.inner.settings.state_dir), &self.inner.env.clock);
+        let until = clock.instant().after(OPEN_TIMEOUT);
+        while UnixStream::connect(&path).await.is_err() && clock.instant() < until {
+            clock.sleep(OPEN_CHECK_INTERVAL).await;
+        }
+        Some(path)
+    }
+
+    pub(super) fn current_assignments(&self) -> Option<Arc<AssignmentSet>> {
+        Some(Arc::clone(&self.inner.parts.borrow().agent.as_ref()?.assignments().borrow()))
+    }
 }
 
 impl ContainerApiSockets {
-    /// Opens the API socket that is mounted into containers, one for each RBAC role, as soon as a service needs that
-    /// role.
+    /// Opens each socket as soon as a container needs it.
     pub async fn run(self) {
+        self.scope.spawn("socket mounts", self.clone().renew_mounts());
         let clock = Arc::clone(&self.node.inner.env.clock);
         let (mut stores, mut dispatchers) = (self.node.store(), self.node.dispatcher());
         let mut parts = self.node.inner.parts.subscribe();
-        let mut open = Vec::new();
+        let mut requested = self.node.inner.is_node_socket_requested.subscribe();
+        let mut open = BTreeSet::new();
         loop {
             if let Some(dispatcher) = &*dispatchers.borrow_and_update() {
                 let api = self.api.clone();
@@ -74,59 +105,88 @@ impl ContainerApiSockets {
             let mut views = store.as_ref().map(Store::watch);
             let agent = parts.borrow_and_update().agent.clone();
             let mut assignments = agent.as_ref().map(swarm_agent::AgentHandle::assignments);
-            let wanted = match (&store, &mut assignments) {
-                (Some(store), _) => roles_of_services(store),
-                (None, Some(assignments)) => roles_of_local_tasks(&assignments.borrow_and_update()),
-                (None, None) => Vec::new(),
-            };
-            for role in wanted {
-                if !open.contains(&role) {
-                    match self.open(role) {
-                        Ok(()) => open.push(role),
-                        Err(error) => {
-                            tracing::warn!(%error, "cannot open the API socket for containers; retrying");
-                        }
-                    }
+            let mut wanted = store.as_ref().map(sockets_of_services).unwrap_or_default();
+            if let (Some(assignments), Some(node)) = (&mut assignments, self.node.local().node) {
+                wanted.extend(sockets_of_local_tasks(&assignments.borrow_and_update(), node));
+            }
+            // The cluster does not know the standalone containers that mount the node's socket, so it stays open once it exists.
+            if *requested.borrow_and_update() || self.path(SocketKind::Node).exists() {
+                wanted.insert(SocketKind::Node);
+            }
+            for kind in wanted {
+                if let Err(error) = self.ensure_served(kind, &mut open).await {
+                    tracing::warn!(%error, "cannot open the API socket for containers; retrying");
                 }
-                self.ensure_relay(role).await;
             }
             let changed = async {
-                match (&mut views, &mut assignments) {
-                    (Some(views), _) => drop(views.changed().await),
-                    (None, Some(assignments)) => drop(assignments.changed().await),
-                    (None, None) => std::future::pending().await,
+                tokio::select! {
+                    Some(_) = async { Some(views.as_mut()?.changed().await) } => {}
+                    Some(_) = async { Some(assignments.as_mut()?.changed().await) } => {}
+                    else => std::future::pending().await,
                 }
             };
             tokio::select! {
                 changed = stores.changed() => if changed.is_err() { return },
                 changed = dispatchers.changed() => if changed.is_err() { return },
                 changed = parts.changed() => if changed.is_err() { return },
+                Ok(()) = requested.changed() => {}
                 () = changed => clock.sleep(Duration::from_millis(250)).await,
                 () = clock.sleep(POLL_INTERVAL) => {}
             }
         }
     }
 
-    /// Listens for API connections from the containers that have the given access role.
-    fn open(&self, role: AccessRole) -> std::io::Result<()> {
-        let path = daemon_socket_path(&self.socket(role));
+    /// Makes sure that this daemon and a relay process serve a socket. `open` has the sockets for which the daemon listens.
+    async fn ensure_served(
+        &self,
+        kind: SocketKind,
+        open: &mut BTreeSet<SocketKind>,
+    ) -> std::io::Result<()> {
+        let (path, engine) = (self.path(kind), &self.node.inner.settings.engine);
+        if !open.contains(&kind) {
+            self.listen(kind)?;
+            open.insert(kind);
+        }
+        if kind == SocketKind::Node {
+            // Only the users of a container who may use the engine's socket may use its replacement. Either file may be absent.
+            for own in [&daemon_socket_path(&path), &path] {
+                copy_permissions(engine, own).ok();
+            }
+        }
+        if UnixStream::connect(&path).await.is_err() {
+            relay::spawn(&path)?;
+            // Give the process a moment to start listening.
+            self.node.inner.env.clock.sleep(Duration::from_millis(200)).await;
+        }
+        Ok(())
+    }
+
+    /// Listens for the connections that the relay process of a socket forwards.
+    fn listen(&self, kind: SocketKind) -> std::io::Result<()> {
+        let path = daemon_socket_path(&self.path(kind));
         path.parent().map_or(Ok(()), files::private_dir)?;
         files::remove(&path)?;
         let listener = UnixListener::bind(&path)?;
-        let (api, node, scope) = (self.api.clone(), self.node.clone(), self.scope.clone());
+        // Containers with a role may run as any user. Only root can access the directory.
+        let mode = if kind == SocketKind::Node { 0o660 } else { 0o666 };
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode))?;
+        let Self { node, api, scope } = self.clone();
         self.scope.spawn("containers", async move {
             loop {
-                match listener.accept().await {
-                    Ok((stream, _)) if node.store().borrow().is_some() => {
+                match (listener.accept().await, kind) {
+                    (Ok((stream, _)), SocketKind::Node) => api.serve_node_socket(stream),
+                    (Ok((stream, _)), SocketKind::Role(role))
+                        if node.store().borrow().is_some() =>
+                    {
                         api.serve_container(stream, role);
                     }
-                    Ok((stream, _)) => {
+                    (Ok((stream, _)), SocketKind::Role(role)) => {
                         scope.spawn(
                             "container",
                             forward_to_manager(node.clone(), api.clone(), stream, role),
                         );
                     }
-                    Err(error) => {
+                    (Err(error), _) => {
                         tracing::debug!(%error, "cannot accept an API connection from a container");
                         node.inner.env.clock.sleep(POLL_INTERVAL).await;
                     }
@@ -136,25 +196,32 @@ impl ContainerApiSockets {
         Ok(())
     }
 
-    fn socket(&self, role: AccessRole) -> PathBuf {
-        socket(&self.node.inner.settings.run_dir, role)
+    fn path(&self, kind: SocketKind) -> PathBuf {
+        let settings = &self.node.inner.settings;
+        match kind {
+            SocketKind::Role(role) => socket(&settings.run_dir, role),
+            SocketKind::Node => node_socket(&settings.state_dir),
+        }
     }
 
-    /// Starts the relay process for an RBAC role, unless it is already running. That process listens on the API socket
-    /// that is mounted into containers with this role, and forwards connections to the daemon.
-    async fn ensure_relay(&self, role: AccessRole) {
-        let path = self.socket(role);
-        if UnixStream::connect(&path).await.is_ok() {
-            return;
+    /// Mounts each new file of these sockets, and of the daemon's own, in the containers that have an earlier one.
+    async fn renew_mounts(self) {
+        let kinds = ROLES.map(SocketKind::Role).into_iter().chain([SocketKind::Node]);
+        let own = self.node.inner.settings.socket.clone();
+        let paths: Vec<PathBuf> = kinds.map(|it| self.path(it)).chain([own]).collect();
+        let engine = self.node.engine(NodeId::default(), &self.scope);
+        // The inode of each socket, and how often it was mounted. A second round finds the containers that were just starting.
+        let mut renewed: BTreeMap<&PathBuf, (u64, u8)> = BTreeMap::new();
+        loop {
+            for path in &paths {
+                let Ok(inode) = path.metadata().map(|it| it.ino()) else { continue };
+                let rounds = renewed.get(path).filter(|it| it.0 == inode).map_or(0, |it| it.1);
+                if rounds < 2 && engine.renew_socket_mounts(path).await.is_ok() {
+                    renewed.insert(path, (inode, rounds + 1));
+                }
+            }
+            self.node.inner.env.clock.sleep(REPLACEMENT_CHECK_INTERVAL).await;
         }
-        let mut command = tokio::process::Command::new("/proc/self/exe");
-        command.arg("relay").arg(&path).env_clear().current_dir("/").process_group(0);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-        if let Err(error) = command.spawn() {
-            tracing::warn!(%error, "cannot start the API relay for containers; retrying");
-        }
-        // Give the process a moment to start listening.
-        self.node.inner.env.clock.sleep(Duration::from_millis(200)).await;
     }
 }
 
@@ -177,59 +244,24 @@ async fn forward_to_manager(
     }
 }
 
-/// Returns the access roles that services request for the API socket in their containers.
-fn roles_of_services(store: &Store) -> Vec<AccessRole> {
+/// Returns the sockets of the roles that services request.
+fn sockets_of_services(store: &Store) -> BTreeSet<SocketKind> {
     let view = store.view();
-    distinct(view.services_with(SpecFeature::ApiSocket).filter_map(|(_, it)| it.spec.api_role()))
+    let roles = view.services_with(SpecFeature::ApiSocket).filter_map(|(_, it)| it.spec.api_role());
+    roles.map(SocketKind::Role).collect()
 }
 
-/// Returns the access roles that this node's tasks have for the API socket in their containers.
-fn roles_of_local_tasks(set: &AssignmentSet) -> Vec<AccessRole> {
-    distinct(set.items.values().filter_map(|item| match item {
-        AssignmentItem::SpecVersion(version) => version.spec.api_role(),
-        _ => None,
-    }))
-}
-
-fn distinct(roles: impl Iterator<Item = AccessRole>) -> Vec<AccessRole> {
-    roles.collect::<BTreeSet<_>>().into_iter().collect()
-}
-
-/// Runs `swarm relay SOCKET`, a helper process that listens on an API socket mounted into containers. It forwards each
-/// connection to the daemon that is running at that time, so the socket survives daemon restarts.
-#[must_use]
-pub fn relay(path: &OsString) -> ExitCode {
-    let path = PathBuf::from(path);
-    let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let served = executor.and_then(|executor| executor.block_on(run_relay(&path)));
-    if served.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
-}
-
-async fn run_relay(path: &Path) -> std::io::Result<()> {
-    // A busy host may take so long to start this process that the daemon starts another one.
-    let lock = std::fs::File::create(path.with_extension("lock"))?;
-    let Ok(_lock) = Flock::lock(lock, FlockArg::LockExclusiveNonblock) else { return Ok(()) };
-    files::remove(path)?;
-    let listener = UnixListener::bind(path)?;
-    // Containers may run as any user. Only root can access the directory.
-    std::fs::set_permissions(path, std::fs::Permissions::from_mode(0o666))?;
-    let (scope, clock) = (AsyncTaskScope::root("relay"), Env::system().clock);
-    let to = daemon_socket_path(path);
-    loop {
-        // Containers keep this socket's inode, so the listener must outlast errors such as too many open files.
-        let Ok((mut stream, _)) = listener.accept().await else {
-            clock.sleep(ACCEPT_RETRY_DELAY).await;
-            continue;
-        };
-        let to = to.clone();
-        scope.spawn("connection", async move {
-            if let Ok(mut daemon) = UnixStream::connect(&to).await {
-                tokio::io::copy_bidirectional(&mut stream, &mut daemon).await.ok();
-            }
-        });
-        // Once the socket file is removed, this process is unreachable.
-        if !path.exists() {
-            return Ok(());
-        }
-    }
+/// Returns the sockets that this node's tasks mount.
+fn sockets_of_local_tasks(set: &AssignmentSet, node: NodeId) -> BTreeSet<SocketKind> {
+    let mounts_node_socket = set.peer(node).is_some_and(|it| it.mounts_node_socket);
+    let socket = |item: &AssignmentItem| {
+        let AssignmentItem::SpecVersion(version) = item else { return None };
+        let of_node = mounts_node_socket && version.spec.accepts_node_socket();
+        version
+            .spec
+            .api_role()
+            .map(SocketKind::Role)
+            .or_else(|| of_node.then_some(SocketKind::Node))
+    };
+    set.items.values().filter_map(socket).collect()
 }

@@ -53,6 +53,8 @@ pub(super) struct NodeMembershipState {
     pub(super) store: watch::Sender<Option<Store>>,
     pub(super) dispatcher: watch::Sender<Option<Dispatcher>>,
     pub(super) parts: watch::Sender<NodeHealthSources>,
+    /// Whether a standalone container has needed the node's socket for containers.
+    pub(super) is_node_socket_requested: watch::Sender<bool>,
     pub(super) keyring: Keyring,
     pub(super) remote_api_port: RemoteApiPortHandle,
     /// The worker components that keep running while this manager node is locked by autolock. Code that needs both this
@@ -115,6 +117,7 @@ pub fn start(settings: NodeSettings, env: Env, scope: &AsyncTaskScope) -> NodeHa
         store: watch::Sender::new(None),
         dispatcher: watch::Sender::new(None),
         parts: watch::Sender::default(),
+        is_node_socket_requested: watch::Sender::default(),
         running: Mutex::new(None),
         admission: Mutex::default(),
     };

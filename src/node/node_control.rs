@@ -8,8 +8,9 @@ use bytes::Bytes;
 use futures::future::BoxFuture;
 use swarm_api::{
     AdvertiseRequest, ClientCertificate, ExecuteOrDryRun, InitRequest, JoinRequest, JoinTokens,
-    LeaveMode, LocalNodeInfo, LocalNodeState, NodeAddresses, NodeControl, NodeControlError,
-    NodeControlWithHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
+    LeaveMode, LocalNodeInfo, LocalNodeState, NetworkChange, NodeAddresses, NodeControl,
+    NodeControlError, NodeControlWithHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest,
+    RestoreRequest,
 };
 use swarm_domain::access::AccountSuspensionAfterRestore;
 use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
@@ -20,7 +21,7 @@ use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 use swarm_domain::{Autolock, ClusterId, NetworkId, NodeId, Timestamp, UnlockKey};
 use swarm_identity::{authority, bootstrap_cluster, token};
 use swarm_raft::Store;
-use swarm_runtime::SwarmMode;
+use swarm_runtime::{NameServerChange, SwarmMode};
 use tokio::io::DuplexStream;
 use tokio::sync::MutexGuard;
 
@@ -246,6 +247,31 @@ impl NodeControl for NodeHandle {
 
     fn detach<'a>(&'a self, addrs: &'a [Ipv4Addr]) -> BoxFuture<'a, ()> {
         Box::pin(self.release_attachments(addrs))
+    }
+
+    fn set_name_server<'a>(
+        &'a self,
+        container: &'a str,
+        change: NetworkChange,
+    ) -> BoxFuture<'a, ()> {
+        let (addr, change) = match change {
+            NetworkChange::Joined { addr, gateway } => (addr, NameServerChange::Add(gateway)),
+            NetworkChange::Left { addr, gateway } => (addr, NameServerChange::Remove(gateway)),
+        };
+        let agent = self.inner.parts.borrow().agent.clone();
+        Box::pin(async move {
+            if let Some(agent) = agent {
+                agent.set_name_server(container, addr, change).await;
+            }
+        })
+    }
+
+    fn assignments(&self) -> Option<std::sync::Arc<swarm_domain::AssignmentSet>> {
+        self.current_assignments()
+    }
+
+    fn node_socket(&self) -> BoxFuture<'_, Option<std::path::PathBuf>> {
+        Box::pin(self.open_node_socket())
     }
 
     fn next_root(&self, cluster: &Cluster) -> Result<RootRotation, NodeControlError> {

@@ -10,6 +10,7 @@ use anyhow::Context as _;
 use swarm_agent::ClusterLeaveMode;
 use swarm_api::LeaveMode;
 use swarm_domain::NodeId;
+use swarm_domain::access::swarm_api::node_socket;
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::node::Role;
 use swarm_env::{AsyncTaskScope, Env};
@@ -96,6 +97,7 @@ impl RunningWorker {
             .context("cannot prepare the overlay network")?;
         let agent_settings = swarm_agent::AgentSettings {
             data_dir: settings.state_dir.join("agent"),
+            node_socket: node_socket(&settings.state_dir),
             run_dir: settings.run_dir.clone(),
             node: record.node,
             addr: record.advertise.ip(),
@@ -118,8 +120,11 @@ impl RunningWorker {
             node: record.node,
             upstreams: settings.upstream_dns.clone(),
         };
-        let sources =
-            swarm_dns::DnsRecordSources { assignments: agent.routes(), local: agent.local() };
+        let sources = swarm_dns::DnsRecordSources {
+            assignments: agent.routes(),
+            local: agent.local(),
+            engine_resolvers: agent.engine_resolvers(),
+        };
         let (dns_agent, dns_scope) = (agent.clone(), scope.child("dns"));
         scope.spawn(
             "names",

@@ -33,6 +33,15 @@ pub struct AuxiliaryContainer {
     pub phase: ContainerPhase,
 }
 
+/// A container in a cluster network that belongs to no service.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StandaloneContainer {
+    /// The engine's id of the container.
+    pub id: String,
+    /// Whether the container has exited. One that was only created has not.
+    pub has_exited: bool,
+}
+
 /// The lifecycle phase of a container.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ContainerPhase {

@@ -9,7 +9,6 @@ mod cluster_image;
 mod cluster_volume;
 mod command;
 mod devices;
-mod engine_socket;
 mod errors;
 mod exec;
 mod fence;
@@ -24,6 +23,7 @@ pub mod pause_watchdog;
 mod process_tree;
 mod pull_record;
 mod resolv_conf;
+mod socket_mounts;
 mod stale_containers;
 mod version;
 mod volume;
@@ -95,6 +95,8 @@ pub struct DockerRuntime {
     /// The engine networks that were already searched for stale containers, which are left from when this host had
     /// another node ID.
     swept: Mutex<BTreeSet<String>>,
+    /// Started when the first container's DNS servers are changed.
+    resolv_confs: Mutex<Option<Arc<resolv_conf::ResolvConfWatcher>>>,
     /// Root's Docker config, which may have credentials of registries.
     docker_config: PathBuf,
     /// The registries that have recently refused a pull because of their rate limits.
@@ -125,6 +127,7 @@ pub fn start(
         ids: Mutex::new(BTreeMap::new()),
         started: Mutex::default(),
         swept: Mutex::default(),
+        resolv_confs: Mutex::default(),
         docker_config: credentials::config_path(),
         rate_limits: Mutex::default(),
         pull_record_lock: tokio::sync::Mutex::default(),
@@ -192,7 +195,7 @@ impl DockerRuntime {
             }
         };
         tokio::join!(
-            self.remount_engine_socket(&running),
+            self.remount_socket(&self.settings.socket, &running),
             self.resume_health_checks(&running, hints)
         );
         std::future::pending().await

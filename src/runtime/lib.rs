@@ -6,6 +6,7 @@
 mod cdi;
 pub mod command;
 mod container;
+mod creation;
 mod credentials;
 mod directories;
 pub mod docker;
@@ -43,11 +44,15 @@ use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
 use self::command::{CommandEvent, StreamedCommand};
-pub use self::container::{AuxiliaryContainer, Container, ContainerHealth, ContainerPhase};
+pub use self::container::{
+    AuxiliaryContainer, Container, ContainerHealth, ContainerPhase, StandaloneContainer,
+};
+pub use self::creation::{ContainerCreationInput, NodeInfo};
 pub use self::error::{ENGINE_RULES_REMOVED, Error};
 pub use self::fence::{FenceAction, PauseState};
 pub use self::image::EngineImageIds;
 pub use self::loopback_registry::ClusterImageSource;
+pub use self::stream::EngineObjectKind;
 pub use self::temporary_pause::{TemporaryPause, TemporaryPauseStatus};
 pub use self::volume::EngineVolume;
 pub use directories::DataDirectory;
@@ -59,44 +64,7 @@ use swarm_domain::node::Description;
 use swarm_domain::node::pulled_images::PulledImages;
 use swarm_domain::service::instance::CheckResult;
 use swarm_domain::task::ContainerStatus;
-use swarm_domain::{Config, Labels, Network, Secret, ServiceSpec, Task, TaskId, Timestamp};
-
-/// Everything that is needed to create a task's container. The files of its secrets and configs must already be written
-/// to the task's directory.
-#[derive(Clone, Debug)]
-pub struct ContainerCreationInput {
-    /// The task whose container is to be created. The task's ID makes creating the container idempotent.
-    pub task: Arc<Task>,
-    /// The spec of the task's service.
-    pub spec: Arc<ServiceSpec>,
-    /// The node's attributes for templates and labels.
-    pub node: NodeInfo,
-    /// The cluster networks that the container joins, with this node's gateways. Empty if the spec
-    /// names one of the engine's own networks (`host`, `none`) or no network.
-    pub networks: Vec<DesiredBridgeNetwork>,
-    /// The task's directory on tmpfs (`resolv.conf`, `secrets/<id>`, `configs/<id>`).
-    pub files_dir: std::path::PathBuf,
-    /// Which of the task's containers is to be created: the name of a sidecar or init container,
-    /// [`group::PAUSE_CONTAINER`], or empty for the main container.
-    pub part: String,
-    /// The task's secrets, for environment variables.
-    pub secrets: Vec<Arc<Secret>>,
-    /// The task's configs, to which secrets with templates may refer.
-    pub configs: Vec<Arc<Config>>,
-}
-
-/// The attributes of this node that templates, environment variables and labels use.
-#[derive(Clone, Debug, PartialEq, Default)]
-pub struct NodeInfo {
-    /// The node's id.
-    pub id: swarm_domain::NodeId,
-    /// The node's host name.
-    pub hostname: String,
-    /// The node's platform.
-    pub platform: swarm_domain::node::Platform,
-    /// The node's CPUs and memory.
-    pub resources: swarm_domain::container::resources::Resources,
-}
+use swarm_domain::{Labels, Network, Task, TaskId, Timestamp};
 
 /// The desired configuration of the Docker bridge network that implements a cluster network on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -199,13 +167,12 @@ pub trait Runtime: Send + Sync + Debug {
     /// Inspects the container of a task.
     fn inspect(&self, task: TaskId) -> BoxFuture<'_, Result<Container, Error>>;
 
-    /// Finds the container, running or not, that has the given IP address in one of the engine's networks, and returns
-    /// its ID.
+    /// Finds the container, running or not, that has the given IP address in one of the engine's networks.
     fn container_at<'a>(
         &'a self,
         _network: &'a str,
         _addr: Ipv4Addr,
-    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
+    ) -> BoxFuture<'a, Result<Option<StandaloneContainer>, Error>> {
         Box::pin(async move { Ok(None) })
     }
 
@@ -217,12 +184,20 @@ pub trait Runtime: Send + Sync + Debug {
         Box::pin(async move { Ok(BTreeMap::new()) })
     }
 
-    /// Adds a cluster DNS server to a container, in place of the host's, or removes it. Containers whose DNS servers the
-    /// user chose are left unchanged.
+    /// Adds a cluster DNS server to a container, in place of the engine's, or removes it. Containers that were created with DNS
+    /// servers are left unchanged. Returns the network namespace of a running container that now bypasses the engine's server.
     fn set_name_server<'a>(
         &'a self,
         _container: &'a str,
         _server: NameServerChange,
+    ) -> BoxFuture<'a, Result<Option<std::path::PathBuf>, Error>> {
+        Box::pin(async move { Ok(None) })
+    }
+
+    /// Gives the running containers that mount a socket its current file, if that was replaced.
+    fn renew_socket_mounts<'a>(
+        &'a self,
+        _socket: &'a std::path::Path,
     ) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move { Ok(()) })
     }
@@ -255,8 +230,8 @@ pub trait Runtime: Send + Sync + Debug {
         Box::pin(async move { Ok(PulledImages::new()) })
     }
 
-    /// Signals whenever image names may refer to other images, until the receiver is dropped.
-    fn watch_images(self: Arc<Self>) -> mpsc::Receiver<()> {
+    /// Signals whenever the engine's objects of a kind may have changed, until the receiver is dropped.
+    fn watch_objects(self: Arc<Self>, _kind: EngineObjectKind) -> mpsc::Receiver<()> {
         mpsc::channel(1).1
     }
 

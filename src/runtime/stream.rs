@@ -11,6 +11,7 @@ use bollard::query_parameters as query;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use swarm_domain::Timestamp;
+use swarm_domain::task::attachment;
 use swarm_env::{AsyncTaskScope, ExponentialBackoff};
 use time::OffsetDateTime;
 use time::format_description::well_known::Rfc3339;
@@ -34,8 +35,24 @@ const BACK_OFF: ExponentialBackoff =
 /// which the engine filters out.
 const EVENTS: [&str; 5] = ["start", "die", "oom", "destroy", "health_status"];
 
-/// The events after which an image name may refer to another image.
-const IMAGE_EVENTS: [&str; 6] = ["tag", "untag", "load", "import", "pull", "delete"];
+/// A kind of the engine's objects whose changes can be watched.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum EngineObjectKind {
+    /// Images change when a name may refer to another one.
+    Image,
+    /// Volumes change when one is created or deleted.
+    Volume,
+}
+
+impl EngineObjectKind {
+    /// The type and the actions of the engine's events.
+    const fn events(self) -> (&'static str, &'static [&'static str]) {
+        match self {
+            Self::Image => ("image", &["tag", "untag", "load", "import", "pull", "delete"]),
+            Self::Volume => ("volume", &["create", "destroy"]),
+        }
+    }
+}
 
 /// Sends a notification whenever the containers of a task change, until the receiver is dropped.
 pub(super) fn watch(runtime: Arc<DockerRuntime>) -> mpsc::Receiver<ContainerChangeHint> {
@@ -45,16 +62,17 @@ pub(super) fn watch(runtime: Arc<DockerRuntime>) -> mpsc::Receiver<ContainerChan
     receiver
 }
 
-/// Signals image events until the receiver is dropped.
-pub(super) fn watch_images(runtime: Arc<DockerRuntime>) -> mpsc::Receiver<()> {
+/// Signals the events of a kind of object until the receiver is dropped.
+pub(super) fn watch_objects(
+    runtime: Arc<DockerRuntime>,
+    kind: EngineObjectKind,
+) -> mpsc::Receiver<()> {
     // Hints are coalesced: one queued hint covers all later ones.
     let (hints, receiver) = mpsc::channel(1);
     let scope = runtime.scope.clone();
-    scope.spawn("image events", async move {
-        let filters = [
-            ("type", vec!["image".to_owned()]),
-            ("event", IMAGE_EVENTS.map(ToOwned::to_owned).to_vec()),
-        ];
+    scope.spawn("object events", async move {
+        let (kind, actions) = kind.events();
+        let filters = [("type", vec![kind]), ("event", actions.to_vec())];
         let filters = filters.into_iter().collect();
         let mut back_off = BACK_OFF;
         while !hints.is_closed() {
@@ -83,7 +101,7 @@ async fn follow(runtime: &DockerRuntime, hints: &mpsc::Sender<ContainerChangeHin
                 // Events are requested from a second before now, so that none is lost between the
                 // hint to inspect all tasks (`None`) and the first event.
                 let since = runtime.env.clock.now().0 / 1_000_000_000;
-                let events = events(&docker, runtime, since.saturating_sub(1));
+                let events = events(&docker, since.saturating_sub(1));
                 let events = events.take_until(runtime.restore_after_restart(hints));
                 futures::pin_mut!(events);
                 if hints.send(None).await.is_err() {
@@ -113,15 +131,10 @@ async fn follow(runtime: &DockerRuntime, hints: &mpsc::Sender<ContainerChangeHin
 
 fn events(
     docker: &Docker,
-    runtime: &DockerRuntime,
     since: u64,
 ) -> impl futures::Stream<Item = Result<EventMessage, bollard::errors::Error>> + use<> {
-    let own = format!("{}={}", spec::LABEL_NODE, runtime.settings.node);
-    let filters = [
-        ("type", vec!["container".to_owned()]),
-        ("event", EVENTS.map(ToOwned::to_owned).to_vec()),
-        ("label", vec![own]),
-    ];
+    // No label is required, because a container that was connected to a cluster network after its creation has none.
+    let filters = [("type", vec!["container"]), ("event", EVENTS.to_vec())];
     let options = query::EventsOptionsBuilder::default()
         .since(&since.to_string())
         .filters(&filters.into_iter().collect())
@@ -130,8 +143,9 @@ fn events(
 }
 
 pub(super) fn hint(event: &EventMessage) -> Option<swarm_domain::TaskId> {
-    let labels = event.actor.as_ref()?.attributes.as_ref()?;
-    spec::task_of(labels.iter())
+    let actor = event.actor.as_ref()?;
+    let labelled = spec::task_of(actor.attributes.iter().flatten());
+    labelled.or_else(|| attachment::event_key(actor.id.as_ref()?))
 }
 
 /// The output of a container, line by line.

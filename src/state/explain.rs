@@ -188,11 +188,8 @@ fn devices_in_use_remedy(node: &str) -> String {
 }
 
 /// Suggests how to remove a reason for which a node is ineligible.
-pub(super) fn remedy(
-    reason: &NodeRejectionReason<'_>,
-    service: &str,
-    node: &str,
-) -> Option<String> {
+#[must_use]
+pub fn remedy(reason: &NodeRejectionReason<'_>, service: &str, node: &str) -> Option<String> {
     Some(match reason {
         NodeRejectionReason::Unknown
         | NodeRejectionReason::Down

@@ -271,6 +271,7 @@ impl From<&OverlayPeer> for types::Peer {
             relay: it.relay.map(|key| key.0.to_vec().into()).unwrap_or_default(),
             guards: it.guards,
             no_ingress: !it.serves_ingress,
+            mounts_node_socket: it.mounts_node_socket,
         }
     }
 }
@@ -299,6 +300,7 @@ impl TryFrom<types::Peer> for OverlayPeer {
             relay: it.relay.as_ref().try_into().ok().map(TunnelKey),
             guards: it.guards,
             serves_ingress: !it.no_ingress,
+            mounts_node_socket: it.mounts_node_socket,
         })
     }
 }

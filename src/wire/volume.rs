@@ -62,6 +62,7 @@ impl From<&VolumeClaim> for types::Claim {
                 max_age: it.max_age.as_secs(),
                 rate: it.rate,
             }),
+            vanished_in_use: it.vanished_in_use,
             last_failover: it.last_failover.as_ref().map(|it| types::FailoverRecord {
                 at: it.at.0,
                 from_host: it.from_host.clone(),
@@ -102,6 +103,7 @@ impl TryFrom<types::Claim> for VolumeClaim {
                 max_age: Duration::from_secs(it.max_age),
                 rate: it.rate,
             }),
+            vanished_in_use: it.vanished_in_use,
             last_failover: it.last_failover.map(|it| FailoverRecord {
                 at: Timestamp(it.at),
                 from_host: it.from_host,

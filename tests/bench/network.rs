@@ -108,6 +108,7 @@ impl ClusterSize {
                 relay,
                 guards,
                 serves_ingress: true,
+                mounts_node_socket: false,
             };
             set.insert(AssignmentItem::Peer(Arc::new(peer)));
         }

@@ -124,6 +124,7 @@ impl Fixture {
         let (sessions, mut peers) = mpsc::channel(4);
         let (sender, output) = mpsc::channel(64);
         let settings = swarm_agent::AgentSettings {
+            node_socket: "/nonexistent/node.sock".into(),
             csi_plugins: [].into(),
             local_addr: None,
             data_path: None,

@@ -82,7 +82,11 @@ async fn server(tasks: u16, upstreams: Vec<SocketAddr>) -> Server {
     let (local, watch_local) = watch::channel(Arc::new(BTreeMap::new()));
     let scope = AsyncTaskScope::root("test");
     let settings = DnsServerSettings { port: 0, node: NODE, upstreams: Some(upstreams) };
-    let sources = DnsRecordSources { assignments: watch_set, local: watch_local };
+    let sources = DnsRecordSources {
+        assignments: watch_set,
+        local: watch_local,
+        engine_resolvers: tokio::sync::watch::Sender::default().subscribe(),
+    };
     let handle = swarm_dns::start(settings, Env::system(), sources, scope.clone()).await.unwrap();
     Server { handle, assignments, local, scope }
 }
@@ -287,7 +291,11 @@ async fn bind_error_names_the_port() {
     let (_keep_too, local) = watch::channel(Arc::default());
     let port = first.handle.port();
     let settings = DnsServerSettings { port, node: NODE, upstreams: None };
-    let sources = DnsRecordSources { assignments, local };
+    let sources = DnsRecordSources {
+        assignments,
+        local,
+        engine_resolvers: tokio::sync::watch::Sender::default().subscribe(),
+    };
     let error =
         swarm_dns::start(settings, Env::system(), sources, AsyncTaskScope::root("second")).await;
     let text = error.unwrap_err().to_string();

@@ -95,6 +95,7 @@ impl Case {
             networks: Vec::new(),
             files_dir: PathBuf::from("/nonexistent"),
             part: String::new(),
+            node_socket: None,
             secrets: Vec::new(),
             configs: Vec::new(),
         }

@@ -358,7 +358,11 @@ fn dns_is_served_only_at_the_gateway() {
             runtime.block_on(async move {
                 let (_assignments, watched) = watch::channel(Arc::new(set));
                 let (_local, local) = watch::channel(Arc::new(BTreeMap::new()));
-                let sources = swarm_dns::DnsRecordSources { assignments: watched, local };
+                let sources = swarm_dns::DnsRecordSources {
+                    assignments: watched,
+                    local,
+                    engine_resolvers: tokio::sync::watch::Sender::default().subscribe(),
+                };
                 let upstreams = Some(Vec::new());
                 let settings =
                     swarm_dns::DnsServerSettings { port: DNS_PORT, node: node(1), upstreams };

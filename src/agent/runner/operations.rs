@@ -13,6 +13,7 @@ use swarm_runtime::{
 };
 
 use super::TaskRunner;
+use super::api_socket;
 use super::image_mounts::mount_images;
 use super::policy_check::{check_node_policy, check_restricted_images};
 use super::restart_delay::missing_device;
@@ -224,11 +225,13 @@ impl TaskRunner {
             part: String::new(),
             secrets: inputs.secrets.clone(),
             configs: inputs.configs.clone(),
+            node_socket: api_socket::node_socket(&self.context, &inputs.spec),
         }
     }
 
     pub(super) async fn create(&mut self, wanted: &TaskAssignment) {
         let Some(inputs) = &wanted.inputs else { return };
+        api_socket::await_socket_setting(&self.context, &inputs.spec).await;
         let Ok(networks) = self.networks(inputs) else { return };
         let plan = self.plan(inputs, networks);
         let context = Arc::clone(&self.context);

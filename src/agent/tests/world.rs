@@ -204,6 +204,7 @@ impl TestNode {
     pub(super) async fn start_in(&self, scope: AsyncTaskScope) -> AgentRun {
         let (sessions, receiver) = mpsc::channel(4);
         let settings = AgentSettings {
+            node_socket: "/nonexistent/node.sock".into(),
             csi_plugins: [].into(),
             data_dir: self.dir.path().join("data"),
             run_dir: self.dir.path().join("run"),

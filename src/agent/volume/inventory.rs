@@ -36,7 +36,9 @@ impl VolumeManager {
         let mut found = self.runtime.volumes().await.map_err(refused)?;
         found.retain(|it| wanted.volume.is_empty() || it.name == wanted.volume);
         let clock = Arc::clone(&self.env.clock);
-        let counted = self.scope.blocking(move || measure_volumes(&found, &idle, &*clock)).await;
+        let timeout = if wanted.without_sizes { Duration::ZERO } else { DISK_USAGE_TIMEOUT };
+        let counted =
+            self.scope.blocking(move || measure_volumes(&found, &idle, &*clock, timeout)).await;
         let frame = Frame::Counted(CountedVolumes { volumes: counted.unwrap_or_default() });
         tunnel.to.send(encoded(frame)).await?;
         tunnel.to.end().await
@@ -70,8 +72,9 @@ fn measure_volumes(
     volumes: &[EngineVolume],
     idle: &BTreeSet<String>,
     clock: &dyn Clock,
+    timeout: Duration,
 ) -> Vec<CountedVolume> {
-    let until = clock.instant().after(DISK_USAGE_TIMEOUT);
+    let until = clock.instant().after(timeout);
     let counted = volumes.iter().map(|volume| {
         let is_here = volume.driver == "local" && !volume.has_device();
         let bytes = is_here.then(|| disk_usage(&volume.mountpoint, Some((clock, until))));
@@ -90,7 +93,7 @@ fn measure_volumes(
 pub(super) fn disk_usage(root: &Path, until: Option<(&dyn Clock, Instant)>) -> io::Result<u64> {
     let (mut folders, mut seen, mut bytes) = (vec![root.to_owned()], BTreeSet::new(), 0);
     while let Some(folder) = folders.pop() {
-        if until.is_some_and(|(clock, until)| clock.instant() > until) {
+        if until.is_some_and(|(clock, until)| clock.instant() >= until) {
             return Err(io::ErrorKind::TimedOut.into());
         }
         let entries = match std::fs::read_dir(&folder) {

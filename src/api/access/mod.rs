@@ -54,6 +54,8 @@ use super::stack_job_runner::StackJobCaller;
 pub(super) enum RequestSource {
     /// The Unix socket, with the peer's user ID. The socket's file permissions decide who has full access.
     Socket(u32),
+    /// The socket that containers get in place of the engine's, with the same full access.
+    NodeSocket,
     /// The monitoring listener, which serves only the monitoring routes.
     Monitor,
     /// The API request comes from a container on this host. Holds the API access role that the container's service was
@@ -81,16 +83,15 @@ pub(super) async fn auth_middleware(
         table.access_rule(request.method().as_str(), path)
     };
     let connection = match request.extensions().get::<RequestSource>() {
-        Some(RequestSource::Socket(user)) => {
-            let (actor, caller) = (AuditActor::at_socket(*user), StackJobCaller::Socket(*user));
-            request.extensions_mut().insert(caller);
-            request.extensions_mut().insert(Caller::Root);
-            let read = ForwardedReadRequest::of(&ctx, rule, &request);
-            let response = run_audited(&ctx, path, actor, request, next).await;
-            return match read {
-                Some(read) => read.forward(&ctx, response).await,
-                None => response,
-            };
+        Some(&RequestSource::Socket(user)) => {
+            request.extensions_mut().insert(StackJobCaller::Socket(user));
+            return handle_as_root(&ctx, (path, rule), AuditActor::at_socket(user), request, next)
+                .await;
+        }
+        Some(RequestSource::NodeSocket) => {
+            request.extensions_mut().insert(StackJobCaller::Socket(0));
+            return handle_as_root(&ctx, (path, rule), AuditActor::at_node_socket(), request, next)
+                .await;
         }
         Some(RequestSource::Monitor) => return next.run(request).await,
         Some(RequestSource::Container(role)) => {
@@ -116,6 +117,23 @@ pub(super) async fn auth_middleware(
         None => return unauthorized(&AuthenticationError::Nobody),
     };
     handle_remote_request(&ctx, (path, rule), &connection, request, next).await
+}
+
+/// Handles a request from a socket whose file permissions have admitted the caller.
+async fn handle_as_root(
+    ctx: &HandlerContext,
+    (path, rule): (&'static str, RouteAccessRule),
+    actor: AuditActor,
+    mut request: Request<Body>,
+    next: Next,
+) -> Response {
+    request.extensions_mut().insert(Caller::Root);
+    let read = ForwardedReadRequest::of(ctx, rule, &request);
+    let response = run_audited(ctx, path, actor, request, next).await;
+    match read {
+        Some(read) => read.forward(ctx, response).await,
+        None => response,
+    }
 }
 
 /// Authenticates, authorizes and handles a request from another machine.

@@ -36,10 +36,13 @@ pub(crate) fn insert_defaults(shown: &mut Value) {
     if let Some(order) = spec.pointer("/UpdateConfig/Order") {
         back["Order"] = order.clone();
     }
+    let has_resources = spec.pointer("/TaskTemplate/Resources").is_some();
+    let resources =
+        if has_resources { json!({}) } else { json!({"Limits": {}, "Reservations": {}}) };
     let defaults = json!({
         "TaskTemplate": {
             "ContainerSpec": {"StopGracePeriod": 10_000_000_000u64, "DNSConfig": {}},
-            "Resources": {"Limits": {}, "Reservations": {}},
+            "Resources": resources,
             "RestartPolicy": {"Condition": "any", "Delay": 5_000_000_000u64, "MaxAttempts": 0},
             "Placement": {},
         },

@@ -15,11 +15,13 @@ pub(super) use cluster::{cluster, tls_info};
 pub(super) use defaults::insert_defaults;
 pub(super) use job::show_cron_job_update;
 pub(super) use network::{
-    network, network_attachment, network_members, network_services, predefined,
+    assigned_peers, network, network_attachment, network_members, network_services, predefined,
 };
 pub(super) use node::NodeConverter;
 pub(super) use payload::{config, secret};
-pub(super) use service::{created_service, service, service_status, show_new_rollback};
+pub(super) use service::{
+    created_service, service, service_status, show_new_rollback, show_obstacle,
+};
 pub(super) use task::{add_eviction, add_restart_info, task, task_error, task_name};
 
 use serde::Serialize;

@@ -7,7 +7,7 @@ use serde_json::{Map, Value, json};
 use swarm_app::network_request::VNI;
 use swarm_domain::network::mac_of;
 use swarm_domain::task::TaskAddress;
-use swarm_domain::{Network, NodeId, Service, TaskState};
+use swarm_domain::{AssignmentSet, Network, NodeId, Service, TaskState};
 use swarm_state::State;
 
 use super::{task_name, value};
@@ -122,6 +122,9 @@ pub(crate) fn network_members(
             Some((container.id.clone(), members))
         })
         .collect();
+    if state.nodes_in(network.id).next().is_none() {
+        return;
+    }
     shown["Containers"] = containers.into();
     let peers = state.nodes_in(network.id).filter_map(|part| state.node(part.node));
     let peers = peers.filter_map(|node| {
@@ -129,6 +132,12 @@ pub(crate) fn network_members(
         Some(json!({ "Name": name, "IP": node.status.addr?.to_string() }))
     });
     shown["Peers"] = peers.collect();
+}
+
+/// Returns the nodes that take part in a network, as a worker knows them.
+pub(crate) fn assigned_peers(set: &AssignmentSet, network: &Network) -> Value {
+    let peers = set.gateways_in(network.id).filter_map(|it| set.peer(it.node));
+    peers.map(|it| json!({ "Name": it.hostname, "IP": it.underlay_addr() })).collect()
 }
 
 /// Returns the `Services` field that `GET /networks/{id}?verbose=true` adds: the services of a network with their virtual

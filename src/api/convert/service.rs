@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use serde_json::{Map, Value, json};
-use swarm_api_types::status::RouteFailure;
+use swarm_api_types::status::{RouteFailure, ServiceObstacle};
 use swarm_app::services::CreatedService;
 use swarm_domain::service::autoscale::AutoscaleState;
 use swarm_domain::service::instance::ExternalInstance;
@@ -44,6 +44,14 @@ fn put_route_failure(members: &mut Map<String, Value>, state: &State, service: &
             is_misconfigured: failing.is_misconfigured(),
         };
         put(members, "RouteFailure", value(&failure));
+    }
+}
+
+/// Adds to a service's JSON what the service is waiting for, for a client that waits until it has converged.
+pub(crate) fn show_obstacle(shown: &mut Value, state: &State, service: &Service, now: Timestamp) {
+    if let Some(found) = swarm_health::waits::obstacle(state, service, now) {
+        let timeout_seconds = found.outlook.timeout().map(|it| it.as_secs());
+        shown["Obstacle"] = value(&ServiceObstacle { message: found.message, timeout_seconds });
     }
 }
 

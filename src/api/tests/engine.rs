@@ -217,6 +217,8 @@ async fn merged_responses_include_engine_and_cluster() {
     let response = api.post("/networks/create", &overlay).await;
     assert_eq!(response.status, StatusCode::CREATED);
     let response = api.post("/networks/create", &json!({"Name": "n", "Driver": "bridge"})).await;
+    assert_eq!(response.status, StatusCode::CONFLICT);
+    let response = api.post("/networks/create", &json!({"Name": "m", "Driver": "bridge"})).await;
     assert_eq!(response.json(), json!({ "path": "/networks/create" }));
     assert_eq!(api.delete("/networks/default").await.status, StatusCode::BAD_REQUEST);
 }

@@ -14,6 +14,7 @@ pub(crate) mod admission;
 pub mod backups;
 pub mod choices;
 pub mod creation;
+pub mod deleted;
 mod destination;
 pub mod dumps;
 pub mod failover;

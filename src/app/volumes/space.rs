@@ -75,10 +75,14 @@ pub async fn disk_usage(
     join_all(counts).await.into_iter().flatten().collect()
 }
 
+fn has_service(view: &View, claim: &VolumeClaim) -> bool {
+    view.service_named(&claim.service).is_some_and(|it| !it.removing)
+}
+
 /// Returns the name of an existing service that needs a node's volume, because the service writes or reads data there.
-fn needed_by(view: &View, node: NodeId, name: &str) -> Option<String> {
+pub(super) fn needed_by(view: &View, node: NodeId, name: &str) -> Option<String> {
     let copy = view.data().claimed_copy(node, name)?;
-    let owner = copy.claims().iter().find(|it| view.service_named(&it.service).is_some());
+    let owner = copy.claims().iter().find(|it| has_service(view, it));
     owner.map(|it| it.service.clone()).or_else(|| {
         let mut specs = view.user_services().filter_map(|it| view.current_spec(it));
         Some(specs.find(|spec| spec.common_volumes().contains(name))?.name.clone())
@@ -93,7 +97,7 @@ fn original<'a>(view: &'a View, node: NodeId, name: &str) -> Option<&'a Arc<Volu
 }
 
 /// Whether a node's volume is in maintenance, or is the source or the destination of a move in progress.
-fn is_moving(view: &View, node: NodeId, name: &str) -> bool {
+pub(super) fn is_moving(view: &View, node: NodeId, name: &str) -> bool {
     view.claim_table.on_volume(name).any(|claim| {
         let work = claim.maintenance.map(|it| it.work);
         claim.is_in_maintenance() && claim.node == node
@@ -110,7 +114,7 @@ fn replacements(view: &View, node: NodeId, name: &str) -> Vec<CurrentVolumeCopy>
 }
 
 /// Whether a restore of the cluster has lost track of a volume's copies, so that a node's copy may be the best one.
-fn is_untracked(view: &View, node: NodeId, name: &str) -> bool {
+pub(super) fn is_untracked(view: &View, node: NodeId, name: &str) -> bool {
     let data = view.data();
     !data.uncertainties(name).is_empty()
         || data.has_lost_claims(node, name)
@@ -218,7 +222,7 @@ fn stopping_user(view: &View, node: NodeId, name: &str) -> Option<String> {
 /// Returns the changes to the volume claims (the records of which node holds a service's data) after a volume was removed
 /// from a node, so that no service is scheduled back to the removed volume. While other copies of the volume remain, a
 /// claim is kept to record that none of those copies is up to date.
-fn forget(view: &View, node: NodeId, name: &str) -> Vec<Change> {
+pub(super) fn forget(view: &View, node: NodeId, name: &str) -> Vec<Change> {
     let data = view.data();
     let is_left = |other: NodeId| {
         let has_data = data.reported(other, name).is_some_and(|it| !it.empty)
@@ -230,7 +234,7 @@ fn forget(view: &View, node: NodeId, name: &str) -> Vec<Change> {
     for claim in data.claims.on_volume(name) {
         let is_void = claim.node == node || claim.detached;
         // A service that was created in the meantime reports its volume as missing.
-        let is_awaited = view.service_named(&claim.service).is_some();
+        let is_awaited = has_service(view, claim);
         let mut next = VolumeClaim::clone(claim);
         if is_void && !is_awaited && !has_other_copies {
             let expect = Precondition::At(claim.meta.revision);

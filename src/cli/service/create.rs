@@ -5,6 +5,7 @@ use clap::Args;
 use swarm_client::Client;
 use swarm_client::follow::AwaitedServiceChange;
 use swarm_client::image::{self, tagged};
+use swarm_client::observer::{note_if_slow, slow_creation_note};
 use swarm_client::reply;
 use swarm_domain::ServiceSpec;
 use swarm_domain::container::resources::GenericResource;
@@ -138,7 +139,8 @@ impl ServiceCreateArgs {
         if !self.follow.no_resolve_image && !spec.task_template.container_spec.image.contains('@') {
             image::resolve(&mut shell.session(), &mut spec).await?;
         }
-        let created = create(&shell.client, &spec, &self.follow).await?;
+        let note = || shell.out.note(slow_creation_note(&spec.name));
+        let created = note_if_slow(create(&shell.client, &spec, &self.follow), note).await?;
         for warning in created.warnings.iter().flatten() {
             shell.out.warn(warning)?;
         }

@@ -11,6 +11,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::Args;
 use futures::future::BoxFuture;
+use swarm_client::blocked::BlockedError;
 use swarm_client::crash_loop::CrashLoopError;
 use swarm_client::follow::{
     self, AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
@@ -132,20 +133,24 @@ pub(super) async fn wait_for_convergence(
     }
 }
 
-/// Adds to the error about a crash loop in which state the command leaves the service, and what to do next.
+/// Adds to the error about a crash loop or a blocked service in which state the command leaves the service, and what to do next.
 fn with_next_step(
     error: anyhow::Error,
     snapshot: &ObservedServiceState,
     change: AwaitedServiceChange,
 ) -> anyhow::Error {
-    if !error.is::<CrashLoopError>() {
+    let state = if error.is::<CrashLoopError>() {
+        "the swarm keeps restarting the tasks:"
+    } else if error.is::<BlockedError>() {
+        "the change stays in place, and continues once the cause is removed; otherwise"
+    } else {
         return error;
-    }
+    };
     let service = &snapshot.service;
     let can_revert = change == AwaitedServiceChange::Update && service.previous_spec.is_some();
     let (verb, command) = if can_revert { ("revert", "rollback") } else { ("remove", "rm") };
     anyhow!(
-        "{error}\nthe swarm keeps restarting the tasks: fix the service with `swarm service \
+        "{error}\n{state} fix the service with `swarm service \
          update`, or {verb} it with `swarm service {command} {}`",
         service.spec.name
     )
@@ -185,6 +190,9 @@ fn progress_lines(
     lines.push(("overall".to_owned(), ProgressLine::Text(overall)));
     for slot in slots {
         lines.push((slot.label.clone(), ProgressLine::Slot(slot.clone())));
+    }
+    if let Some(reason) = tracker.waiting_reason(snapshot) {
+        lines.push(("waiting".to_owned(), ProgressLine::Text(format!("waiting: {reason}"))));
     }
     if let Some(since) = tracker.converged {
         let left = snapshot.monitor_period().saturating_sub(since.elapsed());

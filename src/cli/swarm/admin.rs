@@ -8,7 +8,7 @@ use serde_json::json;
 use swarm_client::engine_api::payloads::SecretOrConfigKind;
 use swarm_client::reply;
 use swarm_domain::Nanos;
-use swarm_domain::access::swarm_api::{ENGINE, LABEL_API};
+use swarm_domain::access::swarm_api::{ENGINE, NODE};
 use swarm_domain::cluster::{ClusterSpec, DispatcherSpec};
 use swarm_domain::route::ProxySpec;
 use swarm_domain::service::placement::labels::PLACEMENT;
@@ -78,9 +78,9 @@ pub(crate) struct ClusterSpecFlags {
     /// Allow root on workers to read the swarm's state, except secrets, through the local socket (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     worker_reads: Option<bool>,
-    /// Access that a mount of /var/run/docker.sock gives a service, from its next update: the swarm's API with this role,
-    /// or the node's engine (default engine)
-    #[arg(long, value_name = "ROLE", value_parser = ["viewer", "deployer", "operator", ENGINE])]
+    /// What new containers get when they mount /var/run/docker.sock: their node's API as in Docker Swarm, the swarm's API
+    /// with a role, or only the engine (default node)
+    #[arg(long, value_name = "ACCESS", value_parser = [NODE, "viewer", "deployer", "operator", ENGINE])]
     socket_mounts: Option<String>,
     /// Remove unused images and anonymous volumes from nodes whose disk usage exceeds this percentage; 0 to disable
     /// (default 0)
@@ -125,8 +125,8 @@ impl ClusterSpecFlags {
         if let Some(placement) = &self.placement {
             spec.labels.insert(PLACEMENT.to_owned(), placement.clone());
         }
-        if let Some(role) = &self.socket_mounts {
-            spec.labels.insert(LABEL_API.to_owned(), role.clone());
+        if let Some(setting) = &self.socket_mounts {
+            spec.set_socket_mounts(setting);
         }
         if let Some(rebalance) = self.rebalance {
             spec.set_rebalance(rebalance);

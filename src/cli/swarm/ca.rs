@@ -21,6 +21,8 @@ use crate::text::units;
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
 /// The maximum number of consecutive failed polls of a root CA rotation's progress that the command tolerates.
 const MAX_CONSECUTIVE_FAILURES: u32 = 20;
+/// How long the command waits while only nodes that are down are pending.
+const DOWN_NODE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The maximum number of pending nodes that the progress display lists by name.
 const MAX_LISTED_NODES: usize = 5;
 /// The width of a progress bar in characters.
@@ -107,7 +109,7 @@ async fn show(shell: &mut CommandContext, report: &ReportArgs) -> anyhow::Result
 /// Shows the progress of a root CA rotation until it finishes. Returns `false` if the user pressed Ctrl-C.
 async fn follow(shell: &mut CommandContext, screen: Option<StdoutKind>) -> anyhow::Result<bool> {
     let mut display = CaRotationDisplay { screen, drawn: 0, printed: BTreeMap::new() };
-    let mut failures = 0;
+    let (mut failures, mut last_chance) = (0, os::MonotonicInstant::now());
     // One signal listener serves the whole loop, since a Ctrl-C between two listeners would be lost.
     let mut interrupted = std::pin::pin!(os::interrupted());
     loop {
@@ -126,6 +128,14 @@ async fn follow(shell: &mut CommandContext, screen: Option<StdoutKind>) -> anyho
                 display.draw(&mut shell.out, &progress)?;
                 if progress.is_done() {
                     return Ok(true);
+                }
+                if !progress.waits_only_for_down_nodes {
+                    last_chance = os::MonotonicInstant::now();
+                } else if last_chance.elapsed() >= DOWN_NODE_TIMEOUT {
+                    bail!(
+                        "the rotation waits for nodes that are down: start them, or remove them with \
+                         `swarm node rm --force NODE`; it then continues by itself"
+                    );
                 }
             }
             // The cluster may lose its leader temporarily. The rotation then resumes, so polling continues.
@@ -152,6 +162,8 @@ struct CaRotationProgress {
     roots: usize,
     /// The nodes that have not finished the root CA rotation, each with its node state unless that is `ready`.
     pending_nodes: Vec<String>,
+    /// Whether nodes that are down are the only ones that keep the rotation from its next phase.
+    waits_only_for_down_nodes: bool,
 }
 
 impl CaRotationProgress {
@@ -180,7 +192,13 @@ impl CaRotationProgress {
                 format!("{name} ({})", node.status.state)
             }
         });
+        let mut awaited = nodes
+            .iter()
+            .filter(|it| if in_progress { !signed(it) } else { !trusts(it) })
+            .peekable();
         Self {
+            waits_only_for_down_nodes: awaited.peek().is_some()
+                && awaited.all(|it| it.status.state == "down"),
             digest: cluster.desired_root_digest.clone(),
             in_progress,
             nodes: nodes.len(),
@@ -300,7 +318,7 @@ mod tests {
     fn progress_lists_pending_nodes() {
         let nodes = [node("n1", "ready", "old+next", "next"), node("n2", "down", "old", "old")];
         let progress = CaRotationProgress::of(&cluster("old+next", "next", "sha256:ab"), &nodes);
-        assert!(!progress.is_done());
+        assert!(!progress.is_done() && progress.waits_only_for_down_nodes);
         let lines: Vec<String> = progress.lines(0).into_iter().map(|(_, line)| line).collect();
         assert_eq!(
             lines,

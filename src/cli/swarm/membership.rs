@@ -3,6 +3,7 @@
 use clap::{Args, ValueEnum};
 use serde_json::json;
 use swarm_client::address::SshTarget;
+use swarm_client::observer::note_if_slow;
 use swarm_domain::SpecPolicy;
 use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::node::Availability;
@@ -263,7 +264,13 @@ impl JoinArgs {
         start::ensure_daemon_running(shell).await?;
         let mut body = self.address.join_request(&[with_port(&self.manager)], &self.token);
         body["BehindNat"] = self.behind_nat.into();
-        shell.client.join_swarm(&body).await?;
+        let note = || {
+            shell.out.note(format_args!(
+                "Waiting for the manager {} to accept this node...",
+                self.manager
+            ))
+        };
+        note_if_slow(shell.client.join_swarm(&body), note).await?;
         let info = shell.client.system_info().await?;
         let role = if info.swarm.control_available { "manager" } else { "worker" };
         shell.out.line(format_args!("This node joined a swarm as a {role}."))?;
@@ -285,7 +292,8 @@ fn with_port(address: &str) -> String {
 impl LeaveArgs {
     /// Makes this node leave the swarm.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
-        shell.client.leave_swarm(self.force).await?;
+        let note = || shell.out.note("Waiting for the tasks of this node to stop...");
+        note_if_slow(shell.client.leave_swarm(self.force), note).await?;
         shell.out.line("Node left the swarm.")?;
         Ok(())
     }

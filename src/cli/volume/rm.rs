@@ -6,6 +6,7 @@ use anyhow::bail;
 use clap::Args;
 use swarm_api_types::volumes::{UnusedVolume, VolumeRemoval};
 use swarm_client::is_not_found;
+use swarm_client::observer::note_if_slow;
 use swarm_domain::cluster_volume::csi::CsiError;
 use swarm_domain::cluster_volume::{SnapshotReference, name_in_storage};
 
@@ -95,7 +96,8 @@ async fn remove(
         volume: volume.to_owned(),
         force: if_missing == MissingVolumePolicy::Ignore,
     };
-    shell.client.remove_volume(&request).await
+    let note = || shell.out.note(format_args!("Waiting for the node to remove {volume}..."));
+    note_if_slow(shell.client.remove_volume(&request), note).await
 }
 
 /// Returns the warning for a removed cluster volume or snapshot whose creation had failed without a clear result.

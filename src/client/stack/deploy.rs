@@ -17,9 +17,10 @@ use super::plan::{
 };
 use super::timeout::DeployTimeout;
 use super::{diff, relative_paths, rollback, scaling, stack_filter};
+use crate::blocked::BlockedError;
 use crate::crash_loop::CrashLoopError;
 use crate::engine_api::services::ServiceUpdateOptions;
-use crate::observer::ClientWithOutputObserver;
+use crate::observer::{ClientWithOutputObserver, note_if_slow};
 use crate::push::DirectoryImage;
 use crate::{Client, auth, reply};
 
@@ -143,7 +144,7 @@ impl PlannedDeploy {
     }
 }
 
-/// Adds to the error about a crash loop in which state the deployment leaves the stack, and what to do next.
+/// Adds to the error about a crash loop or a blocked service in which state the deployment leaves the stack, and what to do next.
 fn with_next_step(
     error: anyhow::Error,
     stack: &str,
@@ -151,9 +152,14 @@ fn with_next_step(
     source: &DeploySource,
 ) -> anyhow::Error {
     // A failed deployment from git is always undone.
-    if !error.is::<CrashLoopError>() || matches!(source, DeploySource::Git { .. }) {
-        return error;
-    }
+    let next = match source {
+        DeploySource::Git { .. } => return error,
+        _ if error.is::<CrashLoopError>() => {
+            ", and the swarm keeps restarting the tasks: deploy a fix"
+        }
+        _ if error.is::<BlockedError>() => ": remove the cause and deploy again",
+        _ => return error,
+    };
     let other = if matches!(source, DeploySource::Rollback { .. }) {
         format!("choose another deployment from `swarm stack history {stack}`")
     } else if plan.deploy > 1 {
@@ -161,10 +167,7 @@ fn with_next_step(
     } else {
         format!("remove the stack with `swarm stack rm {stack}`")
     };
-    anyhow!(
-        "{error:#}\nthe changes so far stay in place, and the swarm keeps restarting the tasks: \
-         deploy a fix, or {other}"
-    )
+    anyhow!("{error:#}\nthe changes so far stay in place{next}, or {other}")
 }
 
 /// The state of a deployment in progress.
@@ -417,7 +420,14 @@ impl DeploymentInProgress<'_> {
     ) -> anyhow::Result<()> {
         let client = session.client;
         let warnings = match &step.present {
-            None => client.create_service(spec, registry_auth).await?.warnings,
+            None => {
+                let note = || {
+                    session
+                        .out
+                        .note(format_args!("{}", crate::observer::slow_creation_note(&spec.name)))
+                };
+                note_if_slow(client.create_service(spec, registry_auth), note).await?.warnings
+            }
             Some((id, version)) => {
                 let options = ServiceUpdateOptions { rollback: step.is_rollback(), registry_auth };
                 client.update_service_at((id, *version), spec, options).await?.warnings

@@ -8,6 +8,7 @@ use anyhow::{bail, ensure};
 
 use super::timeout::{DeployTimeout, unready_reason};
 use super::{hooks, stack_filter};
+use crate::blocked::BlockedError;
 use crate::crash_loop::{CrashLoopError, OtherServicesState};
 use crate::filters::FilterArgs;
 use crate::follow::{
@@ -97,8 +98,8 @@ struct AwaitedServiceState {
 /// Waits for services of a stack.
 ///
 /// # Errors
-/// Fails if a service does not converge, after the wait for the other services has finished. A crash loop and the timeout end
-/// the wait at once, since the other services may be waiting for the failing one.
+/// Fails if a service does not converge, after the wait for the other services has finished. A crash loop, a service that
+/// needs an operator and the timeout end the wait at once, since the other services may be waiting for the failing one.
 pub(super) async fn wait_for_stack(
     session: &mut ClientWithOutputObserver<'_>,
     name: &str,
@@ -154,13 +155,16 @@ pub(super) async fn wait_for_stack(
         session.out.progress(&lines(&snapshots, &awaited))?;
         let is_finished = awaited.values().all(|one| one.end.is_some());
         let expired = timeout.filter(|it| !is_finished && it.has_expired());
-        let has_crash_loop = awaited.values().any(AwaitedServiceState::is_crash_looping);
-        if is_finished || has_crash_loop || expired.is_some() {
+        let has_crash_loop =
+            awaited.values().any(AwaitedServiceState::failed_with::<CrashLoopError>);
+        let is_blocked = awaited.values().any(AwaitedServiceState::failed_with::<BlockedError>);
+        if is_finished || has_crash_loop || is_blocked || expired.is_some() {
             session.out.wait_finished()?;
             show_task_output(session, &snapshots, &awaited).await?;
             let mut failures = failures(&snapshots, &awaited);
             failures.splice(..0, expired.map(|it| it.message(name)));
             ensure!(!has_crash_loop, CrashLoopError(failures.join("\n")));
+            ensure!(!is_blocked, BlockedError(failures.join("\n")));
             return crate::combine_failures(&failures);
         }
         pause = POLL_INTERVAL;
@@ -183,8 +187,8 @@ impl AwaitedServiceState {
         };
     }
 
-    fn is_crash_looping(&self) -> bool {
-        matches!(&self.end, Some(Err(error)) if error.is::<CrashLoopError>())
+    fn failed_with<E: std::error::Error + Send + Sync + 'static>(&self) -> bool {
+        matches!(&self.end, Some(Err(error)) if error.is::<E>())
     }
 }
 
@@ -251,11 +255,12 @@ fn lines(
         }
         let progress = &snapshot.progress;
         let error = progress.slots.iter().find(|slot| !slot.error.is_empty());
-        let more = match (&one.end, error) {
-            (Some(Ok(())), _) => ", done".to_owned(),
-            (Some(Err(_)), _) => ", failed".to_owned(),
-            (None, Some(slot)) => format!(": {}", slot.error),
-            (None, None) => {
+        let more = match (&one.end, one.follower.waiting_reason(snapshot), error) {
+            (Some(Ok(())), ..) => ", done".to_owned(),
+            (Some(Err(_)), ..) => ", failed".to_owned(),
+            (None, Some(reason), _) => format!(", waiting: {reason}"),
+            (None, None, Some(slot)) => format!(": {}", slot.error),
+            (None, None, None) => {
                 let failure = snapshot.service.route_failure.as_ref();
                 failure.map(|it| format!(", waiting: {}", it.message)).unwrap_or_default()
             }

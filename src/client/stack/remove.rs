@@ -11,7 +11,7 @@ use super::history::is_history_unavailable;
 use super::plan::{ObjectKind, PlanAction, PlanStep, StackPlan};
 use super::{list_with_canaries, stack_filter};
 use crate::filters::FilterArgs;
-use crate::observer::ClientWithOutputObserver;
+use crate::observer::{ClientWithOutputObserver, note_if_slow};
 use crate::os::{self, MonotonicInstant};
 use crate::{Client, is_not_found, reply};
 
@@ -116,7 +116,10 @@ async fn remove_services(
         }
         left = rest;
         for service in going.iter().filter(|_| !left.is_empty()) {
-            wait_until_stopped(session.client, service).await?;
+            let name = &service.spec.name;
+            let note =
+                || session.out.note(format_args!("Waiting for the tasks of {name} to stop..."));
+            note_if_slow(wait_until_stopped(session.client, service), note).await?;
         }
     }
     Ok(is_there)

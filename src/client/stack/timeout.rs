@@ -1,6 +1,5 @@
 //! The timeout of a stack's deployment, and the reasons why services are not ready when it expires.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_values::units;
@@ -41,18 +40,7 @@ impl DeployTimeout {
 /// Returns the message that a service of the stack is not ready, with the reason.
 pub(super) fn unready_reason(snapshot: &ObservedServiceState) -> String {
     let (service, progress) = (&snapshot.service, &snapshot.progress);
-    let errors = progress.slots.iter().map(|slot| slot.error.as_str());
-    let error = errors.chain([snapshot.last_error.as_str()]).find(|it| !it.is_empty());
-    let states = progress.slots.iter().map(|slot| slot.state.as_str()).filter(|it| !it.is_empty());
-    let states = Vec::from_iter(states.collect::<BTreeSet<_>>()).join(", ");
-    let reason = match (error, &service.route_failure) {
-        (Some(error), _) if !progress.converged() => error.to_owned(),
-        (_, Some(failure)) => failure.message.clone(),
-        _ if progress.converged() => "its tasks are still running or being monitored".to_owned(),
-        _ if snapshot.is_updating() => "its rolling update is still in progress".to_owned(),
-        _ if states.is_empty() => "its tasks have not all started".to_owned(),
-        _ => format!("its tasks are {states}"),
-    };
+    let reason = snapshot.unready_reason();
     let (name, running, wanted) = (&service.spec.name, progress.running, progress.wanted);
     format!("service {name} is not ready ({running} out of {wanted} tasks): {reason}")
 }

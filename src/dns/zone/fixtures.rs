@@ -97,6 +97,7 @@ pub(crate) fn set() -> AssignmentSet {
         relay: None,
         guards: false,
         serves_ingress: true,
+        mounts_node_socket: false,
     };
     set.insert(AssignmentItem::Peer(Arc::new(peer)));
     let port = |name: &str, target_port| PortConfig {

@@ -1,7 +1,13 @@
-//! Cluster API access for containers, such as a proxy that discovers services or a management UI.
+//! What a container gets at Docker's socket, such as a proxy that discovers services or a management UI.
 //!
-//! Such a container gets a socket at Docker's default path. The socket serves the swarm API with the role in the
-//! service's label, and gives no access to the engine.
+//! | the service's label, else the cluster's setting | the socket serves |
+//! |---|---|
+//! | `node` (only the cluster) | the node's own API, as in Docker Swarm: its engine, and on a manager the cluster too |
+//! | a role | the cluster's API with that role, and no engine |
+//! | `engine` | the engine itself |
+//!
+//! A role replaces the mount in the spec. The node's socket leaves the spec alone: the node exchanges the mount's source when it
+//! creates the container.
 
 use std::path::{Path, PathBuf};
 
@@ -16,6 +22,10 @@ pub const LABEL_API: &str = crate::labels::API;
 /// The value of the `swarm.api` label that keeps a service's mount of the Docker Engine socket, instead of replacing it
 /// with the cluster API socket.
 pub const ENGINE: &str = "engine";
+/// The cluster setting that gives a mount of the engine's socket the API of its node.
+pub const NODE: &str = "node";
+/// The path of the node's API socket for containers, below the state directory.
+const NODE_SOCKET: &str = "api/node.sock";
 /// The path of the cluster API socket inside containers.
 pub const SOCKET: &str = "/var/run/docker.sock";
 
@@ -27,6 +37,19 @@ pub const ROLES: [AccessRole; 3] = [AccessRole::Viewer, AccessRole::Deployer, Ac
 #[must_use]
 pub fn socket(run_dir: &Path, role: AccessRole) -> PathBuf {
     run_dir.join("api").join(format!("{}.sock", role.as_str()))
+}
+
+/// The path of the socket that replaces the engine's in containers. It is not in the run directory, because it must exist when
+/// the engine restarts standalone containers at boot: the engine would create a directory in its place.
+#[must_use]
+pub fn node_socket(state_dir: &Path) -> PathBuf {
+    state_dir.join(NODE_SOCKET)
+}
+
+/// Whether a path is that of [`node_socket`] on any node.
+#[must_use]
+pub fn is_node_socket(path: &str) -> bool {
+    Path::new(path).ends_with(NODE_SOCKET)
 }
 
 /// Whether a path is Docker's default socket path.
@@ -57,7 +80,33 @@ pub(crate) fn check_label(labels: &Labels) -> Result<(), String> {
     }
 }
 
+impl ClusterSpec {
+    /// Whether a mount of the engine's socket gets the API of its node.
+    #[must_use]
+    pub fn mounts_node_socket(&self) -> bool {
+        self.node_socket == Some(true) && !self.labels.contains_key(LABEL_API)
+    }
+
+    /// Sets what a mount of the engine's socket gets: [`NODE`], [`ENGINE`] or a role.
+    pub fn set_socket_mounts(&mut self, setting: &str) {
+        if setting == NODE {
+            self.labels.remove(LABEL_API);
+            self.node_socket = Some(true);
+        } else {
+            self.labels.insert(LABEL_API.to_owned(), setting.to_owned());
+        }
+    }
+}
+
 impl ServiceSpec {
+    /// Whether a container mounts the engine's socket, at any path, and no label says what it gets there.
+    #[must_use]
+    pub fn accepts_node_socket(&self) -> bool {
+        let mut mounts = self.task_template.containers().flat_map(|it| &it.mounts);
+        !self.labels.contains_key(LABEL_API)
+            && mounts.any(|it| it.kind == MountKind::Bind && is_socket(&it.source))
+    }
+
     /// Replaces a mount of the engine's socket with the swarm API socket, if the service's label, or else the cluster's,
     /// names a role.
     pub fn exchange_socket(&mut self, cluster: &ClusterSpec) {
@@ -110,6 +159,23 @@ mod tests {
         let mount = serde_json::json!([{"Type": "bind", "Source": "/x", "Target": SOCKET}]);
         spec.task_template.container_spec.mounts = serde_json::from_value(mount).unwrap();
         assert!(spec.check_api().unwrap_err().contains("remove the mount"));
+    }
+
+    #[test]
+    fn any_label_takes_precedence_over_the_node_socket() {
+        let mut cluster = ClusterSpec::default();
+        assert!(!cluster.mounts_node_socket(), "an existing cluster keeps its setting");
+        for (setting, is_node) in [(NODE, true), ("viewer", false), (NODE, true), (ENGINE, false)] {
+            cluster.set_socket_mounts(setting);
+            assert_eq!(cluster.mounts_node_socket(), is_node, "{setting}");
+        }
+        let mut spec = ServiceSpec::default();
+        assert!(!spec.accepts_node_socket());
+        let mount = serde_json::json!([{"Type": "bind", "Source": SOCKET, "Target": "/tmp/d"}]);
+        spec.task_template.container_spec.mounts = serde_json::from_value(mount).unwrap();
+        assert!(spec.accepts_node_socket());
+        spec.labels.insert(LABEL_API.to_owned(), ENGINE.to_owned());
+        assert!(!spec.accepts_node_socket());
     }
 
     #[test]

@@ -159,6 +159,10 @@ impl Format {
     pub const VOLUME_LEASES: Self = Self(7);
     /// The first data format version in which the leader can set cluster time back, and doubts a date that is far ahead.
     pub const CLOCK_CORRECTIONS: Self = Self(7);
+    /// A mount of the engine's socket can get the API of its node.
+    pub const NODE_SOCKET: Self = Self(7);
+    /// The claims of a volume that a user has deleted are dropped, unless it vanished while a service used it.
+    pub const DELETED_VOLUMES: Self = Self(7);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(7);
 

@@ -264,6 +264,8 @@ impl LabelFamily {
         match self {
             Self::Api => TaskReplacementOnLabelChange::ForcedOnUpdate(|one, other| {
                 one.api_role() != other.api_role()
+                    || one.accepts_node_socket() != other.accepts_node_socket()
+                        && one.task_template == other.task_template
             }),
             Self::Hook => {
                 TaskReplacementOnLabelChange::IfDifferent(|one, other| !Hooks::are_same(one, other))

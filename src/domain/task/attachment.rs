@@ -11,7 +11,7 @@ use crate::network::NetworkAttachmentSpec;
 use crate::service::placement::Placement;
 use crate::service::policy::{RestartCondition, RestartPolicy};
 use crate::service::{EndpointMode, EndpointSpec};
-use crate::{NodeId, ServiceId, ServiceSpec};
+use crate::{NodeId, ServiceId, ServiceSpec, TaskId};
 
 /// The runtime of a task that represents a standalone container, as in Docker.
 pub const RUNTIME: &str = "attachment";
@@ -23,6 +23,14 @@ pub const LABEL: &str = "com.docker.swarm.attachment";
 
 /// The prefix of the placement constraint that names the container's node.
 const NODE_CONSTRAINT_PREFIX: &str = "node.id==";
+
+/// The key by which the engine's events refer to a standalone container. `container` is the value of its [`LABEL`], or the
+/// engine's ID of a container that was created outside of cluster networks and therefore has no such label.
+#[must_use]
+pub fn event_key(container: &str) -> Option<TaskId> {
+    let of_engine_id = || u128::from_str_radix(container.get(..32)?, 16).ok();
+    container.parse().ok().or_else(|| Some(TaskId::from_bytes(of_engine_id()?.to_be_bytes())))
+}
 
 /// A request to attach a standalone container to a network.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -64,6 +64,8 @@ pub struct VolumeClaim {
     pub failover: Option<FailoverPolicy>,
     /// The automatic failover by which this copy has become the current one, if any.
     pub last_failover: Option<FailoverRecord>,
+    /// Whether the volume was already missing when the service was removed, so that no user has deleted it as unused.
+    pub vanished_in_use: bool,
 }
 
 /// How a service replica uses a volume whose location the cluster records: it writes to the volume, only reads it, or
@@ -241,6 +243,7 @@ impl VolumeClaim {
             maintenance: None,
             failover: None,
             last_failover: None,
+            vanished_in_use: false,
         }
     }
 

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_domain::ServiceSpec;
-use swarm_domain::access::swarm_api::{LABEL_API, SOCKET, is_socket};
+use swarm_domain::access::swarm_api::LABEL_API;
 use swarm_domain::container::{ContainerSpec, DnsConfig, Healthcheck, Ulimit};
 use swarm_domain::labels::extensions;
 use swarm_domain::network::NetworkAttachmentSpec;
@@ -59,15 +59,6 @@ pub(super) fn read(
     container.labels = with_stack_label(fields.pairs("labels"), stack);
     let relative_mounts;
     (container.mounts, relative_mounts) = mounts::read(&fields, objects, stack);
-    let has_engine = container.mounts.iter().any(|it| is_socket(&it.source));
-    if has_engine && !spec.labels.contains_key(LABEL_API) {
-        let message = format!(
-            "services.{name}.volumes: {SOCKET} is the engine API of a single node and does not \
-             list services: to give the container access to the swarm API, set `x-swarm-api: \
-             viewer`, or enable it for all services with `swarm update --socket-mounts viewer`"
-        );
-        fields.log.warn(fields.position, message);
-    }
     devices::read(&fields, &mut spec.task_template);
     let endpoint = spec.endpoint_spec.get_or_insert_with(|| EndpointSpec {
         mode: Some(EndpointMode::Vip),

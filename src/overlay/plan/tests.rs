@@ -63,6 +63,7 @@ fn set() -> AssignmentSet {
             relay: None,
             guards: true,
             serves_ingress: true,
+            mounts_node_socket: false,
         })));
         endpoints.push(Endpoint {
             unconfirmed: false,

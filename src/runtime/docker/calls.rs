@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::collections::BTreeSet;
 use std::io;
 use std::net::Ipv4Addr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
-use bollard::models::{ContainerSummary, ExecConfig};
+use bollard::models::ExecConfig;
 use futures::future::BoxFuture;
 use swarm_domain::cluster_image::ContentDigest;
 use swarm_domain::container::RegistryAuth;
@@ -32,9 +32,9 @@ use crate::directories::{self, DataDirectory};
 use crate::platform::ImageContentAvailability;
 use crate::{
     ClusterImageSource, Container, ContainerChangeHint, ContainerCreationInput,
-    ContainerLogOptions, ContainerPhase, DesiredBridgeNetwork, EngineImageIds, EngineVolume, Error,
-    FenceAction, LogLine, NameServerChange, PauseState, RootUserMapping, Runtime, SwarmMode,
-    TemporaryPause, docker_models, group, spec, stream,
+    ContainerLogOptions, ContainerPhase, DesiredBridgeNetwork, EngineImageIds, EngineObjectKind,
+    EngineVolume, Error, FenceAction, LogLine, NameServerChange, PauseState, RootUserMapping,
+    Runtime, StandaloneContainer, SwarmMode, TemporaryPause, docker_models, group, spec, stream,
 };
 
 impl Runtime for DockerRuntime {
@@ -92,17 +92,8 @@ impl Runtime for DockerRuntime {
         &'a self,
         network: &'a str,
         addr: Ipv4Addr,
-    ) -> BoxFuture<'a, Result<Option<String>, Error>> {
-        Box::pin(async move {
-            let found = self.containers([("network", vec![network.to_owned()])]).await?;
-            let (network, addr) = (network.to_owned(), addr.to_string());
-            // A container that does not run has only the address that it was created with.
-            let has_it = |it: &ContainerSummary| {
-                let endpoint = it.network_settings.as_ref()?.networks.as_ref()?.get(&network)?;
-                endpoint.ipam_config.as_ref()?.ipv4_address.as_ref().map(|known| *known == addr)
-            };
-            Ok(found.into_iter().find(|it| has_it(it) == Some(true)).and_then(|it| it.id))
-        })
+    ) -> BoxFuture<'a, Result<Option<StandaloneContainer>, Error>> {
+        Box::pin(self.find_container_at(network, addr))
     }
 
     fn addresses_by_mac<'a>(
@@ -118,8 +109,16 @@ impl Runtime for DockerRuntime {
         &'a self,
         container: &'a str,
         server: NameServerChange,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { self.update_resolv_conf(container.to_owned(), server).await })
+    ) -> BoxFuture<'a, Result<Option<PathBuf>, Error>> {
+        Box::pin(self.update_resolv_conf(container, server))
+    }
+
+    fn renew_socket_mounts<'a>(&'a self, socket: &'a Path) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async move {
+            let states = ["running", "paused"].map(str::to_owned).to_vec();
+            self.remount_socket(socket, &self.containers([("status", states)]).await?).await;
+            Ok(())
+        })
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<TaskId>, Error>> {
@@ -170,8 +169,8 @@ impl Runtime for DockerRuntime {
         Box::pin(self.verified_pull_record())
     }
 
-    fn watch_images(self: Arc<Self>) -> mpsc::Receiver<()> {
-        stream::watch_images(self)
+    fn watch_objects(self: Arc<Self>, kind: EngineObjectKind) -> mpsc::Receiver<()> {
+        stream::watch_objects(self, kind)
     }
 
     fn pull<'a>(

@@ -1,12 +1,16 @@
 //! The engine's networks that carry the cluster's networks, and the containers in them.
 
-use bollard::models::{NetworkConnectRequest, NetworkInspect};
+use std::net::Ipv4Addr;
+
+use bollard::models::{
+    ContainerSummary, ContainerSummaryStateEnum, NetworkConnectRequest, NetworkInspect,
+};
 use bollard::query_parameters as query;
 use swarm_domain::Task;
 use swarm_domain::network::BRIDGE_LABEL;
 
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT};
-use crate::{DesiredBridgeNetwork, Error, spec};
+use crate::{DesiredBridgeNetwork, Error, StandaloneContainer, spec};
 
 impl DockerRuntime {
     pub(super) async fn inspect_network(&self, name: &str) -> Result<NetworkInspect, Error> {
@@ -27,6 +31,25 @@ impl DockerRuntime {
             })
             .await?;
         Ok(found.into_iter().filter_map(|network| network.name).collect())
+    }
+
+    pub(super) async fn find_container_at(
+        &self,
+        network: &str,
+        addr: Ipv4Addr,
+    ) -> Result<Option<StandaloneContainer>, Error> {
+        use ContainerSummaryStateEnum::{DEAD, EXITED, REMOVING, RESTARTING};
+        let found = self.containers([("network", vec![network.to_owned()])]).await?;
+        let addr = addr.to_string();
+        // A container that does not run has only the address that it was created with.
+        let has_it = |it: &ContainerSummary| {
+            let endpoint = it.network_settings.as_ref()?.networks.as_ref()?.get(network)?;
+            endpoint.ipam_config.as_ref()?.ipv4_address.as_ref().map(|known| *known == addr)
+        };
+        Ok(found.into_iter().find(|it| has_it(it) == Some(true)).and_then(|it| {
+            let has_exited = matches!(it.state, Some(EXITED | RESTARTING | REMOVING | DEAD));
+            Some(StandaloneContainer { id: it.id?, has_exited })
+        }))
     }
 
     /// Connects a container to a network, with the address that the task has in that network.

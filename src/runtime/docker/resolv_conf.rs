@@ -2,13 +2,25 @@
 //!
 //! The engine writes a container's `resolv.conf` with its embedded DNS server (127.0.0.11), which forwards unknown names
 //! to the host's DNS servers. Those cannot resolve services, so the file is changed to name the cluster's DNS server
-//! instead; the engine leaves a changed file alone until the container restarts.
+//! instead. The engine writes it again whenever the container starts. An event would arrive after the container's first query, so
+//! the file is watched with inotify.
 
+use std::collections::BTreeMap;
+use std::io;
+use std::mem::MaybeUninit;
 use std::net::Ipv4Addr;
+use std::os::fd::OwnedFd;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT};
+use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
+use swarm_env::AsyncTaskScope;
+use tokio::io::unix::AsyncFd;
+
+use super::DockerRuntime;
 use crate::{Error, NameServerChange};
 
+const FILE_NAME: &str = "resolv.conf";
 /// The `resolv.conf` line for the engine's embedded DNS server.
 const ENGINE_NAMESERVER: &str = "nameserver 127.0.0.11";
 /// The comment line that precedes the cluster's DNS servers in a container's `resolv.conf`.
@@ -17,35 +29,119 @@ const SWARM_MARKER: &str = "# The swarm's name servers:";
 impl DockerRuntime {
     pub(super) async fn update_resolv_conf(
         &self,
-        id: String,
-        server: NameServerChange,
-    ) -> Result<(), Error> {
-        let found = self
-            .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move {
-                docker.inspect_container(&id, None).await
-            })
-            .await?;
+        id: &str,
+        change: NameServerChange,
+    ) -> Result<Option<PathBuf>, Error> {
+        let found = self.inspect_raw(id).await?;
         let is_chosen =
             found.host_config.and_then(|host| host.dns).is_some_and(|it| !it.is_empty());
-        let Some(path) = found.resolv_conf_path.filter(|path| !path.is_empty() && !is_chosen)
-        else {
-            return Ok(());
+        // The engine reports the file's path only once the container has run.
+        let path = found.resolv_conf_path.filter(|path| !path.is_empty()).map(PathBuf::from);
+        let path = match path {
+            _ if is_chosen => return Ok(None),
+            Some(path) => path,
+            None => self.containers_directory().await?.join(id).join(FILE_NAME),
         };
-        let changed = self.scope.blocking(move || {
-            let before = std::fs::read_to_string(&path)?;
-            match updated_resolv_conf(&before, server) {
-                // Write in place: the container has this inode mounted.
-                Some(after) => std::fs::write(&path, after),
-                None => Ok(()),
+        let failed = |error| Error::Transient(format!("cannot update {FILE_NAME}: {error}"));
+        let watcher = self.resolv_conf_watcher().map_err(failed)?;
+        match self.scope.blocking(move || watcher.change(&path, change)).await {
+            Some(Err(error)) if error.kind() != io::ErrorKind::NotFound => Err(failed(error)),
+            _ => {
+                let is_running = found.state.and_then(|it| it.running) == Some(true);
+                let namespace = found.network_settings.and_then(|it| it.sandbox_key);
+                Ok(namespace.filter(|_| is_running).map(PathBuf::from))
             }
-        });
-        match changed.await {
-            Some(Err(error)) if error.kind() != std::io::ErrorKind::NotFound => {
-                Err(Error::Transient(format!("cannot update the container's resolv.conf: {error}")))
-            }
-            _ => Ok(()),
         }
     }
+
+    async fn containers_directory(&self) -> Result<PathBuf, Error> {
+        let info = |docker: bollard::Docker| async move { docker.info().await };
+        let info = self.call(super::Act::Query, super::FAST_REQUEST_TIMEOUT, info).await?;
+        Ok(Path::new(&info.docker_root_dir.unwrap_or_default()).join("containers"))
+    }
+
+    fn resolv_conf_watcher(&self) -> io::Result<Arc<ResolvConfWatcher>> {
+        let mut known = self.resolv_confs.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(watcher) = &*known {
+            return Ok(Arc::clone(watcher));
+        }
+        let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;
+        #[expect(
+            deprecated,
+            reason = "sound for an `OwnedFd`, and its successor has no safe signature"
+        )]
+        let inotify = AsyncFd::with_interest(inotify, tokio::io::Interest::READABLE)?;
+        let watcher = Arc::new(ResolvConfWatcher { inotify, files: Mutex::default() });
+        self.scope.spawn("resolv.conf watcher", Arc::clone(&watcher).run(self.scope.clone()));
+        Ok(Arc::clone(known.insert(watcher)))
+    }
+}
+
+/// Keeps the cluster's DNS servers in the `resolv.conf` files of containers.
+#[derive(Debug)]
+pub(super) struct ResolvConfWatcher {
+    inotify: AsyncFd<OwnedFd>,
+    /// By the watch descriptor of the container's directory. The lock also serializes the writes.
+    files: Mutex<BTreeMap<i32, WatchedFile>>,
+}
+
+#[derive(Debug)]
+struct WatchedFile {
+    path: PathBuf,
+    servers: Vec<Ipv4Addr>,
+}
+
+impl ResolvConfWatcher {
+    fn files(&self) -> MutexGuard<'_, BTreeMap<i32, WatchedFile>> {
+        self.files.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn change(&self, path: &Path, change: NameServerChange) -> io::Result<()> {
+        let directory = path.parent().ok_or(io::ErrorKind::NotFound)?;
+        let mut files = self.files();
+        let flags = WatchFlags::CLOSE_WRITE | WatchFlags::MOVED_TO;
+        let watch = inotify::add_watch(&self.inotify, directory, flags)?;
+        let new = || WatchedFile { path: path.to_owned(), servers: Vec::new() };
+        let servers = &mut files.entry(watch).or_insert_with(new).servers;
+        match change {
+            NameServerChange::Add(addr) if servers.contains(&addr) => {}
+            NameServerChange::Add(addr) => servers.push(addr),
+            NameServerChange::Remove(addr) => servers.retain(|it| *it != addr),
+        }
+        write(path, change)
+    }
+
+    async fn run(self: Arc<Self>, scope: AsyncTaskScope) {
+        while let Ok(mut ready) = self.inotify.readable().await {
+            ready.clear_ready();
+            let watcher = Arc::clone(&self);
+            scope.blocking(move || watcher.handle_events()).await;
+        }
+    }
+
+    fn handle_events(&self) {
+        let mut buffer = [MaybeUninit::uninit(); 4096];
+        let mut events = inotify::Reader::new(&self.inotify, &mut buffer);
+        while let Ok(event) = events.next() {
+            let mut files = self.files();
+            if event.events().contains(ReadFlags::IGNORED) {
+                files.remove(&event.wd());
+            }
+            let is_it = event.file_name().is_some_and(|it| it.to_bytes() == FILE_NAME.as_bytes());
+            let Some(file) = files.get(&event.wd()).filter(|_| is_it) else { continue };
+            for server in &file.servers {
+                if let Err(error) = write(&file.path, NameServerChange::Add(*server)) {
+                    tracing::debug!(%error, "cannot update the resolv.conf of a container");
+                }
+            }
+        }
+    }
+}
+
+fn write(path: &Path, change: NameServerChange) -> io::Result<()> {
+    let after = updated_resolv_conf(&std::fs::read_to_string(path)?, change);
+    // Write in place: the container has this inode mounted.
+    after.map_or(Ok(()), |after| std::fs::write(path, after))
 }
 
 /// A container's `resolv.conf` with a DNS server of the cluster added or removed; `None` if there is nothing to change.

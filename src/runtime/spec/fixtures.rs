@@ -57,6 +57,7 @@ pub(crate) fn plan_of(spec: swarm_domain::ServiceSpec) -> ContainerCreationInput
         }],
         files_dir: PathBuf::from("/run/swarm/tasks/t"),
         part: String::new(),
+        node_socket: None,
         secrets: Vec::new(),
         configs: Vec::new(),
     }

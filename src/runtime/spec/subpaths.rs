@@ -4,7 +4,8 @@
 use std::path::{Path, PathBuf};
 
 use bollard::models::{Mount as EngineMount, MountType};
-use swarm_domain::container::Mount;
+use swarm_domain::access::swarm_api::is_socket;
+use swarm_domain::container::{Mount, MountKind};
 use swarm_domain::service::TaskTemplate;
 use swarm_domain::volume::subpath::{self, MissingSubpathPolicy};
 
@@ -66,13 +67,20 @@ pub(super) fn mount_point(plan: &ContainerCreationInput, index: usize) -> PathBu
     task.join(format!("{index}-{}", plan.part))
 }
 
-/// The engine's mounts for the mounts in a container's spec. A subpath or an image becomes a bind mount of its mount point.
+/// The engine's mounts for the mounts in a container's spec. A subpath or an image becomes a bind mount of its mount point,
+/// and the engine's socket may become the node's.
 pub(super) fn engine_mounts(plan: &ContainerCreationInput) -> Result<Vec<EngineMount>, Error> {
     let convert = |(index, mount): (usize, &Mount)| {
         let whole = user_mount(mount, plan)?;
         if mount.is_cluster_volume() {
             let source = Some(cluster_volumes::host_path(plan, mount)?.display().to_string());
             return Ok(EngineMount { typ: Some(MountType::BIND), source, ..whole });
+        }
+        if let Some(socket) = &plan.node_socket
+            && mount.kind == MountKind::Bind
+            && is_socket(&mount.source)
+        {
+            return Ok(EngineMount { source: Some(socket.display().to_string()), ..whole });
         }
         let is_image = mount.mounted_image().is_some();
         if mount.subpath().is_none() && !is_image {

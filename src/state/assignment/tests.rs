@@ -411,6 +411,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             relay: None,
             guards: variant % 2 == 0,
             serves_ingress: true,
+            mounts_node_socket: false,
         })),
         _ => AssignmentItem::Endpoints(Arc::new(swarm_domain::network::endpoint::EndpointSet {
             network: network_id(id),

@@ -40,6 +40,17 @@ enum Cause {
     LostNode(String),
 }
 
+impl ClusterVolumeObstacle {
+    /// Whether the obstacle stays until a volume, a plugin or the service is changed.
+    #[must_use]
+    pub const fn is_permanent(&self) -> bool {
+        !matches!(
+            self.cause,
+            Cause::NotCreated(None) | Cause::Attached(_) | Cause::InUse(_) | Cause::LostNode(_)
+        )
+    }
+}
+
 impl fmt::Display for ClusterVolumeObstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.selector, &self.cause) {

@@ -12,7 +12,15 @@ use swarm_domain::node::Reachability;
 use swarm_domain::node::assignment::OverlayPeer;
 use swarm_domain::{Node, NodeId};
 
-use crate::{Table, View};
+use crate::{State, Table, View};
+
+impl State {
+    /// Whether containers that mount the engine's socket get the API of their node.
+    #[must_use]
+    pub fn mounts_node_socket(&self) -> bool {
+        self.cluster.as_ref().is_some_and(|it| it.spec.mounts_node_socket())
+    }
+}
 
 /// Updates the peer entries that may have changed since an earlier state snapshot.
 pub(super) fn update(peers: &mut Table<NodeId, OverlayPeer>, view: &View, before: &View) {
@@ -24,7 +32,8 @@ pub(super) fn update(peers: &mut Table<NodeId, OverlayPeer>, view: &View, before
         nodes.extend(view.nodes.values().filter(depends).map(|node| node.id));
     }
     let ingress = view.ingress_nodes();
-    if view.guards_hosts() != before.guards_hosts() || ingress != before.ingress_nodes() {
+    let settings = |it: &View| (it.guards_hosts(), it.mounts_node_socket());
+    if settings(view) != settings(before) || ingress != before.ingress_nodes() {
         nodes.extend(view.nodes.iter().map(|(id, _)| *id));
     }
     let all = PeerInputs { view, ingress, live_addrs: OnceCell::new(), relays: OnceCell::new() };
@@ -115,5 +124,6 @@ fn peer(all: &PeerInputs<'_>, node: &Node) -> Option<OverlayPeer> {
         relay,
         guards,
         serves_ingress: all.ingress.contains(node),
+        mounts_node_socket: all.view.mounts_node_socket(),
     })
 }

@@ -934,6 +934,8 @@ pub struct VolumeCount {
     /// only this one; empty: all
     #[prost(string, tag = "1")]
     pub volume: ::prost::alloc::string::String,
+    #[prost(bool, tag = "2")]
+    pub without_sizes: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct CountedVolumes {

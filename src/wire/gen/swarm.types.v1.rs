@@ -643,6 +643,9 @@ pub struct Claim {
     /// by which this copy has become the current one
     #[prost(message, optional, tag = "22")]
     pub last_failover: ::core::option::Option<FailoverRecord>,
+    /// the volume was already missing when its service was removed
+    #[prost(bool, tag = "23")]
+    pub vanished_in_use: bool,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FailoverPolicy {
@@ -874,6 +877,9 @@ pub struct Peer {
     /// it serves neither published ports nor routes
     #[prost(bool, tag = "76")]
     pub no_ingress: bool,
+    /// containers that mount the engine's socket get the node's API
+    #[prost(bool, tag = "77")]
+    pub mounts_node_socket: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NatPlace {

@@ -82,6 +82,7 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
                 relay: None,
                 guards: false,
                 serves_ingress: true,
+                mounts_node_socket: false,
             };
             set.insert(AssignmentItem::Peer(Arc::new(peer)));
             for number in [1, 2] {

@@ -78,6 +78,7 @@ fn format_4_claim() -> swarm_domain::VolumeClaim {
         superseded: Vec::new(),
         failover: None,
         last_failover: None,
+        vanished_in_use: false,
         maintenance: None,
     }
 }

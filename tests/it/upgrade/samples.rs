@@ -324,6 +324,7 @@ fn peer() -> OverlayPeer {
         relay: None,
         guards: false,
         serves_ingress: true,
+        mounts_node_socket: false,
     }
 }
 

@@ -224,6 +224,7 @@ impl Server {
             overlay: Arc::clone(&self.fabric) as Arc<dyn OverlayDriver>,
         };
         let settings = swarm_agent::AgentSettings {
+            node_socket: "/nonexistent/node.sock".into(),
             csi_plugins: [].into(),
             local_addr: None,
             data_path: None,

@@ -142,7 +142,10 @@ impl Operator {
                 cluster.env.clock.sleep(Duration::from_secs(60)).await;
                 cluster.world().hosts.iter_mut().for_each(|host| host.is_report_due = true);
             }
-            Command::EnginePrune(host) => self.prune_engine(*host),
+            Command::EnginePrune(host) => {
+                self.prune_engine(*host);
+                self.release_deleted_volumes();
+            }
             other => panic!("{other:?} is resolved to an action of its own"),
         }
         Ok(())
@@ -152,6 +155,8 @@ impl Operator {
     pub(super) async fn deploy(&self) -> Result<(), Error> {
         let file = self.file.lock().unwrap().clone();
         self.remove_services(|name| !file.iter().any(|it| name == it.name)).await?;
+        // A restore has brought back the claims of deleted volumes.
+        self.release_deleted_volumes();
         // Which service comes first is chance.
         let first = usize::try_from(self.seed % 3).unwrap();
         for service in file.iter().cycle().skip(first).take(file.len()) {
@@ -200,6 +205,7 @@ impl Operator {
         let is_listed = |name: &str| self.spec(name).is_ok_and(|it| it.canary().is_none());
         for service in view.user_services().filter(|it| is_meant(&it.name) && is_listed(&it.name)) {
             services::remove(&self.cluster.app(), &root(), &service.name).await?;
+            self.release_deleted_volumes();
         }
         Ok(())
     }
@@ -255,6 +261,24 @@ impl Operator {
             Box::pin(self.perform(&Action::Remove(host, volume.name))).await?;
         }
         Ok(())
+    }
+
+    /// Frees tasks from the deleted volumes that no service mounts, unless the cluster knew them to be missing under a service.
+    fn release_deleted_volumes(&self) {
+        let (view, world) = (self.cluster.view(), &mut *self.cluster.world());
+        for (index, host) in world.hosts.iter().enumerate() {
+            for (name, history) in &host.pruned {
+                let is_needed = |claim: &swarm_domain::VolumeClaim| {
+                    let spec = self.spec(&claim.service).ok();
+                    let mounted = spec.map(|it| it.tied_volumes(claim.slot)).unwrap_or_default();
+                    claim.vanished_in_use || mounted.iter().any(|it| it.name == *name)
+                };
+                let mut claims = view.claims_on(super::hosts::host_id(index), name);
+                if !claims.any(|it| is_needed(it)) && world.oracle.is_binding(*history) {
+                    world.oracle.set_standing(*history, super::oracle::Standing::Offered);
+                }
+            }
+        }
     }
 
     fn prune_engine(&self, host: usize) {

@@ -3,8 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_domain::ServiceSpec;
-use swarm_domain::access::AccessRole;
-use swarm_domain::access::swarm_api::{LABEL_API, is_socket};
+use swarm_domain::access::swarm_api::is_socket;
 use swarm_domain::container::MountKind;
 use swarm_domain::network::ENCRYPTED;
 use swarm_domain::route::TraefikLabelOwner;
@@ -15,10 +14,6 @@ use swarm_domain::task::Slot;
 use super::docker_swarm::{DockerService, DockerSwarm, is_ready};
 use super::plan::{ClusterDefinition, overlaps, subnets};
 use super::record::RecordedService;
-
-/// The images, beside Traefik's, that read the cluster's state from the engine's socket.
-const CLUSTER_READERS: [&str; 5] =
-    ["caddy-docker-proxy", "docker-socket-proxy", "portainer-ce", "portainer-ee", "visualizer"];
 
 /// The names of the affected objects, by what differs for them.
 #[derive(Debug, Default)]
@@ -50,7 +45,6 @@ impl Differences {
     ) {
         self.adapt_constraints(docker, spec);
         self.adapt_ports(service, spec);
-        self.adapt_socket(spec);
         let (name, container) = (spec.name.as_str(), &spec.task_template.container_spec);
         let starts_first =
             spec.update_config.as_ref().is_some_and(|it| it.order == Some(UpdateOrder::StartFirst));
@@ -154,24 +148,6 @@ impl Differences {
             port.published_port = number;
             self.add(&spec.name, format!("the port {number}, which Docker Swarm chose, stays until a file without it is deployed"));
         }
-    }
-
-    fn adapt_socket(&mut self, spec: &mut ServiceSpec) {
-        let container = &spec.task_template.container_spec;
-        let Some(mount) = container.mounts.iter().find(|it| is_socket(&it.source)) else { return };
-        let path = container.image.split('@').next().unwrap_or_default();
-        let image = path.rsplit('/').next().and_then(|it| it.split(':').next()).unwrap_or_default();
-        let reads_cluster =
-            TraefikLabelOwner::is_traefik(container) || CLUSTER_READERS.contains(&image);
-        let text = if spec.labels.contains_key(LABEL_API) {
-            "the label swarm.api decides which API is at the engine's socket"
-        } else if reads_cluster && is_socket(&mount.target) {
-            spec.labels.insert(LABEL_API.to_owned(), AccessRole::Viewer.as_str().to_owned());
-            "the engine's socket becomes the swarm's API, read-only: add `x-swarm-api: viewer` to your files, or `operator` for changes"
-        } else {
-            "the engine's socket shows only its node's containers, and no services: if it needs them, set `x-swarm-api`"
-        };
-        self.add(&spec.name, text);
     }
 
     /// Notes the differences of nodes, networks, standalone containers and the cluster's settings.

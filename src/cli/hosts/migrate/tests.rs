@@ -219,8 +219,8 @@ fn plan_names_what_differs_and_adapts_what_would_not_work() {
     assert_eq!(plan.obstacles, [""; 0]);
     let spec = &plan.definition.services[0];
     assert_eq!(
-        (spec.labels["swarm.api"].as_str(), spec.ingress_ports().next().unwrap().published_port),
-        ("viewer", 30001)
+        (spec.labels.get("swarm.api"), spec.ingress_ports().next().unwrap().published_port),
+        (None, 30001)
     );
     assert_eq!(
         spec.task_template.placement.as_ref().unwrap().constraints,
@@ -232,7 +232,6 @@ fn plan_names_what_differs_and_adapts_what_would_not_work() {
         db: WARNING: the anonymous volume at /acme starts empty, as after every restart
         db: a constraint on node.id becomes node.hostname!=host-b: change it in your files too
         db: tasks see their clients' addresses, not those of the ingress network
-        db: the engine's socket becomes the swarm's API, read-only: add `x-swarm-api: viewer` to your files, or `operator` for changes
         db: the port 30001, which Docker Swarm chose, stays until a file without it is deployed
         host-c: the node is down and is left out, with its volumes: repeat this command when it is back"#]]
         .assert_eq(&plan.differences.lines().into_iter().collect::<Vec<_>>().join("\n"));

@@ -11,6 +11,7 @@ use clap::Args;
 use swarm_api_types::cluster_volumes::ClusterVolumeDetails;
 use swarm_api_types::volumes::VolumeCreateRequest;
 use swarm_client::Client;
+use swarm_client::observer::SLOW_STEP;
 use swarm_domain::cluster_volume::SnapshotReference;
 use swarm_domain::cluster_volume::csi::CsiError;
 use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability};
@@ -47,7 +48,7 @@ async fn wait_for_plugin(
     (name, subject): (&str, &str),
     progress: impl Fn(ClusterVolumeDetails) -> Progress,
 ) -> anyhow::Result<Option<CsiError>> {
-    let (started, mut reported) = (os::now(), None);
+    let (started, mut reported, mut is_announced) = (os::now(), None, false);
     loop {
         let volume = shell.client.find_cluster_volume(name).await?;
         let volume = volume.with_context(|| format!("cluster volume {name} was removed"))?;
@@ -57,6 +58,10 @@ async fn wait_for_plugin(
             Progress::Pending(Some(error)) if reported.as_ref() != Some(&error) => {
                 shell.out.note(format_args!("{error}: retrying"))?;
                 reported = Some(error);
+            }
+            Progress::Pending(None) if !is_announced && os::now().since(started) > SLOW_STEP => {
+                shell.out.note("Waiting for the CSI plugin...")?;
+                is_announced = true;
             }
             Progress::Pending(_) => {}
         }

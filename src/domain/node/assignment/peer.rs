@@ -35,6 +35,8 @@ pub struct OverlayPeer {
     pub guards: bool,
     /// Whether the node serves published ports and routes.
     pub serves_ingress: bool,
+    /// Whether the node gives its own API to containers that mount the engine's socket.
+    pub mounts_node_socket: bool,
 }
 
 impl OverlayPeer {

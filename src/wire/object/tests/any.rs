@@ -581,6 +581,7 @@ fn claim() -> impl Strategy<Value = VolumeClaim> {
                 maintenance,
                 failover: FailoverPolicy::new(std::time::Duration::from_secs(generation % 9), None)
                     .ok(),
+                vanished_in_use: !detached,
                 last_failover: detached.then(|| FailoverRecord {
                     at: since,
                     from_host: volume.clone(),
@@ -731,6 +732,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
                 relay,
                 guards: flags[0],
                 serves_ingress: flags[1],
+                mounts_node_socket: flags[0] != flags[1],
             }
         },
     );

@@ -1,5 +1,5 @@
-//! Gives containers that mount the engine's socket the new one after a restart of the engine. A bind mount keeps the file that it
-//! was made with, and an engine that systemd has not given its socket creates a new file.
+//! Gives running containers the new file of a socket that they mount. A bind mount keeps the file that it was made with, and a
+//! server creates a new one when it restarts, unless systemd holds its socket.
 
 use std::fs::File;
 use std::io;
@@ -10,13 +10,14 @@ use bollard::models::ContainerSummary;
 use nix::mount::{MntFlags, umount2};
 use nix::sched::{CloneFlags, setns, unshare};
 use rustix::fs::CWD;
-use rustix::mount::{MoveMountFlags, OpenTreeFlags, move_mount, open_tree};
+use rustix::mount::{
+    MountFlags, MoveMountFlags, OpenTreeFlags, mount_remount, move_mount, open_tree,
+};
 
 use super::{DockerRuntime, is_process_of};
 
 impl DockerRuntime {
-    pub(super) async fn remount_engine_socket(&self, running: &[ContainerSummary]) {
-        let socket = &self.settings.socket;
+    pub(super) async fn remount_socket(&self, socket: &Path, running: &[ContainerSummary]) {
         for container in running {
             for mount in container.mounts.iter().flatten() {
                 let (Some(id), Some(source), Some(target)) =
@@ -35,14 +36,15 @@ impl DockerRuntime {
                     container: id.clone(),
                     source: source.into(),
                     target: target.into(),
+                    is_read_only: mount.rw == Some(false),
                 };
-                let socket = socket.clone();
-                match self.scope.blocking(move || mount.renew(&socket)).await {
+                let current = socket.to_owned();
+                match self.scope.blocking(move || mount.renew(&current)).await {
                     Some(Ok(true)) => {
-                        tracing::info!(id, "mounted the engine's new socket in a container")
+                        tracing::info!(id, source, "mounted a new socket in a container")
                     }
                     Some(Err(error)) => {
-                        tracing::warn!(id, %error, "cannot mount the engine's new socket in a container");
+                        tracing::warn!(id, source, %error, "cannot mount a new socket in a container: restart the container");
                     }
                     Some(Ok(false)) | None => {}
                 }
@@ -57,6 +59,7 @@ struct SocketMount {
     container: String,
     source: PathBuf,
     target: PathBuf,
+    is_read_only: bool,
 }
 
 fn identity(path: &Path) -> io::Result<(u64, u64)> {
@@ -64,7 +67,7 @@ fn identity(path: &Path) -> io::Result<(u64, u64)> {
 }
 
 impl SocketMount {
-    /// Mounts the source again if it is the engine's socket, and the container has an earlier one. Returns whether it did.
+    /// Mounts the source again if it is the socket, and the container has an earlier one. Returns whether it did.
     fn renew(&self, socket: &Path) -> io::Result<bool> {
         let current = identity(socket)?;
         if identity(&self.source)? != current {
@@ -88,6 +91,9 @@ impl SocketMount {
             let flags =
                 MoveMountFlags::MOVE_MOUNT_F_EMPTY_PATH | MoveMountFlags::MOVE_MOUNT_T_SYMLINKS;
             move_mount(&mount, "", CWD, &self.target, flags)?;
+            if self.is_read_only {
+                mount_remount(&self.target, MountFlags::BIND | MountFlags::RDONLY, "")?;
+            }
             Ok(true)
         };
         // The thread cannot be used again, once it has entered the container's namespace.

@@ -1,0 +1,53 @@
+//! The hint for clusters of earlier releases, in which a mount of the engine's socket does not show the cluster.
+
+use swarm_domain::access::swarm_api::LABEL_API;
+use swarm_state::State;
+
+use super::report::HealthRecommendation;
+
+/// Returns the hint for the first service that gets only the engine, unless an admin has chosen that.
+pub(super) fn hint(state: &State) -> Option<HealthRecommendation> {
+    let cluster = &state.cluster.as_ref()?.spec;
+    if cluster.mounts_node_socket() || cluster.labels.contains_key(LABEL_API) {
+        return None;
+    }
+    let mut specs = state.user_services().filter_map(|it| state.current_spec(it));
+    let service = specs.find(|it| it.accepts_node_socket())?.name.clone();
+    let text = format!(
+        "its mount of the engine's socket shows no services or nodes, unlike in Docker Swarm: to \
+         change that, run `swarm update --socket-mounts node` and `swarm service update --force \
+         {service}`; to keep it, run `swarm update --socket-mounts engine`"
+    );
+    Some(HealthRecommendation { service, text })
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_domain::ServiceSpec;
+    use swarm_state::Precondition;
+    use swarm_state::fixtures::{cluster, commit, put, service, small, version};
+
+    use super::*;
+
+    #[test]
+    fn the_hint_lasts_until_an_admin_chooses() {
+        assert!(hint(&small()).is_none());
+        let mount =
+            serde_json::json!({"Type": "bind", "Source": "/run/docker.sock", "Target": "/d"});
+        let spec = serde_json::json!({"TaskTemplate": {"ContainerSpec": {"Mounts": [mount]}}});
+        let spec: ServiceSpec = serde_json::from_value(spec).unwrap();
+        let mut state = small();
+        let changes = vec![
+            put(version(1, 2, spec), Precondition::Any),
+            put(service(1, 2), Precondition::Any),
+        ];
+        commit(&mut state, changes).0.unwrap();
+        assert!(hint(&state).unwrap().text.contains("--socket-mounts node"));
+        for setting in ["engine", "node"] {
+            let mut chosen = cluster();
+            chosen.spec.set_socket_mounts(setting);
+            commit(&mut state, vec![put(chosen, Precondition::Any)]).0.unwrap();
+            assert!(hint(&state).is_none(), "{setting}");
+        }
+    }
+}
