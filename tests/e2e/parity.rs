@@ -9,9 +9,46 @@ use serde_json::Value;
 
 use crate::lab::{Lab, disk, image_tar, socket, state};
 
-/// One command per line; `{ip}` and `{host}` stand for the host's own values. A line that begins
-/// with `-` only prepares the others.
+mod full;
+
+/// The arguments of the client, in the format of [`steps`]; `{ip}` and `{host}` stand for the host's own values.
 const COMMANDS: &str = include_str!("parity/commands.txt");
+const MANUAL: &str = include_str!("../../docs/docker-swarm.md");
+
+/// A command that both clusters get.
+struct Step {
+    command: &'static str,
+    /// Whether the output is compared, beside the exit status.
+    is_shown: bool,
+    /// Whether the command is meant to fail.
+    fails: bool,
+    /// The words of the manual that describe how the outputs differ.
+    documented: Vec<&'static str>,
+}
+
+/// Parses a script with one command per line. After `- `, the command only prepares others; after `! `, it is meant to fail. A
+/// line that begins with `= ` allows the command above to differ, and quotes the manual's list of differences.
+fn steps(script: &'static str) -> Vec<Step> {
+    let differences = MANUAL.split_once("\n## Differences\n").unwrap().1;
+    let differences = Vec::from_iter(differences.split_whitespace()).join(" ");
+    let mut steps: Vec<Step> = Vec::new();
+    for line in script.lines().filter(|line| !line.is_empty() && !line.starts_with('#')) {
+        if let Some(quote) = line.strip_prefix("= ") {
+            assert!(differences.contains(quote), "docs/docker-swarm.md does not say: {quote}");
+            steps.last_mut().unwrap().documented.push(quote);
+            continue;
+        }
+        let (hidden, failing) = (line.strip_prefix("- "), line.strip_prefix("! "));
+        let command = hidden.or(failing).unwrap_or(line);
+        steps.push(Step {
+            command,
+            is_shown: hidden.is_none(),
+            fails: failing.is_some(),
+            documented: Vec::new(),
+        });
+    }
+    steps
+}
 
 /// JSON members whose values differ from run to run.
 const VOLATILE_FIELDS: [&str; 16] = [
@@ -34,14 +71,13 @@ const VOLATILE_FIELDS: [&str; 16] = [
 ];
 
 /// The output of a client for each command, in a comparable form.
-fn run(client: &str, host: usize, api: &Path) -> Vec<(String, Vec<String>)> {
-    let commands = COMMANDS.lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+fn run(client: &str, host: usize, api: &Path) -> Vec<(Step, Vec<String>)> {
     let docker = format!("{client} -H unix://{}", api.display());
     let own = |line: &str| {
         line.replace("{ip}", &format!("10.99.0.{host}")).replace("{host}", &format!("host-{host}"))
     };
-    let run = |line: &str| {
-        let (line, is_shown) = line.strip_prefix("- ").map_or((line, true), |line| (line, false));
+    let run = |step: Step| {
+        let Step { command: line, is_shown, .. } = step;
         let command = format!("{docker} {}", own(line).replace("$(docker", &format!("$({docker}")));
         let mut shell = Command::new("timeout");
         shell.args(["60", "sh", "-c", &command]).current_dir(state());
@@ -53,9 +89,9 @@ fn run(client: &str, host: usize, api: &Path) -> Vec<(String, Vec<String>)> {
         if status != 0 {
             lines.push(format!("exit status {status}"));
         }
-        (line.to_owned(), lines)
+        (step, lines)
     };
-    commands.map(run).collect()
+    steps(COMMANDS).into_iter().map(run).collect()
 }
 
 /// The lines of a text without the host's own values; JSON gets sorted members.
@@ -153,13 +189,22 @@ fn stock_client_output_matches_docker_swarm() {
             let docker = scope.spawn(|| run(client, 2, &disk(2).join("sock/docker.sock")));
             (run(client, 1, &socket(1)), docker.join().unwrap())
         });
-        let mut found = String::new();
-        for ((line, ours), (_, docker)) in ours.iter().zip(&docker) {
+        let (mut found, mut undocumented) = (String::new(), Vec::new());
+        for ((Step { command: line, documented, .. }, ours), (_, docker)) in
+            ours.iter().zip(&docker)
+        {
             let differences = differences(docker, ours);
+            if differences.is_empty() != documented.is_empty() {
+                undocumented.push(line);
+            }
             if !differences.is_empty() {
                 found.push_str(&format!("$ docker {line}\n{}\n", differences.join("\n")));
             }
         }
         expect_test::expect_file!["parity/differences.txt"].assert_eq(&found);
+        assert!(
+            undocumented.is_empty(),
+            "the lines with `=` do not match the differences: {undocumented:#?}"
+        );
     }
 }

@@ -1,15 +1,15 @@
-//! Traefik's swarm provider in its usual setup: a service that reads the daemon's socket and
-//! forwards clients to other services' tasks.
+//! Traefik in its usual setup: a service that mounts the engine's socket, and forwards clients to other services' tasks (swarm
+//! provider) and to standalone containers (Docker provider).
 
 use std::collections::BTreeSet;
 
-use crate::lab::{IMAGE, Lab, socket, tool};
+use crate::lab::{IMAGE, Lab, tool};
 
 #[test]
 fn traefik_routes_requests_to_every_task() {
     let Some(traefik) = tool("traefik") else { return };
     let lab = Lab::cluster(2, 1);
-    lab.swarm(1, &["network", "create", "front"]);
+    lab.swarm(1, &["network", "create", "--attachable", "front"]);
     let labels = [
         "traefik.enable=true",
         "traefik.http.routers.web.rule=Host(`web.test`)",
@@ -18,12 +18,13 @@ fn traefik_routes_requests_to_every_task() {
     let labels = labels.iter().flat_map(|label| ["--label", label]);
     lab.web(1, "web", 3, &[&["--network", "front"], &labels.collect::<Vec<_>>()[..]].concat());
     let program = format!("type=bind,source={traefik},target=/traefik,readonly");
-    let api = format!("type=bind,source={},target=/swarm.sock", socket(1).display());
+    let api = "type=bind,source=/var/run/docker.sock,target=/var/run/docker.sock,readonly";
     let service = ["service", "create", "--name", "traefik", "--network", "front"];
     let place = ["--publish", "80:80", "--constraint", "node.role==manager"];
-    let mounts = ["--mount", &program, "--mount", &api, IMAGE, "/traefik"];
+    let mounts = ["--mount", &program, "--mount", api, IMAGE, "/traefik"];
     let settings = [
-        "--providers.swarm.endpoint=unix:///swarm.sock",
+        "--providers.docker.network=front",
+        "--providers.docker.exposedByDefault=false",
         "--providers.swarm.network=front",
         "--providers.swarm.exposedByDefault=false",
         "--providers.swarm.refreshSeconds=1",
@@ -42,6 +43,35 @@ fn traefik_routes_requests_to_every_task() {
     };
     lab.until("all tasks are asked", || tasks().len() == 3 && answering() == tasks());
     assert!(ask("other.test").contains("404"));
+
+    // Traefik must choose the address in its own network, among several.
+    let page = ["sh", "-c", "echo alone >/www/index.html; exec httpd -f -p 80 -h /www"];
+    let run = [
+        "run",
+        "--detach",
+        "--name=alone",
+        "--network=front",
+        "--expose=80",
+        "--label=traefik.enable=true",
+    ];
+    let rule = "--label=traefik.http.routers.alone.rule=Host(`alone.test`)";
+    lab.stock(1, &[&run[..], &[rule, IMAGE], &page].concat());
+    for other in ["a", "z"] {
+        lab.stock(1, &["network", "create", "--driver=bridge", other]);
+        lab.stock(1, &["network", "connect", other, "alone"]);
+    }
+    for _ in 0..3 {
+        lab.stock(1, &["restart", "-t", "0", "alone"]);
+        lab.until("the container is asked", || ask("alone.test") == "alone");
+    }
+    let proxy = lab.containers(1, "traefik");
+    lab.act(&["kill", "1", "daemon"]);
+    lab.act(&["start", "1", "daemon"]);
+    lab.until("the node is back", || lab.ready() == 2);
+    lab.stock(1, &["rm", "--force", "alone"]);
+    lab.until("its route is gone", || ask("alone.test").contains("404"));
+    assert_eq!(lab.containers(1, "traefik"), proxy);
+
     lab.swarm(1, &["service", "scale", "web=1"]);
     lab.until("only what is left is asked", || tasks().len() == 1 && answering() == tasks());
     lab.swarm(1, &["service", "rm", "traefik"]);

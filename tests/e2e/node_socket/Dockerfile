@@ -1,0 +1,2 @@
+FROM swarm/test
+CMD ["sh", "-c", "echo built; exec sleep inf"]

@@ -1,0 +1,16 @@
+name: app
+services:
+  page:
+    image: busybox
+    command: sh -c 'echo page >/www/index.html; exec httpd -f -p 80 -h /www'
+    stop_signal: KILL
+    environment: [EDITION]
+    networks:
+      default:
+      ov: {aliases: [front]}
+  side:
+    image: busybox
+    command: sh -c 'echo side >/www/index.html; exec httpd -f -p 80 -h /www'
+    stop_signal: KILL
+networks:
+  ov: {external: true}
