@@ -278,7 +278,8 @@ impl OverlayHandle {
         };
         let mut next = state.desired.next(set, *node, local);
         if depth >= NetworkReconcileScope::Containers && !next.segments.is_empty() {
-            let mac_table = self.mac_table().clone();
+            // The table is used once: the next container with one of its MAC addresses may have another IP address.
+            let mac_table = std::mem::take(&mut *self.mac_table());
             match self.inner.kernel.veth_ports(&state.veth_ports, (&next, &mac_table)).await {
                 Ok(veth_ports) => state.veth_ports = veth_ports,
                 Err(error) => {
