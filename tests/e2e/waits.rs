@@ -81,3 +81,50 @@ fn a_wait_that_only_an_operator_can_end_fails_with_the_remedy() {
     lab.swarm(1, &["service", "rm", "old"]);
     lab.web(1, "new", 1, &[port]);
 }
+
+/// Two services that take eight seconds to stop, one after the other.
+const SLOW_STACK: &str = "
+services:
+  db: &slow
+    image: swarm/test
+    command: sleep inf
+    stop_grace_period: 8s
+    deploy:
+      update_config: {monitor: 100ms}
+  app:
+    <<: *slow
+    depends_on: [db]
+";
+
+#[test]
+fn slow_steps_say_what_they_wait_for() {
+    let lab = Lab::cluster(2, 1);
+    let says = |host, arguments: &[&str], note: &str| {
+        let said = lab.try_swarm(host, arguments);
+        assert!(said.ok && format!("{}{}", said.out, said.err).contains(note), "{said:?}");
+    };
+    let file = state().join("slow.yml");
+    std::fs::write(&file, SLOW_STACK).unwrap();
+    let deploy = ["stack", "deploy", "--resolve-image=never", "-c", file.to_str().unwrap(), "s"];
+    lab.swarm(1, &deploy);
+    says(1, &["stack", "rm", "s"], "Waiting for the tasks of s_app to stop");
+
+    let create = ["service", "create", "--no-resolve-image", "--name=slow", "--mode=global"];
+    let rest = ["--stop-grace-period=8s", "--update-monitor=100ms", IMAGE, "sleep", "inf"];
+    let create = [&create[..], &rest].concat();
+    lab.swarm(1, &create);
+    lab.swarm(1, &["service", "rm", "slow"]);
+    says(1, &create, "the tasks of a removed service with that name must stop first");
+    says(2, &["leave"], "Waiting for the tasks of this node to stop");
+
+    let token = lab.swarm(1, &["join-token", "--quiet", "worker"]);
+    lab.act(&["pause", "1"]);
+    let said = lab.try_swarm(2, &["join", "--token", &token, "10.99.0.1:2377"]);
+    assert!(!said.ok && said.err.contains("does not respond"), "{said:?}");
+    lab.act(&["resume", "1"]);
+
+    // The node that has left is still listed, as down.
+    let said = lab.try_swarm(1, &["ca", "--rotate"]);
+    assert!(said.out.contains("host-2 (down)"), "{said:?}");
+    assert!(!said.ok && said.err.contains("swarm node rm --force"), "{said:?}");
+}

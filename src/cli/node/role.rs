@@ -6,6 +6,7 @@ use std::time::Duration;
 use anyhow::bail;
 use swarm_client::Client;
 use swarm_client::filters::FilterArgs;
+use swarm_client::observer::note_if_slow;
 use swarm_client::reply;
 use swarm_domain::node::Role;
 
@@ -104,21 +105,25 @@ pub(super) async fn replace(shell: &mut CommandContext, name: &str) -> anyhow::R
         Role::Worker => JoinRole::Worker,
     };
     change_role(shell, std::slice::from_ref(&id), Role::Worker).await?;
-    let since = MonotonicInstant::now();
-    loop {
-        match shell.client.remove_node(&id, true).await {
-            Ok(()) => break,
-            // The demoted node is still a member of the managers' Raft group.
-            Err(error)
-                if error.to_string().contains("must be demoted")
-                    && since.elapsed() < RAFT_REMOVAL_TIMEOUT => {}
-            Err(error) => return Err(error),
-        }
-        os::sleep(REMOVAL_RETRY_DELAY).await;
-    }
+    let note = || shell.out.note(format_args!("Waiting for the managers to remove {name}..."));
+    note_if_slow(remove_demoted(&shell.client, &id), note).await?;
     shell.out.text(format_args!(
         "Node {id} was removed from the swarm. If its host still exists, run `swarm leave \
          --force` there.\n\n"
     ))?;
     print_join_command(shell, &me, role).await
+}
+
+async fn remove_demoted(client: &Client, id: &str) -> anyhow::Result<()> {
+    let since = MonotonicInstant::now();
+    loop {
+        match client.remove_node(id, true).await {
+            // The demoted node is still a member of the managers' Raft group.
+            Err(error)
+                if error.to_string().contains("must be demoted")
+                    && since.elapsed() < RAFT_REMOVAL_TIMEOUT => {}
+            result => return result,
+        }
+        os::sleep(REMOVAL_RETRY_DELAY).await;
+    }
 }

@@ -1,8 +1,10 @@
 //! Tests which obstacles need an operator.
 
 use serde_json::{Value, json};
+use swarm_domain::network::tunnel::{TunnelEndpoint, TunnelKey};
 use swarm_domain::node::Reachability;
-use swarm_domain::{ClaimId, TaskState, VolumeClaim};
+use swarm_domain::node::outage::ReplacementHold;
+use swarm_domain::{ClaimId, Format, TaskState, VolumeClaim};
 use swarm_state::fixtures::{commit, create, node, placed, put, service_id, small, version};
 use swarm_state::{Change, Object, Precondition};
 
@@ -82,4 +84,37 @@ fn a_volume_on_a_node_that_stays_down_needs_an_operator() {
     let Obstacle { message, outlook } = after(&state, 600);
     assert_eq!(outlook, Outlook::NeedsOperator);
     assert!(message.starts_with("its volume db is on n1, which is down: start n1"), "{message}");
+}
+
+#[test]
+fn a_degraded_node_and_a_missing_cluster_volume_may_recover() {
+    let mut state = constrained("node.hostname==n1");
+    let mut degraded = node(1);
+    degraded.description.get_or_insert_default().degraded = "its disk is full".to_owned();
+    commit(&mut state, vec![put(degraded, Precondition::Any)]).0.unwrap();
+    assert_eq!(after(&state, 600).outlook, Outlook::MayRecover);
+
+    let mount = json!({"Type": "cluster", "Source": "db", "Target": "/data"});
+    let mut state = unplaced(&json!({"ContainerSpec": {"Mounts": [mount]}}));
+    assert_eq!(after(&state, 600).outlook, Outlook::NeedsOperator, "the nodes need an upgrade");
+    let mut upgraded = node(1);
+    let description = upgraded.description.get_or_insert_default();
+    description.agent_format = Some(Format::NEWEST.0);
+    description.tunnel = Some(TunnelEndpoint::of(TunnelKey([2; 32])));
+    commit(&mut state, vec![put(upgraded, Precondition::Any)]).0.unwrap();
+    assert_eq!(after(&state, 600).outlook, Outlook::MayRecover);
+}
+
+#[test]
+fn a_held_replacement_is_awaited_and_names_its_release() {
+    let mut state = small();
+    commit(&mut state, vec![create(placed(1, 1, 1, TaskState::Running))]).0.unwrap();
+    let mut lost = node(1);
+    lost.status.reachability = Reachability::Unreachable;
+    lost.status.hold =
+        Some(ReplacementHold { until: Timestamp(900_000_000_000), is_widespread: false });
+    commit(&mut state, vec![put(lost, Precondition::Any)]).0.unwrap();
+    let Obstacle { message, outlook } = after(&state, 600);
+    assert_eq!(outlook, Outlook::Resolves);
+    assert!(message.contains("`swarm node drain n1`"), "{message}");
 }

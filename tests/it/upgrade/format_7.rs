@@ -37,6 +37,12 @@ fn a_standby_copy_stores_the_shutdown_that_it_follows() {
 }
 
 #[test]
+fn a_claim_stores_that_its_volume_vanished_in_use() {
+    let claim = VolumeClaim { vanished_in_use: true, ..format_4_claim() };
+    assert_encoding_ends_with(Object::Claim(Arc::new(claim)), &[0xb8, 1, 1]);
+}
+
+#[test]
 fn only_a_chosen_period_of_five_seconds_is_stored_with_a_flag() {
     let stored = |spec| serde_json::to_string(&spec).unwrap();
     assert_eq!(stored(DispatcherSpec::default()), r#"{"HeartbeatPeriod":5000000000}"#);
