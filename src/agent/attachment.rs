@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::task::condition::TaskCondition;
-use swarm_domain::{Position, TaskId, TaskState, TaskStatus};
+use swarm_domain::{NetworkId, Position, Task, TaskId, TaskState, TaskStatus};
 use swarm_runtime::{Error, NameServerChange, Runtime, StandaloneContainer};
 use tokio::sync::{Notify, watch};
 
@@ -25,8 +25,8 @@ const RESERVATION_TTL: Duration = Duration::from_secs(60);
 /// with the same address, and the cluster does not see its request.
 const RELEASE_DELAY: Duration = Duration::from_secs(10);
 /// How often to check whether a standalone container that is attached to a cluster network exists, in addition to
-/// watching the engine's events: `INITIAL_POLL_INTERVAL` while the container is absent, else `POLL_INTERVAL`.
-const INITIAL_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// watching the engine's events: `ABSENT_POLL_INTERVAL` while the container is absent, else `POLL_INTERVAL`.
+const ABSENT_POLL_INTERVAL: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_secs(30);
 
 impl AgentHandle {
@@ -78,6 +78,9 @@ pub(super) struct NetworkAttachmentTaskRunner {
 /// A standalone container with its place in the network.
 struct AttachedContainer {
     container: StandaloneContainer,
+    /// What all attachments of the container have in common.
+    key: String,
+    network: NetworkId,
     addr: Ipv4Addr,
     gateway: Ipv4Addr,
 }
@@ -136,13 +139,30 @@ impl NetworkAttachmentTaskRunner {
                 changed = self.wanted.changed() => if changed.is_err() { return },
                 _ = networks.changed(), if !is_ready => {}
                 () = self.hint.notified() => {}
-                () = clock.sleep(if deadline.is_none() { POLL_INTERVAL } else { INITIAL_POLL_INTERVAL }) => {}
+                () = clock.sleep(if deadline.is_none() { POLL_INTERVAL } else { ABSENT_POLL_INTERVAL }) => {}
             }
         }
         if let Some(joined) = joined {
-            self.set_name_server(&joined, NameServerChange::Remove(joined.gateway)).await;
+            self.leave(&joined).await;
         }
         shared.forget(self.task);
+    }
+
+    /// Removes the network's DNS server from the container, unless the container has been attached to the network again.
+    async fn leave(&self, joined: &AttachedContainer) {
+        let shared = &self.context.shared;
+        let set = Arc::clone(&shared.assignments.borrow());
+        let is_successor = |task: &&Arc<Task>| {
+            let key = set.spec(task.service, task.spec).and_then(|it| it.spec.attached());
+            task.id != self.task && task.is_live() && key == Some(joined.key.as_str())
+        };
+        let mut addresses = set.tasks().filter(is_successor).flat_map(|it| &it.addresses);
+        let addr = IpAddr::V4(joined.addr);
+        match addresses.find(|it| it.network == joined.network) {
+            None => self.set_name_server(joined, NameServerChange::Remove(joined.gateway)).await,
+            Some(next) if next.addr == addr => {}
+            Some(_) => shared.engine_resolvers.send_modify(|all| drop(all.remove(&addr))),
+        }
     }
 
     async fn set_name_server(&self, attached: &AttachedContainer, change: NameServerChange) {
@@ -152,15 +172,17 @@ impl NetworkAttachmentTaskRunner {
 
     /// Finds the standalone container that has the IP address reserved by this network attachment task.
     async fn find_container(&self) -> Result<Option<AttachedContainer>, Error> {
-        let inputs = self.wanted.borrow().inputs.clone();
-        for address in inputs.iter().flat_map(|it| &it.task.addresses) {
+        let Some(inputs) = self.wanted.borrow().inputs.clone() else { return Ok(None) };
+        for address in &inputs.task.addresses {
             let network =
                 self.context.shared.networks.borrow().ready.get(&address.network).cloned();
             let (Some(network), IpAddr::V4(addr)) = (network, address.addr) else {
                 return Err(Error::Transient("its network is not ready".to_owned()));
             };
             if let Some(container) = self.context.runtime.container_at(&network.name, addr).await? {
-                return Ok(Some(AttachedContainer { container, addr, gateway: network.gateway }));
+                let key = inputs.spec.attached().unwrap_or_default().to_owned();
+                let (network, gateway) = (address.network, network.gateway);
+                return Ok(Some(AttachedContainer { container, key, network, addr, gateway }));
             }
         }
         Ok(None)

@@ -13,7 +13,8 @@ use std::os::unix::fs::{
 use std::path::{Path, PathBuf};
 
 use swarm_domain::TaskId;
-use swarm_domain::container::{DnsConfig, FileTarget};
+use swarm_domain::container::{DnsConfig, EMBEDDED_DNS_SERVER, FileTarget};
+use swarm_domain::task::TASK_FILES_DIRECTORY;
 use swarm_env::ResolverConfig;
 use swarm_env::files::private_dir;
 use swarm_runtime::group::PAUSE_CONTAINER;
@@ -40,7 +41,7 @@ pub(super) struct TaskFiles {
 impl TaskFiles {
     /// Creates the handle for the task files, which are kept in a subdirectory of the node's run directory.
     pub(super) fn new(run_dir: &Path) -> Self {
-        Self { base: run_dir.join("tasks"), subpaths: subpath_directory(run_dir) }
+        Self { base: run_dir.join(TASK_FILES_DIRECTORY), subpaths: subpath_directory(run_dir) }
     }
 
     /// The directory with the secret, config and `resolv.conf` files of one task.
@@ -213,8 +214,8 @@ fn write_file(path: &Path, content: &[u8], owner: &FileOwnership) -> io::Result<
     file.set_permissions(fs::Permissions::from_mode(owner.mode))
 }
 
-/// The content of `resolv.conf`: the node's gateway as name server and the host's search domains,
-/// each replaced by the user's own if the spec has any.
+/// The content of `resolv.conf`: the node's gateway as name server, and the user's search domains or else the host's. With the
+/// user's name servers it names the engine's DNS server, which queries the gateway first and then those.
 fn resolv_conf(
     network: &DesiredBridgeNetwork,
     dns: Option<&DnsConfig>,
@@ -222,13 +223,8 @@ fn resolv_conf(
 ) -> String {
     let ours = DnsConfig::default();
     let dns = dns.unwrap_or(&ours);
-    let mut text = String::new();
-    if dns.nameservers.is_empty() {
-        text.push_str(&format!("nameserver {}\n", network.gateway));
-    }
-    for server in &dns.nameservers {
-        text.push_str(&format!("nameserver {server}\n"));
-    }
+    let server = if dns.nameservers.is_empty() { network.gateway } else { EMBEDDED_DNS_SERVER };
+    let mut text = format!("nameserver {server}\n");
     let search = if dns.search.is_empty() { host_search } else { dns.search.as_slice() };
     if !search.is_empty() {
         text.push_str(&format!("search {}\n", search.join(" ")));
@@ -276,7 +272,7 @@ mod tests {
             search: vec!["a".to_owned(), "b".to_owned()],
             options: vec!["ndots:2".to_owned()],
         };
-        let text = "nameserver 9.9.9.9\nsearch a b\noptions ndots:2\n";
+        let text = "nameserver 127.0.0.11\nsearch a b\noptions ndots:2\n";
         assert_eq!(resolv_conf(&network(), Some(&own), &host), text);
     }
 

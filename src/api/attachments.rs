@@ -1,8 +1,12 @@
-//! `POST /containers/create`, `/networks/{id}/connect` and `/networks/{id}/disconnect`: attaches standalone containers to
-//! cluster networks.
+//! `POST /containers/create`, `/containers/{id}/rename`, `/networks/{id}/connect` and `/networks/{id}/disconnect`: attaches
+//! standalone containers to cluster networks.
 //!
 //! The engine knows only the bridges that back those networks. The cluster first assigns the container an address in each
 //! network (`app::attachments`); then the request is rewritten for the engine.
+
+mod shared_address;
+
+use std::net::Ipv4Addr;
 
 use axum::body::{Body, Bytes};
 use axum::extract::{Path, State};
@@ -10,18 +14,19 @@ use axum::response::Response;
 use http::{Request, StatusCode, header, request};
 use serde_json::{Map, Value, json};
 use swarm_app::attachments::{
-    self, ExistingContainer, NetworkChange, bridge, exists_on_engine, is_predefined, release,
-    reserve,
+    self, ExistingContainer, NetworkChange, bridge, exists_on_engine, is_predefined, reserve,
 };
 use swarm_domain::TaskId;
+use swarm_domain::container::EMBEDDED_DNS_SERVER;
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest, LABEL};
 use swarm_domain::task::{LABEL_NODE, LABEL_SERVICE_NAME};
 use swarm_domain::text::url::escape;
 
+use self::shared_address::{release_unused, share_address};
 use super::context::HandlerContext;
 use super::error::Error;
 use super::extract::{ApiRequest, BODY_BYTES_MAX};
-use super::translation::{EngineTranslation, mounts_engine_socket};
+use super::translation::{EngineTranslation, STATIC_ADDRESS_OPTION, mounts_engine_socket};
 use super::version::{ApiVersion, RequestedVersion, VersionPrefix};
 
 /// `POST /containers/create`: creates a standalone container, with an address in each cluster network that it joins.
@@ -32,17 +37,20 @@ pub(super) async fn create(
     request: Request<Body>,
 ) -> Result<Response, Error> {
     let (parts, mut body, mut wanted) = read(request).await?;
-    EngineTranslation::of(&ctx).normalize_container(&mut wanted);
     if mounts_engine_socket(&wanted)
         && let Some(socket) = ctx.deps.control.node_socket().await
     {
         EngineTranslation::exchange_socket(&mut wanted, &socket.to_string_lossy());
         body = wanted.to_string().into();
     }
+    EngineTranslation::of(&ctx).normalize_container(&mut wanted);
     let name = req.params.get("name").unwrap_or_default();
-    let container = TaskId::from_bytes(ctx.deps.env.entropy.id()).to_string();
-    let attachments =
-        reserve(&ctx.app, &req.by.caller, &container, &attachment_requests(&wanted, name)).await?;
+    let mut container = TaskId::from_bytes(ctx.deps.env.entropy.id()).to_string();
+    let mut requests = attachment_requests(&wanted, name);
+    for request in &mut requests {
+        container = share_address(&ctx, request).await.unwrap_or(container);
+    }
+    let attachments = reserve(&ctx.app, &req.by.caller, &container, &requests).await?;
     if attachments.is_empty() {
         return ctx.engine.forward(Request::from_parts(parts, Body::from(body)), version).await;
     }
@@ -70,15 +78,15 @@ pub(super) async fn connect(
     request: Request<Body>,
 ) -> Result<Response, Error> {
     let (parts, body, wanted) = read(request).await?;
-    let attachments = match inspect(&ctx, &wanted, version).await {
+    let container = wanted["Container"].as_str().unwrap_or_default();
+    let attachments = match inspect(&ctx, container, version).await {
         Some(found) if !is_predefined(&text) => {
-            let name = found["Name"].as_str().unwrap_or_default();
-            let id = found["Config"]["Labels"][LABEL].as_str().or_else(|| found["Id"].as_str());
-            let network = EngineTranslation::of(&ctx).network_name(&text).to_owned();
-            let wanted_network = attachment_request(&network, &wanted["EndpointConfig"], name);
+            let known = EngineTranslation::of(&ctx);
+            let (network, endpoint) = (known.network_name(&text), &wanted["EndpointConfig"]);
+            let mut request = existing_request(&known, &found, network, endpoint);
+            share_address(&ctx, &mut request).await;
             let attachments =
-                reserve(&ctx.app, &req.by.caller, id.unwrap_or_default(), &[wanted_network])
-                    .await?;
+                reserve(&ctx.app, &req.by.caller, attachment_key(&found), &[request]).await?;
             attachments.into_iter().next().map(|attachment| (attachment, found))
         }
         // The engine reports that the container does not exist.
@@ -107,29 +115,58 @@ pub(super) async fn disconnect(
     request: Request<Body>,
 ) -> Result<Response, Error> {
     let (parts, body, wanted) = read(request).await?;
-    let found = inspect(&ctx, &wanted, version).await.unwrap_or_default();
+    let name = wanted["Container"].as_str().unwrap_or_default();
+    let found = inspect(&ctx, name, version).await.unwrap_or_default();
     let ours = bridge(EngineTranslation::of(&ctx).network_name(&text));
     let networks = &found["NetworkSettings"]["Networks"];
     if text != ours && !networks[&text].is_null() || networks[&ours].is_null() {
         if found.is_null() || exists_on_engine(&ctx.app, &text).await {
             return ctx.engine.forward(Request::from_parts(parts, Body::from(body)), version).await;
         }
-        let name = wanted["Container"].as_str().unwrap_or_default();
         let text = format!("container {name} is not connected to network {text}");
         return Err(Error::new(StatusCode::NOT_FOUND, text));
     }
     existing_container(&found).may_leave(&text)?;
     let path = format!("/networks/{}/disconnect", escape(&ours));
     let response = ctx.engine.forward(with_path(parts, &path, Body::from(body))?, version).await?;
-    let addr = networks[&ours]["IPAMConfig"]["IPv4Address"].as_str();
-    if let (true, Some(addr)) =
-        (response.status().is_success(), addr.and_then(|it| it.parse().ok()))
+    if let Some(addr) =
+        configured_address(&networks[&ours]).filter(|_| response.status().is_success())
     {
         let gateway = networks[&ours]["Gateway"].as_str().and_then(|it| it.parse().ok());
         if let (Some(id), Some(gateway)) = (found["Id"].as_str(), gateway) {
             ctx.deps.control.set_name_server(id, NetworkChange::Left { addr, gateway }).await;
         }
-        release(&ctx.app, &[addr]).await;
+        release_unused(&ctx, &ours, addr).await;
+    }
+    Ok(response)
+}
+
+/// `POST /containers/{id}/rename`: renames a container, and its entries in the cluster's DNS.
+pub(super) async fn rename(
+    State(ctx): State<HandlerContext>,
+    req: ApiRequest,
+    axum::Extension(RequestedVersion(version)): VersionPrefix,
+    request: Request<Body>,
+) -> Result<Response, Error> {
+    let response = ctx.engine.forward(request, version).await?;
+    let name = req.params.get("name").filter(|_| response.status().is_success());
+    let found = inspect(&ctx, name.unwrap_or_default().trim_start_matches('/'), None).await;
+    let Some(found) = found.filter(|it| existing_container(it).service.is_none()) else {
+        return Ok(response);
+    };
+    let (known, mut requests) = (EngineTranslation::of(&ctx), Vec::new());
+    for (bridge, endpoint) in found["NetworkSettings"]["Networks"].as_object().into_iter().flatten()
+    {
+        if let Some(network) =
+            known.behind(bridge).filter(|_| configured_address(endpoint).is_some())
+        {
+            let mut request = existing_request(&known, &found, &network.name, endpoint);
+            share_address(&ctx, &mut request).await;
+            requests.push(request);
+        }
+    }
+    if let Err(error) = reserve(&ctx.app, &req.by.caller, attachment_key(&found), &requests).await {
+        tracing::warn!(%error, container = name, "the renamed container keeps its former name in DNS");
     }
     Ok(response)
 }
@@ -151,15 +188,26 @@ fn with_path(mut parts: request::Parts, path: &str, body: Body) -> Result<Reques
     Ok(Request::from_parts(parts, body))
 }
 
-/// The engine's description of the container that a request names; `None` if the container does not
-/// exist.
-async fn inspect(
-    ctx: &HandlerContext,
-    wanted: &Value,
-    version: Option<ApiVersion>,
-) -> Option<Value> {
-    let name = wanted["Container"].as_str().filter(|name| !name.is_empty())?;
+/// The engine's description of a container; `None` if the container does not exist.
+async fn inspect(ctx: &HandlerContext, name: &str, version: Option<ApiVersion>) -> Option<Value> {
+    if name.is_empty() {
+        return None;
+    }
     ctx.engine.query(&format!("/containers/{}/json", escape(name)), version).await
+}
+
+/// Returns what links an inspected container to its attachments.
+fn attachment_key(found: &Value) -> &str {
+    found["Config"]["Labels"][LABEL].as_str().or_else(|| found["Id"].as_str()).unwrap_or_default()
+}
+
+/// Returns the address in an endpoint's settings, which the container has whenever it runs.
+fn configured_address(endpoint: &Value) -> Option<Ipv4Addr> {
+    endpoint["IPAMConfig"]["IPv4Address"].as_str()?.parse().ok()
+}
+
+fn strings(list: &Value) -> impl Iterator<Item = &str> {
+    list.as_array().into_iter().flatten().filter_map(Value::as_str)
 }
 
 /// Extracts from the Docker Engine's container inspect response the fields that decide whether the container may join or
@@ -186,8 +234,9 @@ async fn forward(
         Err(error) => Err(error),
     };
     if !response.as_ref().is_ok_and(|response| response.status().is_success()) {
-        let addrs: Vec<_> = attachments.iter().map(|attachment| attachment.addr).collect();
-        release(&ctx.app, &addrs).await;
+        for it in attachments {
+            release_unused(ctx, &bridge(&it.network), it.addr).await;
+        }
     }
     response
 }
@@ -201,16 +250,37 @@ fn attachment_requests(wanted: &Value, name: &str) -> Vec<AttachmentRequest> {
     let mut requests: Vec<AttachmentRequest> = Vec::new();
     for key in mode.into_iter().chain(keys).filter(|key| !is_predefined(key)) {
         if requests.iter().all(|it| it.network != key) {
-            requests.push(attachment_request(key, &endpoints[key], name));
+            let name_servers = strings(&wanted["HostConfig"]["Dns"]).map(str::to_owned).collect();
+            requests.push(AttachmentRequest {
+                name_servers,
+                ..attachment_request(key, &endpoints[key], name)
+            });
         }
     }
     requests
 }
 
-/// Builds a container's request to attach to a network, with the DNS aliases from its endpoint settings.
+/// Builds a container's request to attach to a network, with the DNS aliases and the address from its endpoint settings.
 fn attachment_request(network: &str, endpoint: &Value, name: &str) -> AttachmentRequest {
-    let given = endpoint["Aliases"].as_array().into_iter().flatten().filter_map(Value::as_str);
-    attachments::attachment_request(network, name, given)
+    AttachmentRequest {
+        network: network.to_owned(),
+        aliases: attachments::dns_names(name, strings(&endpoint["Aliases"])),
+        addr: configured_address(endpoint),
+        name_servers: Vec::new(),
+    }
+}
+
+/// Builds the request of an inspected container to attach to a network.
+fn existing_request(
+    known: &EngineTranslation,
+    found: &Value,
+    network: &str,
+    endpoint: &Value,
+) -> AttachmentRequest {
+    let servers = known.after_cluster_dns(&found["HostConfig"]["Dns"]).unwrap_or_default();
+    let name_servers = strings(&servers).map(str::to_owned).collect();
+    let name = found["Name"].as_str().unwrap_or_default();
+    AttachmentRequest { name_servers, ..attachment_request(network, endpoint, name) }
 }
 
 /// Rewrites a container creation request for the local Docker Engine, so that it uses the engine networks and IP
@@ -229,10 +299,11 @@ fn rewrite_create_request(
     if let Some(attachment) = attachments.iter().find(|it| it.requested_network == mode) {
         host.insert("NetworkMode".to_owned(), bridge(&attachment.network).into());
     }
-    // The node's own DNS server resolves the cluster's names.
-    let has_dns = host.get("Dns").and_then(Value::as_array).is_some_and(|all| !all.is_empty());
-    if let Some(attachment) = attachments.first().filter(|_| !has_dns) {
-        host.insert("Dns".to_owned(), json!([attachment.gateway.to_string()]));
+    // The node's own DNS server resolves the cluster's names, and refuses others if the container has its own servers.
+    if let Some(gateway) = attachments.first().map(|it| it.gateway.to_string()) {
+        let own = host.remove("Dns").unwrap_or_default();
+        let own = strings(&own).filter(|it| it.parse() != Ok(EMBEDDED_DNS_SERVER));
+        host.insert("Dns".to_owned(), [gateway.as_str()].into_iter().chain(own).collect());
     }
     let config =
         object_member(whole, "NetworkingConfig").ok_or_else(|| wrong("NetworkingConfig"))?;
@@ -262,9 +333,13 @@ fn rewrite_connect_request(
 /// assigned.
 fn endpoint(attachment: &AttachmentAddress, given: Value) -> Result<Value, Error> {
     let mut endpoint = if given.is_object() { given } else { json!({}) };
-    for (member, flag) in [("IPv4Address", "--ip"), ("IPv6Address", "--ip6")] {
-        let own = endpoint["IPAMConfig"][member].as_str().unwrap_or_default();
-        attachments::reject_static_address(&attachment.network, flag, own)?;
+    let chosen = |member: &str| endpoint["IPAMConfig"][member].as_str().unwrap_or_default();
+    attachments::check_static_address(attachment, chosen("IPv4Address"), chosen("IPv6Address"))?;
+    if configured_address(&endpoint).is_some() {
+        let options = endpoint.as_object_mut().and_then(|it| object_member(it, "DriverOpts"));
+        let options =
+            options.ok_or_else(|| Error::bad_request("DriverOpts must be a JSON object"))?;
+        options.insert(STATIC_ADDRESS_OPTION.to_owned(), "true".into());
     }
     // The engine would prefer this ID to the network's name.
     endpoint["NetworkID"] = "".into();
@@ -312,7 +387,14 @@ mod tests {
         });
         let wishes = attachment_requests(&wanted, "/tool");
         let aliases = vec!["db".to_owned(), "tool".to_owned()];
-        assert_eq!(wishes, [AttachmentRequest { network: "back".to_owned(), aliases }]);
+        assert_eq!(
+            wishes,
+            [AttachmentRequest {
+                network: "back".to_owned(),
+                aliases,
+                ..AttachmentRequest::default()
+            }]
+        );
         let labels = [(LABEL, "c".to_owned()), (LABEL_NODE, "n".to_owned())];
         let body = rewrite_create_request(&[attachment("back")], labels, wanted).unwrap();
         assert_eq!(body["HostConfig"], json!({"NetworkMode": "swarm-back", "Dns": ["10.9.0.2"]}));
@@ -330,7 +412,9 @@ mod tests {
         };
         let plain = container(json!({}), json!({"bridge": {}}));
         let own = json!({"EndpointConfig": {"IPAMConfig": {"IPv4Address": "10.9.0.9"}}});
-        assert!(refused(&plain, own).message.contains("remove --ip"));
+        assert!(refused(&plain, own).message.contains("upgrade all managers"));
+        let own = json!({"EndpointConfig": {"IPAMConfig": {"IPv4Address": "ten"}}});
+        assert!(refused(&plain, own).message.contains("not an IPv4 address"));
         let own = json!({"EndpointConfig": {"IPAMConfig": {"IPv6Address": "fd00:9::9"}}});
         assert!(refused(&plain, own).message.contains("remove --ip6"));
         let task = container(json!({LABEL_SERVICE_NAME: "web"}), json!({}));

@@ -84,7 +84,7 @@ fn is_named(name: &str, pattern: &str) -> bool {
     }
 }
 
-/// Finds a network of the cluster. A short prefix of its ID counts unless the engine has a network that the text names.
+/// Finds a network of the cluster. A short prefix of its ID counts only if the engine responds, and has no network of that name.
 async fn find<'a>(
     ctx: &HandlerContext,
     known: &'a EngineTranslation,
@@ -95,7 +95,8 @@ async fn find<'a>(
     }
     let mut found = known.networks().filter(|it| it.id.to_string().starts_with(text));
     let network = found.next().filter(|_| found.next().is_none())?;
-    (!exists_on_engine(&ctx.app, text).await).then_some(network)
+    let is_unambiguous = ctx.engine.is_available().await && !exists_on_engine(&ctx.app, text).await;
+    is_unambiguous.then_some(network)
 }
 
 /// `GET /networks/{id}`: returns a network of the cluster or of the local engine.

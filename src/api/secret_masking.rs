@@ -7,11 +7,11 @@ use swarm_domain::task::{LABEL_SECRET_VARIABLES, parse_secret_variables};
 const MASK: &str = "(secret)";
 
 /// Masks the values of secret environment variables in a container inspect response. A label of the container lists which
-/// variables are secret. Returns whether there are any.
-pub(super) fn mask_secret_variables(inspected: &mut Value) -> bool {
-    let Some(config) = inspected.get_mut("Config") else { return false };
+/// variables are secret.
+pub(super) fn mask_secret_variables(inspected: &mut Value) {
+    let Some(config) = inspected.get_mut("Config") else { return };
     let names = config.get("Labels").and_then(|it| it.get(LABEL_SECRET_VARIABLES)?.as_str());
-    let Some(names) = names.map(str::to_owned) else { return false };
+    let Some(names) = names.map(str::to_owned) else { return };
     let lines = config.get_mut("Env").and_then(Value::as_array_mut);
     for line in lines.into_iter().flatten() {
         let name = line.as_str().and_then(|line| line.split_once('=')).map(|(name, _)| name);
@@ -20,7 +20,6 @@ pub(super) fn mask_secret_variables(inspected: &mut Value) -> bool {
             *line = format!("{name}={MASK}").into();
         }
     }
-    true
 }
 
 #[cfg(test)]
@@ -33,9 +32,10 @@ mod tests {
     fn only_secret_variables_are_masked() {
         let inspected = |labels: Value| json!({"Config": {"Labels": labels, "Env": ["A=1", "PASSWORD=a=b", "PATH=/bin"]}});
         let mut with = inspected(json!({LABEL_SECRET_VARIABLES: "TOKEN PASSWORD"}));
-        assert!(mask_secret_variables(&mut with));
+        mask_secret_variables(&mut with);
         assert_eq!(with["Config"]["Env"], json!(["A=1", "PASSWORD=(secret)", "PATH=/bin"]));
         let mut without = inspected(Value::Null);
-        assert!(!mask_secret_variables(&mut without) && without == inspected(Value::Null));
+        mask_secret_variables(&mut without);
+        assert_eq!(without, inspected(Value::Null));
     }
 }

@@ -345,6 +345,7 @@ const ROUTES: &[ApiRoute] = &[
     route!(DELETE, "/x/v1/dashboard", routes::unpublish_dashboard, Admin, Swarm),
     route!(GET, "/swarm/unlockkey", swarm::unlock_key, Admin, Swarm),
     route!(POST, "/containers/create", attachments::create, Admin, Swarm),
+    route!(POST, "/containers/{id}/rename", attachments::rename, Admin, Swarm),
     route!(POST, "/networks/prune", networks::prune, Admin, Swarm),
     route!(POST, "/networks/{id}/connect", attachments::connect, Admin, Swarm),
     route!(POST, "/networks/{id}/disconnect", attachments::disconnect, Admin, Swarm),

@@ -5,6 +5,7 @@
 //! | the overlay network `back`, with the cluster's ID | the bridge network `swarm-back` |
 //! | a mount of `/var/run/docker.sock` | a mount of the node's socket |
 //! | a standalone container as it was created | also labels, a DNS server and an address from the cluster |
+//! | a task with the mounts of its service | also mounts of secrets, configs and `resolv.conf` |
 //!
 //! So a container that is created again from its description gets the same networks and mounts.
 
@@ -13,6 +14,7 @@ mod responses;
 
 use std::sync::Arc;
 
+use serde_json::Value;
 use swarm_domain::network::BRIDGE_PREFIX;
 use swarm_domain::{AssignmentSet, Network, NodeId};
 use swarm_state::View;
@@ -24,6 +26,9 @@ use super::lookup;
 
 /// The number of characters of a network ID that `docker network ls` shows.
 const SHORT_ID_LENGTH: usize = 12;
+
+/// The option of an endpoint whose address the user has chosen. The engine cannot tell it from one that the cluster assigned.
+pub(super) const STATIC_ADDRESS_OPTION: &str = "com.docker.swarm.static-address";
 
 /// The cluster's networks as far as this node knows them: all on a manager, and on a worker those that it takes part in.
 #[derive(Debug, Default)]
@@ -63,17 +68,26 @@ impl EngineTranslation {
     }
 
     /// Finds the network behind the name of one of the engine's.
-    fn behind(&self, bridge: &str) -> Option<&Arc<Network>> {
+    pub(super) fn behind(&self, bridge: &str) -> Option<&Arc<Network>> {
         let name = bridge.strip_prefix(BRIDGE_PREFIX)?;
         let of_view = self.view.as_ref().and_then(|view| view.networks_named(name));
         of_view.or_else(|| self.assigned.networks().find(|it| it.name == name))
     }
 
-    /// Whether the DNS servers of a standalone container are the one that the cluster has given it.
-    fn is_cluster_dns(&self, servers: &serde_json::Value) -> bool {
-        let own = |it: &Arc<Network>| self.assigned.network_node(it.id, self.node?);
-        let mut gateways = self.assigned.networks().filter_map(own);
-        gateways.any(|it| *servers == serde_json::json!([it.gateway]))
+    /// Returns the user's DNS servers of a container; `None` if the list does not begin with this node's.
+    pub(super) fn after_cluster_dns(&self, servers: &Value) -> Option<Value> {
+        let (first, own) = servers.as_array()?.split_first()?;
+        let gateway = |it: &Arc<Network>| self.assigned.network_node(it.id, self.node?);
+        let mut gateways = self.assigned.networks().filter_map(gateway);
+        gateways.any(|it| *first == it.gateway.to_string()).then(|| own.into())
+    }
+}
+
+/// Reduces the addresses in an endpoint's settings to those that the user chose: a copy of the container would request them.
+fn keep_static_address(endpoint: &mut Value) {
+    let options = endpoint.get_mut("DriverOpts").and_then(Value::as_object_mut);
+    if options.and_then(|it| it.remove(STATIC_ADDRESS_OPTION)).is_none() {
+        endpoint["IPAMConfig"] = Value::Null;
     }
 }
 

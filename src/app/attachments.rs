@@ -55,26 +55,33 @@ impl ExistingContainer<'_> {
     }
 }
 
-/// Builds a container's request to attach to a network, in which its name and the given aliases will resolve to it.
-pub fn attachment_request<'a>(
-    network: &str,
-    name: &'a str,
-    given: impl Iterator<Item = &'a str>,
-) -> AttachmentRequest {
+/// Returns the names that resolve to a container: its own, and the given aliases.
+pub fn dns_names<'a>(name: &'a str, given: impl Iterator<Item = &'a str>) -> Vec<String> {
     let names = [name.trim_start_matches('/')].into_iter().chain(given);
-    let mut aliases: Vec<_> = names.filter(|it| !it.is_empty()).map(ToOwned::to_owned).collect();
-    aliases.sort();
-    aliases.dedup();
-    AttachmentRequest { network: network.to_owned(), aliases }
+    let mut names: Vec<_> = names.filter(|it| !it.is_empty()).map(ToOwned::to_owned).collect();
+    names.sort();
+    names.dedup();
+    names
 }
 
-/// Rejects a static address chosen by the user; `flag` is the option that set it.
-pub fn reject_static_address(network: &str, flag: &str, own: &str) -> Result<(), Error> {
-    if own.is_empty() {
-        return Ok(());
+/// Checks that a container has got the addresses that its user chose. The cluster derives IPv6 addresses from the IPv4 ones.
+pub fn check_static_address(got: &AttachmentAddress, ipv4: &str, ipv6: &str) -> Result<(), Error> {
+    let network = &got.network;
+    if !ipv4.is_empty() && ipv4.parse() != Ok(got.addr) {
+        return Err(Error::invalid(match ipv4.parse::<Ipv4Addr>() {
+            Ok(_) => {
+                "--ip needs a newer release on every manager: upgrade all managers first".to_owned()
+            }
+            Err(_) => format!("--ip {ipv4:?} is not an IPv4 address"),
+        }));
     }
-    let text = format!("the swarm assigns the addresses of network {network}: remove {flag}");
-    Err(Error::invalid(text))
+    if !ipv6.is_empty() && got.ipv6.is_none_or(|it| ipv6.parse() != Ok(it)) {
+        let text = format!(
+            "the IPv6 addresses of network {network} follow from the IPv4 ones: remove --ip6"
+        );
+        return Err(Error::invalid(text));
+    }
+    Ok(())
 }
 
 /// Reserves an address in each requested network that is a cluster network. If no manager responds, a network that exists

@@ -7,11 +7,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_domain::service::import::{ImportedReplica, ImportedReplicaState};
-use swarm_domain::task::{CrashLoopState, Slot};
+use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::VolumeClaimRole;
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::{
-    ClaimId, Meta, Node, Service, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp,
+    ClaimId, Node, Service, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp,
     VolumeClaim,
 };
 use swarm_state::{Change, Object, Precondition, State};
@@ -76,29 +76,12 @@ fn task(id: TaskId, service: &Service, replica: ImportedReplica, now: Timestamp)
         (true, None) => TaskState::Shutdown,
         (false, None) => TaskState::Running,
     };
+    let message = "imported".to_owned();
     Task {
-        id,
-        meta: Meta { created_at: now, updated_at: now, ..Meta::default() },
-        service: service.id,
-        spec: service.current,
-        slot: replica.task_slot(),
         node: state.is_terminal().then_some(replica.node),
-        addresses: Vec::new(),
         desired,
-        not_before: Timestamp::default(),
-        restarts: CrashLoopState::default(),
-        status: TaskStatus {
-            state,
-            at: now,
-            message: "imported".to_owned(),
-            ..TaskStatus::default()
-        },
-        paused: false,
-        eviction: None,
-        devices: Vec::new(),
-        cluster_volumes: Vec::new(),
-        run: 0,
-        volumes: Vec::new(),
+        status: TaskStatus { state, at: now, message, ..TaskStatus::default() },
+        ..Task::new(id, service, replica.task_slot(), now)
     }
 }
 

@@ -1,13 +1,17 @@
 //! Allocates addresses in cluster networks for standalone containers (`domain::attachment`). A node gets addresses for
 //! its own containers only, whether it sends the request through its socket or with its certificate.
 
+mod static_address;
+
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::network::NetworkAttachmentSpec;
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
-use swarm_domain::{Format, Network, NodeId, Service, ServiceId, ServiceSpec, Task, TaskState};
+use swarm_domain::{
+    Format, Network, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, TaskState,
+};
 use swarm_env::Env;
 use swarm_raft::{ProposeError, Store};
 use swarm_state::{Change, Object, Precondition, Rejection, View};
@@ -16,6 +20,8 @@ use swarm_wire::node::{
     AttachReply, AttachRequest, DetachReply, DetachRequest, attachments_server,
 };
 use tonic::{Request, Response, Status};
+
+use self::static_address::StaticAddress;
 
 /// Timeout for a quorum read. Without a quorum, this manager uses the networks in its local state.
 const READ_TIMEOUT: Duration = Duration::from_secs(1);
@@ -69,9 +75,9 @@ impl NetworkAttachments {
     ) -> Result<Vec<AttachmentAddress>, AttachError> {
         check(container, wanted)?;
         let mut view = self.store.view();
-        if wanted.iter().any(|it| network(&view, &it.network).is_none()) {
-            // The network may be new, so read the latest state. Local networks of the engine are unknown to the cluster,
-            // and need no quorum.
+        if wanted.iter().any(|it| it.addr.is_some() || network(&view, &it.network).is_none()) {
+            // The network may be new, or the address may just have changed its owner, so read the latest state. Local networks
+            // of the engine are unknown to the cluster, and need no quorum.
             view = self.store.read_index(READ_TIMEOUT).await.unwrap_or(view);
         }
         let found = attachable(&view, wanted)?;
@@ -82,17 +88,20 @@ impl NetworkAttachments {
         let mut changes = Vec::new();
         for (network, requested) in &found {
             let id = ServiceId::from_bytes(self.env.entropy.id());
-            let (target, aliases) = (network.id.to_string(), requested.aliases.clone());
-            let joins =
-                NetworkAttachmentSpec { target, aliases, ..NetworkAttachmentSpec::default() };
-            let spec = ServiceSpec::attachment(id, node, container, joins);
+            let spec = attachment_spec(id, (node, container), network, requested);
             let (service, version) = Service::create(id, spec, view.format());
+            let task = requested.addr.map(|addr| {
+                let id = TaskId::from_bytes(self.env.entropy.id());
+                let request = StaticAddress { network, addr, node };
+                request.reserve(&view, id, &service, self.env.clock.now())
+            });
             services.push(id);
             for object in
                 [Object::Service(Arc::new(service)), Object::SpecVersion(Arc::new(version))]
             {
                 changes.push(Change::Put { object, expect: Precondition::Absent });
             }
+            changes.extend(task.transpose().map_err(AttachError::Refused)?.into_iter().flatten());
         }
         let written = self.store.propose(None, changes, WRITE_TIMEOUT).await;
         written.map_err(|error| propose_error(&error))?;
@@ -179,6 +188,22 @@ impl NetworkAttachments {
 /// Error text for a standalone container's network attachment whose internal task no longer exists or is not ready.
 const NODE_NOT_READY: &str = "the node has not set up the network yet; try again in a moment";
 
+fn attachment_spec(
+    id: ServiceId,
+    (node, container): (NodeId, &str),
+    network: &Network,
+    requested: &AttachmentRequest,
+) -> ServiceSpec {
+    let (target, aliases) = (network.id.to_string(), requested.aliases.clone());
+    let joins = NetworkAttachmentSpec { target, aliases, ..NetworkAttachmentSpec::default() };
+    let mut spec = ServiceSpec::attachment(id, node, container, joins);
+    if !requested.name_servers.is_empty() {
+        let dns = spec.task_template.container_spec.dns_config.get_or_insert_default();
+        dns.nameservers.clone_from(&requested.name_servers);
+    }
+    spec
+}
+
 /// Returns the network address of the internal task that represents a standalone container's network attachment.
 fn address(task: &Task) -> Option<Ipv4Addr> {
     task.addresses.iter().find_map(|it| match it.addr {
@@ -191,13 +216,14 @@ fn address(task: &Task) -> Option<Ipv4Addr> {
 fn check(container: &str, wanted: &[AttachmentRequest]) -> Result<(), AttachError> {
     let is_name = |text: &String| (1..=MAX_NAME_LEN).contains(&text.len());
     let is_right = |it: &AttachmentRequest| {
-        is_name(&it.network) && it.aliases.len() <= MAX_NETWORKS && it.aliases.iter().all(is_name)
+        let fits = |names: &[String]| names.len() <= MAX_NETWORKS && names.iter().all(is_name);
+        is_name(&it.network) && fits(&it.aliases) && fits(&it.name_servers)
     };
     if container.len() > MAX_NAME_LEN || wanted.len() > MAX_NETWORKS || !wanted.iter().all(is_right)
     {
         let text = format!(
             "a container must have at most {MAX_NETWORKS} networks and at most that many \
-             aliases in each, and names must be 1 to {MAX_NAME_LEN} bytes long"
+             aliases and DNS servers in each, and names must be 1 to {MAX_NAME_LEN} bytes long"
         );
         return Err(AttachError::Refused(text));
     }
@@ -284,7 +310,8 @@ mod tests {
     use super::*;
 
     fn requested(network: &str) -> AttachmentRequest {
-        AttachmentRequest { network: network.to_owned(), aliases: vec!["tool".to_owned()] }
+        let (network, aliases) = (network.to_owned(), vec!["tool".to_owned()]);
+        AttachmentRequest { network, aliases, ..AttachmentRequest::default() }
     }
 
     /// A cluster with the network `net2`, which containers may join, and `net3`, which they may not.

@@ -95,10 +95,14 @@ pub(super) fn decide(
         return encode(reply, usize::from(MAX_UDP_REPLY_BYTES_WITHOUT_EDNS));
     };
     if !add_cluster_records(&mut reply, zone, &view, query) {
-        if !view.is_internal_only {
+        reply.metadata.response_code = if zone.has_own_servers(client) {
+            // The engine's DNS server then queries the client's servers, from the client's network namespace.
+            ResponseCode::Refused
+        } else if view.is_internal_only {
+            ResponseCode::NXDomain
+        } else {
             return DnsQueryDecision::Forward;
-        }
-        reply.metadata.response_code = ResponseCode::NXDomain;
+        };
     }
     shuffle(&mut reply.answers, seed);
     let limit = match (transport, &request.edns) {

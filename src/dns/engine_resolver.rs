@@ -12,13 +12,14 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use nix::sched::{CloneFlags, setns};
+use swarm_domain::container::EMBEDDED_DNS_SERVER;
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::net::UdpSocket;
 use tokio::sync::watch;
 
 use super::upstream::{exchange_on, is_refusal};
 
-const ENGINE_SERVER: (Ipv4Addr, u16) = (Ipv4Addr::new(127, 0, 0, 11), 53);
+const ENGINE_SERVER: (Ipv4Addr, u16) = (EMBEDDED_DNS_SERVER, 53);
 /// How long the engine may take, before the host's name servers are asked. A container that has just restarted also waits this
 /// long for its new namespace to be known.
 const TIMEOUT: Duration = Duration::from_secs(1);

@@ -36,6 +36,8 @@ pub(super) struct Zone {
     networks: BTreeMap<NetworkId, NetworkRecords>,
     /// The networks whose DNS names each local task may resolve, by the task's address.
     clients: Arc<BTreeMap<IpAddr, BTreeSet<NetworkId>>>,
+    /// The addresses of the local tasks that have their own name servers for names outside the cluster.
+    with_own_servers: Arc<BTreeSet<IpAddr>>,
     /// The node's own address.
     host: Option<IpAddr>,
     /// The node's gateway addresses: port 53 of these is redirected to this server, whatever port
@@ -164,6 +166,9 @@ impl Zone {
             }
         }
         zone.clients = Arc::new(clients);
+        let with_own_servers = set.tasks().filter(|task| has_own_servers(set, task));
+        let addresses = with_own_servers.flat_map(|task| &task.addresses);
+        zone.with_own_servers = Arc::new(addresses.map(|it| it.addr).collect());
         for endpoints in set.endpoints.values() {
             if let Some(names) = zone.networks.get_mut(&endpoints.network) {
                 names.add(endpoints);
@@ -196,6 +201,11 @@ impl Zone {
         // network only.
         let view = seen(&|_, names| names.contains(client));
         (!view.networks.is_empty()).then_some(view)
+    }
+
+    /// Whether a client has its own name servers for names outside the cluster.
+    pub(super) fn has_own_servers(&self, client: IpAddr) -> bool {
+        self.with_own_servers.contains(&client)
     }
 
     /// Whether an upstream name server's address is that of this node's own DNS server, which listens on `port`:
@@ -378,6 +388,13 @@ impl NetworkRecords {
 fn container<'s>(set: &'s AssignmentSet, task: &Task) -> Option<&'s str> {
     let is_live = task.desired <= TaskState::Running && !task.status.state.is_terminal();
     set.spec(task.service, task.spec).filter(|_| is_live)?.spec.attached()
+}
+
+fn has_own_servers(set: &AssignmentSet, task: &Task) -> bool {
+    let version = set.spec(task.service, task.spec).filter(|_| !task.status.state.is_terminal());
+    version.is_some_and(|it| {
+        it.spec.task_template.container_spec.upstream_name_servers().next().is_some()
+    })
 }
 
 /// Parses a StatefulSet-style DNS name, such as `web-0`, into the name before the ordinal and the task's slot (replica

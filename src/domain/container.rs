@@ -9,6 +9,7 @@ pub mod registry;
 pub mod resources;
 
 use std::fmt;
+use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Deserializer, Serialize};
 
@@ -250,6 +251,17 @@ pub struct DnsConfig {
     /// Resolver options.
     #[serde(skip_serializing_if = "Vec::is_empty", deserialize_with = "null_default")]
     pub options: Vec<String>,
+}
+
+/// The address of the engine's embedded DNS server in each container.
+pub const EMBEDDED_DNS_SERVER: Ipv4Addr = Ipv4Addr::new(127, 0, 0, 11);
+
+impl ContainerSpec {
+    /// The user's name servers for names outside the cluster. The embedded DNS server forwards to them, so it is not one of them.
+    pub fn upstream_name_servers(&self) -> impl Iterator<Item = &String> {
+        let all = self.dns_config.iter().flat_map(|it| &it.nameservers);
+        all.filter(|it| it.parse() != Ok(EMBEDDED_DNS_SERVER))
+    }
 }
 
 /// The path and permissions of a secret or config in the container.

@@ -226,6 +226,12 @@ pub struct NetworkAttachmentSpec {
     pub extra: Extra,
 }
 
+/// The result of [`mac_of`], as the engine writes it.
+#[must_use]
+pub fn mac_text(addr: IpAddr) -> String {
+    mac_of(addr).map(|byte| format!("{byte:02x}")).join(":")
+}
+
 /// The hardware address of a bridge or task, derived from its IP address: `02:42` and the last four
 /// bytes.
 #[must_use]

@@ -22,17 +22,22 @@ use self::condition::TaskCondition;
 use self::eviction::EvictionReason;
 use super::cluster_volume::mount::AssignedClusterVolume;
 use super::node::device::{AssignedDevice, Device};
-use super::service::{PortConfig, VersionNumber};
+use super::service::{PortConfig, Service, VersionNumber};
 use super::volume::data_set::TaskVolume;
 use super::{Meta, NetworkId, NodeId, ServiceId, TaskId, Timestamp};
 
 /// The label that each container of the cluster has, with the id of the container's node.
 pub const LABEL_NODE: &str = "com.docker.swarm.node.id";
+/// The label that each task's container has, with the task's id.
+pub const LABEL_TASK: &str = "com.docker.swarm.task.id";
 /// The label that each task's container has, with the name of the task's service.
 pub const LABEL_SERVICE_NAME: &str = "com.docker.swarm.service.name";
 
 /// The label with the space-separated names of a container's environment variables that hold secrets.
 pub const LABEL_SECRET_VARIABLES: &str = super::labels::SECRET_VARIABLES;
+
+/// The directory below a node's run directory in which each task has one for its secrets, configs and `resolv.conf`.
+pub const TASK_FILES_DIRECTORY: &str = "tasks";
 
 /// Formats the names of variables as a value of [`LABEL_SECRET_VARIABLES`].
 #[must_use]
@@ -87,6 +92,30 @@ pub struct Task {
 }
 
 impl Task {
+    /// A task of a service's current version that is to run, and has neither a node nor addresses yet.
+    #[must_use]
+    pub fn new(id: TaskId, service: &Service, slot: Slot, now: Timestamp) -> Self {
+        Self {
+            id,
+            meta: Meta { created_at: now, updated_at: now, ..Meta::default() },
+            service: service.id,
+            spec: service.current,
+            slot,
+            node: None,
+            addresses: Vec::new(),
+            desired: TaskState::Running,
+            not_before: Timestamp::default(),
+            restarts: CrashLoopState::default(),
+            status: TaskStatus { state: TaskState::New, at: now, ..TaskStatus::default() },
+            paused: false,
+            eviction: None,
+            run: 0,
+            volumes: Vec::new(),
+            devices: Vec::new(),
+            cluster_volumes: Vec::new(),
+        }
+    }
+
     /// When the task's status was observed, unless the observer's clock was far ahead: then when it was stored.
     #[must_use]
     pub fn status_time(&self) -> Timestamp {

@@ -25,7 +25,7 @@ use swarm_domain::container::{
     self, ContainerSpec, FileTarget, Healthcheck, MountKind, SecretReference,
 };
 use swarm_domain::labels::DEVICES;
-use swarm_domain::network::mac_of;
+use swarm_domain::network::mac_text;
 use swarm_domain::task::attachment;
 use swarm_domain::text::base64;
 use swarm_domain::{Extra, Nanos, Task, TaskId};
@@ -42,10 +42,8 @@ pub use sources::{
 pub(super) use subpaths::pause_container_mounts;
 pub use subpaths::{SubpathMount, subpath_directory, subpath_mounts};
 
-pub use swarm_domain::task::LABEL_NODE;
 use swarm_domain::task::LABEL_SERVICE_NAME;
-/// The label with the task's id.
-pub const LABEL_TASK: &str = "com.docker.swarm.task.id";
+pub use swarm_domain::task::{LABEL_NODE, LABEL_TASK};
 /// The label that marks a container as a task's; its value is always empty.
 const LABEL_MARK: &str = "com.docker.swarm.task";
 const LABEL_TASK_NAME: &str = "com.docker.swarm.task.name";
@@ -223,15 +221,16 @@ fn host_config(plan: &ContainerCreationInput) -> Result<HostConfig, Error> {
 }
 
 /// Returns a container's settings for the engine's embedded DNS server (127.0.0.11), which many programs are configured
-/// to query. In cluster networks, that server forwards unknown names to this node's DNS server. A resolver option is set
-/// explicitly, because otherwise the container inherits the host's options, and with the host's `ndots` the engine would
-/// not forward names without a dot.
+/// to query. In cluster networks, that server forwards unknown names to this node's DNS server, and those that it refuses to
+/// the user's. A resolver option is set explicitly, because otherwise the container inherits the host's options, and with the
+/// host's `ndots` the engine would not forward names without a dot.
 fn dns(plan: &ContainerCreationInput) -> container::DnsConfig {
-    let own = plan.spec.task_template.container_spec.dns_config.as_ref();
+    let spec = &plan.spec.task_template.container_spec;
+    let upstream = spec.upstream_name_servers().cloned();
     plan.networks.first().map_or_else(
-        || own.cloned().unwrap_or_default(),
+        || spec.dns_config.clone().unwrap_or_default(),
         |network| container::DnsConfig {
-            nameservers: vec![network.gateway.to_string()],
+            nameservers: [network.gateway.to_string()].into_iter().chain(upstream).collect(),
             options: vec!["timeout:2".to_owned()],
             ..container::DnsConfig::default()
         },
@@ -339,7 +338,7 @@ pub(super) fn endpoint(task: &Task, network: &DesiredBridgeNetwork) -> EndpointS
         std::net::IpAddr::V4(addr) => network.subnet.offset(*addr).is_some(),
         std::net::IpAddr::V6(_) => false,
     });
-    let mac = addr.map(|addr| mac_of(addr).map(|byte| format!("{byte:02x}")).join(":"));
+    let mac = addr.map(mac_text);
     EndpointSettings {
         ipam_config: addr.map(|addr| EndpointIpamConfig {
             ipv4_address: Some(addr.to_string()),

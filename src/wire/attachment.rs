@@ -6,14 +6,16 @@ use super::{DecodeError, node};
 
 impl From<&AttachmentRequest> for node::WantedPlace {
     fn from(it: &AttachmentRequest) -> Self {
-        Self { network: it.network.clone(), aliases: it.aliases.clone() }
+        let AttachmentRequest { network, aliases, addr, name_servers } = it.clone();
+        let addr = addr.map(|it| it.to_string()).unwrap_or_default();
+        Self { network, aliases, addr, name_servers }
     }
 }
 
 impl From<node::WantedPlace> for AttachmentRequest {
     fn from(it: node::WantedPlace) -> Self {
-        let node::WantedPlace { network, aliases } = it;
-        Self { network, aliases }
+        let node::WantedPlace { network, aliases, addr, name_servers } = it;
+        Self { network, aliases, addr: addr.parse().ok(), name_servers }
     }
 }
 

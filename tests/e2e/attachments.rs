@@ -75,6 +75,25 @@ pub(crate) fn check_standalone_attachments(lab: &Lab) {
     lab.until("it finds services", || !lab.try_stock(2, &page).out.is_empty());
     lab.stock(2, &["rm", "--force", "plain"]);
 
+    // A new container with the MAC address of a removed one, and then with its IP address.
+    let run = ["run", "--rm", "--network", "back", "--mac-address", "06:00:00:00:00:07"];
+    let page = [
+        IMAGE,
+        "sh",
+        "-c",
+        "timeout 20 sh -c 'until wget -qO- web; do sleep 1; done' && hostname -i",
+    ];
+    let addresses = [0, 1].map(|_| lab.stock(2, &[&run[..], &page].concat()));
+    let addr = addresses[1].lines().last().unwrap();
+    assert!(!addresses[0].ends_with(addr));
+    let again = lab.stock(2, &[&run[..], &["--ip", addr], &page].concat());
+    assert_eq!(again, addresses[1]);
+
+    lab.stock(2, &["rename", "tool", "kit"]);
+    lab.until("the new name resolves", || fetch_from_task(lab, "web", "kit") == "tool");
+    lab.stock(2, &["rename", "kit", "tool"]);
+    lab.until("the former name is gone", || lab.resolve(1, "web", "kit").is_empty());
+
     // The container returns with its host, and its address is free after its removal.
     lab.act(&["stop", "2"]);
     lab.act(&["start", "2"]);

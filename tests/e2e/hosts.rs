@@ -17,7 +17,7 @@ mkdir -p /etc/docker; echo '{"userns-remap": "nobody:nogroup"}' >/etc/docker/dae
 "#;
 
 /// Answers DNS queries: `files.corp.example` has an address, no other name exists.
-fn serve_names(socket: &UdpSocket) {
+pub(crate) fn serve_names(socket: &UdpSocket) {
     const NAME: &[u8] = b"\x05files\x04corp\x07example\0";
     const ADDRESS: &[u8] = b"\xc0\x0c\0\x01\0\x01\0\0\0\x3c\0\x04\x0a\x63\0\x01";
     let mut query = [0; 512];

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use serde_json::{Map, Value, json};
 use swarm_app::network_request::VNI;
-use swarm_domain::network::mac_of;
+use swarm_domain::network::mac_text;
 use swarm_domain::task::TaskAddress;
 use swarm_domain::{AssignmentSet, Network, NodeId, Service, TaskState};
 use swarm_state::State;
@@ -20,6 +20,7 @@ pub(crate) fn network(network: &Network) -> Value {
         "Created": network.meta.created_at.to_string(),
         "Scope": "swarm",
         "Driver": "overlay",
+        "EnableIPv4": true,
         "EnableIPv6": network.ipv6.is_some(),
         "IPAM": {
             "Driver": "default",
@@ -111,7 +112,7 @@ pub(crate) fn network_members(
         .filter_map(|task| {
             let address = task.addresses.iter().find(|it| it.network == network.id)?;
             let container = task.status.container.as_ref()?;
-            let mac = mac_of(address.addr).map(|byte| format!("{byte:02x}")).join(":");
+            let mac = mac_text(address.addr);
             let members = json!({
                 "Name": task_name(state, task),
                 "EndpointID": task.id.to_string(),

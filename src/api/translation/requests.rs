@@ -5,12 +5,12 @@ use http::Request;
 use serde_json::Value;
 use swarm_app::attachments::bridge;
 use swarm_domain::access::swarm_api::{LABEL_API, is_socket};
-use swarm_domain::network::BRIDGE_PREFIX;
+use swarm_domain::network::{BRIDGE_PREFIX, mac_text};
 use swarm_domain::task::attachment::LABEL;
 use swarm_domain::text::url;
 
-use super::EngineTranslation;
 use super::responses::{ContainerKind, replace_mount_sources};
+use super::{EngineTranslation, keep_static_address};
 use crate::extract::QueryParams;
 use crate::filter::FilterMap;
 
@@ -47,17 +47,18 @@ impl EngineTranslation {
         if let Some(Value::String(mode)) = wanted.pointer_mut("/HostConfig/NetworkMode") {
             *mode = name(mode);
         }
+        remove_derived_macs(wanted);
         if let Some(Value::Object(all)) = wanted.pointer_mut("/NetworkingConfig/EndpointsConfig") {
             let renamed = std::mem::take(all).into_iter().map(|(text, mut endpoint)| {
                 if is_copy && text.starts_with(BRIDGE_PREFIX) && endpoint.is_object() {
-                    endpoint["IPAMConfig"] = Value::Null;
+                    keep_static_address(&mut endpoint);
                 }
                 (name(&text), endpoint)
             });
             *all = renamed.collect();
         }
-        if is_copy && self.is_cluster_dns(&wanted["HostConfig"]["Dns"]) {
-            wanted["HostConfig"]["Dns"] = Value::Null;
+        if let Some(own) = self.after_cluster_dns(&wanted["HostConfig"]["Dns"]) {
+            wanted["HostConfig"]["Dns"] = own;
         }
     }
 
@@ -73,6 +74,24 @@ impl EngineTranslation {
         if let Some(filters) = filters_of(request).filter(|it| !it.values("network").is_empty()) {
             set_filters(request, &self.filters(filters));
         }
+    }
+}
+
+/// Removes the MAC addresses that a copy of a container has taken over, if the engine had derived them from the original's IP
+/// addresses. They belong to whoever gets those addresses next.
+fn remove_derived_macs(wanted: &mut Value) {
+    let endpoints = wanted.pointer_mut("/NetworkingConfig/EndpointsConfig");
+    let mut derived = Vec::new();
+    for endpoint in
+        endpoints.and_then(Value::as_object_mut).into_iter().flat_map(|it| it.values_mut())
+    {
+        let addr = endpoint["IPAddress"].as_str().and_then(|it| it.parse().ok());
+        if addr.is_some_and(|it| endpoint["MacAddress"] == mac_text(it)) {
+            derived.push(endpoint["MacAddress"].take());
+        }
+    }
+    if let Some(mac) = wanted.get_mut("MacAddress").filter(|it| derived.contains(it)) {
+        mac.take();
     }
 }
 

@@ -4,11 +4,12 @@ use axum::body::Body;
 use axum::response::Response;
 use http::{Method, Request, header};
 use serde_json::Value;
+use swarm_domain::TaskId;
 use swarm_domain::access::swarm_api::{SOCKET, is_node_socket};
-use swarm_domain::task::LABEL_NODE;
 use swarm_domain::task::attachment::LABEL;
+use swarm_domain::task::{LABEL_NODE, LABEL_TASK, TASK_FILES_DIRECTORY};
 
-use super::EngineTranslation;
+use super::{EngineTranslation, keep_static_address};
 use crate::engine::RESPONSE_BYTES_MAX;
 use crate::error::Error;
 use crate::secret_masking::mask_secret_variables;
@@ -40,6 +41,14 @@ pub(super) fn replace_mount_sources(of: &mut Value, is_meant: fn(&str) -> bool, 
         if mount["Source"].as_str().is_some_and(is_meant) {
             mount["Source"] = source.into();
         }
+    }
+}
+
+/// Removes the mounts of a task's secrets, configs and `resolv.conf` from a container's description, or from its `HostConfig`.
+fn remove_task_files(of: &mut Value, task: Option<TaskId>) {
+    if let (Some(task), Some(Value::Array(mounts))) = (task, of.get_mut("Mounts")) {
+        let directory = format!("/{TASK_FILES_DIRECTORY}/{task}/");
+        mounts.retain(|it| it["Source"].as_str().is_none_or(|it| !it.contains(&directory)));
     }
 }
 
@@ -88,14 +97,21 @@ impl EngineTranslation {
         let is_attached = shown.pointer_mut(labels).is_some_and(remove_attachment_labels);
         let is_task = shown.pointer(labels).is_some_and(|it| it.get(LABEL_NODE).is_some());
         let kind = if is_task { ContainerKind::Task } else { ContainerKind::Standalone };
+        let task = shown.pointer(labels).and_then(|it| it[LABEL_TASK].as_str()?.parse().ok());
+        remove_task_files(shown, task);
         replace_mount_sources(shown, is_node_socket, SOCKET);
         if let Some(host) = shown.get_mut("HostConfig") {
             replace_mount_sources(host, is_node_socket, SOCKET);
             if let Some(network) = host["NetworkMode"].as_str().and_then(|it| self.behind(it)) {
                 host["NetworkMode"] = network.name.as_str().into();
             }
-            if is_attached && self.is_cluster_dns(&host["Dns"]) {
-                host["Dns"] = Value::Array(Vec::new());
+            remove_task_files(host, task);
+            if let Some(own) =
+                self.after_cluster_dns(&host["Dns"]).filter(|_| is_attached || is_task)
+            {
+                // Docker Swarm leaves the field of a task unset; its client sends an empty list.
+                let is_unset = is_task && own.as_array().is_some_and(Vec::is_empty);
+                host["Dns"] = if is_unset { Value::Null } else { own };
             }
         }
         let Some(Value::Object(all)) = shown.pointer_mut("/NetworkSettings/Networks") else {
@@ -107,8 +123,7 @@ impl EngineTranslation {
             };
             endpoint["NetworkID"] = network.id.to_string().into();
             if !is_task {
-                // A copy of the container would request this address, which only the cluster may assign.
-                endpoint["IPAMConfig"] = Value::Null;
+                keep_static_address(&mut endpoint);
             }
             (network.name.clone(), endpoint)
         });

@@ -66,11 +66,38 @@ fn a_copy_of_the_engines_description_asks_for_the_cluster_network() {
     });
     worker().normalize_container(&mut wanted);
     assert_eq!(wanted["HostConfig"]["NetworkMode"], "net2");
-    assert_eq!(wanted["HostConfig"]["Dns"], Value::Null);
+    assert_eq!(wanted["HostConfig"]["Dns"], json!([]));
     assert_eq!(
         wanted["NetworkingConfig"]["EndpointsConfig"]["net2"].get("IPAMConfig"),
         Some(&Value::Null)
     );
+}
+
+#[test]
+fn a_copy_keeps_a_mac_address_unless_it_was_derived_from_the_ip_address() {
+    for (mac, kept) in
+        [("02:42:0a:02:00:09", Value::Null), ("02:42:ac:11:00:02", json!("02:42:ac:11:00:02"))]
+    {
+        let endpoints = json!({"net2": {"IPAddress": "10.2.0.9", "MacAddress": mac}});
+        let mut wanted =
+            json!({"MacAddress": mac, "NetworkingConfig": {"EndpointsConfig": endpoints}});
+        worker().normalize_container(&mut wanted);
+        assert_eq!(wanted["MacAddress"], kept);
+        assert_eq!(wanted["NetworkingConfig"]["EndpointsConfig"]["net2"]["MacAddress"], kept);
+    }
+}
+
+#[test]
+fn the_users_address_and_dns_servers_are_shown() {
+    let mut shown = inspected();
+    shown["HostConfig"]["Dns"] = json!(["10.2.0.2", "192.0.2.53"]);
+    shown["NetworkSettings"]["Networks"]["swarm-net2"]["DriverOpts"] =
+        json!({STATIC_ADDRESS_OPTION: "true"});
+    worker().container(&mut shown);
+    assert_eq!(shown["HostConfig"]["Dns"], json!(["192.0.2.53"]));
+    let endpoint = &shown["NetworkSettings"]["Networks"]["net2"];
+    assert_eq!(endpoint["IPAMConfig"]["IPv4Address"], "10.2.0.9");
+    assert_eq!(endpoint["DriverOpts"], json!({}));
 }
 
 #[test]

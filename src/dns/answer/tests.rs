@@ -3,6 +3,7 @@
 use swarm_domain::network::endpoint::Endpoint;
 use swarm_domain::node::assignment::AssignmentItem;
 use swarm_domain::task::Slot;
+use swarm_domain::{Format, Service, ServiceId, ServiceSpec};
 
 use super::super::zone::fixtures::{ME, ip, set, task};
 use super::*;
@@ -109,6 +110,30 @@ fn external_names_are_forwarded() {
     };
     let reply = Message::from_vec(&reply).unwrap();
     assert_eq!(reply.metadata.response_code, ResponseCode::Refused);
+}
+
+#[test]
+fn a_task_with_its_own_servers_gets_only_the_clusters_names() {
+    let zone = |server: &str| {
+        let mut spec = ServiceSpec::default();
+        let dns = spec.task_template.container_spec.dns_config.get_or_insert_default();
+        dns.nameservers = vec![server.to_owned()];
+        let (_, version) = Service::create(ServiceId::from_bytes([7; 16]), spec, Format::NEWEST);
+        let mut set = set();
+        set.insert(AssignmentItem::SpecVersion(Arc::new(version)));
+        Zone::default().next(&set, ME, &BTreeMap::new())
+    };
+    let (web, other) =
+        (query("web.", RecordType::A, None), query("example.com.", RecordType::A, None));
+    let own = zone("192.0.2.53");
+    let reply = |query| match decide(&own, ip("10.1.0.20"), query, Transport::Udp, 7) {
+        DnsQueryDecision::Reply(bytes) => Message::from_vec(&bytes).unwrap(),
+        other => panic!("{other:?}"),
+    };
+    assert_eq!(reply(&web).answers.len(), 2);
+    assert_eq!(reply(&other).metadata.response_code, ResponseCode::Refused);
+    let decision = decide(&zone("127.0.0.11"), ip("10.1.0.20"), &other, Transport::Udp, 7);
+    assert_eq!(decision, DnsQueryDecision::Forward, "the embedded server has nobody else to ask");
 }
 
 #[test]

@@ -33,12 +33,16 @@ pub fn event_key(container: &str) -> Option<TaskId> {
 }
 
 /// A request to attach a standalone container to a network.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AttachmentRequest {
     /// Name or id of the network as the user gave it; may be one of the engine's own networks.
     pub network: String,
     /// The DNS names of the container in the network.
     pub aliases: Vec<String>,
+    /// The address that the container must get. If the requesting node has an attachment with that address, this one replaces it.
+    pub addr: Option<Ipv4Addr>,
+    /// The container's own name servers, for names outside the cluster.
+    pub name_servers: Vec<String>,
 }
 
 /// A container's address in a network of the cluster.

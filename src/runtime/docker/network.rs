@@ -46,10 +46,12 @@ impl DockerRuntime {
             let endpoint = it.network_settings.as_ref()?.networks.as_ref()?.get(network)?;
             endpoint.ipam_config.as_ref()?.ipv4_address.as_ref().map(|known| *known == addr)
         };
-        Ok(found.into_iter().find(|it| has_it(it) == Some(true)).and_then(|it| {
+        let all = found.into_iter().filter(|it| has_it(it) == Some(true)).filter_map(|it| {
             let has_exited = matches!(it.state, Some(EXITED | RESTARTING | REMOVING | DEAD));
             Some(StandaloneContainer { id: it.id?, has_exited })
-        }))
+        });
+        // Containers may share a static address, as long as only one of them runs.
+        Ok(all.min_by_key(|it| it.has_exited))
     }
 
     /// Connects a container to a network, with the address that the task has in that network.

@@ -14,6 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use rustix::fs::inotify::{self, CreateFlags, ReadFlags, WatchFlags};
+use swarm_domain::task::attachment;
 use swarm_env::AsyncTaskScope;
 use tokio::io::unix::AsyncFd;
 
@@ -33,12 +34,16 @@ impl DockerRuntime {
         change: NameServerChange,
     ) -> Result<Option<PathBuf>, Error> {
         let found = self.inspect_raw(id).await?;
-        let is_chosen =
-            found.host_config.and_then(|host| host.dns).is_some_and(|it| !it.is_empty());
+        let (NameServerChange::Add(server) | NameServerChange::Remove(server)) = change;
+        let servers = found.host_config.and_then(|host| host.dns).unwrap_or_default();
+        let labels = found.config.and_then(|it| it.labels).unwrap_or_default();
+        // The engine forwards to this node's DNS server if the container was created in a cluster network.
+        let is_forwarded = labels.contains_key(attachment::LABEL) && !servers.is_empty()
+            || servers.contains(&server.to_string());
         // The engine reports the file's path only once the container has run.
         let path = found.resolv_conf_path.filter(|path| !path.is_empty()).map(PathBuf::from);
         let path = match path {
-            _ if is_chosen => return Ok(None),
+            _ if is_forwarded => return Ok(None),
             Some(path) => path,
             None => self.containers_directory().await?.join(id).join(FILE_NAME),
         };

@@ -359,6 +359,11 @@ pub struct WantedPlace {
     pub network: ::prost::alloc::string::String,
     #[prost(string, repeated, tag = "2")]
     pub aliases: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// empty: any free address
+    #[prost(string, tag = "3")]
+    pub addr: ::prost::alloc::string::String,
+    #[prost(string, repeated, tag = "4")]
+    pub name_servers: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct AttachReply {

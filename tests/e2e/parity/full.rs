@@ -1,9 +1,11 @@
 //! Runs the shell commands in `scripts/` against two clusters of a manager and a worker: one of this project, and one of
 //! Docker Swarm. They use the stock client and Compose as people's scripts do.
 
+use std::net::UdpSocket;
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::time::Duration;
 
 use super::{Step, comparable, differences, steps};
 use crate::lab::{Lab, disk, image_tar, socket, state, tool};
@@ -66,6 +68,9 @@ fn scripts_of_the_stock_client_and_compose_match_docker_swarm() {
     for host in 1..=4 {
         lab.act(&["load", &host.to_string(), image_tar().to_str().unwrap(), "busybox:latest"]);
     }
+    let names = lab.in_network_namespace(4, || UdpSocket::bind("10.99.0.4:53").unwrap());
+    names.set_read_timeout(Some(Duration::from_secs(600))).unwrap();
+    std::thread::spawn(move || crate::hosts::serve_names(&names));
     let programs = tempfile::tempdir().unwrap();
     symlink(crate::clients::found().last().unwrap(), programs.path().join("docker")).unwrap();
     symlink(compose, programs.path().join("compose")).unwrap();

@@ -26,6 +26,18 @@ service() { # name flags…
         busybox sh -c "echo started; hostname >/www/index.html; exec httpd -f -p 80 -h /www" >/dev/null
 }
 
+# Runs a container that serves its name.
+page() { # name flags…
+    docker run -d --stop-signal KILL --name "$@" busybox sh -c "echo $1 >/www/index.html; exec httpd -f -p 80 -h /www" >/dev/null
+}
+
+# Succeeds if a container's resolver library finds all names.
+resolves() { # container names…
+    for name in "${@:2}"; do
+        docker exec "$1" sh -c "ping -4 -c 1 -W 1 $name 2>&1 | grep -q ^PING" || return
+    done
+}
+
 deploy() { docker stack deploy --resolve-image never "$@" 2>&1 | grep -v detach | sort; }
 
 # Replaces the addresses of containers and networks, which each cluster chooses in its own way.
