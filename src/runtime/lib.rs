@@ -287,6 +287,11 @@ pub trait Runtime: Send + Sync + Debug {
         plan: &'a DesiredBridgeNetwork,
     ) -> BoxFuture<'a, Result<(), Error>>;
 
+    /// Disconnects the running containers from one of the engine's networks; succeeds if the network does not exist.
+    fn disconnect_containers<'a>(&'a self, _network: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
+
     /// Removes one of the engine's networks by name; succeeds if the network does not exist.
     fn remove_network<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>>;
 

@@ -14,7 +14,21 @@ fn fetch_from_task(lab: &Lab, service: &str, name: &str) -> String {
 
 #[test]
 fn standalone_container_joins_cluster_networks() {
-    check_standalone_attachments(&Lab::cluster(2, 1));
+    let lab = Lab::cluster(2, 1);
+    check_standalone_attachments(&lab);
+
+    // A container leaves the cluster's networks with its node, and keeps running.
+    lab.stock(1, &["network", "create", "--driver", "overlay", "--attachable", "again"]);
+    lab.stock(
+        2,
+        &["run", "--detach", "--name", "stay", "--network", "again", IMAGE, "sleep", "inf"],
+    );
+    lab.swarm(2, &["leave"]);
+    assert_eq!(lab.docker(2, &["ps", "--format", "{{.Names}}:{{.Networks}}"]), "stay:");
+    lab.join(2, "worker");
+    lab.web(1, "page", 1, &["--network", "again", "--constraint", "node.hostname==host-1"]);
+    let run = ["run", "--rm", "--network", "again", IMAGE, "timeout", "3", "wget", "-qO-", "page"];
+    lab.until("the node uses the network again", || lab.try_stock(2, &run).ok);
 }
 
 /// Whether every container on a host's overlay bridges is restricted to its own source addresses.

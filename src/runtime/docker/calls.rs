@@ -243,6 +243,10 @@ impl Runtime for DockerRuntime {
         })
     }
 
+    fn disconnect_containers<'a>(&'a self, network: &'a str) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.disconnect_all(network))
+    }
+
     fn remove_network<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
             let name = name.to_owned();

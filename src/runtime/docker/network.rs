@@ -3,7 +3,8 @@
 use std::net::Ipv4Addr;
 
 use bollard::models::{
-    ContainerSummary, ContainerSummaryStateEnum, NetworkConnectRequest, NetworkInspect,
+    ContainerSummary, ContainerSummaryStateEnum, NetworkConnectRequest, NetworkDisconnectRequest,
+    NetworkInspect,
 };
 use bollard::query_parameters as query;
 use swarm_domain::Task;
@@ -52,6 +53,23 @@ impl DockerRuntime {
         });
         // Containers may share a static address, as long as only one of them runs.
         Ok(all.min_by_key(|it| it.has_exited))
+    }
+
+    pub(super) async fn disconnect_all(&self, network: &str) -> Result<(), Error> {
+        let running = ("status", ["running", "paused"].map(str::to_owned).to_vec());
+        let found = self.containers([("network", vec![network.to_owned()]), running]).await?;
+        for container in found.into_iter().filter_map(|it| it.id) {
+            let (name, body) =
+                (network.to_owned(), NetworkDisconnectRequest { container, force: Some(true) });
+            let disconnect = |docker: bollard::Docker| async move {
+                docker.disconnect_network(&name, body).await
+            };
+            match self.call(Act::Network, SLOW_REQUEST_TIMEOUT, disconnect).await {
+                Ok(()) | Err(Error::Missing) => {}
+                Err(error) => return Err(error),
+            }
+        }
+        Ok(())
     }
 
     /// Connects a container to a network, with the address that the task has in that network.
