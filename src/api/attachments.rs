@@ -14,7 +14,8 @@ use axum::response::Response;
 use http::{Request, StatusCode, header, request};
 use serde_json::{Map, Value, json};
 use swarm_app::attachments::{
-    self, ExistingContainer, NetworkChange, bridge, exists_on_engine, is_predefined, reserve,
+    self, ExistingContainer, NetworkChange, bridge, exists_on_engine, is_predefined, release,
+    reserve,
 };
 use swarm_domain::TaskId;
 use swarm_domain::container::EMBEDDED_DNS_SERVER;
@@ -165,8 +166,18 @@ pub(super) async fn rename(
             requests.push(request);
         }
     }
-    if let Err(error) = reserve(&ctx.app, &req.by.caller, attachment_key(&found), &requests).await {
-        tracing::warn!(%error, container = name, "the renamed container keeps its former name in DNS");
+    match reserve(&ctx.app, &req.by.caller, attachment_key(&found), &requests).await {
+        // A manager of an earlier release has reserved other addresses.
+        Ok(reserved) => {
+            for it in
+                reserved.iter().filter(|it| requests.iter().all(|own| own.addr != Some(it.addr)))
+            {
+                release(&ctx.app, &[it.addr]).await;
+            }
+        }
+        Err(error) => {
+            tracing::warn!(%error, container = name, "the renamed container keeps its former name in DNS");
+        }
     }
     Ok(response)
 }

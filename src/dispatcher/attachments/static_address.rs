@@ -104,7 +104,7 @@ mod tests {
     /// Reserves an address for the attachment with this number.
     async fn reserve(store: &Store, number: u8, node: u8, addr: &str) -> Result<(), String> {
         let (id, node, network) =
-            (fixed::service_id(number.into()), fixed::node_id(node.into()), fixed::network(2));
+            (fixed::service_id(number), fixed::node_id(node), fixed::network(2));
         let joins = NetworkAttachmentSpec { target: network.id.to_string(), ..Default::default() };
         let spec = ServiceSpec::attachment(id, node, "c", joins);
         let (service, version) = Service::create(id, spec, Format::NEWEST);
