@@ -113,6 +113,8 @@ fn mask_volatile_values(value: &mut Value) {
     match value {
         Value::Array(values) => values.iter_mut().for_each(mask_volatile_values),
         Value::Object(members) => {
+            // Only engines from 28 on report these.
+            members.retain(|name, _| !["EnableIPv4", "IPv4"].contains(&name.as_str()));
             for (name, value) in members {
                 if VOLATILE_FIELDS.contains(&name.as_str()) {
                     *value = "…".into()
