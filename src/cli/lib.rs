@@ -24,20 +24,17 @@ mod exit_status;
 mod flag_syntax;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
-mod hosts;
 mod image;
 mod info;
 mod inspect;
 mod login;
 mod network;
 mod node;
-mod os;
 mod payload;
 mod port_forward;
 mod rebalance;
 mod route;
 mod service;
-mod shell;
 mod stack;
 mod status;
 mod swarm;
@@ -53,12 +50,11 @@ mod usage_error;
 mod volume;
 
 use std::ffi::OsString;
-use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 use clap::error::ErrorKind;
 use clap::parser::ValueSource;
-use clap::{ArgMatches, Args, CommandFactory, FromArgMatches, Parser, Subcommand};
+use clap::{ArgMatches, CommandFactory, FromArgMatches, Parser, Subcommand};
 
 use access::{CheckPermissionArgs, GrantArgs, IdentityProviderCommand, TokenCommand, UserCommand};
 use alert::AlertCommand;
@@ -75,22 +71,20 @@ use payload::SecretOrConfigCommand;
 use port_forward::PortForwardArgs;
 use route::RouteCommand;
 use service::ServiceCommand;
-use shell::{CommandContext, OutputStreams};
 use stack::StackCommand;
 pub use stack::{deploy_checkout, run_stack_job};
 use swarm_client::address::Address;
 use swarm_client::context::{ContextStore, DaemonSelection};
 use swarm_client::engine_api::payloads::SecretOrConfigKind;
 use swarm_client::{Client, combine_failures};
+use swarm_console::shell::{CommandContext, DaemonPaths, OutputStreams};
+use swarm_console::{os, shell};
 use swarm_values::UsageError;
 
 use swarm::recovery::{BackupCommand, VerifyBackupArgs};
 use system::SystemCommand;
 use task_inspect::TaskCommand;
 use volume::VolumeCommand;
-
-/// The help heading of the options that every command accepts.
-const GLOBAL_OPTIONS_HEADING: &str = "Global options";
 
 /// The mode in which the program runs, as selected by its arguments.
 #[derive(Debug)]
@@ -216,19 +210,6 @@ struct Cli {
     action: CliAction,
 }
 
-/// The daemon's socket and state directory, if set by a flag or an environment variable.
-#[derive(Args, Debug, Default)]
-pub(crate) struct DaemonPaths {
-    /// Path of the daemon's socket [default: /run/swarm/swarm.sock]
-    #[arg(long, value_name = "PATH", env = "SWARM_SOCKET", global = true,
-          help_heading = GLOBAL_OPTIONS_HEADING)]
-    socket: Option<PathBuf>,
-    /// State directory of the daemon, if this command starts one [default: /var/lib/swarm]
-    #[arg(long, value_name = "DIR", env = "SWARM_STATE_DIR", global = true,
-          help_heading = GLOBAL_OPTIONS_HEADING)]
-    state_dir: Option<PathBuf>,
-}
-
 #[derive(Debug, Subcommand)]
 #[expect(clippy::large_enum_variant, reason = "a process parses one command")]
 enum CliAction {
@@ -254,9 +235,9 @@ enum CliAction {
     /// Update the swarm
     Update(swarm::admin::SwarmUpdateArgs),
     /// Upgrade swarm on all nodes over SSH
-    Upgrade(hosts::UpgradeArgs),
+    Upgrade(swarm_hosts::UpgradeArgs),
     /// Take over a running Docker Swarm over SSH, or return to it
-    Migrate(hosts::MigrateArgs),
+    Migrate(swarm_hosts::MigrateArgs),
     /// Manage the security policy for host mounts, devices and other privileged options
     #[command(subcommand)]
     Policy(swarm::policy::SecurityPolicyCommand),

@@ -15,14 +15,14 @@ use swarm_template::capital;
 use swarm_values::env::pairs;
 
 use super::drain::DrainFlags;
-use super::hosts::NodeAddArgs;
 use super::inspect::InspectResults;
 use super::shell::CommandContext;
-use super::swarm::membership::availability;
 use super::tasks::{self, PsArgs};
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
 use super::text::rows::{OutputRow, TableLayout};
 use super::text::units;
+use swarm_hosts::NodeAddArgs;
+use swarm_hosts::parse_availability;
 
 /// The subcommands of `swarm node`, which manage the nodes of the swarm.
 #[derive(Clone, Debug, Subcommand)]
@@ -139,7 +139,7 @@ pub(crate) struct NodeUpdateArgs {
     /// Node name or ID; `self` is the current node
     node: String,
     /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", value_parser = availability)]
+    #[arg(long, value_name = "WORD", value_parser = parse_availability)]
     availability: Option<Availability>,
     /// Role of the node: worker or manager
     #[arg(long, value_name = "ROLE", value_parser = parse_role)]

@@ -26,8 +26,8 @@ use swarm_domain::{Nanos, ServiceSpec};
 use super::schedule;
 use crate::os::{self, MonotonicInstant};
 use crate::shell::{CommandContext, OutputStreams, StdoutKind};
-use crate::text::transfer_progress::ERASE_LINE;
 use crate::text::units;
+use swarm_console::transfer_progress::ERASE_LINE;
 
 /// The update status message that the daemon reports for a rolling update when it has no further details.
 const GENERIC_UPDATE_MESSAGE: &str = "update in progress";

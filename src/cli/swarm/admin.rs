@@ -1,7 +1,5 @@
 //! `swarm join-token`, `update`, `unlock`, `unlock-key`.
 
-use std::io::IsTerminal as _;
-
 use anyhow::{Context, bail};
 use clap::{Args, ValueEnum};
 use serde_json::json;
@@ -17,8 +15,9 @@ use swarm_values::number;
 
 use super::acme::AcmeFlags;
 use crate::os;
-use crate::shell::{CommandContext, OutputStreams};
+use crate::shell::CommandContext;
 use crate::text::report::ReportArgs;
+use swarm_console::unlock_key::{print_unlock_command, read_unlock_key};
 
 /// The role of the nodes that join with a token.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -349,35 +348,6 @@ pub(crate) async fn print_join_command(
         manager.addr
     ))?;
     Ok(())
-}
-
-/// Prints the unlock key with instructions for its use.
-///
-/// # Errors
-/// Fails if the output is closed.
-pub(crate) fn print_unlock_command(shell: &mut CommandContext, key: &str) -> anyhow::Result<()> {
-    shell.out.text(format_args!(
-        "To unlock a swarm manager after it restarts, run the `swarm unlock`\ncommand and provide \
-         the following key:\n\n    {key}\n\nPlease remember to store this key in a password manager, \
-         since without it you\nwill not be able to restart the manager.\n"
-    ))?;
-    Ok(())
-}
-
-/// Reads an unlock key from standard input. A key that comes from a pipe or file needs no prompt.
-pub(crate) async fn read_unlock_key(
-    prompt: &str,
-    out: &mut OutputStreams,
-) -> anyhow::Result<String> {
-    let is_typed = std::io::stdin().is_terminal();
-    if is_typed {
-        out.text(prompt)?;
-    }
-    let key = os::secret_line().await;
-    if is_typed {
-        out.line("")?;
-    }
-    Ok(key.context("cannot read the key")?.trim().to_owned())
 }
 
 impl SwarmUpdateArgs {

@@ -4,77 +4,19 @@ use clap::{Args, ValueEnum};
 use serde_json::json;
 use swarm_client::address::SshTarget;
 use swarm_client::observer::note_if_slow;
+use swarm_console::unlock_key::print_unlock_command;
 use swarm_domain::SpecPolicy;
 use swarm_domain::cluster::ClusterSpec;
-use swarm_domain::node::Availability;
 
 use super::admin::{self, ClusterSpecFlags};
 use super::start;
-use crate::hosts::{self, AddressRequest, NodeSetupFlags};
 use crate::shell::CommandContext;
-
-/// The TCP port on which nodes reach each other.
-pub(crate) const NODE_PORT: u16 = 2377;
+use swarm_hosts::{InitRequest, NODE_PORT, NodeAddressFlags, NodeSetupFlags, PreparedHost};
 
 /// The default UDP port for overlay network traffic.
 const DEFAULT_DATA_PATH_PORT: u32 = 4789;
 /// The default prefix length of a network's subnet.
 const DEFAULT_SUBNET_PREFIX_LENGTH: u32 = 24;
-
-/// The address and availability flags of `swarm init` and `swarm join`.
-#[derive(Args, Clone, Debug, Default)]
-pub(crate) struct NodeAddressFlags {
-    /// The address at which other nodes reach this node.
-    #[arg(
-        long,
-        value_name = "ADDR",
-        default_value = "",
-        hide_default_value = true,
-        help = "Advertised address (format: <ip|interface>[:port]); detected automatically by \
-             default"
-    )]
-    pub(crate) advertise_addr: String,
-    /// The address on which this node listens for other nodes.
-    #[arg(
-        long,
-        value_name = "ADDR",
-        default_value = "0.0.0.0:2377",
-        help = "Listen address (format: <ip|interface>[:port])"
-    )]
-    pub(crate) listen_addr: String,
-    /// Address or interface to use for data path traffic (default: the advertised address)
-    #[arg(long, value_name = "ADDR", default_value = "", hide_default_value = true)]
-    pub(crate) data_path_addr: String,
-    /// Availability of the node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = availability)]
-    pub(crate) availability: Availability,
-}
-
-impl NodeAddressFlags {
-    /// Returns the addresses that the user has asked for.
-    pub(crate) fn request(&self) -> AddressRequest<'_> {
-        AddressRequest { advertise: &self.advertise_addr, listen: &self.listen_addr }
-    }
-
-    /// Returns the body of a request that joins a node with these flags through one of the managers.
-    pub(crate) fn join_request(&self, managers: &[String], token: &str) -> serde_json::Value {
-        json!({
-            "ListenAddr": self.listen_addr,
-            "AdvertiseAddr": self.advertise_addr,
-            "DataPathAddr": self.data_path_addr,
-            "RemoteAddrs": managers,
-            "JoinToken": token,
-            "Availability": self.availability,
-        })
-    }
-}
-
-/// Parses `active`, `pause` or `drain`.
-pub(crate) fn availability(text: &str) -> Result<Availability, String> {
-    serde_json::from_value(text.to_lowercase().into()).map_err(|_| {
-        format!("invalid availability {text:?}, only active, pause, and drain are supported")
-    })
-}
 
 /// The initial security policy of a new swarm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
@@ -102,7 +44,7 @@ Otherwise starts the daemon if it is not running: through the systemd unit if on
 as a background process that logs to daemon.log in the state directory.")]
 pub(crate) struct InitArgs {
     /// Host on which to install swarm and create the swarm [default: this machine]
-    #[arg(value_name = "ssh://[USER@]HOST[:PORT]", value_parser = hosts::parse_host)]
+    #[arg(value_name = "ssh://[USER@]HOST[:PORT]", value_parser = swarm_hosts::parse_host)]
     pub(crate) target: Option<SshTarget>,
     #[command(flatten)]
     pub(crate) setup: NodeSetupFlags,
@@ -170,7 +112,7 @@ impl InitArgs {
     /// Creates a cluster with this node, or the host at the SSH address, as its first manager.
     pub(crate) async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
         if let Some(target) = self.target.clone() {
-            return hosts::init_over_ssh(self, &target, shell).await;
+            return self.run_over_ssh(&target, shell).await;
         }
         self.setup.refuse_without_host("swarm init")?;
         start::ensure_daemon_running(shell).await?;
@@ -184,6 +126,30 @@ impl InitArgs {
              instructions.\n\n",
         )?;
         self.print_follow_up(shell).await
+    }
+
+    async fn run_over_ssh(
+        &self,
+        target: &SshTarget,
+        shell: &mut CommandContext,
+    ) -> anyhow::Result<()> {
+        let request = InitRequest {
+            setup: &self.setup,
+            address: self.address.request(),
+            data_path_port: self.data_path_port,
+            address_pools: &self.default_addr_pool,
+            force_new_cluster: self.force_new_cluster,
+        };
+        let create = async |host: PreparedHost, shell: &mut CommandContext| {
+            let mut args = Self { default_addr_pool: host.address_pools, ..self.clone() };
+            [args.address.advertise_addr, args.address.listen_addr] = host.addresses;
+            let id = match host.node {
+                Some(id) => id,
+                None => args.create_cluster(shell).await?,
+            };
+            args.print_follow_up(shell).await.map(|()| id)
+        };
+        swarm_hosts::init_over_ssh(request, target, shell, create).await
     }
 
     fn cluster_spec(&self) -> ClusterSpec {
@@ -227,7 +193,7 @@ impl InitArgs {
             let key = shell.client.swarm_unlock_key().await?;
             // A repeated `swarm init ssh://` keeps a cluster that may have no key.
             if !key.unlock_key.is_empty() {
-                admin::print_unlock_command(shell, &key.unlock_key)?;
+                print_unlock_command(shell, &key.unlock_key)?;
             }
         }
         self.spec.warn(shell, &self.cluster_spec())
@@ -315,6 +281,10 @@ mod tests {
         ] {
             assert_eq!(with_port(given), full);
         }
-        assert!(availability("sleeping").unwrap_err().contains("only active, pause, and drain"));
+        assert!(
+            swarm_hosts::parse_availability("sleeping")
+                .unwrap_err()
+                .contains("only active, pause, and drain")
+        );
     }
 }

@@ -15,12 +15,11 @@ use swarm_values::UsageError;
 use super::access_review::print_access_review;
 use super::admin::{self, JoinRole};
 use super::backups::BackupListArgs;
-use super::membership::availability;
 use super::start;
-use crate::hosts::{self, AddressRequest, NodeSetupFlags, RestoreHost};
 use crate::os;
 use crate::shell::CommandContext;
 use crate::text::report::ReportArgs;
+use swarm_hosts::{AddressRequest, ClusterBackup, NodeSetupFlags, RestoreHost, parse_availability};
 
 /// The maximum size of a backup file, in bytes.
 const MAX_BACKUP_BYTES: usize = 256 << 20;
@@ -109,7 +108,7 @@ pub(crate) struct BackupRestoreArgs {
     /// Backup file
     file: String,
     /// Host on which to install swarm and restore the backup [default: the current context]
-    #[arg(value_name = "ssh://[USER@]HOST[:PORT]", value_parser = hosts::parse_host)]
+    #[arg(value_name = "ssh://[USER@]HOST[:PORT]", value_parser = swarm_hosts::parse_host)]
     target: Option<SshTarget>,
     #[command(flatten)]
     pub(crate) setup: NodeSetupFlags,
@@ -118,7 +117,7 @@ pub(crate) struct BackupRestoreArgs {
     #[command(flatten)]
     places: RecoveryAddressFlags,
     /// Availability of this node: active, pause or drain
-    #[arg(long, value_name = "WORD", default_value = "active", value_parser = availability)]
+    #[arg(long, value_name = "WORD", default_value = "active", value_parser = parse_availability)]
     availability: Availability,
     #[command(flatten)]
     access: KeepAccessFlag,
@@ -292,12 +291,6 @@ fn write(file: &Path, content: &[u8]) -> anyhow::Result<()> {
     }
 }
 
-/// The content of a backup file, with its passphrase.
-pub(crate) struct ClusterBackup {
-    pub(crate) content: Vec<u8>,
-    pub(crate) passphrase: Vec<u8>,
-}
-
 impl BackupRestoreArgs {
     async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
         let backup = ClusterBackup {
@@ -305,7 +298,12 @@ impl BackupRestoreArgs {
             passphrase: self.secret.read_required()?,
         };
         if let Some(host) = RestoreHost::find(self.target.as_ref(), shell).await? {
-            return host.restore(&self, backup, shell).await;
+            let restore = async |backup, [advertise, listen]: [String; 2], shell: &mut _| {
+                self.restore(backup, [&advertise, &listen], shell).await
+            };
+            return host
+                .restore((&self.setup, self.address_request()), backup, shell, restore)
+                .await;
         }
         self.setup.refuse_without_host("swarm backup restore FILE")?;
         start::ensure_daemon_running(shell).await?;
@@ -315,12 +313,12 @@ impl BackupRestoreArgs {
     }
 
     /// Returns the addresses that the user has asked for.
-    pub(crate) fn address_request(&self) -> AddressRequest<'_> {
+    fn address_request(&self) -> AddressRequest<'_> {
         AddressRequest { advertise: &self.places.advertise_addr, listen: &self.places.listen_addr }
     }
 
     /// Asks a running daemon to restore the backup, with an advertise and a listen address. Returns the ID of its node.
-    pub(crate) async fn restore(
+    async fn restore(
         &self,
         backup: ClusterBackup,
         [advertise, listen]: [&str; 2],

@@ -12,9 +12,9 @@ use swarm_client::context::DEFAULT_STATE_DIR;
 use swarm_client::os::SUPPORTS_DAEMON;
 use tokio::process::Command;
 
-use crate::DaemonPaths;
 use crate::os::{self, MonotonicInstant};
 use crate::shell::CommandContext;
+use crate::shell::DaemonPaths;
 
 /// How long to wait for a newly started daemon to respond.
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(30);

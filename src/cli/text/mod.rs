@@ -5,6 +5,5 @@ pub(crate) mod list;
 pub(crate) mod report;
 pub(crate) mod rows;
 pub(crate) mod table;
-pub(crate) mod transfer_progress;
 
 pub(crate) use swarm_values::units;

@@ -130,7 +130,7 @@ fn run_command(words: &str, services: Vec<Value>, tasks: Vec<Value>) -> CommandR
     let outcome = executor.block_on(async {
         serve(&socket, Arc::clone(&script));
         let client = Client::new(Address::Socket(socket));
-        let mut shell = CommandContext { client, out, paths: crate::DaemonPaths::default() };
+        let mut shell = CommandContext { client, out, paths: crate::shell::DaemonPaths::default() };
         let words = std::iter::once("service").chain(words.split(' '));
         let command = <Program as clap::Parser>::try_parse_from(words).unwrap().command;
         command.run(&mut shell).await

@@ -1,0 +1,156 @@
+//! `swarm migrate`: takes over a running Docker Swarm on its own hosts, and returns to it.
+//!
+//! ```text
+//! Docker Swarm ─▶ plan (pure) ─▶ install, read secrets ─▶ pause nodes ─▶ all leave ─▶ init, join, import ─▶ --finish
+//!                                                         Pausing        Switching                Migrated └▶ --undo
+//! ```
+//!
+//! The two clusters never run side by side, since they need the same ports and volumes: no task of one starts before all hosts
+//! have stopped those of the other. The managers hold a record with the phase, which is written before the phase begins, and
+//! every step can be repeated. `migrate.sh` contains what is executed on the hosts.
+
+mod cluster_hosts;
+mod credentials;
+mod differences;
+mod docker_swarm;
+mod either_cluster;
+mod installation;
+mod plan;
+mod prepare;
+mod record;
+mod replicas;
+mod restart;
+mod switch;
+#[cfg(test)]
+mod tests;
+mod undo;
+mod unsupported;
+
+use anyhow::{Context as _, bail};
+use clap::Args;
+use swarm_client::address::{Address, SshTarget};
+use swarm_values::UsageError;
+
+use self::cluster_hosts::ClusterHosts;
+use self::record::{MigrationPhase, MigrationRecord};
+use super::first_manager::survey_host;
+use super::parse_host;
+use super::program::NodeSetupFlags;
+use swarm_console::shell::CommandContext;
+
+/// The arguments of `swarm migrate`.
+#[derive(Args, Clone, Debug)]
+#[command(after_help = "Examples:
+  swarm migrate ssh://root@manager-1 --dry-run   print the plan, and change nothing
+  swarm migrate ssh://root@manager-1
+  swarm migrate --undo                           return to Docker Swarm
+  swarm migrate --finish                         delete Docker Swarm's state
+
+Installs swarm on all nodes while Docker Swarm runs. Then stops all tasks, and starts them again
+on the same nodes, with the same networks, secrets, configs, images and volumes. Repeating the
+command continues where it stopped.")]
+pub struct MigrateArgs {
+    /// A manager of Docker Swarm, then the nodes that ssh does not reach as the same user at their name or address
+    #[arg(value_name = "ssh://[USER@]HOST[:PORT]", value_parser = parse_host, required_unless_present_any = ["undo", "finish"])]
+    targets: Vec<SshTarget>,
+    /// Return to Docker Swarm as it was, with the data as it is now
+    #[arg(long)]
+    undo: bool,
+    /// Delete Docker Swarm's state from the nodes; there is no way back afterwards
+    #[arg(long, conflicts_with = "undo")]
+    finish: bool,
+    /// Do not prompt for confirmation before --undo discards changes
+    #[arg(short, long, requires = "undo")]
+    yes: bool,
+    #[command(flatten)]
+    setup: NodeSetupFlags,
+}
+
+impl MigrateArgs {
+    /// Begins, continues, undoes or finishes the migration.
+    pub async fn run(self, shell: &mut CommandContext) -> anyhow::Result<()> {
+        let target = match (self.targets.first(), shell.client.address()) {
+            (Some(target), _) => target.clone(),
+            (None, Address::Ssh(endpoint)) => {
+                endpoint.targets().first().context("the context has no host")?.clone()
+            }
+            (None, Address::Socket(_) | Address::Tls(_)) => {
+                bail!(UsageError(
+                    "the current context does not use ssh: name a manager, as ssh://root@HOST"
+                        .to_owned()
+                ))
+            }
+        };
+        let manager = survey_host(&target, &mut shell.out).await?;
+        if let Some(reason) = manager.facts.missing_root_reason() {
+            bail!("{}: {reason}", manager.name());
+        }
+        let Some(record) = MigrationRecord::read(&manager).await? else {
+            if self.undo || self.finish {
+                bail!(
+                    "{} has no migration that is not finished or undone: name a manager of the migrated swarm",
+                    manager.name()
+                );
+            }
+            return prepare::migrate(&self, manager, shell).await;
+        };
+        let mut hosts = ClusterHosts::connect(record, &self.targets, &mut shell.out).await?;
+        match hosts.record.phase {
+            _ if self.undo => undo::undo(&self, hosts, shell).await,
+            _ if self.finish => self.finish(&hosts, shell).await,
+            MigrationPhase::Undoing => bail!("the return to Docker Swarm is incomplete: continue it with `swarm migrate --undo {target}`"),
+            MigrationPhase::Pausing | MigrationPhase::Switching if self.is_dry_run() => {
+                Ok(shell.out.line("A migration was interrupted. Repeat the command without --dry-run, or with --undo.")?)
+            }
+            MigrationPhase::Pausing => {
+                undo::resume_docker_swarm(&hosts).await?;
+                prepare::migrate(&self, manager, shell).await
+            }
+            MigrationPhase::Switching => {
+                hosts.require_all()?;
+                let definition = hosts.read_definition().await?;
+                switch::switch(&mut hosts, &definition, shell).await
+            }
+            MigrationPhase::Migrated => switch::add_returned_nodes(&self, hosts, shell).await,
+        }
+    }
+
+    const fn is_dry_run(&self) -> bool {
+        self.setup.program.dry_run
+    }
+
+    async fn finish(&self, hosts: &ClusterHosts, shell: &mut CommandContext) -> anyhow::Result<()> {
+        if hosts.record.phase != MigrationPhase::Migrated {
+            bail!(
+                "the migration is incomplete: repeat it or `--undo` it, with `swarm migrate {}`",
+                hosts.record.nodes[0].ssh
+            );
+        }
+        for (node, reason) in &hosts.unreachable {
+            let step = if node.is_left_out {
+                "when it is back, run `docker swarm leave` there, and `swarm node add`".to_owned()
+            } else {
+                format!(
+                    "remove {}/swarm-before-migration and /var/lib/swarm-migration there",
+                    node.engine_root
+                )
+            };
+            shell.out.note(format_args!("WARNING: {}: {reason}; {step}", node.hostname))?;
+        }
+        if let Some((node, _)) = hosts.reached().find(|(node, _)| node.is_left_out) {
+            bail!(
+                "{} is back, and still belongs to Docker Swarm: run `swarm migrate {}` first",
+                node.hostname,
+                hosts.record.nodes[0].ssh
+            );
+        }
+        if self.is_dry_run() {
+            return Ok(shell.out.line("Dry run: Docker Swarm's state would be deleted.")?);
+        }
+        hosts.forget().await?;
+        Ok(shell.out.line(
+            "Docker Swarm's state is deleted. Set \"live-restore\": true in /etc/docker/daemon.json and reload the engines, so \
+             that containers survive their restarts.",
+        )?)
+    }
+}

@@ -1,0 +1,93 @@
+//! The record of a migration, which all managers keep on disk until it is finished or undone. It has no secrets and no specs.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::Context as _;
+use serde::{Deserialize, Serialize};
+use swarm_domain::node::{NodeSpec, Role};
+
+use super::replicas::PlacedReplica;
+use crate::survey::SurveyedHost;
+
+/// The part of a migration that may have begun.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum MigrationPhase {
+    /// Docker Swarm runs, and its nodes take no new tasks.
+    Pausing,
+    /// The hosts leave Docker Swarm and form the new cluster.
+    Switching,
+    /// The new cluster has all objects.
+    Migrated,
+    /// The hosts leave the new cluster and return to Docker Swarm.
+    Undoing,
+}
+
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub(super) struct MigrationRecord {
+    pub(super) phase: MigrationPhase,
+    /// The nodes, beginning with the manager that creates the new cluster.
+    pub(super) nodes: Vec<RecordedNode>,
+    pub(super) services: Vec<RecordedService>,
+    pub(super) data_path_port: u16,
+    /// The SHA-256 digest of Docker Swarm's unlock key, if it has autolock.
+    pub(super) unlock_key_digest: Option<String>,
+    /// The digest of each object of the new cluster right after the migration, by kind and name.
+    pub(super) baseline: BTreeMap<String, String>,
+}
+
+/// A node of Docker Swarm.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct RecordedNode {
+    pub(super) id: String,
+    pub(super) hostname: String,
+    pub(super) ssh: String,
+    /// The role, the labels, and the availability before the migration paused the node.
+    pub(super) spec: NodeSpec,
+    /// Whether the node was down, and so still belongs to Docker Swarm.
+    pub(super) is_left_out: bool,
+    pub(super) advertise_addr: String,
+    pub(super) listen_addr: String,
+    pub(super) data_path_addr: String,
+    pub(super) engine_root: String,
+}
+
+/// A service of Docker Swarm, with what its restart there needs.
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct RecordedService {
+    pub(super) id: String,
+    pub(super) name: String,
+    /// The desired number of replicas; `None` for global services and jobs.
+    pub(super) scale: Option<u64>,
+    /// The number of tasks that were running.
+    pub(super) running: u64,
+    pub(super) constraints: Vec<String>,
+    pub(super) replicas: Vec<PlacedReplica>,
+    /// Whether a template gives each slot an identity or volumes of its own.
+    pub(super) depends_on_slot: bool,
+    /// The volumes to which the replicas write, as the node's ID and the volume's name.
+    pub(super) volumes: BTreeSet<(String, String)>,
+}
+
+impl MigrationRecord {
+    /// Reads a host's record; `None` if it has none.
+    pub(super) async fn read(host: &SurveyedHost) -> anyhow::Result<Option<Self>> {
+        let text = host.session.call(&["read_migration"]).await?;
+        let record =
+            Some(text).filter(|it| !it.is_empty()).map(|it| serde_json::from_str::<Self>(&it));
+        let record =
+            record.transpose().ok().filter(|it| it.as_ref().is_none_or(|it| !it.nodes.is_empty()));
+        record.with_context(|| {
+            format!(
+                "{}: /var/lib/swarm-migration/record.json is damaged: name another manager",
+                host.name()
+            )
+        })
+    }
+}
+
+impl RecordedNode {
+    pub(super) fn is_manager(&self) -> bool {
+        self.spec.role == Role::Manager
+    }
+}
