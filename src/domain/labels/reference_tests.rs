@@ -8,8 +8,9 @@ const INTRODUCTION: &str = "\
 <!-- Generated from src/domain/labels. To update: UPDATE_EXPECT=1 cargo test -p swarm-domain reference_page -->
 
 Labels that begin with `swarm.` configure features that Docker's API has no field for, so every Docker client can set them.
-Set a service's labels with `--label`, or below `deploy.labels` in a stack file. An unknown `swarm.*` label on a service, its
-containers or its volumes causes a warning; a misspelled option of a probe, hook, route, schedule or placement is an error.
+Set a service's labels with `--label`, or below `deploy.labels` in a stack file. A misspelled `swarm.*` label on a service, its
+containers or its volumes causes a warning; a misspelled option of a probe, hook, route, schedule or placement is an error. Labels of other
+tools, such as `swarm.cronjob.enable`, are kept without one.
 
 **Role** is the least role that may set the label. Only admins change the cluster's labels, and only admins may set an unknown
 `swarm.*` label on a service. `KIND` is `startup`, `readiness` or `liveness`.

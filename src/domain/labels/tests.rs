@@ -155,13 +155,14 @@ fn unknown_and_misplaced_labels_cause_warnings() {
         "Mounts": [{"Source": "data", "Target": "/d", "VolumeOptions": {"Labels": volume_labels}}],
     });
     let mut spec = service(&json!({
-        "swarm.colour": "red", "swarm.route.header.X-A": "b", "swarm.probe.liveness.delay": "1s",
+        "swarm.cronjob.enable": "true", "swarm.cronjob.schedule": "@daily", "swarm.cronjob.skip-running": "true",
+        "swarm.cronjob.replicas": "1", "swarm.autoscaler": "true", "swarm.autoscaler.maximum": "4",
+        "swarm.route.header.X-A": "b", "swarm.probe.liveness.delay": "1s",
         "swarm.probe.liveness.successes": "1",
     }));
     spec.task_template.container_spec = serde_json::from_value(container).unwrap();
     expect_test::expect![[r"
         service web: the label swarm.backup.schedul is unknown and has no effect: did you mean swarm.backup.schedule?
-        service web: the label swarm.colour is unknown and has no effect: remove it, or use another prefix
         service web: the label swarm.once has no effect on a container: set it on the service (in a stack file, below deploy.labels)"]]
     .assert_eq(&Vec::from_iter(spec.label_warnings()).join("\n"));
 }

@@ -37,10 +37,11 @@ impl ServiceSpec {
 
 fn warning(key: &str, target: LabelTarget) -> Option<String> {
     let Some(family) = family_declaring(key) else {
-        let advice = suggestion(key).map_or_else(
-            || "remove it, or use another prefix".to_owned(),
-            |known| format!("did you mean {known}?"),
-        );
+        let advice = match suggestion(key) {
+            Some(known) => format!("did you mean {known}?"),
+            // Other tools use the prefix too, as in `swarm.cronjob.enable`.
+            None => format!("it is none of the settings of {}", LabelFamily::of(key)?.name()),
+        };
         return Some(format!("the label {key} is unknown and has no effect: {advice}"));
     };
     let expected = family.targets().first().filter(|_| !family.targets().contains(&target))?;
