@@ -16,7 +16,7 @@ use swarm_env::Env;
 use swarm_runtime::Runtime;
 
 use super::csi::CsiReport;
-use super::shared_state::{NetworkStatus, SharedState};
+use super::shared_state::{NetworkStatus, SharedState, UnusableNetwork};
 
 /// Interval at which the engine's description is refreshed, to find changes that cause no event (labels, plugins).
 const REFRESH_INTERVAL: Duration = Duration::from_secs(20);
@@ -56,7 +56,8 @@ pub(super) async fn run(
             let mut problems = problems.map(|it| it.borrow_and_update().clone()).into_iter();
             let of_network = networks.borrow_and_update().problem.clone();
             let problem = problems.find(|it| !it.is_empty()).unwrap_or(of_network);
-            let NetworkStatus { taken, shut, addresses, tunnel, .. } = networks.borrow().clone();
+            let NetworkStatus { taken, shut, unusable, addresses, tunnel, .. } =
+                networks.borrow().clone();
             let CsiReport { plugins, mounted } = csi.borrow_and_update().clone();
             let whole = Description {
                 csi_plugins: plugins.into_values().collect(),
@@ -64,6 +65,7 @@ pub(super) async fn run(
                 volume_leases: leases.borrow_and_update().report(),
                 taken_ports: taken,
                 shut,
+                unusable_networks: UnusableNetwork::reasons(&unusable),
                 addresses,
                 tunnel,
                 local_addr: *local_addr.borrow_and_update(),

@@ -10,14 +10,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::network::BRIDGE_PREFIX;
+use swarm_domain::node::assignment::AssignmentItemKey;
 use swarm_domain::{AssignmentSet, Network, NetworkId, NodeId, Position};
 use swarm_env::{Env, ExponentialBackoff, Instant};
 use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope};
-use swarm_runtime::{DesiredBridgeNetwork, ENGINE_RULES_REMOVED, Runtime};
+use swarm_runtime::{DesiredBridgeNetwork, ENGINE_RULES_REMOVED, Error, Runtime};
 use tokio::sync::watch;
 
 use super::overlay_driver::OverlayDriver;
-use super::shared_state::{NetworkStatus, SharedState, publish_if_changed};
+use super::shared_state::{NetworkStatus, SharedState, UnusableNetwork, publish_if_changed};
 
 /// Interval of full resyncs, which find the changes that the kernel does not announce: those of most sysctls, and of the legacy
 /// variant of iptables.
@@ -52,6 +53,22 @@ pub(super) struct NetworkReconciler {
 type NetworkPlans = BTreeMap<NetworkId, (Arc<Network>, DesiredBridgeNetwork)>;
 /// Networks that the engine is known to have.
 type ExistingEngineNetworks = BTreeMap<NetworkId, DesiredBridgeNetwork>;
+/// Networks that the engine refuses to create.
+type UnusableNetworks = BTreeMap<NetworkId, UnusableNetwork>;
+
+/// Returns the assignments of a node as they would be if it took no part in some networks.
+fn without_networks(
+    set: &Arc<AssignmentSet>,
+    node: NodeId,
+    networks: &UnusableNetworks,
+) -> Arc<AssignmentSet> {
+    let mut rest = Arc::clone(set);
+    for network in networks.keys() {
+        let items = Arc::make_mut(&mut Arc::make_mut(&mut rest).items);
+        items.remove(&AssignmentItemKey::NetworkNode(*network, node));
+    }
+    rest
+}
 
 /// Completes when the value of either watch channel has changed.
 async fn changed<A, B>(mut one: watch::Receiver<A>, mut other: watch::Receiver<B>) {
@@ -146,7 +163,7 @@ impl NetworkReconciler {
             if let Some(problem) = brought.err().filter(|_| had_failed) {
                 self.publish_problem(&problem);
             }
-            if has_failed || self.overlay_driver.tunnel().is_some_and(|it| !it.problem.is_empty()) {
+            if has_failed || self.is_incomplete() {
                 due = due.min(clock.instant().after(back_off.advance_with_jitter(&self.env)));
             } else {
                 back_off.reset();
@@ -174,6 +191,12 @@ impl NetworkReconciler {
                 () = clock.sleep(due.since(clock.instant())) => (is_check, view) = (true, NetworkReconcileScope::Kernel),
             }
         }
+    }
+
+    /// Whether a network or the tunnel is missing, so that another attempt is due soon.
+    fn is_incomplete(&self) -> bool {
+        !self.shared.networks.borrow().unusable.is_empty()
+            || self.overlay_driver.tunnel().is_some_and(|it| !it.problem.is_empty())
     }
 
     /// Waits until the agent knows which tasks are assigned to this node. If the assignment journal was lost, existing
@@ -212,8 +235,10 @@ impl NetworkReconciler {
         }
         let engine = self.ensure_bridges(&wanted, ensured);
         let bridges = self.reconcile_tunnels_during(engine, &mut newest, later).await;
-        let mut tunnels = self.apply(&newest, view).await;
-        if let (Ok(()), Err(swarm_overlay::Error::BridgeMissing { bridge, .. })) =
+        let unusable = bridges.clone().unwrap_or_default();
+        let usable = without_networks(&newest, self.node, &unusable);
+        let mut tunnels = self.apply(&usable, view).await;
+        if let (Ok(_), Err(swarm_overlay::Error::BridgeMissing { bridge, .. })) =
             (&bridges, &tunnels)
         {
             self.remove_network_without_bridge(&wanted, bridge).await;
@@ -222,7 +247,7 @@ impl NetworkReconciler {
             && view >= NetworkReconcileScope::Containers
             && self.discover_containers(&wanted).await
         {
-            tunnels = self.apply(&newest, NetworkReconcileScope::Containers).await;
+            tunnels = self.apply(&usable, NetworkReconcileScope::Containers).await;
         }
         bridges?;
         if tunnels.is_err() && !Arc::ptr_eq(&newest, set) {
@@ -230,12 +255,17 @@ impl NetworkReconciler {
         }
         let report = tunnels.map_err(|error| error.to_string())?;
         self.remove_unused_networks(&wanted, view).await;
-        self.publish(wanted, report, set.position);
+        self.publish((wanted, unusable), report, set.position);
         Ok(())
     }
 
     /// Publishes the state of the networks after the assignments up to `applied` were applied.
-    fn publish(&self, wanted: NetworkPlans, report: NetworkApplyReport, applied: Position) {
+    fn publish(
+        &self,
+        (wanted, unusable): (NetworkPlans, UnusableNetworks),
+        report: NetworkApplyReport,
+        applied: Position,
+    ) {
         let NetworkApplyReport {
             taken,
             firewall_warning,
@@ -247,7 +277,9 @@ impl NetworkReconciler {
         let addresses = self.overlay_driver.addresses();
         let tunnel = self.overlay_driver.tunnel();
         let is_closed = tunnel.as_ref().is_none_or(|tunnel| !tunnel.problem.is_empty());
-        let is_ready = |network: &Network| !(is_closed && network.is_encrypted());
+        let is_ready = |network: &Network| {
+            !(is_closed && network.is_encrypted() || unusable.contains_key(&network.id))
+        };
         let ready = wanted.into_iter().filter(|(_, (network, _))| is_ready(network));
         let ready: BTreeMap<_, _> = ready.map(|(id, (_, plan))| (id, plan)).collect();
         self.shared.networks.send_if_modified(|networks| {
@@ -263,9 +295,13 @@ impl NetworkReconciler {
                     "the host's firewall drops traffic to published ports"
                 );
             }
+            for (_, it) in unusable.iter().filter(|(id, _)| !networks.unusable.contains_key(id)) {
+                tracing::warn!(network = it.name, reason = it.reason, "cannot use a network");
+            }
             let problem = if are_engine_rules_removed { ENGINE_RULES_REMOVED } else { "" };
             let next = NetworkStatus {
                 ready,
+                unusable,
                 problem: problem.to_owned(),
                 taken,
                 shut: firewall_warning,
@@ -310,23 +346,28 @@ impl NetworkReconciler {
     }
 
     /// Makes the engine create the bridge networks that this node's tasks need, except those that are known to exist.
+    /// Returns those that it refuses, which keep only their own tasks from running.
     async fn ensure_bridges(
         &self,
         wanted: &NetworkPlans,
         ensured: &mut ExistingEngineNetworks,
-    ) -> Result<(), String> {
+    ) -> Result<UnusableNetworks, String> {
         // A network that was not wanted for a while may have been removed.
         ensured.retain(|id, _| wanted.contains_key(id));
+        let mut unusable = UnusableNetworks::new();
         for (id, (network, plan)) in wanted {
-            if ensured.get(id) != Some(plan) {
-                self.runtime
-                    .ensure_network(network, plan)
-                    .await
-                    .map_err(|error| format!("network {}: {error}", network.name))?;
-                ensured.insert(*id, plan.clone());
+            if ensured.get(id) == Some(plan) {
+                continue;
+            }
+            match self.runtime.ensure_network(network, plan).await {
+                Ok(()) => drop(ensured.insert(*id, plan.clone())),
+                Err(Error::Permanent(reason)) if !reason.starts_with(ENGINE_RULES_REMOVED) => {
+                    unusable.insert(*id, UnusableNetwork { name: network.name.clone(), reason });
+                }
+                Err(error) => return Err(format!("network {}: {error}", network.name)),
             }
         }
-        Ok(())
+        Ok(unusable)
     }
 
     /// Removes an engine network whose bridge is gone, so that the next attempt creates both.

@@ -130,6 +130,7 @@ mod tests {
                 unconfirmed: *unconfirmed,
                 suspect: *suspect,
                 started: false,
+                hostname: None,
                 port: None,
             };
         let set = EndpointSet {

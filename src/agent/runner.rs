@@ -15,6 +15,7 @@ mod image_mounts;
 mod lifecycle_hooks;
 mod operations;
 mod policy_check;
+mod prerequisites;
 mod probes;
 mod restart_delay;
 mod slow_operations;
@@ -99,6 +100,8 @@ pub(super) struct TaskRunner {
     /// are not written yet.
     files: Option<Vec<DesiredBridgeNetwork>>,
     image_missing: bool,
+    /// Since when the engine refuses one of the task's networks.
+    network_refused_at: Option<Instant>,
     pulls: operations::ImagePullAttempts,
     drained: bool,
     network_interface: forced_stop::NetworkInterfaceState,
@@ -147,6 +150,7 @@ impl TaskRunner {
             container: None,
             files: None,
             image_missing: false,
+            network_refused_at: None,
             pulls: operations::ImagePullAttempts::default(),
             drained: false,
             network_interface: forced_stop::NetworkInterfaceState::Present,
@@ -399,30 +403,6 @@ impl TaskRunner {
             let (state, message) = (self.status.state, self.status.message.clone());
             let status = self.status_now(state, message, String::new());
             self.publish(status).await;
-        }
-    }
-
-    async fn wait_for(&mut self, blocker: MissingContainerPrerequisite) {
-        let context = Arc::clone(&self.context);
-        let mut networks = context.shared.networks.subscribe();
-        let problem = networks.borrow_and_update().not_ready_reason().to_owned();
-        if blocker == MissingContainerPrerequisite::Network
-            && !problem.is_empty()
-            && self.status.error != problem
-        {
-            let (state, message) = (self.status.state, self.status.message.clone());
-            let status = self.status_now(state, message, problem);
-            self.publish(status).await;
-        }
-        // The blocker may have gone since the last check, so check again before each wait.
-        let wanted = self.wanted.borrow().clone();
-        if self.blocker(&wanted) != Some(blocker) {
-            return;
-        }
-        tokio::select! {
-            biased;
-            _ = self.wanted.changed() => {}
-            _ = networks.changed() => {}
         }
     }
 

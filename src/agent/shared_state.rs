@@ -37,6 +37,8 @@ const JOURNAL_QUEUE_CAPACITY: usize = 1024;
 pub(super) struct NetworkStatus {
     /// Networks that tasks may join.
     pub(super) ready: BTreeMap<NetworkId, DesiredBridgeNetwork>,
+    /// Networks that the engine refuses to create.
+    pub(super) unusable: BTreeMap<NetworkId, UnusableNetwork>,
     /// Why the node's network does not work, as text for users; empty if the network works.
     pub(super) problem: String,
     /// Published ports that are not open on this node, since other programs listen on them.
@@ -50,6 +52,21 @@ pub(super) struct NetworkStatus {
     pub(super) tunnel: Option<TunnelEndpoint>,
     /// Raft log position of the assignments that were last applied to the kernel's network configuration.
     pub(super) applied: Position,
+}
+
+/// A network that this node cannot use.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(super) struct UnusableNetwork {
+    pub(super) name: String,
+    /// The engine's refusal, with the next step.
+    pub(super) reason: String,
+}
+
+impl UnusableNetwork {
+    /// Returns the reasons by the networks' names.
+    pub(super) fn reasons(all: &BTreeMap<NetworkId, Self>) -> BTreeMap<String, String> {
+        all.values().map(|it| (it.name.clone(), it.reason.clone())).collect()
+    }
 }
 
 impl NetworkStatus {

@@ -35,6 +35,15 @@ use super::extract::caller_of;
 use super::raw_stream;
 use super::version::{ApiVersion, VERSION_MAX};
 
+/// The label of an engine's network that only holds a name. `swarm migrate` creates one for standalone containers whose network
+/// mode names an overlay network, since engines from 25 on connect and start a container only if they find that name.
+const PLACEHOLDER_LABEL: &str = "com.docker.swarm.network.placeholder";
+
+/// Whether a network of the engine only holds a name, which the API hides.
+pub(super) fn is_placeholder(network: &Value) -> bool {
+    network["Labels"].get(PLACEHOLDER_LABEL).is_some()
+}
+
 /// The longest wait for the engine to accept a connection.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 /// How long to wait for the engine's complete response to a query that this API makes itself.
@@ -319,7 +328,8 @@ impl LocalEngine for LocalEngineClient {
     fn network_name<'a>(&'a self, text: &'a str) -> BoxFuture<'a, Option<String>> {
         Box::pin(async move {
             let found = self.query(&format!("/networks/{}", url::escape(text)), None).await?;
-            Some(found.get("Name")?.as_str()?.to_owned())
+            let name = found.get("Name").filter(|_| !is_placeholder(&found));
+            Some(name?.as_str()?.to_owned())
         })
     }
 

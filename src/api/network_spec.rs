@@ -25,6 +25,7 @@ struct NetworkCreateBody {
     config_only: bool,
     #[serde(rename = "EnableIPv6")]
     enable_ipv6: bool,
+    first_offset: u32,
     #[serde(rename = "IPAM")]
     ipam: Ipam,
     options: Labels,
@@ -66,6 +67,7 @@ pub(super) fn read(body: Value) -> Result<CreateNetworkRequest, Error> {
         internal: parsed.internal,
         attachable: parsed.attachable,
         has_ipv6: parsed.enable_ipv6,
+        first_offset: parsed.first_offset,
         ranges: parsed.ipam.config.into_iter().map(range).collect(),
         options: parsed.options,
         labels: parsed.labels,

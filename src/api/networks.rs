@@ -16,6 +16,7 @@ use swarm_domain::validate::ENGINE_NETWORKS;
 use swarm_state::View;
 
 use super::context::{HandlerContext, json};
+use super::engine::is_placeholder;
 use super::error::{Error, GrpcStatusCode};
 use super::extract::{self, ApiRequest};
 use super::filter::FilterMap;
@@ -46,6 +47,7 @@ pub(super) async fn list(
     };
     // The engine's own swarm mode is unused, or belongs to another cluster.
     networks.retain(|it| it["Scope"] != "swarm" && it["Labels"].get(BRIDGE_LABEL).is_none());
+    networks.retain(|it| !is_placeholder(it));
     let ours = known.networks().filter(|network| matches(&known, network, &filters));
     networks.extend(ours.map(|network| convert_network(&known, network)));
     Ok(json(StatusCode::OK, &Value::Array(networks)))
@@ -163,7 +165,8 @@ pub(super) async fn create(
             return Err(Error::rpc(GrpcStatusCode::InvalidArgument, text));
         }
         let local = ctx.engine.query(&format!("/networks/{}", url::escape(name)), version).await;
-        let is_taken = local.is_some_and(|it| it["Name"] == name && it["Scope"] == "local");
+        let is_taken = local
+            .is_some_and(|it| it["Name"] == name && it["Scope"] == "local" && !is_placeholder(&it));
         if is_taken && ctx.store().is_ok() && !is_predefined(name) {
             return Err(exists());
         }

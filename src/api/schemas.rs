@@ -375,6 +375,7 @@ pub(super) const INIT: Schema = &[
     ("Availability", Leaf),
     ("DefaultAddrPool", Leaf),
     ("SubnetSize", Leaf),
+    ("FirstVni", Leaf),
 ];
 
 /// Body of `POST /swarm/join`.
@@ -400,6 +401,7 @@ pub(super) const NETWORK: Schema = &[
     ("Attachable", Leaf),
     ("Ingress", Leaf),
     ("ConfigOnly", Leaf),
+    ("FirstOffset", Leaf),
     ("EnableIPv6", Leaf),
     (
         "IPAM",

@@ -129,9 +129,11 @@ pub(super) async fn import(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let ServiceImportRequest { spec, replicas } = serde_json::from_slice(&body)
+    let ServiceImportRequest { spec, replicas, virtual_ips } = serde_json::from_slice(&body)
         .map_err(|error| Error::bad_request(format!("invalid import: {error}")))?;
-    let draft = services::draft(&ctx.app, &req.by).await?.importing(&req.by, replicas)?;
+    let draft = services::draft(&ctx.app, &req.by)
+        .await?
+        .importing(&req.by, services::ServiceImport { replicas, virtual_ips })?;
     let mut spec = service_spec::decode(spec.to_string().as_bytes())?;
     set_registry_auth(&mut spec, req.registry_auth);
     let created = services::create(&ctx.app, &req.by, &draft, spec).await?;

@@ -43,6 +43,7 @@ struct SwarmInitBody {
     availability: String,
     default_addr_pool: Vec<String>,
     subnet_size: u8,
+    first_vni: u32,
 }
 
 /// `POST /swarm/init`: creates a cluster with this node as its first manager.
@@ -74,6 +75,7 @@ pub(super) async fn init(
         availability: availability(&body.availability)?,
         address_pools: body.default_addr_pool,
         subnet_size: body.subnet_size,
+        first_vni: body.first_vni,
     };
     let node = cluster::init(&ctx.app, request).await?;
     Ok(json(StatusCode::OK, &Value::String(node.to_string())))
@@ -143,7 +145,11 @@ pub(super) async fn leave(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
-    let leave = if req.params.flag("force") { LeaveMode::Force } else { LeaveMode::Gracefully };
+    let leave = match (req.params.flag("force"), req.params.flag("grace")) {
+        (false, _) => LeaveMode::Gracefully,
+        (true, false) => LeaveMode::Force,
+        (true, true) => LeaveMode::ForceWithGrace,
+    };
     cluster::leave(&ctx.app, leave).await?;
     Ok(StatusCode::OK.into_response())
 }

@@ -16,6 +16,7 @@ use std::sync::Arc;
 
 use serde_json::Value;
 use swarm_domain::network::BRIDGE_PREFIX;
+pub(super) use swarm_domain::task::attachment::STATIC_ADDRESS_OPTION;
 use swarm_domain::{AssignmentSet, Network, NodeId};
 use swarm_state::View;
 
@@ -26,9 +27,6 @@ use super::lookup;
 
 /// The number of characters of a network ID that `docker network ls` shows.
 const SHORT_ID_LENGTH: usize = 12;
-
-/// The option of an endpoint whose address the user has chosen. The engine cannot tell it from one that the cluster assigned.
-pub(super) const STATIC_ADDRESS_OPTION: &str = "com.docker.swarm.static-address";
 
 /// The cluster's networks as far as this node knows them: all on a manager, and on a worker those that it takes part in.
 #[derive(Debug, Default)]

@@ -1,6 +1,9 @@
 //! The bodies of the routes that import, place, reach and update services: capacity, placement, rebalancing, port forwarding
 //! and registry credentials. The body of the autoscaling route is the policy of `domain`.
 
+use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swarm_domain::service::disruption::describe_availability;
@@ -13,6 +16,9 @@ pub struct ServiceImportRequest {
     /// The service's spec, as for `POST /services/create`.
     pub spec: Value,
     pub replicas: Vec<ImportedReplica>,
+    /// The virtual IPs that the service keeps if they are free, by the name of their network.
+    #[serde(default, rename = "VirtualIPs")]
+    pub virtual_ips: BTreeMap<String, Ipv4Addr>,
 }
 
 /// The response to `GET /x/v1/services/{id}/room`: how many tasks of the service the cluster has capacity for.

@@ -100,6 +100,7 @@ fn merge_specs(existing: &ClusterSpec, given: &ClusterSpec) -> ClusterSpec {
     spec.front = given.front.clone().or(spec.front);
     spec.encrypt_networks = given.encrypt_networks.or(spec.encrypt_networks);
     spec.guard_hosts = given.guard_hosts.or(spec.guard_hosts);
+    spec.guard_own_host = given.guard_own_host.or(spec.guard_own_host);
     spec.ingress_constraints = given.ingress_constraints.clone().or(spec.ingress_constraints);
     spec.worker_reads = given.worker_reads.or(spec.worker_reads);
     spec.node_socket = given.node_socket.or(spec.node_socket);
@@ -199,6 +200,13 @@ pub async fn update(
             "mounts of the node's socket",
         )?;
     }
+    if spec.guard_own_host == Some(false) {
+        super::admit::require_format(
+            &read.view,
+            Format::OPEN_OWN_HOST,
+            "open ports of the own host",
+        )?;
+    }
     if spec.acme != cluster.spec.acme {
         check_acme_secrets(&read.view, &spec)?;
     }
@@ -236,6 +244,7 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.clean_above = spec.clean_above.or(known.clean_above);
     spec.encrypt_networks = spec.encrypt_networks.or(known.encrypt_networks);
     spec.guard_hosts = spec.guard_hosts.or(known.guard_hosts);
+    spec.guard_own_host = spec.guard_own_host.or(known.guard_own_host);
     spec.ingress_constraints =
         spec.ingress_constraints.take().or_else(|| known.ingress_constraints.clone());
     spec.worker_reads = spec.worker_reads.or(known.worker_reads);

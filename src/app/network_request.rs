@@ -33,6 +33,8 @@ pub struct CreateNetworkRequest {
     /// Whether the new network gives tasks IPv6 addresses in addition to IPv4 addresses.
     pub has_ipv6: bool,
     pub ranges: Vec<IpamRequest>,
+    /// The position in the network's range at which the allocation of addresses begins.
+    pub first_offset: u32,
     pub options: Labels,
     pub labels: Labels,
 }
@@ -102,6 +104,7 @@ impl CreateNetworkRequest {
         network.labels = self.labels;
         network.mtu = mtu(&self.options)?;
         network.ip_range = ip_range;
+        network.cursor = self.first_offset.into();
         network.gateway = gateway;
         network.reserved = reserved;
         network.ipv6 = subnet6;

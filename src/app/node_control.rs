@@ -138,6 +138,8 @@ pub struct InitRequest {
     pub address_pools: Vec<String>,
     /// The prefix length of each network; the default if 0.
     pub subnet_size: u8,
+    /// The lowest VXLAN identifier that the cluster chooses; 0 for the default.
+    pub first_vni: u32,
 }
 
 /// The parameters of `POST /swarm/join`. Addresses are as in [`InitRequest`].
@@ -251,8 +253,10 @@ pub enum LeaveMode {
     /// The node leaves only if the cluster loses neither its quorum nor its state.
     #[default]
     Gracefully,
-    /// The node leaves in any case.
+    /// The node leaves in any case, and kills the tasks that do not stop at once.
     Force,
+    /// The node leaves in any case, and its tasks get their stop grace periods.
+    ForceWithGrace,
 }
 
 /// A client's certificate with its key.

@@ -4,14 +4,16 @@
 //! its data, a move command places its first task, and an ended task keeps a finished job from running again.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use swarm_domain::service::EndpointMode;
 use swarm_domain::service::import::{ImportedReplica, ImportedReplicaState};
-use swarm_domain::task::Slot;
+use swarm_domain::task::{Slot, TaskAddress};
 use swarm_domain::volume::claim::VolumeClaimRole;
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::{
-    ClaimId, Node, Service, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp,
+    ClaimId, NetworkId, Node, Service, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp,
     VolumeClaim,
 };
 use swarm_state::{Change, Object, Precondition, State};
@@ -19,14 +21,34 @@ use swarm_state::{Change, Object, Precondition, State};
 use super::App;
 use super::error::Error;
 
-/// Adds the replicas' move commands to a new service, and returns the changes that store their tasks and volume claims.
-pub(super) fn import_replicas(
+/// What a new service takes over from another orchestrator.
+#[derive(Debug, Default)]
+pub struct ServiceImport {
+    pub replicas: Vec<ImportedReplica>,
+    /// The virtual IPs that the service keeps if they are free, by the name of their network.
+    pub virtual_ips: BTreeMap<String, Ipv4Addr>,
+}
+
+/// Adds the virtual IPs and the replicas' move commands to a new service, and returns the changes that store their tasks and
+/// volume claims.
+pub(super) fn import_service(
     app: &App,
     state: &State,
     (service, spec): (&mut Service, &ServiceSpec),
-    replicas: &[ImportedReplica],
+    ServiceImport { replicas, virtual_ips }: &ServiceImport,
 ) -> Result<Vec<Change>, Error> {
     check_slots(spec, replicas)?;
+    let keep = |network: NetworkId| {
+        let found = state.networks.get(&network)?;
+        let addr = *virtual_ips.get(&found.name)?;
+        let is_free = found.range().offset(addr).is_some()
+            && found.is_allocatable(addr)
+            && !state.free_range_from(network, addr).is_empty();
+        is_free.then_some(TaskAddress { network, addr: addr.into() })
+    };
+    if spec.endpoint_mode() == EndpointMode::Vip {
+        service.virtual_ips = state.networks_of(spec).into_iter().filter_map(keep).collect();
+    }
     let (now, mut objects, mut data_sets) = (app.env.clock.now(), Vec::new(), BTreeMap::new());
     for replica in replicas {
         let node = state.node(replica.node);
@@ -34,8 +56,10 @@ pub(super) fn import_replicas(
         let is_running = replica.state == ImportedReplicaState::Running;
         match replica.task_slot() {
             // The planner starts a task on each eligible node, with that node's volumes.
-            Slot::Node(_) if is_running => continue,
-            slot if is_running => *service = service.clone().with_move(slot, node.id),
+            Slot::Node(_) if is_running && replica.not_before.is_none() => continue,
+            slot @ Slot::Number(_) if is_running => {
+                *service = service.clone().with_move(slot, node.id)
+            }
             Slot::Node(_) | Slot::Number(_) => {}
         }
         let id = TaskId::from_bytes(app.env.entropy.id());
@@ -74,12 +98,14 @@ fn task(id: TaskId, service: &Service, replica: ImportedReplica, now: Timestamp)
     let desired = match (state.is_terminal(), service.job) {
         (_, Some(_)) => TaskState::Complete,
         (true, None) => TaskState::Shutdown,
+        (false, None) if replica.not_before.is_some() => TaskState::Ready,
         (false, None) => TaskState::Running,
     };
     let message = "imported".to_owned();
     Task {
         node: state.is_terminal().then_some(replica.node),
         desired,
+        not_before: replica.not_before.unwrap_or_default(),
         status: TaskStatus { state, at: now, message, ..TaskStatus::default() },
         ..Task::new(id, service, replica.task_slot(), now)
     }

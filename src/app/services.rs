@@ -6,7 +6,6 @@ use std::time::Duration;
 use swarm_domain::access::Permission;
 use swarm_domain::admission::AllowedMountPaths;
 use swarm_domain::container::RegistryAuth;
-use swarm_domain::service::import::ImportedReplica;
 use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use swarm_domain::service::{Service, ServiceSpec, VersionNumber};
 use swarm_domain::{Revision, ServiceId, SpecVersion};
@@ -18,7 +17,8 @@ use swarm_state::{Change, Object, Precondition, State};
 
 use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
-use super::service_import::import_replicas;
+pub use super::service_import::ServiceImport;
+use super::service_import::import_service;
 use super::{
     App, Caller, ChangeOrigin, RequestStateSnapshot, admit, canaries, image_volumes, instances,
     lookup, names, network_rules, one_off, retry_write_conflicts, volumes,
@@ -35,18 +35,14 @@ const MAX_NAME_RELEASE_TIMEOUT: Duration = Duration::from_secs(100);
 pub struct ServiceSpecInput {
     read: RequestStateSnapshot,
     id: ServiceId,
-    replicas: Vec<ImportedReplica>,
+    import: ServiceImport,
 }
 
 impl ServiceSpecInput {
     /// Makes the service continue with replicas that have run on the nodes before. Only admins may choose these nodes.
-    pub fn importing(
-        self,
-        by: &ChangeOrigin,
-        replicas: Vec<ImportedReplica>,
-    ) -> Result<Self, Error> {
+    pub fn importing(self, by: &ChangeOrigin, import: ServiceImport) -> Result<Self, Error> {
         by.caller.authorize(Permission::Admin)?;
-        Ok(Self { replicas, ..self })
+        Ok(Self { import, ..self })
     }
 
     /// Generates a name for a service that was created without one.
@@ -66,7 +62,7 @@ pub struct CreatedService {
 pub async fn draft(app: &App, by: &ChangeOrigin) -> Result<ServiceSpecInput, Error> {
     let read = app.read_to_change().await?;
     let id = ServiceId::from_bytes(app.generate_id("service", by, &read.store));
-    Ok(ServiceSpecInput { read, id, replicas: Vec::new() })
+    Ok(ServiceSpecInput { read, id, import: ServiceImport::default() })
 }
 
 /// Creates a service. A retried request with the same idempotency key returns the service that the first attempt created.
@@ -91,7 +87,7 @@ async fn admit_and_create(
     draft: &ServiceSpecInput,
     mut spec: ServiceSpec,
 ) -> Result<Vec<String>, Error> {
-    let ServiceSpecInput { read: RequestStateSnapshot { store, view, .. }, id, replicas } = draft;
+    let ServiceSpecInput { read: RequestStateSnapshot { store, view, .. }, id, import } = draft;
     let (id, by) = (*id, admission.by);
     admission.mutate(app, view, &mut spec, None).await?;
     admit::resolve_engine_network_names(app, view, &mut spec).await?;
@@ -105,7 +101,7 @@ async fn admit_and_create(
     warnings.extend(ServiceCapacity::capacity_warning(view, id, &spec));
     let mut made = Service::create(id, spec, view.format());
     let spec = Arc::clone(&made.1.spec);
-    let imported = import_replicas(app, view, (&mut made.0, &spec), replicas)?;
+    let imported = import_service(app, view, (&mut made.0, &spec), import)?;
     let changes = creation(made, leads).into_iter().chain(imported).collect();
     app.propose_with_admission(store, by, changes, admission).await?;
     warnings.extend(image_volumes::warnings(app, view, &spec).await);

@@ -158,6 +158,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
         known.csi_plugins.clear();
         known.mounted_cluster_volumes.clear();
     }
+    if !format.has(Format::UNUSABLE_NETWORKS) {
+        known.unusable_networks.clear();
+    }
     if !format.has(Format::ONE_TO_ONE_NAT) {
         known.local_addr = None;
     }
@@ -183,6 +186,8 @@ pub(super) fn parse_description(json: &[u8]) -> Result<Description, Status> {
     }
     let is_clean = |text: &String| !text.chars().any(char::is_control);
     description.taken_ports.retain(|name, ports| is_clean(name) && ports.iter().all(is_clean));
+    description.unusable_networks.retain(|name, _| is_clean(name));
+    description.unusable_networks.values_mut().for_each(|it| sanitize(it, MAX_TEXT_BYTES));
     description.volumes.retain(|it| is_clean(&it.name));
     description.volumes.truncate(VOLUMES_MAX);
     description.devices.retain(|it| is_clean(&it.kind) && is_clean(&it.name));

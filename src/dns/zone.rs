@@ -9,6 +9,7 @@
 //! | `web.1`, `web.<node id>` (global) | the task of that slot |
 //! | `web-0.ALIAS` | the first task, as Kubernetes names the members of a StatefulSet |
 //! | `web.1.<task id>` | that task (also the answer to PTR, with the network) |
+//! | a task's `hostname`, unless it is one of the other names | the tasks that have it |
 //! | `_8080._tcp.web`, `_<port name>._tcp.web` | SRV: target port of a published port, per task |
 //!
 //! A name in `swarm.dns.publish-not-ready`, and the task names below it, resolve to all started tasks, ready or not.
@@ -60,6 +61,8 @@ struct NetworkRecords {
     services: Table<String, EndpointSet>,
     /// Maps each network alias to the names of the services that have it; all in lower case.
     aliases: Arc<BTreeMap<String, BTreeSet<String>>>,
+    /// Maps each host name of a task to the names of the services that have such a task.
+    hostnames: Arc<BTreeMap<Arc<str>, BTreeSet<String>>>,
 }
 
 /// The DNS records of one name. If it has neither addresses nor SRV targets, the name exists but has no records.
@@ -117,7 +120,8 @@ impl Zone {
         let mut zone = self.clone();
         for key in set.endpoints.differences(&before.endpoints) {
             let (before, after) = (before.endpoints.get(key)?, set.endpoints.get(key)?);
-            if (&before.name, &before.aliases) != (&after.name, &after.aliases) {
+            let is_same = (&before.name, &before.aliases) == (&after.name, &after.aliases);
+            if !is_same || hostnames(before) != hostnames(after) {
                 return None;
             }
             let name = after.name.to_ascii_lowercase();
@@ -230,17 +234,25 @@ impl Zone {
     }
 }
 
+/// Adds the IPv4 records of a name in a network to those that were found, without the given unhealthy tasks.
+type LookUp = fn(&NetworkRecords, &str, &BTreeSet<TaskId>, &mut Option<NameRecords>);
+
 impl ClientVisibleNetworks<'_> {
     /// Looks up a name (lower case, no final dot); `None` if no network of the client has it.
     pub(super) fn entry(&self, name: &str) -> Option<NameRecords> {
-        let mut found: Option<NameRecords> = None;
-        for names in self.networks.values() {
-            let short = name.strip_suffix(names.suffix.as_str());
-            for name in [Some(name), short].into_iter().flatten() {
-                names.look_up(name, self.locally_unhealthy, &mut found);
+        let find = |look_up: LookUp| {
+            let mut found: Option<NameRecords> = None;
+            for names in self.networks.values() {
+                let short = name.strip_suffix(names.suffix.as_str());
+                for name in [Some(name), short].into_iter().flatten() {
+                    let mut own = None;
+                    look_up(names, name, self.locally_unhealthy, &mut own);
+                    names.add_with_ipv6(name, own, &mut found);
+                }
             }
-        }
-        found
+            found
+        };
+        find(NetworkRecords::look_up_service).or_else(|| find(NetworkRecords::look_up_hostname))
     }
 }
 
@@ -258,6 +270,10 @@ impl NetworkRecords {
         for alias in &set.aliases {
             let aliases = Arc::make_mut(&mut self.aliases);
             aliases.entry(alias.to_ascii_lowercase()).or_default().insert(service.clone());
+        }
+        for name in hostnames(set) {
+            let hostnames = Arc::make_mut(&mut self.hostnames);
+            hostnames.entry(Arc::clone(name)).or_default().insert(service.clone());
         }
         self.services.insert(service, Arc::clone(set));
     }
@@ -283,15 +299,8 @@ impl NetworkRecords {
         owners.chain([name]).filter_map(|owner| self.services.get(owner))
     }
 
-    /// Adds the records that a name has in this network to `found`, if the name exists.
-    fn look_up(
-        &self,
-        name: &str,
-        locally_unhealthy: &BTreeSet<TaskId>,
-        found: &mut Option<NameRecords>,
-    ) {
-        let mut own = None;
-        self.look_up_ipv4(name, locally_unhealthy, &mut own);
+    /// Adds the IPv4 records that a name has in this network to `found`, with the IPv6 addresses that follow from them.
+    fn add_with_ipv6(&self, name: &str, own: Option<NameRecords>, found: &mut Option<NameRecords>) {
         let Some(NameRecords { addresses, services }) = own else { return };
         let found = found.get_or_insert_default();
         // External endpoints have only IPv4 addresses.
@@ -310,7 +319,24 @@ impl NetworkRecords {
         found.services.extend(services);
     }
 
-    fn look_up_ipv4(
+    fn look_up_hostname(
+        &self,
+        name: &str,
+        locally_unhealthy: &BTreeSet<TaskId>,
+        found: &mut Option<NameRecords>,
+    ) {
+        let sets =
+            self.hostnames.get(name).into_iter().flatten().filter_map(|it| self.services.get(it));
+        let tasks =
+            sets.flat_map(|set| &set.endpoints).filter(|it| it.hostname.as_deref() == Some(name));
+        for task in tasks {
+            let is_listed =
+                task.serving && !locally_unhealthy.contains(&task.task) || task.unconfirmed;
+            found.get_or_insert_default().addresses.extend(is_listed.then_some(task.addr));
+        }
+    }
+
+    fn look_up_service(
         &self,
         name: &str,
         locally_unhealthy: &BTreeSet<TaskId>,
@@ -388,6 +414,10 @@ impl NetworkRecords {
 fn container<'s>(set: &'s AssignmentSet, task: &Task) -> Option<&'s str> {
     let is_live = task.desired <= TaskState::Running && !task.status.state.is_terminal();
     set.spec(task.service, task.spec).filter(|_| is_live)?.spec.attached()
+}
+
+fn hostnames(set: &EndpointSet) -> BTreeSet<&Arc<str>> {
+    set.endpoints.iter().filter_map(|it| it.hostname.as_ref()).collect()
 }
 
 fn has_own_servers(set: &AssignmentSet, task: &Task) -> bool {

@@ -187,6 +187,9 @@ pub struct ClusterSpec {
     /// Whether tasks need a network policy rule to reach cloud metadata services and the hosts' administration ports.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub guard_hosts: Option<bool>,
+    /// Whether tasks need a network policy rule to reach the programs of their own host; they do if this is absent.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub guard_own_host: Option<bool>,
     /// The constraints that a node must meet to serve published ports and routes; read them with [`Self::ingress_nodes`].
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ingress_constraints: Option<Vec<String>>,
@@ -275,6 +278,7 @@ impl Default for ClusterSpec {
             dashboard_host: None,
             encrypt_networks: None,
             guard_hosts: None,
+            guard_own_host: None,
             ingress_constraints: None,
             worker_reads: None,
             node_socket: None,

@@ -232,6 +232,9 @@ pub struct Description {
     /// Describes a firewall that blocks clients of published ports, with advice; empty if there is none.
     #[serde(rename = "Shut", skip_serializing_if = "String::is_empty")]
     pub shut: String,
+    /// The networks that the node's engine refuses to create, by name, each with the reason.
+    #[serde(rename = "UnusableNetworks", skip_serializing_if = "BTreeMap::is_empty")]
+    pub unusable_networks: BTreeMap<String, String>,
     /// The node's WireGuard endpoint for encrypted networks; absent in releases without encryption.
     #[serde(rename = "Tunnel", skip_serializing_if = "Option::is_none")]
     pub tunnel: Option<TunnelEndpoint>,

@@ -11,6 +11,7 @@ pub mod exit_status;
 pub mod log_filter;
 pub mod log_history;
 pub mod probe_verdict;
+pub mod template;
 
 use std::fmt;
 use std::net::IpAddr;

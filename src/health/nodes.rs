@@ -100,12 +100,18 @@ fn node_status_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
         );
         return Some(Alarm { name: AlarmName::NodeDown, subject, text });
     }
-    let degraded = node.description.as_ref().map(|it| it.degraded.as_str()).unwrap_or_default();
-    (!degraded.is_empty()).then(|| Alarm {
-        name: AlarmName::NodeDegraded,
-        subject,
-        text: format!("this node cannot run tasks: {degraded}"),
-    })
+    let description = node.description.as_ref()?;
+    let text = if description.degraded.is_empty() {
+        let (_, reason) = description.unusable_networks.first_key_value()?;
+        let names = Vec::from_iter(description.unusable_networks.keys().map(String::as_str));
+        format!(
+            "this node cannot run the tasks or serve the ports of the network {}: {reason}",
+            names.join(", ")
+        )
+    } else {
+        format!("this node cannot run tasks: {}", description.degraded)
+    };
+    Some(Alarm { name: AlarmName::NodeDegraded, subject, text })
 }
 
 /// Returns the alarm for published ports on which other processes of a node listen. Those processes keep the ports, so

@@ -14,8 +14,6 @@ use swarm_domain::{
 };
 use swarm_state::{Change, Object, Precondition, subnets};
 
-/// The VXLAN network identifier of a cluster's first overlay network; Docker uses the same value.
-const FIRST_VNI: u32 = 4097;
 /// Docker's default address pool.
 const DEFAULT_POOL: (Ipv4Addr, u8) = (Ipv4Addr::new(10, 0, 0, 0), 8);
 /// Docker's default prefix length of a network's subnet.
@@ -41,6 +39,8 @@ pub struct NewClusterParameters {
     pub token_key: [u8; 32],
     /// The id of the default network.
     pub network: NetworkId,
+    /// The VXLAN identifier of the default network. Those of other networks are higher.
+    pub first_vni: u32,
     /// The cluster's settings as the user specified them.
     pub spec: ClusterSpec,
     /// Whether the first manager accepts tasks.
@@ -157,7 +157,7 @@ pub fn changes(
         autolock: bootstrap.autolock,
         trust: swarm_domain::cluster::TrustBundle::default(),
     };
-    let network = Network::new(bootstrap.network, DEFAULT_NETWORK, FIRST_VNI, subnet);
+    let network = Network::new(bootstrap.network, DEFAULT_NETWORK, bootstrap.first_vni, subnet);
     let mut node = Node::new(bootstrap.node, Role::Manager);
     node.spec.availability = bootstrap.availability;
     node.status.addr = Some(bootstrap.addr.ip());
@@ -196,6 +196,7 @@ mod tests {
     fn new_cluster_permits_everything_unless_a_policy_is_given() {
         let policy_of = |wished: Option<SpecPolicy>| {
             let bootstrap = NewClusterParameters {
+                first_vni: subnets::VNIS.start,
                 data_path_port: 4790,
                 cluster: ClusterId::from_bytes([1; 16]),
                 node: NodeId::from_bytes([2; 16]),

@@ -22,6 +22,7 @@ use swarm_domain::{Autolock, ClusterId, NetworkId, NodeId, Timestamp, UnlockKey}
 use swarm_identity::{authority, bootstrap_cluster, token};
 use swarm_raft::Store;
 use swarm_runtime::{NameServerChange, SwarmMode};
+use swarm_state::subnets::VNIS;
 use tokio::io::DuplexStream;
 use tokio::sync::MutexGuard;
 
@@ -85,6 +86,7 @@ impl NodeControl for NodeHandle {
                 autolock: autolock.clone(),
                 token_key: env.entropy.key(),
                 network: NetworkId::from_bytes(env.entropy.id()),
+                first_vni: request.first_vni.clamp(VNIS.start, VNIS.end - 1),
                 spec: request.spec,
                 availability: request.availability,
                 data_path_port: match request.data_path_port {
@@ -133,7 +135,7 @@ impl NodeControl for NodeHandle {
         Box::pin(async move {
             let mut slot = self.lock_running().await;
             let Some(running) = slot.as_ref() else {
-                if leave == LeaveMode::Force {
+                if leave != LeaveMode::Gracefully {
                     if let Some(left) = self.leave_locked().await {
                         return left;
                     }
@@ -153,7 +155,9 @@ impl NodeControl for NodeHandle {
                 }
                 (LeaveMode::Gracefully, None) => {}
                 // A clone would remove its original from the managers.
-                (LeaveMode::Force, _) if running.is_manager() && !running.is_clone() => {
+                (LeaveMode::Force | LeaveMode::ForceWithGrace, _)
+                    if running.is_manager() && !running.is_clone() =>
+                {
                     let others = running.worker.iter().flat_map(|worker| worker.managers());
                     let others: Vec<_> =
                         others.filter(|(other, _)| *other != node).map(|(_, addr)| addr).collect();
@@ -162,7 +166,7 @@ impl NodeControl for NodeHandle {
                         .leave(&others, node)
                         .await;
                 }
-                (LeaveMode::Force, _) => {}
+                (LeaveMode::Force | LeaveMode::ForceWithGrace, _) => {}
             }
             match slot.take() {
                 Some(running) => self.leave_cluster(running, leave).await,

@@ -223,7 +223,7 @@ impl RunningWorker {
     /// an error message for each container that remains.
     pub(super) async fn tear_down(self, leave: LeaveMode) -> Vec<String> {
         let farewell = match leave {
-            LeaveMode::Gracefully => ClusterLeaveMode::Graceful,
+            LeaveMode::Gracefully | LeaveMode::ForceWithGrace => ClusterLeaveMode::Graceful,
             LeaveMode::Force => ClusterLeaveMode::Forced,
         };
         let left = self.agent.clone().leave(farewell).await;

@@ -50,6 +50,8 @@ pub(super) struct DesiredOverlayNetwork {
     pub(super) max_mtu: u32,
     /// Whether the network has no connection to the outside.
     pub(super) is_internal: bool,
+    /// Whether the network's tasks reach the programs of this host without a network policy rule.
+    pub(super) reaches_host: bool,
     /// The tunnel addresses of the other nodes.
     pub(super) peers: BTreeMap<NodeId, IpAddr>,
     /// The gateway addresses of the other nodes in the network.
@@ -469,6 +471,7 @@ fn segment(
         mtu: u32::from(network.mtu),
         max_mtu: own.max_mtu(),
         is_internal: network.internal,
+        reaches_host: own.is_open_to_tasks && !network.internal,
         peers: BTreeMap::new(),
         gateways: BTreeMap::new(),
         uses_wireguard,

@@ -163,8 +163,7 @@ pub(super) enum ExistingNetworkAction {
 /// Compares an existing engine network with the desired configuration, and decides whether to keep or recreate it.
 ///
 /// # Errors
-/// [`Error::Permanent`] if the network is not the cluster's, [`Error::Transient`] if it differs and
-/// is in use.
+/// [`Error::Permanent`] if the network is not the cluster's, or if it differs and is in use.
 pub(super) fn check_network(
     found: &NetworkInspect,
     network: &Network,
@@ -199,9 +198,9 @@ pub(super) fn check_network(
         )));
     }
     if used > 0 {
-        return Err(Error::Transient(format!(
+        return Err(Error::Permanent(format!(
             "the engine's network {:?} differs from the cluster's configuration, and cannot be \
-             recreated while {used} containers use it",
+             recreated while {used} containers use it: disconnect them",
             plan.name
         )));
     }

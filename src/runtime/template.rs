@@ -7,12 +7,12 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
-use serde_json::{Value, json};
+use serde_json::Value;
 use swarm_domain::container::FileTarget;
 use swarm_domain::secret::PayloadSpec;
-use swarm_domain::task::Slot;
+use swarm_domain::task::template::{TemplateNode, function, template_values};
 use swarm_domain::{Config, Secret};
-use swarm_template::{ELSE, MissingFieldBehavior, Template, TemplateError};
+use swarm_template::{MissingFieldBehavior, Template, TemplateError};
 
 use super::ContainerCreationInput;
 
@@ -159,70 +159,17 @@ impl SecretsAndConfigs<'_> {
     }
 }
 
-/// Evaluates the template functions that are specific to Docker's service specs: those that the CLI's `--format`
-/// templates lack or define differently.
-fn function(name: &str, arguments: &[Value]) -> Option<Result<Value, TemplateError>> {
-    match (name, arguments) {
-        ("join", [Value::String(between), parts @ ..]) => {
-            let parts: Option<Vec<_>> = parts.iter().map(Value::as_str).collect();
-            let wrong = || {
-                TemplateError(
-                    "join takes only strings, the first of which is the separator".to_owned(),
-                )
-            };
-            Some(parts.map(|parts| parts.join(between).into()).ok_or_else(wrong))
-        }
-        ("divCeil", arguments) => {
-            let numbers: Option<Vec<u64>> = arguments.iter().map(Value::as_u64).collect();
-            Some(match numbers.as_deref() {
-                Some(&[amount, divisor]) if divisor > 0 => Ok(amount.div_ceil(divisor).into()),
-                _ => Err(TemplateError(
-                    "wrong arguments of divCeil: expected two positive integers".to_owned(),
-                )),
-            })
-        }
-        // Labels are the only map in the template context.
-        ("index", [Value::Object(members), ..]) if !members.contains_key(ELSE) => {
-            Some(Err(TemplateError("only .Service.Labels can be indexed".to_owned())))
-        }
-        _ => None,
-    }
-}
-
 /// The values that templates can read.
 fn template_context(plan: &ContainerCreationInput) -> Value {
     let ContainerCreationInput { task, spec, node, .. } = plan;
-    let mut labels = json!(spec.labels);
-    labels[ELSE] = "".into();
-    // A one-off task has the environment of the replica that it copies.
-    let template = spec.one_off_template();
-    let (name, slot) =
-        template.as_ref().map_or((&spec.name, task.slot), |it| (&it.service, it.slot));
-    // Kubernetes counts from 0.
-    let ordinal = match slot {
-        Slot::Number(number) => number.saturating_sub(1),
-        Slot::Node(_) => 0,
+    let node = TemplateNode {
+        id: node.id,
+        hostname: &node.hostname,
+        platform: &node.platform,
+        resources: &node.resources,
+        gateway: plan.networks.first().map(|it| it.gateway),
     };
-    let address = task.addresses.first().map(|it| it.addr.to_string());
-    // At its gateway, a task reaches its own node.
-    let host = plan.networks.first().map(|it| it.gateway.to_string());
-    json!({
-        "Service": {"ID": task.service.to_string(), "Name": name, "Labels": labels},
-        "Node": {
-            "ID": node.id.to_string(),
-            "Hostname": node.hostname,
-            "Address": host.unwrap_or_default(),
-            "Platform": {"Architecture": node.platform.architecture, "OS": node.platform.os},
-            "Resources": {"NanoCPUs": node.resources.nano_cpus, "MemoryBytes": node.resources.memory_bytes},
-        },
-        "Task": {
-            "ID": task.id.to_string(),
-            "Name": task.name(&spec.name),
-            "Slot": slot.to_string(),
-            "Ordinal": ordinal.to_string(),
-            "Address": address.unwrap_or_default(),
-        },
-    })
+    template_values(task, spec, node)
 }
 
 #[cfg(test)]

@@ -19,6 +19,7 @@ use swarm_domain::node::Reachability;
 use swarm_domain::node::assignment::OverlayPeer;
 use swarm_domain::route::{ProxySpec, TraefikLabelOwner};
 use swarm_domain::task::TaskAddress;
+use swarm_domain::task::template;
 use swarm_domain::{
     Config, ConfigId, Format, Labels, Meta, Network, NetworkId, NodeId, Secret, SecretId, Service,
     ServiceId, ServiceSpec, Task, TaskId, TaskState,
@@ -26,6 +27,9 @@ use swarm_domain::{
 
 use self::reachability::{EndpointServingStatus, EndpointServingStatusResolver};
 use super::{Table, View};
+
+/// The longest host name that Linux accepts.
+const MAX_HOSTNAME_BYTES: usize = 64;
 
 /// An index of the data that managers send to several nodes' agents alike, such as service endpoints, networks and peer
 /// nodes. It is derived from one state snapshot.
@@ -114,7 +118,7 @@ fn update_sets(index: &mut EndpointIndex, before: &View, mut touched: BTreeSet<S
         touched.extend(&index.with_proxied_calls);
     }
     for service in touched {
-        let sets = view.service(service).map(|it| sets_of(view, it, index.traefik()));
+        let sets = view.service(service).map(|it| sets_of(index, it));
         let sets = sets.unwrap_or_default();
         if sets.iter().any(|it| it.traffic.is_some()) {
             index.with_proxied_calls.insert(service);
@@ -226,7 +230,28 @@ fn without_volatile_fields(network: &Network) -> Network {
     Network { meta, cursor: 0, removing: false, ..network.clone() }
 }
 
-fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<EndpointSet> {
+/// Returns the host name under which other containers find a task. A one-off task or a canary has that of its original.
+fn hostname_of(index: &EndpointIndex, task: &Task) -> Option<Arc<str>> {
+    let view = &index.view;
+    let spec = &view.spec(task.service, task.spec)?.spec;
+    let is_copy = || spec.canary().is_some() || spec.one_off_template().is_some();
+    if spec.task_template.container_spec.hostname.is_empty() || is_copy() {
+        return None;
+    }
+    // A task keeps its name, so its template is expanded only once.
+    let set = index.sets.get(&(task.addresses.first()?.network, task.service));
+    let known = set.and_then(|set| {
+        let at = set.endpoints.binary_search_by_key(&(task.slot, task.id), Endpoint::sort_key);
+        set.endpoints[at.ok()?].hostname.clone()
+    });
+    known.or_else(|| {
+        let name = template::hostname(task, spec, view.node(task.node?)?)?;
+        (name.len() <= MAX_HOSTNAME_BYTES).then(|| name.to_ascii_lowercase().into())
+    })
+}
+
+fn sets_of(index: &EndpointIndex, service: &Service) -> Vec<EndpointSet> {
+    let (view, traefik) = (&index.view, index.traefik());
     let Some(version) = view.spec(service.id, service.current) else { return Vec::new() };
     let spec = &version.spec;
     let mut endpoints: BTreeMap<NetworkId, Vec<Endpoint>> = BTreeMap::new();
@@ -244,6 +269,7 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<En
         let (serving, unconfirmed) =
             (role == EndpointServingStatus::Serving, role == EndpointServingStatus::Unconfirmed);
         let (started, suspect) = (publishes_not_ready && is_started(task), roles.is_suspect(task));
+        let hostname = hostname_of(index, task);
         for it in &task.addresses {
             let (slot, addr) = (task.slot, it.addr);
             let port = task.status.container.as_ref().and_then(|it| it.listens);
@@ -258,6 +284,7 @@ fn sets_of(view: &View, service: &Service, traefik: TraefikLabelOwner) -> Vec<En
                 suspect,
                 started,
                 port,
+                hostname: hostname.clone(),
             };
             endpoints.entry(it.network).or_default().push(endpoint);
         }

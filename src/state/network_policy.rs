@@ -4,6 +4,7 @@ mod canaries;
 mod one_offs;
 
 use std::net::{IpAddr, Ipv4Addr};
+use std::sync::Arc;
 
 use swarm_domain::network::rule::{
     ConnectionPeer, NetworkRule, PolicyDecision, ProtectedDestinations, RulePeer, RulePort, decide,
@@ -11,7 +12,7 @@ use swarm_domain::network::rule::{
 };
 use swarm_domain::service::PortConfig;
 use swarm_domain::text::spelling::is_misspelling;
-use swarm_domain::{Service, ServiceSpec, route};
+use swarm_domain::{Node, Service, ServiceSpec, route};
 
 use super::State;
 
@@ -30,6 +31,12 @@ impl State {
     #[must_use]
     pub fn guards_hosts(&self) -> bool {
         self.cluster.as_ref().is_some_and(|it| it.spec.guard_hosts == Some(true))
+    }
+
+    /// Whether tasks need an allow rule to reach the programs of their own host.
+    #[must_use]
+    pub fn guards_own_host(&self) -> bool {
+        self.cluster.as_ref().is_none_or(|it| it.spec.guard_own_host != Some(false))
     }
 
     /// A service's network policy rules, from its labels and from the API.
@@ -90,6 +97,12 @@ impl State {
         let rules = self.enforced_rules(owner);
         let enforced = decide(&rules, (caller, called), port, guarded);
         let is_permitted = enforced.permits();
+        let network = match (enforced, called) {
+            (PolicyDecision::Open, ConnectionPeer::Host(addr)) => {
+                self.closed_own_host(owner, addr, port)
+            }
+            _ => network,
+        };
         // The reason is given in terms of the primary services, whose rules users wrote, unless a canary's own rule decides.
         let written = self.rules_of(self.primary_or_self(owner));
         let ends = (self.primary_peer(caller), self.primary_peer(called));
@@ -146,14 +159,36 @@ impl State {
                         network.name
                     ));
                 }
-                let is_host = self.nodes.values().any(|node| {
-                    let described = node.description.iter().flat_map(|it| &it.addresses);
-                    node.status.addr == Some(IpAddr::V4(addr))
-                        || described.into_iter().any(|it| *it == IpAddr::V4(addr))
-                });
+                let is_host = self.nodes.values().any(|node| has_address(node, addr));
                 Ok(if is_host { ConnectionPeer::Host(addr) } else { ConnectionPeer::Outside(addr) })
             }
         }
+    }
+
+    /// The reason why a task cannot reach a host without a rule, if it runs there. The unspecified address stands for all hosts.
+    fn closed_own_host(
+        &self,
+        from: &Service,
+        host: Ipv4Addr,
+        port: Option<RulePort>,
+    ) -> Option<String> {
+        let publishes = |service: &Arc<Service>| {
+            let ports = self.current_spec(service).map(|spec| service.published(spec));
+            ports.iter().flatten().any(|it| port == Some((it.protocol, it.published_port)))
+        };
+        if !self.guards_own_host() || self.services.values().any(publishes) {
+            return None;
+        }
+        let tasks = self.tasks_of(from.id).filter(|it| it.is_live() && !it.addresses.is_empty());
+        let mut nodes = tasks.filter_map(|it| self.node(it.node?));
+        let node = nodes.find(|node| host.is_unspecified() || has_address(node, host))?;
+        let port = port.map(|(protocol, port)| format!(":{port}/{}", protocol.as_str()));
+        Some(format!(
+            "{0} runs on {1}, and tasks reach their own host only by a rule: run `swarm network allow {0} --to hosts{2}`",
+            from.name,
+            node.description.as_ref().map_or("a node", |it| &it.hostname),
+            port.unwrap_or_default()
+        ))
     }
 
     /// The reason why one service cannot reach another regardless of the rules, if any.
@@ -189,6 +224,11 @@ impl State {
             (None, None) => format!("{} publishes no port", to.name),
         })
     }
+}
+
+fn has_address(node: &Node, addr: Ipv4Addr) -> bool {
+    let described = node.description.iter().flat_map(|it| &it.addresses);
+    described.chain(&node.status.addr).any(|it| *it == IpAddr::V4(addr))
 }
 
 #[cfg(test)]

@@ -41,12 +41,14 @@ impl State {
         addresses.filter_map(host)
     }
 
-    /// A VXLAN identifier that no network has.
+    /// A VXLAN identifier that no network has, from that of the default network on.
     #[must_use]
     pub fn free_vni(&self) -> u32 {
+        let default = self.cluster.as_ref().and_then(|it| self.networks.get(&it.default_network));
+        let first = default.map(|it| it.vni).filter(|it| VNIS.contains(it)).unwrap_or(VNIS.start);
         let count = u64::from(VNIS.end - VNIS.start);
         let at = |step: u64| {
-            let offset = (self.position.index + step) % count;
+            let offset = (u64::from(first - VNIS.start) + self.position.index + step) % count;
             VNIS.start + u32::try_from(offset).unwrap_or_default()
         };
         let is_taken = |vni: &u32| self.networks.values().any(|network| network.vni == *vni);

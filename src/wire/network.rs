@@ -144,6 +144,7 @@ impl From<&Endpoint> for types::Endpoint {
             suspect: it.suspect,
             started: it.started,
             port: it.port.unwrap_or_default().into(),
+            hostname: it.hostname.as_deref().unwrap_or_default().to_owned(),
         }
     }
 }
@@ -162,6 +163,7 @@ impl TryFrom<types::Endpoint> for Endpoint {
             suspect: it.suspect,
             started: it.started,
             port: u16::try_from(it.port).ok().filter(|port| *port > 0),
+            hostname: Some(it.hostname).filter(|it| !it.is_empty()).map(Into::into),
         })
     }
 }
@@ -272,6 +274,7 @@ impl From<&OverlayPeer> for types::Peer {
             guards: it.guards,
             no_ingress: !it.serves_ingress,
             mounts_node_socket: it.mounts_node_socket,
+            is_open_to_tasks: it.is_open_to_tasks,
         }
     }
 }
@@ -301,6 +304,7 @@ impl TryFrom<types::Peer> for OverlayPeer {
             guards: it.guards,
             serves_ingress: !it.no_ingress,
             mounts_node_socket: it.mounts_node_socket,
+            is_open_to_tasks: it.is_open_to_tasks,
         })
     }
 }

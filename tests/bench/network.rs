@@ -79,6 +79,7 @@ impl ClusterSize {
             unconfirmed: false,
             suspect: false,
             started: false,
+            hostname: None,
             task,
             slot,
             node: node(on),
@@ -109,6 +110,7 @@ impl ClusterSize {
                 guards,
                 serves_ingress: true,
                 mounts_node_socket: false,
+                is_open_to_tasks: false,
             };
             set.insert(AssignmentItem::Peer(Arc::new(peer)));
         }

@@ -382,3 +382,36 @@ fn connections_to_a_dead_host_are_reset() {
         assert!(!["124", "143"].iter().any(|code| said.out.ends_with(code)), "{to}: {said:?}");
     }
 }
+
+#[test]
+fn network_that_an_engine_refuses_keeps_only_its_own_tasks_from_running() {
+    let lab = Lab::cluster(2, 1);
+    lab.docker(2, &["network", "create", "--subnet", "10.77.0.0/16", "squatter"]);
+    for (name, subnet) in [("bad", "10.77.1.0/24"), ("good", "10.78.1.0/24")] {
+        lab.swarm(1, &["network", "create", "--subnet", subnet, name]);
+    }
+    let on_second = ["--constraint", "node.hostname==host-2"];
+    serve(
+        &lab,
+        "blocked",
+        &[&["--detach", "--network", "bad", "--publish", "8081:80"][..], &on_second].concat(),
+    );
+    lab.until("the alarm names the network", || {
+        lab.try_swarm(1, &["status"]).out.contains("of the network bad")
+    });
+    serve(&lab, "web", &[&["--network", "good", "--publish", "8080:80"][..], &on_second].concat());
+    let answers =
+        |address: &str| external_responses(&lab, address).iter().all(|it| it.contains(" saw "));
+    lab.until("the other network works", || answers("10.99.0.1:8080") && answers("10.99.0.2:8080"));
+    let bystander = lab.containers(2, "web");
+    lab.until("the task is rejected with the reason", || {
+        let tasks = lab.swarm(1, &["service", "ps", "--no-trunc", "blocked"]);
+        tasks.contains("Rejected") && tasks.contains("remove the engine's network with this subnet")
+    });
+    lab.docker(2, &["network", "rm", "squatter"]);
+    lab.until("the task runs", || lab.replicas(1, "blocked") == "1/1" && answers("10.99.0.1:8081"));
+    lab.until("the alarm ends", || {
+        !lab.try_swarm(1, &["status"]).out.contains("of the network bad")
+    });
+    assert_eq!(lab.containers(2, "web"), bystander);
+}

@@ -42,6 +42,7 @@ fn set(tasks: u16) -> Arc<AssignmentSet> {
             unconfirmed: false,
             suspect: false,
             started: false,
+            hostname: None,
             task: task(number),
             slot: Slot::Number(u32::from(number)),
             node: NODE,

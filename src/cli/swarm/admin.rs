@@ -70,6 +70,9 @@ pub(crate) struct ClusterSpecFlags {
     /// it (true|false)
     #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     guard_hosts: Option<bool>,
+    /// Block tasks from the programs on their own host, unless `swarm network allow` permits it (true|false)
+    #[arg(long, value_name = "BOOL", num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+    guard_own_host: Option<bool>,
     /// Serve published ports and routes only on nodes that meet this constraint, such as node.labels.ingress==true;
     /// repeatable, and "" for all nodes (default all nodes)
     #[arg(long, value_name = "CONSTRAINT")]
@@ -132,6 +135,7 @@ impl ClusterSpecFlags {
         }
         spec.encrypt_networks = self.encrypt.or(spec.encrypt_networks);
         spec.guard_hosts = self.guard_hosts.or(spec.guard_hosts);
+        spec.guard_own_host = self.guard_own_host.or(spec.guard_own_host);
         if !self.ingress_constraint.is_empty() {
             let given = self.ingress_constraint.iter().filter(|it| !it.is_empty());
             spec.ingress_constraints = Some(given.cloned().collect());
@@ -182,6 +186,7 @@ impl ClusterSpecFlags {
             && self.rebalance.is_none()
             && self.encrypt.is_none()
             && self.guard_hosts.is_none()
+            && self.guard_own_host.is_none()
             && self.ingress_constraint.is_empty()
             && self.worker_reads.is_none()
             && self.socket_mounts.is_none()

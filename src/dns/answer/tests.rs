@@ -28,6 +28,7 @@ fn big(tasks: u16) -> Zone {
                 unconfirmed: false,
                 suspect: false,
                 started: false,
+                hostname: None,
                 task: swarm_domain::TaskId::from_bytes(id),
                 slot: Slot::Number(u32::from(number) + 1),
                 node: ME,

@@ -68,6 +68,7 @@ fn endpoint(number: u8, slot: Slot, addr: &str) -> Endpoint {
         unconfirmed: false,
         suspect: false,
         started: false,
+        hostname: None,
         task,
         slot,
         node,
@@ -98,6 +99,7 @@ pub(crate) fn set() -> AssignmentSet {
         guards: false,
         serves_ingress: true,
         mounts_node_socket: false,
+        is_open_to_tasks: false,
     };
     set.insert(AssignmentItem::Peer(Arc::new(peer)));
     let port = |name: &str, target_port| PortConfig {

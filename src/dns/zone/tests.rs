@@ -60,6 +60,26 @@ fn task_whose_daemon_is_down_keeps_only_its_own_names() {
 }
 
 #[test]
+fn host_names_resolve_to_serving_tasks_unless_a_service_has_the_name() {
+    let mut set = set();
+    let before = Zone::default().next(&set, ME, &BTreeMap::new());
+    let mut web = EndpointSet::clone(set.endpoints.values().find(|it| it.name == "Web").unwrap());
+    for (endpoint, name) in web.endpoints.iter_mut().zip(["mq-1", "www", "mq-3"]) {
+        endpoint.hostname = Some(name.into());
+    }
+    set.insert(AssignmentItem::Endpoints(Arc::new(web)));
+    let zone = before.next(&set, ME, &BTreeMap::new());
+    for (client, name, expected) in [
+        ("10.1.0.20", "mq-1", "10.1.0.11"),
+        ("10.1.0.20", "mq-3", ""),
+        ("10.1.0.20", "www", "10.1.0.11 10.1.0.12"),
+        ("10.2.0.21", "mq-1", "not ours"),
+    ] {
+        assert_eq!(ask(&zone, client, name), expected, "{name}");
+    }
+}
+
+#[test]
 fn only_the_listed_names_resolve_to_tasks_that_are_not_ready() {
     let mut set = set();
     let mut web = EndpointSet::clone(set.endpoints.values().find(|it| it.name == "Web").unwrap());

@@ -161,6 +161,10 @@ impl Format {
     pub const CLOCK_CORRECTIONS: Self = Self(7);
     /// A mount of the engine's socket can get the API of its node.
     pub const NODE_SOCKET: Self = Self(7);
+    /// Tasks can reach their own host without a network policy rule.
+    pub const OPEN_OWN_HOST: Self = Self(7);
+    /// A node's description names the networks that its engine refuses.
+    pub const UNUSABLE_NETWORKS: Self = Self(7);
     /// The claims of a volume that a user has deleted are dropped, unless it vanished while a service used it.
     pub const DELETED_VOLUMES: Self = Self(7);
     /// The newest data format version that this release supports.

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
+use std::sync::Arc;
 
 use super::rule::NetworkRule;
 use super::traffic::ServiceTraffic;
@@ -243,6 +244,8 @@ pub struct Endpoint {
     pub started: bool,
     /// The port on which the task is known to listen.
     pub port: Option<u16>,
+    /// The host name that the task's spec gives it, in lower case.
+    pub hostname: Option<Arc<str>>,
 }
 
 impl Endpoint {

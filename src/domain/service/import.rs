@@ -3,7 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::task::Slot;
-use crate::{NodeId, TaskState};
+use crate::{NodeId, TaskState, Timestamp};
 
 /// A replica that has run on a node before the service is created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,6 +16,9 @@ pub struct ImportedReplica {
     pub node: NodeId,
     /// Whether the replica starts again.
     pub state: ImportedReplicaState,
+    /// The end of the restart delay for which the replica is waiting, if any.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub not_before: Option<Timestamp>,
 }
 
 /// The state in which a replica is taken over.

@@ -20,6 +20,8 @@ pub const CONTAINER: &str = "container";
 /// The label that links a standalone container to the internal services that represent its attachments to cluster
 /// networks.
 pub const LABEL: &str = "com.docker.swarm.attachment";
+/// The option of an endpoint whose address the user has chosen. The engine cannot tell it from one that the cluster assigned.
+pub const STATIC_ADDRESS_OPTION: &str = "com.docker.swarm.static-address";
 
 /// The prefix of the placement constraint that names the container's node.
 const NODE_CONSTRAINT_PREFIX: &str = "node.id==";

@@ -243,9 +243,9 @@ fn import_request(
         // A numbered task that has ended on a node that is left out must not run again either.
         let node =
             nodes.get(&it.node).or_else(|| it.slot.and_then(|_| nodes.get(&record.nodes[0].id)))?;
-        Some(ImportedReplica { slot: it.slot, node: *node, state: it.state })
+        Some(ImportedReplica { slot: it.slot, node: *node, state: it.state, not_before: None })
     });
-    ServiceImportRequest { replicas: replicas.collect(), spec: json!(spec) }
+    ServiceImportRequest { replicas: replicas.collect(), virtual_ips: [].into(), spec: json!(spec) }
 }
 
 /// Adds the nodes that were down during the migration, as far as they are back.

@@ -6,7 +6,7 @@ use std::ops::RangeInclusive;
 use super::table::{COMMENT, DropScope, ENGINE_CHAIN, FilterTable, Rule, USER_CHAIN};
 use crate::desired::DesiredNetworkState;
 use crate::plan::{WIREGUARD_INTERFACE, bridge_name};
-use crate::rules::IPV6_CLIENT_MARK;
+use crate::rules::{IPV6_CLIENT_MARK, OWN_HOST_MARK};
 
 const OVERLAY_CHAIN: &str = "SWARM-OVERLAY";
 const FORWARD_CHAIN: &str = "SWARM-FORWARD";
@@ -17,6 +17,8 @@ const OWN_CHAINS: [&str; 3] = [OVERLAY_CHAIN, FORWARD_CHAIN, INPUT_CHAIN];
 #[derive(Debug, Default)]
 pub(super) struct FirewallExceptions {
     pub(super) bridges: Vec<String>,
+    /// Whether tasks may reach the programs of their host, as far as the administrator's rules allow.
+    pub(super) is_open_to_tasks: bool,
     /// Whether VXLAN packets arrive a second time, on the WireGuard interface.
     pub(super) has_tunnel: bool,
     /// The matches for clients of the proxies. `INPUT` sees the ports to which they were redirected, which the host's own rules
@@ -32,6 +34,7 @@ impl FirewallExceptions {
         let clients = |port| format!("-p tcp -m tcp --dport {port} -m conntrack --ctstate DNAT");
         Self {
             bridges: desired.segments.keys().map(|vni| bridge_name(*vni)).collect(),
+            is_open_to_tasks: desired.segments.values().any(|it| it.reaches_host),
             has_tunnel: desired.tunnel.is_some(),
             proxy_clients: ports.map(clients).collect(),
             engine_had_chains: false,
@@ -44,6 +47,7 @@ impl FirewallExceptions {
         let clients = has_clients.then(|| format!("-m connmark --mark {IPV6_CLIENT_MARK}"));
         Self {
             bridges: dual.map(|it| bridge_name(it.vni)).collect(),
+            is_open_to_tasks: false,
             has_tunnel: desired.tunnel.as_ref().is_some_and(|it| it.outer.is_ipv6()),
             proxy_clients: clients.into_iter().collect(),
             engine_had_chains: false,
@@ -72,9 +76,13 @@ impl FirewallExceptions {
             }
         }
         if table.is_filtered("INPUT") {
-            let tunnel = self.has_tunnel.then_some(WIREGUARD_INTERFACE);
-            for interface in self.bridges.iter().map(String::as_str).chain(tunnel) {
-                accept("INPUT", &format!("-i {interface}"));
+            let unmarked =
+                self.is_open_to_tasks.then(|| format!(" -m mark ! --mark {OWN_HOST_MARK}"));
+            for bridge in &self.bridges {
+                accept("INPUT", &format!("-i {bridge}{}", unmarked.as_deref().unwrap_or_default()));
+            }
+            if self.has_tunnel {
+                accept("INPUT", &format!("-i {WIREGUARD_INTERFACE}"));
             }
             self.proxy_clients.iter().for_each(|clients| accept(INPUT_CHAIN, clients));
         }

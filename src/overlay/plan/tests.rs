@@ -64,11 +64,13 @@ fn set() -> AssignmentSet {
             guards: true,
             serves_ingress: true,
             mounts_node_socket: false,
+            is_open_to_tasks: false,
         })));
         endpoints.push(Endpoint {
             unconfirmed: false,
             suspect: false,
             started: false,
+            hostname: None,
             task: TaskId::from_bytes([number; 16]),
             slot: Slot::Number(u32::from(number)),
             node,
@@ -464,6 +466,7 @@ fn incremental_plan_equals_a_plan_from_kernel_state() {
                 unconfirmed: false,
                 suspect: false,
                 started: false,
+                hostname: None,
                 task: TaskId::from_bytes([number; 16]),
                 slot: Slot::Number(u32::from(number)),
                 node: node(1 + u8::try_from(draw(2)).unwrap()),

@@ -63,6 +63,7 @@ pub(super) const FIXED: &str = "	set machines { type ipv4_addr; }
 		goto guard6
 	}
 	chain guard { }
+	chain guard_own_host { }
 	chain leave {
 		ip saddr vmap @leaving
 		goto guard
@@ -213,8 +214,8 @@ impl NetworkPolicyInputs {
         AddressFilter::new("ip6 daddr", PortFilterRules::new(permits, ports))
     }
 
-    /// Builds the nftables rules for traffic from a service's tasks to the host that they run on. That traffic is blocked
-    /// unless a policy rule allows it.
+    /// Builds the nftables rules for traffic from a service's tasks to the host that they run on. Where no policy rule
+    /// decides, the calling chain does.
     fn own_host_rules(&self, rules: &[NetworkRule], name: &str) -> Option<String> {
         let ends = (ConnectionPeer::Service(name), ConnectionPeer::Host(self.own?));
         let verdict = |port| match decide(rules, ends, port, &self.guarded) {
@@ -320,6 +321,8 @@ impl NetworkPolicyInputs {
     fn default_egress_fragment(&self) -> RulesetFragment {
         let mut fragment = RulesetFragment::default();
         fragment.chain("guard".to_owned(), self.egress_filter(&[], "").text());
+        fragment
+            .chain("guard_own_host".to_owned(), self.own_host_rules(&[], "").unwrap_or_default());
         fragment.chain("guard6".to_owned(), self.egress_filter_ipv6(&[], "").text());
         for addr in &self.machines6 {
             fragment.member("inet swarm machines6", addr.to_string());
@@ -366,8 +369,8 @@ pub(super) fn update_fragments(
     }
     let (old, new) = (&before.policy_context, &next.policy_context);
     let is_alike = is_same
-        || (&old.machines, &old.machines6, &old.guarded)
-            == (&new.machines, &new.machines6, &new.guarded);
+        || (old.own, &old.machines, &old.machines6, &old.guarded)
+            == (new.own, &new.machines, &new.machines6, &new.guarded);
     if !is_alike || fragments.get(&RulesetFragmentKey::DefaultEgress).is_none() {
         fragments
             .insert(RulesetFragmentKey::DefaultEgress, Arc::new(new.default_egress_fragment()));

@@ -30,6 +30,9 @@ const FROM_TUNNEL_MARK: &str = "0x73770001";
 /// The firewall mark of packets that had destination NAT applied. When `br_netfilter` is loaded, such packets are
 /// switched by the bridge and not routed by the host, so the overlay's bridge rules accept packets with this mark.
 const DNAT_MARK: &str = "0x73770002";
+/// The firewall mark of a task's packets to a program of its host that no network policy rule names. The host's own firewall
+/// decides about them.
+pub(crate) const OWN_HOST_MARK: &str = "0x73770004";
 
 /// Returns the part of the overlay's nftables tables that does not depend on networks, services or tasks.
 pub(crate) fn fixed(dns_port: u16) -> String {
@@ -47,6 +50,7 @@ const SETS: &str = "\tcounter led { }
 	counter passed { }
 	set bridges { type ifname; }
 	set internal { type ifname; }
+	set reach_host { type ifname; }
 	set samenet { type ifname . ifname; }
 	set mygw { type ifname . ipv4_addr; }
 	set opened { type inet_proto . inet_service; }
@@ -151,7 +155,8 @@ fn nat_chains(dns_port: u16) -> String {
 /// WireGuard tunnel, and the tunnel carries nothing else.
 ///
 /// `filt_in`: a container may reach its own host through a translated destination, because this host may be an external
-/// endpoint of a service. The reverse proxy is reachable only through ports 80 and 443.
+/// endpoint of a service. The reverse proxy is reachable only through ports 80 and 443. From the bridges in `@reach_host`, all
+/// addresses of the host are open, as far as the network policy allows.
 ///
 /// `filt_out` drops the ICMP errors of the DNS port while the DNS server restarts: a resolver gives
 /// up at once on such an error, and otherwise asks again (`timeout` in its `resolv.conf`).
@@ -207,11 +212,13 @@ fn filter_chains(dns_port: u16) -> String {
 		iifname @bridges ip daddr @machines jump own_host
 		ct status dnat accept
 		meta l4proto . th dport @opened accept
-		iifname . ip daddr != @mygw drop
-		ip protocol icmp accept
-		meta l4proto {{ tcp, udp }} th dport {dns_port} accept
-		tcp dport {LEASE_PORT} accept
-		drop
+		iifname . ip daddr @mygw ip protocol icmp accept
+		iifname . ip daddr @mygw meta l4proto {{ tcp, udp }} th dport {dns_port} accept
+		iifname . ip daddr @mygw tcp dport {LEASE_PORT} accept
+		iifname != @reach_host drop
+		jump own_host
+		jump guard_own_host
+		meta mark set {OWN_HOST_MARK} accept
 	}}
 "
     )
@@ -357,6 +364,9 @@ pub(crate) fn network(segment: &DesiredOverlayNetwork) -> RulesetFragment {
     fragment.member("inet swarm subnets", subnet.clone());
     fragment.member("bridge swarm subnets", subnet.clone());
     fragment.member("bridge swarm tunnels", format!("\"{tunnel}\""));
+    if segment.reaches_host {
+        fragment.member("inet swarm reach_host", format!("\"{bridge}\""));
+    }
     let chain = format!("net_{}", segment.vni);
     fragment.entry("inet swarm networks", format!("\"{bridge}\""), format!("jump {chain}"));
     let rules = if segment.is_internal {

@@ -42,6 +42,9 @@ pub(crate) fn classify_response(status: u16, message: &str, operation: Act) -> E
         404 | 500 if has(&["plugin \""]) && has(&["\" not found"]) => Error::Permanent(text),
         // A network that disappeared is created again (`Error::is_lost_network`).
         404 => Error::Transient(text),
+        _ if operation == Act::Network && has(&["Pool overlaps"]) => Error::Permanent(format!(
+            "{text}: remove the engine's network with this subnet (`docker network ls`), or restart the engine if it is an overlay"
+        )),
         409 if operation == Act::Network => Error::Transient(text),
         409 | 503 => Error::Transient(text),
         _ if has(&["No chain/target/match by that name"]) && has(&[" DOCKER"]) => {

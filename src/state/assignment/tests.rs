@@ -412,6 +412,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
             guards: variant % 2 == 0,
             serves_ingress: true,
             mounts_node_socket: false,
+            is_open_to_tasks: false,
         })),
         _ => AssignmentItem::Endpoints(Arc::new(swarm_domain::network::endpoint::EndpointSet {
             network: network_id(id),

@@ -32,7 +32,7 @@ pub(super) fn update(peers: &mut Table<NodeId, OverlayPeer>, view: &View, before
         nodes.extend(view.nodes.values().filter(depends).map(|node| node.id));
     }
     let ingress = view.ingress_nodes();
-    let settings = |it: &View| (it.guards_hosts(), it.mounts_node_socket());
+    let settings = |it: &View| (it.guards_hosts(), it.guards_own_host(), it.mounts_node_socket());
     if settings(view) != settings(before) || ingress != before.ingress_nodes() {
         nodes.extend(view.nodes.iter().map(|(id, _)| *id));
     }
@@ -123,6 +123,7 @@ fn peer(all: &PeerInputs<'_>, node: &Node) -> Option<OverlayPeer> {
         local_addr,
         relay,
         guards,
+        is_open_to_tasks: !all.view.guards_own_host(),
         serves_ingress: all.ingress.contains(node),
         mounts_node_socket: all.view.mounts_node_socket(),
     })

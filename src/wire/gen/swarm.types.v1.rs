@@ -841,6 +841,9 @@ pub struct Endpoint {
     /// its host may be down: the receiver probes it
     #[prost(bool, tag = "52")]
     pub suspect: bool,
+    /// in lower case; empty: the spec sets none
+    #[prost(string, tag = "53")]
+    pub hostname: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Peer {
@@ -880,6 +883,9 @@ pub struct Peer {
     /// containers that mount the engine's socket get the node's API
     #[prost(bool, tag = "77")]
     pub mounts_node_socket: bool,
+    /// its tasks reach its programs without a rule
+    #[prost(bool, tag = "78")]
+    pub is_open_to_tasks: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NatPlace {

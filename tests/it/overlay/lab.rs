@@ -51,12 +51,9 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
     let mut set = AssignmentSet::default();
     for (net, vni) in (0u8..).zip(VNIS) {
         let id = NetworkId::from_bytes([100 + net; 16]);
-        set.insert(AssignmentItem::Network(Arc::new(Network::new(
-            id,
-            &format!("net{net}"),
-            vni,
-            Subnet { base: [10, 200 + net, 0, 0].into(), prefix: 16 },
-        ))));
+        let subnet = Subnet { base: [10, 200 + net, 0, 0].into(), prefix: 16 };
+        let network = Network::new(id, &format!("net{net}"), vni, subnet);
+        set.insert(AssignmentItem::Network(Arc::new(network)));
         let mut endpoints = Vec::new();
         for host in 1..=hosts {
             let (node, hostname) = (node(host), format!("h{host}"));
@@ -83,6 +80,7 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
                 guards: false,
                 serves_ingress: true,
                 mounts_node_socket: false,
+                is_open_to_tasks: false,
             };
             set.insert(AssignmentItem::Peer(Arc::new(peer)));
             for number in [1, 2] {
@@ -90,6 +88,7 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
                     unconfirmed: false,
                     suspect: false,
                     started: false,
+                    hostname: None,
                     task: TaskId::from_bytes([net * 64 + host * 8 + number; 16]),
                     slot: Slot::Number(u32::from(host * 10 + number)),
                     node,

@@ -292,6 +292,7 @@ fn endpoints() -> EndpointSet {
             unconfirmed: false,
             suspect: false,
             started: false,
+            hostname: None,
             task: task_id(),
             slot: Slot::Node(node_id()),
             node: node_id(),
@@ -325,6 +326,7 @@ fn peer() -> OverlayPeer {
         guards: false,
         serves_ingress: true,
         mounts_node_socket: false,
+        is_open_to_tasks: false,
     }
 }
 

@@ -21,7 +21,12 @@ fn replicas(state: &State, name: &str) -> Vec<ImportedReplica> {
     let id = state.service_named(name).unwrap().id;
     let replica = |task: &Task| {
         let slot = if let Slot::Number(number) = task.slot { Some(number) } else { None };
-        Some(ImportedReplica { slot, node: task.node?, state: ImportedReplicaState::Running })
+        Some(ImportedReplica {
+            slot,
+            node: task.node?,
+            state: ImportedReplicaState::Running,
+            not_before: None,
+        })
     };
     let mut all: Vec<_> = state
         .tasks
@@ -54,8 +59,26 @@ impl Operator {
         }
         let app = self.cluster.app();
         for spec in &specs {
-            let draft =
-                services::draft(&app, &by).await?.importing(&by, replicas(&before, &spec.name))?;
+            // The addresses that the service had are free again, unless another imported service has taken one.
+            let kept =
+                before.service_named(&spec.name).unwrap().virtual_ips.iter().filter_map(|it| {
+                    Some((
+                        before.networks.get(&it.network)?.name.clone(),
+                        it.addr.to_string().parse().ok()?,
+                    ))
+                });
+            // Some replicas still wait for their restart delay.
+            let due = clock.now().after(Duration::from_secs(5));
+            let waiting = replicas(&before, &spec.name)
+                .into_iter()
+                .zip([None, Some(due)].into_iter().cycle());
+            let waiting =
+                waiting.map(|(replica, not_before)| ImportedReplica { not_before, ..replica });
+            let import = services::ServiceImport {
+                replicas: waiting.collect(),
+                virtual_ips: kept.collect(),
+            };
+            let draft = services::draft(&app, &by).await?.importing(&by, import)?;
             services::create(&app, &by, &draft, spec.clone()).await?;
         }
         clock.sleep(Duration::from_secs(30)).await;

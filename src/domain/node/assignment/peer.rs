@@ -8,6 +8,10 @@ use crate::network::tunnel::TunnelKey;
 
 /// A cluster node as a peer in the overlay network: its addresses and tunnel keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
+#[expect(
+    clippy::struct_excessive_bools,
+    reason = "one per field of the message that older agents read"
+)]
 pub struct OverlayPeer {
     /// The ID of the cluster node that is this overlay network peer.
     pub node: NodeId,
@@ -33,6 +37,8 @@ pub struct OverlayPeer {
     /// Whether tasks on the node need a network policy rule to reach protected host addresses
     /// (`ClusterSpec::guard_hosts`).
     pub guards: bool,
+    /// Whether tasks on the node reach the programs of their own host without a network policy rule.
+    pub is_open_to_tasks: bool,
     /// Whether the node serves published ports and routes.
     pub serves_ingress: bool,
     /// Whether the node gives its own API to containers that mount the engine's socket.

@@ -670,6 +670,7 @@ fn endpoints() -> impl Strategy<Value = EndpointSet> {
     let endpoint = endpoint.prop_map(|(task, slot, node, addr, serving, port)| Endpoint {
         unconfirmed: !serving && port.is_some(),
         started: serving || port.is_none(),
+        hostname: None,
         suspect: !serving && port.is_none(),
         task,
         slot,
@@ -733,6 +734,7 @@ fn item() -> impl Strategy<Value = AssignmentItem> {
                 guards: flags[0],
                 serves_ingress: flags[1],
                 mounts_node_socket: flags[0] != flags[1],
+                is_open_to_tasks: flags[1],
             }
         },
     );
