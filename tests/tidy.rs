@@ -86,6 +86,7 @@ const FOR_OTHERS: &[&str] = &[
     "wire/gen/",
     "wire/object.rs",
     "configs_named",
+    "list_engine_containers",
     "permissive",
     "scratch",
 ];

@@ -1,4 +1,4 @@
-//! The requests that `swarm migrate` sends to Docker Swarm beyond those that this daemon serves too.
+//! The requests that `swarm migrate` sends and no other command does.
 
 use std::collections::BTreeMap;
 
@@ -30,6 +30,12 @@ impl Client {
     pub async fn list_engine_volumes(&self) -> anyhow::Result<Vec<Value>> {
         let mut response: Value = self.get(&ApiPath::new(["volumes"])).await?;
         Ok(serde_json::from_value::<Option<_>>(response["Volumes"].take())?.unwrap_or_default())
+    }
+
+    /// Makes the daemon's node leave its cluster in any case, after its tasks have stopped within their grace periods.
+    pub async fn leave_swarm_with_grace(&self) -> anyhow::Result<()> {
+        self.post_empty(&ApiPath::new(["swarm", "leave"]).query("force", "1").query("grace", "1"))
+            .await
     }
 
     /// Lists the running containers of a Docker Engine.

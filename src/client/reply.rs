@@ -289,7 +289,9 @@ pub struct ApiEndpoint {
 #[derive(Clone, Debug, Default, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct ApiVirtualIp {
-    pub(crate) addr: String,
+    #[serde(rename = "NetworkID")]
+    pub network_id: String,
+    pub addr: String,
 }
 
 /// The progress of a service's update.

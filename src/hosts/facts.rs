@@ -159,6 +159,16 @@ pub(crate) enum EngineFacts {
     },
 }
 
+impl EngineFacts {
+    /// Returns the root directory of a running engine.
+    pub(crate) fn root(&self) -> Option<&String> {
+        match self {
+            Self::Running { root, .. } => Some(root),
+            Self::Missing | Self::Stopped => None,
+        }
+    }
+}
+
 /// The state of swarm's own program and daemon on a host.
 #[derive(Clone, Debug)]
 pub(crate) struct InstallationFacts {

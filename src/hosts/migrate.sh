@@ -1,9 +1,17 @@
-# shellcheck shell=sh
-# The functions that `swarm migrate` calls on a host, after those of host.sh. Every function can be repeated.
+# shellcheck shell=sh disable=SC2154
+# The functions that `swarm migrate` calls on a host, after the functions and variables of host.sh. Every function can be repeated.
 engine_socket=$(setting engine /var/run/docker.sock)
 migration_record=/var/lib/swarm-migration/record.json
 # The definition of the new cluster has the secrets' values, and so stays in memory.
 migration_definition=/run/swarm-migration/definition
+# The containers that ran before the engine was restarted.
+interrupted_containers=/var/lib/swarm-migration/interrupted
+# The Docker context that leads to the daemon.
+docker_context=swarm-node
+# The label of the engine's networks that only hold the name of an overlay network.
+placeholder_label=com.docker.swarm.network.placeholder
+# The firewall mark and the IPsec request ID of Docker's encrypted networks.
+ipsec_mark=0xd0c4e3
 
 engine() { docker -H "unix://$engine_socket" "$@"; }
 engine_swarm_state() { engine info --format '{{.Swarm.LocalNodeState}}' </dev/null; }
@@ -17,8 +25,49 @@ observe_docker_swarm() { # engine-root
     fact state "$(tr -d '\n' <"$1/swarm/docker-state.json")"
     [ "$(stat -f -c %T /run)" = tmpfs ] || fact run_on_disk yes
     [ "$(df -P "$1" | awk 'NR == 2 { print $6 }')" = "$(df -P "$1/swarm" | awk 'NR == 2 { print $6 }')" ] || fact state_mounted yes
-    has_systemd || has service || fact no_restart yes
+    can_restart_engine || fact no_restart yes
 }
+
+# Prints the host's routes, name servers and firewall rules.
+observe_surroundings() {
+    ip -4 route show table all 2>/dev/null | sed 's/^/route=/'
+    cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null | awk '$1 == "nameserver" { print "name_server=" $2 }'
+    ! has iptables || iptables -w -S | sed 's/^/rule=/'
+}
+
+# Prints all containers, and the addresses that users have chosen. Only the engine's files tell these from allocated ones.
+observe_containers() { # engine-root
+    template='container={"Id":{{json .Id}},"Name":{{json .Name}},"IsRunning":{{.State.Running}},"StartedAt":{{json .State.StartedAt}}'
+    template=$template',"Hostname":{{json .Config.Hostname}},"Labels":{{json .Config.Labels}},"Mounts":{{json .Mounts}}'
+    template=$template',"ExitCode":{{.State.ExitCode}},"AutoRemove":{{.HostConfig.AutoRemove}},"Ports":{{json .NetworkSettings.Ports}}'
+    template=$template',"Networks":{{json .NetworkSettings.Networks}}}'
+    all=$(engine ps --all --quiet)
+    # A container may be gone by now.
+    echo "$all" | xargs -r docker -H "unix://$engine_socket" container inspect --format "$template" 2>/dev/null || true
+    cat "$1"/containers/*/config.v2.json 2>/dev/null | sed 's/"IPAMConfig":/\n/g' |
+        sed -n 's/^{"IPv4Address":"\([0-9.]*\)".*"IPAMOperational":false.*/static_address=\1/p'
+} </dev/null
+
+# Prints which of some volumes this host has, and which of those the daemon has marked as not current.
+observe_volumes() { # name…
+    engine volume inspect --format '{{.Name}} {{.Mountpoint}}' -- "$@" 2>/dev/null | while read -r name directory; do
+        if [ -e "$directory/.swarm-copy" ]; then fact outdated_volume "$name"; else fact volume "$name"; fi
+    done
+} </dev/null
+
+# Prints those of some names that a container resolves, with its own resolv.conf. It needs no program in the container.
+resolve_names() { # container name…
+    pid=$(engine inspect --format '{{.State.Pid}}' "$1" 2>/dev/null) || return 0
+    shift
+    { has nsenter && has unshare && has getent && [ "$pid" != 0 ]; } || return 0
+    file=$(mktemp)
+    cat "/proc/$pid/root/etc/resolv.conf" >"$file" || true
+    # shellcheck disable=SC2016 # The inner shell expands the arguments.
+    RES_OPTIONS='timeout:1 attempts:2' nsenter -t "$pid" -n unshare -m --propagation private sh -c '
+        mount --bind "$0" /etc/resolv.conf &&
+            printf "%s\n" "$@" | xargs -n 1 -P 16 sh -c "! getent -s dns ahostsv4 -- \"\$0\" >/dev/null || echo \"\$0\""' "$file" "$@" || true
+    rm -f "$file"
+} </dev/null
 
 # Replaces a file by standard input, unless a lost connection has cut that short.
 write_private() { # file bytes
@@ -36,7 +85,10 @@ write_migration() { write_private "$migration_record" "$1"; } # bytes
 read_definition() { [ ! -e "$migration_definition" ] || cat "$migration_definition"; }
 write_definition() { write_private "$migration_definition" "$1"; } # bytes
 remove_definition() { rm -rf "$(dirname "$migration_definition")"; }
-remove_saved_state() { rm -rf "$1/swarm-before-migration" "$1/swarm-before-migration.new"; } # engine-root
+remove_saved_state() { # engine-root
+    rm -rf "$1/swarm-before-migration" "$1/swarm-before-migration.new" "$interrupted_containers"
+    rmdir "$(dirname "$interrupted_containers")" 2>/dev/null || true
+}
 remove_migration() { remove_definition; rm -rf "$(dirname "$migration_record")"; }
 
 # Creates an image of this host's `sleep`, and prints its ID and the program's path. No registry is needed for it.
@@ -83,22 +135,82 @@ prepare_departure() { # engine-root node-id
     remove_containers --filter "label=com.docker.swarm.node.id=$2" --filter status=exited
 }
 
-# Stops the node's tasks, each within its grace period, except those of some services.
-stop_tasks() { # node-id service-ids
+# Stops the node's tasks. Their containers do not know their grace periods, so each argument is SERVICE-ID=SECONDS, or
+# SERVICE-ID=later for tasks that keep running.
+stop_tasks() { # node-id default-seconds period…
     tasks=$(engine ps --filter "label=com.docker.swarm.node.id=$1" --format '{{.ID}}={{.Label "com.docker.swarm.service.id"}}')
+    periods=" $* "
     # One client would stop only 50 containers at a time.
     for task in $tasks; do
-        case " ${2:-none} " in *" ${task#*=} "*) continue ;; esac
-        { engine stop "${task%=*}" && engine rm "${task%=*}"; } >/dev/null 2>&1 &
+        case $periods in
+        *" ${task#*=}="*) seconds=${periods#*" ${task#*=}="} ;;
+        *) seconds=$2 ;;
+        esac
+        seconds=${seconds%% *}
+        [ "$seconds" = later ] || { engine stop -t "$seconds" "${task%=*}" && engine rm "${task%=*}"; } >/dev/null 2>&1 &
     done
     wait
 } </dev/null
 
-# Stops the node's remaining tasks, keeps the node's state, and leaves Docker Swarm.
-leave_docker_swarm() { # engine-root node-id
+# Runs a function for each attachment of standalone containers. Each argument has a container's ID and its attachments, separated
+# by blanks. An attachment is NETWORK,ADDRESS,ALIAS…, with `-` for any address.
+for_each_attachment() { # function container…
+    action=$1
+    shift
+    set -f
+    for container; do
+        for attachment in ${container#* }; do
+            # shellcheck disable=SC2046 # Each part is an argument.
+            "$action" "${container%% *}" $(echo "$attachment" | tr , ' ')
+        done &
+    done
+    wait
+} </dev/null
+
+# Docker Swarm sometimes does not find a network that it is just creating on the host.
+with_retry() { "$@" 2>/dev/null || { sleep 1; "$@" 2>/dev/null; } || { sleep 2; "$@"; }; } # command…
+
+# Prints a line if the container cannot be connected, or gets another address than its own.
+connect_container() { # socket container network address alias…
+    to=$1 id=$2 network=$3 address=$4
+    shift 4
+    for name; do set -- "$@" "--alias=$name"; shift; done
+    set -- network connect "$@" "$network" "$id"
+    if [ "$address" != - ]; then
+        refusal=$(docker -H "unix://$to" "$@" --ip "$address" 2>&1) && return 0
+        fact moved "$id $network $refusal"
+    fi
+    refusal=$(with_retry docker -H "unix://$to" "$@" 2>&1) || fact failed "$id $network $refusal"
+}
+
+# shellcheck disable=SC2016 # The variables are those of the template.
+is_connected() { # container network
+    engine inspect --format '{{range $name, $_ := .NetworkSettings.Networks}}{{println $name}}{{end}}' "$1" | grep -qxF "$2"
+}
+exists() { engine container inspect "$1" >/dev/null 2>&1; } # container
+
+disconnect_from_docker_swarm() { engine network disconnect --force "$2" "$1" >/dev/null 2>&1 || true; }
+disconnect_from_swarm() { disconnect_from_docker_swarm "$1" "swarm-$2"; }
+connect_to_swarm() {
+    mode=$(engine container inspect --format '{{.HostConfig.NetworkMode}}' "$1" 2>/dev/null) || return 0
+    # From 25 on, the engine connects and starts a container only if it has a network with the name of its mode, which cannot be changed.
+    if [ "$mode" != default ] && ! engine network inspect "$mode" >/dev/null 2>&1; then
+        (! has flock || flock 9; engine network inspect "$mode" || engine network create --config-only --label $placeholder_label "$mode") \
+            >/dev/null 2>&1 9>/run/swarm-migration.lock || true
+    fi
+    is_connected "$1" "swarm-$2" || connect_container "$socket" "$@"
+}
+connect_to_docker_swarm() {
+    exists "$1" || return 0
+    # A container that the engine has started may have joined its first network by itself, without its aliases.
+    disconnect_from_docker_swarm "$1" "$2"
+    connect_container "$engine_socket" "$@"
+}
+
+# Keeps the node's state, and leaves Docker Swarm. Its tasks have been stopped.
+leave_docker_swarm() { # engine-root node-id data-path-port
     begin_engine_change
     saved=$1/swarm-before-migration
-    stop_tasks "$2" ""
     # `docker info` would take 20 s on a manager without a quorum.
     if [ -e "$1/swarm/certificates/swarm-node.crt" ]; then
         # Hard links get the entries that the Raft log receives until the node has left. With copies, which end at different
@@ -113,7 +225,125 @@ leave_docker_swarm() { # engine-root node-id
     remove_containers --filter "label=com.docker.swarm.node.id=$2"
     [ -z "$(engine ps --quiet --filter "label=com.docker.swarm.node.id=$2")" ] || fail "containers of Docker Swarm still run"
     rm -rf "${1:?}"/swarm/*
+    remove_ipsec "$3"
+    remove_overlay_networks
 }
+
+# Removes what Docker's encrypted networks leave in the kernel, which would drop or hold the packets of plain ones.
+remove_ipsec() { # data-path-port
+    ip -o xfrm policy 2>/dev/null | grep "mark $ipsec_mark" | while read -r _ from _ to _; do
+        ip xfrm policy delete src "$from" dst "$to" proto udp dport "$1" dir out mark $ipsec_mark mask 0xffffffff || true
+    done
+    ip xfrm state deleteall reqid $ipsec_mark 2>/dev/null || true
+    for place in 'mangle OUTPUT' 'filter INPUT'; do
+        iptables -w -t "${place% *}" -S "${place#* }" 2>/dev/null | grep -E -- "--dport $1 .*-m (u32|bpf) " | sed 's/^-A/-D/' |
+            xargs -r -L 1 iptables -w -t "${place% *}" || true
+    done
+}
+
+# Waits for the engine to remove its overlay networks, which hold their subnets. One that stays goes only with a restart.
+remove_overlay_networks() {
+    deadline=$(($(date +%s) + 5))
+    while left=$(engine network ls --filter driver=overlay --format '{{.Name}}' | xargs) && [ -n "$left" ]; do
+        if [ "$(date +%s)" -gt $deadline ]; then
+            if can_restart_engine; then restart_engine && fact restarted_for "$left"; else fact kept_networks "$left"; fi
+            return 0
+        fi
+        sleep 0.1 2>/dev/null || sleep 1
+    done
+}
+
+can_restart_engine() { has_systemd || has service; }
+
+restart_engine() {
+    mkdir -p "$(dirname "$interrupted_containers")"
+    engine ps --quiet --no-trunc >>"$interrupted_containers" 2>/dev/null || true
+    if has_systemd; then systemctl restart docker.service; else service docker restart; fi >/dev/null 9>&-
+    deadline=$(($(date +%s) + 120))
+    until engine_swarm_state >/dev/null 2>&1; do
+        [ "$(date +%s)" -le $deadline ] || fail "the engine did not start within 120 s: see its log"
+        sleep 0.1 2>/dev/null || sleep 1
+    done
+}
+
+# Starts the containers that the engine's restart has stopped, except some, and prints those that fail.
+start_interrupted_containers() { # container…
+    [ -e "$interrupted_containers" ] || return 0
+    : >"$interrupted_containers.new"
+    sort -u "$interrupted_containers" | while read -r id; do
+        case " $* " in
+        *" $id "*) echo "$id" >>"$interrupted_containers.new" ;;
+        *) start_containers "$id" ;;
+        esac
+    done
+    mv -f "$interrupted_containers.new" "$interrupted_containers"
+}
+
+start_containers() { # container…
+    for id; do
+        ! exists "$id" || refusal=$(with_retry engine start "$id" 2>&1) || fact stopped "$id $(echo "$refusal" | sed -n 1p)"
+    done
+} </dev/null
+
+# Gives the daemon's socket the group of the engine's, whose members could manage Docker Swarm. Their running processes would not
+# get a new group.
+share_socket_group() {
+    shared=$(stat -L -c %G "$engine_socket")
+    case $shared in root | UNKNOWN) return 0 ;; esac
+    ! grep -qs '^ *group *=' /etc/swarm/config.toml || return 0
+    members=$(members_of "$group") group=$shared
+    for user in $members; do allow_user "$user"; done
+    mkdir -p /etc/swarm
+    touch /etc/swarm/config.toml
+    cp -p /etc/swarm/config.toml /etc/swarm/config.toml.new
+    { echo "group = \"$group\""; cat /etc/swarm/config.toml; } >/etc/swarm/config.toml.new
+    mv -f /etc/swarm/config.toml.new /etc/swarm/config.toml
+    [ ! -S "$socket" ] || { chgrp "$group" "$socket" && chmod g+rw "$socket"; }
+}
+
+members_of() { # group
+    entry=$(getent group "$1") || return 0
+    echo "$entry" | cut -d: -f4 | tr , '\n'
+    getent passwd | awk -F: -v gid="$(echo "$entry" | cut -d: -f3)" '$4 == gid { print $1 }'
+}
+
+# Prints root and the members of the engine's group, as far as they have a home directory.
+docker_users() {
+    for user in $({ echo root; members_of "$(stat -L -c %G "$engine_socket")"; } | sort -u); do
+        [ ! -d "$(getent passwd "$user" | cut -d: -f6)" ] || echo "$user"
+    done
+}
+
+as_user() { su -s /bin/sh -c "PATH=$PATH; unset DOCKER_HOST DOCKER_CONTEXT DOCKER_CONFIG; $2" "$1" 2>&1 </dev/null; } # user command
+context_of() { as_user "$1" 'docker context inspect --format {{.Name}}' | sed -n '$p'; } # user
+
+# Makes the program docker talk to the daemon, for each user who has chosen no other context. Prints those for whom that fails.
+add_docker_contexts() {
+    for user in $(docker_users); do
+        [ "$(context_of "$user")" = default ] || continue
+        refusal=$(as_user "$user" "docker -H unix://$socket version >/dev/null &&
+            { docker context inspect $docker_context || docker context create $docker_context --docker host=unix://$socket; } >/dev/null &&
+            docker context use $docker_context") || fact failed "$user $(echo "$refusal" | sed -n '$p')"
+    done
+}
+
+remove_docker_contexts() {
+    for user in $(docker_users); do
+        if [ "$(context_of "$user")" = $docker_context ]; then as_user "$user" 'docker context use default' >/dev/null || true; fi
+        as_user "$user" "docker context rm $docker_context" >/dev/null || true
+    done
+}
+
+# Removes the containers and networks that the daemon has left behind. A network would keep its subnet from Docker Swarm.
+remove_swarm_remains() {
+    [ "$(engine_swarm_state 2>/dev/null)" = inactive ] || return 0
+    remove_containers --filter label=com.docker.swarm.task.id
+    for network in $(engine network ls --filter label=com.docker.swarm.network.id --format '{{.Name}}'); do
+        for id in $(engine ps --all --quiet --filter "network=$network"); do disconnect_from_docker_swarm "$id" "$network"; done
+        engine network rm "$network" >/dev/null
+    done
+    for network in $(engine network ls --quiet --filter label=$placeholder_label); do engine network rm "$network" >/dev/null; done
+} </dev/null
 
 # Fails if the engine could not return to Docker Swarm.
 check_docker_restore() { # engine-root
@@ -126,14 +356,13 @@ check_docker_restore() { # engine-root
     if [ "$(engine info --format '{{.LiveRestoreEnabled}}')" = true ] || grep -qs '"live-restore" *: *true' /etc/docker/daemon.json; then
         fail "Docker Swarm does not start with live-restore: remove it from /etc/docker/daemon.json, and reload the engine"
     fi
-    has_systemd || has service || fail "the engine cannot be restarted: install systemd or the program service"
+    can_restart_engine || fail "the engine cannot be restarted: install systemd or the program service"
 } </dev/null
 
 # Puts the node's state back, and restarts the engine, which reads it only at its start.
 restore_docker_swarm() { # engine-root
     begin_engine_change
     [ "$(engine_swarm_state 2>/dev/null || echo inactive)" = inactive ] || return 0
-    standalone=$(engine ps --quiet 2>/dev/null || true)
     # A complete state is newer than the saved one. These are its first and its last entry.
     if [ ! -e "$1/swarm/certificates/swarm-node.crt" ] || [ ! -e "$1/swarm/worker" ]; then
         [ -d "$1/swarm-before-migration" ] || fail "$1/swarm-before-migration is missing: restore that directory"
@@ -141,13 +370,17 @@ restore_docker_swarm() { # engine-root
         mkdir -p "$1/swarm"
         cp -al "$1"/swarm-before-migration/* "$1/swarm"
     fi
-    if has_systemd; then systemctl restart docker.service; else service docker restart; fi >/dev/null 9>&-
-    deadline=$(($(date +%s) + 120))
-    until engine_swarm_state >/dev/null 2>&1; do
-        [ "$(date +%s)" -le $deadline ] || fail "the engine did not start within 120 s: see its log"
+    restart_engine
+}
+
+# Waits until the engine is a working node, and prints whether it then listens for gossip, on port 7946.
+wait_for_gossip() {
+    deadline=$(($(date +%s) + 90))
+    until grep -qs ':1F0A 0*:0000 0A' /proc/net/tcp /proc/net/tcp6; do
+        if [ -z "${is_active:-}" ] && [ "$(engine_swarm_state 2>/dev/null)" = active ]; then is_active=yes deadline=$(($(date +%s) + 5)); fi
+        [ "$(date +%s)" -le $deadline ] || { fact lacks_gossip "${is_active:-}"; return 0; }
         sleep 0.1 2>/dev/null || sleep 1
     done
-    for container in $standalone; do
-        engine start "$container" >/dev/null 2>&1 || echo "$container"
-    done
 }
+
+restart_docker_swarm() { begin_engine_change; restart_engine; }

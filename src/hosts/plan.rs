@@ -238,9 +238,10 @@ impl InstallPlan {
             ),
             EngineFacts::Running { version, is_in_swarm_mode, uses_selinux, lacks_live_restore, root } => {
                 if root.starts_with("/var/snap/") {
-                    self.obstacles.push(
-                        "Docker Engine is a snap, which cannot mount most paths of the host: run `snap remove docker` there, which deletes its volumes".to_owned(),
-                    );
+                    self.obstacles.push(format!(
+                        "Docker Engine is a snap, which cannot mount most paths of the host: stop it, copy {root} to /var/lib/docker, \
+                         and replace it by a package. Without that copy, `snap remove docker` deletes all volumes and Docker Swarm's state"
+                    ));
                 }
                 if version_numbers(version) < OLDEST_ENGINE {
                     self.obstacles.push(format!("Docker Engine {version} is too old: upgrade it to 20.10 or newer"));

@@ -119,14 +119,30 @@ impl HostSession {
         words: &[&str],
         content: &[u8],
     ) -> anyhow::Result<String> {
+        self.call_within(words, content, CALL_TIMEOUT).await
+    }
+
+    /// Calls a function of `host.sh` that may first wait for some time, and returns its output.
+    pub(crate) async fn call_waiting(
+        &self,
+        words: &[&str],
+        wait: Duration,
+    ) -> anyhow::Result<String> {
+        self.call_within(words, &[], CALL_TIMEOUT.saturating_add(wait)).await
+    }
+
+    async fn call_within(
+        &self,
+        words: &[&str],
+        content: &[u8],
+        timeout: Duration,
+    ) -> anyhow::Result<String> {
         let (child, mut input) = self.start(words).await?;
         // The function's own error explains a broken pipe.
         let write = async move { input.write_all(content).await.and(input.flush().await).ok() };
         let output =
-            os::timeout(CALL_TIMEOUT, async { tokio::join!(write, self.finish(child)).1 }).await;
-        output.with_context(|| {
-            format!("the host did not finish within {} s", CALL_TIMEOUT.as_secs())
-        })?
+            os::timeout(timeout, async { tokio::join!(write, self.finish(child)).1 }).await;
+        output.with_context(|| format!("the host did not finish within {} s", timeout.as_secs()))?
     }
 
     /// Starts a function of `host.sh`, and returns the `ssh` process with the function's standard input.

@@ -3,6 +3,7 @@
 //! The tests run on kernels without IPVS too, on which Docker Swarm has neither virtual IPs nor a routing mesh: services are
 //! found by `dnsrr` and published with `mode: host`.
 
+mod behaviour;
 mod full;
 
 use serde_json::{Value, json};

@@ -11,13 +11,24 @@ use swarm_domain::service::PublishMode;
 use swarm_domain::service::policy::UpdateOrder;
 use swarm_domain::task::Slot;
 
+use self::Impact::{High, Low};
+use super::addresses::{hidden_network, subnets};
 use super::docker_swarm::{DockerService, DockerSwarm, is_ready};
-use super::plan::{ClusterDefinition, overlaps, subnets};
+use super::plan::ClusterDefinition;
 use super::record::RecordedService;
+
+/// How much a difference matters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Impact {
+    /// Something stops working, or the user must act.
+    High,
+    /// Most users notice nothing.
+    Low,
+}
 
 /// The names of the affected objects, by what differs for them.
 #[derive(Debug, Default)]
-pub(super) struct Differences(BTreeMap<String, BTreeSet<String>>);
+pub(super) struct Differences(BTreeMap<(Impact, String), BTreeSet<String>>);
 
 /// Whether a service keeps data in a volume of its node.
 pub(super) fn writes_volume(spec: &ServiceSpec) -> bool {
@@ -25,15 +36,16 @@ pub(super) fn writes_volume(spec: &ServiceSpec) -> bool {
 }
 
 impl Differences {
-    fn add(&mut self, subject: &str, text: impl Into<String>) {
-        self.0.entry(text.into()).or_default().insert(subject.to_owned());
+    pub(super) fn add(&mut self, impact: Impact, subject: &str, text: impl Into<String>) {
+        self.0.entry((impact, text.into())).or_default().insert(subject.to_owned());
     }
 
-    /// Returns a line for each difference, sorted by the objects that it affects.
-    pub(super) fn lines(&self) -> BTreeSet<String> {
-        let names =
-            |all: &BTreeSet<String>| all.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-        self.0.iter().map(|(text, subjects)| format!("{}: {text}", names(subjects))).collect()
+    /// Returns the differences with an impact, each with the objects that it affects.
+    pub(super) fn with(&self, impact: Impact) -> impl Iterator<Item = (&str, &BTreeSet<String>)> {
+        self.0
+            .iter()
+            .filter(move |(key, _)| key.0 == impact)
+            .map(|(key, names)| (key.1.as_str(), names))
     }
 
     /// Changes what would not work in a service's spec, and notes these changes and all other differences.
@@ -51,6 +63,10 @@ impl Differences {
         let mut ports = spec.endpoint_spec.iter().flat_map(|it| &it.ports);
         let rules = [
             (
+                located.replicas.iter().any(|it| it.not_before.is_some()),
+                "tasks that wait for their restart delay keep waiting",
+            ),
+            (
                 writes_volume(spec) && !spec.mode.is_per_node(),
                 "tasks stay with their volumes, and wait while that node is down",
             ),
@@ -66,18 +82,6 @@ impl Differences {
                 spec.ingress_ports().next().is_some(),
                 "tasks see their clients' addresses, not those of the ingress network",
             ),
-            (
-                ports.any(|it| it.publish_mode == PublishMode::Host && it.published_port == 0),
-                "the engine chooses new host ports",
-            ),
-            (
-                !container.hostname.is_empty(),
-                "the container's host name is not in DNS: use the service's name or an alias",
-            ),
-            (
-                container.dns_config.as_ref().is_some_and(|it| !it.nameservers.is_empty()),
-                "the `dns` servers replace the cluster's names",
-            ),
             (!container.image.contains('@'), "the image has no digest, so each node uses its tag"),
             (
                 located.live_replicas().count() < located.replicas.len(),
@@ -87,23 +91,27 @@ impl Differences {
         rules
             .into_iter()
             .filter(|(applies, _)| *applies)
-            .for_each(|(_, text)| self.add(name, text));
-        spec.without_effect().into_iter().for_each(|text| self.add(name, text));
+            .for_each(|(_, text)| self.add(Low, name, text));
+        spec.without_effect().into_iter().for_each(|text| self.add(Low, name, text));
+        if ports.any(|it| it.publish_mode == PublishMode::Host && it.published_port == 0) {
+            self.add(High, name, "the engine chooses new host ports");
+        }
         let is_named = |path: &str| {
             container.mounts.iter().any(|it| {
                 it.target.trim_end_matches('/') == path
                     && (it.kind != MountKind::Volume || !it.source.is_empty())
             })
         };
-        let own = docker.containers.iter().filter(|(_, it)| it.service() == Some(&located.id));
-        for mount in own.flat_map(|(_, it)| it.mounts.iter().flatten()) {
+        let own = docker
+            .containers()
+            .filter(|(_, it)| it.is_running && it.service() == Some(&located.name));
+        for mount in own.flat_map(|(_, it)| it.mounts()) {
             if !mount.name.is_empty() && !is_named(&mount.destination) {
+                let subject = format!("{name} at {}", mount.destination);
                 self.add(
-                    name,
-                    format!(
-                        "WARNING: the anonymous volume at {} starts empty, as after every restart",
-                        mount.destination
-                    ),
+                    High,
+                    &subject,
+                    "the anonymous volume starts empty, as after every restart",
                 );
             }
         }
@@ -119,12 +127,8 @@ impl Differences {
                 && key.trim().eq_ignore_ascii_case("node.id")
             {
                 *constraint = format!("node.hostname{operator}{}", docker.hostname(id.trim()));
-                self.add(
-                    &spec.name,
-                    format!(
-                        "a constraint on node.id becomes {constraint}: change it in your files too"
-                    ),
-                );
+                let text = "node IDs change, so the constraint names a host: change it in your files before you deploy them";
+                self.add(High, &format!("{} ({constraint})", spec.name), text);
             }
         }
     }
@@ -146,7 +150,8 @@ impl Differences {
                 continue;
             };
             port.published_port = number;
-            self.add(&spec.name, format!("the port {number}, which Docker Swarm chose, stays until a file without it is deployed"));
+            let text = "the port that Docker Swarm chose stays until a file without it is deployed";
+            self.add(Low, &format!("{} ({number})", spec.name), text);
         }
     }
 
@@ -154,67 +159,74 @@ impl Differences {
     pub(super) fn add_for_cluster(&mut self, docker: &DockerSwarm, definition: &ClusterDefinition) {
         for node in docker.nodes.iter().filter(|it| !is_ready(it)) {
             let text = "the node is down and is left out, with its volumes: repeat this command when it is back";
-            self.add(&node.description.machine.hostname, text);
+            self.add(High, &node.description.machine.hostname, text);
         }
         if !definition.services.iter().any(|it| TraefikLabelOwner::runs_traefik(it, it.replicas()))
         {
-            let routed = definition.services.iter().filter(|it| {
+            let is_routed = |it: &&ServiceSpec| {
                 !TraefikLabelOwner::BuiltInProxy.routing_labels(&it.labels).is_empty()
-            });
-            routed.for_each(|it| {
-                self.add(
-                    &it.name,
-                    "the routing labels take effect, in the reverse proxy on ports 80 and 443",
-                )
-            });
-        }
-        for network in
-            definition.networks.iter().filter(|it| it["Options"].get(ENCRYPTED).is_some())
-        {
-            self.add(
-                network["Name"].as_str().unwrap_or_default(),
-                "the network is encrypted with WireGuard, not IPsec",
-            );
-        }
-        for network in &definition.networks {
-            for subnet in subnets(network)
-                .filter(|subnet| docker.addresses.iter().any(|(_, it)| overlaps(*it, *subnet)))
-            {
-                let text = format!(
-                    "WARNING: the hosts will no longer reach machines in {subnet}, a part of their own network"
-                );
-                self.add(network["Name"].as_str().unwrap_or_default(), text);
+            };
+            for service in definition.services.iter().filter(is_routed) {
+                let text =
+                    "the routing labels take effect on all nodes whose ports 80 and 443 are free";
+                self.add(High, &service.name, text);
             }
         }
-        for (host, container) in docker.containers.iter().filter(|(_, it)| it.service().is_none()) {
-            let name = container.names.first().map_or("", |it| it.trim_start_matches('/'));
-            let subject = format!("container {name} on {host}");
-            let networks = definition.networks.iter().filter_map(|it| it["Name"].as_str());
-            for network in
-                networks.filter(|it| container.network_settings["Networks"].get(it).is_some())
-            {
-                let command = format!(
-                    "docker -H unix:///run/swarm/swarm.sock network connect {network} {name}"
-                );
-                self.add(&subject, format!("it keeps running, but leaves the network {network}: afterwards run `{command}` there"));
-            }
-            if container.mounts.iter().flatten().any(|it| is_socket(&it.source)) {
-                self.add(
-                    &subject,
-                    "it keeps the engine's socket, which no longer shows services or nodes",
-                );
-            }
-        }
+        self.add_for_networks(docker, definition);
+        self.add_for_containers(docker);
         let old = &docker.info.spec;
-        old.without_effect().into_iter().for_each(|text| self.add("the cluster", text));
+        old.without_effect().into_iter().for_each(|text| self.add(Low, "the cluster", text));
         if old.ca.extra.get("ExternalCAs").is_some_and(|it| !it.is_null()) {
             self.add(
+                High,
                 "the cluster",
                 "a new root certificate replaces the external certificate authority",
             );
         }
         if old.encryption_config.auto_lock_managers {
-            self.add("the cluster", "autolock gets a new key: also keep that of `docker swarm unlock-key`, which --undo needs");
+            self.add(High, "the cluster", "autolock gets a new key: also keep that of `docker swarm unlock-key`, which --undo needs");
+        }
+        for text in [
+            "the program docker talks to swarm, for root and the members of the engine's group (the context swarm-node)",
+            "the hosts' own programs see tasks with their overlay addresses, not with those of docker_gwbridge",
+            "an engine that keeps an overlay network after it has left is restarted, with its standalone containers",
+        ] {
+            self.add(Low, "all hosts", text);
+        }
+        self.add(Low, "new networks", format!("subnets come from {}", definition.pools.join(", ")));
+    }
+
+    fn add_for_networks(&mut self, docker: &DockerSwarm, definition: &ClusterDefinition) {
+        for network in &definition.networks {
+            let name = network["Name"].as_str().unwrap_or_default();
+            if network["Options"].get(ENCRYPTED).is_some() {
+                self.add(Low, name, "the network is encrypted with WireGuard, not IPsec");
+            }
+            for subnet in subnets(network) {
+                if let Some(hidden) = hidden_network(docker, subnet) {
+                    let text = format!(
+                        "the hosts will no longer reach any machines that {hidden} has in this subnet"
+                    );
+                    self.add(High, &format!("{name} ({subnet})"), text);
+                }
+            }
+        }
+    }
+
+    fn add_for_containers(&mut self, docker: &DockerSwarm) {
+        for (host, container) in docker.containers().filter(|(_, it)| it.service().is_none()) {
+            let subject = format!("container {} on {}", container.name(), host.name);
+            if container.networks().any(|(key, _)| docker.overlay_name(key).is_some()) {
+                self.add(
+                    Low,
+                    container.name(),
+                    "the container stays as it is, and is connected to its overlay networks again",
+                );
+            }
+            if container.is_running && container.mounts().any(|it| is_socket(&it.source)) {
+                let text = "its mounted socket will show no services or nodes: if it needs them, create it again afterwards";
+                self.add(High, &subject, text);
+            }
         }
     }
 }

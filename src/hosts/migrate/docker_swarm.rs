@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context as _, bail};
-use ipnet::{IpNet, Ipv4Net};
 use serde::Deserialize;
 use serde_json::Value;
 use swarm_client::engine_api::objects::ObjectKind;
@@ -11,10 +10,10 @@ use swarm_client::filters::FilterArgs;
 use swarm_client::reply::{
     ApiEndpoint, ApiNode, ApiSecretOrConfig, ApiTask, ApiUpdateStatus, ClusterInfo, JobStatus,
 };
-use swarm_domain::Labels;
 
 use super::cluster_hosts::{ClusterHosts, on_each};
 use super::credentials::READER_NAME;
+use super::host_state::{Container, HostState};
 use crate::survey::SurveyedHost;
 
 /// The state of Docker Swarm.
@@ -28,12 +27,7 @@ pub(super) struct DockerSwarm {
     pub(super) networks: Vec<Value>,
     pub(super) secrets: Vec<ApiSecretOrConfig>,
     pub(super) configs: Vec<ApiSecretOrConfig>,
-    /// The running containers, each with the name of its host.
-    pub(super) containers: Vec<(String, DockerContainer)>,
-    /// The volumes, each with the name of its host.
-    pub(super) volumes: Vec<(String, Value)>,
-    /// The hosts' IPv4 addresses, each with the name of its host.
-    pub(super) addresses: Vec<(String, Ipv4Net)>,
+    pub(super) hosts: Vec<HostState>,
 }
 
 /// A service, whose spec may have settings that this program cannot parse.
@@ -48,34 +42,9 @@ pub(super) struct DockerService {
     pub(super) job_status: Option<JobStatus>,
 }
 
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct DockerContainer {
-    pub(super) names: Vec<String>,
-    pub(super) labels: Option<Labels>,
-    pub(super) mounts: Option<Vec<DockerMount>>,
-    pub(super) network_settings: Value,
-}
-
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub(super) struct DockerMount {
-    /// The name of the volume; empty for other mounts.
-    pub(super) name: String,
-    pub(super) source: String,
-    pub(super) destination: String,
-}
-
 impl DockerService {
     pub(super) fn name(&self) -> &str {
         self.spec["Name"].as_str().unwrap_or(&self.id)
-    }
-}
-
-impl DockerContainer {
-    /// Returns the ID of the service whose task the container is; `None` for a standalone container.
-    pub(super) fn service(&self) -> Option<&String> {
-        self.labels.as_ref()?.get("com.docker.swarm.service.id")
     }
 }
 
@@ -148,19 +117,25 @@ impl DockerSwarm {
                     node.ssh
                 );
             }
-            Ok((engine.list_engine_containers().await?, engine.list_engine_volumes().await?))
+            HostState::read(node, host).await
         });
-        for ((node, host), (containers, volumes)) in hosts.members().zip(found.await?) {
-            let name = || node.hostname.clone();
-            self.containers.extend(containers.into_iter().map(|it| (name(), it)));
-            self.volumes.extend(volumes.into_iter().map(|it| (name(), it)));
-            for (_, address) in &host.facts.network.addresses {
-                if let IpNet::V4(address) = address {
-                    self.addresses.push((name(), *address));
-                }
-            }
-        }
+        self.hosts = found.await?;
         Ok(())
+    }
+
+    /// Returns all containers, each with its host.
+    pub(super) fn containers(&self) -> impl Iterator<Item = (&HostState, &Container)> {
+        self.hosts.iter().flat_map(|host| host.containers.iter().map(move |it| (host, it)))
+    }
+
+    /// Returns the overlay networks, without that of the routing mesh.
+    pub(super) fn overlays(&self) -> impl Iterator<Item = &Value> {
+        self.networks.iter().filter(|it| it["Driver"] == "overlay" && it["Ingress"] != true)
+    }
+
+    /// Returns the name of the overlay network with a name or ID.
+    pub(super) fn overlay_name(&self, key: &str) -> Option<&str> {
+        self.overlays().find(|it| it["Name"] == key || it["Id"] == key)?["Name"].as_str()
     }
 
     /// Returns the host name of a node, or its ID if Docker Swarm does not know it.

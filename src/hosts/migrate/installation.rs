@@ -2,6 +2,7 @@
 
 use std::net::SocketAddr;
 
+use futures::{StreamExt as _, TryStreamExt as _, stream};
 use serde::Deserialize;
 
 use super::record::{MigrationRecord, RecordedNode};
@@ -11,8 +12,8 @@ use crate::install::{self, PlannedHost};
 use crate::plan::{HTTP_PORTS, HostMembership, NodeGoal};
 use crate::port_check::{PortCheck, PortCheckHost, PortCheckStage, PortCheckStanding};
 use crate::program::{NodePrograms, NodeSetupFlags};
-use crate::refuse_obstacles;
 use crate::survey::SurveyedHost;
+use crate::{MAX_CONCURRENT_HOSTS, refuse_obstacles};
 use swarm_console::shell::OutputStreams;
 
 /// The maximum number of hosts, managers first, between all of which the ports are tested.
@@ -174,6 +175,8 @@ impl Installation {
             let check = PortCheck { is_encrypted, ..self.ports.clone() };
             refuse_obstacles(&check.run(PortCheckStage::BeforeJoin, &runners).await?.obstacles)?;
         }
+        let shared = self.hosts.iter().map(|it| it.host.session.call(&["share_socket_group"]));
+        stream::iter(shared).buffered(MAX_CONCURRENT_HOSTS).try_collect::<Vec<_>>().await?;
         install::install_all(&self.hosts, &self.programs, out).await?;
         Ok(self.hosts.into_iter().map(|it| it.host).collect())
     }

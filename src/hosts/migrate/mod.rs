@@ -1,30 +1,40 @@
 //! `swarm migrate`: takes over a running Docker Swarm on its own hosts, and returns to it.
 //!
 //! ```text
-//! Docker Swarm ─▶ plan (pure) ─▶ install, read secrets ─▶ pause nodes ─▶ all leave ─▶ init, join, import ─▶ --finish
-//!                                                         Pausing        Switching                Migrated └▶ --undo
+//! plan (pure) ─▶ install, read secrets, probe ─▶ pause nodes ─▶ all leave ─▶ init, join, import ─▶ compare ─▶ --finish
+//!                                                Pausing        Switching                          Migrated └▶ --undo
 //! ```
 //!
 //! The two clusters never run side by side, since they need the same ports and volumes: no task of one starts before all hosts
 //! have stopped those of the other. The managers hold a record with the phase, which is written before the phase begins, and
 //! every step can be repeated. `migrate.sh` contains what is executed on the hosts.
 
+mod addresses;
+mod changes;
 mod cluster_hosts;
 mod credentials;
+mod departure;
 mod differences;
 mod docker_swarm;
 mod either_cluster;
+mod expectations;
+mod firewall_rules;
+mod host_state;
 mod installation;
 mod plan;
 mod prepare;
 mod record;
 mod replicas;
+mod report;
 mod restart;
+mod review;
+mod standalone;
 mod switch;
 #[cfg(test)]
 mod tests;
 mod undo;
 mod unsupported;
+mod verify;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
@@ -33,10 +43,12 @@ use swarm_values::UsageError;
 
 use self::cluster_hosts::ClusterHosts;
 use self::record::{MigrationPhase, MigrationRecord};
+use super::facts::EngineFacts;
 use super::first_manager::survey_host;
 use super::parse_host;
 use super::program::NodeSetupFlags;
-use swarm_console::shell::CommandContext;
+use swarm_console::os;
+use swarm_console::shell::{CommandContext, OutputStreams};
 
 /// The arguments of `swarm migrate`.
 #[derive(Args, Clone, Debug)]
@@ -47,8 +59,9 @@ use swarm_console::shell::CommandContext;
   swarm migrate --finish                         delete Docker Swarm's state
 
 Installs swarm on all nodes while Docker Swarm runs. Then stops all tasks, and starts them again
-on the same nodes, with the same networks, secrets, configs, images and volumes. Repeating the
-command continues where it stopped.")]
+on the same nodes, with the same networks, secrets, configs, images and volumes. Fails unless the
+same ports and names answer afterwards. Repeating the command continues where it stopped.")]
+#[expect(clippy::struct_excessive_bools, reason = "one for each flag")]
 pub struct MigrateArgs {
     /// A manager of Docker Swarm, then the nodes that ssh does not reach as the same user at their name or address
     #[arg(value_name = "ssh://[USER@]HOST[:PORT]", value_parser = parse_host, required_unless_present_any = ["undo", "finish"])]
@@ -59,9 +72,12 @@ pub struct MigrateArgs {
     /// Delete Docker Swarm's state from the nodes; there is no way back afterwards
     #[arg(long, conflicts_with = "undo")]
     finish: bool,
-    /// Do not prompt for confirmation before --undo discards changes
-    #[arg(short, long, requires = "undo")]
+    /// Do not prompt for confirmation
+    #[arg(short, long)]
     yes: bool,
+    /// List all objects in the plan
+    #[arg(long)]
+    verbose: bool,
     #[command(flatten)]
     setup: NodeSetupFlags,
 }
@@ -92,7 +108,18 @@ impl MigrateArgs {
                     manager.name()
                 );
             }
-            return prepare::migrate(&self, manager, shell).await;
+            let has_left = matches!(
+                manager.facts.engine,
+                EngineFacts::Running { is_in_swarm_mode: false, .. }
+            );
+            return match manager.membership.as_ref().filter(|it| has_left && it.local_node_state == "active") {
+                Some(it) if it.control_available => Ok(shell.out.line(format_args!(
+                    "{} already manages a swarm: the migration is finished, and there is nothing to do.",
+                    manager.name()
+                ))?),
+                Some(_) => bail!("{} is already a worker of a swarm: name one of its managers", manager.name()),
+                None => prepare::migrate(&self, manager, shell).await,
+            };
         };
         let mut hosts = ClusterHosts::connect(record, &self.targets, &mut shell.out).await?;
         match hosts.record.phase {
@@ -153,4 +180,10 @@ impl MigrateArgs {
              that containers survive their restarts.",
         )?)
     }
+}
+
+/// Asks a question on the terminal, and fails unless the user agrees.
+fn confirm(question: &str, out: &mut OutputStreams) -> anyhow::Result<()> {
+    out.text(format_args!("{question} [y/N] "))?;
+    if os::read_confirmation() { Ok(()) } else { bail!("nothing was changed") }
 }

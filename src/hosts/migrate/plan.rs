@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use swarm_client::reply::ApiTask;
@@ -13,20 +12,14 @@ use swarm_domain::secret::PayloadSpec;
 use swarm_domain::validate::ENGINE_NETWORKS;
 use swarm_domain::{Extra, ServiceSpec};
 
-use super::differences::{Differences, writes_volume};
+use super::addresses::{self, subnets};
+use super::differences::{Differences, Impact, writes_volume};
 use super::docker_swarm::{DockerService, DockerSwarm};
 use super::record::RecordedService;
 use super::replicas::locate;
-use super::unsupported;
+use super::standalone::{self, StandaloneContainer};
+use super::{firewall_rules, unsupported};
 
-/// The address pool of a Docker Swarm that reports none.
-const DEFAULT_POOL: &str = "10.0.0.0/8";
-/// The prefix length of the smallest pool whose default network has its full size.
-const LARGE_POOL_PREFIX: u8 = 14;
-/// The prefix length of the smallest pool that a cluster accepts.
-const SMALLEST_POOL_PREFIX: u8 = 24;
-/// The maximum number of address pools of the new cluster.
-const MAX_POOLS: usize = 4;
 /// The time that the hosts take to leave one cluster, form the other, and start the first tasks.
 const SWITCH_TIME: Duration = Duration::from_secs(5);
 /// The time for one request over SSH that creates an object.
@@ -40,6 +33,8 @@ pub(super) struct ClusterDefinition {
     pub(super) spec: ClusterSpec,
     pub(super) pools: Vec<String>,
     pub(super) subnet_size: u32,
+    #[serde(default)]
+    pub(super) first_vni: u32,
     /// The bodies of the requests that create the networks.
     pub(super) networks: Vec<Value>,
     pub(super) secrets: Vec<PayloadSpec>,
@@ -55,6 +50,8 @@ pub(super) struct MigrationPlan {
     /// The new cluster, as yet without the values of secrets and the registry credentials.
     pub(super) definition: ClusterDefinition,
     pub(super) services: Vec<RecordedService>,
+    /// The standalone containers in overlay networks.
+    pub(super) containers: Vec<StandaloneContainer>,
     /// The problems that the user must solve first, each with the next step.
     pub(super) obstacles: Vec<String>,
     pub(super) differences: Differences,
@@ -63,7 +60,6 @@ pub(super) struct MigrationPlan {
 impl MigrationPlan {
     pub(super) fn new(docker: &DockerSwarm) -> Self {
         let mut plan = Self { obstacles: unsupported::of_nodes(docker), ..Self::default() };
-        plan.plan_networks(docker);
         plan.plan_cluster(docker);
         plan.definition.secrets = docker.secrets.iter().map(|it| it.spec.clone()).collect();
         plan.definition.configs = docker.configs.iter().map(|it| it.spec.clone()).collect();
@@ -77,7 +73,13 @@ impl MigrationPlan {
             }
         }
         plan.definition.services.sort_by_key(|spec| !writes_volume(spec));
+        let containers = |host| standalone::in_networks(host, |key| docker.overlay_name(key));
+        plan.containers = docker.hosts.iter().flat_map(containers).collect();
+        plan.plan_networks(docker);
         plan.differences.add_for_cluster(docker, &plan.definition);
+        let rules = firewall_rules::review(&docker.hosts, &plan.definition);
+        plan.obstacles.extend(rules.obstacles);
+        rules.doubts.iter().for_each(|(host, text)| plan.differences.add(Impact::High, host, text));
         plan
     }
 
@@ -100,55 +102,46 @@ impl MigrationPlan {
     }
 
     fn plan_networks(&mut self, docker: &DockerSwarm) {
-        for network in
-            docker.networks.iter().filter(|it| it["Driver"] == "overlay" && it["Ingress"] != true)
-        {
+        let of_services = self.services.iter().flat_map(|it| it.virtual_ips.values().copied());
+        let of_containers =
+            self.containers.iter().flat_map(|it| &it.networks).filter_map(|it| it.address);
+        let kept = of_services.chain(of_containers).collect();
+        for network in docker.overlays() {
             let (name, ipam) = (network["Name"].as_str().unwrap_or_default(), &network["IPAM"]);
             let reason = unsupported::of_network(docker, network, &self.definition.networks);
             self.obstacles.extend(reason.map(|reason| format!("network {name}: {reason}")));
             let mut options: Extra =
                 serde_json::from_value(network["Options"].clone()).unwrap_or_default();
-            // The new cluster chooses VXLAN identifiers that differ from those in the old one.
             options.remove(VNI_OPTION);
             let has_ipv6 = network["EnableIPv6"] == true;
             let ranges = ipam["Config"].as_array().into_iter().flatten();
             let ranges = ranges
                 .filter(|it| has_ipv6 || !it["Subnet"].as_str().is_some_and(|it| it.contains(':')));
+            let part = ipam["Config"][0]["IPRange"].as_str().and_then(|it| it.parse().ok());
+            let range = part.or_else(|| subnets(network).next());
             self.definition.networks.push(json!({
+                "FirstOffset": range.map_or(0, |it| addresses::first_offset(it, &kept)),
                 "Name": name, "Driver": "overlay", "Labels": network["Labels"], "Options": options, "EnableIPv6": has_ipv6,
                 "Internal": network["Internal"], "Attachable": network["Attachable"], "IPAM": {"Config": ranges.collect::<Vec<_>>()},
             }));
         }
     }
 
-    /// Takes over the cluster's settings. Its pools lose the ranges in use, or the default network would take these.
+    /// Takes over the cluster's settings. Its tasks reach their hosts and the metadata services, as they did.
     fn plan_cluster(&mut self, docker: &DockerSwarm) {
         let (old, definition) = (&docker.info.spec, &mut self.definition);
         definition.spec = ClusterSpec {
             labels: old.labels.clone(),
             orchestration: old.orchestration.clone(),
             encryption_config: old.encryption_config.clone(),
+            guard_hosts: Some(false),
+            guard_own_host: Some(false),
             ..ClusterSpec::default()
         };
         definition.spec.ca.node_cert_expiry = old.ca.node_cert_expiry;
         definition.subnet_size = docker.info.subnet_size;
-        let used: Vec<_> = docker
-            .networks
-            .iter()
-            .flat_map(subnets)
-            .chain(docker.addresses.iter().map(|(_, it)| *it))
-            .collect();
-        let longest = u8::try_from(docker.info.subnet_size)
-            .ok()
-            .filter(|it| (1..SMALLEST_POOL_PREFIX).contains(it));
-        let pools = docker.info.default_addr_pool.clone().filter(|it| !it.is_empty());
-        let pools = pools.unwrap_or_else(|| vec![DEFAULT_POOL.to_owned()]);
-        let pools = pools.iter().filter_map(|it| it.parse::<Ipv4Net>().ok());
-        let mut free: Vec<_> = pools
-            .flat_map(|it| free_ranges(it.trunc(), &used, longest.unwrap_or(SMALLEST_POOL_PREFIX)))
-            .collect();
-        free.sort_by_key(|it| (it.prefix_len().max(LARGE_POOL_PREFIX), it.network()));
-        definition.pools = free.iter().take(MAX_POOLS).map(ToString::to_string).collect();
+        definition.first_vni = addresses::first_vni(docker);
+        definition.pools = addresses::pools(docker).iter().map(ToString::to_string).collect();
         if definition.pools.is_empty() {
             self.obstacles.push("the address pools have no free /24 for the default network: run `docker network prune`".to_owned());
         }
@@ -199,29 +192,4 @@ fn name_networks(docker: &DockerSwarm, spec: &mut ServiceSpec) -> Result<(), Str
         attachment.target = name;
     }
     Ok(())
-}
-
-pub(super) fn subnets(network: &Value) -> impl Iterator<Item = Ipv4Net> {
-    network["IPAM"]["Config"]
-        .as_array()
-        .into_iter()
-        .flatten()
-        .filter_map(|it| it["Subnet"].as_str()?.parse().ok())
-}
-
-pub(super) fn overlaps(one: Ipv4Net, other: Ipv4Net) -> bool {
-    one.contains(&other) || other.contains(&one)
-}
-
-/// Returns the largest ranges of a pool that overlap no used network, down to the prefix length `longest`.
-fn free_ranges(pool: Ipv4Net, used: &[Ipv4Net], longest: u8) -> Vec<Ipv4Net> {
-    let inside: Vec<_> = used.iter().copied().filter(|it| overlaps(*it, pool)).collect();
-    if inside.is_empty() {
-        return vec![pool];
-    }
-    if pool.prefix_len() >= longest || inside.iter().any(|it| it.contains(&pool)) {
-        return Vec::new();
-    }
-    let halves = pool.subnets(pool.prefix_len() + 1).into_iter().flatten();
-    halves.flat_map(|half| free_ranges(half, &inside, longest)).collect()
 }

@@ -1,11 +1,10 @@
 //! Plans a migration, and does all that is possible while Docker Swarm's tasks still run.
 
-use std::collections::BTreeSet;
-
 use anyhow::{Context as _, bail};
+use serde_json::Value;
 use swarm_client::address::SshTarget;
 use swarm_client::reply::ApiNode;
-use swarm_domain::access::stack_of;
+use swarm_console::os;
 use swarm_domain::cluster_image::ContentDigest;
 use swarm_domain::network::ENCRYPTED;
 use swarm_domain::node::Availability;
@@ -14,14 +13,15 @@ use super::cluster_hosts::{ClusterHosts, on_each};
 use super::credentials::Credentials;
 use super::docker_swarm::{DockerSwarm, is_ready};
 use super::either_cluster::set_availability;
+use super::expectations::Expectations;
 use super::installation::Installation;
 use super::plan::{ClusterDefinition, MigrationPlan};
 use super::record::{MigrationPhase, MigrationRecord, RecordedNode};
-use super::{MigrateArgs, switch, undo};
+use super::report::{self, Detail};
+use super::{MigrateArgs, addresses, confirm, switch, undo};
 use crate::existing::manager_address;
 use crate::node_address::NODE_PORT;
 use crate::refuse_obstacles;
-use crate::session::printable;
 use crate::survey::SurveyedHost;
 use swarm_console::shell::{CommandContext, OutputStreams};
 
@@ -42,13 +42,21 @@ pub(super) async fn migrate(
     let mut installation =
         Installation::plan(std::mem::take(&mut hosts.hosts), &mut hosts.record, &args.setup, out)
             .await?;
+    out.text(report::risks(&plan))?;
     installation.print(&args.setup, out)?;
-    print_plan(&docker, &plan, out)?;
+    out.text(report::overview(
+        &docker,
+        &plan,
+        if args.verbose { Detail::Complete } else { Detail::Folded },
+    ))?;
     refuse_obstacles(
         &plan.obstacles.iter().cloned().chain(installation.obstacles()).collect::<Vec<_>>(),
     )?;
     if args.is_dry_run() {
         return Ok(out.line("Dry run: nothing was changed.")?);
+    }
+    if !args.yes && os::is_interactive() {
+        confirm("Migrate now? All tasks will restart.", out)?;
     }
     if plan.definition.networks.iter().any(|it| it["Options"].get(ENCRYPTED).is_some()) {
         installation.require_encryption();
@@ -56,8 +64,11 @@ pub(super) async fn migrate(
     hosts.hosts = installation.run(&args.setup, out).await?;
     out.line("Reading the secrets and the registry credentials")?;
     let credentials = Credentials::read(&hosts, &docker).await?;
+    let expected = Expectations::record(&hosts, &docker, &plan).await?;
+    out.line(format_args!("Recorded what answers ({})", expected.summary()))?;
+    (hosts.record.expected, hosts.record.needs_check) = (expected, true);
     out.line("Pausing the nodes of Docker Swarm, whose tasks keep running")?;
-    let definition = match pause(&mut hosts, &credentials, docker).await {
+    let definition = match pause(&mut hosts, &credentials).await {
         Ok(definition) => definition,
         Err(error) => {
             let resumed = undo::resume_docker_swarm(&hosts).await;
@@ -100,7 +111,6 @@ async fn connect(
     let record = MigrationRecord {
         phase: MigrationPhase::Pausing,
         nodes,
-        services: Vec::new(),
         data_path_port: docker
             .info
             .data_path_port
@@ -109,7 +119,7 @@ async fn connect(
             .filter(|it| *it != 0)
             .unwrap_or(DEFAULT_DATA_PATH_PORT),
         unlock_key_digest,
-        baseline: [].into(),
+        ..MigrationRecord::default()
     };
     let mut hosts = ClusterHosts::connect(record, given, out).await?;
     hosts.record.nodes.extend(left_out);
@@ -140,65 +150,10 @@ fn record_node(node: &ApiNode, manager: &SurveyedHost) -> RecordedNode {
     }
 }
 
-fn print_plan(
-    docker: &DockerSwarm,
-    plan: &MigrationPlan,
-    out: &mut OutputStreams,
-) -> anyhow::Result<()> {
-    let ClusterDefinition { networks, secrets, configs, services, pools, .. } = &plan.definition;
-    let stacks: BTreeSet<_> =
-        services.iter().map(|it| stack_of(&it.labels)).filter(|it| !it.is_empty()).collect();
-    out.line("\nTaken over:")?;
-    for (kind, names) in [
-        ("stacks", stacks.into_iter().collect::<Vec<_>>()),
-        ("networks", networks.iter().filter_map(|it| it["Name"].as_str()).collect()),
-        ("secrets", secrets.iter().map(|it| it.name.as_str()).collect()),
-        ("configs", configs.iter().map(|it| it.name.as_str()).collect()),
-    ] {
-        if !names.is_empty() {
-            out.line(format_args!("  {kind}: {}", names.join(", ")))?;
-        }
-    }
-    for service in &plan.services {
-        let hosts: BTreeSet<_> =
-            service.live_replicas().map(|it| docker.hostname(&it.node)).collect();
-        let volumes: BTreeSet<_> = service.volumes.iter().map(|(_, name)| name.as_str()).collect();
-        let list = |word: &str, names: BTreeSet<&str>| match names
-            .into_iter()
-            .collect::<Vec<_>>()
-            .join(", ")
-        {
-            names if names.is_empty() => names,
-            names => format!("{word}{names}"),
-        };
-        let (name, running) = (&service.name, service.running);
-        out.line(format_args!(
-            "  service {name}: {running} running{}{}",
-            list(" on ", hosts),
-            list(", with the data in ", volumes)
-        ))?;
-    }
-    out.line(format_args!(
-        "\nWhat differs:\n  new networks get their subnets from {}",
-        pools.join(", ")
-    ))?;
-    plan.differences
-        .lines()
-        .iter()
-        .try_for_each(|line| out.line(format_args!("  {}", printable(line))))?;
-    let (expected, stop) = plan.downtime();
-    Ok(out.line(format_args!(
-        "\nAll tasks restart. Expected downtime: {} s plus the programs' own start, and up to {} s more if they ignore their stop signal.\n",
-        expected.as_secs(),
-        stop.as_secs()
-    ))?)
-}
-
 /// Pauses all nodes, so that Docker Swarm places no more tasks, and plans again from the placement that is now final.
 async fn pause(
     hosts: &mut ClusterHosts,
     credentials: &Credentials,
-    earlier: DockerSwarm,
 ) -> anyhow::Result<ClusterDefinition> {
     on_each(hosts.members(), async |node, host| {
         host.session.call(&["prepare_departure", &node.engine_root, &node.id]).await
@@ -211,15 +166,21 @@ async fn pause(
     {
         set_availability(&engine, &node.id, Availability::Pause).await?;
     }
-    let docker = DockerSwarm { addresses: earlier.addresses, ..DockerSwarm::read(manager).await? };
+    let mut docker = DockerSwarm::read(manager).await?;
+    docker.read_hosts(hosts).await?;
     let is_member = |node: &ApiNode| hosts.members().any(|(it, _)| it.id == node.id);
     if let Some(node) = docker.nodes.iter().find(|it| is_ready(it) != is_member(it)) {
         bail!("the node {} has come or gone meanwhile", node.description.machine.hostname);
     }
-    let MigrationPlan { mut definition, services, obstacles, .. } = MigrationPlan::new(&docker);
+    let MigrationPlan { mut definition, services, containers, obstacles, .. } =
+        MigrationPlan::new(&docker);
     refuse_obstacles(&obstacles)?;
     credentials.add_to(&docker, &mut definition)?;
-    hosts.record.services = services;
+    (hosts.record.services, hosts.record.containers) = (services, containers);
+    let subnets =
+        |it: &Value| Some((it["Name"].as_str()?.to_owned(), addresses::subnets(it).collect()));
+    hosts.record.subnets =
+        docker.networks.iter().filter(|it| it["Driver"] == "overlay").filter_map(subnets).collect();
     hosts.save_definition(&definition).await.context("cannot hand the secrets to the managers")?;
     Ok(definition)
 }

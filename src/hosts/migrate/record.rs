@@ -1,19 +1,26 @@
 //! The record of a migration, which all managers keep on disk until it is finished or undone. It has no secrets and no specs.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv4Addr;
+use std::time::Duration;
 
 use anyhow::Context as _;
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
+use swarm_domain::ServiceSpec;
 use swarm_domain::node::{NodeSpec, Role};
 
+use super::expectations::Expectations;
 use super::replicas::PlacedReplica;
+use super::standalone::StandaloneContainer;
 use crate::survey::SurveyedHost;
 
 /// The part of a migration that may have begun.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub(super) enum MigrationPhase {
     /// Docker Swarm runs, and its nodes take no new tasks.
+    #[default]
     Pausing,
     /// The hosts leave Docker Swarm and form the new cluster.
     Switching,
@@ -23,7 +30,7 @@ pub(super) enum MigrationPhase {
     Undoing,
 }
 
-#[derive(Clone, Debug, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct MigrationRecord {
     pub(super) phase: MigrationPhase,
     /// The nodes, beginning with the manager that creates the new cluster.
@@ -34,6 +41,20 @@ pub(super) struct MigrationRecord {
     pub(super) unlock_key_digest: Option<String>,
     /// The digest of each object of the new cluster right after the migration, by kind and name.
     pub(super) baseline: BTreeMap<String, String>,
+    /// The subnets of Docker Swarm's overlay networks, by name.
+    #[serde(default)]
+    pub(super) subnets: BTreeMap<String, Vec<Ipv4Net>>,
+    /// The standalone containers in overlay networks, as they were before the current phase.
+    #[serde(default)]
+    pub(super) containers: Vec<StandaloneContainer>,
+    /// The longest time that a task of the new cluster may take to stop, when the return to Docker Swarm has begun.
+    #[serde(default)]
+    pub(super) stop_time: Duration,
+    #[serde(default)]
+    pub(super) expected: Expectations,
+    /// Whether the new cluster has yet to answer as expected.
+    #[serde(default)]
+    pub(super) needs_check: bool,
 }
 
 /// A node of Docker Swarm.
@@ -67,6 +88,22 @@ pub(super) struct RecordedService {
     pub(super) depends_on_slot: bool,
     /// The volumes to which the replicas write, as the node's ID and the volume's name.
     pub(super) volumes: BTreeSet<(String, String)>,
+    /// The time that a task gets to stop.
+    #[serde(default = "default_grace_period")]
+    pub(super) grace_period: Duration,
+    /// The virtual IPs, by the name of their network.
+    #[serde(default)]
+    pub(super) virtual_ips: BTreeMap<String, Ipv4Addr>,
+    /// Whether a task that completes is not replaced at once.
+    #[serde(default)]
+    pub(super) may_end: bool,
+    /// Whether the service had nothing to run when the return to Docker Swarm began, which then does not start it.
+    #[serde(default)]
+    pub(super) is_idle: bool,
+}
+
+pub(super) fn default_grace_period() -> Duration {
+    ServiceSpec::default().stop_grace().duration()
 }
 
 impl MigrationRecord {

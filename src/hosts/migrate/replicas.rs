@@ -1,16 +1,23 @@
 //! Finds the node and the state of each replica in the tasks of Docker Swarm.
 
 use std::collections::BTreeMap;
+use std::net::Ipv4Addr;
+use std::time::Duration;
 
+use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
-use swarm_client::reply::ApiTask;
+use swarm_client::reply::{ApiTask, ApiVirtualIp};
 use swarm_domain::service::import::ImportedReplicaState;
+use swarm_domain::service::policy::RestartPolicy;
 use swarm_domain::task::Slot;
 use swarm_domain::text::units::parse_time;
-use swarm_domain::{NodeId, ServiceSpec, Timestamp};
+use swarm_domain::{NodeId, ServiceSpec, TaskState, Timestamp};
 
 use super::docker_swarm::{DockerService, DockerSwarm, is_ready};
 use super::record::RecordedService;
+
+/// The shortest restart delay that is a schedule rather than a pause after a failure.
+const MIN_PERIOD: Duration = Duration::from_secs(60);
 
 /// A replica of a service of Docker Swarm, with the node that it ran on last.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +27,9 @@ pub(super) struct PlacedReplica {
     /// The node's ID in Docker Swarm.
     pub(super) node: String,
     pub(super) state: ImportedReplicaState,
+    /// The end of the restart delay for which the replica waits.
+    #[serde(default)]
+    pub(super) not_before: Option<Timestamp>,
 }
 
 /// Describes where a service runs. `tasks` are its tasks, and `spec` is its spec in the new cluster.
@@ -55,7 +65,9 @@ pub(super) fn locate(
     let replica = |task: &&ApiTask| {
         let state = final_state(spec, task)
             .or_else(|| is_up(task).then_some(ImportedReplicaState::Running))?;
-        Some(PlacedReplica { slot: slot(task), node: task.node_id.clone(), state })
+        let not_before =
+            restart_time(spec, task).filter(|_| state == ImportedReplicaState::Running);
+        Some(PlacedReplica { slot: slot(task), node: task.node_id.clone(), state, not_before })
     };
     let mut replicas: Vec<_> = last.iter().filter_map(replica).collect();
     replicas.sort_by_key(|it| it.slot);
@@ -79,7 +91,46 @@ pub(super) fn locate(
         depends_on_slot: service.spec["TaskTemplate"].to_string().contains(".Task.Slot"),
         volumes: volumes.collect(),
         replicas,
+        grace_period: spec.stop_grace().duration(),
+        virtual_ips: virtual_ips(docker, service),
+        may_end: may_end(spec),
+        is_idle: false,
     }
+}
+
+fn virtual_ips(docker: &DockerSwarm, service: &DockerService) -> BTreeMap<String, Ipv4Addr> {
+    let entry = |it: &ApiVirtualIp| {
+        Some((
+            docker.overlay_name(&it.network_id)?.to_owned(),
+            it.addr.parse::<Ipv4Net>().ok()?.addr(),
+        ))
+    };
+    service.endpoint.virtual_ips.iter().flatten().filter_map(entry).collect()
+}
+
+/// Returns when a replica runs next, if its last task has ended or waits. Docker Swarm creates the next task as soon as one ends.
+fn restart_time(spec: &ServiceSpec, task: &ApiTask) -> Option<Timestamp> {
+    let since = match (task.desired_state.as_str(), task.status.state.as_str()) {
+        ("ready", _) => &task.created_at,
+        (_, "complete" | "failed" | "rejected") => &task.status.timestamp,
+        _ => return None,
+    };
+    Some(parse_time(since)?.after(restart_delay(spec)))
+}
+
+/// Whether a service has a restart delay that is meant as a schedule.
+pub(super) fn is_periodic(spec: &ServiceSpec) -> bool {
+    restart_delay(spec) >= MIN_PERIOD
+}
+
+/// Whether a task that completes is not replaced at once.
+pub(super) fn may_end(spec: &ServiceSpec) -> bool {
+    is_periodic(spec)
+        || !spec.restart_policy().replaces(TaskState::Complete, Timestamp::default(), [])
+}
+
+fn restart_delay(spec: &ServiceSpec) -> Duration {
+    spec.restart_policy().delay.unwrap_or(RestartPolicy::DEFAULT_DELAY).duration()
 }
 
 /// Returns the state of a task that has ended and that the restart policy does not replace.

@@ -3,7 +3,7 @@
 //! Docker Swarm knows nothing of volumes, and would start a database with an empty one on any node. Its nodes are still paused,
 //! so each service is first scaled to zero and constrained to its former nodes. Removing a constraint restarts no task.
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use anyhow::{Context as _, bail};
 use serde_json::{Value, json};
@@ -13,7 +13,7 @@ use swarm_client::filters::FilterArgs;
 use swarm_client::reply::ApiTask;
 use swarm_domain::node::Availability;
 
-use super::either_cluster::{UPDATE_TIMEOUT, set_availability, wait_until_running};
+use super::either_cluster::{CompletedTasks, TaskCensus, UPDATE_TIMEOUT, set_availability};
 use super::record::{MigrationRecord, RecordedService};
 use crate::{READY_TIMEOUT, retry_until};
 
@@ -42,14 +42,17 @@ pub(super) fn slot_rounds<'a>(services: &[&'a RecordedService]) -> Vec<SlotRound
     rounds
 }
 
-/// Starts the services that were running, and waits for them. Returns a message for each that does not start, and that
-/// therefore keeps its constraints.
-pub(super) async fn restart_services(
+/// Returns the services that have something to run.
+fn due_services(record: &MigrationRecord) -> Vec<&RecordedService> {
+    record.services.iter().filter(|it| !it.is_idle && it.live_replicas().next().is_some()).collect()
+}
+
+/// Starts the services on their former nodes, and returns the tasks that had completed before.
+pub(super) async fn start_services(
     engine: &Client,
     record: &MigrationRecord,
-) -> anyhow::Result<Vec<String>> {
-    let services: Vec<_> =
-        record.services.iter().filter(|it| it.live_replicas().next().is_some()).collect();
+) -> anyhow::Result<CompletedTasks> {
+    let services = due_services(record);
     let nodes: Vec<_> = record
         .nodes
         .iter()
@@ -68,6 +71,7 @@ pub(super) async fn restart_services(
     for service in services.iter().filter(|it| it.scale.is_some()) {
         wait_for_tasks(engine, service, 0, is_left).await?;
     }
+    let completed = TaskCensus::read(engine, record, &CompletedTasks::new()).await?.completed;
     for SlotRound { node, scales } in slot_rounds(&services) {
         set_availability(engine, node, Availability::Active).await?;
         for (service, count) in scales {
@@ -83,7 +87,16 @@ pub(super) async fn restart_services(
     for service in &services {
         update(engine, service, |spec| set_scale(spec, service.scale)).await?;
     }
-    let failures = wait_until_running(engine, record).await?;
+    Ok(completed)
+}
+
+/// Gives the services their own constraints back, except those that lack tasks.
+pub(super) async fn remove_constraints(
+    engine: &Client,
+    record: &MigrationRecord,
+    failures: &BTreeMap<String, String>,
+) -> anyhow::Result<()> {
+    let services = due_services(record);
     // The second update removes the constraints from the spec to which a rollback returns.
     for service in services.iter().chain(&services).filter(|it| !failures.contains_key(&it.name)) {
         update(engine, service, |spec| {
@@ -91,7 +104,7 @@ pub(super) async fn restart_services(
         })
         .await?;
     }
-    Ok(failures.into_values().collect())
+    Ok(())
 }
 
 pub(super) fn stop_and_constrain(
@@ -101,8 +114,10 @@ pub(super) fn stop_and_constrain(
 ) {
     set_scale(spec, service.scale.map(|_| 0));
     let task = &mut spec["TaskTemplate"];
-    // Docker Swarm would not replace a task that has exited with 0 on its stop signal.
-    if !matches!(task["RestartPolicy"]["Condition"].as_str(), None | Some("" | "any")) {
+    // Docker Swarm would not replace a task that has exited with 0 on its stop signal, or only after a long delay.
+    if service.may_end
+        || !matches!(task["RestartPolicy"]["Condition"].as_str(), None | Some("" | "any"))
+    {
         task["ForceUpdate"] = json!(task["ForceUpdate"].as_u64().unwrap_or_default() + 1);
     }
     if service.scale.is_some() {

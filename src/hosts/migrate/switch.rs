@@ -13,19 +13,23 @@ use swarm_domain::service::import::ImportedReplica;
 use swarm_domain::{NodeId, ServiceSpec};
 
 use super::cluster_hosts::{ClusterHosts, on_each};
-use super::either_cluster::{object_ids, set_availability, wait_until_running};
+use super::departure::{self, StopStage};
+use super::either_cluster::{TaskCensus, object_ids, set_availability, wait_until_running};
+use super::host_state::HostState;
 use super::installation::Installation;
 use super::plan::ClusterDefinition;
 use super::record::{MigrationPhase, MigrationRecord, RecordedNode};
-use super::{MigrateArgs, undo};
+use super::standalone::{self, AttachmentStep, ContainerProblems};
+use super::{MigrateArgs, changes, verify};
 use crate::existing::ExistingCluster;
+use crate::facts::FactLines;
 use crate::node_address::NodeAddressFlags;
 use crate::survey::SurveyedHost;
 use crate::{
     READY_TIMEOUT, check_node_ready, contexts, record_address, refuse_obstacles, retry_until,
 };
 use swarm_console::os::MonotonicInstant;
-use swarm_console::shell::CommandContext;
+use swarm_console::shell::{CommandContext, OutputStreams};
 use swarm_console::unlock_key::print_unlock_command;
 
 /// The IDs of the new cluster's nodes, by their IDs in Docker Swarm.
@@ -46,28 +50,65 @@ pub(super) async fn switch(
         Ok(())
     })?;
     let began = MonotonicInstant::now();
-    let ids = replace_cluster(hosts, definition, shell).await.map_err(|error| {
+    let (ids, mut problems) = replace_cluster(hosts, definition, shell).await.map_err(|error| {
         anyhow!("{error:#}\nServices may be down. Solve this and repeat `swarm migrate {ssh}`, or go back with `swarm migrate --undo`.")
     })?;
     shell.out.line("Waiting for the tasks")?;
-    let failures = wait_until_running(&cluster, &hosts.record).await?;
+    let earlier = verify::imported_completions(&hosts.record);
+    let census = wait_until_running(&cluster, (&hosts.record, &earlier), &mut shell.out).await?;
     let seconds = began.elapsed().as_secs();
     for (node, _) in hosts.members() {
         settle_node(&cluster, node, ids[&node.id]).await?;
     }
+    problems.warnings.extend(on_each(hosts.members(), add_docker_contexts).await?.concat());
+    problems.warnings.iter().try_for_each(|it| shell.out.note(format_args!("WARNING: {it}")))?;
     if definition.spec.encryption_config.auto_lock_managers {
         print_unlock_command(shell, &cluster.swarm_unlock_key().await?.unlock_key)?;
     }
-    hosts.record.baseline = undo::fingerprints(&cluster).await?;
+    hosts.record.baseline = changes::fingerprints(&cluster).await?;
     hosts.record.phase = MigrationPhase::Migrated;
     hosts.save().await?;
     remove_definition(hosts).await?;
-    combine_failures(&failures.into_values().collect::<Vec<_>>()).map_err(|error| anyhow!("{error:#}\nAll else is migrated. See `swarm status`, or go back with `swarm migrate --undo`."))?;
+    let summary =
+        check_result(&cluster, hosts, (&census, problems.failures), &mut shell.out).await?;
     Ok(shell.out.line(format_args!(
-        "Migrated: all tasks ran again {seconds} s after the first was stopped. The current context is now {context:?}.\n\nNext:\n  \
+        "Migrated: all tasks ran again {seconds} s after the first was stopped, and all answers as before ({summary}).\n\
+         The current context is now {context:?}.\n\nNext:\n  \
          swarm status               check the swarm\n  swarm stack export NAME    print a stack as a Compose file\n  \
-         swarm migrate --undo       return to Docker Swarm\n  swarm migrate --finish     delete Docker Swarm's state"
+         swarm migrate --undo       return to Docker Swarm\n  swarm migrate --finish     delete Docker Swarm's state\n\n\
+         As in Docker Swarm, tasks reach their own host and the cloud's metadata service. To block that later, allow what they need with\n\
+         `swarm network allow`, and run `swarm update --guard-hosts --guard-own-host`."
     ))?)
+}
+
+/// Fails unless the new cluster works as Docker Swarm did, and there are no earlier `problems`. Returns what was compared.
+async fn check_result(
+    cluster: &Client,
+    hosts: &mut ClusterHosts,
+    (census, mut problems): (&TaskCensus, Vec<String>),
+    out: &mut OutputStreams,
+) -> anyhow::Result<String> {
+    let earlier = verify::imported_completions(&hosts.record);
+    problems.extend(verify::compare(cluster, hosts, (census, &earlier), out).await?);
+    verify::refuse_regressions(&hosts.record, &problems)?;
+    hosts.record.needs_check = false;
+    hosts.save().await.map(|()| hosts.record.expected.summary())
+}
+
+/// Makes the program `docker` on a host talk to the daemon. Returns a warning for each user for whom that fails.
+async fn add_docker_contexts(
+    node: &RecordedNode,
+    host: &SurveyedHost,
+) -> anyhow::Result<Vec<String>> {
+    let output = host.session.call(&["add_docker_contexts"]).await?;
+    let warning = |line: &str| {
+        let (user, reason) = line.split_once(' ').unwrap_or((line, ""));
+        format!(
+            "{}: `docker service` and `docker stack` do not work for {user}: {reason}",
+            node.hostname
+        )
+    };
+    Ok(FactLines(&output).all("failed").map(warning).collect())
 }
 
 async fn remove_definition(hosts: &ClusterHosts) -> anyhow::Result<()> {
@@ -80,10 +121,10 @@ async fn replace_cluster(
     hosts: &ClusterHosts,
     definition: &ClusterDefinition,
     shell: &mut CommandContext,
-) -> anyhow::Result<NodeIds> {
+) -> anyhow::Result<(NodeIds, ContainerProblems)> {
     hosts.save().await?;
     shell.out.line("Stopping the tasks of Docker Swarm")?;
-    stop_docker_swarm(hosts).await?;
+    departure::stop_docker_swarm(hosts, &mut shell.out).await?;
     shell.out.line("Creating the swarm")?;
     let (first, manager) = hosts.first_manager()?;
     let cluster = &manager.client;
@@ -92,7 +133,7 @@ async fn replace_cluster(
             "ListenAddr": first.listen_addr, "AdvertiseAddr": first.advertise_addr, "DataPathAddr": first.data_path_addr,
             "DataPathPort": hosts.record.data_path_port, "DefaultAddrPool": definition.pools, "SubnetSize": definition.subnet_size,
             "AutoLockManagers": definition.spec.encryption_config.auto_lock_managers, "Spec": definition.spec,
-            "Availability": first_availability(first),
+            "Availability": first_availability(first), "FirstVni": definition.first_vni,
         });
         cluster.init_swarm(&request).await?;
     }
@@ -110,6 +151,8 @@ async fn replace_cluster(
     let configs =
         create_missing(cluster, ObjectKind::Config, definition.configs.iter().map(|it| json!(it)))
             .await?;
+    // A standalone proxy gets its ports back before the routes of a service could take them.
+    let problems = standalone::connect(hosts, AttachmentStep::JoinNew).await?;
     let (known, mut failures) = (object_ids(cluster, ObjectKind::Service).await?, Vec::new());
     for spec in definition.services.iter().filter(|it| !known.contains_key(&it.name)) {
         let request = import_request(spec, &hosts.record, &ids, [&secrets, &configs]);
@@ -118,31 +161,7 @@ async fn replace_cluster(
             .await;
         failures.extend(imported.err().map(|error| format!("service {}: {error:#}", spec.name)));
     }
-    combine_failures(&failures).map(|()| ids)
-}
-
-/// Stops all tasks, and makes all hosts leave Docker Swarm.
-async fn stop_docker_swarm(hosts: &ClusterHosts) -> anyhow::Result<()> {
-    // Databases stop last: their clients' requests would hang otherwise, and delay the clients' exit.
-    let writers = hosts.record.services.iter().filter(|it| !it.volumes.is_empty());
-    let writers = writers.map(|it| it.id.as_str()).collect::<Vec<_>>().join(" ");
-    on_each(hosts.members(), async |node, host| {
-        host.session.call(&["stop_tasks", &node.id, &writers]).await
-    })
-    .await?;
-    // An engine waits 5 s if its peers are gone before they have its gossip message, so one of them stays until the end.
-    let (last, last_host) = hosts.first_manager()?;
-    let leave = async |node: &RecordedNode, host: &SurveyedHost| match node.id == last.id {
-        true => host.session.call(&["stop_tasks", &node.id, ""]).await.map(drop),
-        false => leave_docker_swarm(node, host).await,
-    };
-    on_each(hosts.members(), leave).await?;
-    leave_docker_swarm(last, last_host).await.with_context(|| last.hostname.clone())
-}
-
-async fn leave_docker_swarm(node: &RecordedNode, host: &SurveyedHost) -> anyhow::Result<()> {
-    let left = host.session.call(&["leave_docker_swarm", &node.engine_root, &node.id]).await;
-    left.map(drop).context("cannot leave Docker Swarm")
+    combine_failures(&failures).map(|()| (ids, problems))
 }
 
 /// Whether a host's daemon belongs to no cluster. Waits for the end of an earlier command's attempt to join.
@@ -237,18 +256,23 @@ fn import_request(
         it.config_id =
             configs.get(&it.config_name).and_then(|id| id.parse().ok()).unwrap_or_default();
     }
-    let replicas =
-        record.services.iter().filter(|it| it.name == spec.name).flat_map(|it| &it.replicas);
-    let replicas = replicas.filter_map(|it| {
+    let recorded = record.services.iter().find(|it| it.name == spec.name);
+    let replicas = recorded.into_iter().flat_map(|it| &it.replicas).filter_map(|it| {
         // A numbered task that has ended on a node that is left out must not run again either.
         let node =
             nodes.get(&it.node).or_else(|| it.slot.and_then(|_| nodes.get(&record.nodes[0].id)))?;
-        Some(ImportedReplica { slot: it.slot, node: *node, state: it.state, not_before: None })
+        Some(ImportedReplica {
+            slot: it.slot,
+            node: *node,
+            state: it.state,
+            not_before: it.not_before,
+        })
     });
-    ServiceImportRequest { replicas: replicas.collect(), virtual_ips: [].into(), spec: json!(spec) }
+    let virtual_ips = recorded.map(|it| it.virtual_ips.clone()).unwrap_or_default();
+    ServiceImportRequest { replicas: replicas.collect(), virtual_ips, spec: json!(spec) }
 }
 
-/// Adds the nodes that were down during the migration, as far as they are back.
+/// Adds the nodes that were down during the migration, as far as they are back, and repeats a check that has failed.
 pub(super) async fn add_returned_nodes(
     args: &MigrateArgs,
     mut hosts: ClusterHosts,
@@ -279,11 +303,29 @@ pub(super) async fn add_returned_nodes(
         hosts.hosts.extend(installation.run(&args.setup, &mut shell.out).await?);
         hosts.save().await?;
         let add = async |node: &RecordedNode, host: &SurveyedHost| {
-            leave_docker_swarm(node, host).await?;
-            settle_node(&cluster, node, join((&cluster, &existing), node, host).await?).await
+            departure::stop_tasks(&hosts.record, (node, host), StopStage::All).await?;
+            let state = HostState::read_containers(node, host).await?;
+            let overlay = |key| hosts.record.subnets.contains_key(key).then_some(key);
+            let record = MigrationRecord {
+                containers: standalone::in_networks(&state, overlay),
+                ..hosts.record.clone()
+            };
+            standalone::run_step(&record, (node, host), AttachmentStep::LeaveOld).await?;
+            let left = departure::leave(&record, node, host).await?;
+            settle_node(&cluster, node, join((&cluster, &existing), node, host).await?).await?;
+            let mut problems =
+                standalone::connect_on(&record, (node, host), AttachmentStep::JoinNew).await?;
+            problems
+                .warnings
+                .extend(left.into_iter().chain(add_docker_contexts(node, host).await?));
+            Ok([problems.failures, problems.warnings].concat())
         };
-        on_each(hosts.reached().filter(|(it, _)| it.is_left_out), add).await?;
-        let mut now = undo::fingerprints(&cluster).await?;
+        let warnings = on_each(hosts.reached().filter(|(it, _)| it.is_left_out), add).await?;
+        warnings
+            .concat()
+            .iter()
+            .try_for_each(|it| shell.out.note(format_args!("WARNING: {it}")))?;
+        let mut now = changes::fingerprints(&cluster).await?;
         for node in hosts.record.nodes.iter_mut().filter(|it| names.contains(&it.hostname)) {
             node.is_left_out = false;
             hosts.record.baseline.extend(now.remove_entry(&format!("node {}", node.hostname)));
@@ -293,6 +335,11 @@ pub(super) async fn add_returned_nodes(
     if !args.is_dry_run() {
         hosts.save().await?;
         remove_definition(&hosts).await?;
+        if hosts.record.needs_check {
+            let problems = standalone::connect(&hosts, AttachmentStep::JoinNew).await?.failures;
+            check_result(&cluster, &mut hosts, (&TaskCensus::default(), problems), &mut shell.out)
+                .await?;
+        }
     }
     Ok(shell.out.line("The swarm is migrated. Go back with `swarm migrate --undo`, or end the migration with `swarm migrate --finish`.")?)
 }

@@ -1,13 +1,18 @@
 //! Tests of the pure parts of a migration: its plan, and the plan of the way back.
 
+mod hosts;
+
 use serde_json::{Value, json};
 use swarm_domain::service::import::ImportedReplicaState::{Complete, Failed, Running};
 
+use super::changes::changes_between;
 use super::docker_swarm::DockerSwarm;
+use super::host_state::HostState;
 use super::plan::MigrationPlan;
 use super::record::{MigrationPhase, MigrationRecord, RecordedNode};
+use super::report::{self, Detail};
 use super::restart::{slot_rounds, stop_and_constrain};
-use super::undo::{changes_between, moved_volumes};
+use super::review::moved_volumes;
 
 fn parse<T: serde::de::DeserializeOwned>(value: Value) -> T {
     serde_json::from_value(value).unwrap()
@@ -58,10 +63,22 @@ fn record(plan: MigrationPlan) -> MigrationRecord {
         phase: MigrationPhase::Migrated,
         nodes: ["a", "b", "c"].map(node).into(),
         services: plan.services,
-        data_path_port: 4789,
-        unlock_key_digest: None,
-        baseline: [].into(),
+        ..MigrationRecord::default()
     }
+}
+
+/// Returns the host of a node, with some containers.
+fn host(node: &str, containers: Value) -> HostState {
+    HostState {
+        node: node.to_owned(),
+        name: format!("host-{node}"),
+        containers: parse(containers),
+        ..HostState::default()
+    }
+}
+
+fn host_at(address: &str) -> HostState {
+    HostState { addresses: vec![address.parse().unwrap()], ..host("a", json!([])) }
 }
 
 const MOUNTS: &str = "TaskTemplate/ContainerSpec/Mounts";
@@ -108,7 +125,7 @@ fn task_that_has_ended_runs_again_only_if_its_restart_policy_says_so() {
 #[test]
 fn networks_keep_their_subnets_and_the_pools_avoid_them() {
     let mut old = docker(&json!({}), &[]);
-    old.addresses = vec![("host-a".to_owned(), "10.4.0.7/16".parse().unwrap())];
+    old.hosts = vec![host_at("10.4.0.7/16")];
     let plan = MigrationPlan::new(&old);
     assert_eq!(plan.obstacles, [""; 0]);
     let [network] = &plan.definition.networks[..] else { panic!("{:?}", plan.definition.networks) };
@@ -158,7 +175,7 @@ fn what_is_not_supported_is_an_obstacle() {
     old.secrets = parse(
         json!([{"Spec": {"Name": "a", "Templating": {"Name": "golang"}}}, {"Spec": {"Name": "b", "Driver": {"Name": "vault"}}}]),
     );
-    old.addresses = vec![("host-a".to_owned(), "10.0.1.7/16".parse().unwrap())];
+    old.hosts = vec![host_at("10.0.1.7/16")];
     let found = obstacles(&old);
     assert!(
         found.contains("network back: its subnet contains 10.0.1.7, an address of host-a"),
@@ -183,14 +200,12 @@ fn ports_on_internal_networks_and_other_volume_options_are_obstacles() {
         &json!({MOUNTS: [mount], "EndpointSpec/Ports": [{"TargetPort": 80, "PublishedPort": 81}]}),
         &[],
     );
-    old.volumes = vec![(
-        "host-b".to_owned(),
-        json!({"Name": "data", "Driver": "local", "Options": share("addr=a")}),
-    )];
+    let volumes = vec![json!({"Name": "data", "Driver": "local", "Options": share("addr=a")})];
+    old.hosts = vec![HostState { volumes, ..host("b", json!([])) }];
     assert_eq!(MigrationPlan::new(&old).obstacles, [""; 0]);
     old.networks[1]["Internal"] = true.into();
     assert!(MigrationPlan::new(&old).obstacles[0].contains("port 81 is published through"));
-    old.volumes[0].1["Options"] = share("addr=b");
+    old.hosts[0].volumes[0]["Options"] = share("addr=b");
     assert!(
         MigrationPlan::new(&old).obstacles[0]
             .contains("the volume data on host-b has other options")
@@ -211,10 +226,13 @@ fn plan_names_what_differs_and_adapts_what_would_not_work() {
     );
     old.services[0].endpoint =
         parse(json!({"Ports": [{"TargetPort": 80, "PublishedPort": 30001}]}));
-    old.containers = parse(json!([
-        ["host-a", {"Names": ["/panel"], "Mounts": [{"Source": socket}], "NetworkSettings": {"Networks": {"back": {}}}}],
-        ["host-a", {"Labels": {"com.docker.swarm.service.id": "s1"}, "Mounts": [{"Name": "0a1b", "Destination": "/acme"}]}],
-    ]));
+    old.hosts = vec![host(
+        "a",
+        json!([
+            {"Name": "/panel", "IsRunning": true, "Mounts": [{"Source": socket}], "Networks": {"back": {}}},
+            {"IsRunning": true, "Labels": {"com.docker.swarm.service.name": "db"}, "Mounts": [{"Name": "0a1b", "Destination": "/acme"}]},
+        ]),
+    )];
     let plan = MigrationPlan::new(&old);
     assert_eq!(plan.obstacles, [""; 0]);
     let spec = &plan.definition.services[0];
@@ -227,14 +245,110 @@ fn plan_names_what_differs_and_adapts_what_would_not_work() {
         ["node.hostname!=host-b"]
     );
     expect_test::expect![[r#"
-        container panel on host-a: it keeps running, but leaves the network back: afterwards run `docker -H unix:///run/swarm/swarm.sock network connect back panel` there
-        container panel on host-a: it keeps the engine's socket, which no longer shows services or nodes
-        db: WARNING: the anonymous volume at /acme starts empty, as after every restart
-        db: a constraint on node.id becomes node.hostname!=host-b: change it in your files too
-        db: tasks see their clients' addresses, not those of the ingress network
-        db: the port 30001, which Docker Swarm chose, stays until a file without it is deployed
-        host-c: the node is down and is left out, with its volumes: repeat this command when it is back"#]]
-        .assert_eq(&plan.differences.lines().into_iter().collect::<Vec<_>>().join("\n"));
+        What may break, or needs you:
+          container panel on host-a: its mounted socket will show no services or nodes: if it needs them, create it again
+              afterwards
+          db (node.hostname!=host-b): node IDs change, so the constraint names a host: change it in your files before you deploy
+              them
+          db at /acme: the anonymous volume starts empty, as after every restart
+          host-c: the node is down and is left out, with its volumes: repeat this command when it is back
+
+
+        Taken over:
+          networks: back
+          service db: 0 running
+
+        What differs, usually without effect:
+          all hosts: an engine that keeps an overlay network after it has left is restarted, with its standalone containers
+          new networks: subnets come from 10.4.0.0/14, 10.8.0.0/13, 10.16.0.0/12, 10.32.0.0/11
+          db: tasks see their clients' addresses, not those of the ingress network
+          panel: the container stays as it is, and is connected to its overlay networks again
+          all hosts: the hosts' own programs see tasks with their overlay addresses, not with those of docker_gwbridge
+          db (30001): the port that Docker Swarm chose stays until a file without it is deployed
+          all hosts: the program docker talks to swarm, for root and the members of the engine's group (the context swarm-node)
+
+        All tasks restart. Expected downtime: 5 s plus the programs' own start.
+        Tasks that need their whole grace periods to stop add up to 10 s.
+
+    "#]]
+        .assert_eq(&(report::risks(&plan) + &report::overview(&old, &plan, Detail::Folded)));
+}
+
+#[test]
+fn plan_of_a_large_cluster_is_short_and_narrow() {
+    let mut old = docker(
+        &json!({"TaskTemplate/Networks": [], "TaskTemplate/Placement/Constraints": ["node.id==a"]}),
+        &[],
+    );
+    let service = |number| {
+        let mut service = old.services[0].clone();
+        service.spec["Name"] = format!("service-{number}").into();
+        service
+    };
+    old.services = (0..119).map(service).collect();
+    let plan = MigrationPlan::new(&old);
+    let (risks, overview) = (report::risks(&plan), report::overview(&old, &plan, Detail::Folded));
+    assert!(risks.contains("service-118") && overview.lines().count() < 30, "{risks}{overview}");
+    assert!(risks.lines().chain(overview.lines()).all(|it| it.len() <= 120), "{risks}{overview}");
+    assert!(
+        report::overview(&old, &plan, Detail::Complete).contains("service service-118: 0 running")
+    );
+}
+
+#[test]
+fn replica_that_waits_for_its_restart_delay_keeps_its_time() {
+    let spec = json!({"Mode/Replicated/Replicas": 2, "TaskTemplate/RestartPolicy/Delay": 86_400_000_000_000_u64});
+    let tasks = [
+        (1, "a", "complete", "shutdown"),
+        (1, "b", "ready", "ready"),
+        (2, "a", "running", "running"),
+    ];
+    let plan = MigrationPlan::new(&docker(&spec, &tasks));
+    let times: Vec<_> = plan.services[0].replicas.iter().map(|it| it.not_before).collect();
+    assert_eq!(times, [swarm_domain::text::units::parse_time("2026-01-02T00:00:01Z"), None]);
+    let is_idle = |spec: &Value, tasks: &[(u64, &str, &str, &str)]| {
+        let old = docker(spec, tasks);
+        super::review::is_idle(
+            &MigrationPlan::new(&old).definition.services[0],
+            &Vec::from_iter(&old.tasks),
+        )
+    };
+    assert!(is_idle(&spec, &tasks[..2]) && !is_idle(&spec, &tasks) && !is_idle(&spec, &[]));
+    assert!(!is_idle(&json!({}), &tasks[..2]), "a service that fails is due");
+    assert!(is_idle(&json!({"TaskTemplate/RestartPolicy/Condition": "on-failure"}), &tasks[..1]));
+}
+
+#[test]
+fn tasks_stop_within_their_grace_periods_and_databases_last() {
+    use super::departure::StopStage;
+    let volume = json!([{"Type": "volume", "Source": "data", "Target": "/data"}]);
+    let spec =
+        json!({MOUNTS: volume, "TaskTemplate/ContainerSpec/StopGracePeriod": 120_500_000_000_u64});
+    let record = record(MigrationPlan::new(&docker(&spec, &[(1, "a", "running", "running")])));
+    assert_eq!(record.stop_arguments(StopStage::Clients), ["121", "s1=later"]);
+    assert_eq!(record.stop_arguments(StopStage::All), ["121", "s1=121"]);
+}
+
+#[test]
+fn record_of_the_released_format_opens() {
+    let service = json!({
+        "id": "s1", "name": "db", "scale": 1, "running": 1, "constraints": [], "depends_on_slot": false, "volumes": [["a", "data"]],
+        "replicas": [{"slot": 1, "node": "a", "state": "running"}],
+    });
+    let record: MigrationRecord = parse(json!({
+        "phase": "migrated", "nodes": [], "services": [service], "data_path_port": 4789, "unlock_key_digest": null, "baseline": {"node a": "1"},
+    }));
+    assert_eq!(
+        (record.services[0].grace_period.as_secs(), record.services[0].live_replicas().count()),
+        (10, 1)
+    );
+    assert_eq!(
+        changes_between(
+            &record.baseline,
+            &parse(json!({"node a": "1", "cluster setting Name": "1"}))
+        ),
+        [""; 0]
+    );
 }
 
 #[test]

@@ -3,7 +3,6 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
-use ipnet::Ipv4Net;
 use serde_json::{Value, json};
 use swarm_domain::ServiceSpec;
 use swarm_domain::cluster::MANAGERS_MAX;
@@ -13,8 +12,9 @@ use swarm_domain::route::check_route_labels;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::is_valid_name;
 
+use super::addresses::{collision, overlapping_network, subnets};
 use super::docker_swarm::{DockerService, DockerSwarm, is_ready};
-use super::plan::{ClusterDefinition, overlaps, subnets};
+use super::plan::ClusterDefinition;
 use super::record::RecordedService;
 
 /// The templates whose values change with the migration.
@@ -54,19 +54,17 @@ pub(super) fn of_network(
     earlier: &[Value],
 ) -> Option<String> {
     let own: Vec<_> = subnets(network).collect();
-    let is_inside = |it: &&(String, Ipv4Net)| own.iter().any(|own| own.contains(&it.1.addr()));
-    let is_overlapping =
-        |other: &&Value| subnets(other).any(|it| own.iter().any(|own| overlaps(it, *own)));
+    let collides = |host| collision(host, *own.first()?);
     let reason = if network["Name"] == DEFAULT_NETWORK {
         "the default network has this name".to_owned()
     } else if !matches!(network["IPAM"]["Driver"].as_str(), None | Some("" | "default")) {
         "IPAM drivers are not supported".to_owned()
     } else if own.len() > 1 || own.iter().any(|it| !(8..=29).contains(&it.prefix_len())) {
         "a network needs one IPv4 subnet, from /8 to /29".to_owned()
-    } else if let Some((host, address)) = docker.addresses.iter().find(is_inside) {
-        format!("its subnet contains {}, an address of {host}", address.addr())
+    } else if let Some(reason) = docker.hosts.iter().find_map(collides) {
+        reason
     } else {
-        format!("its subnet overlaps that of {}", earlier.iter().find(is_overlapping)?["Name"])
+        format!("its subnet overlaps that of {}", overlapping_network(earlier, *own.first()?)?)
     };
     Some(format!("{reason}: move its services to another network, and remove it"))
 }
@@ -164,7 +162,8 @@ fn check_mount(docker: &DockerSwarm, mount: &Mount) -> Result<(), String> {
     let differs = |volume: &Value| {
         volume["Name"] == *source && volume["Driver"] == "local" && volume["Options"] != *wanted
     };
-    docker.volumes.iter().find(|(_, it)| differs(it)).map_or(Ok(()), |(host, _)| {
+    docker.hosts.iter().find(|it| it.volumes.iter().any(differs)).map_or(Ok(()), |host| {
+        let host = &host.name;
         Err(format!(
             "the volume {source} on {host} has other options than the mount: give the mount those of `docker volume inspect \
              {source}`, or remove the volume there"

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::behaviour::{assert_ops_work, deploy_ops, load_busybox, redeploy_ops};
 use super::{
     MIGRATE, PLACEMENT, assert_database_ran_once_at_a_time, deploy, deploy_shop, docker_state,
     docker_swarm,
@@ -37,7 +38,16 @@ impl Drop for LoadGuard<'_> {
     }
 }
 
-fn deploy_site(lab: &Lab) {
+/// What the cluster runs beside the site.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Setup {
+    /// Nothing, so that the downtime is that of the migration itself.
+    SiteOnly,
+    /// Traefik in front of the site, and all that `behaviour` sets up.
+    Complete,
+}
+
+fn deploy_site(lab: &Lab, setup: Setup) {
     load_packages(
         lab,
         IMAGE,
@@ -46,7 +56,7 @@ fn deploy_site(lab: &Lab) {
     std::fs::write(state().join("write"), WRITE).unwrap();
     let postgres = POSTGRES.replace('$', "$$");
     let dnsrr = json!({"endpoint_mode": "dnsrr"});
-    let file = json!({
+    let mut file = json!({
         "version": "3.9",
         "services": {
             "db": {"image": IMAGE, "command": ["sh", "-c", postgres], "stop_signal": "INT", "volumes": ["db:/data"], "secrets": ["key"], "deploy": dnsrr},
@@ -64,15 +74,32 @@ fn deploy_site(lab: &Lab) {
         "secrets": {"key": {"file": "/run/key"}},
         "configs": {"write": {"file": "./write"}},
     });
+    if setup == Setup::Complete {
+        deploy_ops(lab, 3);
+        let flags = "--providers.swarm.exposedByDefault=false --providers.swarm.refreshSeconds=1 --entryPoints.web.address=:80";
+        file["services"]["traefik"] = json!({
+            "image": "busybox:latest", "command": format!("/traefik {flags}"), "ports": [{"target": 80, "published": 80, "mode": "host"}],
+            "volumes": [format!("{}:/traefik:ro", tool("traefik").unwrap()), "/var/run/docker.sock:/var/run/docker.sock:ro"],
+            "deploy": {"endpoint_mode": "dnsrr", "placement": {"constraints": ["node.hostname==host-1"]}},
+        });
+        file["services"]["web"]["deploy"]["labels"] = json!({
+            "traefik.enable": "true", "traefik.http.routers.web.rule": "PathPrefix(`/`)", "traefik.http.services.web.loadbalancer.server.port": "80",
+        });
+    }
     deploy(lab, &file, &["shop_db 1/1", "shop_redis 1/1", "shop_web 3/3"]);
 }
 
 /// Sends requests until `is_over`, and notes each acknowledged number with the time since the one before it.
 #[expect(clippy::disallowed_methods, reason = "a figure for people, in real time")]
-fn send_requests(lab: &Lab, acknowledged: &Mutex<Vec<(u64, Duration)>>, is_over: &AtomicBool) {
+fn send_requests(
+    lab: &Lab,
+    port: u16,
+    acknowledged: &Mutex<Vec<(u64, Duration)>>,
+    is_over: &AtomicBool,
+) {
     let mut last = std::time::Instant::now();
     for number in (1..).take_while(|_| !is_over.load(Ordering::Relaxed)) {
-        let address = format!("http://10.99.0.1:8080/cgi-bin/write?{number}");
+        let address = format!("http://10.99.0.1:{port}/cgi-bin/write?{number}");
         if lab.outside(&["curl", "-sm2", "--connect-timeout", "0.5", &address]).out
             == format!("stored {number}")
         {
@@ -83,58 +110,80 @@ fn send_requests(lab: &Lab, acknowledged: &Mutex<Vec<(u64, Duration)>>, is_over:
     }
 }
 
+fn assert_rows_are_stored(lab: &Lab, all: &[(u64, Duration)], after: &str) {
+    for query in [&format!("{PSQL} -c 'select n from rows'"), "redis-cli -h redis smembers rows"] {
+        let web = lab.docker(1, &["ps", "-qf", "name=shop_web"]);
+        let rows = lab.docker(1, &["exec", &web, "sh", "-c", query]);
+        let rows: BTreeSet<u64> = rows.lines().map(|it| it.parse().unwrap()).collect();
+        assert!(
+            all.iter().all(|(number, _)| rows.contains(number)),
+            "rows are lost after {after}: {query}"
+        );
+    }
+}
+
 #[expect(clippy::print_stdout, reason = "the output has the measurements")]
-fn assert_site_keeps_its_rows(variants: &str) {
+fn assert_site_keeps_its_rows(variants: &str, setup: Setup) {
     let Some(lab) = docker_swarm(3, 3, &[("LAB_BARE", variants), ("LAB_ENGINE", "")]) else {
         return;
     };
-    deploy_site(&lab);
+    deploy_site(&lab, setup);
     lab.docker(1, &["swarm", "update", "--autolock=true"]);
     let (key, before) = (lab.docker(1, &["swarm", "unlock-key", "-q"]), docker_state(&lab));
     let (acknowledged, is_over) = (Mutex::new(Vec::new()), AtomicBool::new(false));
     let mut checked = 0;
-    let mut check = |after: &str| {
+    let mut check = |after: &str, stops: usize| {
         let count = acknowledged.lock().unwrap().len();
         lab.until(&format!("the site takes requests after {after}"), || {
             acknowledged.lock().unwrap().len() > count + 3
         });
         let all = acknowledged.lock().unwrap().clone();
-        for query in
-            [&format!("{PSQL} -c 'select n from rows'"), "redis-cli -h redis smembers rows"]
-        {
-            let web = lab.docker(1, &["ps", "-qf", "name=shop_web"]);
-            let rows = lab.docker(1, &["exec", &web, "sh", "-c", query]);
-            let rows: BTreeSet<u64> = rows.lines().map(|it| it.parse().unwrap()).collect();
-            assert!(
-                all.iter().all(|(number, _)| rows.contains(number)),
-                "rows are lost after {after}: {query}"
-            );
-        }
+        assert_rows_are_stored(&lab, &all, after);
         println!(
             "{after}: {} rows, at most {:.1?} between two",
             all.len(),
             all[checked..].iter().map(|it| it.1).max().unwrap()
         );
         checked = all.len();
+        if setup == Setup::Complete {
+            assert_ops_work(&lab, stops);
+        }
     };
     std::thread::scope(|threads| {
         let _guard = LoadGuard(&is_over);
-        threads.spawn(|| send_requests(&lab, &acknowledged, &is_over));
-        check("its deployment");
+        threads.spawn(|| {
+            send_requests(
+                &lab,
+                if setup == Setup::Complete { 80 } else { 8080 },
+                &acknowledged,
+                &is_over,
+            )
+        });
+        check("its deployment", 0);
         let said = lab.laptop(MIGRATE);
         assert!(said.contains("SWMKEY-1-") && !said.contains(&key), "{said}");
-        check("the migration");
+        check("the migration", 1);
+        if setup == Setup::Complete {
+            redeploy_ops(&lab);
+            on_host(
+                &lab,
+                1,
+                &format!("docker stack deploy -c {}/shop.yml shop", state().display()),
+            );
+            check("a redeploy", 1);
+        }
         assert_refused(
             &lab,
-            "echo SWMKEY-1-wrong | swarm migrate --undo",
+            "echo SWMKEY-1-wrong | swarm migrate --undo --yes",
             &["that is not the key"],
         );
-        lab.laptop(&format!("echo {key} | swarm migrate --undo"));
-        check("the return");
+        lab.laptop(&format!("echo {key} | swarm migrate --undo --yes"));
+        check("the return", 2);
         assert_eq!(docker_state(&lab), before);
         lab.laptop(&format!("{MIGRATE} && swarm migrate --finish"));
-        check("the second migration");
+        check("the second migration", 3);
     });
+    assert!(lab.laptop(MIGRATE).contains("the migration is finished"));
     on_host(
         &lab,
         2,
@@ -146,16 +195,59 @@ fn assert_site_keeps_its_rows(variants: &str) {
     );
 }
 
+const LATEST_ENGINES: &str = "1:latest-engine 2:latest-engine 3:latest-engine";
+
 #[test]
 fn site_under_load_keeps_its_rows_on_the_oldest_engine() {
-    assert_site_keeps_its_rows("");
+    assert_site_keeps_its_rows("", Setup::SiteOnly);
 }
 
 #[test]
 fn site_under_load_keeps_its_rows_on_the_latest_engine() {
     if tool("dockerd").is_some() {
-        assert_site_keeps_its_rows("1:latest-engine 2:latest-engine 3:latest-engine");
+        assert_site_keeps_its_rows(LATEST_ENGINES, Setup::SiteOnly);
     }
+}
+
+#[test]
+fn everything_works_behind_traefik_on_the_oldest_engine() {
+    if tool("traefik").is_some() {
+        assert_site_keeps_its_rows("", Setup::Complete);
+    }
+}
+
+#[test]
+fn everything_works_behind_traefik_on_the_latest_engine() {
+    if tool("dockerd").is_some() && tool("traefik").is_some() {
+        assert_site_keeps_its_rows(LATEST_ENGINES, Setup::Complete);
+    }
+}
+
+#[test]
+fn port_that_no_longer_answers_fails_the_command_and_a_moved_volume_the_way_back() {
+    let Some(lab) = docker_swarm(2, 1, &[]) else { return };
+    load_busybox(&lab, 2);
+    let file = json!({"version": "3.9", "volumes": {"data": {}}, "services": {"web": {
+        "image": "busybox:latest", "command": ["sh", "-c", "mkdir /data/lock && httpd -p 80 -h /etc; exec sleep 9999"], "stop_signal": "KILL",
+        "volumes": ["data:/data"], "ports": [{"target": 80, "published": 8080, "mode": "host"}], "deploy": {"endpoint_mode": "dnsrr"},
+    }}});
+    lab.docker(1, &["node", "update", "--availability", "pause", "host-1"]);
+    deploy(&lab, &file, &["shop_web 1/1"]);
+    lab.docker(1, &["node", "update", "--availability", "active", "host-1"]);
+    let lost = "service shop_web: the port 8080 on host-2 no longer answers";
+    assert_refused(&lab, MIGRATE, &[lost, "swarm migrate --undo"]);
+    lab.laptop("swarm exec shop_web.1 httpd -p 80 -h /etc");
+    assert!(lab.laptop(MIGRATE).contains("The swarm is migrated"));
+
+    lab.laptop("swarm volume move host-2/shop_data host-1");
+    let undo = "swarm migrate --undo --yes";
+    assert_refused(&lab, undo, &["run `swarm volume move host-1/shop_data host-2`"]);
+    on_host(&lab, 1, "swarm leave --force");
+    assert_refused(
+        &lab,
+        undo,
+        &["the volume shop_data has moved from host-2 to host-1: make the swarm respond"],
+    );
 }
 
 /// Starts a command on the laptop, and switches the laptop off a moment after the command has printed a step.

@@ -1,0 +1,116 @@
+//! Stops the tasks of Docker Swarm within their grace periods, and makes the hosts leave it.
+
+use std::time::Duration;
+
+use anyhow::Context as _;
+use swarm_client::observer::note_if_slow;
+use swarm_console::shell::OutputStreams;
+
+use super::cluster_hosts::{ClusterHosts, on_each};
+use super::record::{MigrationRecord, RecordedNode, RecordedService, default_grace_period};
+use super::standalone::{self, AttachmentStep};
+use crate::facts::FactLines;
+use crate::survey::SurveyedHost;
+
+/// The services whose tasks a step stops.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum StopStage {
+    /// Those that write to no volume. Their requests would hang if the databases stopped first, and delay their exit.
+    Clients,
+    All,
+}
+
+impl MigrationRecord {
+    pub(super) fn longest_grace_period(&self) -> Duration {
+        let periods = self.services.iter().map(|it| it.grace_period);
+        periods.fold(default_grace_period(), Duration::max)
+    }
+
+    /// Returns the arguments of `stop_tasks` after the node. A task of a removed service gets the longest period.
+    pub(super) fn stop_arguments(&self, stage: StopStage) -> Vec<String> {
+        let seconds = |period: Duration| period.as_nanos().div_ceil(1_000_000_000).to_string();
+        let period =
+            |it: &RecordedService| match stage == StopStage::Clients && !it.volumes.is_empty() {
+                true => format!("{}=later", it.id),
+                false => format!("{}={}", it.id, seconds(it.grace_period)),
+            };
+        [seconds(self.longest_grace_period())]
+            .into_iter()
+            .chain(self.services.iter().map(period))
+            .collect()
+    }
+}
+
+/// Runs a step that stops tasks, and tells the user if it takes long.
+pub(super) async fn with_grace_note<T>(
+    longest: Duration,
+    out: &mut OutputStreams,
+    step: impl Future<Output = anyhow::Result<T>>,
+) -> anyhow::Result<T> {
+    let note = || {
+        out.note(format_args!(
+            "  waiting for tasks to exit; the longest grace period is {} s",
+            longest.as_secs()
+        ))
+    };
+    note_if_slow(step, note).await
+}
+
+/// Stops all tasks, and makes all hosts leave Docker Swarm.
+pub(super) async fn stop_docker_swarm(
+    hosts: &ClusterHosts,
+    out: &mut OutputStreams,
+) -> anyhow::Result<()> {
+    let record = &hosts.record;
+    let stop = async {
+        for stage in [StopStage::Clients, StopStage::All] {
+            on_each(hosts.members(), async |node, host| {
+                stop_tasks(record, (node, host), stage).await
+            })
+            .await?;
+        }
+        Ok(())
+    };
+    with_grace_note(record.longest_grace_period(), out, stop).await?;
+    // The managers must still be there, or the saved state would keep the containers' addresses.
+    let disconnect = async |node: &RecordedNode, host: &SurveyedHost| {
+        standalone::run_step(record, (node, host), AttachmentStep::LeaveOld).await
+    };
+    on_each(hosts.members(), disconnect).await?;
+    // An engine waits 5 s if its peers are gone before they have its gossip message, so one of them stays until the end.
+    let (last, last_host) = hosts.first_manager()?;
+    let others = hosts.members().filter(|(node, _)| node.id != last.id);
+    let mut warnings = on_each(others, async |node, host| leave(record, node, host).await).await?;
+    warnings.push(leave(record, last, last_host).await.with_context(|| last.hostname.clone())?);
+    Ok(warnings.iter().flatten().try_for_each(|it| out.note(format_args!("WARNING: {it}")))?)
+}
+
+pub(super) async fn stop_tasks(
+    record: &MigrationRecord,
+    (node, host): (&RecordedNode, &SurveyedHost),
+    stage: StopStage,
+) -> anyhow::Result<()> {
+    let periods = record.stop_arguments(stage);
+    let words: Vec<_> =
+        ["stop_tasks", &node.id].into_iter().chain(periods.iter().map(String::as_str)).collect();
+    host.session.call_waiting(&words, record.longest_grace_period()).await.map(drop)
+}
+
+/// Makes a host whose tasks have stopped leave Docker Swarm. Returns a warning if the engine has kept networks.
+pub(super) async fn leave(
+    record: &MigrationRecord,
+    node: &RecordedNode,
+    host: &SurveyedHost,
+) -> anyhow::Result<Option<String>> {
+    let words =
+        ["leave_docker_swarm", &node.engine_root, &node.id, &record.data_path_port.to_string()];
+    let output = host.session.call(&words).await.context("cannot leave Docker Swarm")?;
+    let outcomes = [
+        ("restarted_for", "so it was restarted"),
+        ("kept_networks", "whose tasks cannot run there: restart it"),
+    ];
+    Ok(outcomes.into_iter().find_map(|(key, outcome)| {
+        let networks = FactLines(&output).all(key).next()?;
+        Some(format!("{}: the engine has kept the network {networks}, {outcome}", node.hostname))
+    }))
+}
