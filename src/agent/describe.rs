@@ -16,7 +16,7 @@ use swarm_env::Env;
 use swarm_runtime::Runtime;
 
 use super::csi::CsiReport;
-use super::shared_state::{NetworkStatus, SharedState, UnusableNetwork};
+use super::shared_state::{SharedState, UnusableNetwork};
 
 /// Interval at which the engine's description is refreshed, to find changes that cause no event (labels, plugins).
 const REFRESH_INTERVAL: Duration = Duration::from_secs(20);
@@ -54,20 +54,18 @@ pub(super) async fn run(
             // A journal error comes first: without the journal, the node applies no new assignments at all.
             let problems = [&mut journal_error, &mut shortage, &mut node_problem];
             let mut problems = problems.map(|it| it.borrow_and_update().clone()).into_iter();
-            let of_network = networks.borrow_and_update().problem.clone();
-            let problem = problems.find(|it| !it.is_empty()).unwrap_or(of_network);
-            let NetworkStatus { taken, shut, unusable, addresses, tunnel, .. } =
-                networks.borrow().clone();
+            let network = networks.borrow_and_update().clone();
+            let problem = problems.find(|it| !it.is_empty()).unwrap_or(network.problem);
             let CsiReport { plugins, mounted } = csi.borrow_and_update().clone();
             let whole = Description {
                 csi_plugins: plugins.into_values().collect(),
                 mounted_cluster_volumes: mounted,
                 volume_leases: leases.borrow_and_update().report(),
-                taken_ports: taken,
-                shut,
-                unusable_networks: UnusableNetwork::reasons(&unusable),
-                addresses,
-                tunnel,
+                taken_ports: network.taken,
+                shut: network.shut,
+                unusable_networks: UnusableNetwork::reasons(&network.unusable),
+                addresses: network.addresses,
+                tunnel: network.tunnel,
                 local_addr: *local_addr.borrow_and_update(),
                 local_images: images.borrow_and_update().clone(),
                 image_volumes: image_volumes.borrow_and_update().clone(),
