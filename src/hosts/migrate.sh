@@ -177,7 +177,7 @@ connect_container() { # socket container network address alias…
     for name; do set -- "$@" "--alias=$name"; shift; done
     set -- network connect "$@" "$network" "$id"
     if [ "$address" != - ]; then
-        refusal=$(docker -H "unix://$to" "$@" --ip "$address" 2>&1) && return 0
+        refusal=$(with_retry docker -H "unix://$to" "$@" --ip "$address" 2>&1) && return 0
         fact moved "$id $network $refusal"
     fi
     refusal=$(with_retry docker -H "unix://$to" "$@" 2>&1) || fact failed "$id $network $refusal"
@@ -337,7 +337,9 @@ remove_docker_contexts() {
 # Removes the containers and networks that the daemon has left behind. A network would keep its subnet from Docker Swarm.
 remove_swarm_remains() {
     [ "$(engine_swarm_state 2>/dev/null)" = inactive ] || return 0
-    remove_containers --filter label=com.docker.swarm.task.id
+    # A standalone container has the label too if its image was committed from a task, but not the task's ID in its name.
+    engine ps --all --filter label=com.docker.swarm.task.id --format '{{.ID}} {{.Names}} {{.Label "com.docker.swarm.task.id"}}' |
+        awk '$3 != "" && index($2, $3) { print $1 }' | xargs -r docker -H "unix://$engine_socket" rm --force >/dev/null
     for network in $(engine network ls --filter label=com.docker.swarm.network.id --format '{{.Name}}'); do
         for id in $(engine ps --all --quiet --filter "network=$network"); do disconnect_from_docker_swarm "$id" "$network"; done
         engine network rm "$network" >/dev/null

@@ -189,7 +189,7 @@ impl Differences {
         for text in [
             "the program docker talks to swarm, for root and the members of the engine's group (the context swarm-node)",
             "the hosts' own programs see tasks with their overlay addresses, not with those of docker_gwbridge",
-            "an engine that keeps an overlay network after it has left is restarted, with its standalone containers",
+            "an engine that keeps an overlay network after it has left is restarted, with its standalone containers; that removes those started with --rm",
         ] {
             self.add(Low, "all hosts", text);
         }

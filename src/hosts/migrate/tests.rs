@@ -259,7 +259,8 @@ fn plan_names_what_differs_and_adapts_what_would_not_work() {
           service db: 0 running
 
         What differs, usually without effect:
-          all hosts: an engine that keeps an overlay network after it has left is restarted, with its standalone containers
+          all hosts: an engine that keeps an overlay network after it has left is restarted, with its standalone containers;
+              that removes those started with --rm
           new networks: subnets come from 10.4.0.0/14, 10.8.0.0/13, 10.16.0.0/12, 10.32.0.0/11
           db: tasks see their clients' addresses, not those of the ingress network
           panel: the container stays as it is, and is connected to its overlay networks again

@@ -208,7 +208,20 @@ fn hosts_containers_and_pipelines_work_as_before() {
         &["host-2: the network squatter has taken the subnet of ingress"],
     );
     on_host(&lab, 2, "docker network rm squatter");
+    lab.docker(
+        2,
+        &[
+            "create",
+            "--name",
+            "copy",
+            "--label",
+            "com.docker.swarm.task.id=0123456789",
+            "busybox",
+            "true",
+        ],
+    );
     let said = lab.laptop("swarm migrate --undo --yes");
+    lab.docker(2, &["inspect", "copy"]);
     for change in
         ["account ann", "network rule `deny ops_mq --to outside`", "cluster setting GuardHosts"]
     {
