@@ -130,7 +130,25 @@ fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
 
 /// Sets the replica count of a service.
 pub async fn scale(app: &App, by: &ChangeOrigin, text: &str, replicas: u64) -> Result<(), Error> {
-    edit(app, by, text, &|_, spec| set_replicas(spec, replicas)).await
+    let set_count = |service: &Service, spec: &mut ServiceSpec| {
+        check_autoscaling(service, spec, replicas)
+            .map_err(|text| Error::control(GrpcStatusCode::FailedPrecondition, text))?;
+        set_replicas(spec, replicas)
+    };
+    edit(app, by, text, &set_count).await
+}
+
+/// Fails if autoscaling would leave a manual replica count without effect.
+fn check_autoscaling(service: &Service, spec: &ServiceSpec, count: u64) -> Result<(), String> {
+    let Some(policy) = &service.autoscale else { return Ok(()) };
+    policy.check_manual_count(&service.name, count)?;
+    // Only a new count in the spec makes the autoscaler start again.
+    match service.replicas(spec) {
+        Some(now) if now != count && spec.replicas() == Some(count) => {
+            Err(Autoscale::keeps(&service.name, now))
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Stops one container until it is started again, or scales a whole service to zero.

@@ -1,5 +1,7 @@
 //! Simple service actions (scale, run, roll back) that the CLI and the libraries share.
 
+use swarm_domain::service::autoscale::Autoscale;
+
 use super::engine_api::services::ServiceUpdateOptions;
 use super::{Client, reply};
 
@@ -7,6 +9,9 @@ use super::{Client, reply};
 pub async fn scale(client: &Client, name: &str, count: u64) -> anyhow::Result<String> {
     let mut service = client.inspect_service(name).await?;
     let before = service.spec.replicas();
+    if let Some(policy) = &service.autoscale {
+        policy.check_manual_count(name, count).map_err(anyhow::Error::msg)?;
+    }
     service.spec.set_replicas(count).map_err(anyhow::Error::msg)?;
     let _updated =
         client.update_service(&service, &service.spec, ServiceUpdateOptions::default()).await?;
@@ -14,10 +19,7 @@ pub async fn scale(client: &Client, name: &str, count: u64) -> anyhow::Result<St
     if let Some(before) = before.filter(|it| *it != count && service.autoscale.is_some())
         && client.inspect_service(&service.id).await?.spec.replicas() == Some(before)
     {
-        anyhow::bail!(
-            "autoscaling keeps {before} replicas: change its limits, or turn it off with \
-             `swarm service autoscale {name} --off`"
-        );
+        anyhow::bail!(Autoscale::keeps(name, before));
     }
     Ok(service.id)
 }

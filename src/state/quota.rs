@@ -165,10 +165,7 @@ impl State {
         let scaled = match source {
             ReplicaCountSource::Spec => None,
             ReplicaCountSource::Primary(replicas) => Some(*replicas),
-            ReplicaCountSource::Autoscaling(policy) => {
-                let scheduled = policy.schedules.iter().flat_map(|it| [it.min, it.max]);
-                scheduled.flatten().chain([policy.max]).max()
-            }
+            ReplicaCountSource::Autoscaling(policy) => Some(*policy.replica_range().end()),
         };
         scaled.max(fixed).unwrap_or_default()
     }

@@ -53,6 +53,8 @@ fn service_autoscales_up_under_load_and_back_down() {
     lab.swarm(1, &["service", "update", "--detach", "--label-add", "a=b", "web"]);
     let scaled = lab.try_swarm(1, &["service", "scale", "web=1"]);
     assert!(!scaled.ok && scaled.err.contains("autoscaling keeps 2 replicas"), "{}", scaled.err);
+    let scaled = lab.try_swarm(1, &["service", "scale", "web=3"]);
+    assert!(!scaled.ok && scaled.err.contains("keeps 1 to 2 replicas"), "{}", scaled.err);
     let shown = lab.swarm(1, &autoscale);
     assert!(shown.contains("1 to 2, ") && shown.contains("target 5%"), "{shown}");
     assert_eq!(lab.replicas(1, "web"), "2/2");

@@ -99,6 +99,30 @@ async fn autoscaling_does_not_overwrite_the_replica_count_in_the_spec() {
 }
 
 #[tokio::test]
+async fn scaling_refuses_a_count_that_autoscaling_would_not_keep() {
+    let api = TestApi::manager().await;
+    api.web().await;
+    let night = json!({"Start": "0 22 * * *", "End": "0 6 * * *", "Max": 12});
+    let policy = json!({"Min": 2, "Max": 9, "CPU": 70, "Schedules": [night]});
+    assert_eq!(api.post("/x/v1/services/web/autoscale", &policy).await.status, StatusCode::OK);
+    let service = || Arc::clone(api.store().view().service_named("web").unwrap());
+    let scaled = AutoscaleState { replicas: 5, spec_replicas: 3, ..AutoscaleState::default() };
+    let found = Service { scaled: Some(scaled), ..(*service()).clone() };
+    put(&api.store(), vec![Object::Service(Arc::new(found))]).await;
+
+    let scale =
+        async |count: u64| api.post("/api/containers/web/scale", &json!({"Replicas": count})).await;
+    let before = service().current;
+    for (count, kept) in [(1, "keeps 2 to 12 replicas"), (13, "keeps 2 to 12"), (3, "keeps 5")] {
+        let refused = scale(count).await;
+        assert!(refused.message().contains(kept), "{count}: {refused:?}");
+        assert_eq!(service().current, before);
+    }
+    assert_eq!(scale(4).await.status, StatusCode::OK);
+    assert_eq!(api.store().view().current_spec(&service()).unwrap().replicas(), Some(4));
+}
+
+#[tokio::test]
 async fn service_capacity_is_reported_with_its_running_tasks() {
     let api = TestApi::manager().await;
     let service = api.web().await;

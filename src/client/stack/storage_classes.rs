@@ -89,7 +89,8 @@ fn volume_names(service: &StackService, source: &str) -> Vec<String> {
     if !mounts.any(|it| it.source == source) {
         return Vec::new();
     }
-    let replicas = service.spec.replicas().max(service.autoscale.as_ref().map(|it| it.max));
+    let autoscaled = service.autoscale.as_ref().map(|it| *it.replica_range().end());
+    let replicas = service.spec.replicas().max(autoscaled);
     let count = u32::try_from(replicas.unwrap_or(1)).unwrap_or(u32::MAX).max(1);
     let count = if source.contains("{{") { count } else { 1 };
     (1..=count).filter_map(|it| volume_name(source, &service.spec.name, Slot::Number(it))).collect()

@@ -5,6 +5,7 @@
 //! `planner/scale` changes the number of tasks.
 
 use std::fmt;
+use std::ops::RangeInclusive;
 
 use serde::{Deserialize, Serialize};
 
@@ -302,6 +303,34 @@ impl Autoscale {
             return Err(words.into());
         }
         Ok(())
+    }
+
+    /// The replica counts that the autoscaling policy allows at some time, with or without one of its schedules.
+    #[must_use]
+    pub fn replica_range(&self) -> RangeInclusive<u64> {
+        let scheduled = self.schedules.iter().flat_map(|it| [it.min, it.max]).flatten();
+        scheduled.clone().fold(self.min, u64::min)..=scheduled.fold(self.max, u64::max)
+    }
+
+    /// Checks a replica count that a user sets for the autoscaled service `name`.
+    ///
+    /// # Errors
+    /// Fails for a count that the autoscaler would replace at once.
+    pub fn check_manual_count(&self, name: &str, count: u64) -> Result<(), String> {
+        let range = self.replica_range();
+        if range.contains(&count) {
+            return Ok(());
+        }
+        Err(Self::keeps(name, format_args!("{} to {}", range.start(), range.end())))
+    }
+
+    /// The error for a manual replica count that has no effect, because the service `name` stays at `replicas`.
+    #[must_use]
+    pub fn keeps(name: &str, replicas: impl fmt::Display) -> String {
+        format!(
+            "autoscaling keeps {replicas} replicas: change its limits, or turn it off with \
+             `swarm service autoscale {name} --off`"
+        )
     }
 
     /// Clamps a replica count to the autoscaling policy's minimum and maximum.
