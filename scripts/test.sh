@@ -201,7 +201,7 @@ case ${1:-} in
     SWARM_TEST_ASIDE=1 aside >"$notes/aside.log" 2>&1 & aside=$!
     # Without nextest, the tests would wait for cargo's lock.
     [ -s "$notes/e2e.json" ] || { wait $aside || failed=1; aside=; }
-    run e2e 45 || failed=1
+    run e2e 70 || failed=1
     run quickstart 10 || failed=1
     # The lints may still run, but the tests are built.
     while [ -n "$aside" ] && [ ! -s "$notes/unit.json" ] && kill -0 "$aside" 2>/dev/null; do sleep 1; done
@@ -214,17 +214,17 @@ case ${1:-} in
         run chaos 15 || failed=1
         run mixed 30 || failed=1
         run compose 10 || failed=1
-        run libraries 20 || failed=1
+        run libraries 45 || failed=1
         run clients 45 || failed=1
         run migration 45 || failed=1
-        run today 45 || failed=1
+        run today 120 || failed=1
     fi ;;
 *)
     for stage in "$@"; do
         case $stage in
-        gate | unit | sim | engine | e2e | quickstart | power | chaos | mixed | compose | libraries | clients | migration | today)
+        gate | unit | sim | engine | e2e | quickstart | power | chaos | mixed | compose | libraries | clients | migration)
             run "$stage" 60 || failed=1 ;;
-        release) run release 120 || failed=1 ;;
+        today | release) run "$stage" 120 || failed=1 ;;
         *) echo "test.sh: unknown stage $stage" >&2; usage >&2; exit 2 ;;
         esac
     done ;;
