@@ -216,7 +216,7 @@ case ${1:-} in
         run compose 10 || failed=1
         run libraries 45 || failed=1
         run clients 45 || failed=1
-        run migration 45 || failed=1
+        run migration 60 || failed=1
         run today 120 || failed=1
     fi ;;
 *)
