@@ -232,9 +232,13 @@ fn vni(options: &Labels) -> Result<Option<u32>, Error> {
 }
 
 impl NetworkCreateInput {
-    /// Whether the user specified no subnet, so that the cluster allocates any free subnet.
-    pub(super) const fn has_automatic_subnet(&self) -> bool {
-        self.subnet.is_none()
+    /// Whether a network in `state` has a subnet or VXLAN identifier that [`Self::allocate`] chose for `allocated`. Those that
+    /// the user chose do not count, because another allocation would keep them.
+    pub(super) fn is_allocation_taken(&self, allocated: &Network, state: &State) -> bool {
+        state.networks.values().any(|other| {
+            self.subnet.is_none() && other.subnet.overlaps(allocated.subnet)
+                || self.vni.is_none() && other.vni == allocated.vni
+        })
     }
 
     /// Whether the user chose the VXLAN identifier.

@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::{Network, NetworkId, Service};
+use swarm_env::ExponentialBackoff;
 use swarm_state::{Change, IpAddressOwner, Object, Precondition, State};
 
 use super::error::{Error, ErrorKind, GrpcStatusCode};
@@ -11,8 +12,9 @@ use super::network_request::{CreateNetworkRequest, VNI};
 use super::services::{self, REMOVAL_TIMEOUT};
 use super::{App, ChangeOrigin, RequestStateSnapshot, admit};
 
-/// The maximum number of attempts to create a network while concurrent requests take the free subnets.
-const MAX_ATTEMPTS: u32 = 8;
+/// The delay before a network is allocated again. Concurrent requests find the same free subnet, and only one of them gets it.
+const ALLOCATION_BACK_OFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(10), Duration::from_secs(1));
 /// How long the removal of a network waits for a node to report that a standalone container has just stopped.
 const CONTAINER_STOP_REPORT_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -38,37 +40,27 @@ pub async fn create(
     let mut views = store.watch();
     let free = views.wait_for(|view| !draft.overlaps_network_in_removal(view));
     drop(app.env.clock.timeout(REMOVAL_TIMEOUT, free).await);
-    for attempt in 1.. {
+    let mut back_off = ALLOCATION_BACK_OFF;
+    loop {
         let read = app.read_to_change().await?;
         admit::require_networks_format(&read.view, "user-defined networks")?;
         if read.view.networks.get(&id).is_some() {
-            break;
+            return Ok(id);
         }
         if read.view.networks_named(&name).is_some() {
             return Err(Error::conflict(format!("network with name {name} already exists")));
         }
-        let object = Object::Network(Arc::new(draft.allocate(&read.view)?));
+        let network = Arc::new(draft.allocate(&read.view)?);
+        let object = Object::Network(Arc::clone(&network));
         let change = Change::Put { object, expect: Precondition::Absent };
-        match app.propose(&read.store, by, vec![change]).await {
-            // Another client has taken the subnet that was the next free one.
-            Err(error)
-                if attempt < MAX_ATTEMPTS
-                    && draft.has_automatic_subnet()
-                    && is_allocation_conflict(&error) => {}
-            outcome => {
-                outcome?;
-                break;
-            }
+        let Err(error) = app.propose(&read.store, by, vec![change]).await else { return Ok(id) };
+        // The attempts need no limit: each one that is repeated has lost to another request, which is then done.
+        let is_rejected = error.kind == ErrorKind::Control(GrpcStatusCode::FailedPrecondition);
+        if !is_rejected || !draft.is_allocation_taken(&network, &app.read_to_change().await?.view) {
+            return Err(error);
         }
+        back_off.wait(&app.env).await;
     }
-    Ok(id)
-}
-
-const fn is_allocation_conflict(error: &Error) -> bool {
-    matches!(
-        error.kind,
-        ErrorKind::Control(GrpcStatusCode::InvalidArgument | GrpcStatusCode::FailedPrecondition)
-    )
 }
 
 /// Removes the unused networks that `matches` selects, and returns their names.

@@ -2,8 +2,11 @@
 
 use std::collections::BTreeSet;
 
+use serde_json::{Value, json};
+
+use crate::chaos::http::request;
 use crate::ipv6;
-use crate::lab::{IMAGE, Lab, state};
+use crate::lab::{IMAGE, Lab, socket, state};
 use crate::nat;
 use crate::network_policy;
 
@@ -252,6 +255,43 @@ fn check_mtu_black_hole(lab: &Lab) {
     let line = ["exec", &id, "timeout", "25", "wget", "-q", "-O", "-", "http://large/large"];
     lab.until("all of it comes", || lab.try_docker(1, &line).out.len() == 300_000);
     lab.act(&["heal"]);
+}
+
+#[test]
+fn concurrent_requests_each_get_their_network() {
+    let lab = Lab::cluster(2, 2);
+    let create_all = |settings: &(dyn Fn(usize) -> Value + Sync)| {
+        let create = |number: usize| {
+            let (manager, mut body) = (socket(1 + number % 2), settings(number));
+            body["Driver"] = json!("overlay");
+            request(&manager, "POST /networks/create", "", Some(&body)).unwrap()
+        };
+        let replies: Vec<_> = std::thread::scope(|scope| {
+            let clients: Vec<_> = (0..24).map(|it| scope.spawn(move || create(it))).collect();
+            clients.into_iter().map(|it| it.join().unwrap()).collect()
+        });
+        let refused = replies.iter().filter(|it| it.status != 201);
+        refused.map(|it| it.message().to_owned()).collect::<Vec<_>>()
+    };
+    let in_subnet = |name: String, number: usize| {
+        let subnet = format!("10.200.{number}.0/24");
+        json!({"Name": name, "IPAM": {"Config": [{"Subnet": subnet}]}})
+    };
+    assert_eq!(create_all(&|it| json!({"Name": format!("automatic{it}")})), [""; 0]);
+    assert_eq!(create_all(&|it| in_subnet(format!("chosen{it}"), it)), [""; 0]);
+
+    // Of the requests that cannot all be granted, one is.
+    let options = json!({"com.docker.network.driver.overlay.vxlanid_list": "900000"});
+    let refused = create_all(&|it| json!({"Name": format!("vni{it}"), "Options": options}));
+    assert_eq!(refused.iter().filter(|it| it.contains("VNI")).count(), 23, "{refused:?}");
+    let refused = create_all(&|it| in_subnet(format!("subnet{it}"), 100));
+    assert_eq!(refused.iter().filter(|it| it.contains("overlaps")).count(), 23, "{refused:?}");
+    let refused = create_all(&|_| json!({"Name": "same"}));
+    assert_eq!(refused.iter().filter(|it| it.contains("exists")).count(), 23, "{refused:?}");
+
+    let listed = lab.swarm(1, &["network", "ls", "--format", "{{.Name}}"]);
+    let count = |prefix| listed.lines().filter(|it| it.starts_with(prefix)).count();
+    assert_eq!(["automatic", "chosen", "vni", "subnet", "same"].map(count), [24, 24, 1, 1, 1]);
 }
 
 #[test]
