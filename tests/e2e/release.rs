@@ -122,22 +122,22 @@ mod files {
         assert_eq!(shown.out, format!("swarm {VERSION}"));
     }
 
-    /// qemu-user does not translate the netlink messages with which the overlay network is set up, so the node runs no tasks.
+    /// A node needs netfilter's netlink protocol, which qemu-user lacks. So the emulated daemon stays outside the cluster.
     #[test]
-    fn arm64_program_manages_a_cluster_under_emulation() {
+    fn arm64_program_serves_the_api_and_is_a_client_under_emulation() {
         let emulator = script("tool.sh").args(["emulator", "aarch64"]).output().unwrap();
         let emulator = String::from_utf8(emulator.stdout).unwrap();
-        let lab = Lab::hosts(1);
+        let lab = Lab::hosts(2);
         let archive = directory().unwrap().join(format!("swarm-{VERSION}-linux-aarch64.tar.gz"));
         shell(&state(), &format!("tar -xf {} bin/swarm", archive.display()));
-        lab.act(&["kill", "1", "daemon"]);
+        lab.act(&["kill", "2", "daemon"]);
         let swarm = format!("{} {}/bin/swarm", emulator.trim(), state().display());
         let daemon = format!(
             "{swarm} daemon --engine /run/docker.sock --socket {0}/swarm.sock >{0}/../swarm.log 2>&1 </dev/null &",
-            crate::lab::disk(1).join("sock").display()
+            crate::lab::disk(2).join("sock").display()
         );
-        assert!(lab.exec(1, &["sh", "-c", &daemon]).ok);
-        lab.until("the daemon responds", || lab.try_swarm(1, &["info"]).ok);
+        assert!(lab.exec(2, &["sh", "-c", &daemon]).ok);
+        lab.until("the daemon responds", || lab.try_swarm(2, &["info"]).ok);
         let run = |line: &str| {
             let output = lab.exec(1, &["sh", "-c", &format!("{swarm} {line}")]);
             assert!(output.ok, "{line}: {output:?}\n{}", lab.log(1));
@@ -145,7 +145,7 @@ mod files {
         };
         run("init --advertise-addr 10.99.0.1");
         run(&format!(
-            "service create --detach --no-resolve-image --name web --network host {IMAGE} sleep 999"
+            "service create --no-resolve-image --name web --network host {IMAGE} sleep 999"
         ));
         run("backup create --passphrase twelve-letters /run/all.swarm");
         assert!(
