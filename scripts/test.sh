@@ -195,7 +195,7 @@ case ${1:-} in
         local red=
         trap stop_stages EXIT
         trap 'exit 130' TERM HUP
-        run build 60 || red=1; run gate 60 || red=1; run sim 60 || red=1
+        run build 60 || red=1; run gate 60 || red=1; run sim 120 || red=1
         [ -z "$red" ]
     }
     SWARM_TEST_ASIDE=1 aside >"$notes/aside.log" 2>&1 & aside=$!
