@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
+use swarm_client::Client;
+use swarm_client::address::Address;
 
-use crate::chaos::http::request;
 use crate::ipv6;
 use crate::lab::{IMAGE, Lab, socket, state};
 use crate::nat;
@@ -260,18 +261,15 @@ fn check_mtu_black_hole(lab: &Lab) {
 #[test]
 fn concurrent_requests_each_get_their_network() {
     let lab = Lab::cluster(2, 2);
-    let create_all = |settings: &(dyn Fn(usize) -> Value + Sync)| {
-        let create = |number: usize| {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap();
+    let create_all = |settings: &dyn Fn(usize) -> Value| {
+        let create = async |number: usize| {
             let (manager, mut body) = (socket(1 + number % 2), settings(number));
             body["Driver"] = json!("overlay");
-            request(&manager, "POST /networks/create", "", Some(&body)).unwrap()
+            Client::new(Address::Socket(manager)).create_network(&body).await
         };
-        let replies: Vec<_> = std::thread::scope(|scope| {
-            let clients: Vec<_> = (0..24).map(|it| scope.spawn(move || create(it))).collect();
-            clients.into_iter().map(|it| it.join().unwrap()).collect()
-        });
-        let refused = replies.iter().filter(|it| it.status != 201);
-        refused.map(|it| it.message().to_owned()).collect::<Vec<_>>()
+        let results = runtime.block_on(futures::future::join_all((0..24).map(create)));
+        results.into_iter().filter_map(|it| Some(it.err()?.to_string())).collect::<Vec<_>>()
     };
     let in_subnet = |name: String, number: usize| {
         let subnet = format!("10.200.{number}.0/24");
