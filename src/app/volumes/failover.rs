@@ -45,7 +45,9 @@ pub(super) fn begin(
     from: NodeId,
     to: &Node,
 ) -> Result<Option<ProgressReceiver>, Error> {
-    let (own, volume, to_id) = (app.clone(), request.volume, to.id);
+    let own = app.clone();
+    let volume = request.volume;
+    let to_id = to.id;
     let key = FailoverGroupKey { node: from, volume: volume.to_owned() };
     if request.failover {
         let policy = FailoverPolicy { rate, ..requested_policy(request)? };
@@ -97,7 +99,8 @@ fn enabling_changes(
     policy: FailoverPolicy,
 ) -> Result<Vec<Change>, Error> {
     require_format(state, Format::VOLUME_FAILOVER, "volumes with failover")?;
-    let (volume, to) = (&key.volume, state.node(to).ok_or_else(changed_meanwhile)?);
+    let volume = &key.volume;
+    let to = state.node(to).ok_or_else(changed_meanwhile)?;
     let refused =
         |reason: &str| Error::conflict(format!("volume {volume} cannot have failover: {reason}"));
     let group = FailoverGroup::of(state, key.node, volume).filter(|it| !it.members().is_empty());

@@ -32,14 +32,16 @@ pub(super) fn begin(
     from: NodeId,
     to: &Node,
 ) -> Result<Option<ProgressReceiver>, Error> {
-    let (every, copy) = (interval(request.every)?, claimed_copy(state, from, request.volume));
+    let every = interval(request.every)?;
+    let copy = claimed_copy(state, from, request.volume);
     let known = copy.as_ref().ok().and_then(|it| it.standby()).filter(|it| it.node == to.id);
     if every.is_none() && known.is_none() {
         return Ok(None);
     }
     let copied = known.map(|it| it.copied).unwrap_or_default();
     let mut standby = StandbyCopy { rate, copied, ..StandbyCopy::default() }.on_node(to);
-    let (own, copy) = (app.clone(), copy?);
+    let own = app.clone();
+    let copy = copy?;
     // An interval of 0 only removes the schedule, so nothing is copied.
     if every != Some(0) {
         check_route(state, request.volume, from, to)?;
