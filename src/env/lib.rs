@@ -10,6 +10,7 @@
 
 mod back_off;
 mod buffers;
+mod byte_stream;
 mod clock;
 pub mod crypto;
 mod device;
@@ -32,6 +33,7 @@ pub mod writer_thread;
 
 pub use back_off::ExponentialBackoff;
 pub use buffers::{BufferPool, PooledBuffer};
+pub use byte_stream::ByteStream;
 pub use clock::{Clock, Instant, SystemClock};
 pub use device::{AppendOnlyFile, FileSystemStorage, LogLocation, OverwritableFile, StorageDevice};
 pub use entropy::{Entropy, OsEntropy};

@@ -19,8 +19,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, ServerName};
 use rustls::{CertificateError, ClientConfig, RootCertStore};
 use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
-use swarm_env::{Env, ForwardProxy, HttpOrigin};
-use tokio::io::{AsyncRead, AsyncWrite};
+use swarm_env::{ByteStream, Env, ForwardProxy, HttpOrigin};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 
@@ -59,11 +58,6 @@ impl TrustedRoots<'_> {
 
 /// The future that drives a request's connection; it must be polled while the response is read.
 type ConnectionDriver = Pin<Box<dyn Future<Output = ()> + Send>>;
-
-/// A TCP connection, with any layers of TLS and proxy tunnel on top of it.
-trait ByteStream: AsyncRead + AsyncWrite + Unpin + Send {}
-
-impl<S: AsyncRead + AsyncWrite + Unpin + Send> ByteStream for S {}
 
 /// The response of an external HTTP server, with a streaming body.
 pub struct HttpResponse {

@@ -5,11 +5,11 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use http::StatusCode;
-use http_body_util::Empty;
+use http_body_util::Full;
 use hyper_util::rt::TokioIo;
 use rustls::pki_types::ServerName;
+use swarm_env::ByteStream;
 use swarm_env::crypto::task_tls_config;
-use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 use tokio_rustls::TlsConnector;
 use tonic::codegen::http::uri::PathAndQuery;
@@ -51,11 +51,12 @@ pub enum HttpProbeError {
 ///
 /// # Errors
 /// Fails unless the status is from 200 to 399.
-pub async fn http_probe<S>(stream: S, request: http::request::Builder) -> Result<(), HttpProbeError>
-where
-    S: AsyncRead + AsyncWrite + Send + Unpin + 'static,
-{
-    let request = request.body(Empty::<Bytes>::new()).map_err(HttpProbeError::InvalidRequest)?;
+pub async fn http_probe(
+    stream: impl ByteStream,
+    request: http::request::Builder,
+) -> Result<(), HttpProbeError> {
+    let stream: Box<dyn ByteStream> = Box::new(stream);
+    let request = request.body(Full::new(Bytes::new())).map_err(HttpProbeError::InvalidRequest)?;
     let handshake = hyper::client::conn::http1::handshake(TokioIo::new(stream));
     let (mut sender, connection) = handshake.await.map_err(HttpProbeError::NoResponse)?;
     let mut response = std::pin::pin!(sender.send_request(request));
@@ -73,9 +74,7 @@ where
 ///
 /// # Errors
 /// When the task supports neither TLS 1.2 nor 1.3.
-pub async fn connect_tls_unverified(
-    stream: TcpStream,
-) -> Result<impl AsyncRead + AsyncWrite + Send + Unpin + 'static, String> {
+pub async fn connect_tls_unverified(stream: TcpStream) -> Result<impl ByteStream, String> {
     let mut config = task_tls_config().map_err(|error| error.to_string())?;
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     let at = stream.peer_addr().map_err(|error| error.to_string())?.ip();

@@ -24,8 +24,7 @@ use serde_json::Value;
 use swarm_app::LocalEngine;
 use swarm_domain::text::url;
 use swarm_domain::volume::image_volume::declared_volumes;
-use swarm_env::{AsyncTaskScope, Env, Instant};
-use tokio::io::{AsyncRead, AsyncWrite};
+use swarm_env::{AsyncTaskScope, ByteStream, Env, Instant};
 use tokio::net::UnixStream;
 
 use self::version_translation::VersionTranslation;
@@ -62,11 +61,6 @@ pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
 /// Headers that belong to a connection and not to a message (RFC 9110 §7.6.1).
 const HOP_BY_HOP: [HeaderName; 4] =
     [header::CONNECTION, header::TRANSFER_ENCODING, header::UPGRADE, header::TE];
-
-/// A connection to an engine: the local socket, or a tunnel to another node's engine.
-pub(crate) trait EngineStream: AsyncRead + AsyncWrite + Send + Unpin + 'static {}
-
-impl<S: AsyncRead + AsyncWrite + Send + Unpin + 'static> EngineStream for S {}
 
 /// The range of API versions that an engine supports.
 #[derive(Clone, Copy, Debug)]
@@ -131,9 +125,9 @@ impl LocalEngineClient {
     ///
     /// # Errors
     /// 502 when the engine closes the connection.
-    pub(crate) async fn forward_over<S: EngineStream>(
+    pub(crate) async fn forward_over(
         &self,
-        engine: S,
+        engine: impl ByteStream,
         mut request: Request<Body>,
         version: Option<ApiVersion>,
     ) -> Result<Response, Error> {
@@ -150,7 +144,8 @@ impl LocalEngineClient {
             parts.headers.insert(header::CONNECTION, HeaderValue::from_static("Upgrade"));
             parts.headers.insert(header::UPGRADE, protocol);
         }
-        let mut response = self.exchange(engine, Request::from_parts(parts, body)).await?;
+        let mut response =
+            self.exchange(Box::new(engine), Request::from_parts(parts, body)).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             strip_hop_by_hop(response.headers_mut());
             return Ok(response.map(Body::new));
@@ -211,9 +206,9 @@ impl LocalEngineClient {
     }
 
     /// Sends a POST request over a connection to any engine, and returns the raw connection to which it is upgraded.
-    pub(crate) async fn upgrade<S: EngineStream>(
+    pub(crate) async fn upgrade(
         &self,
-        engine: S,
+        engine: impl ByteStream,
         path_and_query: &str,
         body: Option<&Value>,
     ) -> Result<TokioIo<hyper::upgrade::Upgraded>, Error> {
@@ -224,7 +219,7 @@ impl LocalEngineClient {
             .header(header::CONTENT_TYPE, "application/json")
             .body(body.map_or_else(Body::empty, |json| json.to_string().into()))
             .map_err(|error| Error::internal(error.to_string()))?;
-        let response = self.exchange(engine, request).await?;
+        let response = self.exchange(Box::new(engine), request).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(engine_error(response.map(Body::new)).await);
         }
@@ -238,12 +233,13 @@ impl LocalEngineClient {
     }
 
     async fn send(&self, request: Request<Body>) -> Result<Response<hyper::body::Incoming>, Error> {
-        self.exchange(self.connect().await?, request).await
+        let engine = self.connect().await?;
+        self.exchange(Box::new(engine), request).await
     }
 
-    async fn exchange<S: EngineStream>(
+    async fn exchange(
         &self,
-        stream: S,
+        stream: Box<dyn ByteStream>,
         request: Request<Body>,
     ) -> Result<Response<hyper::body::Incoming>, Error> {
         let broken = |error: hyper::Error| Error::bad_gateway(&error);

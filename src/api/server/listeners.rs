@@ -15,8 +15,7 @@ use hyper_util::rt::TokioIo;
 use swarm_app::UseCases;
 use swarm_app::git_sources::job::GitDeployJob;
 use swarm_domain::access::AccessRole;
-use swarm_env::{AsyncTaskScope, Clock, LogThrottle};
-use tokio::io::{AsyncRead, AsyncWrite};
+use swarm_env::{AsyncTaskScope, ByteStream, Clock, LogThrottle};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::{Semaphore, oneshot};
 use tokio_util::sync::CancellationToken;
@@ -118,25 +117,28 @@ pub struct RemoteApi {
 impl RemoteApi {
     /// Serves an API connection from a container whose service was granted an API role, or from a worker node that has
     /// read access.
-    pub fn serve_container<S>(&self, stream: S, role: AccessRole)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    pub fn serve_container(&self, stream: impl ByteStream, role: AccessRole) {
         let (api, scope) = (self.api.clone(), self.scope.clone());
-        self.scope
-            .spawn("container", connection(stream, api, scope, RequestSource::Container(role)));
+        self.scope.spawn(
+            "container",
+            connection(Box::new(stream), api, scope, RequestSource::Container(role)),
+        );
     }
 
     /// Serves an API connection from a container that has the node's socket in place of the engine's.
     pub fn serve_node_socket(&self, stream: UnixStream) {
         let (api, scope) = (self.api.clone(), self.scope.clone());
-        self.scope.spawn("container", connection(stream, api, scope, RequestSource::NodeSocket));
+        self.scope.spawn(
+            "container",
+            connection(Box::new(stream), api, scope, RequestSource::NodeSocket),
+        );
     }
 
     /// Serves an API connection from the process that deploys a commit. It has a deployer's rights for the job's stack.
     pub fn serve_git_job(&self, stream: UnixStream, job: Arc<GitDeployJob>) {
         let (api, scope) = (self.api.clone(), self.scope.clone());
-        self.scope.spawn("git job", connection(stream, api, scope, RequestSource::GitJob(job)));
+        self.scope
+            .spawn("git job", connection(Box::new(stream), api, scope, RequestSource::GitJob(job)));
     }
 
     /// Serves an API connection from a stack job, with the rights and the name of the caller who has started the job.
@@ -149,43 +151,40 @@ impl RemoteApi {
             }
         };
         let (api, scope) = (self.api.clone(), self.scope.clone());
-        self.scope.spawn("stack job connection", connection(stream, api, scope, source));
+        self.scope.spawn("stack job connection", connection(Box::new(stream), api, scope, source));
     }
 
     /// Serves a connection from a remote client. `certificate` is the client's verified certificate, in DER. `token` is
     /// cancelled when the connection has ended, and cancelling it ends the connection.
-    pub fn serve<S>(
+    pub fn serve(
         &self,
-        stream: S,
+        stream: impl ByteStream,
         addr: SocketAddr,
         certificate: Option<&[u8]>,
         token: CancellationToken,
-    ) where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    ) {
         self.serve_remote(stream, RemoteConnection::new(addr, certificate, token));
     }
 
     /// Serves a connection that a node's reverse proxy has forwarded from the dashboard's host name. Its client must
     /// authenticate like a remote client, and reaches only the dashboard's paths. `token` is as in [`Self::serve`].
-    pub fn serve_dashboard<S>(&self, stream: S, client: IpAddr, token: CancellationToken)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    pub fn serve_dashboard(
+        &self,
+        stream: impl ByteStream,
+        client: IpAddr,
+        token: CancellationToken,
+    ) {
         self.serve_remote(stream, RemoteConnection::at_dashboard_host(client, token));
     }
 
-    fn serve_remote<S>(&self, stream: S, remote: RemoteConnection)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
+    fn serve_remote(&self, stream: impl ByteStream, remote: RemoteConnection) {
         let remote = Arc::new(remote);
         let (watched, ctx) = (Arc::clone(&remote), self.ctx.clone());
         self.scope.spawn("review", async move { watched.watch_authorization(&ctx).await });
         let (api, scope) = (self.api.clone(), self.scope.clone());
         self.scope.spawn(
             "remote connection",
-            connection(stream, api, scope, RequestSource::Remote(remote)),
+            connection(Box::new(stream), api, scope, RequestSource::Remote(remote)),
         );
     }
 }
@@ -326,7 +325,7 @@ async fn accept(
                 // already admitted it.
                 let user = stream.peer_cred().map_or(u32::MAX, |peer| peer.uid());
                 scope.spawn("connection", async move {
-                    connection(stream, api, owner, RequestSource::Socket(user)).await;
+                    connection(Box::new(stream), api, owner, RequestSource::Socket(user)).await;
                     drop(permit);
                 });
             }
@@ -381,7 +380,7 @@ async fn accept_monitoring(
             Ok((stream, _)) => {
                 let (api, clock, owner) = (api.clone(), Arc::clone(&clock), scope.clone());
                 scope.spawn("watcher", async move {
-                    let served = connection(stream, api, owner, RequestSource::Monitor);
+                    let served = connection(Box::new(stream), api, owner, RequestSource::Monitor);
                     let served = clock.timeout(MONITORING_CONNECTION_TIMEOUT, served).await;
                     if served.is_err() {
                         tracing::debug!(
@@ -400,10 +399,12 @@ async fn accept_monitoring(
     }
 }
 
-async fn connection<S>(stream: S, api: ApiHttpService, scope: AsyncTaskScope, source: RequestSource)
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
+async fn connection(
+    stream: Box<dyn ByteStream>,
+    api: ApiHttpService,
+    scope: AsyncTaskScope,
+    source: RequestSource,
+) {
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         let (api, scope) = (api.clone(), scope.clone());
         request.extensions_mut().insert(source.clone());
