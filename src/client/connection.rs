@@ -12,6 +12,7 @@ use std::time::Duration;
 use anyhow::Context as _;
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode};
+use http_body_util::combinators::UnsyncBoxBody;
 use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::SendRequest;
@@ -90,20 +91,21 @@ impl ConnectError {
 }
 
 /// The body of a request: a buffer, or a stream of chunks.
-pub(super) trait RequestBody:
-    Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static
-{
+type RequestBody = UnsyncBoxBody<Bytes, io::Error>;
+
+fn box_buffer(buffer: Full<Bytes>) -> RequestBody {
+    buffer.map_err(io::Error::other).boxed_unsync()
 }
 
-impl<B> RequestBody for B where
-    B: Body<Data = Bytes, Error: std::error::Error + Send + Sync> + Send + 'static
-{
-}
+/// A socket, a TLS connection or the pipes of `ssh`. Streams and bodies are boxed, so that hyper is compiled only once.
+trait ByteStream: AsyncRead + AsyncWrite + Send + Unpin {}
+
+impl<S: AsyncRead + AsyncWrite + Send + Unpin> ByteStream for S {}
 
 /// An HTTP/1 connection, which carries one request at a time.
 #[derive(Debug)]
-pub(super) struct HttpConnection<B = Full<Bytes>> {
-    sender: SendRequest<B>,
+pub(super) struct HttpConnection {
+    sender: SendRequest<RequestBody>,
     /// Receives the exit status of `ssh`, if the connection runs over `ssh`.
     ended: Option<oneshot::Receiver<ExitStatus>>,
     /// Whether the connection is kept for reuse. Connections to a remote daemon are kept, because they are expensive to
@@ -187,8 +189,9 @@ impl ConnectionPool {
         let mut first_responding = None;
         for target in endpoint.targets() {
             let mut connection = open_ssh(endpoint, target).await?;
-            let request =
-                Request::get("/swarm").header(http::header::HOST, "swarm").body(Full::default())?;
+            let request = Request::get("/swarm")
+                .header(http::header::HOST, "swarm")
+                .body(RequestBody::default())?;
             let Ok(response) = connection.sender.send_request(request).await else { continue };
             first_responding.get_or_insert(target);
             if response.status().is_success() && response.into_body().collect().await.is_ok() {
@@ -205,8 +208,9 @@ impl ConnectionPool {
 
     async fn send_once(
         &self,
-        mut request: Request<Full<Bytes>>,
+        request: Request<Full<Bytes>>,
     ) -> anyhow::Result<(Response<Incoming>, HttpConnection)> {
+        let mut request = request.map(box_buffer);
         let ssh_target = match &self.address {
             Address::Socket(_) | Address::Tls(_) => None,
             Address::Ssh(endpoint) => Some(self.select_ssh_target(endpoint).await?),
@@ -255,8 +259,9 @@ impl ConnectionPool {
     /// Sends a request whose body is a stream, on a connection of its own.
     pub(super) async fn send_streaming(
         &self,
-        request: Request<impl RequestBody>,
+        request: Request<impl Body<Data = Bytes, Error = io::Error> + Send + 'static>,
     ) -> anyhow::Result<Response<Incoming>> {
+        let request = request.map(RequestBody::new);
         let response = self.open().await?.sender.send_request(request).await;
         response.context(CLOSED_WITHOUT_RESPONSE)
     }
@@ -277,10 +282,11 @@ impl ConnectionPool {
         self.idle.lock().unwrap_or_else(PoisonError::into_inner).pop()
     }
 
-    async fn open<B: RequestBody>(&self) -> anyhow::Result<HttpConnection<B>> {
+    async fn open(&self) -> anyhow::Result<HttpConnection> {
         match &self.address {
             Address::Socket(path) => {
-                let sender = handshake(connect(path).await?, None).await?;
+                let stream = connect(path).await?;
+                let sender = handshake(Box::new(stream), None).await?;
                 Ok(HttpConnection { sender, ended: None, is_reusable: false })
             }
             Address::Ssh(endpoint) => {
@@ -288,20 +294,18 @@ impl ConnectionPool {
             }
             Address::Tls(endpoint) => {
                 let failed = |reason| ConnectError::Tls { endpoint: endpoint.clone(), reason };
-                let sender = handshake(endpoint.connect().await.map_err(failed)?, None).await?;
+                let stream = endpoint.connect().await.map_err(failed)?;
+                let sender = handshake(Box::new(stream), None).await?;
                 Ok(HttpConnection { sender, ended: None, is_reusable: true })
             }
         }
     }
 }
 
-async fn open_ssh<B: RequestBody>(
-    endpoint: &SshEndpoint,
-    target: &SshTarget,
-) -> anyhow::Result<HttpConnection<B>> {
+async fn open_ssh(endpoint: &SshEndpoint, target: &SshTarget) -> anyhow::Result<HttpConnection> {
     let SshProcess { process, stream } = SshProcess::start(endpoint, target).await?;
     let (exit_sender, ended) = oneshot::channel();
-    let sender = handshake(stream, Some((process, exit_sender))).await?;
+    let sender = handshake(Box::new(stream), Some((process, exit_sender))).await?;
     Ok(HttpConnection { sender, ended: Some(ended), is_reusable: true })
 }
 
@@ -319,10 +323,10 @@ pub async fn connect(socket: &Path) -> Result<os::LocalStream, ConnectError> {
 
 /// Performs the HTTP/1 handshake on a stream. A background task drives the connection and then reports the exit status of
 /// the `ssh` process, if there is one.
-async fn handshake<B: RequestBody>(
-    stream: impl AsyncRead + AsyncWrite + Send + Unpin + 'static,
+async fn handshake(
+    stream: Box<dyn ByteStream>,
     ssh_process: Option<(Child, oneshot::Sender<ExitStatus>)>,
-) -> anyhow::Result<SendRequest<B>> {
+) -> anyhow::Result<SendRequest<RequestBody>> {
     let (sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream))
         .await
         .context("the HTTP handshake with the daemon failed")?;
