@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use clap::Args;
 use swarm_client::filters::FilterArgs;
 use swarm_client::{Client, is_not_found, reply};
+use swarm_domain::Timestamp;
 use swarm_domain::container::auxiliary::{AuxiliaryRole, AuxiliarySpec};
 use swarm_domain::service::PortConfig;
-use swarm_domain::{TaskStatus, Timestamp};
+use swarm_domain::task::PauseReason;
 use swarm_template::capital;
 
 use super::command_context::CommandContext;
@@ -191,8 +192,9 @@ fn row(task: &reply::ApiTask, name: &str, node: &str, args: &PsArgs, now: Timest
     };
     let error = if error.is_empty() { error } else { format!("\"{error}\"") };
     let since = units::ago(&task.status.timestamp, now).to_lowercase();
-    let is_paused = task.status.state == "running" && task.status.message == TaskStatus::PAUSED;
-    let state = if is_paused { TaskStatus::PAUSED } else { &task.status.state };
+    let is_paused = task.status.state == "running"
+        && PauseReason::from_message(&task.status.message) == Some(PauseReason::User);
+    let state = if is_paused { "paused" } else { &task.status.state };
     let ports = task.status.port_status.as_ref().and_then(|status| status.ports.as_deref());
     OutputRow::default()
         .with("ID", id)

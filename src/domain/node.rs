@@ -9,6 +9,7 @@ pub mod outage;
 pub mod port_check;
 pub mod pulled_images;
 pub mod stored_image;
+mod unreachable_reason;
 pub mod usage;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,6 +20,7 @@ use serde::{Deserialize, Serialize};
 use self::connectivity::ConnectivityFailures;
 use self::device::Device;
 use self::outage::ReplacementHold;
+pub use self::unreachable_reason::UnreachableReason;
 use super::cluster_volume::csi::{CsiPluginInfo, MountedClusterVolumes};
 use super::container::resources::Resources;
 use super::container::{is_false, null_default};
@@ -376,7 +378,7 @@ pub struct NodeStatus {
     pub reachability: Reachability,
     /// When the reachability last changed.
     pub since: Timestamp,
-    /// A human-readable reason for the reachability.
+    /// A human-readable reason for the reachability. Decisions use [`Self::reason`].
     pub message: String,
     /// The address at which other nodes reach this node (advertise address).
     pub addr: Option<IpAddr>,
@@ -384,13 +386,6 @@ pub struct NodeStatus {
     pub applied: Revision,
     /// Set while the node is down, if it was lost together with others.
     pub hold: Option<ReplacementHold>,
-}
-
-impl NodeStatus {
-    /// The status message of a node whose daemon exited while its host kept running.
-    pub const DAEMON_CLOSED: &str = "the node's agent closed its session and did not come back";
-    /// The status message of a node that left the swarm or whose host went down, so that its containers have stopped too.
-    pub const LEFT: &str = "the node left the swarm, or its host went down";
 }
 
 /// Whether a node renews its lease (Docker shows `unknown`, `down`, `ready`).

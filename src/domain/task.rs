@@ -10,6 +10,7 @@ pub mod eviction;
 pub mod exit_status;
 pub mod log_filter;
 pub mod log_history;
+mod pause_reason;
 pub mod probe_verdict;
 pub mod template;
 
@@ -21,6 +22,7 @@ use serde::{Deserialize, Serialize};
 
 use self::condition::TaskCondition;
 use self::eviction::EvictionReason;
+pub use self::pause_reason::PauseReason;
 use super::cluster_volume::mount::AssignedClusterVolume;
 use super::node::device::{AssignedDevice, Device};
 use super::service::{PortConfig, Service, VersionNumber};
@@ -383,11 +385,6 @@ pub struct TaskStatus {
 }
 
 impl TaskStatus {
-    /// The message of a task that was paused by its user.
-    pub const PAUSED: &str = "paused";
-    /// The message of a task that its node has paused, because the lease of its volume has expired.
-    pub const FENCED: &str = "paused: the lease of its volume has expired";
-
     /// Whether the container is running and may receive connections. DNS names do not resolve to a running task that is
     /// unhealthy or not ready.
     #[must_use]

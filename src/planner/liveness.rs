@@ -8,7 +8,7 @@
 
 use std::time::Duration;
 
-use swarm_domain::node::{NodeStatus, Reachability};
+use swarm_domain::node::{Reachability, UnreachableReason};
 use swarm_domain::{Node, NodeId, TaskState, Timestamp};
 use swarm_state::ObjectKey;
 
@@ -20,16 +20,10 @@ use super::sorted_cursor::SortedCursor;
 /// How long a node may be unreachable before its tasks are orphaned (Docker: `defaultNodeDownPeriod`).
 const ORPHAN_TIMEOUT: Duration = Duration::from_secs(24 * 3600);
 
-/// Docker's message for a node whose heartbeats stopped.
-const HEARTBEAT_FAILURE: &str = "heartbeat failure";
-const CLOSED: &str = NodeStatus::DAEMON_CLOSED;
-const LEFT: &str = NodeStatus::LEFT;
-const MANAGER_ADDRESS_UNKNOWN: &str = "it does not know the new address of the only manager";
-
 /// The reachability of a node, as derived from its lease.
 struct NodeLiveness {
     reachability: Reachability,
-    message: &'static str,
+    reason: Option<UnreachableReason>,
     /// The time at which the node's reachability may change unless a heartbeat arrives first.
     until: Option<Timestamp>,
 }
@@ -49,7 +43,9 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
             changes.late += 1;
         }
         if found.reachability != before {
-            if found.reachability == Reachability::Unreachable && found.message != LEFT {
+            if found.reachability == Reachability::Unreachable
+                && found.reason != Some(UnreachableReason::Left)
+            {
                 changes.lost.push(index);
             }
             changes.returned.extend(pass.nodes.at(index).status.hold.map(|_| since));
@@ -58,7 +54,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
                 node.status.hold = None;
                 node.status.reachability = found.reachability;
                 node.status.since = now;
-                found.message.clone_into(&mut node.status.message);
+                node.status.set_reason(found.reason);
             });
         }
         let until = match found.reachability {
@@ -85,7 +81,7 @@ fn deadline(
     pass: &PlanningPass<'_>,
     index: usize,
     lease: Option<&NodeLivenessLease>,
-) -> (Timestamp, &'static str) {
+) -> (Timestamp, UnreachableReason) {
     let (observed, timing) = (pass.observed, &pass.observed.timing);
     let stretched = |timeout: Duration| timeout.saturating_mul(1 + observed.stalls);
     let listening_since = observed.leader_since.max(observed.reachable_since);
@@ -93,18 +89,21 @@ fn deadline(
     let reconnected_by = |since: Timestamp| since.after(stretched(timing.restart_grace));
     match lease {
         // A manager that Raft does not reach either has two witnesses against it.
-        None if is_silent_voter(pass, index) => (earliest, HEARTBEAT_FAILURE),
-        None => (reconnected_by(listening_since), HEARTBEAT_FAILURE),
-        Some(NodeLivenessLease { closed_at: Some(closed), left: true, .. }) => (*closed, LEFT),
-        Some(NodeLivenessLease { closed_at: Some(closed), unobserved, .. }) => {
-            (reconnected_by(closed.after(*unobserved)).max(earliest), CLOSED)
+        None if is_silent_voter(pass, index) => (earliest, UnreachableReason::HeartbeatFailure),
+        None => (reconnected_by(listening_since), UnreachableReason::HeartbeatFailure),
+        Some(NodeLivenessLease { closed_at: Some(closed), left: true, .. }) => {
+            (*closed, UnreachableReason::Left)
         }
+        Some(NodeLivenessLease { closed_at: Some(closed), unobserved, .. }) => (
+            reconnected_by(closed.after(*unobserved)).max(earliest),
+            UnreachableReason::DaemonClosed,
+        ),
         Some(NodeLivenessLease { unreported_since: Some(since), .. }) => {
-            (reconnected_by(*since).max(earliest), HEARTBEAT_FAILURE)
+            (reconnected_by(*since).max(earliest), UnreachableReason::HeartbeatFailure)
         }
         Some(lease) => {
             let lapses = lease.renewed_at.after(lease.unobserved).after(stretched(timing.lease));
-            (lapses.max(earliest), HEARTBEAT_FAILURE)
+            (lapses.max(earliest), UnreachableReason::HeartbeatFailure)
         }
     }
 }
@@ -128,28 +127,30 @@ fn evaluate_lease(
     if lease.is_some_and(|it| it.closed_at.is_none() && pass.now < it.renewed_at.after(length)) {
         return NodeLiveness {
             reachability: Reachability::Reachable,
-            message: "",
+            reason: None,
             until: Some(until),
         };
     }
     let last_heartbeat = lease.map_or_else(Timestamp::default, |lease| lease.renewed_at);
     let is_alone = pass.observed.raft.voters.len() <= 1;
     let has_stale_manager_address =
-        is_alone && last_heartbeat < pass.observed.moved_at && reason != LEFT;
-    let (reachability, message) = match before {
+        is_alone && last_heartbeat < pass.observed.moved_at && reason != UnreachableReason::Left;
+    let (reachability, reason) = match before {
         Reachability::Reachable if pass.now >= until && has_stale_manager_address => {
-            (Reachability::Unknown, MANAGER_ADDRESS_UNKNOWN)
+            (Reachability::Unknown, Some(UnreachableReason::ManagerAddressUnknown))
         }
-        Reachability::Reachable if pass.now >= until => (Reachability::Unreachable, reason),
-        Reachability::Reachable | Reachability::Unknown | Reachability::Unreachable => (before, ""),
+        Reachability::Reachable if pass.now >= until => (Reachability::Unreachable, Some(reason)),
+        Reachability::Reachable | Reachability::Unknown | Reachability::Unreachable => {
+            (before, None)
+        }
     };
-    NodeLiveness { reachability, message, until: Some(until) }
+    NodeLiveness { reachability, reason, until: Some(until) }
 }
 
 /// Whether a node is down because its agent exited, so that its host and containers may still run. The node's status
 /// message is the only record of this that survives a leader change.
 pub(super) fn has_agent_exited(node: &Node) -> bool {
-    node.status.message == CLOSED
+    node.status.reason() == Some(UnreachableReason::DaemonClosed)
 }
 
 /// Whether the tasks of a node are lost for good: the node was removed or has been down for too

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use swarm_domain::{TaskState, TaskStatus};
+use swarm_domain::TaskState;
+use swarm_domain::task::PauseReason;
 use swarm_runtime::{Error, PauseState};
 
 use super::TaskRunner;
@@ -17,7 +18,7 @@ impl TaskRunner {
     /// status message when it pauses a container, and unpauses only such containers. So a container that a user paused
     /// directly on this host stays paused.
     pub(super) fn pause_change(&self, wanted: &TaskAssignment) -> Option<PauseState> {
-        match (wanted.is_paused, self.status.message == TaskStatus::PAUSED) {
+        match (wanted.is_paused, self.status.pause_reason() == Some(PauseReason::User)) {
             (true, false) => Some(PauseState::Paused),
             (false, true) => Some(PauseState::Resumed),
             (true, true) | (false, false) => None,
@@ -35,7 +36,7 @@ impl TaskRunner {
         };
         match (done, motion) {
             (Ok(()), PauseState::Paused) => {
-                let message = TaskStatus::PAUSED.to_owned();
+                let message = PauseReason::User.to_string();
                 let status = self.status_now(TaskState::Running, message, String::new());
                 self.publish(status).await;
             }

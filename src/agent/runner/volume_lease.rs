@@ -5,7 +5,8 @@
 
 use std::time::Duration;
 
-use swarm_domain::{TaskState, TaskStatus};
+use swarm_domain::TaskState;
+use swarm_domain::task::PauseReason;
 use swarm_runtime::{Error, FenceAction, PauseState};
 
 use super::TaskRunner;
@@ -53,7 +54,8 @@ impl TaskRunner {
 
     /// Carries out what the lease of the task's volume demands. Returns whether the runner may take its next step.
     pub(super) async fn enforce_lease(&mut self, wanted: &mut TaskAssignment) -> bool {
-        let (is_paused, state) = (self.status.message == TaskStatus::FENCED, wanted.lease_state());
+        let (is_paused, state) =
+            (self.status.pause_reason() == Some(PauseReason::LeaseExpired), wanted.lease_state());
         let is_wanted = wanted.goal <= DesiredTaskState::Run;
         if self.has_started() && self.fencing.lease_end != Some(LeaseEnd::Killed) {
             match state {
@@ -83,11 +85,11 @@ impl TaskRunner {
         wanted.is_paused = true;
         self.update_probes(wanted);
         self.publish_local(wanted);
-        if self.status.message != TaskStatus::FENCED {
+        if self.status.pause_reason() != Some(PauseReason::LeaseExpired) {
             tracing::warn!(task.id = %self.task, "neither the leader nor the standby node responds: pausing a task");
             let status = self.status_now(
                 self.status.state,
-                TaskStatus::FENCED.to_owned(),
+                PauseReason::LeaseExpired.to_string(),
                 self.status.error.clone(),
             );
             self.publish(status).await;

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use prost::Message as _;
+use swarm_domain::task::PauseReason;
 use swarm_domain::volume::lease::VolumeLease;
 use swarm_domain::{AssignmentSet, NodeId, TaskState, TaskStatus};
 use swarm_env::Instant;
@@ -100,7 +101,8 @@ impl LeaseHolder {
             let mut state = LeaseState::Valid;
             if lease.standby.is_some() {
                 let writers = writers(shared, &set, &lease.volume);
-                let was_fenced = writers.iter().any(|it| it.message == TaskStatus::FENCED);
+                let was_fenced =
+                    writers.iter().any(|it| it.pause_reason() == Some(PauseReason::LeaseExpired));
                 let first = || {
                     HeldLease::new(if was_fenced { LeaseState::Expired } else { LeaseState::Valid })
                 };

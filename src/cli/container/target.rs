@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use swarm_client::filters::FilterArgs;
 use swarm_client::reply::ApiTask;
 use swarm_client::{ApiError, Client};
+use swarm_domain::task::PauseReason;
 
 use crate::command_context::CommandContext;
 
@@ -69,7 +70,7 @@ fn choose(tasks: &[ApiTask]) -> Option<&ApiTask> {
     running.min_by_key(|&task| {
         let status = &task.status;
         let is_ready = status.state == "running" && status.err.is_empty();
-        let is_paused = status.message == swarm_domain::TaskStatus::PAUSED;
+        let is_paused = PauseReason::from_message(&status.message) == Some(PauseReason::User);
         (task.desired_state != "running", is_paused, !is_ready, task.slot(), &task.node_id)
     })
 }

@@ -1,6 +1,6 @@
 //! What the managers know about a node that is down: why, and whether the replacement of its tasks is held back.
 
-use super::{Availability, Node, NodeStatus, Reachability};
+use super::{Availability, Node, Reachability, UnreachableReason};
 use crate::Timestamp;
 
 /// Delays the replacement of a lost node's tasks. If many nodes fall silent at once, the fault is more likely that of the
@@ -18,7 +18,7 @@ impl Node {
     #[must_use]
     pub fn is_silent(&self) -> bool {
         self.status.reachability == Reachability::Unreachable
-            && self.status.message != NodeStatus::LEFT
+            && self.status.reason() != Some(UnreachableReason::Left)
     }
 
     /// The node's hold, unless an admin has overridden it by draining the node. It may have expired.

@@ -7,7 +7,7 @@
 
 use swarm_domain::cluster_volume::spec::{VolumeAvailability, VolumeUsage};
 use swarm_domain::cluster_volume::{AttachmentState, ClusterVolume, VolumeAttachment};
-use swarm_domain::node::{NodeStatus, Reachability, Role};
+use swarm_domain::node::{Reachability, Role, UnreachableReason};
 use swarm_domain::{Format, Node};
 
 use crate::{Change, State};
@@ -37,7 +37,8 @@ impl State {
         if node.status.reachability != Reachability::Unreachable || !(is_in_use || may_be_mounted) {
             return None;
         }
-        let keeps_tasks = is_in_use && node.status.message == NodeStatus::DAEMON_CLOSED
+        let keeps_tasks = is_in_use
+            && node.status.reason() == Some(UnreachableReason::DaemonClosed)
             || attachment.users.values().any(|it| !it.is_self_fencing);
         let (host, driver) = (node.title(), &volume.spec.driver);
         let reason = if keeps_tasks {

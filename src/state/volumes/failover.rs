@@ -15,7 +15,7 @@ use std::time::Duration;
 
 pub use self::attempts::{StandbyAttempts, StandbyUpdate};
 pub use self::obstacle::FailoverObstacle;
-use swarm_domain::node::{NodeStatus, Reachability};
+use swarm_domain::node::{Reachability, UnreachableReason};
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::{StandbyCopy, VolumeExistenceCertainty};
 use swarm_domain::volume::failover::{FailoverPolicy, seconds_rounded_up};
@@ -284,8 +284,8 @@ impl<'a> FailoverGroup<'a> {
         let down_since = down_since(source).unwrap_or(now);
         let fencing = self.fencing(source, to)?;
         let lost_at = down_since.max(fencing.renewed_at.min(now));
-        let is_rebooting =
-            source.status.message == NodeStatus::LEFT && self.writers_stopped_at().is_some();
+        let is_rebooting = source.status.reason() == Some(UnreachableReason::Left)
+            && self.writers_stopped_at().is_some();
         let delay = if is_rebooting { fencing.delay.max(REBOOT_GRACE) } else { fencing.delay };
         // While the standby node was away too, the fault may have been the managers' own.
         let held_until = source.replacement_hold().map(|it| it.until).unwrap_or_default();

@@ -5,7 +5,7 @@
 use std::collections::BTreeSet;
 
 use serde_json::{Value, json};
-use swarm_domain::node::{Availability, NodeStatus};
+use swarm_domain::node::{Availability, UnreachableReason};
 use swarm_domain::task::eviction::EvictionReason;
 use swarm_domain::{AssignmentSet, Task, TaskId, TaskState};
 use swarm_runtime::{ContainerHealth, ContainerPhase};
@@ -63,7 +63,8 @@ impl World {
     fn check_routes(&mut self, view: &View, task: &Task, host: Host) -> Option<String> {
         // Without its daemon, a task gets requests only if its service has no other.
         let status = &view.node(task.node?)?.status;
-        let is_excused = has_successor(view, task) || status.message == NodeStatus::DAEMON_CLOSED;
+        let is_excused =
+            has_successor(view, task) || status.reason() == Some(UnreachableReason::DaemonClosed);
         let stride = if self.is_big() { 50 } else { 1 };
         for sender in self.servers.iter().step_by(stride) {
             let key = (sender.host, task.id);

@@ -6,7 +6,7 @@
 
 use std::collections::BTreeSet;
 
-use swarm_domain::node::{NodeStatus, Reachability};
+use swarm_domain::node::{Reachability, UnreachableReason};
 use swarm_domain::task::Slot;
 use swarm_domain::{Service, ServiceSpec, Task};
 
@@ -101,13 +101,15 @@ fn condition(view: &View, task: &Task) -> HostReachability {
     let Some(node) = task.node.and_then(|id| view.node(id)) else {
         return HostReachability::Absent;
     };
-    match (node.status.reachability, node.status.message.as_str()) {
+    match (node.status.reachability, node.status.reason()) {
         (Reachability::Reachable, _) => HostReachability::Reachable,
         // Many sessions that close together have given up on their manager.
-        (Reachability::Unreachable, NodeStatus::DAEMON_CLOSED) if node.status.hold.is_none() => {
+        (Reachability::Unreachable, Some(UnreachableReason::DaemonClosed))
+            if node.status.hold.is_none() =>
+        {
             HostReachability::DaemonClosed
         }
-        (Reachability::Unreachable, NodeStatus::LEFT) | (Reachability::Unknown, _) => {
+        (Reachability::Unreachable, Some(UnreachableReason::Left)) | (Reachability::Unknown, _) => {
             HostReachability::Absent
         }
         (Reachability::Unreachable, _) => HostReachability::Silent,
@@ -124,9 +126,9 @@ mod tests {
     use crate::network::endpoints;
     use crate::{Precondition, State};
 
-    const UP: &str = "";
-    const SILENT: &str = "heartbeat failure";
-    const CLOSED: &str = NodeStatus::DAEMON_CLOSED;
+    const UP: Option<UnreachableReason> = None;
+    const SILENT: Option<UnreachableReason> = Some(UnreachableReason::HeartbeatFailure);
+    const CLOSED: Option<UnreachableReason> = Some(UnreachableReason::DaemonClosed);
 
     /// A cluster with one running task on each of the first nodes, and its index, which is updated as managers do it.
     struct Fixture(State, endpoints::EndpointIndex);
@@ -141,13 +143,13 @@ mod tests {
             Self(state, index)
         }
 
-        /// The slots in the endpoint set, each with its role, once the nodes have these messages.
-        fn with(&mut self, messages: &[&str]) -> Vec<String> {
-            for (number, message) in (1..).zip(messages) {
+        /// The slots in the endpoint set, each with its role, once the nodes are down for these reasons.
+        fn with(&mut self, reasons: &[Option<UnreachableReason>]) -> Vec<String> {
+            for (number, reason) in (1..).zip(reasons) {
                 let mut node = node(number);
-                if !message.is_empty() {
+                if reason.is_some() {
                     node.status.reachability = Reachability::Unreachable;
-                    node.status.message = (*message).to_owned();
+                    node.status.set_reason(*reason);
                 }
                 commit(&mut self.0, vec![put(node, Precondition::Any)]).0.unwrap();
             }
@@ -168,13 +170,13 @@ mod tests {
 
     #[test]
     fn the_only_task_serves_until_it_is_replaced_or_its_host_is_shut_down() {
-        assert_eq!(Fixture::new(1).with(&[NodeStatus::LEFT]), [""; 0]);
-        for (message, role) in [(CLOSED, "1 Serving"), (SILENT, "1 Serving?")] {
+        assert_eq!(Fixture::new(1).with(&[Some(UnreachableReason::Left)]), [""; 0]);
+        for (reason, role) in [(CLOSED, "1 Serving"), (SILENT, "1 Serving?")] {
             let mut cluster = Fixture::new(1);
-            assert_eq!(cluster.with(&[message]), [role]);
+            assert_eq!(cluster.with(&[reason]), [role]);
             let task = Task { desired: TaskState::Shutdown, ..placed(1, 1, 1, TaskState::Running) };
             commit(&mut cluster.0, vec![put(task, Precondition::Any)]).0.unwrap();
-            assert_eq!(cluster.with(&[message]), [""; 0]);
+            assert_eq!(cluster.with(&[reason]), [""; 0]);
         }
     }
 

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_domain::cluster::timing::Timing;
-use swarm_domain::node::NodeStatus;
+use swarm_domain::node::UnreachableReason;
 use swarm_domain::volume::failover::seconds_rounded_up;
 use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{Node, NodeId, ServiceSpec, Task, Timestamp};
@@ -84,7 +84,7 @@ impl<'a> FailoverGroup<'a> {
         if down_since(source).is_none() {
             return Ok(longest);
         }
-        if source.status.message == NodeStatus::DAEMON_CLOSED {
+        if source.status.reason() == Some(UnreachableReason::DaemonClosed) {
             return Err(FailoverObstacle::DaemonExited(source.title()));
         }
         for (task, spec) in self.writing_tasks() {

@@ -212,7 +212,7 @@ fn copies_of_different_times_are_not_used() {
 fn a_node_whose_daemon_has_exited_may_still_write() {
     let mut fixture = Fixture::with_standby(&failover_labels());
     fixture.lose(1, at(120));
-    fixture.edit_node(1, |node| node.status.message = NodeStatus::DAEMON_CLOSED.to_owned());
+    fixture.edit_node(1, |node| node.status.set_reason(Some(UnreachableReason::DaemonClosed)));
     assert_eq!(fixture.obstacle(), FailoverObstacle::DaemonExited("n1".to_owned()));
 }
 
