@@ -18,7 +18,7 @@ use bytes::Bytes;
 use futures::future::join_all;
 use swarm_domain::cluster_volume::csi::{
     AttachmentCall, CSI_REQUEST_TIMEOUT, CsiCall, CsiError, CsiPluginInfo, CsiRequest, CsiResponse,
-    CsiService, CsiSockets, MountedClusterVolumes,
+    CsiService, CsiSockets,
 };
 use swarm_domain::cluster_volume::spec::VolumeSharing;
 use swarm_domain::{ClusterVolumeId, Labels};
@@ -39,15 +39,6 @@ const PROBE_INTERVAL: Duration = Duration::from_secs(5);
 const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the node looks for mounts that no task needs. It unmounts one that it finds twice in a row.
 const UNUSED_MOUNT_INTERVAL: Duration = Duration::from_secs(2);
-
-/// What a node reports about its CSI plugins and cluster volumes.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct CsiReport {
-    /// The report on each socket, by the plugin's name and the first service that the socket is for.
-    pub(super) plugins: BTreeMap<(String, CsiService), CsiPluginInfo>,
-    /// The mounts that tasks may use.
-    pub(super) mounted: MountedClusterVolumes,
-}
 
 /// The CSI plugins that the node's settings name.
 #[derive(Debug)]

@@ -15,8 +15,7 @@ use swarm_domain::volume::ReportedVolume;
 use swarm_env::Env;
 use swarm_runtime::Runtime;
 
-use super::csi::CsiReport;
-use super::shared_state::{SharedState, UnusableNetwork};
+use super::shared_state::{CsiReport, SharedState, UnusableNetwork};
 
 /// Interval at which the engine's description is refreshed, to find changes that cause no event (labels, plugins).
 const REFRESH_INTERVAL: Duration = Duration::from_secs(20);

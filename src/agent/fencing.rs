@@ -16,23 +16,13 @@ use swarm_domain::AssignmentSet;
 use swarm_env::{Env, Instant};
 
 use super::AgentSettings;
-use super::shared_state::SharedState;
+use super::shared_state::{LeaderContact, SharedState};
 
 /// Name of the file in the run directory that stores the time of the last acknowledged heartbeat.
 const HEARTBEAT_FILE: &str = "heard";
 /// Minimum interval between writes of the file with the last acknowledged heartbeat time. A stale time only makes a
 /// restarted agent stop its tasks sooner.
 const PERSIST_INTERVAL: Duration = Duration::from_secs(1);
-
-/// The node's connectivity to the leader, which decides whether at-most-once tasks may run.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct LeaderContact {
-    /// Whether the leader has acknowledged a heartbeat of this node recently. Only then may the node start an
-    /// at-most-once task (one that must never run at the same time as its replacement).
-    pub(super) is_connected: bool,
-    /// How many times the node was partitioned for so long that its at-most-once tasks had to stop.
-    pub(super) fence_count: u64,
-}
 
 /// Whether this node is assigned an at-most-once task: one that must never run at the same time as its replacement, even
 /// during a network partition.

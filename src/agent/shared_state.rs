@@ -4,11 +4,14 @@
 //! the runners the statuses; `describe` the description; `volumes` the volumes; `usage` the CPU and memory readings. This
 //! module makes no decisions.
 
+mod leases;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use swarm_domain::cluster_image::prefetch::ImagePrefetches;
+use swarm_domain::cluster_volume::csi::{CsiPluginInfo, CsiService, MountedClusterVolumes};
 use swarm_domain::network::tunnel::TunnelEndpoint;
 use swarm_domain::node::connectivity::{ConnectivityFailures, ProxyStatus};
 use swarm_domain::node::usage::{DirectoryDiskSpace, ProxyTraffic, Usage};
@@ -21,13 +24,12 @@ use swarm_env::{AsyncTaskScope, Instant};
 use swarm_runtime::DesiredBridgeNetwork;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-use super::fencing::LeaderContact;
+pub(super) use self::leases::{LeaderContact, LeaseState, VolumeLeases};
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
 use super::journal_writer::{PendingJournalEntry, write_journal};
 use super::routing::{PeerLiveness, Routing};
 use super::volume::digest_cache::DigestCaches;
 use super::volume::pause::ContainerPauses;
-use super::volume_leases::VolumeLeases;
 
 /// Capacity of the queue of journal entries; writers wait while the queue is full.
 const JOURNAL_QUEUE_CAPACITY: usize = 1024;
@@ -75,6 +77,15 @@ impl NetworkStatus {
         let tunnel = self.tunnel.as_ref().map_or("", |tunnel| &tunnel.problem);
         if self.problem.is_empty() { tunnel } else { &self.problem }
     }
+}
+
+/// What a node reports about its CSI plugins and cluster volumes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct CsiReport {
+    /// The report on each socket, by the plugin's name and the first service that the socket is for.
+    pub(super) plugins: BTreeMap<(String, CsiService), CsiPluginInfo>,
+    /// The mounts that tasks may use.
+    pub(super) mounted: MountedClusterVolumes,
 }
 
 /// The node's progress in leaving the cluster.
@@ -190,7 +201,7 @@ pub(super) struct SharedState {
     /// The last measurement of the file systems that hold the data directories of the node.
     pub(super) directories: watch::Sender<Vec<DirectoryDiskSpace>>,
     /// The state of the CSI plugins, and the cluster volumes that they have mounted.
-    pub(super) csi: watch::Sender<super::csi::CsiReport>,
+    pub(super) csi: watch::Sender<CsiReport>,
     /// Why the journal cannot be written; empty if it can be written.
     pub(super) journal_error: watch::Sender<String>,
     /// Wakes the session with the manager when a task status is waiting to be sent.

@@ -8,9 +8,8 @@ use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{Config, Secret, ServiceSpec, Task};
 use swarm_runtime::spec;
 
-use super::fencing::LeaderContact;
+use super::shared_state::{LeaderContact, LeaseState, VolumeLeases};
 use super::step::DesiredTaskState;
-use super::volume_leases::{LeaseState, VolumeLeases};
 
 /// Everything that a task's container is created from.
 #[derive(Debug)]

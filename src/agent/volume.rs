@@ -70,6 +70,7 @@ use self::source::VolumeCopySource;
 use self::target::VolumeCopyTarget;
 pub(super) use self::tree::MARKER_FILE;
 use self::tree::VolumeTree;
+use super::AgentHandle;
 use super::blobs::ClusterImageFetcher;
 use super::node_policy::NodeAdmissionPolicyEnforcer;
 use super::shared_state::SharedState;
@@ -100,6 +101,18 @@ struct VolumeLock {
 impl Drop for VolumeLock {
     fn drop(&mut self) {
         self.shared.locked_volumes.send_if_modified(|all| all.remove(&self.volume));
+    }
+}
+
+impl AgentHandle {
+    pub(super) fn container_pauser(&self) -> ContainerPauser {
+        ContainerPauser {
+            env: self.deps.env.clone(),
+            runtime: Arc::clone(&self.deps.runtime),
+            pauses: Arc::clone(&self.shared.container_pauses),
+            scope: self.scope.clone(),
+            state_dir: self.settings.data_dir.clone(),
+        }
     }
 }
 

@@ -15,56 +15,20 @@ mod promises;
 mod shutdown;
 mod state;
 
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_domain::volume::lease::{
-    ExpiredLease, FencingMode, LEASE_PORT, VolumeLease, VolumeLeaseReport,
-};
-use swarm_domain::{AssignmentSet, NodeId, Timestamp};
+use swarm_domain::volume::lease::{LEASE_PORT, VolumeLease};
+use swarm_domain::{AssignmentSet, NodeId};
 
 use super::AgentHandle;
+use super::shared_state::VolumeLeases;
 
 /// How often the holder and the grantor check their deadlines, if they have any.
 const TICK: Duration = Duration::from_millis(200);
 /// The timeout of one request to a standby node, including its connection.
 const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
-
-/// What the writers of a volume with a standby node may do.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum LeaseState {
-    /// They may run.
-    #[default]
-    Valid,
-    /// They must stop in order, because the host is shutting down.
-    Released,
-    /// They must be paused, and may resume if the standby node renews the lease.
-    Expired,
-    /// They must be killed: only the managers can tell whether a successor exists.
-    Revoked,
-}
-
-/// The volume leases that this node holds and grants, by volume.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct VolumeLeases {
-    /// Written by the holder.
-    pub(super) held: BTreeMap<String, (FencingMode, LeaseState)>,
-    /// The standby copies on which no task may start, because their source may still write. Written by the grantor.
-    pub(super) promised: BTreeSet<String>,
-    /// Written by the grantor.
-    pub(super) expired: BTreeMap<String, ExpiredLease>,
-    /// Written by `shutdown`.
-    pub(super) stopped_at: Option<Timestamp>,
-}
-
-impl VolumeLeases {
-    pub(super) fn report(&self) -> VolumeLeaseReport {
-        let held = self.held.iter().map(|(volume, (mode, _))| (volume.clone(), *mode)).collect();
-        VolumeLeaseReport { held, expired: self.expired.clone(), stopped_at: self.stopped_at }
-    }
-}
 
 impl AgentHandle {
     /// Publishes the leases that follow from the journal, and then keeps them up to date. No task runner may exist yet.

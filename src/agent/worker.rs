@@ -14,11 +14,10 @@ use swarm_runtime::ContainerChangeHint;
 use tokio::sync::{Notify, mpsc, watch};
 
 use super::attachment::NetworkAttachmentTaskRunner;
-use super::fencing::LeaderContact;
 use super::runner::{TaskRunner, TaskRunnerContext};
+use super::shared_state::{LeaderContact, VolumeLeases};
 use super::step::{DesiredTaskState, ObservedContainer};
 use super::task_assignment::{TaskAssignment, TaskRunnerInputs};
-use super::volume_leases::VolumeLeases;
 
 /// Capacity of each of the worker's two notification queues. One reports task runners that have finished; the other
 /// reports containers whose tasks are not assigned to this node.

@@ -10,9 +10,9 @@ use swarm_domain::task::PauseReason;
 use swarm_runtime::{Error, FenceAction, PauseState};
 
 use super::TaskRunner;
+use crate::shared_state::LeaseState;
 use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::task_assignment::TaskAssignment;
-use crate::volume_leases::LeaseState;
 
 /// How often a pause is repeated. The end of a volume copy's pause, or a user of the engine, could undo it.
 const ENFORCE_INTERVAL: Duration = Duration::from_secs(1);

@@ -13,7 +13,6 @@ use swarm_runtime::{Error, Runtime, TemporaryPause, TemporaryPauseStatus};
 use tokio::sync::watch;
 
 use super::error::VolumeError;
-use crate::AgentHandle;
 
 /// Name prefix of the records: the state files that list paused containers.
 const RECORD_PREFIX: &str = "paused-";
@@ -56,12 +55,12 @@ impl ContainerPauses {
 /// Pauses containers for volume copies.
 #[derive(Clone, Debug)]
 pub(crate) struct ContainerPauser {
-    env: Env,
-    runtime: Arc<dyn Runtime>,
-    pauses: Arc<ContainerPauses>,
-    scope: AsyncTaskScope,
+    pub(super) env: Env,
+    pub(super) runtime: Arc<dyn Runtime>,
+    pub(super) pauses: Arc<ContainerPauses>,
+    pub(super) scope: AsyncTaskScope,
     /// The directory of the records, which let a restarted daemon unpause containers whose watchdog has died too.
-    state_dir: PathBuf,
+    pub(super) state_dir: PathBuf,
 }
 
 /// One copy's shares in the pauses of some containers. Dropping it gives them up.
@@ -76,18 +75,6 @@ struct PauseShare {
     container: String,
     lock: PauseLock,
     status: Arc<PauseStatus>,
-}
-
-impl AgentHandle {
-    pub(crate) fn container_pauser(&self) -> ContainerPauser {
-        ContainerPauser {
-            env: self.deps.env.clone(),
-            runtime: Arc::clone(&self.deps.runtime),
-            pauses: Arc::clone(&self.shared.container_pauses),
-            scope: self.scope.clone(),
-            state_dir: self.settings.data_dir.clone(),
-        }
-    }
 }
 
 impl ContainerPauser {

@@ -14,8 +14,8 @@ use swarm_env::Instant;
 use swarm_wire::node::{VolumeLeaseGrant, VolumeLeaseRequest};
 
 use super::state::HeldLease;
-use super::{LeaseState, REQUEST_TIMEOUT, TICK, address_of};
-use crate::shared_state::{ClusterLeaveProgress, SharedState};
+use super::{REQUEST_TIMEOUT, TICK, address_of};
+use crate::shared_state::{ClusterLeaveProgress, LeaseState, SharedState};
 use crate::{AgentHandle, fencing};
 
 /// The standby node is asked once less than this is left of the leader's renewal.

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use swarm_env::Instant;
 
-use super::LeaseState;
+use crate::shared_state::LeaseState;
 
 /// How long the standby node gets to renew an expired lease once the leader is back.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
