@@ -43,8 +43,8 @@ pub(super) async fn run(
         (shared.images.subscribe(), shared.connectivity.subscribe());
     let (mut image_volumes, mut alarms) =
         (shared.image_volumes.subscribe(), shared.alarms.subscribe());
-    let (mut leases, mut shortage) =
-        (shared.volume_leases.subscribe(), shared.shortage.subscribe());
+    let mut leases = shared.volume_leases.subscribe();
+    let mut shortage = shared.shortage.subscribe();
     loop {
         let (described, pause) = describe_engine(&env, &*runtime).await;
         let description =

@@ -56,8 +56,8 @@ impl FencingMonitor {
     /// Creates the monitor that detects a network partition from the leader. Also computes how long the at-most-once
     /// tasks that a previous agent process started may keep running without a new acknowledged heartbeat.
     pub(super) fn new(env: Env, shared: Arc<SharedState>, settings: &AgentSettings) -> Self {
-        let (timeout, heartbeat_file) =
-            (settings.timing.fence_timeout, settings.run_dir.join(HEARTBEAT_FILE));
+        let timeout = settings.timing.fence_timeout;
+        let heartbeat_file = settings.run_dir.join(HEARTBEAT_FILE);
         let silence = time_since_last_ack(&env, settings);
         let now = env.clock.instant();
         let deadline = now.after(timeout.saturating_sub(silence));
@@ -116,7 +116,8 @@ impl FencingMonitor {
         }
         let Some(uptime) = uptime(&self.env) else { return };
         let at = uptime.saturating_sub(self.env.clock.instant().since(sent));
-        let (heartbeat_file, text) = (self.heartbeat_file.clone(), at.as_millis().to_string());
+        let heartbeat_file = self.heartbeat_file.clone();
+        let text = at.as_millis().to_string();
         let next = heartbeat_file.with_extension("tmp");
         // The directory is in memory, so this takes no time.
         match std::fs::write(&next, text).and_then(|()| std::fs::rename(&next, &heartbeat_file)) {

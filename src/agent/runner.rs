@@ -179,8 +179,8 @@ impl TaskRunner {
             self.publish_local(&wanted);
             let operation = step(&self.facts(&wanted));
             tracing::trace!(task.id = %self.task, ?operation, "step");
-            let (is_leased, expiry) =
-                (self.is_leased(&wanted), volume_lease::expiry(self.wanted.clone()));
+            let is_leased = self.is_leased(&wanted);
+            let expiry = volume_lease::expiry(self.wanted.clone());
             tokio::select! {
                 biased;
                 () = expiry, if is_leased => {}

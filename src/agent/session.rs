@@ -327,8 +327,8 @@ impl<'a> ManagerSession<'a> {
         let applied = shared.proxy_position.borrow().map_or(applied, |front| front.min(applied));
         let (applied, drains) = (Some(codec::position(applied)), self.drains);
         let clock = &self.connector.env.clock;
-        let (sent, asks) =
-            (clock.instant(), fencing::has_at_most_once_task(&shared.assignments.borrow()));
+        let sent = clock.instant();
+        let asks = fencing::has_at_most_once_task(&shared.assignments.borrow());
         let sent_ms = if asks && self.acks_heartbeats { fencing::millis(sent) } else { 0 };
         let multiplier = self.connector.slow_sessions.multiplier(sent);
         let echo = self

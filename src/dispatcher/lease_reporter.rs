@@ -188,7 +188,8 @@ impl LeaseReporter {
     }
 
     pub(super) fn batch(&self, now: Instant) -> Vec<LeaseRenewal> {
-        let (reported_until, table) = (self.reported_until(), self.inner.table());
+        let reported_until = self.reported_until();
+        let table = self.inner.table();
         let renewal = |(node, lease): (&NodeId, &SessionLease)| LeaseRenewal {
             node: *node,
             session: lease.session,

@@ -119,7 +119,8 @@ impl LeaseTable {
     /// Creates a lease table that accepts no renewals yet. Each of its leases lasts for the duration `lease`.
     #[must_use]
     pub fn new(lease: Duration) -> Self {
-        let (table, changed) = (Mutex::new(None), Notify::new());
+        let table = Mutex::new(None);
+        let changed = Notify::new();
         let inner = LeaseTableState { lease, table, changed, lacks_quorum: AtomicBool::new(false) };
         Self { inner: Arc::new(inner) }
     }
@@ -280,9 +281,11 @@ fn merge(
         stalls.record_stall(now);
     }
     if closes {
-        (known.closed_at, known.silent_since) = (Some(now), now);
+        known.closed_at = Some(now);
+        known.silent_since = now;
     }
-    (known.silent_since, known.reported_at) = (known.silent_since.max(renewed_at), now);
+    known.silent_since = known.silent_since.max(renewed_at);
+    known.reported_at = now;
     let leaves = left && !known.left;
     known.left |= left;
     known.renewed_at = known.renewed_at.max(renewed_at);

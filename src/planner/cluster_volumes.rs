@@ -166,7 +166,8 @@ pub(super) fn reserve(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, membe
         let user = attachment.users.entry(task.id).or_insert(user);
         user.is_writer |= request.usage == VolumeUsage::ReadWrite;
         user.is_self_fencing |= is_self_fencing;
-        let (source, generation) = (request.source.clone(), attachment.generation);
+        let source = request.source.clone();
+        let generation = attachment.generation;
         assigned.push(AssignedClusterVolume { source, volume: id, generation, is_self_fencing });
         pass.cluster_volumes.insert(id, Arc::new(volume));
     }

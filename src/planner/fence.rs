@@ -86,10 +86,8 @@ fn fence_of(
     let is_revoked = match pass.view.fencing_of(task).filter(|_| is_silent) {
         Some(FencingMode::NoSuccessor) => return Some(LostTaskFencingState::Indefinite(id)),
         Some(FencingMode::Standby(standby)) => {
-            let (since, mut claims) = (
-                pass.nodes.get(id)?.status.since,
-                pass.claims.table.of_slot(&plan.service.name, task.slot),
-            );
+            let since = pass.nodes.get(id)?.status.since;
+            let mut claims = pass.claims.table.of_slot(&plan.service.name, task.slot);
             let has_left = |it: &&Arc<VolumeClaim>| {
                 (it.node != id || it.detached)
                     && spec.written_volumes(task.slot).any(|name| name == it.volume)

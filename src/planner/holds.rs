@@ -46,7 +46,8 @@ struct Outage {
 impl Outage {
     /// Finds the silent nodes whose time of loss meets a condition. Nodes that were lost at other times do not count at all.
     fn of(pass: &PlanningPass<'_>, belongs: impl Fn(Timestamp) -> bool) -> Self {
-        let (nodes, summaries) = (&pass.nodes, pass.nodes.summaries());
+        let nodes = &pass.nodes;
+        let summaries = pass.nodes.summaries();
         let having =
             |wanted| (0..nodes.len()).filter(move |it| summaries[*it].reachability == wanted);
         let is_member = |it: &usize| belongs(summaries[*it].since) && nodes.at(*it).is_silent();

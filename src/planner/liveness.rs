@@ -82,7 +82,8 @@ fn deadline(
     index: usize,
     lease: Option<&NodeLivenessLease>,
 ) -> (Timestamp, UnreachableReason) {
-    let (observed, timing) = (pass.observed, &pass.observed.timing);
+    let observed = pass.observed;
+    let timing = &pass.observed.timing;
     let stretched = |timeout: Duration| timeout.saturating_mul(1 + observed.stalls);
     let listening_since = observed.leader_since.max(observed.reachable_since);
     let earliest = listening_since.after(timing.new_leader_grace);
@@ -122,7 +123,8 @@ fn evaluate_lease(
     index: usize,
     lease: Option<&NodeLivenessLease>,
 ) -> NodeLiveness {
-    let (before, length) = (pass.nodes.summaries()[index].reachability, pass.observed.timing.lease);
+    let before = pass.nodes.summaries()[index].reachability;
+    let length = pass.observed.timing.lease;
     let (until, reason) = deadline(pass, index, lease);
     if lease.is_some_and(|it| it.closed_at.is_none() && pass.now < it.renewed_at.after(length)) {
         return NodeLiveness {

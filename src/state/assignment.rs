@@ -52,8 +52,8 @@ pub fn for_node(node: NodeId, index: &AssignmentIndex) -> Assignments {
 /// and its volume leases.
 fn own(index: &AssignmentIndex, node: NodeId) -> AssignmentSet {
     let leases = index.volume_leases.get(&node).into_iter().flat_map(|it| it.iter().cloned());
-    let (view, mut items) =
-        (index.view(), leases.map(AssignmentItem::VolumeLease).collect::<Vec<_>>());
+    let view = index.view();
+    let mut items = leases.map(AssignmentItem::VolumeLease).collect::<Vec<_>>();
     for task in view.tasks_on(node) {
         let Some(assigned) = as_assigned(task) else { continue };
         items.push(AssignmentItem::Task(Arc::new(assigned)));

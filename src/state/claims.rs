@@ -33,7 +33,8 @@ impl State {
     /// How a task's node says that it keeps the task from running beside its successor; `None` if the task may run twice.
     #[must_use]
     pub fn fencing_of(&self, task: &Task) -> Option<FencingMode> {
-        let (node, version) = (self.node(task.node?)?, self.spec(task.service, task.spec)?);
+        let node = self.node(task.node?)?;
+        let version = self.spec(task.service, task.spec)?;
         FencingMode::of_task(task, &version.spec, |volume| node.fencing_of(volume))
     }
 

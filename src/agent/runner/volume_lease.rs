@@ -54,8 +54,8 @@ impl TaskRunner {
 
     /// Carries out what the lease of the task's volume demands. Returns whether the runner may take its next step.
     pub(super) async fn enforce_lease(&mut self, wanted: &mut TaskAssignment) -> bool {
-        let (is_paused, state) =
-            (self.status.pause_reason() == Some(PauseReason::LeaseExpired), wanted.lease_state());
+        let is_paused = self.status.pause_reason() == Some(PauseReason::LeaseExpired);
+        let state = wanted.lease_state();
         let is_wanted = wanted.goal <= DesiredTaskState::Run;
         if self.has_started() && self.fencing.lease_end != Some(LeaseEnd::Killed) {
             match state {
@@ -76,7 +76,8 @@ impl TaskRunner {
             }
         }
         if self.fencing.lease_end.is_some() {
-            (wanted.goal, self.drained) = (wanted.goal.max(DesiredTaskState::Stop), true);
+            wanted.goal = wanted.goal.max(DesiredTaskState::Stop);
+            self.drained = true;
         }
         true
     }

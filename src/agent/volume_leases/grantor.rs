@@ -66,7 +66,8 @@ impl LeaseGrantor {
     }
 
     fn publish(&self) {
-        let (set, now) = (self.assignments(), self.agent.deps.env.clock.instant());
+        let set = self.assignments();
+        let now = self.agent.deps.env.clock.instant();
         let mut promises = self.promises();
         let expired = promises.report(
             &self.granted(&set),
@@ -74,14 +75,15 @@ impl LeaseGrantor {
             now,
         );
         self.agent.edit_volume_leases(|it| {
-            (it.promised, it.expired) = (promises.outstanding(now), expired)
+            it.promised = promises.outstanding(now);
+            it.expired = expired;
         });
     }
 
     async fn watch_deadlines(&self) {
         let shared = &self.agent.shared;
-        let (mut sets, mut published) =
-            (shared.assignments.subscribe(), shared.volume_leases.subscribe());
+        let mut sets = shared.assignments.subscribe();
+        let mut published = shared.volume_leases.subscribe();
         loop {
             self.publish();
             let has_deadline = !published.borrow_and_update().promised.is_empty();
@@ -95,7 +97,8 @@ impl LeaseGrantor {
     }
 
     async fn probe_sources(&self) {
-        let (deps, mut sets) = (&self.agent.deps, self.agent.shared.assignments.subscribe());
+        let deps = &self.agent.deps;
+        let mut sets = self.agent.shared.assignments.subscribe();
         loop {
             let set = self.assignments();
             let lost = self.lost_sources(&set);
@@ -131,7 +134,8 @@ impl LeaseGrantor {
         let Some((addr, direct)) = addr.zip(self.agent.deps.link.direct()) else {
             return std::future::pending().await;
         };
-        let (clock, mut failures) = (&self.agent.deps.env.clock, LogThrottle::default());
+        let clock = &self.agent.deps.env.clock;
+        let mut failures = LogThrottle::default();
         loop {
             let served: std::io::Result<()> = async {
                 let listener = direct.listen_at(addr).await?;
@@ -161,7 +165,8 @@ impl LeaseGrantor {
     async fn respond(&self, source: NodeId, mut tunnel: Tunnel) -> Option<()> {
         let VolumeLeaseRequest { mut volumes, release } =
             VolumeLeaseRequest::decode(tunnel.from.next().await.ok()??).ok()?;
-        let (set, clock) = (self.assignments(), &self.agent.deps.env.clock);
+        let set = self.assignments();
+        let clock = &self.agent.deps.env.clock;
         let granted = self.granted(&set);
         volumes
             .retain(|volume| granted.iter().any(|it| it.source == source && it.volume == *volume));

@@ -43,7 +43,8 @@ pub(super) fn writers(shared: &SharedState, set: &AssignmentSet, volume: &str) -
 
 impl LeaseHolder {
     pub(super) fn new(agent: AgentHandle) -> Self {
-        let (env, settings) = (&agent.deps.env, &agent.settings);
+        let env = &agent.deps.env;
+        let settings = &agent.settings;
         let left = settings
             .timing
             .volume_lease
@@ -92,11 +93,13 @@ impl LeaseHolder {
     fn publish(&self) {
         let shared = &self.agent.shared;
         let set = Arc::clone(&shared.assignments.borrow());
-        let (now, leader_until) = (self.agent.deps.env.clock.instant(), self.leader_until());
+        let now = self.agent.deps.env.clock.instant();
+        let leader_until = self.leader_until();
         let is_leaving = *shared.leaving.borrow() != ClusterLeaveProgress::NotLeaving;
         let least = if is_leaving { LeaseState::Released } else { LeaseState::Valid };
         let mut leases = self.leases();
-        let (mut before, mut held) = (std::mem::take(&mut *leases), BTreeMap::new());
+        let mut before = std::mem::take(&mut *leases);
+        let mut held = BTreeMap::new();
         for lease in self.own(&set) {
             let mut state = LeaseState::Valid;
             if lease.standby.is_some() {
@@ -117,8 +120,8 @@ impl LeaseHolder {
     }
 
     async fn renew_with_standby_nodes(&self) {
-        let (clock, mut published) =
-            (&self.agent.deps.env.clock, self.agent.shared.volume_leases.subscribe());
+        let clock = &self.agent.deps.env.clock;
+        let mut published = self.agent.shared.volume_leases.subscribe();
         loop {
             join_all(
                 self.due_requests()

@@ -43,7 +43,8 @@ impl Promises {
         if std::mem::take(&mut promise.is_reported_expired) {
             promise.refused_until = now.after(WITHDRAWAL_DELAY);
         }
-        (promise.until, promise.renewed_at) = (now.after(self.expiry), time);
+        promise.until = now.after(self.expiry);
+        promise.renewed_at = time;
         promise.released_until = Instant::default();
         now >= promise.refused_until
     }

@@ -29,11 +29,13 @@ impl AgentHandle {
 
     /// Stops the writers of the volumes with failover, and waits until the standby copies have their last writes.
     pub(crate) async fn hand_over_volumes(&self) {
-        let (shared, clock) = (&self.shared, &self.deps.env.clock);
+        let shared = &self.shared;
+        let clock = &self.deps.env.clock;
         if self.leases_with_standby(&shared.assignments.borrow()).next().is_none() {
             return;
         }
-        let (mut connected, own) = (shared.connected.subscribe(), *shared.addr.borrow());
+        let mut connected = shared.connected.subscribe();
+        let own = *shared.addr.borrow();
         let is_connected =
             async { connected.wait_for(|it| it.is_some_and(|it| it.ip() != own)).await.is_ok() };
         if clock.timeout(CONNECT_TIMEOUT, is_connected).await != Ok(true) {
@@ -42,8 +44,8 @@ impl AgentHandle {
             );
         }
         shared.leaving.send_replace(ClusterLeaveProgress::StoppingTasks);
-        let (mut changes, mut sets) =
-            (shared.task_changes.subscribe(), shared.assignments.subscribe());
+        let mut changes = shared.task_changes.subscribe();
+        let mut sets = shared.assignments.subscribe();
         let has_writers = || {
             let set = shared.assignments.borrow().clone();
             self.leases_with_standby(&set).any(|it| !writers(shared, &set, &it.volume).is_empty())

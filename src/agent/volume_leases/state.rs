@@ -28,7 +28,8 @@ impl HeldLease {
     pub(super) fn grant(&mut self, until: Instant, now: Instant) {
         self.granted_until = self.granted_until.max(until);
         if now < until && self.state == LeaseState::Expired {
-            (self.state, self.leader_back_since) = (LeaseState::Valid, None);
+            self.state = LeaseState::Valid;
+            self.leader_back_since = None;
         }
     }
 

@@ -52,7 +52,8 @@ impl FailoverGroups {
         scope: &AsyncTaskScope,
     ) -> Duration {
         let steady_for = self.steady.observe(&*app.env.clock, store.clock_lag());
-        let (view, mut earlier) = (store.view(), std::mem::take(&mut self.attempts));
+        let view = store.view();
+        let mut earlier = std::mem::take(&mut self.attempts);
         let mut pause = Duration::MAX;
         for group in FailoverGroup::all(&view) {
             let key = FailoverGroupKey {
@@ -208,9 +209,11 @@ fn failover_changes(
     let to = view.node(plan.to).ok_or_else(changed_meanwhile)?;
     let by = app.control.state().node.ok_or_else(Error::no_leader)?;
     let switch = VolumeCutover { from: group.node, by, rate: 0, constraints: Vec::new() };
-    let (mut changes, mut events) = (Vec::new(), Vec::new());
+    let mut changes = Vec::new();
+    let mut events = Vec::new();
     for copy in group.copies() {
-        let (at, from_host) = (app.env.clock.now(), view.data().host(copy));
+        let at = app.env.clock.now();
+        let from_host = view.data().host(copy);
         let FailoverPlan { copied, lost_at, fenced_at, .. } = plan;
         let fenced_at = view.format().has(Format::FAILOVER_FENCING_TIME).then_some(fenced_at);
         let record = FailoverRecord { at, from_host, copied, lost_at, fenced_at };

@@ -32,7 +32,8 @@ impl ScheduledCopies {
         if due.is_empty() {
             return;
         }
-        let (app, store) = (app.clone(), store.clone());
+        let app = app.clone();
+        let store = store.clone();
         scope.spawn("standby", async move {
             // One after the other: a container with two volumes would resume while the second one is still read.
             for claim in due {

@@ -21,7 +21,8 @@ impl SteadyClock {
     }
 
     pub(super) fn observe(&mut self, clock: &dyn Clock, lag: Duration) -> Duration {
-        let (wall, instant) = (clock.now(), clock.instant());
+        let wall = clock.now();
+        let instant = clock.instant();
         let (last_wall, last_instant) = std::mem::replace(&mut self.last, (wall, instant));
         let step = wall.since(last_wall.after(instant.since(last_instant)));
         if step > MAX_CLOCK_STEP || lag > CLOCK_TOLERANCE {

@@ -26,7 +26,8 @@ impl AgentSession {
     /// No heartbeat is acknowledged before the first assignments are sent: an agent that does not know yet that its
     /// at-most-once tasks were given up must still stop them by itself.
     pub(super) async fn handle_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), Status> {
-        let (node, reporter) = (self.peer.node, &self.shared.reporter);
+        let node = self.peer.node;
+        let reporter = &self.shared.reporter;
         let applied = heartbeat.applied.map(|it| self.confirmations.record_applied(it.into()));
         reporter.renew(node, self.id, applied);
         self.drains = heartbeat.drains;

@@ -29,7 +29,9 @@ impl AgentSession {
 
     /// Reports the end of the session to the leader.
     pub(super) async fn report_end(self) {
-        let (node, session, shared) = (self.peer.node, self.id, self.shared.clone());
+        let node = self.peer.node;
+        let session = self.id;
+        let shared = self.shared.clone();
         if self.silent_for() < self.timing.lease.min(PING_INTERVAL) {
             return shared.reporter.close(node, session);
         }

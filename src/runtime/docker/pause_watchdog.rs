@@ -172,8 +172,9 @@ impl DockerRuntime {
         watchdog: UnixStream,
         pause: &TemporaryPause,
     ) -> io::Result<()> {
-        let (clock, mut watchdog, mut line) =
-            (&self.env.clock, BufReader::new(watchdog), String::new());
+        let clock = &self.env.clock;
+        let mut watchdog = BufReader::new(watchdog);
+        let mut line = String::new();
         let read = clock.timeout(WATCHDOG_TIMEOUT, watchdog.read_line(&mut line)).await;
         if read.map_err(|_| io::ErrorKind::TimedOut)?? == 0 {
             return Err(io::Error::other("it has exited"));

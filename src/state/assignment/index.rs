@@ -73,8 +73,8 @@ impl AssignmentIndex {
             self.payload_generation = self.generation;
         }
         let generation = Arc::new(self.generation);
-        let (mut nodes, leases) =
-            (nodes_with_changed_tasks(view, &before), self.volume_leases.clone());
+        let mut nodes = nodes_with_changed_tasks(view, &before);
+        let leases = self.volume_leases.clone();
         volume_leases::update(&mut self.volume_leases, view, &before);
         nodes.extend(self.volume_leases.differences(&leases));
         for node in nodes {

@@ -53,7 +53,8 @@ fn may_differ(view: &View, before: &View) -> bool {
 fn lease_of(state: &State, claim: &VolumeClaim) -> Option<VolumeLease> {
     let cluster = state.cluster.as_ref().filter(|it| it.format.has(Format::VOLUME_LEASES))?;
     let supports = |id| state.node(id).filter(|it| it.agent_supports(Format::VOLUME_LEASES));
-    let (source, service) = (supports(claim.node)?, state.service_named(&claim.service)?);
+    let source = supports(claim.node)?;
+    let service = state.service_named(&claim.service)?;
     let mut versions = state.specs.range((service.id, 0)..=(service.id, u64::MAX));
     // A reserved claim is given up if its node is lost, so that a successor may start anywhere.
     let has_data = !claim.detached && claim.presence > VolumeExistenceCertainty::Reserved;

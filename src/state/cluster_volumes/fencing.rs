@@ -40,7 +40,8 @@ impl State {
         let keeps_tasks = is_in_use
             && node.status.reason() == Some(UnreachableReason::DaemonClosed)
             || attachment.users.values().any(|it| !it.is_self_fencing);
-        let (host, driver) = (node.title(), &volume.spec.driver);
+        let host = node.title();
+        let driver = &volume.spec.driver;
         let reason = if keeps_tasks {
             "a task may still run there".to_owned()
         } else if self.csi_plugin_fences(driver) {
@@ -85,7 +86,8 @@ impl State {
 /// If a recovery has paused a volume, returns for which node, and what to do.
 #[must_use]
 pub fn wait_for_removed_node(volume: &ClusterVolume) -> Option<String> {
-    let (host, name) = (volume.status.paused_for_host.as_ref()?, &volume.spec.name);
+    let host = volume.status.paused_for_host.as_ref()?;
+    let name = &volume.spec.name;
     Some(format!(
         "{host}, which a recovery has removed (it may still write): run `swarm leave --force` there or make sure that it is \
          off; then an admin runs `swarm volume update --availability active {name}`"

@@ -308,7 +308,8 @@ impl<'a> FailoverGroup<'a> {
     }
 
     fn has_last_writes(&self) -> bool {
-        let (standby, source) = (self.standby(), self.state.node(self.node));
+        let standby = self.standby();
+        let source = self.state.node(self.node);
         self.writers_stopped_at().is_some()
             && standby.zip(source).is_some_and(|(it, source)| it.has_last_writes_of(source))
     }
@@ -340,7 +341,8 @@ impl<'a> FailoverGroup<'a> {
 #[must_use]
 pub fn standby_on(claim: &VolumeClaim, node: &Node, policy: FailoverPolicy) -> StandbyCopy {
     let known = claim.standby.clone().filter(|it| it.is_for_failover && it.node == node.id);
-    let (every, rate) = (policy.every.as_secs(), policy.rate);
+    let every = policy.every.as_secs();
+    let rate = policy.rate;
     StandbyCopy { every, rate, is_for_failover: true, ..known.unwrap_or_default() }.on_node(node)
 }
 

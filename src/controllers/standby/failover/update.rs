@@ -29,7 +29,8 @@ pub(super) async fn run(
     group: &FailoverGroup<'_>,
     update: StandbyUpdate,
 ) -> Result<(), Error> {
-    let (to, origin) = (update.to, ChangeOrigin::daemon());
+    let to = update.to;
+    let origin = ChangeOrigin::daemon();
     let after_shutdown = group.writers_stopped_at();
     let as_of = stage_all(app, key, group, update).await?;
     let Some(unfit) = update.replaces else {

@@ -56,7 +56,8 @@ pub(super) struct EndpointServingStatusResolver<'a> {
 impl<'a> EndpointServingStatusResolver<'a> {
     pub(super) fn of(view: &'a View, service: &Service, spec: &ServiceSpec) -> Self {
         let candidates = || view.tasks_of(service.id).filter(|task| is_eligible_for_traffic(task));
-        let (mut best, mut worst) = (None, HostReachability::Reachable);
+        let mut best = None;
+        let mut worst = HostReachability::Reachable;
         for host in candidates().map(|task| condition(view, task)) {
             (best, worst) = (Some(best.map_or(host, |known| host.min(known))), worst.max(host));
         }

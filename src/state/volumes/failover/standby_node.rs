@@ -65,7 +65,8 @@ impl<'a> FailoverGroup<'a> {
     /// # Errors
     /// Returns the reason why it cannot.
     pub fn check_standby_node(&self, node: &Node) -> Result<(), String> {
-        let (data, host) = (self.state.data(), node.title());
+        let data = self.state.data();
+        let host = node.title();
         if !node.takes_tasks() {
             return Err(format!("{host} takes no tasks"));
         }
