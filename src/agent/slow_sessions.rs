@@ -13,27 +13,35 @@ const MEMORY: Duration = Duration::from_secs(60);
 /// How often the timeouts double at most.
 const MAX_DOUBLINGS: u32 = 4;
 
-/// The number of sessions in a row that have ended for a slow manager, and when the last one did.
+/// The recent sessions that have ended for a slow manager.
 #[derive(Debug, Default)]
-pub(super) struct SlowSessions(Mutex<(u32, Instant)>);
+pub(super) struct SlowSessions(Mutex<History>);
+
+#[derive(Debug, Default)]
+struct History {
+    /// The number of slow sessions in a row, up to `MAX_DOUBLINGS`.
+    count: u32,
+    last_ended_at: Instant,
+}
 
 impl SlowSessions {
-    fn recent(&self, now: Instant) -> MutexGuard<'_, (u32, Instant)> {
+    fn recent(&self, now: Instant) -> MutexGuard<'_, History> {
         let mut known = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if now.since(known.1) > MEMORY {
-            known.0 = 0;
+        if now.since(known.last_ended_at) > MEMORY {
+            known.count = 0;
         }
         known
     }
 
     pub(super) fn record(&self, now: Instant) {
         let mut known = self.recent(now);
-        *known = (MAX_DOUBLINGS.min(known.0 + 1), now);
+        known.count = MAX_DOUBLINGS.min(known.count + 1);
+        known.last_ended_at = now;
     }
 
     /// The factor by which the agent lengthens its timeouts for managers.
     pub(super) fn multiplier(&self, now: Instant) -> u32 {
-        1 << self.recent(now).0
+        1 << self.recent(now).count
     }
 }
 
