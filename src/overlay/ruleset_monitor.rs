@@ -1,5 +1,7 @@
 //! Notices the changes that other programs make to nftables, and so to iptables unless that is the legacy variant.
 
+use std::ops::Range;
+
 use rtnetlink::sys::protocols::NETLINK_NETFILTER;
 
 use super::Error;
@@ -10,6 +12,10 @@ use super::rules::TABLE;
 
 /// `NFNLGRP_NFTABLES`.
 const GROUP: u32 = 7;
+/// The position of `nlmsg_type` in `struct nlmsghdr`, with which a message begins.
+const MESSAGE_TYPE_FIELD: Range<usize> = 4..6;
+/// The attributes follow `struct nlmsghdr` (16 bytes) and `struct nfgenmsg` (4 bytes).
+const ATTRIBUTES_OFFSET: usize = 20;
 /// The message types for added and deleted rules, and for the end of a transaction.
 const RULE_MESSAGES: [u16; 2] = [10 << 8 | 6, 10 << 8 | 8];
 const END_MESSAGE: u16 = 10 << 8 | 15;
@@ -53,9 +59,11 @@ impl RulesetMonitor {
 }
 
 fn classify(message: &[u8]) -> RulesetChange {
-    let kind = message.get(4..6).map_or(END_MESSAGE, |it| u16::from_ne_bytes([it[0], it[1]]));
+    let kind = message
+        .get(MESSAGE_TYPE_FIELD)
+        .map_or(END_MESSAGE, |it| u16::from_ne_bytes([it[0], it[1]]));
     let name = |wanted| {
-        let bytes = attribute(message.get(20..)?, wanted)?;
+        let bytes = attribute(message.get(ATTRIBUTES_OFFSET..)?, wanted)?;
         std::str::from_utf8(bytes.strip_suffix(&[0])?).ok()
     };
     let is_rule = RULE_MESSAGES.contains(&kind);
