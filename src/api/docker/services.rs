@@ -132,8 +132,8 @@ pub(crate) async fn import(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let ServiceImportRequest { spec, replicas, virtual_ips } = serde_json::from_slice(&body)
-        .map_err(|error| Error::bad_request(format!("invalid import: {error}")))?;
+    let ServiceImportRequest { spec, replicas, virtual_ips } =
+        extract::decode_named(&body, "import")?;
     let draft = services::draft(&ctx.app, &req.by)
         .await?
         .importing(&req.by, services::ServiceImport { replicas, virtual_ips })?;

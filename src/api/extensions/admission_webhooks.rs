@@ -80,8 +80,7 @@ pub(crate) async fn preview(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let request: MutationPreviewRequest = serde_json::from_slice(&body)
-        .map_err(|error| Error::bad_request(format!("invalid preview request: {error}")))?;
+    let request: MutationPreviewRequest = extract::decode_named(&body, "preview request")?;
     let app = ctx.app.for_dry_run(&BTreeSet::new()).await?;
     let mut response = MutationPreviewResponse::default();
     for body in &request.specs {

@@ -9,7 +9,6 @@ use axum::response::Response;
 use bytes::Bytes;
 use futures::StreamExt as _;
 use http::StatusCode;
-use serde::de::DeserializeOwned;
 use serde_json::json;
 use swarm_api_types::cluster_images::{
     BlobLookupRequest, BlobLookupResponse, BlobUploadStatus, CommitImageRequest,
@@ -36,7 +35,8 @@ pub(crate) async fn lookup(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let BlobLookupRequest { repository, diff_ids, configs } = decode(&body)?;
+    let BlobLookupRequest { repository, diff_ids, configs } =
+        extract::typed(extract::parsed(&body)?)?;
     let push = ImagePush::authorize(&ctx.app, &req.by.caller, repository).await?;
     let PresentBlobs { layers, configs } = push.lookup(&diff_ids, &configs).await?;
     Ok(answer(StatusCode::OK, &BlobLookupResponse { layers, configs }))
@@ -89,7 +89,7 @@ pub(crate) async fn commit(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let CommitImageRequest { repository, tag, content } = decode(&body)?;
+    let CommitImageRequest { repository, tag, content } = extract::typed(extract::parsed(&body)?)?;
     let push = ImagePush::authorize(&ctx.app, &req.by.caller, repository).await?;
     let image = push.commit(&req.by, tag, content).await?;
     let holders = host_names(&ctx.store()?.view(), image.holders);
@@ -159,12 +159,6 @@ fn host_names(view: &View, nodes: impl IntoIterator<Item = NodeId>) -> Vec<Strin
 
 fn parse_reference(image: &str) -> Result<Option<ClusterImageReference>, Error> {
     ClusterImageReference::parse(image).map_err(|error| Error::bad_request(error.to_string()))
-}
-
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
-    let value = serde_json::from_slice(body)
-        .map_err(|error| Error::bad_request(extract::go_json_error(body, &error)))?;
-    extract::typed(value)
 }
 
 fn parameter<T: FromStr<Err: Display>>(req: &ApiRequest, name: &str) -> Result<T, Error> {

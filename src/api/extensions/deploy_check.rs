@@ -35,8 +35,7 @@ pub(crate) async fn check(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let request: DeployCheckRequest = serde_json::from_slice(&body)
-        .map_err(|error| Error::bad_request(format!("invalid deployment: {error}")))?;
+    let request: DeployCheckRequest = extract::decode_named(&body, "deployment")?;
     let names = request.steps.iter().map(|step| step.name.as_str()).collect();
     let app = ctx.app.for_dry_run(&names).await?;
     // With an idempotency key, all objects of a kind would get the same ID.

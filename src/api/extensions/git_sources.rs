@@ -4,7 +4,6 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::{HeaderMap, StatusCode};
-use serde::de::DeserializeOwned;
 use swarm_api_types::git_sources::{
     ApiGitSource, GitCheckResponse, GitPauseRequest, GitSourcesResponse, GitWebhookSecretResponse,
 };
@@ -19,15 +18,11 @@ use swarm_state::View;
 
 use crate::context::{HandlerContext, json};
 use crate::error::Error;
-use crate::protocol::extract::ApiRequest;
+use crate::protocol::extract::{self, ApiRequest};
 use crate::protocol::json_response::SnapshotResponse as _;
 
 /// The error of a failed deployment for callers who may not read the stack's files, which the real one may quote.
 const HIDDEN_ERROR: &str = "the deployment has failed: only deployers of the stack can see why";
-
-fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(body).map_err(|error| Error::bad_request(error.to_string()))
-}
 
 fn shown(view: &View, caller: &Caller, source: &GitSource) -> ApiGitSource {
     let (mut spec, mut status) = (source.spec.clone(), source.status.clone());
@@ -96,7 +91,7 @@ pub(crate) async fn follow(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let check = git_sources::follow(&ctx.app, &req.by, &stack, decode(&body)?).await?;
+    let check = git_sources::follow(&ctx.app, &req.by, &stack, extract::decode(&body)?).await?;
     Ok(json(StatusCode::OK, &GitCheckResponse { check }))
 }
 
@@ -117,7 +112,7 @@ pub(crate) async fn pause(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<StatusCode, Error> {
-    let GitPauseRequest { reason } = decode(&body)?;
+    let GitPauseRequest { reason } = extract::decode(&body)?;
     git_sources::pause(&ctx.app, &req.by, &stack, reason).await?;
     Ok(StatusCode::NO_CONTENT)
 }

@@ -27,7 +27,7 @@ use crate::docker::engine::MAX_RESPONSE_BYTES;
 use crate::docker::service_logs::frame;
 use crate::docker::task_containers;
 use crate::error::Error;
-use crate::protocol::extract::{ApiRequest, MAX_BODY_BYTES};
+use crate::protocol::extract::{self, ApiRequest, MAX_BODY_BYTES};
 
 /// How often an idle connection gets a heartbeat. A write that fails reveals a client that has vanished.
 const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(5);
@@ -57,8 +57,7 @@ pub(crate) async fn run(
     let client = hyper::upgrade::on(&mut request);
     let body = axum::body::to_bytes(request.into_body(), MAX_BODY_BYTES).await;
     let body = body.map_err(|error| Error::bad_request(error.to_string()))?;
-    let body: RunOneOffRequest =
-        serde_json::from_slice(&body).map_err(|error| Error::bad_request(error.to_string()))?;
+    let body: RunOneOffRequest = extract::decode(&body)?;
     let command = OneOffCommand {
         arguments: body.cmd,
         entrypoint: body.entrypoint,

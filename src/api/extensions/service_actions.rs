@@ -55,9 +55,7 @@ async fn decode(
     service: String,
     body: &[u8],
 ) -> Result<(ServiceActionRequest, Option<String>), Error> {
-    let value = serde_json::from_slice(body)
-        .map_err(|error| Error::bad_request(extract::go_json_error(body, &error)))?;
-    let ServiceActionBody { action, version } = extract::typed(value)?;
+    let ServiceActionBody { action, version } = extract::typed(extract::parsed(body)?)?;
     let (mut distribution, mut warning) = (None, None);
     if let Some(image) = image_to_resolve(&action) {
         distribution = inspect_distribution(ctx, &image).await;

@@ -22,11 +22,11 @@ use swarm_domain::stack::{DeployFile, MAX_DEPLOY_FILES_BYTES, StackSnapshot};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 
-use super::stack_history::{changed_services, decode, deploy_number, summary};
+use super::stack_history::{changed_services, deploy_number, summary};
 use super::stack_job_runner::{StackJobCaller, StackJobPermit};
 use crate::context::{HandlerContext, json};
 use crate::error::Error;
-use crate::protocol::extract::ApiRequest;
+use crate::protocol::extract::{self, ApiRequest};
 use crate::protocol::json_response::SnapshotResponse as _;
 use crate::server::access::redacted;
 
@@ -52,7 +52,7 @@ pub(crate) async fn plan(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let change: StackChange = decode(&body)?;
+    let change: StackChange = extract::decode_named(&body, "request body")?;
     check_change(&ctx, &stack, &change).await?;
     let job = StackJob { stack, operation: StackJobOperation::Plan(change) };
     let plan = AdmittedStackJob::new(&ctx, job, caller, &req)?.compute(&ctx).await?;
@@ -67,7 +67,7 @@ pub(crate) async fn apply(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let request: ApplyStackChangeRequest = decode(&body)?;
+    let request: ApplyStackChangeRequest = extract::decode_named(&body, "request body")?;
     check_change(&ctx, &stack, &request.change).await?;
     let job = StackJob { stack, operation: StackJobOperation::Apply(request) };
     let job = AdmittedStackJob::new(&ctx, job, caller, &req)?;

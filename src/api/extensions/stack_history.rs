@@ -6,7 +6,6 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use serde::de::DeserializeOwned;
 use swarm_api_types::stack_history::{
     BeginDeployRequest, BeginDeployResponse, DeployFilesResponse, DeploySummary, RecentDeploy,
     RecentDeploysResponse, StackHistoryResponse, StackSnapshotResponse,
@@ -22,7 +21,7 @@ use swarm_state::View;
 
 use crate::context::HandlerContext;
 use crate::error::Error;
-use crate::protocol::extract::ApiRequest;
+use crate::protocol::extract::{self, ApiRequest};
 use crate::protocol::json_response::{SnapshotResponse as _, json};
 
 /// The number of deployments that `GET /x/v1/deploys` returns by default.
@@ -35,7 +34,8 @@ pub(crate) async fn begin(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let BeginDeployRequest { source, files, planned_after } = decode(&body)?;
+    let BeginDeployRequest { source, files, planned_after } =
+        extract::decode_named(&body, "request body")?;
     let new = NewDeploy { source, files, planned_after };
     let number = stack_history::begin_deploy(&ctx.app, &req.by, &stack, new).await?;
     Ok(json(StatusCode::CREATED, &BeginDeployResponse { number }))
@@ -48,7 +48,8 @@ pub(crate) async fn report(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let (number, progress) = (deploy_number(&number)?, decode(&body)?);
+    let (number, progress) =
+        (deploy_number(&number)?, extract::decode_named(&body, "request body")?);
     stack_history::report_progress(&ctx.app, &req.by, &stack, number, &progress).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
@@ -190,9 +191,4 @@ pub(crate) fn deploy_number(text: &str) -> Result<DeployNumber, Error> {
     text.parse().map_err(|_| {
         Error::bad_request(format!("invalid deployment {text:?}: use its number, such as 3"))
     })
-}
-
-pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
-    serde_json::from_slice(body)
-        .map_err(|error| Error::bad_request(format!("invalid request body: {error}")))
 }

@@ -148,7 +148,18 @@ pub(crate) fn normalised(mut value: Value, schema: Schema) -> Result<Value, Erro
     Ok(value)
 }
 
-fn parsed(body: &[u8]) -> Result<Value, Error> {
+/// Deserializes a JSON request body whose field names must be spelled exactly.
+pub(crate) fn decode<T: DeserializeOwned>(body: &[u8]) -> Result<T, Error> {
+    serde_json::from_slice(body).map_err(|error| Error::bad_request(error.to_string()))
+}
+
+/// Deserializes a body like [`decode`], and calls it `what` in the error message.
+pub(crate) fn decode_named<T: DeserializeOwned>(body: &[u8], what: &str) -> Result<T, Error> {
+    decode(body).map_err(|error| Error::bad_request(format!("invalid {what}: {}", error.message)))
+}
+
+/// Parses a JSON request body, with Go's messages for syntax errors.
+pub(crate) fn parsed(body: &[u8]) -> Result<Value, Error> {
     serde_json::from_slice(body).map_err(|error| Error::bad_request(go_json_error(body, &error)))
 }
 
