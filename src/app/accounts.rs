@@ -18,7 +18,7 @@ use swarm_state::{Change, Object, Precondition, State};
 
 use super::error::Error;
 use super::node_control::ClientCertificate;
-use super::{App, ChangeOrigin, RequestStateSnapshot, admit};
+use super::{App, ChangeOrigin, RequestStateSnapshot, formats};
 
 /// The prefix of every API token, by which people and secret scanners recognise one.
 const TOKEN_PREFIX: &str = "swt_";
@@ -45,15 +45,15 @@ async fn change(
 ) -> Result<(), Error> {
     let decide = |read: &RequestStateSnapshot| {
         // A manager of an older release would let Docker clients drop the fields that they do not know.
-        admit::require_format(&read.view, Format::ACCESS, "accounts")?;
+        formats::require_format(&read.view, Format::ACCESS, "accounts")?;
         let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
         let mut access = access(&read.view);
         edit(&mut access).map_err(Error::invalid)?;
         if has_exec_grant(&access) {
-            admit::require_format(&read.view, Format::EXEC_GRANTS, "grants with --exec")?;
+            formats::require_format(&read.view, Format::EXEC_GRANTS, "grants with --exec")?;
         }
         if access.providers.iter().any(|provider| !provider.scopes.is_empty()) {
-            admit::require_format(&read.view, Format::OIDC_SCOPES, "providers with --scopes")?;
+            formats::require_format(&read.view, Format::OIDC_SCOPES, "providers with --scopes")?;
         }
         if cluster.spec.access.as_ref() == Some(&access) {
             return Ok(Vec::new());

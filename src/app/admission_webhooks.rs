@@ -15,7 +15,7 @@ use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
 use swarm_domain::{Cluster, Format, Service, ServiceId, ServiceSpec};
 use swarm_state::{Change, Object, Precondition, State};
 
-use super::{App, ChangeOrigin, Error, RequestStateSnapshot, admit};
+use super::{App, ChangeOrigin, Error, RequestStateSnapshot, formats, spec_resolution};
 
 /// Returns the admission webhooks of the cluster, sorted by name.
 pub fn list(state: &State) -> &[AdmissionWebhook] {
@@ -25,7 +25,7 @@ pub fn list(state: &State) -> &[AdmissionWebhook] {
 /// Adds an admission webhook, or replaces the one with the same name.
 pub async fn set(app: &App, by: &ChangeOrigin, webhook: &AdmissionWebhook) -> Result<(), Error> {
     let decide = |read: &RequestStateSnapshot| {
-        admit::require_format(&read.view, Format::ADMISSION_WEBHOOKS, "admission webhooks")?;
+        formats::require_format(&read.view, Format::ADMISSION_WEBHOOKS, "admission webhooks")?;
         edit_cluster(&read.view, |spec| {
             spec.set_admission_webhook(webhook.clone()).map_err(Error::invalid)
         })
@@ -77,7 +77,7 @@ pub async fn preview_mutation(
     }
     // The spec may refer to objects that the deployment has yet to create, or that the caller may not see.
     let mut resolved = spec.clone();
-    if admit::resolve(&view, &mut resolved).is_err() {
+    if spec_resolution::resolve(&view, &mut resolved).is_err() {
         return Ok(Some(spec));
     }
     let id = service.map_or_else(|| ServiceId::from_bytes([0; 16]), |it| it.id);

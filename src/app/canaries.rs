@@ -1,48 +1,15 @@
-//! Admits canaries, and applies the changes of a service to its managed canary in the same commit.
+//! Applies the changes of a service to its managed canary in the same commit.
 
 use swarm_domain::labels::{API, PRIORITY, TOLERATE};
 use swarm_domain::{Service, ServiceSpec};
 use swarm_state::{Change, State};
 
-use super::error::{Error, GrpcStatusCode};
+use super::error::Error;
 use super::{RequestStateSnapshot, services};
 
 /// The labels with which an admin grants a service privileges. Changes to these labels are also applied to the service's
 /// managed canary (the canary service that the cluster manages for it).
 const PRIVILEGE_LABELS: [&str; 3] = [API, PRIORITY, TOLERATE];
-
-/// Validates the spec of a canary service. The spec is rejected if the primary service cannot have that canary, or if a
-/// canary that the cluster manages would have too few replicas for its share of the traffic. Problems that the canary's
-/// current spec already has do not block an update.
-pub(super) fn check(
-    state: &State,
-    spec: &ServiceSpec,
-    current: Option<&ServiceSpec>,
-) -> Result<(), Error> {
-    let (Some(canary), name) = (spec.canary(), &spec.name) else { return Ok(()) };
-    let (before, of) = (current.and_then(ServiceSpec::canary), &canary.of);
-    if let Err(reason) = state.resolve_canary(spec)
-        && before.as_ref().is_none_or(|it| it.of != *of)
-    {
-        let text = format!("{name} cannot be a canary of {of}: {reason}");
-        return Err(Error::control(GrpcStatusCode::InvalidArgument, text));
-    }
-    let is_scaled = before.as_ref() == Some(&canary)
-        && current.is_some_and(|current| current.replicas() != spec.replicas());
-    let primary = state.primary_of_managed(spec).filter(|it| it.service.autoscale.is_none());
-    let share = primary.and_then(|it| it.spec.replicas()).map(|count| canary.share_of(count));
-    match share.zip(spec.replicas()) {
-        Some((share, requested @ 1..)) if is_scaled && requested < share => {
-            let text = format!(
-                "{name} gets {}% of the traffic of {of}, so it needs at least {share} replicas: \
-                 lower its share with `swarm service update --canary SHARE {of}`",
-                canary.percent
-            );
-            Err(Error::control(GrpcStatusCode::FailedPrecondition, text))
-        }
-        Some(_) | None => Ok(()),
-    }
-}
 
 /// Returns the state change that removes the canary service which the cluster manages for a service, if there is one.
 pub(super) fn removal(state: &State, primary: &Service) -> Option<Change> {

@@ -195,14 +195,14 @@ pub async fn update(
         check_ingress_nodes(&read.view, &spec)?;
     }
     if spec.mounts_node_socket() && !cluster.spec.mounts_node_socket() {
-        super::admit::require_format(
+        super::formats::require_format(
             &read.view,
             Format::NODE_SOCKET,
             "mounts of the node's socket",
         )?;
     }
     if spec.guard_own_host == Some(false) {
-        super::admit::require_format(
+        super::formats::require_format(
             &read.view,
             Format::OPEN_OWN_HOST,
             "open ports of the own host",
@@ -262,7 +262,7 @@ fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
 
 /// Checks that some node would still serve published ports and routes.
 fn check_ingress_nodes(view: &View, spec: &ClusterSpec) -> Result<(), Error> {
-    super::admit::require_format(view, Format::INGRESS_NODES, "ingress constraints")?;
+    super::formats::require_format(view, Format::INGRESS_NODES, "ingress constraints")?;
     let ingress = spec.ingress_nodes();
     if view.nodes.values().any(|node| ingress.contains(node)) {
         return Ok(());

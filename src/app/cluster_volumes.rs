@@ -15,7 +15,7 @@ use swarm_domain::{ClusterVolumeId, Format, Meta, Node, Revision};
 use swarm_state::cluster_volumes::fencing::wait_for_removed_node;
 use swarm_state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
 
-use super::admit::require_format;
+use super::formats::require_format;
 use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, lookup};
 
 /// How long a request waits for a plugin to delete a volume or a snapshot.

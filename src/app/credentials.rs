@@ -11,8 +11,9 @@ use swarm_domain::container::registry::registry_of;
 use swarm_domain::{Format, ServiceId, ServiceSpec, SpecVersion};
 use swarm_state::{Change, Object, Precondition, State};
 
-use super::admit::{require_format, set_registry_auth};
+use super::admit::set_registry_auth;
 use super::error::{Error, ErrorKind};
+use super::formats::require_format;
 use super::{App, Caller, ChangeOrigin};
 
 /// Replaces the credentials for a registry. Returns the names of the services that use them.

@@ -8,8 +8,8 @@ use swarm_domain::route::dashboard::parse_host;
 use swarm_domain::{Cluster, Format, Timestamp};
 use swarm_state::{Change, Object, Precondition, State};
 
-use super::admit::require_format;
 use super::error::{Error, GrpcStatusCode};
+use super::formats::require_format;
 use super::{App, ChangeOrigin, RequestStateSnapshot};
 
 /// How long the nodes may take to apply the dashboard's route.

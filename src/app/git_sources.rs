@@ -13,7 +13,7 @@ use swarm_domain::{Format, GitSourceId, Meta};
 use swarm_env::crypto;
 use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
-use super::admit::require_format;
+use super::formats::require_format;
 use super::{App, Caller, ChangeOrigin, Error};
 
 /// Whether a requested check deploys a commit that was tried before.

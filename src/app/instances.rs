@@ -13,8 +13,9 @@ use swarm_domain::service::instance::{
 use swarm_domain::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Timestamp};
 use swarm_state::{Change, Object, Precondition, State};
 
-use super::admit::{require_format, require_networks_format, resolve};
 use super::error::{Error, ErrorKind, GrpcStatusCode};
+use super::formats::{require_format, require_networks_format};
+use super::spec_resolution::resolve;
 use super::{App, ChangeOrigin, MAX_ATTEMPTS, RequestStateSnapshot, lookup, services};
 
 /// The minimum length of an ID prefix by which `DELETE /api/services/{id}` removes a service. A shorter text may be the ID

@@ -25,6 +25,7 @@ mod encryption;
 mod error;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixtures;
+mod formats;
 pub mod git_sources;
 mod image_volumes;
 pub mod images;
@@ -47,6 +48,7 @@ pub mod service_actions;
 mod service_import;
 pub mod services;
 pub mod slots;
+mod spec_resolution;
 pub mod stack_history;
 mod time_zones;
 pub mod usage;

@@ -9,8 +9,8 @@ use swarm_domain::{Format, Labels, Network, NetworkId};
 use swarm_state::State;
 use swarm_state::network::subnets::{VNIS, host};
 
-use super::admit::require_format;
 use super::error::{Error, GrpcStatusCode};
+use super::formats::require_format;
 
 /// The names of the engine's predefined networks.
 const PREDEFINED: [&str; 3] = ["bridge", "host", "none"];

@@ -12,7 +12,7 @@ use swarm_domain::{Format, Service, ServiceSpec};
 use swarm_state::{Change, Object, Precondition, State};
 
 use super::error::Error;
-use super::{App, ChangeOrigin, RequestStateSnapshot, admit, lookup};
+use super::{App, ChangeOrigin, RequestStateSnapshot, formats, lookup};
 
 /// Adds a network policy rule to a service. An allow rule replaces the matching deny rule, and vice versa.
 pub async fn add(app: &App, by: &ChangeOrigin, text: &str, rule: NetworkRule) -> Result<(), Error> {
@@ -34,7 +34,7 @@ pub async fn add(app: &App, by: &ChangeOrigin, text: &str, rule: NetworkRule) ->
                  the service";
             return Err(Error::invalid(text));
         }
-        admit::require_format(&read.view, Format::NETWORK_RULES, "network policies")?;
+        formats::require_format(&read.view, Format::NETWORK_RULES, "network policies")?;
         let is_opposite = |it: &NetworkRule| {
             (&it.from, &it.to, it.port) == (&rule.from, &rule.to, rule.port)
                 && it.verdict != rule.verdict

@@ -19,7 +19,7 @@ use tokio::sync::watch;
 
 use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
-use super::{App, ChangeOrigin, RequestStateSnapshot, admit, lookup, services};
+use super::{App, ChangeOrigin, RequestStateSnapshot, admit, formats, lookup, services};
 
 /// How long the end of a session waits for the removal of its task.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(5);
@@ -99,7 +99,7 @@ fn build(
     let name = &original.name;
     let slot = resolve_slot(view, original, &current.spec, request.slot.as_deref())?;
     by.caller.authorize_account(|account| view.authorize_one_off(account, current, slot))?;
-    admit::require_format(view, Format::ONE_OFF_TASKS, "one-off tasks")?;
+    formats::require_format(view, Format::ONE_OFF_TASKS, "one-off tasks")?;
     if current.spec.is_internal() || !original.instances.is_empty() {
         let text = format!("{name} has no tasks to copy: choose a service from `swarm service ls`");
         return Err(Error::invalid(text));

@@ -9,7 +9,7 @@ use swarm_state::scheduling::rebalance::TaskMove;
 use swarm_state::{Change, Object, Precondition};
 
 use super::error::Error;
-use super::{App, ChangeOrigin, RequestStateSnapshot, admit};
+use super::{App, ChangeOrigin, RequestStateSnapshot, formats};
 
 /// Starts rebalancing. Returns the planned task moves and the state snapshot from which they were computed.
 pub async fn start(
@@ -17,7 +17,7 @@ pub async fn start(
     by: &ChangeOrigin,
 ) -> Result<(RequestStateSnapshot, Vec<TaskMove>), Error> {
     let read = app.read_to_change().await?;
-    admit::require_format(&read.view, Format::SLOT_COMMANDS, "task moves")?;
+    formats::require_format(&read.view, Format::SLOT_COMMANDS, "task moves")?;
     let moves = read.view.rebalancing_moves();
     app.change(by, |read| Ok(move_changes(read, &moves))).await?;
     Ok((read, moves))

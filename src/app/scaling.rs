@@ -10,7 +10,7 @@ use swarm_state::{Change, Object, Precondition};
 use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
 use super::slots::{self, ReplicaActionTargetKind, ReplicaSlotAction};
-use super::{App, ChangeOrigin, admit, instances, lookup, retry_write_conflicts, services};
+use super::{App, ChangeOrigin, formats, instances, lookup, retry_write_conflicts, services};
 
 /// The label in which a stopped service keeps its previous replica count.
 const LABEL_STOPPED: &str = swarm_domain::labels::STOPPED;
@@ -27,7 +27,7 @@ pub async fn enable_autoscaling(
         policy.start_period = Nanos(0);
     }
     let service = lookup::service(&read.view, text)?;
-    admit::require_networks_format(&read.view, "autoscaled services")?;
+    formats::require_networks_format(&read.view, "autoscaled services")?;
     policy.check(&services::current_version(&read, service)?.spec).map_err(Error::invalid)?;
     instances::check_external_service_update(
         service,

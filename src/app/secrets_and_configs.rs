@@ -12,7 +12,7 @@ use swarm_raft::Store;
 use swarm_state::{Change, Object, ObjectKey, Precondition, SecretOrConfigConsumer, State};
 
 use super::error::{Error, GrpcStatusCode};
-use super::{App, Caller, ChangeOrigin, admit, lookup};
+use super::{App, Caller, ChangeOrigin, formats, lookup};
 
 /// A request to create or update a secret or config. In an update, `data` may be absent.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl SecretOrConfigRequest {
 /// unrendered template.
 fn check_template(store: &Store, spec: &SecretOrConfigSpec) -> Result<(), Error> {
     let text = "templates in secrets and configs";
-    if spec.is_template() { admit::require_networks_format(&store.view(), text) } else { Ok(()) }
+    if spec.is_template() { formats::require_networks_format(&store.view(), text) } else { Ok(()) }
 }
 
 fn put(object: Object, expect: Precondition) -> Vec<Change> {

@@ -20,7 +20,7 @@ pub use super::service_import::ServiceImport;
 use super::service_import::import_service;
 use super::{
     App, Caller, ChangeOrigin, RequestStateSnapshot, admit, canaries, image_volumes, instances,
-    lookup, names, network_rules, one_off, retry_write_conflicts, volumes,
+    lookup, names, network_rules, one_off, retry_write_conflicts, spec_resolution, volumes,
 };
 
 /// How long to wait for removed tasks to disappear, in addition to their stop grace period.
@@ -89,9 +89,9 @@ async fn admit_and_create(
     let ServiceSpecInput { read: RequestStateSnapshot { store, view, .. }, id, import } = draft;
     let (id, by) = (*id, admission.by);
     admission.mutate(app, view, &mut spec, None).await?;
-    admit::resolve_engine_network_names(app, view, &mut spec).await?;
-    admit::resolve(view, &mut spec)?;
-    admit::check_routes(&spec, None)?;
+    spec_resolution::resolve_engine_network_names(app, view, &mut spec).await?;
+    spec_resolution::resolve(view, &mut spec)?;
+    spec_resolution::check_routes(&spec, None)?;
     volumes::names::check(&spec, None)?;
     let leads = admit::admit(view, &spec, None)?;
     wait_for_name(app, store, &spec.name).await?;
@@ -218,9 +218,9 @@ async fn admit_and_update(
         warnings.extend(spec.keep_admin_rules(&current.spec, &view.admin_rules_of(service)));
     }
     admission.mutate(app, view, &mut spec, Some(&*current.spec)).await?;
-    admit::resolve_engine_network_names(app, view, &mut spec).await?;
-    admit::resolve(view, &mut spec)?;
-    admit::check_routes(&spec, Some(&current.spec))?;
+    spec_resolution::resolve_engine_network_names(app, view, &mut spec).await?;
+    spec_resolution::resolve(view, &mut spec)?;
+    spec_resolution::check_routes(&spec, Some(&current.spec))?;
     volumes::names::check(&spec, Some(&current.spec))?;
     let known = |version: Option<VersionNumber>| {
         let version = version.and_then(|number| view.spec(service.id, number))?;
@@ -428,7 +428,7 @@ async fn rolled_back(
     admission.mutate_stored(app, &read.view, &mut spec, &current.spec).await?;
     let mount_scope = admit::admit(&read.view, &spec, Some(current))?;
     // Objects that only the previous spec used may have been removed meanwhile.
-    admit::resolve(&read.view, &mut spec.clone())?;
+    spec_resolution::resolve(&read.view, &mut spec.clone())?;
     let message = MANUAL_ROLLBACK_MESSAGE.to_owned();
     let to = (&Arc::new(spec), &*current.spec);
     let (service, version) = service.rolled_back(to, read.view.clock, message);

@@ -9,7 +9,7 @@ use swarm_domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState};
 use swarm_state::{Change, Object, Precondition, State};
 
 use super::error::{Error, ErrorKind, GrpcStatusCode};
-use super::{App, ChangeOrigin, RequestStateSnapshot, admit, lookup, services};
+use super::{App, ChangeOrigin, RequestStateSnapshot, formats, lookup, services};
 
 /// The service, and optionally the slot and task, that a container reference resolves to.
 #[derive(Debug)]
@@ -97,7 +97,7 @@ fn changes(
 ) -> Result<Vec<Change>, Error> {
     let ResolvedContainerReference { service, slot: place, task } = find(&read.view, text)?;
     let slot = place.ok_or_else(|| Error::not_found("container", text))?;
-    admit::require_format(&read.view, Format::SLOT_COMMANDS, "actions on single containers")?;
+    formats::require_format(&read.view, Format::SLOT_COMMANDS, "actions on single containers")?;
     let is_live = task.is_some_and(|task| task.is_live());
     let has_ended = task.is_some_and(|task| task.status.state == TaskState::Complete);
     let is_stopped = service.is_stopped(slot);
@@ -177,7 +177,7 @@ fn pause_changes(
 ) -> Result<Vec<Change>, Error> {
     let paused = set_pause_state == PauseState::Paused;
     let ResolvedContainerReference { service, slot, .. } = find(&read.view, text)?;
-    admit::require_format(&read.view, Format::SLOT_COMMANDS, "actions on single containers")?;
+    formats::require_format(&read.view, Format::SLOT_COMMANDS, "actions on single containers")?;
     let runs = |task: &&Arc<Task>| task.is_live() && task.status.state == TaskState::Running;
     let tasks = read.view.tasks_of(service.id).filter(runs);
     let tasks: Vec<_> = tasks.filter(|it| slot.is_none_or(|slot| it.slot == slot)).collect();

@@ -19,7 +19,7 @@ use swarm_domain::stack::{
 use swarm_domain::{Format, Timestamp};
 use swarm_state::{StackHistoryEdit, State};
 
-use super::{App, ChangeOrigin, Error, MAX_ATTEMPTS, admit};
+use super::{App, ChangeOrigin, Error, MAX_ATTEMPTS, formats};
 
 /// The maximum length of a stack's name, and of the URL and the commit of a deployment's source, in bytes.
 const MAX_TEXT_BYTES: usize = 1_024;
@@ -193,7 +193,7 @@ pub async fn edit_history<T: Send>(
 }
 
 fn require_format(state: &State) -> Result<(), Error> {
-    admit::require_format(state, Format::STACK_HISTORY, "stack histories")
+    formats::require_format(state, Format::STACK_HISTORY, "stack histories")
 }
 
 fn authorize(by: &ChangeOrigin, stack: &str) -> Result<(), Error> {

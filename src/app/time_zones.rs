@@ -7,7 +7,7 @@ use swarm_domain::service::time_zone::{TimeZoneDatabase, is_built_in};
 use swarm_domain::{Format, Service, ServiceSpec};
 use swarm_state::{Change, Object, State};
 
-use super::{Error, admit};
+use super::{Error, formats};
 
 /// Checks that this manager's time zone database has every time zone that the proposed state changes introduce. A zone
 /// that is already in use is accepted, so that a manager with an older database can still update the services that use
@@ -30,7 +30,7 @@ pub(super) fn check_time_zones(
             )));
         }
         let what = format!("schedules in the time zone {name}");
-        admit::require_format(state, Format::HOST_TIME_ZONES, &what)?;
+        formats::require_format(state, Format::HOST_TIME_ZONES, &what)?;
     }
     Ok(())
 }

@@ -17,7 +17,7 @@ use swarm_state::{Change, Object, State, changed_spec_fields};
 
 use super::list;
 use super::protocol::{AdmissionOperation, AdmissionReview, AdmissionVerdict, WebhookCallError};
-use crate::{App, ChangeOrigin, Error, ErrorKind, GrpcStatusCode, admit};
+use crate::{App, ChangeOrigin, Error, ErrorKind, GrpcStatusCode, spec_resolution};
 
 /// The maximum length of a webhook's message or warning, in characters. The rest is cut off.
 const MAX_MESSAGE_CHARS: usize = 500;
@@ -115,8 +115,8 @@ impl<'a> SpecAdmission<'a> {
     ) -> Result<(), Error> {
         self.mutate(app, state, spec, Some(current)).await?;
         if self.has_changed_spec() {
-            admit::resolve(state, spec)?;
-            admit::check_routes(spec, Some(current))?;
+            spec_resolution::resolve(state, spec)?;
+            spec_resolution::check_routes(spec, Some(current))?;
         }
         Ok(())
     }

@@ -20,7 +20,7 @@ use swarm_state::View;
 use swarm_state::images::replication::ImageHolderPolicy;
 use swarm_state::images::retention::is_expiring;
 
-use crate::{App, Caller, Error, admit};
+use crate::{App, Caller, Error, formats};
 
 /// An authorized request of a push to one repository.
 #[derive(Debug)]
@@ -58,7 +58,7 @@ impl<'a> ImagePush<'a> {
     ) -> Result<Self, Error> {
         caller.authorize_repository(Permission::Deploy, &repository)?;
         let view = app.read_to_change().await?.view;
-        admit::require_format(&view, Format::CLUSTER_IMAGES, "cluster images")?;
+        formats::require_format(&view, Format::CLUSTER_IMAGES, "cluster images")?;
         let node = app.control.state().node.ok_or_else(Error::no_dispatcher)?;
         Ok(Self { app, view, repository, tunnels: app.tunnels()?, node })
     }

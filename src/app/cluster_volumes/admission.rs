@@ -7,8 +7,8 @@ use swarm_domain::{Format, ServiceSpec};
 use swarm_state::State;
 
 use crate::Error;
-use crate::admit::require_format;
 use crate::error::GrpcStatusCode;
+use crate::formats::require_format;
 
 /// Checks the mounts of a service spec against the cluster volumes. Mounts that the service already has are not checked.
 pub(crate) fn check(

@@ -7,7 +7,7 @@ use swarm_state::State;
 
 use super::{check_driver, hide, resolve_secrets};
 use crate::admission_webhooks::edit_cluster;
-use crate::admit::require_format;
+use crate::formats::require_format;
 use crate::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot};
 
 /// The maximum number of storage classes, which are all stored in the cluster object.

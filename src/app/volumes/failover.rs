@@ -12,7 +12,7 @@ use swarm_domain::{Format, Node, NodeId, VolumeClaim};
 use swarm_state::volumes::failover::{FailoverGroup, standby_on};
 use swarm_state::{Change, State, View};
 
-use crate::admit::require_format;
+use crate::formats::require_format;
 use crate::volumes::put_claims;
 use crate::volumes::staging::{changed_meanwhile, install};
 use crate::volumes::steps::{self, ProgressReceiver, ProgressSender};

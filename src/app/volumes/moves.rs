@@ -29,7 +29,7 @@ use super::relocation::{self, VolumeGroupSplitPolicy};
 use super::steps::{ProgressEvent, ProgressSender};
 use super::transfers::{NodeToNodeVolumeTransfer, check_route, is_transient};
 use super::users::tasks_using;
-use crate::admit::require_format;
+use crate::formats::require_format;
 use crate::{App, ChangeOrigin, Error};
 
 /// How long a request waits for a volume move that another manager performs.

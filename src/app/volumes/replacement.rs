@@ -15,7 +15,7 @@ use super::maintenance::{self, busy, check_jobs, check_users, has_tasks, is_lost
 use super::put_claims;
 use super::relocation::{self, VolumeGroupSplitPolicy, claims_to_replace, with_new_data};
 use super::steps::{ProgressEvent, ProgressSender};
-use crate::admit::require_format;
+use crate::formats::require_format;
 use crate::{App, ChangeOrigin, Error};
 
 /// How long a restore waits for the volume to be released by containers that are not stopped automatically, such as

@@ -1,0 +1,31 @@
+//! Rejects features that not every manager supports yet.
+
+use swarm_domain::Format;
+use swarm_state::State;
+
+use super::error::{Error, GrpcStatusCode};
+
+/// Rejects a feature that needs the data format version [`Format::NETWORKS`] while the cluster has a manager of an older
+/// release, because that manager would drop the feature from the state or not enforce it.
+///
+/// # Errors
+/// Fails while a manager of an older release is in the cluster, and for a short time after its upgrade.
+pub(crate) fn require_networks_format(state: &State, what: &str) -> Result<(), Error> {
+    require_format(state, Format::NETWORKS, what)
+}
+
+/// Rejects a feature until the cluster's data format version includes `feature`, that is, until all managers support it.
+///
+/// # Errors
+/// Fails while a manager that does not support the feature is in the cluster, and for a short time after its upgrade.
+pub(crate) fn require_format(state: &State, feature: Format, what: &str) -> Result<(), Error> {
+    if state.format().has(feature) {
+        return Ok(());
+    }
+    let text = format!(
+        "{what} need a newer release on every manager: upgrade all managers first; the feature \
+         becomes available ten minutes after the last upgrade (`swarm status` lists the \
+         remaining managers)"
+    );
+    Err(Error::control(GrpcStatusCode::FailedPrecondition, text))
+}
