@@ -64,7 +64,7 @@ pub fn authorize(
         PermissionScope::Each(_) | PermissionScope::Filtered => require_somewhere(),
         PermissionScope::One(_) if require(None).is_ok() => Ok(()),
         PermissionScope::One(kind) => match labels(state, kind, id)? {
-            labels if permission == Permission::See && is_shared(kind, labels) => {
+            labels if permission == Permission::Read && is_shared(kind, labels) => {
                 require_somewhere()
             }
             labels => require(Some(labels)),

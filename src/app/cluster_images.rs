@@ -76,7 +76,7 @@ pub fn find<'a>(
     caller: &Caller,
     reference: &ClusterImageReference,
 ) -> Result<&'a ClusterImage, Error> {
-    caller.authorize_repository(Permission::See, &reference.repository)?;
+    caller.authorize_repository(Permission::Read, &reference.repository)?;
     state
         .resolve_cluster_image(reference)
         .ok_or_else(|| Error::missing(reference.not_found_message()))
@@ -87,7 +87,7 @@ pub fn list<'a>(state: &'a State, caller: &Caller) -> Vec<ClusterImageStatus<'a>
     let (policy, mut users) = (ImageHolderPolicy::new(state), state.cluster_image_users());
     let mut listed = Vec::new();
     for image in state.cluster_images.values() {
-        if caller.authorize_repository(Permission::See, &image.repository).is_ok() {
+        if caller.authorize_repository(Permission::Read, &image.repository).is_ok() {
             let users = users.remove(&image.id()).into_iter().flatten();
             let users = users.filter(|user| caller.sees_image_user(state, user)).collect();
             listed.push(ClusterImageStatus {

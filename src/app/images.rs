@@ -51,7 +51,7 @@ pub async fn list(
     view: &View,
     node: Option<&str>,
 ) -> Result<ImageListing, Error> {
-    caller.authorize(Permission::Run)?;
+    caller.authorize(Permission::Operate)?;
     let services = &images_of_services(view);
     let nodes = lookup::node_or_all(view, node)?.into_iter();
     let queries = nodes.map(|id| async move { (id, node_images(app, view, services, id).await) });
@@ -108,7 +108,7 @@ pub async fn remove(
     node: &str,
     image: &str,
 ) -> Result<(), Error> {
-    caller.authorize(Permission::Run)?;
+    caller.authorize(Permission::Operate)?;
     let node = lookup::node(view, node)?.id;
     let rows = node_images(app, view, &images_of_services(view), node).await?;
     let row = rows.iter().find(|row| row.image.id == image);

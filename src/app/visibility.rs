@@ -22,7 +22,7 @@ impl Caller {
         match self {
             Self::Anonymous => false,
             Self::Root => true,
-            Self::Account(account) => account.may(Permission::See, Some(labels), None).is_ok(),
+            Self::Account(account) => account.may(Permission::Read, Some(labels), None).is_ok(),
         }
     }
 
@@ -67,7 +67,7 @@ impl Caller {
             SecretOrConfigConsumer::GitSource(stack)
             | SecretOrConfigConsumer::StackHistory(stack) => {
                 let in_stack = |account: &Account| {
-                    account.may_in_stack(Permission::See, stack).map_err(|it| it.to_string())
+                    account.may_in_stack(Permission::Read, stack).map_err(|it| it.to_string())
                 };
                 self.authorize_account(in_stack).is_ok()
             }
@@ -90,7 +90,7 @@ impl Caller {
     pub fn authorize_read(&self, state: &State, service: ServiceId) -> Result<(), Error> {
         self.authorize_account(|account| {
             let labels = state.labels_of_service(service);
-            account.may(Permission::See, Some(labels), None).map_err(|denied| denied.to_string())
+            account.may(Permission::Read, Some(labels), None).map_err(|denied| denied.to_string())
         })
     }
 }

@@ -52,15 +52,15 @@ pub const MAX_KEY_LIFETIME: Duration = Duration::from_secs(366 * 24 * 3600);
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Permission {
     /// No permission is required: unauthenticated callers are allowed.
-    Ask,
+    Anonymous,
     /// Requires an authenticated caller with at least one role grant, whatever its role and scope.
-    Know,
+    Authenticated,
     /// Allows reading logs, and objects without their sensitive fields.
-    See,
+    Read,
     /// Allows changing services and the objects that they use.
     Deploy,
     /// Allows changing nodes.
-    Run,
+    Operate,
     /// Allows every operation that is available remotely.
     Admin,
     /// Requires root on a manager's Unix socket.
@@ -97,9 +97,9 @@ impl AccessRole {
     /// The highest permission that the role includes.
     const fn permission(self) -> Permission {
         match self {
-            Self::Viewer => Permission::See,
+            Self::Viewer => Permission::Read,
             Self::Deployer => Permission::Deploy,
-            Self::Operator => Permission::Run,
+            Self::Operator => Permission::Operate,
             Self::Admin => Permission::Admin,
         }
     }
@@ -107,9 +107,11 @@ impl AccessRole {
     /// The lowest role that includes the permission, or `None` if no role does.
     const fn lowest_with(permission: Permission) -> Option<Self> {
         match permission {
-            Permission::Ask | Permission::Know | Permission::See => Some(Self::Viewer),
+            Permission::Anonymous | Permission::Authenticated | Permission::Read => {
+                Some(Self::Viewer)
+            }
             Permission::Deploy => Some(Self::Deployer),
-            Permission::Run => Some(Self::Operator),
+            Permission::Operate => Some(Self::Operator),
             Permission::Admin => Some(Self::Admin),
             Permission::Root => None,
         }
@@ -247,7 +249,7 @@ impl Account {
         after: Option<&Labels>,
     ) -> Result<(), PermissionDenied> {
         let has = |labels| {
-            permission == Permission::Ask
+            permission == Permission::Anonymous
                 || self.grants.iter().any(|it| it.allows(permission, labels))
         };
         let lacks = match (before, after) {

@@ -1,5 +1,6 @@
 //! The names under which an earlier release published associated items, for programs that still use them.
 
+use crate::access::Permission;
 use crate::secret::reference::SecretOrConfigReference;
 use crate::service::TaskTemplate;
 use crate::{Format, ServiceSpec};
@@ -27,6 +28,22 @@ impl Format {
     pub const fn said(number: u32) -> Self {
         Self::reported(number)
     }
+}
+
+#[expect(non_upper_case_globals, reason = "they stand for variants")]
+impl Permission {
+    #[doc(hidden)]
+    #[deprecated(note = "use `Anonymous`")]
+    pub const Ask: Self = Self::Anonymous;
+    #[doc(hidden)]
+    #[deprecated(note = "use `Authenticated`")]
+    pub const Know: Self = Self::Authenticated;
+    #[doc(hidden)]
+    #[deprecated(note = "use `Read`")]
+    pub const See: Self = Self::Read;
+    #[doc(hidden)]
+    #[deprecated(note = "use `Operate`")]
+    pub const Run: Self = Self::Operate;
 }
 
 #[doc(hidden)]

@@ -137,7 +137,7 @@ impl Authorizer<'_> {
             Object::Node(new) => {
                 let before = state.node(new.id).map(|it| (it.spec.role, it.build_network()));
                 let is_same = before == Some((new.spec.role, new.build_network()));
-                let right = if is_same { Permission::Run } else { Permission::Admin };
+                let right = if is_same { Permission::Operate } else { Permission::Admin };
                 self.require(right, None, None)
             }
             Object::Cluster(_)
@@ -164,7 +164,7 @@ impl Authorizer<'_> {
                     self.account.may_in_repository(Permission::Deploy, &it.repository)
                 });
             }
-            ObjectKey::Node(_) => return self.require(Permission::Run, None, None),
+            ObjectKey::Node(_) => return self.require(Permission::Operate, None, None),
             ObjectKey::Cluster
             | ObjectKey::Service(_)
             | ObjectKey::SpecVersion(..)

@@ -221,7 +221,7 @@ async fn handle_local_request(
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
-    if rule.permission == Permission::Ask {
+    if rule.permission == Permission::Anonymous {
         return next.run(Request::from_parts(parts, body)).await;
     }
     let view = match ctx.read_to_change().await {
@@ -302,7 +302,7 @@ async fn authenticate_and_authorize(
     connection: &RemoteConnection,
     parts: &mut Parts,
 ) -> Result<Option<AuthorizedRequest>, (Response, AuditActor)> {
-    if rule.permission == Permission::Ask {
+    if rule.permission == Permission::Anonymous {
         return Ok(None);
     }
     let mut actor = AuditActor::new(

@@ -137,7 +137,7 @@ impl RouteAccessRule {
     /// The access rules that belong to no single API route, but that users can query with `swarm can`.
     const WITHOUT_ROUTE: [Self; 3] = [
         Self::EXEC,
-        Self::new("GET", "/stacks/{id}", Permission::See, PermissionScope::Stack),
+        Self::new("GET", "/stacks/{id}", Permission::Read, PermissionScope::Stack),
         Self::new("POST", "/stacks/{id}", Permission::Deploy, PermissionScope::Stack),
     ];
 

@@ -12,7 +12,9 @@ use swarm_app::authorization::PermissionScope::{
     Each, Exec, Filtered, One, OneOffTask, Stack, Swarm, Volume,
 };
 use swarm_app::authorization::ResourceKind::{Config, Container, Network, Secret, Service, Task};
-use swarm_domain::access::Permission::{Admin, Ask, Deploy, Know, Root, Run, See};
+use swarm_domain::access::Permission::{
+    Admin, Anonymous, Authenticated, Deploy, Operate, Read, Root,
+};
 use swarm_state::VolumeOperation::{BackUp, Create, ListBackups, Remove, Restore, Snapshot};
 
 use super::access::{code_flow, login, providers, users};
@@ -73,47 +75,47 @@ const RESTART: &str =
 const RESUME: &str = "Resumes a paused container, or all containers of a service";
 
 const ROUTES: &[ApiRoute] = &[
-    route!(GET, "/_ping", system::ping, Ask, Swarm),
-    route!(GET, "/healthz", status::healthz, Ask, Swarm).monitored(),
+    route!(GET, "/_ping", system::ping, Anonymous, Swarm),
+    route!(GET, "/healthz", status::healthz, Anonymous, Swarm).monitored(),
     // The dashboard's static files are public; its data requires a login.
-    route!(GET, "/", files::redirect_to_ui, Ask, Swarm),
-    route!(GET, "/ui/", files::page, Ask, Swarm),
-    route!(GET, "/ui/{*path}", files::file, Ask, Swarm),
-    route!(GET, "/x/v1/login", code_flow::list_providers, Ask, Swarm),
-    route!(POST, "/x/v1/login", login::login, Ask, Swarm),
-    route!(GET, "/x/v1/login/{provider}", code_flow::begin, Ask, Swarm),
-    route!(GET, "/x/v1/login/{provider}/done", code_flow::callback, Ask, Swarm),
-    route!(POST, "/x/v1/logout", login::logout, Ask, Swarm),
-    route!(GET, "/x/v1/me", login::me, Know, Swarm),
-    route!(POST, "/x/v1/token", login::exchange, Know, Swarm),
-    route!(GET, "/version", system::version, Know, Swarm),
-    route!(GET, "/info", system::info, Know, Swarm),
-    route!(GET, "/swarm", swarm::inspect, Know, Swarm),
+    route!(GET, "/", files::redirect_to_ui, Anonymous, Swarm),
+    route!(GET, "/ui/", files::page, Anonymous, Swarm),
+    route!(GET, "/ui/{*path}", files::file, Anonymous, Swarm),
+    route!(GET, "/x/v1/login", code_flow::list_providers, Anonymous, Swarm),
+    route!(POST, "/x/v1/login", login::login, Anonymous, Swarm),
+    route!(GET, "/x/v1/login/{provider}", code_flow::begin, Anonymous, Swarm),
+    route!(GET, "/x/v1/login/{provider}/done", code_flow::callback, Anonymous, Swarm),
+    route!(POST, "/x/v1/logout", login::logout, Anonymous, Swarm),
+    route!(GET, "/x/v1/me", login::me, Authenticated, Swarm),
+    route!(POST, "/x/v1/token", login::exchange, Authenticated, Swarm),
+    route!(GET, "/version", system::version, Authenticated, Swarm),
+    route!(GET, "/info", system::info, Authenticated, Swarm),
+    route!(GET, "/swarm", swarm::inspect, Authenticated, Swarm),
     // Clients need the nodes to show a service's progress, so every account may read them.
-    route!(GET, "/nodes", nodes::list, Know, Swarm),
-    route!(GET, "/nodes/{id}", nodes::inspect, Know, Swarm),
-    route!(GET, "/x/v1/nodes", nodes::overview::list, See, Filtered),
-    route!(GET, "/x/v1/nodes/{id}", nodes::overview::details, See, Filtered),
-    route!(GET, "/x/v1/nodes/{id}/drain", nodes::updates::drain_progress, See, Filtered),
-    route!(GET, "/readyz", status::readyz, See, Swarm).monitored(),
-    route!(GET, "/metrics", metrics::page, See, Swarm).monitored(),
-    route!(GET, "/events", events::stream, See, Filtered),
-    route!(GET, "/x/v1/events", recent_events::stream, See, Filtered),
-    route!(GET, "/x/v1/status", status::status, See, Filtered),
-    route!(GET, "/x/v1/map", cluster_stream::stream, See, Each(Service)),
-    route!(GET, "/x/v1/routes", proxy_routes::list, See, Filtered),
-    route!(GET, "/x/v1/rebalance", rebalance::plan, See, Swarm),
-    route!(GET, "/x/v1/usage", usage::usage, See, Filtered),
-    route!(GET, "/x/v1/usage/bills", usage::bills, See, Filtered),
-    route!(GET, "/x/v1/usage/links", usage::links, See, Filtered),
-    route!(GET, "/x/v1/usage/series", crate::dashboard::usage_series::series, See, Filtered),
-    route!(GET, "/x/v1/network/refused", network_rules::refused, See, Filtered),
-    route!(GET, "/x/v1/network/rules", network_rules::list, See, Filtered),
-    route!(GET, "/x/v1/network/test", network_rules::test, See, Filtered),
-    route!(GET, "/x/v1/images", images::list, Run, Swarm),
-    route!(POST, "/x/v1/images/remove", images::remove, Run, Swarm),
+    route!(GET, "/nodes", nodes::list, Authenticated, Swarm),
+    route!(GET, "/nodes/{id}", nodes::inspect, Authenticated, Swarm),
+    route!(GET, "/x/v1/nodes", nodes::overview::list, Read, Filtered),
+    route!(GET, "/x/v1/nodes/{id}", nodes::overview::details, Read, Filtered),
+    route!(GET, "/x/v1/nodes/{id}/drain", nodes::updates::drain_progress, Read, Filtered),
+    route!(GET, "/readyz", status::readyz, Read, Swarm).monitored(),
+    route!(GET, "/metrics", metrics::page, Read, Swarm).monitored(),
+    route!(GET, "/events", events::stream, Read, Filtered),
+    route!(GET, "/x/v1/events", recent_events::stream, Read, Filtered),
+    route!(GET, "/x/v1/status", status::status, Read, Filtered),
+    route!(GET, "/x/v1/map", cluster_stream::stream, Read, Each(Service)),
+    route!(GET, "/x/v1/routes", proxy_routes::list, Read, Filtered),
+    route!(GET, "/x/v1/rebalance", rebalance::plan, Read, Swarm),
+    route!(GET, "/x/v1/usage", usage::usage, Read, Filtered),
+    route!(GET, "/x/v1/usage/bills", usage::bills, Read, Filtered),
+    route!(GET, "/x/v1/usage/links", usage::links, Read, Filtered),
+    route!(GET, "/x/v1/usage/series", crate::dashboard::usage_series::series, Read, Filtered),
+    route!(GET, "/x/v1/network/refused", network_rules::refused, Read, Filtered),
+    route!(GET, "/x/v1/network/rules", network_rules::list, Read, Filtered),
+    route!(GET, "/x/v1/network/test", network_rules::test, Read, Filtered),
+    route!(GET, "/x/v1/images", images::list, Operate, Swarm),
+    route!(POST, "/x/v1/images/remove", images::remove, Operate, Swarm),
     // The use cases check the permission for the repository.
-    route!(GET, "/x/v1/repositories/images", cluster_images::list, See, Filtered),
+    route!(GET, "/x/v1/repositories/images", cluster_images::list, Read, Filtered),
     route!(POST, "/x/v1/repositories/images", cluster_images::commit, Deploy, Filtered),
     route!(DELETE, "/x/v1/repositories/images", cluster_images::remove, Deploy, Filtered),
     route!(POST, "/x/v1/repositories/lookup", cluster_images::lookup, Deploy, Filtered),
@@ -125,9 +127,9 @@ const ROUTES: &[ApiRoute] = &[
         Filtered
     ),
     route!(PUT, "/x/v1/repositories/uploads/{digest}", cluster_images::upload, Deploy, Filtered),
-    route!(GET, "/x/v1/cluster-volumes", cluster_volumes::list, See, Filtered),
+    route!(GET, "/x/v1/cluster-volumes", cluster_volumes::list, Read, Filtered),
     route!(POST, "/x/v1/cluster-volumes", cluster_volumes::create, Deploy, Filtered),
-    route!(GET, "/x/v1/cluster-volumes/{name}", cluster_volumes::inspect, See, Filtered),
+    route!(GET, "/x/v1/cluster-volumes/{name}", cluster_volumes::inspect, Read, Filtered),
     route!(DELETE, "/x/v1/cluster-volumes/{name}", cluster_volumes::remove, Deploy, Filtered),
     route!(POST, "/x/v1/cluster-volumes/{name}/update", cluster_volumes::update, Deploy, Filtered),
     route!(
@@ -144,91 +146,91 @@ const ROUTES: &[ApiRoute] = &[
         Deploy,
         Filtered
     ),
-    route!(GET, "/x/v1/storage-classes", storage_classes::list, See, Filtered),
+    route!(GET, "/x/v1/storage-classes", storage_classes::list, Read, Filtered),
     route!(POST, "/x/v1/storage-classes", storage_classes::set, Admin, Swarm),
     route!(DELETE, "/x/v1/storage-classes/{name}", storage_classes::remove, Admin, Swarm),
-    route!(GET, "/x/v1/volumes", volumes::list, See, Filtered),
-    route!(GET, "/x/v1/volumes/unused", volumes::unused, See, Filtered),
-    route!(GET, "/x/v1/volumes/{name}/details", volumes::details, See, Volume(ListBackups)),
-    route!(GET, "/services", services::list, See, Each(Service)),
-    route!(GET, "/services/{id}", services::inspect, See, One(Service)),
-    route!(GET, "/services/{id}/logs", service_logs::of_service, See, One(Service)),
-    route!(GET, "/x/v1/services/{id}", service_detail::inspect, See, One(Service)),
+    route!(GET, "/x/v1/volumes", volumes::list, Read, Filtered),
+    route!(GET, "/x/v1/volumes/unused", volumes::unused, Read, Filtered),
+    route!(GET, "/x/v1/volumes/{name}/details", volumes::details, Read, Volume(ListBackups)),
+    route!(GET, "/services", services::list, Read, Each(Service)),
+    route!(GET, "/services/{id}", services::inspect, Read, One(Service)),
+    route!(GET, "/services/{id}/logs", service_logs::of_service, Read, One(Service)),
+    route!(GET, "/x/v1/services/{id}", service_detail::inspect, Read, One(Service)),
     route!(
         GET,
         "/x/v1/services/{id}/configuration",
         service_detail::configuration,
-        See,
+        Read,
         One(Service)
     ),
-    route!(GET, "/x/v1/services/{id}/room", capacity::of_service, See, One(Service)),
-    route!(GET, "/x/v1/services/{id}/explain", explain::of_service, See, One(Service)),
-    route!(GET, "/tasks", tasks::list, See, Each(Task)),
-    route!(GET, "/tasks/{id}", tasks::inspect, See, One(Task)),
-    route!(GET, "/tasks/{id}/logs", service_logs::of_task, See, One(Task)),
-    route!(GET, "/x/v1/logs", log_stream::stream, See, Filtered),
-    route!(GET, "/x/v1/tasks/{id}", task_details::inspect, See, One(Task)),
-    route!(GET, "/x/v1/tasks/{id}/containers", task_details::containers::list, See, One(Task)),
+    route!(GET, "/x/v1/services/{id}/room", capacity::of_service, Read, One(Service)),
+    route!(GET, "/x/v1/services/{id}/explain", explain::of_service, Read, One(Service)),
+    route!(GET, "/tasks", tasks::list, Read, Each(Task)),
+    route!(GET, "/tasks/{id}", tasks::inspect, Read, One(Task)),
+    route!(GET, "/tasks/{id}/logs", service_logs::of_task, Read, One(Task)),
+    route!(GET, "/x/v1/logs", log_stream::stream, Read, Filtered),
+    route!(GET, "/x/v1/tasks/{id}", task_details::inspect, Read, One(Task)),
+    route!(GET, "/x/v1/tasks/{id}/containers", task_details::containers::list, Read, One(Task)),
     route!(GET, "/x/v1/tasks/{id}/terminal", terminal::open, Deploy, Exec),
-    route!(GET, "/secrets", secrets_and_configs::list_secrets, See, Each(Secret)),
-    route!(GET, "/secrets/{id}", secrets_and_configs::inspect_secret, See, One(Secret)),
-    route!(GET, "/configs", secrets_and_configs::list_configs, See, Each(Config)),
-    route!(GET, "/configs/{id}", secrets_and_configs::inspect_config, See, One(Config)),
-    route!(GET, "/x/v1/secrets", secret_and_config_consumers::list_secrets, See, Filtered),
+    route!(GET, "/secrets", secrets_and_configs::list_secrets, Read, Each(Secret)),
+    route!(GET, "/secrets/{id}", secrets_and_configs::inspect_secret, Read, One(Secret)),
+    route!(GET, "/configs", secrets_and_configs::list_configs, Read, Each(Config)),
+    route!(GET, "/configs/{id}", secrets_and_configs::inspect_config, Read, One(Config)),
+    route!(GET, "/x/v1/secrets", secret_and_config_consumers::list_secrets, Read, Filtered),
     route!(
         GET,
         "/x/v1/secrets/{id}",
         secret_and_config_consumers::inspect_secret,
-        See,
+        Read,
         One(Secret)
     ),
-    route!(GET, "/x/v1/configs", secret_and_config_consumers::list_configs, See, Filtered),
+    route!(GET, "/x/v1/configs", secret_and_config_consumers::list_configs, Read, Filtered),
     route!(
         GET,
         "/x/v1/configs/{id}",
         secret_and_config_consumers::inspect_config,
-        See,
+        Read,
         One(Config)
     ),
-    route!(GET, "/networks", networks::list, See, Each(Network)),
-    route!(GET, "/networks/{id}", networks::inspect, See, One(Network)),
-    route!(GET, "/api/openapi.json", document::serve, Know, Swarm)
+    route!(GET, "/networks", networks::list, Read, Each(Network)),
+    route!(GET, "/networks/{id}", networks::inspect, Read, One(Network)),
+    route!(GET, "/api/openapi.json", document::serve, Authenticated, Swarm)
         .about("Returns this OpenAPI document")
         .response_example(|| json!({ "openapi": document::VERSION })),
-    route!(GET, "/api/containers", containers::list, See, Each(Task))
+    route!(GET, "/api/containers", containers::list, Read, Each(Task))
         .about("Lists containers: the tasks of the swarm")
         .query_params(&[("all", "If true, includes containers that have stopped")])
         .response_example(|| json!([example::task()])),
-    route!(GET, "/api/containers/{id}", containers::inspect, See, One(Container))
+    route!(GET, "/api/containers/{id}", containers::inspect, Read, One(Container))
         .about("Shows a container")
         .response_example(example::task),
-    route!(GET, "/api/services", services::list, See, Each(Service))
+    route!(GET, "/api/services", services::list, Read, Each(Service))
         .about("Lists services, including external services")
         .query_params(FILTERS)
         .response_example(|| json!([example::service()])),
-    route!(GET, "/api/services/map", rest::map, See, Filtered)
+    route!(GET, "/api/services/map", rest::map, Read, Filtered)
         .about("Shows nodes, services and tasks in the dashboard's format")
         .response_example(example::map),
-    route!(GET, "/api/services/{id}", instances::inspect, See, One(Service))
+    route!(GET, "/api/services/{id}", instances::inspect, Read, One(Service))
         .about("Shows a service, or the service of the instance with this ID")
         .response_example(example::service),
-    route!(GET, "/api/scaling/policies", policies::list, See, Filtered)
+    route!(GET, "/api/scaling/policies", policies::list, Read, Filtered)
         .about("Lists the autoscaling policies of all services")
         .response_example(|| json!([policies::example()])),
-    route!(GET, "/api/scaling/policies/{id}", policies::inspect, See, One(Service))
+    route!(GET, "/api/scaling/policies/{id}", policies::inspect, Read, One(Service))
         .about("Shows the autoscaling policy of a service")
         .response_example(policies::example),
-    route!(GET, "/api/health", status::status, See, Filtered)
+    route!(GET, "/api/health", status::status, Read, Filtered)
         .about("Shows the health of the swarm and its active alarms")
         .response_example(|| json!({ "Well": true, "Verdict": "", "Ready": true, "Alarms": [] })),
-    route!(GET, "/api/health/containers", containers::health, See, Filtered)
+    route!(GET, "/api/health/containers", containers::health, Read, Filtered)
         .about("Shows the health of each container")
         .response_example(|| json!([containers::healthy_example()])),
-    route!(GET, "/api/metrics", usage::usage, See, Filtered)
+    route!(GET, "/api/metrics", usage::usage, Read, Filtered)
         .about("Shows the resource usage of nodes and containers")
         .query_params(TIMES)
         .response_example(example::usage),
-    route!(GET, "/api/metrics/{id}", rest::metrics, See, One(Container))
+    route!(GET, "/api/metrics/{id}", rest::metrics, Read, One(Container))
         .about("Shows the resource usage of a container, or of all containers of a service")
         .query_params(TIMES)
         .response_example(example::usage),
@@ -248,20 +250,20 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/services/{id}/run", one_off::run, Deploy, OneOffTask),
     route!(POST, "/x/v1/stacks/check", deploy_check::check, Deploy, Each(Service))
         .body_limit(MAX_CHECK_BYTES),
-    route!(GET, "/x/v1/deploys", stack_history::recent, See, Filtered),
+    route!(GET, "/x/v1/deploys", stack_history::recent, Read, Filtered),
     route!(POST, "/x/v1/stacks/{name}/plan", stack_changes::plan, Deploy, Stack)
         .body_limit(MAX_STACK_CHANGE_BYTES),
     route!(POST, "/x/v1/stacks/{name}/apply", stack_changes::apply, Deploy, Stack)
         .body_limit(MAX_STACK_CHANGE_BYTES),
     route!(POST, "/x/v1/stacks/{name}/cancel", stack_changes::cancel, Deploy, Stack),
-    route!(GET, "/x/v1/stacks/{name}/current", stack_history::current, See, Stack),
-    route!(GET, "/x/v1/stacks/{name}/history", stack_history::list, See, Stack),
-    route!(GET, "/x/v1/stacks/{name}/history/{number}", stack_history::inspect, See, Stack),
+    route!(GET, "/x/v1/stacks/{name}/current", stack_history::current, Read, Stack),
+    route!(GET, "/x/v1/stacks/{name}/history", stack_history::list, Read, Stack),
+    route!(GET, "/x/v1/stacks/{name}/history/{number}", stack_history::inspect, Read, Stack),
     route!(
         GET,
         "/x/v1/stacks/{name}/history/{number}/changes",
         stack_changes::of_deploy,
-        See,
+        Read,
         Stack
     ),
     // Stack files hold the values that viewers do not see in specs.
@@ -269,8 +271,8 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/stacks/{name}/deploy", stack_history::begin, Deploy, Stack),
     route!(POST, "/x/v1/stacks/{name}/history/{number}", stack_history::report, Deploy, Stack),
     route!(DELETE, "/x/v1/stacks/{name}/history", stack_history::remove, Deploy, Stack),
-    route!(GET, "/x/v1/git-sources", git_sources::list, See, Filtered),
-    route!(GET, "/x/v1/git-sources/{name}", git_sources::inspect, See, Stack),
+    route!(GET, "/x/v1/git-sources", git_sources::list, Read, Filtered),
+    route!(GET, "/x/v1/git-sources/{name}", git_sources::inspect, Read, Stack),
     route!(POST, "/x/v1/git-sources/{name}", git_sources::follow, Deploy, Stack),
     route!(DELETE, "/x/v1/git-sources/{name}", git_sources::unfollow, Deploy, Stack),
     route!(POST, "/x/v1/git-sources/{name}/pause", git_sources::pause, Deploy, Stack),
@@ -292,8 +294,14 @@ const ROUTES: &[ApiRoute] = &[
     ),
     route!(POST, "/x/v1/git-sources/{name}/build", git_builds::build, Deploy, Stack),
     // The handler checks the request's signature.
-    route!(POST, "/x/v1/git-sources/{name}/webhook", git_sources::receive_webhook, Ask, Swarm)
-        .body_limit(MAX_WEBHOOK_BYTES),
+    route!(
+        POST,
+        "/x/v1/git-sources/{name}/webhook",
+        git_sources::receive_webhook,
+        Anonymous,
+        Swarm
+    )
+    .body_limit(MAX_WEBHOOK_BYTES),
     route!(POST, "/secrets/create", secrets_and_configs::create_secret, Deploy, Each(Secret)),
     route!(POST, "/secrets/{id}/update", secrets_and_configs::update_secret, Deploy, One(Secret)),
     route!(DELETE, "/secrets/{id}", secrets_and_configs::remove_secret, Deploy, One(Secret)),
@@ -347,11 +355,11 @@ const ROUTES: &[ApiRoute] = &[
         .body_example(policies::rule),
     route!(DELETE, "/api/scaling/policies/{id}", autoscale::disable, Deploy, One(Service))
         .about("Disables autoscaling for a service"),
-    route!(POST, "/x/v1/rebalance", rebalance::start, Run, Swarm),
-    route!(POST, "/nodes/{id}/update", nodes::update, Run, Swarm),
-    route!(GET, "/x/v1/nodes/{id}/plan", nodes::updates::plan, Run, Swarm),
-    route!(POST, "/x/v1/nodes/{id}/update", nodes::updates::update, Run, Swarm),
-    route!(DELETE, "/nodes/{id}", nodes::remove, Run, Swarm),
+    route!(POST, "/x/v1/rebalance", rebalance::start, Operate, Swarm),
+    route!(POST, "/nodes/{id}/update", nodes::update, Operate, Swarm),
+    route!(GET, "/x/v1/nodes/{id}/plan", nodes::updates::plan, Operate, Swarm),
+    route!(POST, "/x/v1/nodes/{id}/update", nodes::updates::update, Operate, Swarm),
+    route!(DELETE, "/nodes/{id}", nodes::remove, Operate, Swarm),
     route!(POST, "/api/services/register", instances::register, Admin, Swarm)
         .about("Registers an instance of an external service, or renews its registration")
         .body_example(example::registration)
@@ -387,7 +395,7 @@ const ROUTES: &[ApiRoute] = &[
         Deploy,
         Volume(Restore)
     ),
-    route!(GET, "/x/v1/volumes/{name}/backups", volume_backups::list, See, Volume(ListBackups)),
+    route!(GET, "/x/v1/volumes/{name}/backups", volume_backups::list, Read, Volume(ListBackups)),
     route!(
         POST,
         "/x/v1/volumes/{name}/snapshot",
@@ -406,8 +414,8 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/users/{name}/update", users::update, Admin, Swarm),
     route!(POST, "/x/v1/users/{name}/keys", users::create_key, Admin, Swarm),
     route!(DELETE, "/x/v1/users/{name}/keys/{key}", users::remove_key, Admin, Swarm),
-    route!(GET, "/x/v1/users/{name}/may", users::check_access, Know, Swarm),
-    route!(GET, "/x/v1/admission/webhooks", admission_webhooks::list, See, Filtered),
+    route!(GET, "/x/v1/users/{name}/may", users::check_access, Authenticated, Swarm),
+    route!(GET, "/x/v1/admission/webhooks", admission_webhooks::list, Read, Filtered),
     route!(POST, "/x/v1/admission/webhooks", admission_webhooks::set, Admin, Swarm),
     route!(DELETE, "/x/v1/admission/webhooks/{name}", admission_webhooks::remove, Admin, Swarm),
     route!(POST, "/x/v1/admission/preview", admission_webhooks::preview, Deploy, Each(Service))

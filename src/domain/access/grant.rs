@@ -50,7 +50,7 @@ impl RoleGrant {
             both.is_some_and(|((key, value), labels)| labels.get(key).is_some_and(|it| it == value))
         };
         let covers = self.stack.iter().all(is_of) && self.label.iter().all(has);
-        (covers || permission <= Permission::Know) && permission <= self.role.permission()
+        (covers || permission <= Permission::Authenticated) && permission <= self.role.permission()
     }
 
     /// Validates the stack or label, and checks that the role can be scoped.

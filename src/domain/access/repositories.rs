@@ -16,7 +16,7 @@ impl Account {
     ) -> Result<(), String> {
         let Err(cluster_wide) = self.may(permission, None, None) else { return Ok(()) };
         let Some(namespace) = repository.namespace() else {
-            if permission <= Permission::See && self.may_somewhere(permission).is_ok() {
+            if permission <= Permission::Read && self.may_somewhere(permission).is_ok() {
                 return Ok(());
             }
             return Err(format!(

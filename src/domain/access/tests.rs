@@ -28,10 +28,10 @@ fn key(digest: &str, until: u64) -> AccessKey {
 #[test]
 fn a_new_account_may_do_nothing_and_grants_add_up() {
     let nobody = account(&[]);
-    assert!(nobody.may(Permission::Ask, None, None).is_ok());
-    assert!(nobody.may(Permission::Know, None, None).is_err());
+    assert!(nobody.may(Permission::Anonymous, None, None).is_ok());
+    assert!(nobody.may(Permission::Authenticated, None, None).is_err());
     let both = account(&[(AccessRole::Viewer, None), (AccessRole::Deployer, Some("shop"))]);
-    assert!(both.may(Permission::See, None, None).is_ok());
+    assert!(both.may(Permission::Read, None, None).is_ok());
     assert!(both.may(Permission::Deploy, Some(&of("shop")), Some(&of("shop"))).is_ok());
     assert!(both.may(Permission::Deploy, None, None).is_err());
     assert!(account(&[(AccessRole::Admin, None)]).may(Permission::Root, None, None).is_err());
@@ -69,11 +69,11 @@ fn a_label_scoped_role_covers_objects_with_that_label() {
     let team = |value: &str| Labels::from([("team".to_owned(), value.to_owned())]);
     assert_eq!(anna.may(Permission::Deploy, Some(&team("a=b")), Some(&team("a=b"))), Ok(()));
     for other in [team("a"), team("A=b"), of("team"), Labels::new()] {
-        assert!(anna.may(Permission::See, Some(&other), None).is_err());
+        assert!(anna.may(Permission::Read, Some(&other), None).is_err());
         let error = anna.may(Permission::Deploy, Some(&team("a=b")), Some(&other)).unwrap_err();
         assert!(error.to_string().contains("must have the label team=a=b"), "{error}");
     }
-    assert!(anna.may(Permission::See, None, None).is_err() && !anna.deploys_stack(""));
+    assert!(anna.may(Permission::Read, None, None).is_err() && !anna.deploys_stack(""));
     for (wrong, told) in [
         (by(AccessRole::Operator, "team=a"), "omit --label"),
         (by(AccessRole::Viewer, "team"), "KEY=VALUE"),

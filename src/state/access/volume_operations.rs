@@ -39,7 +39,7 @@ impl State {
     /// Whether an account may see a volume in lists.
     #[must_use]
     pub fn is_volume_visible(&self, account: &Account, volume: &str) -> bool {
-        self.check_volume_owner(account, Permission::See, volume).is_ok()
+        self.check_volume_owner(account, Permission::Read, volume).is_ok()
     }
 
     /// Returns a service that mounts a volume.
@@ -68,7 +68,7 @@ impl State {
             return Ok(());
         }
         if operation == VolumeOperation::ListBackups {
-            return self.check_volume_owner(account, Permission::See, volume);
+            return self.check_volume_owner(account, Permission::Read, volume);
         }
         self.check_volume_owner(account, Permission::Deploy, volume)?;
         let admin_only =

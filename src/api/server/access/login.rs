@@ -119,9 +119,9 @@ pub(crate) async fn me(headers: HeaderMap, req: ApiRequest) -> Response {
         Caller::Anonymous => ("", Vec::new()),
     };
     let allowed = [
-        (Permission::See, ClusterPermission::SeeAll),
+        (Permission::Read, ClusterPermission::SeeAll),
         (Permission::Deploy, ClusterPermission::DeployAll),
-        (Permission::Run, ClusterPermission::Operate),
+        (Permission::Operate, ClusterPermission::Operate),
         (Permission::Admin, ClusterPermission::Administer),
     ];
     let allowed = allowed.into_iter().filter(|(required, _)| caller.has_permission(*required));

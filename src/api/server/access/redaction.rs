@@ -95,7 +95,7 @@ fn redact_value(
     // An account that may change an object must see all of it, or it would write the placeholders back.
     let may_change =
         |labels: Option<&Labels>| account.may(Permission::Deploy, labels, None).is_ok();
-    let sees = |labels: &Labels| account.may(Permission::See, Some(labels), None).is_ok();
+    let sees = |labels: &Labels| account.may(Permission::Read, Some(labels), None).is_ok();
     match (rule.scope, value) {
         (PermissionScope::Each(kind), Value::Array(items)) if rule.method == "GET" => items
             .retain_mut(|item| {
@@ -172,7 +172,7 @@ fn redact_cluster(account: &Account, value: &mut Value) {
         spec.retain(|name, _| PUBLIC_CLUSTER_SPEC_FIELDS.contains(&name.as_str()));
         spec.values_mut().for_each(hide);
         if let Some(Value::Array(mut limits)) = stack_limits {
-            let sees = |stack: &str| account.may_in_stack(Permission::See, stack).is_ok();
+            let sees = |stack: &str| account.may_in_stack(Permission::Read, stack).is_ok();
             limits.retain(|it| it["Name"].as_str().is_some_and(sees));
             spec.insert("Stacks".to_owned(), Value::Array(limits));
         }

@@ -26,7 +26,7 @@ impl ForwardedReadRequest {
     ) -> Option<Self> {
         let RouteAccessRule { permission, .. } = rule;
         let is_read = *request.method() == Method::GET
-            && (Permission::Know..=Permission::See).contains(&permission);
+            && (Permission::Authenticated..=Permission::Read).contains(&permission);
         if !is_read || ctx.deps.store.borrow().is_some() {
             return None;
         }

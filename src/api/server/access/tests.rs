@@ -109,7 +109,7 @@ fn who_may_make_which_call() {
         };
         for (_, account) in &callers {
             let may = match account {
-                None => row.permission == Permission::Ask,
+                None => row.permission == Permission::Anonymous,
                 Some(account) => row.authorize(&state, account, &id).is_ok(),
             };
             text.push_str(if may { "y " } else { "- " });
