@@ -23,6 +23,7 @@ mod exit_status;
 mod flag_syntax;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
+mod hosts;
 mod image;
 mod info;
 mod inspect;
@@ -234,9 +235,9 @@ enum CliAction {
     /// Update the swarm
     Update(swarm::admin::SwarmUpdateArgs),
     /// Upgrade swarm on all nodes over SSH
-    Upgrade(swarm_hosts::UpgradeArgs),
+    Upgrade(hosts::UpgradeArgs),
     /// Take over a running Docker Swarm over SSH, or return to it
-    Migrate(swarm_hosts::MigrateArgs),
+    Migrate(hosts::MigrateArgs),
     /// Manage the security policy for host mounts, devices and other privileged options
     #[command(subcommand)]
     Policy(swarm::policy::SecurityPolicyCommand),
@@ -403,8 +404,8 @@ impl CliAction {
             Self::Backup(command) => command.run(ctx).await,
             Self::Recover(command) => command.run(ctx).await,
             Self::Update(command) => command.run(ctx).await,
-            Self::Upgrade(command) => command.run(ctx).await,
-            Self::Migrate(command) => Box::pin(command.run(ctx)).await,
+            Self::Upgrade(command) => command.into_request().run(ctx).await,
+            Self::Migrate(command) => Box::pin(command.into_request().run(ctx)).await,
             Self::Admission(command) => command.run(ctx).await,
             Self::Policy(command) => command.run(ctx).await,
             Self::User(command) => command.run(ctx).await,

@@ -10,12 +10,12 @@ use clap::{Args, Subcommand};
 use swarm_client::filters::FilterArgs;
 use swarm_client::{Client, reply};
 use swarm_domain::node::{Availability, NodeSpec, Role};
-use swarm_hosts::{NodeAddArgs, parse_availability};
 use swarm_template::capital;
 use swarm_values::env::pairs;
 
 use super::command_context::CommandContext;
 use super::drain::DrainFlags;
+use super::hosts::{NodeAddArgs, parse_availability};
 use super::inspect::InspectResults;
 use super::tasks::{self, PsArgs};
 use super::text::list::{FilterMatch, ListArgs, ListDefinition};
@@ -233,7 +233,7 @@ const NAT_TABLE_TEMPLATE: &str = "{{.ID}} {{if .Self}}*{{else}} {{ end }}\t{{.Ho
 impl NodeCommand {
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         match self {
-            Self::Add(args) => args.run(ctx).await,
+            Self::Add(args) => args.into_request().run(ctx).await,
             Self::Advertise(args) => args.run(ctx).await,
             Self::Ls(args) => list(ctx, &args).await,
             Self::Inspect(args) => inspect(ctx, &args).await,

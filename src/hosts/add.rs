@@ -3,7 +3,6 @@
 use std::net::IpAddr;
 
 use anyhow::{Context as _, bail};
-use clap::Args;
 use swarm_client::address::{Address, SshTarget};
 use swarm_client::context::ContextStore;
 use swarm_client::filters::FilterArgs;
@@ -19,41 +18,24 @@ use super::install::{self, PlannedHost};
 use super::manager_route::{self, ManagerMove};
 use super::plan::{HostMembership, NodeGoal};
 use super::port_check::{PortCheckFindings, PortCheckStage, PortCheckStanding};
-use super::program::{NodePrograms, NodeSetupFlags};
+use super::program::{NodePrograms, NodeSetupOptions};
 use super::survey::{self, SurveyedHost};
 use super::{
-    READY_TIMEOUT, advertise, check_node_ready, contexts, parse_host, record_address,
-    recorded_address, refuse_obstacles, retry_until,
+    READY_TIMEOUT, advertise, check_node_ready, contexts, record_address, recorded_address,
+    refuse_obstacles, retry_until,
 };
-use crate::node_address::NodeAddressFlags;
+use crate::node_address::NodeAddressOptions;
 
-/// The maximum number of hosts of one command, all pairs of which are tested.
-const MAX_HOSTS: usize = 50;
-
-/// The arguments of `swarm node add`, which installs swarm on hosts over SSH and joins them to the cluster.
-#[derive(Args, Clone, Debug)]
-#[command(after_help = "Examples:
-  swarm node add --manager ssh://root@host-2 ssh://root@host-3
-  swarm node add ssh://ubuntu@203.0.113.7             a worker; the user needs sudo
-  swarm node add --dry-run ssh://root@host-4          check the host and print the plan
-  swarm node add --open-ports ssh://root@host-4       also configure ufw or firewalld
-
-Checks all hosts first, installs Docker Engine where it is missing, uploads this program, and tests
-the ports and the network between tasks. Repeating the command continues where it stopped.")]
-pub struct NodeAddArgs {
-    /// SSH addresses of the hosts
-    #[arg(value_name = "ssh://[USER@]HOST[:PORT]", required = true, num_args = 1..=MAX_HOSTS, value_parser = parse_host)]
-    targets: Vec<SshTarget>,
-    /// Add the hosts as managers; a host that is a worker already is promoted
-    #[arg(long)]
-    manager: bool,
-    /// The hosts accept no inbound connections, because of NAT or a firewall
-    #[arg(long, conflicts_with = "manager")]
-    behind_nat: bool,
-    #[command(flatten)]
-    address: NodeAddressFlags,
-    #[command(flatten)]
-    setup: NodeSetupFlags,
+/// A request to install swarm on hosts over SSH, and to join them to the cluster.
+#[derive(Debug)]
+pub struct NodeAddRequest {
+    pub targets: Vec<SshTarget>,
+    /// Whether the hosts become managers.
+    pub manager: bool,
+    /// Whether the hosts accept no inbound connections.
+    pub behind_nat: bool,
+    pub address: NodeAddressOptions,
+    pub setup: NodeSetupOptions,
 }
 
 /// The hosts of one `swarm node add`, and the cluster that they join.
@@ -115,7 +97,7 @@ fn report(findings: PortCheckFindings, out: &mut OutputStreams) -> std::io::Resu
     Ok(findings.obstacles)
 }
 
-impl NodeAddArgs {
+impl NodeAddRequest {
     /// Adds the hosts to the cluster.
     pub async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         let existing = ExistingCluster::read(&ctx.client).await?;
@@ -375,7 +357,8 @@ impl NodeAddArgs {
         if planned.membership == HostMembership::Outside {
             let [advertise_addr, listen_addr] =
                 self.address.request().complete(planned.address.as_ref());
-            let address = NodeAddressFlags { advertise_addr, listen_addr, ..self.address.clone() };
+            let address =
+                NodeAddressOptions { advertise_addr, listen_addr, ..self.address.clone() };
             let managers: Vec<_> = existing.managers.iter().map(ToString::to_string).collect();
             let mut request = address.join_request(
                 &managers,

@@ -19,7 +19,7 @@ use super::port_check::{
 use super::program::NodePrograms;
 use super::retry_until;
 use super::survey::SurveyedHost;
-use crate::node_address::{NODE_PORT, NodeAddressFlags};
+use crate::node_address::{NODE_PORT, NodeAddressOptions};
 
 /// How long a new node may take to reach the others through the overlay network. Two nodes behind NAT try two endpoints before
 /// their relay.
@@ -32,7 +32,7 @@ pub(crate) struct ConnectivityCheck<'a> {
     /// The other nodes to which the command is logged in.
     pub(crate) peers: &'a [SurveyedHost],
     pub(crate) existing: &'a ExistingCluster,
-    pub(crate) address: &'a NodeAddressFlags,
+    pub(crate) address: &'a NodeAddressOptions,
 }
 
 /// Returns what a node that exists needs of its firewall.

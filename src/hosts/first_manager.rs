@@ -11,7 +11,7 @@ use swarm_domain::node::Role;
 use super::advertise::AddressRequest;
 use super::install::{self, PlannedHost};
 use super::plan::{HostMembership, NodeGoal};
-use super::program::{NodePrograms, NodeSetupFlags};
+use super::program::{NodePrograms, NodeSetupOptions};
 use super::survey::{self, SurveyedHost};
 use super::{
     READY_TIMEOUT, check_node_ready, contexts, record_address, refuse_obstacles, retry_until,
@@ -24,13 +24,13 @@ const CONTEXT_OVERRIDES: [&str; 3] = ["SWARM_HOST", "SWARM_SOCKET", "SWARM_CONTE
 pub(crate) struct FirstManager<'a> {
     pub(crate) planned: PlannedHost,
     pub(crate) programs: NodePrograms,
-    flags: &'a NodeSetupFlags,
+    options: &'a NodeSetupOptions,
 }
 
 /// What the user has asked of the first manager.
 #[derive(Clone, Copy)]
 pub(crate) struct FirstManagerRequest<'a> {
-    pub(crate) flags: &'a NodeSetupFlags,
+    pub(crate) options: &'a NodeSetupOptions,
     pub(crate) address: AddressRequest<'a>,
     pub(crate) data_path_port: u16,
 }
@@ -56,7 +56,7 @@ impl<'a> FirstManager<'a> {
         is_own: impl Fn(&SwarmInfo) -> bool,
         out: &mut OutputStreams,
     ) -> anyhow::Result<Self> {
-        let FirstManagerRequest { flags, address, data_path_port } = request;
+        let FirstManagerRequest { options, address, data_path_port } = request;
         let goal = NodeGoal {
             role: Role::Manager,
             listen_port: address.listen_port(),
@@ -64,14 +64,14 @@ impl<'a> FirstManager<'a> {
             is_behind_nat: false,
         };
         let programs =
-            NodePrograms::find(&flags.program, [host.facts.architecture.as_str()], out).await;
+            NodePrograms::find(&options.program, [host.facts.architecture.as_str()], out).await;
         let membership = HostMembership::of(&host.facts, host.membership.as_ref(), is_own);
         let mut planned = PlannedHost::new(host, membership, &programs, goal);
         if planned.membership == HostMembership::Outside {
             planned.choose_address(address, None);
         }
         refuse_obstacles(&planned.obstacles().collect::<Vec<_>>())?;
-        Ok(Self { planned, programs, flags })
+        Ok(Self { planned, programs, options })
     }
 
     /// Uploads the program, which changes nothing that runs.
@@ -81,7 +81,7 @@ impl<'a> FirstManager<'a> {
 
     /// Carries out the plan after the upload, and returns a client of the host's daemon.
     pub(crate) async fn install(&mut self, out: &mut OutputStreams) -> anyhow::Result<Client> {
-        if self.flags.open_ports {
+        if self.options.open_ports {
             self.planned.host.open_firewall(self.planned.goal, out).await?;
         }
         install::install_all(std::slice::from_ref(&self.planned), &self.programs, out).await?;

@@ -8,7 +8,7 @@ use super::advertise;
 use super::first_manager::{FirstManager, FirstManagerRequest, survey_host};
 use super::install::PlannedHost;
 use super::plan::HostMembership;
-use crate::{AddressRequest, NodeSetupFlags};
+use crate::{AddressRequest, NodeSetupOptions};
 
 /// The address pool of a cluster whose first host has a public address. Hosts of other clouds may join it, and the default
 /// networks of Azure, Oracle and Hetzner begin at 10.0.0.0, those of Google and DigitalOcean above 10.96.0.0.
@@ -18,7 +18,7 @@ const CLOUD_ADDRESS_POOL: &str = "10.64.0.0/11";
 #[derive(Clone, Copy, Debug)]
 pub struct InitRequest<'a> {
     /// How the program is installed.
-    pub setup: &'a NodeSetupFlags,
+    pub setup: &'a NodeSetupOptions,
     /// The addresses that the user has asked for.
     pub address: AddressRequest<'a>,
     /// The UDP port of overlay networks.
@@ -47,8 +47,8 @@ pub async fn init_over_ssh(
     ctx: &mut CommandContext,
     create: impl AsyncFnOnce(PreparedHost, &mut CommandContext) -> anyhow::Result<String>,
 ) -> anyhow::Result<()> {
-    let (flags, address) = (args.setup, args.address);
-    let request = FirstManagerRequest { flags, address, data_path_port: args.data_path_port };
+    let (options, address) = (args.setup, args.address);
+    let request = FirstManagerRequest { options, address, data_path_port: args.data_path_port };
     let host = survey_host(target, &mut ctx.out).await?;
     let mut manager =
         FirstManager::plan(host, request, |it| it.control_available, &mut ctx.out).await?;
@@ -64,13 +64,13 @@ pub async fn init_over_ssh(
         (None, Some(address)) => format!("create a swarm at {address}"),
         (None, None) => "make the host the only manager of its swarm".to_owned(),
     };
-    planned.print(&mut ctx.out, flags, &last_step)?;
+    planned.print(&mut ctx.out, options, &last_step)?;
     let mut address_pools = args.address_pools.to_vec();
     if address_pools.is_empty() && suits_cloud_pool(planned) {
         ctx.out.line(format_args!("  - give tasks addresses in {CLOUD_ADDRESS_POOL}"))?;
         address_pools.push(CLOUD_ADDRESS_POOL.to_owned());
     }
-    if flags.program.dry_run {
+    if options.program.dry_run {
         return Ok(ctx.out.line("Dry run: nothing was changed.")?);
     }
     let chosen = planned.address.clone();

@@ -8,7 +8,7 @@ use swarm_console::command_context::OutputStreams;
 use super::advertise::{self, AddressRequest, AdvertisedAddress, ManagerRoute};
 use super::facts::EngineFacts;
 use super::plan::{HostMembership, InstallPlan, InstallStep, NodeGoal};
-use super::program::{NodePrograms, NodeSetupFlags};
+use super::program::{NodePrograms, NodeSetupOptions};
 use super::survey::SurveyedHost;
 use super::upload::{ProgramUpload, upload_all};
 use super::{MAX_CONCURRENT_HOSTS, READY_TIMEOUT, retry_until};
@@ -75,7 +75,7 @@ impl PlannedHost {
     pub(crate) fn print(
         &self,
         out: &mut OutputStreams,
-        flags: &NodeSetupFlags,
+        options: &NodeSetupOptions,
         last_step: &str,
     ) -> anyhow::Result<()> {
         let (name, facts) = (self.host.name(), &self.host.facts);
@@ -90,7 +90,7 @@ impl PlannedHost {
         };
         out.line(format_args!("{name}: {system}, {}{engine}", facts.architecture))?;
         let firewall = self.host.missing_firewall_rules(self.goal);
-        if let Some(change) = firewall.as_ref().filter(|_| flags.open_ports) {
+        if let Some(change) = firewall.as_ref().filter(|_| options.open_ports) {
             out.line(format_args!("  - open {}:{change}", change.program()))?;
         }
         for step in &self.plan.steps {
@@ -100,7 +100,7 @@ impl PlannedHost {
         for warning in &self.plan.warnings {
             out.note(format_args!("  WARNING: {name}: {warning}"))?;
         }
-        if let Some(change) = firewall.filter(|_| !flags.open_ports) {
+        if let Some(change) = firewall.filter(|_| !options.open_ports) {
             out.note(format_args!("  WARNING: {name}: {} may block other nodes: pass --open-ports, or run there:{change}", change.program()))?;
         }
         Ok(())

@@ -40,14 +40,14 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 
-pub use self::add::NodeAddArgs;
+pub use self::add::NodeAddRequest;
 pub use self::advertise::AddressRequest;
 pub use self::init::{InitRequest, PreparedHost, init_over_ssh};
-pub use self::migrate::MigrateArgs;
-pub use self::node_address::{NODE_PORT, NodeAddressFlags, parse_availability};
-pub use self::program::NodeSetupFlags;
+pub use self::migrate::MigrateRequest;
+pub use self::node_address::{NODE_PORT, NodeAddressOptions};
+pub use self::program::{HostSetupOptions, NodeSetupOptions};
 pub use self::restore::{ClusterBackup, RestoreHost};
-pub use self::upgrade::UpgradeArgs;
+pub use self::upgrade::UpgradeRequest;
 use swarm_client::Client;
 use swarm_client::address::SshTarget;
 use swarm_client::reply::ApiNode;

@@ -37,7 +37,6 @@ mod unsupported;
 mod verify;
 
 use anyhow::{Context as _, bail};
-use clap::Args;
 use swarm_client::address::{Address, SshTarget};
 use swarm_console::command_context::{CommandContext, OutputStreams};
 use swarm_console::os;
@@ -47,42 +46,24 @@ use self::cluster_hosts::ClusterHosts;
 use self::record::{MigrationPhase, MigrationRecord};
 use super::facts::EngineFacts;
 use super::first_manager::survey_host;
-use super::parse_host;
-use super::program::NodeSetupFlags;
+use super::program::NodeSetupOptions;
 
-/// The arguments of `swarm migrate`.
-#[derive(Args, Clone, Debug)]
-#[command(after_help = "Examples:
-  swarm migrate ssh://root@manager-1 --dry-run   print the plan, and change nothing
-  swarm migrate ssh://root@manager-1
-  swarm migrate --undo                           return to Docker Swarm
-  swarm migrate --finish                         delete Docker Swarm's state
-
-Installs swarm on all nodes while Docker Swarm runs. Then stops all tasks, and starts them again
-on the same nodes, with the same networks, secrets, configs, images and volumes. Fails unless the
-same ports and names answer afterwards. Repeating the command continues where it stopped.")]
+/// A request to begin, continue, undo or finish a migration from Docker Swarm.
+#[derive(Debug)]
 #[expect(clippy::struct_excessive_bools, reason = "one for each flag")]
-pub struct MigrateArgs {
-    /// A manager of Docker Swarm, then the nodes that ssh does not reach as the same user at their name or address
-    #[arg(value_name = "ssh://[USER@]HOST[:PORT]", value_parser = parse_host, required_unless_present_any = ["undo", "finish"])]
-    targets: Vec<SshTarget>,
-    /// Return to Docker Swarm as it was, with the data as it is now
-    #[arg(long)]
-    undo: bool,
-    /// Delete Docker Swarm's state from the nodes; there is no way back afterwards
-    #[arg(long, conflicts_with = "undo")]
-    finish: bool,
-    /// Do not prompt for confirmation
-    #[arg(short, long)]
-    yes: bool,
-    /// List all objects in the plan
-    #[arg(long)]
-    verbose: bool,
-    #[command(flatten)]
-    setup: NodeSetupFlags,
+pub struct MigrateRequest {
+    /// A manager, then the nodes whose SSH addresses cannot be derived; empty for the host of the current context.
+    pub targets: Vec<SshTarget>,
+    pub undo: bool,
+    pub finish: bool,
+    /// Whether the user has confirmed in advance.
+    pub yes: bool,
+    /// Whether the plan lists all objects.
+    pub verbose: bool,
+    pub setup: NodeSetupOptions,
 }
 
-impl MigrateArgs {
+impl MigrateRequest {
     /// Begins, continues, undoes or finishes the migration.
     pub async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         let target = match (self.targets.first(), ctx.client.address()) {

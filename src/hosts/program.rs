@@ -7,11 +7,9 @@ use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use anyhow::{Context as _, anyhow, bail};
-use clap::Args;
 use swarm_console::command_context::OutputStreams;
 use swarm_console::os;
 use swarm_domain::cluster_image::{ContentDigest, ContentHasher};
-use swarm_values::UsageError;
 use tokio::process::Command;
 
 /// The address of this version's release files, if the release build has set it.
@@ -23,40 +21,22 @@ const ARCHIVE_PROGRAM_PATH: &str = "bin/swarm";
 /// The maximum size of a downloaded or unpacked file.
 const MAX_FILE_BYTES: u64 = 1 << 30;
 
-/// The flags of the commands that install the program on hosts.
-#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct HostSetupFlags {
-    /// Check the hosts and print the planned changes, without making any
-    #[arg(long)]
-    pub(crate) dry_run: bool,
-    /// Linux program to install on hosts, in place of this one; repeat it for each architecture
-    #[arg(long, value_name = "FILE", conflicts_with = "release")]
-    binary: Vec<PathBuf>,
-    /// Directory or https:// address with the archives of a release and their SHA256SUMS
-    #[arg(long, value_name = "DIR|URL")]
-    release: Option<String>,
+/// How the program is installed on hosts.
+#[derive(Debug, Default)]
+pub struct HostSetupOptions {
+    pub dry_run: bool,
+    /// The programs to install in place of this one, one for each architecture.
+    pub binary: Vec<PathBuf>,
+    /// The directory or the address of a release.
+    pub release: Option<String>,
 }
 
-/// The flags of the commands that make hosts nodes.
-#[derive(Args, Clone, Debug, Default, PartialEq, Eq)]
-pub struct NodeSetupFlags {
-    #[command(flatten)]
-    pub(crate) program: HostSetupFlags,
-    /// Open the ports between nodes in the hosts' ufw or firewalld, to all sources
-    #[arg(long)]
+/// How hosts are made nodes.
+#[derive(Debug)]
+pub struct NodeSetupOptions {
+    pub program: HostSetupOptions,
+    /// Whether the ports between nodes are opened in the hosts' firewalls.
     pub open_ports: bool,
-}
-
-impl NodeSetupFlags {
-    /// Fails if a flag is given although `command` installs nothing.
-    pub fn refuse_without_host(&self, command: &str) -> Result<(), UsageError> {
-        if *self == Self::default() {
-            return Ok(());
-        }
-        Err(UsageError(format!(
-            "--dry-run, --binary, --release and --open-ports need a host: {command} ssh://root@HOST"
-        )))
-    }
 }
 
 /// A local file with the program for hosts of one architecture.
@@ -91,14 +71,14 @@ pub(crate) struct NodePrograms {
 impl NodePrograms {
     /// Finds a program for each architecture, as `uname -m` names it.
     pub(crate) async fn find(
-        flags: &HostSetupFlags,
+        options: &HostSetupOptions,
         architectures: impl IntoIterator<Item = &str>,
         out: &mut OutputStreams,
     ) -> Self {
         let mut programs = Self::default();
         for architecture in architectures {
             if !programs.by_architecture.contains_key(architecture) {
-                let found = programs.locate(flags, architecture, out).await;
+                let found = programs.locate(options, architecture, out).await;
                 let program = found.and_then(|path| NodeProgram::read(&path));
                 programs
                     .by_architecture
@@ -116,25 +96,25 @@ impl NodePrograms {
 
     async fn locate(
         &mut self,
-        flags: &HostSetupFlags,
+        options: &HostSetupOptions,
         architecture: &str,
         out: &mut OutputStreams,
     ) -> anyhow::Result<PathBuf> {
-        for path in &flags.binary {
+        for path in &options.binary {
             if elf_architecture(path)? == architecture {
                 return Ok(path.clone());
             }
         }
-        if !flags.binary.is_empty() {
+        if !options.binary.is_empty() {
             bail!("no --binary is a program for the host's architecture, {architecture}");
         }
         let is_own = cfg!(all(feature = "daemon", target_os = "linux"))
             && std::env::consts::ARCH == architecture;
-        if is_own && flags.release.is_none() {
+        if is_own && options.release.is_none() {
             return std::env::current_exe().context("cannot determine the path of this executable");
         }
         let Some(release) =
-            flags.release.as_deref().or_else(|| OWN_RELEASE_URL.filter(|url| !url.is_empty()))
+            options.release.as_deref().or_else(|| OWN_RELEASE_URL.filter(|url| !url.is_empty()))
         else {
             bail!(
                 "this program cannot run a node on Linux {architecture}: pass one that can with --release or --binary (docs/getting-started/client.md#the-program-for-the-hosts)"
@@ -278,9 +258,9 @@ fn unpack_program(archive: &Path, destination: &Path) -> io::Result<()> {
 mod tests {
     use super::*;
 
-    async fn find(flags: &HostSetupFlags) -> Result<ContentDigest, String> {
+    async fn find(options: &HostSetupOptions) -> Result<ContentDigest, String> {
         let mut out = OutputStreams::to(Box::new(io::sink()), Box::new(io::sink()));
-        let programs = NodePrograms::find(flags, ["aarch64"], &mut out).await;
+        let programs = NodePrograms::find(options, ["aarch64"], &mut out).await;
         programs.get("aarch64").map(|program| program.digest).map_err(str::to_owned)
     }
 
@@ -301,36 +281,39 @@ mod tests {
         };
         write(name, &archive);
         write(CHECKSUM_FILE, format!("{}  {name}\n", ContentDigest::of(&archive).hex()).as_bytes());
-        let flags = HostSetupFlags {
+        let options = HostSetupOptions {
             release: Some(release.path().display().to_string()),
-            ..HostSetupFlags::default()
+            ..HostSetupOptions::default()
         };
-        assert_eq!(find(&flags).await, Ok(ContentDigest::of(b"program")));
+        assert_eq!(find(&options).await, Ok(ContentDigest::of(b"program")));
         write(name, b"damaged");
-        assert!(find(&flags).await.unwrap_err().contains("does not match its checksum"));
+        assert!(find(&options).await.unwrap_err().contains("does not match its checksum"));
         write(CHECKSUM_FILE, b"");
-        assert!(find(&flags).await.unwrap_err().contains("lists no swarm-VERSION-linux-aarch64"));
+        assert!(find(&options).await.unwrap_err().contains("lists no swarm-VERSION-linux-aarch64"));
     }
 
     #[tokio::test]
     async fn binary_is_selected_by_its_architecture() {
         let directory = tempfile::tempdir().unwrap();
         let elf = |machine: u8| [b"\x7fELF".as_slice(), &[0; 14], &[machine, 0]].concat();
-        let flags = |contents: &[Vec<u8>]| {
+        let options = |contents: &[Vec<u8>]| {
             let write = |(index, content): (usize, &Vec<u8>)| {
                 let path = directory.path().join(index.to_string());
                 std::fs::write(&path, content).unwrap();
                 path
             };
-            HostSetupFlags {
+            HostSetupOptions {
                 binary: contents.iter().enumerate().map(write).collect(),
-                ..HostSetupFlags::default()
+                ..HostSetupOptions::default()
             }
         };
-        assert_eq!(find(&flags(&[elf(0x3e), elf(0xb7)])).await, Ok(ContentDigest::of(&elf(0xb7))));
-        assert!(find(&flags(&[elf(0x3e)])).await.unwrap_err().contains("architecture, aarch64"));
+        assert_eq!(
+            find(&options(&[elf(0x3e), elf(0xb7)])).await,
+            Ok(ContentDigest::of(&elf(0xb7)))
+        );
+        assert!(find(&options(&[elf(0x3e)])).await.unwrap_err().contains("architecture, aarch64"));
         assert!(
-            find(&flags(&[b"text".to_vec()]))
+            find(&options(&[b"text".to_vec()]))
                 .await
                 .unwrap_err()
                 .contains("not a 64-bit Linux program")

@@ -9,7 +9,7 @@ use swarm_domain::text::base64;
 use super::first_manager::{FirstManager, FirstManagerRequest, survey_host};
 use super::parse_host;
 use super::survey::SurveyedHost;
-use crate::{AddressRequest, NodeSetupFlags};
+use crate::{AddressRequest, NodeSetupOptions};
 
 /// The content of a backup file, with its passphrase.
 #[expect(missing_debug_implementations, reason = "it holds a passphrase")]
@@ -47,7 +47,7 @@ impl RestoreHost {
     /// daemon, with an advertise and a listen address, and returns the ID of its node.
     pub async fn restore(
         self,
-        flags: &NodeSetupFlags,
+        options: &NodeSetupOptions,
         address: AddressRequest<'_>,
         backup: ClusterBackup,
         ctx: &mut CommandContext,
@@ -63,12 +63,12 @@ impl RestoreHost {
                 self.0.name()
             );
         }
-        let request = FirstManagerRequest { flags, address, data_path_port: DATA_PATH_PORT };
+        let request = FirstManagerRequest { options, address, data_path_port: DATA_PATH_PORT };
         let mut manager = FirstManager::plan(self.0, request, |_| false, &mut ctx.out).await?;
         let planned = &manager.planned;
         let chosen = planned.address.clone().context("the host has no address")?;
-        planned.print(&mut ctx.out, flags, &format!("restore the swarm at {chosen}"))?;
-        if flags.program.dry_run {
+        planned.print(&mut ctx.out, options, &format!("restore the swarm at {chosen}"))?;
+        if options.program.dry_run {
             return Ok(ctx
                 .out
                 .line("Dry run: nothing was changed, and the backup was not verified.")?);

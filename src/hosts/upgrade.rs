@@ -4,7 +4,6 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
-use clap::Args;
 use futures::future::join_all;
 use swarm_api_types::status::StatusResponse;
 use swarm_client::address::SshTarget;
@@ -15,16 +14,16 @@ use swarm_console::command_context::{CommandContext, OutputStreams};
 use swarm_console::os;
 use swarm_domain::Nanos;
 use swarm_domain::node::connectivity::abbreviated_list;
-use swarm_values::{UsageError, number};
+use swarm_values::UsageError;
 
 use super::facts::{DaemonSupervisor, ProgramOrigin};
-use super::program::{HostSetupFlags, NodePrograms};
+use super::program::{HostSetupOptions, NodePrograms};
 use super::survey::{self, SurveyedHost};
 use super::upgrade_plan::{UpgradeRank, batch_sizes, check_host, quorum_obstacle};
 use super::upload::{ProgramUpload, upload_all};
 use super::{
-    check_node_ready, not_ready_reason, parse_host, record_address, recorded_address,
-    refuse_obstacles, retry_until,
+    check_node_ready, not_ready_reason, record_address, recorded_address, refuse_obstacles,
+    retry_until,
 };
 
 /// The name under which a host keeps the program that it ran before the upgrade, beside the new one.
@@ -33,36 +32,18 @@ const PREVIOUS_PROGRAM_NAME: &str = ".swarm-previous";
 /// the leader marks an unresponsive node as down.
 const SETTLE_TIME: Duration = Duration::from_secs(3);
 
-/// The arguments of `swarm upgrade`, which upgrades all nodes over SSH.
-#[derive(Args, Clone, Debug)]
-#[command(after_help = "Examples:
-  swarm upgrade                                     install this program on all nodes
-  swarm upgrade --dry-run --release ./v0.7.0        check the nodes and print the order
-  swarm upgrade --ssh host-4=ssh://root@10.0.0.4    for a node that was joined by hand
-
-Takes a backup, then upgrades one worker, the other workers in batches, and the managers one at a
-time, the leader last. Containers keep running. A node that does not become healthy gets its old
-program back, and the upgrade stops. Repeating the command continues where it stopped.")]
-pub struct UpgradeArgs {
-    /// SSH address of a node that `swarm node add` did not record; it is stored in the node's label
-    #[arg(long = "ssh", value_name = "NODE=ssh://HOST", value_parser = parse_node_address)]
-    addresses: Vec<(String, SshTarget)>,
-    /// Leave a node out, such as one that is down
-    #[arg(long, value_name = "NODE")]
-    skip: Vec<String>,
-    /// Number of workers that are upgraded at a time, after the first
-    #[arg(long, value_name = "COUNT", default_value = "3")]
-    batch_size: NonZeroUsize,
-    /// How long a node may take to become healthy after its restart
-    #[arg(long, value_name = "DURATION", default_value = "90s", value_parser = number::duration)]
-    timeout: Nanos,
-    #[command(flatten)]
-    setup: HostSetupFlags,
-}
-
-fn parse_node_address(text: &str) -> Result<(String, SshTarget), String> {
-    let (node, address) = text.split_once('=').ok_or("expected NODE=ssh://[USER@]HOST[:PORT]")?;
-    Ok((node.to_owned(), parse_host(address)?))
+/// A request to upgrade all nodes over SSH.
+#[derive(Debug)]
+pub struct UpgradeRequest {
+    /// The SSH addresses that the user has given, each with its node's name or ID.
+    pub addresses: Vec<(String, SshTarget)>,
+    /// The nodes that are left out.
+    pub skip: Vec<String>,
+    /// The number of workers that are upgraded at a time, after the first.
+    pub batch_size: NonZeroUsize,
+    /// How long a node may take to become healthy after its restart.
+    pub timeout: Nanos,
+    pub setup: HostSetupOptions,
 }
 
 fn is_named(node: &ApiNode, name: &str) -> bool {
@@ -92,7 +73,7 @@ struct RestartContext<'a> {
     timeout: Duration,
 }
 
-impl UpgradeArgs {
+impl UpgradeRequest {
     /// Upgrades the nodes that run another program than the given one.
     pub async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         let (nodes, programs) = self.check(ctx).await?;

@@ -7,11 +7,12 @@ use swarm_client::observer::note_if_slow;
 use swarm_console::unlock_key::print_unlock_command;
 use swarm_domain::SpecPolicy;
 use swarm_domain::cluster::ClusterSpec;
-use swarm_hosts::{InitRequest, NODE_PORT, NodeAddressFlags, NodeSetupFlags, PreparedHost};
+use swarm_hosts::{InitRequest, NODE_PORT, PreparedHost};
 
 use super::admin::{self, ClusterSpecFlags};
 use super::start;
 use crate::command_context::CommandContext;
+use crate::hosts::{NodeAddressFlags, NodeSetupFlags};
 
 /// The default UDP port for overlay network traffic.
 const DEFAULT_DATA_PATH_PORT: u16 = 4789;
@@ -132,9 +133,11 @@ impl InitArgs {
         target: &SshTarget,
         ctx: &mut CommandContext,
     ) -> anyhow::Result<()> {
+        let setup = self.setup.options();
+        let address = self.address.options();
         let request = InitRequest {
-            setup: &self.setup,
-            address: self.address.request(),
+            setup: &setup,
+            address: address.request(),
             data_path_port: self.data_path_port,
             address_pools: &self.default_addr_pool,
             force_new_cluster: self.force_new_cluster,
@@ -225,7 +228,8 @@ impl JoinArgs {
     /// Makes this node a member of a cluster.
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         start::ensure_daemon_running(ctx).await?;
-        let mut body = self.address.join_request(&[with_port(&self.manager)], &self.token);
+        let mut body =
+            self.address.options().join_request(&[with_port(&self.manager)], &self.token);
         body.behind_nat = self.behind_nat;
         let note = || {
             ctx.out.note(format_args!(
@@ -279,7 +283,7 @@ mod tests {
             assert_eq!(with_port(given), full);
         }
         assert!(
-            swarm_hosts::parse_availability("sleeping")
+            crate::hosts::parse_availability("sleeping")
                 .unwrap_err()
                 .contains("only active, pause, and drain")
         );

@@ -10,7 +10,7 @@ use swarm_client::address::SshTarget;
 use swarm_client::extensions::cluster_backups::ManagerAddresses;
 use swarm_domain::access::AccountSuspensionAfterRestore;
 use swarm_domain::node::Availability;
-use swarm_hosts::{AddressRequest, ClusterBackup, NodeSetupFlags, RestoreHost, parse_availability};
+use swarm_hosts::{AddressRequest, ClusterBackup, RestoreHost};
 use swarm_values::UsageError;
 
 use super::access_review::print_access_review;
@@ -18,6 +18,7 @@ use super::admin::{self, JoinRole};
 use super::backups::BackupListArgs;
 use super::start;
 use crate::command_context::CommandContext;
+use crate::hosts::{NodeSetupFlags, parse_availability};
 use crate::os;
 use crate::text::report::ReportArgs;
 
@@ -301,7 +302,8 @@ impl BackupRestoreArgs {
             let restore = async |backup, [advertise, listen]: [String; 2], ctx: &mut _| {
                 self.restore(backup, &advertise, &listen, ctx).await
             };
-            return host.restore(&self.setup, self.address_request(), backup, ctx, restore).await;
+            let setup = self.setup.options();
+            return host.restore(&setup, self.address_request(), backup, ctx, restore).await;
         }
         self.setup.refuse_without_host("swarm backup restore FILE")?;
         start::ensure_daemon_running(ctx).await?;

@@ -12,7 +12,7 @@ use crate::facts::{EngineFacts, FactLines, HostFacts};
 use crate::install::{self, PlannedHost};
 use crate::plan::{HTTP_PORTS, HostMembership, NodeGoal};
 use crate::port_check::{PortCheck, PortCheckHost, PortCheckStage, PortCheckStanding};
-use crate::program::{NodePrograms, NodeSetupFlags};
+use crate::program::{NodePrograms, NodeSetupOptions};
 use crate::survey::SurveyedHost;
 use crate::{MAX_CONCURRENT_HOSTS, refuse_obstacles};
 
@@ -43,11 +43,11 @@ impl Installation {
     pub(super) async fn plan(
         hosts: Vec<SurveyedHost>,
         record: &mut MigrationRecord,
-        flags: &NodeSetupFlags,
+        options: &NodeSetupOptions,
         out: &mut OutputStreams,
     ) -> anyhow::Result<Self> {
         let architectures: Vec<_> = hosts.iter().map(|it| it.facts.architecture.as_str()).collect();
-        let programs = NodePrograms::find(&flags.program, architectures, out).await;
+        let programs = NodePrograms::find(&options.program, architectures, out).await;
         let ports = PortCheck {
             hosts: Vec::new(),
             data_path_port: record.data_path_port,
@@ -137,7 +137,7 @@ impl Installation {
 
     pub(super) fn print(
         &self,
-        flags: &NodeSetupFlags,
+        options: &NodeSetupOptions,
         out: &mut OutputStreams,
     ) -> anyhow::Result<()> {
         self.hosts.iter().try_for_each(|planned| {
@@ -145,7 +145,7 @@ impl Installation {
                 planned.address.as_ref().map(|it| format!(" at {}", it.ip)).unwrap_or_default();
             planned.print(
                 out,
-                flags,
+                options,
                 &format!("leave Docker Swarm, and become a {}{at}", planned.goal.role.as_str()),
             )
         })
@@ -159,11 +159,11 @@ impl Installation {
     /// Uploads the program, tests the ports and starts the daemons, none of which disturbs Docker Swarm. Returns the hosts.
     pub(super) async fn run(
         mut self,
-        flags: &NodeSetupFlags,
+        options: &NodeSetupOptions,
         out: &mut OutputStreams,
     ) -> anyhow::Result<Vec<SurveyedHost>> {
         install::upload_programs(&self.hosts, &self.programs, out).await?;
-        for planned in self.hosts.iter_mut().filter(|_| flags.open_ports) {
+        for planned in self.hosts.iter_mut().filter(|_| options.open_ports) {
             planned.host.open_firewall(planned.goal, out).await?;
         }
         out.line("Testing the ports between the nodes")?;

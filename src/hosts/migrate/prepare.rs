@@ -19,7 +19,7 @@ use super::installation::Installation;
 use super::plan::{ClusterDefinition, MigrationPlan};
 use super::record::{MigrationPhase, MigrationRecord, RecordedNode};
 use super::report::{self, Detail};
-use super::{MigrateArgs, addresses, confirm, switch, undo};
+use super::{MigrateRequest, addresses, confirm, switch, undo};
 use crate::existing::manager_address;
 use crate::node_address::NODE_PORT;
 use crate::refuse_obstacles;
@@ -30,7 +30,7 @@ const DEFAULT_DATA_PATH_PORT: u16 = 4789;
 
 /// Migrates the Docker Swarm of a manager.
 pub(super) async fn migrate(
-    args: &MigrateArgs,
+    args: &MigrateRequest,
     manager: SurveyedHost,
     ctx: &mut CommandContext,
 ) -> anyhow::Result<()> {

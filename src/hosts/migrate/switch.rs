@@ -24,10 +24,10 @@ use super::installation::Installation;
 use super::plan::ClusterDefinition;
 use super::record::{MigrationPhase, MigrationRecord, RecordedNode};
 use super::standalone::{self, AttachmentStep, ContainerProblems};
-use super::{MigrateArgs, changes, verify};
+use super::{MigrateRequest, changes, verify};
 use crate::existing::ExistingCluster;
 use crate::facts::FactLines;
-use crate::node_address::NodeAddressFlags;
+use crate::node_address::NodeAddressOptions;
 use crate::survey::SurveyedHost;
 use crate::{
     READY_TIMEOUT, check_node_ready, contexts, record_address, refuse_obstacles, retry_until,
@@ -199,7 +199,7 @@ async fn join(
     host: &SurveyedHost,
 ) -> anyhow::Result<NodeId> {
     if is_outside(host).await? {
-        let flags = NodeAddressFlags {
+        let options = NodeAddressOptions {
             advertise_addr: node.advertise_addr.clone(),
             listen_addr: node.listen_addr.clone(),
             data_path_addr: node.data_path_addr.clone(),
@@ -207,7 +207,7 @@ async fn join(
         };
         let managers: Vec<_> = existing.managers.iter().map(ToString::to_string).collect();
         host.client
-            .join_swarm(&flags.join_request(&managers, &existing.cluster.join_tokens.worker))
+            .join_swarm(&options.join_request(&managers, &existing.cluster.join_tokens.worker))
             .await?;
     }
     let id = host.client.system_info().await?.swarm.node_id;
@@ -284,7 +284,7 @@ fn import_request(
 
 /// Adds the nodes that were down during the migration, as far as they are back, and repeats a check that has failed.
 pub(super) async fn add_returned_nodes(
-    args: &MigrateArgs,
+    args: &MigrateRequest,
     mut hosts: ClusterHosts,
     ctx: &mut CommandContext,
 ) -> anyhow::Result<()> {

@@ -15,7 +15,7 @@ use super::host_state::HostState;
 use super::record::{MigrationPhase, MigrationRecord, RecordedNode};
 use super::review::UndoReview;
 use super::standalone::{self, AttachmentStep, ContainerProblems};
-use super::{MigrateArgs, confirm, restart, verify};
+use super::{MigrateRequest, confirm, restart, verify};
 use crate::facts::FactLines;
 use crate::session::printable;
 use crate::survey::SurveyedHost;
@@ -26,7 +26,7 @@ const MAX_ENGINE_RESTARTS: usize = 3;
 
 /// Returns to Docker Swarm, or continues that.
 pub(super) async fn undo(
-    args: &MigrateArgs,
+    args: &MigrateRequest,
     mut hosts: ClusterHosts,
     ctx: &mut CommandContext,
 ) -> anyhow::Result<()> {
