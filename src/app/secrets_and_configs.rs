@@ -25,12 +25,17 @@ impl SecretOrConfigRequest {
     /// Validates the request for a new secret or config and returns its spec and data.
     fn checked(
         self,
+        store: &Store,
         check_size: fn(usize) -> Result<(), InvalidField>,
     ) -> Result<(SecretOrConfigSpec, Vec<u8>), Error> {
         let data = self.data.unwrap_or_default();
         let checked = self.spec.validate().and_then(|()| check_size(data.len()));
         // Docker's error texts do not name the field.
         checked.map_err(|error| Error::control(GrpcStatusCode::InvalidArgument, error.reason))?;
+        // A manager of an older release would give tasks the unrendered template.
+        if self.spec.is_template() {
+            formats::require_networks_format(&store.view(), "templates in secrets and configs")?;
+        }
         Ok((self.spec, data))
     }
 
@@ -54,15 +59,12 @@ impl SecretOrConfigRequest {
     }
 }
 
-/// Rejects a templated secret or config while a manager runs an older release, because that manager would give tasks the
-/// unrendered template.
-fn check_template(store: &Store, spec: &SecretOrConfigSpec) -> Result<(), Error> {
-    let text = "templates in secrets and configs";
-    if spec.is_template() { formats::require_networks_format(&store.view(), text) } else { Ok(()) }
-}
-
 fn put(object: Object, expect: Precondition) -> Vec<Change> {
     vec![Change::Put { object, expect }]
+}
+
+fn delete(key: ObjectKey) -> Vec<Change> {
+    vec![Change::Delete { key, expect: Precondition::Present }]
 }
 
 pub async fn create_secret(
@@ -71,8 +73,7 @@ pub async fn create_secret(
     request: SecretOrConfigRequest,
 ) -> Result<SecretId, Error> {
     let store = app.store()?;
-    let (spec, data) = request.checked(SecretOrConfigSpec::validate_secret_size)?;
-    check_template(&store, &spec)?;
+    let (spec, data) = request.checked(&store, SecretOrConfigSpec::validate_secret_size)?;
     if spec.labels.contains_key(CERTIFICATE) {
         let checked = certificate::check_pem(&data).and_then(|_| Ok(check_site_key(&data)?));
         checked.map_err(|error| Error::invalid(format!("label {CERTIFICATE}: {error}")))?;
@@ -133,8 +134,7 @@ pub fn required_removal_mode(
 
 /// Whether the caller has the permission to remove a secret or config, regardless of its consumers.
 pub fn may_remove(state: &State, caller: &Caller, key: ObjectKey) -> bool {
-    let change = Change::Delete { key, expect: Precondition::Present };
-    caller.authorize_changes(state, &[change]).is_ok()
+    caller.authorize_changes(state, &delete(key)).is_ok()
 }
 
 /// Whether the caller may read the content of a config, which takes the permission to change the config.
@@ -189,9 +189,7 @@ pub async fn remove_secret(
     let secret = lookup::secret(&read.view, text)?;
     let users = read.view.users_of_secret(secret, app.env.clock.now());
     removal.check(&read.view, &by.caller, "secret", &secret.spec.name, &users)?;
-    let key = ObjectKey::Secret(secret.id);
-    let change = Change::Delete { key, expect: Precondition::Present };
-    app.propose(&read.store, by, vec![change]).await?;
+    app.propose(&read.store, by, delete(ObjectKey::Secret(secret.id))).await?;
     Ok(())
 }
 
@@ -201,8 +199,7 @@ pub async fn create_config(
     request: SecretOrConfigRequest,
 ) -> Result<ConfigId, Error> {
     let store = app.store()?;
-    let (spec, data) = request.checked(SecretOrConfigSpec::validate_config_size)?;
-    check_template(&store, &spec)?;
+    let (spec, data) = request.checked(&store, SecretOrConfigSpec::validate_config_size)?;
     let id = ConfigId::from_bytes(app.generate_id("config", by, &store));
     let config = Config { id, meta: Meta::default(), spec, data: data.into() };
     let object = Object::Config(Arc::new(config));
@@ -237,8 +234,6 @@ pub async fn remove_config(
     let config = lookup::config(&read.view, text)?;
     let users = read.view.users_of_config(config);
     removal.check(&read.view, &by.caller, "config", &config.spec.name, &users)?;
-    let key = ObjectKey::Config(config.id);
-    let change = Change::Delete { key, expect: Precondition::Present };
-    app.propose(&read.store, by, vec![change]).await?;
+    app.propose(&read.store, by, delete(ObjectKey::Config(config.id))).await?;
     Ok(())
 }
