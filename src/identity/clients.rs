@@ -9,18 +9,16 @@ use rcgen::{
     BasicConstraints, CertificateParams, DistinguishedName, DnType, ExtendedKeyUsagePurpose, IsCa,
     KeyPair, KeyUsagePurpose, SanType,
 };
-use rustls::client::danger::HandshakeSignatureValid;
-use rustls::crypto::{CryptoProvider, verify_tls13_signature};
+use rustls::pki_types::PrivateKeyDer;
 use rustls::pki_types::pem::PemObject;
-use rustls::pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
-use rustls::server::danger::{ClientCertVerified, ClientCertVerifier};
-use rustls::{DigitallySignedStruct, Error, ServerConfig, SignatureScheme};
+use rustls::{Error, ServerConfig};
 use swarm_domain::cluster::CertificateAuthority;
 use swarm_domain::secret::Sensitive;
 use swarm_domain::{ClusterId, Timestamp};
 use swarm_env::Clock;
 
 use super::IdentityError;
+use super::any_certificate::AnyCertVerifier;
 use super::authority::{
     CLOCK_SKEW_ALLOWANCE, ROOT_VALIDITY, certificates, date, earlier, failed, issuer,
 };
@@ -125,7 +123,7 @@ pub fn remote_api_tls(
         .map_err(|error| IdentityError::Key(error.to_string()))?;
     let mismatch = |error: Error| IdentityError::Mismatch(error.to_string());
     let hints = roots(&root.root_pem)?.subjects();
-    let verifier = AnyClientCertVerifier { provider: provider(), hints };
+    let verifier = AnyCertVerifier::new(&provider(), hints);
     let mut server = ServerConfig::builder_with_details(Arc::new(provider()), time(clock))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(mismatch)?
@@ -135,54 +133,4 @@ pub fn remote_api_tls(
     server.alpn_protocols = vec![b"http/1.1".to_vec()];
     server.send_tls13_tickets = 0;
     Ok(Arc::new(server))
-}
-
-/// Accepts every client certificate whose private key the client holds.
-#[derive(Debug)]
-struct AnyClientCertVerifier {
-    provider: CryptoProvider,
-    /// The CA names that the TLS server sends to clients as a hint about which client certificate to offer.
-    hints: Vec<rustls::DistinguishedName>,
-}
-
-impl ClientCertVerifier for AnyClientCertVerifier {
-    fn root_hint_subjects(&self) -> &[rustls::DistinguishedName] {
-        &self.hints
-    }
-
-    fn client_auth_mandatory(&self) -> bool {
-        false
-    }
-
-    fn verify_client_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: UnixTime,
-    ) -> Result<ClientCertVerified, Error> {
-        Ok(ClientCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not supported".to_owned()))
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
-    }
 }

@@ -4,6 +4,7 @@
 //! = cluster id, signed by the cluster's own root. This crate opens no connection; `transport`
 //! does.
 
+mod any_certificate;
 pub mod authority;
 mod certificate;
 mod clients;

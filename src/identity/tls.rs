@@ -9,21 +9,21 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{CryptoProvider, verify_tls13_signature};
+use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
 use rustls::server::danger::ClientCertVerifier;
 use rustls::time_provider::TimeProvider;
 use rustls::{
-    AlertDescription, CertificateError, ClientConfig, DigitallySignedStruct, Error, InvalidMessage,
-    RootCertStore, ServerConfig, SignatureScheme,
+    AlertDescription, CertificateError, ClientConfig, Error, InvalidMessage, RootCertStore,
+    ServerConfig,
 };
 use swarm_domain::Timestamp;
 use swarm_env::Clock;
 use tokio::sync::watch;
 
+use super::any_certificate::AnyCertVerifier;
 use super::{Certificate, Credentials, IdentityError};
 
 /// The server name that clients of managers expect: only managers' certificates have it.
@@ -206,7 +206,7 @@ pub fn unverified(clock: &Arc<dyn Clock>) -> Result<BootstrapClientTlsConfig, Id
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| IdentityError::Authority(error.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyServerCertVerifier { provider: provider() }))
+        .with_custom_certificate_verifier(Arc::new(AnyCertVerifier::new(&provider(), Vec::new())))
         .with_no_client_auth();
     Ok(BootstrapClientTlsConfig { client: finished(client) })
 }
@@ -365,47 +365,5 @@ impl TimeProvider for ClockTimeProvider {
     fn current_time(&self) -> Option<UnixTime> {
         let now = std::time::Duration::from_nanos(self.clock.now().0);
         Some(UnixTime::since_unix_epoch(now))
-    }
-}
-
-/// Accepts every server certificate.
-#[derive(Debug)]
-struct AnyServerCertVerifier {
-    provider: CryptoProvider,
-}
-
-impl ServerCertVerifier for AnyServerCertVerifier {
-    fn verify_server_cert(
-        &self,
-        _: &CertificateDer<'_>,
-        _: &[CertificateDer<'_>],
-        _: &ServerName<'_>,
-        _: &[u8],
-        _: UnixTime,
-    ) -> Result<ServerCertVerified, Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        _: &[u8],
-        _: &CertificateDer<'_>,
-        _: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        Err(Error::General("TLS 1.2 is not supported".to_owned()))
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, Error> {
-        let algorithms = &self.provider.signature_verification_algorithms;
-        verify_tls13_signature(message, certificate, signature, algorithms)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.provider.signature_verification_algorithms.supported_schemes()
     }
 }
