@@ -11,6 +11,7 @@
 # Targets: x86_64-apple-darwin, aarch64-apple-darwin, x86_64-pc-windows-msvc.
 # SWARM_RELEASE_URL, if set, is the address of the published files, from which install.sh and `swarm init ssh://…` download.
 set -euo pipefail
+# macOS has Bash 3.2 and BSD's tools: that Bash must parse the whole file, and `build` must run with both.
 umask 022
 cd "$(dirname "$0")/.."
 target_dir=${CARGO_TARGET_DIR:-target}
@@ -39,14 +40,17 @@ linux() { # architecture…
     local architecture emulator
     [ $# != 0 ] || set -- x86_64 aarch64
     for architecture in "$@"; do
-        [[ $architecture == @(x86_64|aarch64) ]] || fail "unknown architecture $architecture: expected x86_64 or aarch64"
+        case $architecture in
+        x86_64 | aarch64) ;;
+        *) fail "unknown architecture $architecture: expected x86_64 or aarch64" ;;
+        esac
     done
     for architecture in "$@"; do
         # The emulator has the oldest supported glibc, so packaging fails for a program that needs a newer one.
         emulator=$(./scripts/tool.sh emulator "$architecture")
         # Without the flags of .cargo/config.toml, which only the simulation needs.
-        RUSTFLAGS='' ./scripts/zig-cargo.sh "$architecture-unknown-linux-gnu" build --locked --release
-        ./scripts/package.sh --binary "$target_dir/cross/$architecture-unknown-linux-gnu/release/swarm" --emulator "$emulator"
+        RUSTFLAGS='' ./scripts/zig-cargo.sh "$architecture-unknown-linux-gnu" build --locked --profile dist
+        ./scripts/package.sh --binary "$target_dir/cross/$architecture-unknown-linux-gnu/dist/swarm" --emulator "$emulator"
     done
     write_checksums
 }
@@ -54,9 +58,9 @@ linux() { # architecture…
 build() {
     # The flags for Windows replace those for the simulation; RUSTFLAGS would replace both.
     [ "$system" = windows ] || export RUSTFLAGS=''
-    cargo build --locked --release --target "$target" --no-default-features --features cli
+    cargo build --locked --profile dist --target "$target" --no-default-features --features cli
     mkdir -p "$(dirname "$binary")"
-    cp "$target_dir/$target/release/$program" "$binary"
+    cp "$target_dir/$target/dist/$program" "$binary"
     [ "$("$binary" --version)" = "swarm $version" ] || fail "$binary does not report version $version"
 }
 
