@@ -14,6 +14,7 @@ pub mod cluster_volume;
 pub mod container;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixtures;
+pub mod from_json;
 pub mod git_source;
 pub mod id;
 pub mod labels;

@@ -7,12 +7,12 @@ use swarm_domain::node::{ManagerStatus, Membership, NodeStatus, Reachability, Ro
 use swarm_domain::secret::Sensitive;
 use swarm_domain::{
     Autolock, Cluster, ClusterId, Format, NetworkId, Node, NodeId, RaftId, Revision, Timestamp,
-    UnlockKey,
+    UnlockKey, from_json,
 };
 
 use super::parts::{
-    ProtobufEnum, encode_id, encode_ip, encode_json, id, invalid_field, ip, ipv4, json, meta,
-    narrow, numbered, prefix, socket,
+    ProtobufEnum, encode_id, encode_ip, encode_json, id, in_field, invalid_field, ip, ipv4, json,
+    meta, narrow, numbered, prefix, socket,
 };
 use super::{DecodeError, types};
 
@@ -102,7 +102,7 @@ impl TryFrom<types::Cluster> for Cluster {
         Ok(Self {
             id: id("id", &it.id, ClusterId::from_slice)?,
             meta: meta(it.meta),
-            spec: json("spec_json", &it.spec_json)?,
+            spec: in_field("spec_json", from_json::cluster_spec(&it.spec_json))?,
             authority: CertificateAuthority {
                 root_pem: it.root_pem,
                 key_pem: Sensitive::new(&it.root_key_pem),

@@ -1,10 +1,10 @@
 //! Converts cluster volumes, and their assignments to tasks, to and from messages.
 
-use swarm_domain::ClusterVolumeId;
 use swarm_domain::cluster_volume::mount::AssignedClusterVolume;
 use swarm_domain::cluster_volume::{AttachmentGeneration, ClusterVolume};
+use swarm_domain::{ClusterVolumeId, from_json};
 
-use super::parts::{encode_id, encode_json, id, json, meta};
+use super::parts::{encode_id, encode_json, id, in_field, meta};
 use super::{DecodeError, types};
 
 impl From<&ClusterVolume> for types::ClusterVolume {
@@ -25,8 +25,8 @@ impl TryFrom<types::ClusterVolume> for ClusterVolume {
         Ok(Self {
             id: id("id", &it.id, ClusterVolumeId::from_slice)?,
             meta: meta(it.meta),
-            spec: json("spec_json", &it.spec_json)?,
-            status: json("status_json", &it.status_json)?,
+            spec: in_field("spec_json", from_json::cluster_volume_spec(&it.spec_json))?,
+            status: in_field("status_json", from_json::cluster_volume_status(&it.status_json))?,
         })
     }
 }

@@ -105,7 +105,15 @@ pub fn encode_json<T: Serialize>(value: &T) -> Bytes {
 
 /// Decodes a spec from JSON.
 pub fn json<T: DeserializeOwned>(field: &'static str, bytes: &[u8]) -> Result<T, DecodeError> {
-    serde_json::from_slice(bytes).map_err(|error| invalid_field(field, error.to_string()))
+    in_field(field, serde_json::from_slice(bytes))
+}
+
+/// Names the field of a message in the error of a JSON parser.
+pub(crate) fn in_field<T>(
+    field: &'static str,
+    parsed: serde_json::Result<T>,
+) -> Result<T, DecodeError> {
+    parsed.map_err(|error| invalid_field(field, error.to_string()))
 }
 
 /// Converts a number to a smaller type, if the number fits.

@@ -15,11 +15,12 @@ use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::service::{JobRun, UpdateState, UpdateStatus};
 use swarm_domain::{
     Config, ConfigId, Nanos, NodeId, Secret, SecretId, Service, ServiceId, SpecVersion, Timestamp,
+    from_json,
 };
 
 use super::parts::{
-    ProtobufEnum, encode_id, encode_json, id, id_opt, json, meta, numbered, parse_all, socket_v4,
-    time_opt,
+    ProtobufEnum, encode_id, encode_json, id, id_opt, in_field, json, meta, numbered, parse_all,
+    socket_v4, time_opt,
 };
 use super::task::{addresses, encode_slot, ports, slot};
 use super::{DecodeError, types};
@@ -313,7 +314,7 @@ impl TryFrom<types::SpecVersion> for SpecVersion {
         Ok(Self {
             service: id("service", &it.service, ServiceId::from_slice)?,
             number: it.number,
-            spec: Arc::new(json("spec_json", &it.spec_json)?),
+            spec: Arc::new(in_field("spec_json", from_json::service_spec(&it.spec_json))?),
             mount_scope: if it.leads_anywhere {
                 AllowedMountPaths::Anywhere
             } else {

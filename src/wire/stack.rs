@@ -1,9 +1,9 @@
 //! Converts stacks and the contents of their histories to and from messages.
 
 use swarm_domain::stack::{Stack, StackContent};
-use swarm_domain::{StackContentId, StackId};
+use swarm_domain::{StackContentId, StackId, from_json};
 
-use super::parts::{encode_id, encode_json, id, json, meta};
+use super::parts::{encode_id, encode_json, id, in_field, meta};
 use super::{DecodeError, types};
 
 impl From<&Stack> for types::Stack {
@@ -25,7 +25,7 @@ impl TryFrom<types::Stack> for Stack {
             id: id("id", &it.id, StackId::from_slice)?,
             meta: meta(it.meta),
             name: it.name,
-            deploys: json("deploys_json", &it.deploys_json)?,
+            deploys: in_field("deploys_json", from_json::deploy_records(&it.deploys_json))?,
         })
     }
 }
@@ -47,7 +47,7 @@ impl TryFrom<types::StackContent> for StackContent {
         Ok(Self {
             stack: id("stack", &it.stack, StackId::from_slice)?,
             id: id("id", &it.id, StackContentId::from_slice)?,
-            body: json("body_json", &it.body_json)?,
+            body: in_field("body_json", from_json::stack_content_body(&it.body_json))?,
         })
     }
 }
