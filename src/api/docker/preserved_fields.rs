@@ -7,6 +7,8 @@ use swarm_domain::container::Mount;
 use swarm_domain::volume::host_path::HostPathOptions;
 use swarm_domain::volume::image_mount::IMAGE_OPTIONS;
 
+use crate::protocol::extract;
+
 /// Copies settings that a service update omits from the service's current spec into the update's body, and returns the
 /// merged body. The settings are sidecar and init containers, secret environment variables, CDI devices, the options
 /// of image mounts, and mount options that come from Kubernetes manifests.
@@ -77,7 +79,7 @@ fn has_extensions(mount: &Mount) -> bool {
 /// the service's current spec. Clients before Docker 26 also drop the subpath, without which the container would get the
 /// whole volume.
 fn restore_mount(sent: &Value, current: &[&Mount]) -> Option<Mount> {
-    let mut mount: Mount = serde_json::from_value(sent.clone()).ok()?;
+    let mut mount: Mount = extract::typed(sent.clone()).ok()?;
     // A mount that the user has replaced with `--mount-add` lacks the labels of the manifest's volume.
     let identity = |it: &Mount| {
         let labels = it.extra.get("VolumeOptions").map(|options| options["Labels"].clone());

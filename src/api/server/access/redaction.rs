@@ -15,6 +15,7 @@ use swarm_state::State;
 
 use super::super::route_entry::RouteAccessRule;
 use crate::error::Error;
+use crate::protocol::extract;
 
 /// The fields of a cluster and of its spec that every account may see; the others may hold URLs with passwords.
 const PUBLIC_CLUSTER_FIELDS: [&str; 9] = [
@@ -70,7 +71,7 @@ pub(super) async fn redact_response(
 pub(crate) fn redacted<T: Serialize + DeserializeOwned>(specs: &T) -> Result<T, Error> {
     let mut value = serde_json::json!(specs);
     hide(&mut value);
-    serde_json::from_value(value).map_err(|_| Error::internal("failed to redact the response"))
+    extract::typed(value).map_err(|_| Error::internal("failed to redact the response"))
 }
 
 /// Removes from a JSON value what the account may not see.
