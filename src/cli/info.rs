@@ -41,7 +41,7 @@ impl InfoArgs {
         if let Some(format) = self.report.format() {
             return Ok(ctx.out.line(inspect::format_one(format, &text)?)?);
         }
-        let info: reply::SystemInfo = serde_json::from_str(&text)?;
+        let info: reply::SystemInfo = serde_json::from_slice(text.as_bytes())?;
         Ok(ctx.out.text(pretty(&info))?)
     }
 }

@@ -327,7 +327,7 @@ async fn inspect(ctx: &mut CommandContext, args: &NodeInspectArgs) -> anyhow::Re
         return found.end();
     }
     for object in &found.objects {
-        let node: reply::ApiNode = serde_json::from_str(object)?;
+        let node: reply::ApiNode = serde_json::from_slice(object.as_bytes())?;
         let nodes = ctx.client.list_nodes(&FilterArgs::default()).await?;
         ctx.out.text(pretty(&node, &nodes))?;
     }

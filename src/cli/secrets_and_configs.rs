@@ -207,7 +207,7 @@ async fn inspect(
         return found.end();
     }
     for object in &found.objects {
-        let secret_or_config: reply::ApiSecretOrConfig = serde_json::from_str(object)?;
+        let secret_or_config: reply::ApiSecretOrConfig = serde_json::from_slice(object.as_bytes())?;
         ctx.out.text(pretty(kind, &secret_or_config))?;
     }
     found.end()

@@ -36,7 +36,7 @@ impl StatusArgs {
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         let raw = ctx.client.status_raw().await?;
         let text = String::from_utf8_lossy(&raw).trim().to_owned();
-        let reply: StatusResponse = serde_json::from_str(&text)?;
+        let reply: StatusResponse = serde_json::from_slice(text.as_bytes())?;
         if let Some(format) = self.report.format() {
             ctx.out.line(inspect::format_one(format, &text)?)?;
         } else {

@@ -17,8 +17,10 @@ use super::{git_job, sandbox};
 #[must_use]
 pub fn run() -> ExitCode {
     let mut line = String::new();
-    let request =
-        io::stdin().read_line(&mut line).ok().and_then(|_| serde_json::from_str(&line).ok());
+    let request = io::stdin()
+        .read_line(&mut line)
+        .ok()
+        .and_then(|_| serde_json::from_slice(line.as_bytes()).ok());
     let written = match request {
         None => return ExitCode::FAILURE,
         Some(StackJobRequest::Git(request)) => {

@@ -165,7 +165,7 @@ impl ServiceInspectArgs {
             return found.end();
         }
         for object in &found.objects {
-            let mut service: reply::ApiService = serde_json::from_str(object)?;
+            let mut service: reply::ApiService = serde_json::from_slice(object.as_bytes())?;
             resolve_network_names(ctx, &mut service).await?;
             ctx.out.text(pretty::service(&service, crate::os::now()))?;
         }

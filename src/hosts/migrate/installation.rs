@@ -72,7 +72,7 @@ impl Installation {
         }
         let lines = FactLines(&observed);
         let chosen: DockerNodeAddresses =
-            serde_json::from_str(lines.text("state")).unwrap_or_default();
+            serde_json::from_slice(lines.text("state").as_bytes()).unwrap_or_default();
         let or =
             |chosen: String, known: &str| if chosen.is_empty() { known.to_owned() } else { chosen };
         let (advertise, listen) =

@@ -110,8 +110,9 @@ impl MigrationRecord {
     /// Reads a host's record; `None` if it has none.
     pub(super) async fn read(host: &SurveyedHost) -> anyhow::Result<Option<Self>> {
         let text = host.session.call(&["read_migration"]).await?;
-        let record =
-            Some(text).filter(|it| !it.is_empty()).map(|it| serde_json::from_str::<Self>(&it));
+        let record = Some(text)
+            .filter(|it| !it.is_empty())
+            .map(|it| serde_json::from_slice::<Self>(it.as_bytes()));
         let record =
             record.transpose().ok().filter(|it| it.as_ref().is_none_or(|it| !it.nodes.is_empty()));
         record.with_context(|| {
