@@ -10,6 +10,7 @@ use crate::ServiceSpec;
 use crate::cluster::ClusterSpec;
 use crate::cluster_volume::ClusterVolumeStatus;
 use crate::cluster_volume::spec::ClusterVolumeSpec;
+use crate::node::Description;
 use crate::stack::{DeployRecord, StackContentBody};
 
 pub fn service_spec(json: &[u8]) -> Result<ServiceSpec, Error> {
@@ -22,6 +23,10 @@ pub fn service_spec_value(value: Value) -> Result<ServiceSpec, Error> {
 }
 
 pub fn cluster_spec(json: &[u8]) -> Result<ClusterSpec, Error> {
+    from_slice(json)
+}
+
+pub fn node_description(json: &[u8]) -> Result<Description, Error> {
     from_slice(json)
 }
 

@@ -196,7 +196,9 @@ impl TryFrom<types::Node> for Node {
             id: id("id", &it.id, NodeId::from_slice)?,
             meta: meta(it.meta),
             spec: json("spec_json", &it.spec_json)?,
-            description: described.map(|text| json("description_json", text)).transpose()?,
+            description: described
+                .map(|text| in_field("description_json", from_json::node_description(text)))
+                .transpose()?,
             status: NodeStatus {
                 reachability: Reachability::numbered("reachability", it.reachability)?,
                 since: Timestamp(it.since),
