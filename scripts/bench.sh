@@ -28,8 +28,8 @@ faults=${2:-100}
 # Builds what a section runs, so that the compiler's memory and time do not count against the limits.
 build() { # section
     local supervised=(./scripts/supervise.py --name bench)
-    benches() { "${supervised[@]}" cargo bench --locked --quiet --no-run "${@/#/--bench=}"; }
-    program() { "${supervised[@]}" cargo build --locked --release --quiet; }
+    benches() { "${supervised[@]}" cargo bench --locked --profile dist --quiet --no-run "${@/#/--bench=}"; }
+    program() { "${supervised[@]}" cargo build --locked --profile dist --quiet; }
     case $1 in
     storage) benches storage ;;
     proxy) [ -n "${BENCH_PROXY:-}" ] || benches proxy ;;
@@ -57,7 +57,7 @@ storage() {
     local scratch=/var/tmp/swarm-bench-storage table
     mkdir -p "$scratch"
     register_cleanup "$scratch" rm -rf "$scratch"
-    table=$(cargo bench --locked --quiet --bench storage -- "$scratch" 2>/dev/null)
+    table=$(cargo bench --locked --profile dist --quiet --bench storage -- "$scratch" 2>/dev/null)
     rm -rf "$scratch"
     echo "## Raft log"; echo
     echo "\`scripts/bench.sh storage\`; $(machine), $(stat -f -c %T /var/tmp). A commit is append, barrier and floor; \`write + fdatasync\` is the same on plain files."
@@ -75,7 +75,7 @@ proxy() {
     fi
     PATH=$PATH:$(dirname "$(./scripts/tool.sh traefik)")
     # BENCH_PROXY and SWARM_BIN name programs that are built already.
-    table=$(${BENCH_PROXY:-cargo bench --locked --quiet --bench proxy} 2>/dev/null)
+    table=$(${BENCH_PROXY:-cargo bench --locked --profile dist --quiet --bench proxy} 2>/dev/null)
     echo "## Reverse proxy"; echo
     echo "\`scripts/bench.sh proxy\`; $(machine). 1 KiB responses, 32 concurrent requests, 1,000 routes; medians of 15 runs of one second, with the median ratio to HAProxy in brackets. The fixed request rate is half of HAProxy's maximum."
     echo; echo "$table"
@@ -83,9 +83,9 @@ proxy() {
 # Measures the planner in process. The benchmark itself covers more cluster sizes.
 plan() {
     local table
-    table=$(${BENCH_PLAN:-cargo bench --locked --quiet --bench plan --} '500 nodes' '5000 nodes' rates change evictions 2>/dev/null)
+    table=$(${BENCH_PLAN:-cargo bench --locked --profile dist --quiet --bench plan --} '500 nodes' '5000 nodes' rates change evictions 2>/dev/null)
     echo "## Scheduler"; echo
-    echo "\`cargo bench --bench plan\`; $(machine). In process, in CPU time. The goals are 2,000,000 placements a second of one service, 300,000 with different constraints for each service, and a change that costs the same with any number of services."
+    echo "\`cargo bench --profile dist --bench plan\`; $(machine). In process, in CPU time. The goals are 2,000,000 placements a second of one service, 300,000 with different constraints for each service, and a change that costs the same with any number of services."
     echo; echo '```'; echo "$table" | sed 1d; echo '```'
 }
 # Prints a section. Its figures are then copied into the tables of docs/reference/benchmarks.md.
@@ -128,10 +128,10 @@ idle() {
 sock() { echo "$LAB_STATE/$LAB_NAME-h$1/sock/$2.sock"; }
 swarm() { local k=$1; shift; ./scripts/lab.sh exec "$k" "$SWARM_BIN" "$@"; }
 median() { sort -n | awk '{v[NR]=$1} END {print (NR%2) ? v[(NR+1)/2] : (v[NR/2]+v[NR/2+1])/2}'; }
-# Chooses the release build, unless SWARM_BIN names a program.
-use_release() {
+# Chooses the `dist` build, unless SWARM_BIN names a program.
+use_dist() {
     install_tools
-    export SWARM_BIN=${SWARM_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/release/swarm}
+    export SWARM_BIN=${SWARM_BIN:-${CARGO_TARGET_DIR:-$PWD/target}/dist/swarm}
 }
 down() { ./scripts/lab.sh down; LAB_NAME=${LAB_NAME}p LAB_STATE=$LAB_STATE-previous ./scripts/lab.sh down; }
 tap=
@@ -144,39 +144,39 @@ api)
     shift
     # BENCH_ENGINE and SWARM_BIN name programs that are built already.
     if [ -z "${BENCH_ENGINE:-}" ]; then
-        BENCH_ENGINE=$(cargo bench --locked --bench engine --no-run 2>&1 | sed -n 's/.*Executable.*engine.rs (\(.*\))/\1/p')
+        BENCH_ENGINE=$(cargo bench --locked --profile dist --bench engine --no-run 2>&1 | sed -n 's/.*Executable.*engine.rs (\(.*\))/\1/p')
         [ "${BENCH_ENGINE#/}" != "$BENCH_ENGINE" ] || BENCH_ENGINE=$PWD/$BENCH_ENGINE
-        [ -n "${SWARM_BIN:-}" ] || cargo build --locked --release --quiet
+        [ -n "${SWARM_BIN:-}" ] || cargo build --locked --profile dist --quiet
     fi
-    use_release
+    use_dist
     . scripts/bench/api.sh
     [ $# -gt 0 ] || set -- 1 3 5 7
     section=$(api "$BENCH_ENGINE" "$@"); print_section "$section"; exit ;;
 idle)
-    use_release
+    use_dist
     ./scripts/lab.sh up 3 --managers 3 >/dev/null
     section=$(idle); print_section "$section"; exit ;;
 network)
-    use_release
+    use_dist
     . scripts/bench/network.sh
     section=$(network "${2:-100}"); print_section "$section"; exit ;;
 tunnels)
-    use_release
+    use_dist
     . scripts/bench/network.sh
     . scripts/bench/tunnels.sh
     section=$(tunnels); print_section "$section"; exit ;;
 volumes)
-    use_release
+    use_dist
     now() { date +%s%N; }
     . scripts/bench/volumes.sh
     section=$(volumes "${2:-10240}" "${3:-3}"); print_section "$section"; exit ;;
 ship)
-    use_release
+    use_dist
     now() { date +%s%N; }
     . scripts/bench/ship.sh
     section=$(set -e; ship "${2:-7}"); print_section "$section"; exit ;;
 stacks)
-    use_release
+    use_dist
     now() { date +%s%N; }
     . scripts/bench/stacks.sh
     # Docker Swarm refuses engines with --live-restore.
@@ -187,9 +187,9 @@ stacks)
     section=$(stacks); print_section "$section"; exit ;;
 esac
 # The benches are built first, because their build leaves an unstripped binary behind.
-program=$(cargo bench --locked --bench engine --bench plan --no-run 2>&1 | sed -n 's/.*Executable.*engine.rs (\(.*\))/\1/p')
-[ -n "${SWARM_BIN:-}" ] || cargo build --locked --release --quiet
-use_release
+program=$(cargo bench --locked --profile dist --bench engine --bench plan --no-run 2>&1 | sed -n 's/.*Executable.*engine.rs (\(.*\))/\1/p')
+[ -n "${SWARM_BIN:-}" ] || cargo build --locked --profile dist --quiet
+use_dist
 now() { date +%s%N; }
 p99() { sort -n | awk '{v[NR]=$1} END {i=int(NR*0.99+0.999999); print v[i]}'; }
 worst() { sort -n | tail --lines=1; }

@@ -1,7 +1,7 @@
 #!/bin/bash
 # Builds a Debian package, and a tar archive to unpack in /usr/local on other systems, in target/package.
 #
-#   scripts/package.sh                 both packages, from a release build
+#   scripts/package.sh                 both packages, from a `dist` build
 #   scripts/package.sh deb|tar         only one of them
 #   scripts/package.sh dev             the C library, as the Debian package libcontainerv-dev
 #   scripts/package.sh --binary PATH   from an existing program; with --emulator PATH for one that this machine cannot run
@@ -23,7 +23,7 @@ swarm() { "${emulator[@]}" "$binary" "$@"; }
 if [ "$only" = dev ]; then
     version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml | sed -n 1p)
 else
-    if [ -z "$binary" ]; then cargo build --locked --release; binary=$target/release/swarm; fi
+    if [ -z "$binary" ]; then cargo build --locked --profile dist; binary=$target/dist/swarm; fi
     version=$(swarm --version); version=${version#swarm }
     # The field e_machine of the ELF header.
     case $(od --address-radix=n --format=x1 --skip-bytes=18 --read-bytes=2 "$binary") in

@@ -5,7 +5,7 @@
 #
 #   scripts/soak.sh [MINUTES]   30 minutes; a run of less than 15 only prints its measurements
 #
-# It tests the release build, or the program that SWARM_TEST_PROGRAM names.
+# It tests the `dist` build, or the program that SWARM_TEST_PROGRAM names.
 #
 # After the build, the run is stopped when all its processes together use more than 8 GiB, or 15 minutes after its planned end.
 # MAX_GIB and MAX_MINUTES set other limits.
@@ -19,8 +19,8 @@ check_count MINUTES "$SOAK_MINUTES"
 check_limits
 install_tools
 if [ -z "${SWARM_TEST_PROGRAM:-}" ]; then
-    ./scripts/supervise.py --name soak cargo build --locked --release --quiet
-    SWARM_TEST_PROGRAM=$(realpath "${CARGO_TARGET_DIR:-target}")/release/swarm
+    ./scripts/supervise.py --name soak cargo build --locked --profile dist --quiet
+    SWARM_TEST_PROGRAM=$(realpath "${CARGO_TARGET_DIR:-target}")/dist/swarm
     export SWARM_TEST_PROGRAM
 fi
 test=(cargo test --locked --workspace --quiet --test e2e)

@@ -23,6 +23,6 @@ export LAB_LOW_PRIORITY=1
 ulimit -n "$(ulimit -Hn)"
 install_tools
 install_browser
-test=(cargo test --locked --release --quiet --test e2e)
+test=(cargo test --locked --profile dist --quiet --test e2e)
 ./scripts/supervise.py --name storm "${test[@]}" --no-run
 run_limited storm 8 30 "${test[@]}" -- --exact storm::a_storm_of_reports_moves_no_leader --nocapture

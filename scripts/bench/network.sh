@@ -70,8 +70,8 @@ network() { # RUNS
     done
     paths
     endpoint_removals "$1"
-    echo; echo "CPU time and memory that a node uses for networking (\`cargo bench --bench network\`):"; echo
-    cargo bench --locked --quiet --bench network 2>/dev/null
+    echo; echo "CPU time and memory that a node uses for networking (\`cargo bench --profile dist --bench network\`):"; echo
+    cargo bench --locked --profile dist --quiet --bench network 2>/dev/null
 }
 # Compares a service's virtual IP with the task's address, and a published port with HAProxy.
 paths() {

@@ -1,5 +1,5 @@
-//! Measures a node's cost when one task of many starts or ends: `cargo bench --bench network`
-//! prints a table, `cargo bench --bench network NETWORKS SERVICES TASKS` one line of it.
+//! Measures a node's cost when one task of many starts or ends: `cargo bench --profile dist --bench network`
+//! prints a table, `cargo bench --profile dist --bench network NETWORKS SERVICES TASKS` one line of it.
 //!
 //! Uses real nftables in a temporary network namespace; needs root and `nft`. The processor time of child processes
 //! counts as well. Goal: under 2 ms of processor time with 1,000 services and 10,000 tasks.

@@ -1,4 +1,4 @@
-//! Compares the reverse proxy with HAProxy, nginx and Traefik: `cargo bench --bench proxy`.
+//! Compares the reverse proxy with HAProxy, nginx and Traefik: `cargo bench --profile dist --bench proxy`.
 //!
 //! Each proxy in turn forwards the same `h2load` requests to the same backend, on loopback. Proxies that are not
 //! installed are skipped. `SWARM_BIN` selects another build of ours. The argument `between-services` runs only the

@@ -1,4 +1,4 @@
-//! Measures the cost of a commit on the disk: `cargo bench --bench storage [DIR]` prints a table.
+//! Measures the cost of a commit on the disk: `cargo bench --profile dist --bench storage [DIR]` prints a table.
 //!
 //! One run measures sled, the project's own segments and the bare device in turn: compare the
 //! ratios, as the absolute times depend on the machine's load. A commit does what the raft log does
