@@ -7,12 +7,17 @@ use std::sync::LazyLock;
 use std::thread::sleep;
 use std::time::{Duration, Instant};
 
+use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
+use swarm_client::reply::{ApiNode, ApiService};
 
 use crate::chaos::http::request;
 
 /// The image of the tests: one static busybox.
 pub(crate) const IMAGE: &str = "swarm/test";
+/// Waits back off from the first interval to the second, because most polls start a program.
+const MIN_POLL_INTERVAL: Duration = Duration::from_millis(200);
+const MAX_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The hosts 1 to n of a lab; dropping the value removes them.
 #[derive(Debug)]
@@ -403,14 +408,28 @@ impl Lab {
 
     /// The number of ready nodes, as a host reports it.
     pub(crate) fn ready_by(&self, host: usize) -> usize {
-        let status = self.try_swarm(host, &["node", "ls", "--format", "{{.Status}}"]);
-        status.out.lines().filter(|line| *line == "Ready").count()
+        let is_ready = |node: &&ApiNode| {
+            node.status.state == "ready" && node.description.machine.degraded.is_empty()
+        };
+        Self::list(host, "/nodes").iter().filter(is_ready).count()
     }
 
-    /// The `LABEL_FILE_REPLICAS` column of a service (`3/3`).
+    /// The running and the desired replicas of a service (`3/3`), as a host reports them.
     pub(crate) fn replicas(&self, by: usize, service: &str) -> String {
-        let filter = format!("name={service}");
-        self.try_swarm(by, &["service", "ls", "--filter", &filter, "--format", "{{.Replicas}}"]).out
+        let services: Vec<ApiService> = Self::list(by, "/services?status=true");
+        let found = services.into_iter().find(|it| it.spec.name == service);
+        found.map(|it| it.progress.unwrap()).unwrap_or_default()
+    }
+
+    /// Requests a list from a host's daemon without starting a client. The list is empty if the request fails.
+    fn list<T: DeserializeOwned>(host: usize, path: &str) -> Vec<T> {
+        // The host's default socket also serves a daemon that a package has installed.
+        let pid = std::fs::read_to_string(disk(host).join("pid")).unwrap_or_default();
+        let socket = PathBuf::from(format!("/proc/{}/root/run/swarm/swarm.sock", pid.trim()));
+        match request(&socket, &format!("GET {path}"), "", None) {
+            Ok(reply) if reply.status == 200 => serde_json::from_value(reply.body).unwrap(),
+            _ => Vec::new(),
+        }
     }
 
     /// Creates a service that serves its host name over HTTP, and waits until it converges.
@@ -559,11 +578,11 @@ impl Lab {
         lab(&["log", &host.to_string()]).out
     }
 
-    /// Waits until something is true, and returns how long that took.
+    /// Waits until something is true, and returns how long that took. It does not back off, which would blur the result.
     #[expect(clippy::disallowed_methods, reason = "a figure for people, in real time")]
-    pub(crate) fn time(&self, what: &str, is_true: impl FnMut() -> bool) -> Duration {
+    pub(crate) fn time(&self, what: &str, mut is_true: impl FnMut() -> bool) -> Duration {
         let began = Instant::now();
-        self.until(what, is_true);
+        self.poll(what, MIN_POLL_INTERVAL, || is_true().then_some(()));
         began.elapsed()
     }
 
@@ -574,17 +593,28 @@ impl Lab {
 
     /// Polls until there is a value, and returns it; fails the test after 60 seconds. Use it where a second read could fail,
     /// such as `docker exec` in a container that a standby copy pauses.
+    pub(crate) fn until_some<T>(&self, what: &str, read: impl FnMut() -> Option<T>) -> T {
+        self.poll(what, MAX_POLL_INTERVAL, read)
+    }
+
     #[expect(clippy::disallowed_methods, reason = "a limit for a test that fails, in real time")]
-    pub(crate) fn until_some<T>(&self, what: &str, mut poll: impl FnMut() -> Option<T>) -> T {
+    fn poll<T>(
+        &self,
+        what: &str,
+        max_interval: Duration,
+        mut read: impl FnMut() -> Option<T>,
+    ) -> T {
         let deadline = Instant::now() + Duration::from_secs(60);
+        let mut interval = MIN_POLL_INTERVAL;
         loop {
-            if let Some(value) = poll() {
+            if let Some(value) = read() {
                 return value;
             }
             if Instant::now() > deadline {
                 panic!("did not come true: {what}\n{}", self.diagnostics());
             }
-            sleep(Duration::from_millis(200));
+            sleep(interval);
+            interval = max_interval.min(interval * 3 / 2);
         }
     }
 }

@@ -164,7 +164,7 @@ impl Database<'_> {
         let insert = "/usr/lib/postgresql/*/bin/psql -h 127.0.0.1 -U postgres \
                       -c \"insert into rows select least(min(n), 0) - 1, '' from rows\"";
         let (mut last, pauses) = (None, self.lab.log(host).matches("pausing a task").count());
-        self.lab.until("the host has paused the database", || {
+        self.lab.time("the host has paused the database", || {
             let Some((id, _)) = self.lab.containers(host, "shop_db").pop() else { return true };
             if self.lab.exec(host, &["timeout", "2", "docker", "exec", &id, "sh", "-c", insert]).ok
             {
