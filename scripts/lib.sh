@@ -1,5 +1,5 @@
 # shellcheck shell=bash
-# Functions that the scripts share: installation of tools, tests, limits, and a private Docker Engine. To be sourced; needs root.
+# Functions that the scripts share: installation of tools, limits, and a private Docker Engine. To be sourced; needs root.
 SWARM_SCRATCH=${SWARM_SCRATCH:-/var/tmp/swarm-scratch}
 . scripts/cleanup.sh
 
@@ -49,6 +49,8 @@ install_packages() { # Debian packages
     [ "$(id -u)" = 0 ] || { echo "missing: $*; run as root to install them" >&2; exit 1; }
     echo "installing: $*"
     apt-get update -qq
+    # Since Debian 13, the client is a separate package. Unlike a name, a pattern may match nothing.
+    [[ " $* " != *" docker.io "* ]] || set -- "$@" '?exact-name(docker-cli)'
     # The packages' services must not start, because the scripts start their own engines.
     DEBIAN_FRONTEND=noninteractive RUNLEVEL=1 apt-get install -y -qq "$@" >/dev/null
 }
@@ -85,38 +87,28 @@ install_cargo_tool() { # deny|nextest
     cargo "$1" --version >/dev/null 2>&1 || { [ "$1" != nextest ] && env -u RUSTC_WORKSPACE_WRAPPER cargo install "cargo-$1" --locked; }
 }
 
-UNIT_TESTS=(--lib --test it --test fuzz --test operator --test scenarios --test tidy)
-
-# Unit and property tests, scenarios, the API, storage and architecture; in parallel where nextest is installed.
-# Property tests have a fixed seed, so that only a change can make them fail; PROPTEST_RNG_SEED=… selects another.
-unit_tests() { # optional nextest arguments that name prebuilt binaries
-    export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-20261121}
-    export NEXTEST_STATUS_LEVEL=slow
-    # The tests of a real engine are left to the stage that has one.
-    if cargo nextest --version >/dev/null 2>&1; then
-        [ $# != 0 ] || set -- "${UNIT_TESTS[@]}"
-        run_tests "$@" -E 'not (binary(=it) & test(/^(engine|agent)::/))'
-    else
-        run_tests --lib --test fuzz --test operator --test scenarios --test tidy && run_tests --test it -- --skip engine:: --skip agent::
-    fi
-}
-
-run_tests() { # arguments that choose tests
-    if cargo nextest --version >/dev/null 2>&1; then
-        case " $* " in *" --binaries-metadata "*) ;; *) set -- --locked --workspace "$@" ;; esac
-        cargo nextest run --config-file tests/nextest.toml --final-status-level slow "$@"
-    else
-        cargo test --locked --workspace "$@"
-    fi
+# Turns off incremental data and line tables, unless a developer's builds already have them. They slow a build down, and most
+# clones are built only once. A panic still names its line, and a backtrace its functions.
+speed_up_first_build() {
+    [ -n "$(ls -A "${CARGO_TARGET_DIR:-target}/debug/incremental" 2>/dev/null)" ] ||
+        export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
 }
 
 # Runs a command with a private Docker Engine that has a busybox image; SWARM_TEST_DOCKER contains the engine's socket.
 with_engine() {
-    local dir=$SWARM_SCRATCH/engine pid status=0 deadline=$((SECONDS + 120))
+    local dir=$SWARM_SCRATCH/engine name pid status=0 deadline=$((SECONDS + 120))
+    name=$(engine_name)
     mkdir -p "$dir"
     register_cleanup "$dir" env SWARM_SCRATCH="$SWARM_SCRATCH" bash -c '. scripts/lib.sh; remove_engine'
+    # The machine may run an engine too. This one shares neither its settings nor its containerd, and --bridge=none would delete
+    # its docker0. The default cgroup driver under systemd accepts only a slice as the parent.
+    echo '{"exec-opts": ["native.cgroupdriver=cgroupfs"], "iptables": false, "ip6tables": false}' >"$dir/daemon.json"
+    printf 'version = 2\ndisabled_plugins = ["io.containerd.grpc.v1.cri"]\n' >"$dir/containerd.toml"
+    [ -e "/sys/class/net/$name" ] || ip link add "$name" type bridge
+    PROCESS_TAG=$dir containerd --config "$dir/containerd.toml" --root "$dir/containerd" --state "$dir/state" \
+        --address "$dir/containerd.sock" >>"$dir/log" 2>&1 & disown
     PROCESS_TAG=$dir dockerd --data-root "$dir/data" --exec-root "$dir/exec" --pidfile "$dir/pid" -H "unix://$dir/docker.sock" \
-        --bridge=none --iptables=false --cgroup-parent "/$(engine_cgroup)" >"$dir/log" 2>&1 &
+        --config-file "$dir/daemon.json" --containerd "$dir/containerd.sock" --bridge "$name" --cgroup-parent "/$name" >>"$dir/log" 2>&1 &
     pid=$!
     # The engine accepts connections before it responds to requests.
     until timeout 10 docker -H "unix://$dir/docker.sock" version >/dev/null 2>&1; do
@@ -137,15 +129,16 @@ with_engine() {
 remove_engine() { # optional PID of an engine that may shut down first
     local dir=$SWARM_SCRATCH/engine cgroups
     stop_processes "the test engine" "$dir" "${1:-}" || return
-    mapfile -t cgroups < <(cgroup_directories "$(engine_cgroup)")
+    mapfile -t cgroups < <(cgroup_directories "$(engine_name)")
     remove_cgroups "the test engine" "${cgroups[@]}" || return
+    ip link del "$(engine_name)" 2>/dev/null || true
     unmount_below "$dir"
     rm -rf "$dir"
     unregister_cleanup "$dir"
 }
 
-# Engines with different directories have different cgroups, so that one can be removed while another runs.
-engine_cgroup() { echo "swarm-engine-$(cksum <<<"$SWARM_SCRATCH" | cut -d' ' -f1)"; }
+# Prints the name of the cgroup and the bridge. It differs between engines, so that one can be removed while another runs.
+engine_name() { echo "swe-$(cksum <<<"$SWARM_SCRATCH" | cut -d' ' -f1)"; }
 
 # Runs a command that is stopped at a limit of memory or time. MAX_GIB and MAX_MINUTES override the limits.
 run_limited() { # name GiB minutes command…

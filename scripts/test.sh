@@ -1,12 +1,17 @@
 #!/bin/bash
 # Runs the project's tests, and installs the tools that they need. Run as root.
 #
-#   scripts/test.sh              the tests of continuous integration: about 42 minutes on two cores, first build included
+#   scripts/test.sh              the short tier: unit tests, linters, a few seeds, the end-to-end tests of tests/e2e/short.txt
+#   scripts/test.sh long         also the documentation, more seeds, a real engine, the quickstart, and most end-to-end tests
 #   scripts/test.sh full         all tests, however long they take: all seeds, power cuts, chaos, the previous release, compose,
 #                                end-to-end tests on the latest Docker Engine
-#   scripts/test.sh STAGE…       only these: gate, unit, sim, engine, e2e, quickstart, power, chaos, mixed, compose,
-#                                libraries, clients, migration, today; and release, which `full` leaves out: it builds the files of
-#                                a Linux release, and runs the end-to-end tests on them
+#   scripts/test.sh parts        lists the parts that `long` adds to the short tier
+#   scripts/test.sh part NAME…   only these parts
+#   scripts/test.sh STAGE…       only these stages of `full`: unit, lint, builds, gate (which is both), sim, engine, e2e, quickstart,
+#                                power, chaos, mixed, compose, libraries, clients, migration, today; and release, which `full` leaves
+#                                out: it builds the files of a Linux release, and runs the end-to-end tests on them
+#
+# docs/reference/benchmarks.md#builds has the times.
 #
 # A stage fails if it leaves a process, network namespace, mount or frozen cgroup behind. These are removed, also after Ctrl-C
 # or a timeout. MAX_MINUTES replaces the time limit of each stage.
@@ -14,33 +19,41 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
+STAGES=(unit lint builds gate sim engine e2e quickstart power chaos mixed compose libraries clients migration today release)
+E2E_PARTS=8
+mapfile -t PARTS < <(printf '%s\n' builds seeds engine; seq -f e2e-%g $E2E_PARTS)
+# The stages read SWARM_TEST_TIER, which is short, long or full.
+tier() { [ "$SWARM_TEST_TIER" = "$1" ]; }
+
 # Every cargo command here has --workspace: a selection of fewer members enables fewer features, and builds most of them again.
-gate() { install_cargo_tool deny; ./scripts/check.sh; }
-# What the end-to-end tests need is built first, so that they start while cargo builds the rest.
-programs() {
-    cargo test --locked --workspace --no-run --test e2e
-    install_cargo_tool nextest || return 0
-    cargo metadata --locked --format-version 1 >"$built/cargo.json"
-    list e2e --test e2e
-}
+UNIT_TESTS=(--lib --test it --test fuzz --test operator --test scenarios --test tidy)
+nextest() { cargo nextest run --config-file tests/nextest.toml --final-status-level slow "$@"; }
 build() {
-    cargo test --locked --workspace --no-run "${UNIT_TESTS[@]}" --test sim
-    [ ! -s "$built/e2e.json" ] || list unit "${UNIT_TESTS[@]}"
+    cargo test --locked --workspace --no-run "${UNIT_TESTS[@]}" --test sim --test e2e
+    list_e2e
 }
-# With a list of its binaries, a stage needs no lock of cargo's, so that it runs while cargo builds something else.
-list() { # stage, arguments that choose tests
-    local stage=$1; shift
-    cargo nextest list --locked --workspace "$@" --list-type binaries-only --message-format json >"$built/list"
-    mv "$built/list" "$built/$stage.json"
+lint() { install_cargo_tool deny; ./scripts/check.sh lint; }
+builds() { ./scripts/check.sh builds; }
+gate() { lint; builds; }
+unit() {
+    local skip=()
+    ! tier short || skip=(--skip more_seeds::)
+    # With a fixed seed, only a change can make a property test fail.
+    export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-20261121}
+    # The tests of a real engine are left to the stage that has one.
+    if install_cargo_tool nextest; then
+        nextest --locked --workspace "${UNIT_TESTS[@]}" --status-level slow -E 'not (binary(=it) & test(/^(engine|agent)::/))' -- "${skip[@]}"
+    else
+        cargo test --locked --workspace --lib --test fuzz --test operator --test scenarios --test tidy -- "${skip[@]}"
+        cargo test --locked --workspace --test it -- --skip engine:: --skip agent::
+    fi
 }
-listed() { # stage
-    [ ! -s "${built:-}/$1.json" ] || echo --cargo-metadata "$built/cargo.json" --binaries-metadata "$built/$1.json"
-}
-# shellcheck disable=SC2046 # Each word of the list is an argument.
-unit() { unit_tests $(listed unit); }
 sim() {
-    # The test itself tries a few seeds. The time to find an injected bug depends on chance, so that only the full run does it.
-    if [ -n "${SWARM_TEST_QUICK:-}" ]; then
+    if tier short; then
+        export SIM_SEEDS=1
+        set -- for_any_seed the_same_run_of_a_cluster
+    elif tier long; then
+        # The time to find an injected bug depends on chance.
         set -- --skip injected_bugs::
     else
         ./scripts/sim.sh --seeds 100
@@ -50,21 +63,46 @@ sim() {
     fi
     cargo test --locked --workspace --quiet --test sim -- --skip a_big_cluster --nocapture "$@"
 }
+seeds() { sim; cargo test --locked --workspace --quiet --test operator -- more_seeds::; }
 engine() { with_engine cargo test --locked --workspace --quiet --test it -- --test-threads=1 engine:: agent::; }
-e2e() {
-    install_browser
-    # Scheduled backups and the tests in modules named `full` take minutes: the full run waits for them, on the latest engine.
-    local later='chaos|mixed|libraries|soak|migration::full'
+
+# With these lists, nextest needs no lock of cargo's, so that the end-to-end tests run while cargo builds something else.
+list_e2e() {
+    cargo test --locked --workspace --test e2e -- --list | sed -n 's/: test$//p' >"$notes/e2e.txt"
+    install_cargo_tool nextest || return 0
+    cargo metadata --locked --format-version 1 >"$notes/cargo.json"
+    cargo nextest list --locked --workspace --test e2e --list-type binaries-only --message-format json >"$notes/e2e.json"
+}
+# Prints the end-to-end tests of the tier, or of one part.
+select_e2e() { # optional number of a part
+    local short unknown later='chaos|mixed|libraries|soak|migration::full'
+    short=$(grep '^[a-z]' tests/e2e/short.txt)
+    if unknown=$(grep -vxFf "$notes/e2e.txt" <<<"$short"); then
+        echo "tests/e2e/short.txt names tests that do not exist; correct or remove them: $unknown" >&2
+        return 1
+    fi
     [ -n "${SWARM_TEST_RELEASE:-}" ] || later="$later|release::files"
+    # Scheduled backups and the tests in modules named `full` take minutes: the full run waits for them, on the latest engine.
     [ -n "${LAB_ENGINE:-}" ] || later="$later|volumes|.*::full"
-    if install_cargo_tool nextest; then
-        local which; which=$(listed e2e)
-        # The end-to-end tests mostly wait, so that two cores can run three labs side by side.
-        # shellcheck disable=SC2086 # Each word of the list is an argument.
-        run_tests --test-threads 3 ${which:---test e2e} -E "not test(/^($later)::/)"
+    if tier short; then
+        echo "$short"
+    elif [ $# = 0 ]; then
+        grep -vE "^($later)::" "$notes/e2e.txt"
     else
-        cargo test --locked --workspace --test e2e -- --test-threads=1 --nocapture --skip chaos:: --skip mixed:: --skip libraries:: \
-            --skip soak:: --skip volumes:: --skip ::full:: --skip release::files::
+        select_e2e | grep -vxF "$short" | sed -n "$1~${E2E_PARTS}p"
+    fi
+}
+e2e() { # optional number of a part
+    local tests
+    tier short || install_browser
+    [ -s "$notes/e2e.txt" ] || list_e2e
+    select_e2e "$@" >"$notes/selected.txt"
+    mapfile -t tests <"$notes/selected.txt"
+    if [ -s "$notes/e2e.json" ]; then
+        # Three labs keep two cores busy.
+        nextest --test-threads 3 --cargo-metadata "$notes/cargo.json" --binaries-metadata "$notes/e2e.json" -- --exact "${tests[@]}"
+    else
+        cargo test --locked --workspace --test e2e -- --test-threads=1 --nocapture --exact "${tests[@]}"
     fi
 }
 quickstart() {
@@ -123,13 +161,28 @@ today() {
 release() {
     local target; target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
     ./scripts/release.sh linux
-    export SWARM_TEST_RELEASE=$target/package SWARM_TEST_PROGRAM=$target/cross/$HOSTTYPE-unknown-linux-gnu/release/swarm
+    export SWARM_TEST_RELEASE=$target/package SWARM_TEST_PROGRAM=$target/cross/$HOSTTYPE-unknown-linux-gnu/dist/swarm
     e2e
+}
+
+# Prints the seconds for which the machine's processors have worked. The usage of child processes would miss the lab's hosts, which
+# are killed. While stages run in the background, the time at low priority is theirs.
+processor_seconds() {
+    local user low system interrupts soft_interrupts ticks
+    read -r _ user low system _ _ interrupts soft_interrupts _ </proc/stat
+    ticks=$((user + system + interrupts + soft_interrupts))
+    case ${SWARM_TEST_PRIORITY:-} in low) ticks=$low ;; '') ticks=$((ticks + low)) ;; esac
+    echo $((ticks / $(getconf CLK_TCK)))
+}
+
+table_row() { # name seconds processor-seconds result
+    printf '%-12s %3d:%02d  %6d:%02d  %s\n' "$1" $(($2 / 60)) $(($2 % 60)) $(($3 / 60)) $(($3 % 60)) "$4"
 }
 
 # Runs a stage under supervise.py, which enforces its time limit and checks that it leaves nothing behind. Records the result.
 run() { # stage minutes
-    local began=$SECONDS status=0 result
+    local began=$SECONDS status=0 result used
+    used=$(processor_seconds)
     printf '\n== %s (%(%H:%M:%S)T)\n' "$1" -1
     SWARM_TEST_STAGE=$1 ./scripts/supervise.py --name "$1" --minutes "${MAX_MINUTES:-$2}" \
         --advice "Raise the limit with MAX_MINUTES if the machine is slow." ./scripts/test.sh &
@@ -142,7 +195,7 @@ run() { # stage minutes
     129 | 130 | 143) exit $status ;;
     *) result=FAILED ;;
     esac
-    printf '%-12s %3d:%02d  %s\n' "$1" $(((SECONDS - began) / 60)) $(((SECONDS - began) % 60)) "$result" >>"$notes/table"
+    table_row "$1" $((SECONDS - began)) $(($(processor_seconds) - used)) "$result" >>"$notes/table"
     [ $status = 0 ]
 }
 
@@ -154,82 +207,102 @@ stop_stages() {
     wait
 }
 
+# The stages that use the processors while the labs wait.
+run_background_stages() {
+    local failed=
+    trap stop_stages EXIT
+    trap 'exit 130' TERM HUP
+    run lint 60 || failed=1
+    tier short || run builds 60 || failed=1
+    run sim 120 || failed=1
+    [ -z "$failed" ]
+}
+
+run_tier() {
+    local background
+    cargo fmt --all --check
+    run build 60 || { failed=1; return; }
+    run unit 20 || { failed=1; return; }
+    SWARM_TEST_PRIORITY=low run_background_stages >"$notes/background.log" 2>&1 & background=$!
+    # Without nextest, the tests would wait for cargo's lock.
+    [ -s "$notes/e2e.json" ] || { wait $background || failed=1; background=; }
+    SWARM_TEST_PRIORITY=normal run e2e 70 || failed=1
+    [ -z "$background" ] || wait "$background" || failed=1
+    cat "$notes/background.log"
+    ! tier short || return 0
+    run_part engine
+    ! tier long || return 0
+    run power 40 || failed=1
+    run chaos 15 || failed=1
+    run mixed 30 || failed=1
+    run compose 10 || failed=1
+    run libraries 45 || failed=1
+    run clients 45 || failed=1
+    run migration 60 || failed=1
+    run today 120 || failed=1
+}
+
+run_part() { # name
+    run "$1" 20 || failed=1
+    [ "$1" != engine ] || run quickstart 10 || failed=1
+}
+
 if [ -n "${SWARM_TEST_STAGE:-}" ]; then
+    stage=$SWARM_TEST_STAGE notes=$SWARM_TEST_NOTES
+    unset SWARM_TEST_STAGE
     # Where the kernel schedules by session, a process's priority counts only within its session: both priorities are lowered.
-    [ -z "${SWARM_TEST_ASIDE:-}" ] || { renice -n 19 $$ >/dev/null; echo 19 >/proc/self/autogroup; } 2>/dev/null || true
-    "$SWARM_TEST_STAGE"
+    [ "${SWARM_TEST_PRIORITY:-}" != low ] || { renice -n 19 $$ >/dev/null; echo 19 >/proc/self/autogroup; } 2>/dev/null || true
+    case $stage in e2e-*) e2e "${stage#e2e-}" ;; *) "$stage" ;; esac
     exit
 fi
-usage() { sed -n '2,/^set /s/^# \{0,1\}//p' scripts/test.sh; }
-case ${1:-} in -h | --help | help) usage; exit ;; esac
-check_limits
-# A fresh clone is built only once: incremental data for a second build would only fill the disk. Without line tables, the
-# program is built and copied to the lab's hosts sooner; a panic still names its line, and a backtrace its functions.
-if [ -z "$(ls -A "${CARGO_TARGET_DIR:-target}/debug/incremental" 2>/dev/null)" ]; then
-    export CARGO_INCREMENTAL=0 CARGO_PROFILE_DEV_DEBUG=false
-fi
-notes=$(mktemp -d)
-began=$(grep '^cpu ' /proc/stat)
-# Prints the CPU utilization since the start, in percent.
-busy() {
-    printf '%s\n' "$began" "$(grep '^cpu ' /proc/stat)" |
-        awk '{ idle = $5 + $6 - idle; all = $2 + $3 + $4 + $5 + $6 + $7 + $8 + $9 - all } END { print int(100 - 100 * idle / all) }'
+
+refuse() { echo "test.sh: $*; see scripts/test.sh --help" >&2; exit 2; }
+check_names() { # kind known-names name…
+    local name
+    [ $# -gt 2 ] || refuse "missing $1: expected one of $2"
+    for name in "${@:3}"; do
+        [[ $name =~ ^(${2// /|})$ ]] || refuse "unknown $1 '$name': expected one of $2"
+    done
 }
-export built=$notes
+case ${1:-short} in
+-h | --help | help) sed -n '2,/^set /s/^# \{0,1\}//p' scripts/test.sh; exit ;;
+parts) echo "${PARTS[*]}"; exit ;;
+short | long | full)
+    [ $# -le 1 ] || refuse "unexpected '$2' after the tier $1"
+    selection=tier SWARM_TEST_TIER=${1:-short} ;;
+part)
+    shift
+    check_names part "${PARTS[*]}" "$@"
+    selection=parts SWARM_TEST_TIER=long ;;
+*)
+    check_names stage "${STAGES[*]}" "$@"
+    selection=stages SWARM_TEST_TIER=full ;;
+esac
+check_limits
+speed_up_first_build
+# The build applies clippy's lints, which need the compiler's whole front end; a second build just for them
+# takes minutes. CLIPPY_ARGS has the format in which `cargo clippy` passes arguments to its driver.
+[ $selection = stages ] || export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=--deny__CLIPPY_HACKERY__warnings
+# The other tiers select only tests that can run, so one that skips itself fails (tests/support/skip.rs).
+tier full || export SWARM_TEST_NO_SKIP=1
+notes=$(mktemp -d)
+used=$(processor_seconds)
+export SWARM_TEST_TIER SWARM_TEST_NOTES=$notes
 trap 'stop_stages; rm -rf "$notes"' EXIT
 trap 'exit 130' INT TERM HUP
 install_tools
 
 failed=
-case ${1:-} in
-'' | full)
-    # Continuous integration selects only tests that can run, so one that skips itself fails (tests/support/skip.rs).
-    [ "${1:-}" = full ] || export SWARM_TEST_QUICK=1 SWARM_TEST_NO_SKIP=1
-    # The build applies clippy's lints, which need the compiler's whole front end; a second build just for them
-    # takes minutes. CLIPPY_ARGS has the format in which `cargo clippy` passes arguments to its driver.
-    export RUSTC_WORKSPACE_WRAPPER=clippy-driver CLIPPY_ARGS=--deny__CLIPPY_HACKERY__warnings
-    cargo fmt --all --check || exit 1
-    run programs 40 || exit 1
-    # Compilers, lints and the simulation are CPU-bound; end-to-end tests mostly wait.
-    aside() {
-        local red=
-        trap stop_stages EXIT
-        trap 'exit 130' TERM HUP
-        run build 60 || red=1; run gate 60 || red=1; run sim 120 || red=1
-        [ -z "$red" ]
-    }
-    SWARM_TEST_ASIDE=1 aside >"$notes/aside.log" 2>&1 & aside=$!
-    # Without nextest, the tests would wait for cargo's lock.
-    [ -s "$notes/e2e.json" ] || { wait $aside || failed=1; aside=; }
-    run e2e 70 || failed=1
-    run quickstart 10 || failed=1
-    # The lints may still run, but the tests are built.
-    while [ -n "$aside" ] && [ ! -s "$notes/unit.json" ] && kill -0 "$aside" 2>/dev/null; do sleep 1; done
-    run unit 20 || failed=1
-    [ -z "$aside" ] || wait "$aside" || failed=1
-    cat "$notes/aside.log"
-    run engine 10 || failed=1
-    if [ "${1:-}" = full ]; then
-        run power 40 || failed=1
-        run chaos 15 || failed=1
-        run mixed 30 || failed=1
-        run compose 10 || failed=1
-        run libraries 45 || failed=1
-        run clients 45 || failed=1
-        run migration 60 || failed=1
-        run today 120 || failed=1
-    fi ;;
-*)
-    for stage in "$@"; do
-        case $stage in
-        gate | unit | sim | engine | e2e | quickstart | power | chaos | mixed | compose | libraries | clients | migration)
-            run "$stage" 60 || failed=1 ;;
-        today | release) run "$stage" 120 || failed=1 ;;
-        *) echo "test.sh: unknown stage $stage" >&2; usage >&2; exit 2 ;;
-        esac
-    done ;;
+case $selection in
+tier) run_tier ;;
+parts)
+    run build 60
+    for part in "$@"; do run_part "$part"; done ;;
+stages)
+    for stage in "$@"; do run "$stage" 120 || failed=1; done ;;
 esac
-printf '\nstage        min:s   result\n'
+printf '\nstage         min:s  processor  result\n'
 cat "$notes/table"
-printf '%-12s %3d:%02d  processors busy for %d %% of the time\n' all $((SECONDS / 60)) $((SECONDS % 60)) "$(busy)"
+if [ -z "$failed" ]; then result=passed; else result=FAILED; fi
+table_row all $SECONDS $(($(processor_seconds) - used)) $result
 [ -z "$failed" ]

@@ -128,6 +128,8 @@ const UNSTABLE_WORDS: &[&str] = &[
 const MAX_LINES: usize = 500;
 /// The most columns of a comment line; rustfmt limits the code.
 const MAX_COLUMNS: usize = 130;
+/// The most end-to-end tests of the short tier; each takes about a minute of processor time.
+const MAX_SHORT_TIER_TESTS: usize = 22;
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -516,6 +518,13 @@ fn tests_skip_in_one_way() {
         }
     }
     report(&problems);
+}
+
+#[test]
+fn the_short_tier_stays_short() {
+    let list = std::fs::read_to_string(root().join("tests/e2e/short.txt")).unwrap();
+    let tests = list.lines().filter(|line| line.starts_with(char::is_lowercase)).count();
+    assert!(tests <= MAX_SHORT_TIER_TESTS, "tests/e2e/short.txt has {tests} tests: take one out");
 }
 
 #[test]

@@ -115,6 +115,8 @@ fn scripts_refuse_wrong_sizes_and_limits_before_they_build() {
         ("storm.sh", "many", "8", "NODES: expected"),
         ("storm.sh", "10", "8G", "MAX_GIB: expected"),
         ("soak.sh", "long", "8", "MINUTES: expected"),
+        ("test.sh", "lonng", "8", "unknown stage 'lonng'"),
+        ("test.sh", "part", "8", "missing part"),
         ("bench.sh", "plann", "8", "found 'plann'"),
         ("bench.sh", "plan", "0", "MAX_GIB: expected"),
     ] {

@@ -54,7 +54,7 @@ use std::time::Duration;
 use self::commands::{Command, sequence};
 use self::player::Operator;
 
-const SEEDS: Range<u64> = 0..400;
+const SEEDS: Range<u64> = 0..100;
 /// Seeds beyond [`SEEDS`] whose sequences reach rare cases, one for each. They run with the default seeds.
 const RARE_SEEDS: [u64; 23] = [
     1245, 1272, 2295, 4003, 4095, 4511, 4708, 5032, 7491, 11482, 12521, 16313, 25984, 31784, 37509,
@@ -164,5 +164,20 @@ fn no_sequence_of_ordinary_commands_loses_data() {
         for kind in ["move", "copy", "use", "detach", "backup", "restore", "prune", "canary"] {
             assert!(successes.get(kind) >= Some(&5), "{kind} rarely succeeds: {successes:?}");
         }
+    }
+}
+
+/// The short tier leaves this module out.
+mod more_seeds {
+    use super::{SEEDS, check_sequences, sequence};
+
+    #[test]
+    fn seeds_up_to_250_lose_no_data() {
+        check_sequences(SEEDS.end..250, sequence);
+    }
+
+    #[test]
+    fn seeds_up_to_400_lose_no_data() {
+        check_sequences(250..400, sequence);
     }
 }
