@@ -4,7 +4,7 @@
 #   scripts/quickstart.sh          installs and starts a Docker Engine if none runs, builds swarm, and leaves the cluster running
 #   scripts/quickstart.sh --down   removes everything that the first command created
 #
-# The script builds the development profile, which takes a third of the time; README.md describes the real installation.
+# The script builds the development profile, which takes half of the time; README.md describes the real installation.
 # SWARM_BIN=PATH uses an existing binary instead.
 set -euo pipefail
 cd "$(dirname "$0")/.."
@@ -92,10 +92,47 @@ start_engine() {
     exit 1
 }
 
-[ "${1:-}" = --down ] && { down; exit 0; }
+# Prints how long a first build takes, from a fast processor to a slow one (docs/reference/benchmarks.md#builds).
+# The largest crates depend on each other, so further cores gain little.
+build_minutes() { case $(nproc) in 1) echo "7 to 15" ;; 2) echo "4 to 8" ;; *) echo "3 to 6" ;; esac; }
+
+# Reads cargo's JSON messages, and prints a line at most every ten seconds. swarm's own crates are three fifths of the work.
+show_progress() { # all crates, as `cargo tree` lists them
+    local message own others built_own=0 built_others=0 began=$SECONDS shown=$SECONDS
+    local -A built=()
+    own=$(grep -cF ' (/' <<<"$1") others=$(grep -cvF ' (/' <<<"$1")
+    while read -r message; do
+        [[ $message != *'"custom-build"'* && $message =~ \"compiler-artifact\",\"package_id\":\"([^\"]*) ]] || continue
+        [ -z "${built[${BASH_REMATCH[1]}]:-}" ] || continue
+        built[${BASH_REMATCH[1]}]=1
+        case ${BASH_REMATCH[1]} in path+*) built_own=$((built_own + 1)) ;; *) built_others=$((built_others + 1)) ;; esac
+        ((SECONDS - shown >= 10 || ${#built[@]} == own + others)) || continue
+        shown=$SECONDS
+        printf '%3d %% after %d:%02d: %d of %d dependencies, %d of %d crates of swarm\n' $((40 * built_others / others + 60 * built_own / own)) \
+            $(((shown - began) / 60)) $(((shown - began) % 60)) $built_others "$others" $built_own "$own"
+    done
+}
+
+build() {
+    local crates
+    speed_up_first_build
+    echo "downloading the sources of missing dependencies"
+    crates=$(cargo tree --locked --quiet --color never --edges normal,build --prefix none | sed 's/ (\*)$//' | sort -u)
+    cargo build --locked --quiet --message-format json-render-diagnostics | show_progress "$crates"
+}
+
+case $* in
+'') ;;
+--down) down; exit 0 ;;
+*) echo "quickstart: unexpected '$*': run it without arguments, or with --down" >&2; exit 2 ;;
+esac
 if [ -e "$NODE_FILE" ]; then
     echo "quickstart: this machine is already in a swarm: run 'scripts/quickstart.sh --down' if this script created it, or 'swarm leave'" >&2
     exit 1
+fi
+if [ -z "${SWARM_BIN:-}" ]; then
+    command -v cargo >/dev/null || { echo "quickstart: cargo is not in root's PATH: install Rust, or set SWARM_BIN" >&2; exit 1; }
+    [ -x "$SWARM" ] || echo "Step 3 builds swarm, which takes $(build_minutes) minutes on this machine. The other steps take about a minute."
 fi
 mkdir -p "$SCRATCH"
 register_cleanup "$SCRATCH" env SWARM_BIN="$SWARM" ./scripts/quickstart.sh --down
@@ -107,10 +144,8 @@ start_engine
 if [ -n "${SWARM_BIN:-}" ]; then
     say "swarm: $SWARM_BIN"
 else
-    say "Building swarm: about seven minutes on two cores, the first time"
-    # Incremental data speeds up later builds only, and slows the first one down.
-    [ -d "$TARGET/debug/incremental" ] || export CARGO_INCREMENTAL=0
-    cargo build --locked
+    say "Building swarm"
+    build
 fi
 say "Creating a cluster, and a small image that needs no registry"
 : >"$SCRATCH/image-is-ours"
