@@ -75,7 +75,7 @@ fi
 
 binary() {
     local target=${CARGO_TARGET_DIR:-$root/target} candidate
-    for candidate in "${SWARM_BIN:-}" "$target/release/swarm" "$target/debug/swarm"; do
+    for candidate in "${SWARM_BIN:-}" "$target"/{dist,release,debug}/swarm; do
         [ -n "$candidate" ] && [ -x "$candidate" ] && { echo "$candidate"; return; }
     done
     fail "no swarm binary: build it with 'cargo build --release' or set SWARM_BIN"
@@ -160,10 +160,21 @@ NFT
 
 route_to_clouds() { [[ ${LAB_NAT:-} != *:cloud* ]] || ip -n "$1" route add 198.51.100.0/24 dev eth0; } # namespace
 
+# Sets LAB_CGROUP2 to the mount options of cgroup v2, or to nothing under v1. A host cannot tell, because `ip netns exec` hides
+# /sys/fs/cgroup. It must repeat the options, because each mount sets them for the whole machine.
+prepare_cgroups() {
+    export LAB_CGROUP2=
+    [ -e /sys/fs/cgroup/cgroup.controllers ] || return 0
+    LAB_CGROUP2=$(findmnt --first-only --noheadings --types cgroup2 --output FS-OPTIONS)
+    sed 's/[^ ]\+/+&/g' /sys/fs/cgroup/cgroup.controllers >/sys/fs/cgroup/cgroup.subtree_control ||
+        fail "cannot enable the controllers of /sys/fs/cgroup: a container needs --privileged --cgroupns host"
+}
+
 host_up() {
     local k=$1 h d up pid deadline gateway=10.99.0.254 nat engine
     h=$(name "$k"); d=$LAB_STATE/$h
     mkdir -p "$d/docker" "$d/swarm" "$d/sock"
+    prepare_cgroups
     lock
     if ! grep -qw "$h" <<<"$(ip netns list)"; then
         ip netns add "$h"
@@ -257,7 +268,7 @@ bare_up() {
     for k in "${jobs[@]}"; do wait "$k"; done
 }
 
-# Prints the directories of a host's cgroups: those of its containers, and those that a bare host has listed.
+# Prints the directories of a host's cgroups: those with its name, and those that a bare host has listed under cgroup v1.
 host_cgroups() { # K
     local h controllers path hierarchy; h=$(name "$1")
     cgroup_directories "$h"

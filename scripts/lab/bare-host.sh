@@ -6,8 +6,16 @@ host=$1 cgroup=$2 dir=$3 variants=" $4 "
 repository=$(cd "$(dirname "$0")/../.." && pwd) state=${dir%/*}
 is() { [[ $variants == *" $1 "* ]]; }
 
+# Enters a top-level cgroup. One below the current cgroup would get no controllers, because that has processes of its own.
+enter_cgroup_v2() {
+    mount -t cgroup2 -o "$LAB_CGROUP2" cgroup2 /sys/fs/cgroup
+    mkdir -p "/sys/fs/cgroup/$cgroup"
+    echo $$ >"/sys/fs/cgroup/$cgroup/cgroup.procs"
+    umount /sys/fs/cgroup
+}
+
 # Enters a cgroup below the current one in every hierarchy, and lists these for lab.sh, which removes them.
-enter_cgroups() {
+enter_cgroups_v1() {
     local controllers path name at
     mount -t tmpfs -o mode=755 tmpfs /sys/fs/cgroup
     while IFS=: read -r _ controllers path; do
@@ -37,8 +45,12 @@ enter_overlay() {
     # systemd would raise limits that all namespaces share.
     mount --bind -o ro "$root/proc/sys/fs" "$root/proc/sys/fs"
     mount -t sysfs -o ro sysfs "$root/sys"
-    if [ "$(wc -l <"$dir/cgroups")" = 1 ]; then
+    if [ -n "$LAB_CGROUP2" ]; then
         mount_cgroups '' "$root/sys/fs/cgroup"
+        # The host's cgroup must be empty to pass controllers on to containers. systemd uses the same name for process 1.
+        mkdir "$root/sys/fs/cgroup/init.scope"
+        echo $$ >"$root/sys/fs/cgroup/init.scope/cgroup.procs"
+        sed 's/[^ ]\+/+&/g' "$root/sys/fs/cgroup/cgroup.controllers" >"$root/sys/fs/cgroup/cgroup.subtree_control"
     else
         mount -t tmpfs -o mode=755 tmpfs "$root/sys/fs/cgroup"
         while IFS=: read -r controllers _; do
@@ -105,7 +117,7 @@ install_sudo() {
 
 # Leaves a host whose only source of packages is the directory of `tool.sh packages`.
 remove_engine() {
-    dpkg --purge --force-depends docker.io containerd runc nftables
+    dpkg --purge --force-depends docker.io docker-cli containerd runc nftables
     rm -rf /etc/apt/{sources.list.d,apt.conf.d,preferences.d}/* /etc/docker /var/lib/apt/lists/*
     echo "deb [trusted=yes] file:$(cat "$dir/packages") ./" >/etc/apt/sources.list
 }
@@ -155,7 +167,7 @@ export PATH=/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin
 if [ -z "${LAB_IN_CGROUPS:-}" ]; then
     hostname "$host"
     mount -t proc proc /proc
-    enter_cgroups
+    if [ -n "$LAB_CGROUP2" ]; then enter_cgroup_v2; else enter_cgroups_v1; fi
     LAB_IN_CGROUPS=1 exec unshare --cgroup "$0" "$@"
 fi
 umask 022

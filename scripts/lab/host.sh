@@ -6,10 +6,9 @@ host=$1 cgroup=$2 dir=$3
 hostname "$host"
 [ -z "${LAB_LOW_PRIORITY:-}" ] || renice -n 15 $$ >/dev/null
 mount -t proc proc /proc
-if [ -f /sys/fs/cgroup/cgroup.controllers ]; then
-    :   # cgroup v2 has one hierarchy, which is already visible
+if [ -n "$LAB_CGROUP2" ]; then
+    mount -t cgroup2 -o "$LAB_CGROUP2" cgroup2 /sys/fs/cgroup
 else
-    # "ip netns exec" has remounted /sys for the new namespace, which hides the cgroup mounts.
     mount -t tmpfs -o mode=755 tmpfs /sys/fs/cgroup
     # shellcheck disable=SC2013 # Each controller's name is one word.
     for controller in $(awk 'NR>1 && $4==1 {print $1}' /proc/cgroups); do

@@ -34,7 +34,8 @@ printf '[Service]\nStandardOutput=append:%s\nStandardError=inherit\n' "$1/swarm.
 /// is the host's name.
 const BOOT: &str = r#"
 set -e
-mkdir -p /run/groups; mount -t cgroup2 groups /run/groups
+# A mount sets the options of cgroup v2 for the whole machine, so it repeats the current ones.
+mkdir -p /run/groups; mount -t cgroup2 -o "$(findmnt -fn -t cgroup2 -o FS-OPTIONS || echo rw)" groups /run/groups
 mkdir -p "/run/groups/$1/systemd"; echo $$ >"/run/groups/$1/systemd/cgroup.procs"; umount /run/groups
 exec unshare --cgroup --mount --pid --fork --kill-child sh -c '
     mount -t proc proc /proc
