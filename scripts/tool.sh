@@ -62,15 +62,18 @@ fetch_dockerd() {
     rm -rf ./*.deb root lists cache sources status
 }
 fetch_sshd() {
-    local packages=(openssh-server libwrap0) package
+    local packages=(openssh-server libwrap0 '?exact-name(libwtmpdb0)') package
     apt-get download -qq "${packages[@]}" 2>/dev/null || { apt-get update -qq; apt-get download -qq "${packages[@]}"; }
     for package in ./*.deb; do dpkg --extract "$package" .; rm "$package"; done
-    # sshd needs its library from the same directory, and restarts itself by its own path: a wrapper script sets both up.
+    # sshd needs its libraries and programs from the same directory, and restarts itself by its own path: a wrapper script sets both up.
     mv usr/sbin/sshd usr/sbin/sshd.bin
     cat >usr/sbin/sshd <<'SH'
 #!/bin/sh
 here=$(dirname "$0")
 export LD_LIBRARY_PATH=$(echo "$here"/../lib/*-linux-gnu)
+for part in session auth; do
+    [ ! -e "$here/../lib/openssh/sshd-$part" ] || set -- -o "sshd${part}path=$here/../lib/openssh/sshd-$part" "$@"
+done
 exec "$here/sshd.bin" "$@"
 SH
     chmod +x usr/sbin/sshd
@@ -81,7 +84,7 @@ fetch_sudo() {
     rm ./*.deb
 }
 fetch_packages() {
-    local packages=(docker.io containerd runc nftables) package
+    local packages=(docker.io '?exact-name(docker-cli)' containerd runc nftables) package
     apt-get download -qq "${packages[@]}" 2>/dev/null || { apt-get update -qq; apt-get download -qq "${packages[@]}"; }
     for package in ./*.deb; do
         dpkg-deb --field "$package"
