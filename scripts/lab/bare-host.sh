@@ -145,6 +145,8 @@ install_firewall() {
 first_boot() {
     local k start=''
     rm -rf /usr/{,local/}bin/swarm /var/lib/swarm /etc/swarm /etc/{hosts,resolv.conf,machine-id} /etc/docker/* /etc/ssh/ssh_config.d
+    # In a container with --init, the overlay has only the empty mount point, which would hide the package's program.
+    [ -s /sbin/docker-init ] || rm -f /sbin/docker-init
     mkdir /etc/lab; : >/etc/resolv.conf; echo "$host" >/etc/hostname
     { echo 127.0.0.1 localhost; echo 10.99.0.99 laptop; for k in $(seq 98); do echo "$(address_of "$k") host-$k"; done; } >/etc/hosts
     if is laptop; then install_laptop; else install_sshd; fi
@@ -171,12 +173,12 @@ if [ -z "${LAB_IN_CGROUPS:-}" ]; then
     LAB_IN_CGROUPS=1 exec unshare --cgroup "$0" "$@"
 fi
 umask 022
-# The program that reaps orphans on a host without systemd belongs to the engine's package.
-init=$(command -v docker-init)
 enter_overlay
 [ -e /etc/lab ] || first_boot
 ! is ufw || /lib/ufw/ufw-init start
 if is no-systemd || is laptop; then
+    # The program that reaps orphans belongs to the engine's package.
+    init=$(command -v docker-init)
     # shellcheck disable=SC2016 # The inner shell expands the script.
     exec env -i "$init" -s -- /bin/sh -c 'for service in /etc/lab/*; do "$service" & done; wait'
 fi
