@@ -215,14 +215,14 @@ host_up() {
         "$here/lab/host.sh" "host-$k" "$h" "$d" >"$d/dockerd.log" 2>&1 </dev/null &
     up=$! deadline=$((SECONDS + 120))
     while [ $SECONDS -lt $deadline ]; do
-        pid=$(tr -d ' ' <"/proc/$up/task/$up/children" 2>/dev/null || true)
-        [ -n "$pid" ] && echo "$pid" >"$d/pid"
+        { read -r pid <"/proc/$up/task/$up/children"; } 2>/dev/null || true
+        [ -n "${pid:-}" ] && echo "$pid" >"$d/pid"
         if [ -S "$d/sock/docker.sock" ] && [ -S "$d/sock/swarm.sock" ] &&
             timeout 10 docker -H "unix://$d/sock/docker.sock" version >/dev/null 2>&1; then
             return
         fi
         kill -0 "$up" 2>/dev/null || { tail -5 "$d/dockerd.log" >&2; fail "host $k did not start"; }
-        sleep 0.05
+        sleep 0.25
     done
     tail --lines=5 "$d/dockerd.log" "$d/swarm.log" >&2
     fail "host $k: no response from dockerd or swarm within 120 s"

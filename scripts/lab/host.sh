@@ -32,6 +32,7 @@ ln -s "$dir/sock/swarm.sock" /run/swarm/swarm.sock   # /run is a tmpfs: secrets 
 : >"$dir/empty"; mount --bind "$dir/empty" /etc/resolv.conf 2>/dev/null || true
 sysctl -qw net.ipv4.ip_forward=1
 mkdir /run/bin; export PATH=/run/bin:$PATH   # programs for this host only
+mkfifo /run/lab-idle   # never written: a read with a timeout waits without starting a process
 export dir cgroup
 # Process 1 must reap orphans, which docker-init (tini) does.
 # shellcheck disable=SC2016 # The inner shell expands the script.
@@ -39,7 +40,7 @@ exec docker-init -s -- bash -c '
 keep() { # name stop-file log command…
     local name=$1 stop=$2 log=$3; shift 3
     while :; do
-        while [ -e "$dir/$stop" ]; do sleep 0.05; done
+        while [ -e "$dir/$stop" ]; do read -rt 0.05 <>/run/lab-idle || :; done
         "$@" >>"$log" 2>&1 &
         echo $! >"/run/lab-$name.pid"
         status=0; wait $! || status=$?
