@@ -10,6 +10,7 @@ use instant_acme::{AuthorizationStatus, ChallengeStatus, ChallengeType, KeyAutho
 use swarm_dns::{DnsRecordChange, PublicZoneClient, TxtRecord};
 use swarm_domain::SecretId;
 use swarm_domain::certificate::{ACME, ACME_RECORDS, StoredAcmeRecordKind};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::secret::Sensitive;
 
 use super::acme_client::{AcmeClient, AcmeError, put};
@@ -132,7 +133,7 @@ impl AcmeClient {
         let pending = pending_challenges(order, ChallengeType::Http01).await?;
         let pending = pending.into_iter().filter(|it| !done.contains(&it.name));
         let responses: BTreeMap<String, String> =
-            pending.map(|it| (it.token, it.key_authorization.as_str().to_owned())).collect();
+            pending.map(|it| (it.token, it.key_authorization.as_str().to_owned())).collect_map();
         if responses.is_empty() {
             return Ok(());
         }

@@ -17,6 +17,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::certificate::{AcmeSpec, AcmeStep, CERTIFICATE};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::{Secret, SecretId, Timestamp};
 use swarm_env::Env;
 use swarm_leader::LeaseTable;
@@ -83,7 +84,7 @@ async fn manage_in_term(mut acme_client: AcmeClient, schedule: &Mutex<AcmeReques
             view.cluster.as_ref().and_then(|it| it.spec.acme.clone()).unwrap_or_default();
         let next_hint_query = refresh_renewal_hints(&acme_client, &view, hints).await;
         let renewals = hints.iter().filter_map(|(id, (renewal, _))| Some((*id, (*renewal)?)));
-        let certificates = view.certificates().with_hints(renewals.collect());
+        let certificates = view.certificates().with_hints(renewals.collect_map());
         let now = env.clock.now();
         let wanted: Vec<_> = view.routes().routes.into_iter().map(|route| route.names).collect();
         let planned = certificates.plan(&wanted, now);

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use swarm_dns::{DnsPropagationStatus, DnsRecordChange, PublicZoneClient, TxtRecord};
 use swarm_domain::certificate::{AcmeSpec, TsigKey, parse_env_vars};
+use swarm_domain::collections::DynSort as _;
 use swarm_env::{Env, ExponentialBackoff, SubprocessLimits, run_program};
 use swarm_state::View;
 
@@ -195,7 +196,7 @@ fn redacted_last_line(output: &str, variables: &[(String, String)]) -> String {
     let mut text = output.to_owned();
     let mut hidden: Vec<&str> = variables.iter().map(|(_, value)| value.as_str()).collect();
     // The longest first: one may be a part of another.
-    hidden.sort_by_key(|value| std::cmp::Reverse(value.len()));
+    hidden.dyn_sort_by_key(|value| std::cmp::Reverse(value.len()));
     for value in hidden.into_iter().filter(|value| value.len() > 3) {
         text = text.replace(value, "***");
     }

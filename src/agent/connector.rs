@@ -15,6 +15,7 @@ use futures::future::BoxFuture;
 use futures::stream::FuturesUnordered;
 use swarm_domain::NodeId;
 use swarm_domain::cluster::timing::Timing;
+use swarm_domain::collections::DynSort as _;
 use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff, LogThrottle};
 use swarm_runtime::Runtime;
 use swarm_transport::{LinkError, ManagerLink};
@@ -271,7 +272,7 @@ fn in_order(
         known.rotate_left(usize::try_from(number % count).unwrap_or_default());
     }
     known.extend(lost.filter(|lost| lost.ip() == own));
-    known.sort_by_key(|addr| (Some(*addr) == lost, addr.ip() == own));
+    known.dyn_sort_by_key(|addr| (Some(*addr) == lost, addr.ip() == own));
     known.dedup();
     known
 }

@@ -21,6 +21,7 @@ use swarm_domain::cluster_volume::csi::{
     CsiService, CsiSockets,
 };
 use swarm_domain::cluster_volume::spec::VolumeSharing;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::{ClusterVolumeId, Labels};
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_runtime::docker::prepare_cluster_volume;
@@ -73,7 +74,7 @@ impl CsiPlugins {
         let directory = MountDirectory::new(&settings.run_dir);
         let records = directory.read_all();
         let mounted = records.iter().filter(|(_, it)| it.is_mounted);
-        let mounted = mounted.map(|(id, it)| (*id, it.generation)).collect();
+        let mounted = mounted.map(|(id, it)| (*id, it.generation)).collect_map();
         shared.csi.send_modify(|report| report.mounted = mounted);
         let plugins = Arc::new(Self {
             env: env.clone(),

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::BRIDGE_PREFIX;
 use swarm_domain::node::assignment::AssignmentItemKey;
 use swarm_domain::{AssignmentSet, Network, NetworkId, NodeId, Position};
@@ -114,7 +115,7 @@ pub(super) fn desired_networks(
             };
             Some((network.id, (Arc::clone(network), plan)))
         })
-        .collect()
+        .collect_map()
 }
 
 impl NetworkReconciler {
@@ -284,7 +285,7 @@ impl NetworkReconciler {
             !(is_closed && network.is_encrypted() || unusable.contains_key(&network.id))
         };
         let ready = wanted.into_iter().filter(|(_, (network, _))| is_ready(network));
-        let ready: BTreeMap<_, _> = ready.map(|(id, (_, plan))| (id, plan)).collect();
+        let ready = ready.map(|(id, (_, plan))| (id, plan)).collect_map();
         self.shared.networks.send_if_modified(|networks| {
             if networks.taken != taken && !taken.is_empty() {
                 tracing::warn!(

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use swarm_domain::cluster_image::prefetch::ImagePrefetches;
 use swarm_domain::cluster_volume::csi::{CsiPluginInfo, CsiService, MountedClusterVolumes};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::tunnel::TunnelEndpoint;
 use swarm_domain::node::connectivity::{ConnectivityFailures, ProxyStatus};
 use swarm_domain::node::usage::{DirectoryDiskSpace, ProxyTraffic, Usage};
@@ -67,7 +68,7 @@ pub(super) struct UnusableNetwork {
 impl UnusableNetwork {
     /// Returns the reasons by the networks' names.
     pub(super) fn reasons(all: &BTreeMap<NetworkId, Self>) -> BTreeMap<String, String> {
-        all.values().map(|it| (it.name.clone(), it.reason.clone())).collect()
+        all.values().map(|it| (it.name.clone(), it.reason.clone())).collect_map()
     }
 }
 
@@ -341,7 +342,7 @@ impl SharedState {
     pub(super) fn containers(&self) -> BTreeMap<TaskId, ContainerStatus> {
         let statuses = self.lock();
         let running = statuses.latest.iter().filter(|(_, it)| it.state == TaskState::Running);
-        running.filter_map(|(task, it)| Some((*task, it.container.clone()?))).collect()
+        running.filter_map(|(task, it)| Some((*task, it.container.clone()?))).collect_map()
     }
 
     /// The engine's IDs of each task's sidecar and init containers.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::hook::{HookAction, Hooks};
 use swarm_domain::service::DEPENDS_ON;
 use swarm_domain::{AssignmentSet, Nanos, Task, TaskId};
@@ -47,7 +48,7 @@ impl TaskStopOrdering {
             };
             Some((task.id, stopping))
         });
-        Self(tasks.collect())
+        Self(tasks.collect_map())
     }
 
     /// The IDs of all tasks that are to be stopped.

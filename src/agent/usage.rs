@@ -17,6 +17,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::usage::{Disk, NodeUsage, Usage, UsageQuery, UsageReportKind, UsageTotals};
 use swarm_domain::{NodeId, ServiceId, TaskId};
 use swarm_env::{AsyncTaskScope, Env, Instant};
@@ -250,7 +251,7 @@ impl UsageCollector {
 
     /// Returns the latest resource usage measurements of the host and of all its tasks.
     fn reading(&self) -> NodeUsage {
-        let tasks = self.tasks.iter().map(|(task, (_, seen))| (*task, seen.usage)).collect();
+        let tasks = self.tasks.iter().map(|(task, (_, seen))| (*task, seen.usage)).collect_map();
         NodeUsage {
             node: self.node,
             at: self.env.clock.now(),
@@ -344,7 +345,7 @@ impl UsageCollector {
         }
         let assignments = Arc::clone(&self.shared.assignments.borrow());
         let sets = assignments.reverse_proxy_backends();
-        let ids: BTreeMap<&str, ServiceId> = sets.map(|it| (&*it.name, it.service)).collect();
+        let ids: BTreeMap<&str, ServiceId> = sets.map(|it| (&*it.name, it.service)).collect_map();
         for (name, count) in &traffic.services {
             if let Some(service) = ids.get(&**name) {
                 *opened.entry(*service).or_default() += count;
@@ -400,7 +401,7 @@ impl UsageCollector {
         }
         let assignments = Arc::clone(&self.shared.assignments.borrow());
         let version = |id: &TaskId| assignments.task(*id).map(|it| (*id, (it.service, it.spec)));
-        reading.task_versions = reading.tasks.keys().filter_map(version).collect();
+        reading.task_versions = reading.tasks.keys().filter_map(version).collect_map();
         let traffic = Arc::clone(&self.shared.traffic.borrow());
         let routes = Arc::clone(&self.shared.proxy_status.borrow().routes);
         reading.service_requests = self.recent.new_requests(traffic, &routes, &assignments);

@@ -13,6 +13,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::Timestamp;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::MountKind;
 use swarm_domain::volume::data_set::TaskVolume;
 use swarm_domain::volume::lineage::VolumeLineage;
@@ -180,7 +181,7 @@ impl VolumeMonitor {
             ..ReportedVolume::default()
         };
         volumes.extend(missing.iter().map(gone));
-        volumes.sort_by(|a, b| a.name.cmp(&b.name));
+        volumes.dyn_sort_by(|a, b| a.name.cmp(&b.name));
         volumes.truncate(MAX_VOLUMES);
         let backups = self.shared.backups.borrow().clone();
         for volume in &mut volumes {

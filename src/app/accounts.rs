@@ -10,6 +10,7 @@ use swarm_domain::access::{
     MAX_KEY_LIFETIME, Permission, RoleGrant,
 };
 use swarm_domain::cluster::{CertificateAuthority, ClusterSpec};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::Sensitive;
 use swarm_domain::text::{base64, hex};
 use swarm_domain::{Cluster, Format};
@@ -208,7 +209,7 @@ impl RemoteApiConnectionInfo {
         let mut managers: Vec<_> =
             read.view.managers().filter_map(|(node, _)| node.status.addr).collect();
         let own = app.control.state().addr;
-        managers.sort_by_key(|addr| Some(*addr) != own);
+        managers.dyn_sort_by_key(|addr| Some(*addr) != own);
         Ok(Self { root, address, managers })
     }
 

@@ -3,6 +3,7 @@
 
 use std::net::Ipv4Addr;
 
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::network::BRIDGE_PREFIX;
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 
@@ -59,7 +60,7 @@ impl ExistingContainer<'_> {
 pub fn dns_names<'a>(name: &'a str, given: impl Iterator<Item = &'a str>) -> Vec<String> {
     let names = [name.trim_start_matches('/')].into_iter().chain(given);
     let mut names: Vec<_> = names.filter(|it| !it.is_empty()).map(ToOwned::to_owned).collect();
-    names.sort();
+    names.dyn_sort();
     names.dedup();
     names
 }

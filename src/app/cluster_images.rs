@@ -18,6 +18,7 @@ use swarm_domain::NodeId;
 use swarm_domain::access::{Permission, STACK};
 use swarm_domain::cluster_image::blob_store::BlobStoreError;
 use swarm_domain::cluster_image::{ClusterImage, ClusterImageReference, ImageRepository};
+use swarm_domain::collections::DynSort as _;
 use swarm_state::images::replication::{BlobInventories, ImageHolderPolicy};
 use swarm_state::images::restricted::ImageAccess;
 use swarm_state::images::retention::ClusterImageUser;
@@ -97,7 +98,7 @@ pub fn list<'a>(state: &'a State, caller: &Caller) -> Vec<ClusterImageStatus<'a>
             });
         }
     }
-    listed.sort_by_key(|status| {
+    listed.dyn_sort_by_key(|status| {
         (status.image.repository.clone(), std::cmp::Reverse(status.image.pushed_at))
     });
     listed

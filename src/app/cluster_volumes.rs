@@ -10,6 +10,7 @@ use std::time::Duration;
 use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability, VolumeSecret};
 use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::masking::HIDDEN;
 use swarm_domain::{ClusterVolumeId, Format, Meta, Node, Revision};
 use swarm_state::cluster_volumes::fencing::wait_for_removed_node;
@@ -40,7 +41,7 @@ pub fn find<'a>(state: &'a State, caller: &Caller, text: &str) -> Result<&'a Clu
 pub fn list<'a>(state: &'a State, caller: &Caller) -> Vec<&'a ClusterVolume> {
     let all = state.cluster_volumes.values().map(Arc::as_ref);
     let mut visible: Vec<_> = all.filter(|it| caller.sees(&it.spec.labels)).collect();
-    visible.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    visible.dyn_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     visible
 }
 

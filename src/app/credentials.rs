@@ -6,6 +6,7 @@
 use std::sync::Arc;
 
 use swarm_domain::access::Permission;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::container::registry::registry_of;
 use swarm_domain::{Format, ServiceId, ServiceSpec, SpecVersion};
@@ -42,7 +43,7 @@ pub async fn renew(
             outcome => outcome?,
         }
     }
-    names.sort();
+    names.dyn_sort();
     Ok(names)
 }
 

@@ -6,6 +6,7 @@ use std::net::SocketAddrV4;
 use std::sync::Arc;
 
 use swarm_domain::admission::AllowedMountPaths;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::service::instance::{
     CheckAction, ExternalInstance, ExternalInstanceHealthCheck, ExternalInstanceIdAndUrl, IMAGE,
     MAX_INSTANCES, Registration,
@@ -193,7 +194,7 @@ fn registration_changes(
         }
         None => next.instances.push(instance),
     }
-    next.instances.sort_by_key(|it| it.at);
+    next.instances.dyn_sort_by_key(|it| it.at);
     Ok(vec![at_revision(next)])
 }
 

@@ -11,6 +11,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use swarm_domain::admission::VolumeHostPathLimit;
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::service::one_off::{OneOffCommand, OneOffTemplate};
 use swarm_domain::task::Slot;
 use swarm_domain::{Format, NodeId, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState};
@@ -118,12 +119,12 @@ fn build(
     let rules = view.rules_for_one_off(original, &service.name);
     // Several sources may expand to one name. The limit of a deployer's mount comes last, so that it is the one kept.
     let mut limits: Vec<_> = current.volume_limits.iter().collect();
-    limits.sort_by_key(|(_, limit)| matches!(limit, VolumeHostPathLimit::NoHostPaths));
+    limits.dyn_sort_by_key(|(_, limit)| matches!(limit, VolumeHostPathLimit::NoHostPaths));
     let volume_limits =
         limits.into_iter().map(|(it, limit)| (template.volume_source(it), limit.clone()));
     let version = SpecVersion {
         mount_scope: current.mount_scope,
-        volume_limits: volume_limits.collect(),
+        volume_limits: volume_limits.collect_map(),
         restricted_images: current.restricted_images.clone(),
         ..version
     };

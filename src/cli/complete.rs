@@ -3,7 +3,7 @@
 //! The scripts from `swarm completion` complete commands and options statically, and run `swarm complete` for object
 //! names while the user types. The command therefore prints nothing if the daemon does not respond quickly.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use clap::{Arg, Args, Command, CommandFactory as _};
@@ -11,6 +11,7 @@ use swarm_client::Client;
 use swarm_client::address::Address;
 use swarm_client::engine_api::secrets_and_configs::SecretOrConfigKind;
 use swarm_client::filters::FilterArgs;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::auxiliary::AuxiliaryRole;
 use swarm_manifest::NAMESPACE;
 
@@ -156,7 +157,7 @@ async fn names(client: &Client, kind: CompletableObjectKind) -> anyhow::Result<B
 async fn container_names(client: &Client) -> anyhow::Result<Vec<String>> {
     let running = FilterArgs::default().with("desired-state", "running");
     let services = client.list_services(&FilterArgs::default()).await?;
-    let services: BTreeMap<_, _> = services.into_iter().map(|it| (it.id, it.spec.name)).collect();
+    let services = services.into_iter().map(|it| (it.id, it.spec.name)).collect_map();
     let mut names = Vec::new();
     for task in client.list_tasks(&running).await? {
         let Some(service) = services.get(&task.service_id) else { continue };

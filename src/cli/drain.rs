@@ -10,6 +10,7 @@ use anyhow::bail;
 use clap::Args;
 use swarm_client::filters::FilterArgs;
 use swarm_client::reply;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::drain::{self, RemainingManagerCounts};
 use swarm_domain::text::duration;
 use swarm_domain::{Nanos, TaskState};
@@ -185,7 +186,7 @@ async fn remaining_tasks(
         }
         left.tasks.push(name);
     }
-    left.tasks.sort();
+    left.tasks.dyn_sort();
     Ok(left)
 }
 
@@ -210,7 +211,7 @@ fn stuck_reason(task: &reply::ApiTask, all: &[reply::ApiTask]) -> Option<String>
         .iter()
         .filter(|it| it.slot() == task.slot() && it.created_at > task.created_at)
         .collect();
-    next.sort_by_key(|it| &it.created_at);
+    next.dyn_sort_by_key(|it| &it.created_at);
     let attempts =
         next.iter().filter_map(|it| Some((state(&it.status.state)?, it.status.reason())));
     drain::replacement_failure(&attempts.collect::<Vec<_>>()).map(str::to_owned)

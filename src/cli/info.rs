@@ -7,6 +7,7 @@ use serde_json::{Value, json};
 use swarm_client::reply;
 use swarm_domain::Nanos;
 use swarm_domain::cluster::timing::Timing;
+use swarm_domain::collections::DynSort as _;
 
 use super::command_context::CommandContext;
 use super::inspect;
@@ -66,7 +67,7 @@ fn pretty(info: &reply::SystemInfo) -> String {
     lines.push(format!(" Node Address: {}", swarm.node_addr));
     let mut managers: Vec<&str> =
         swarm.remote_managers.iter().flatten().map(|manager| manager.addr.as_str()).collect();
-    managers.sort_unstable();
+    managers.dyn_sort();
     if !managers.is_empty() {
         lines.push(" Manager Addresses:".to_owned());
         lines.extend(managers.into_iter().map(|addr| format!("  {addr}")));

@@ -5,6 +5,7 @@ mod rules;
 use clap::{Args, Subcommand};
 use serde_json::{Map, Value, json};
 use swarm_client::filters::FilterArgs;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::network::ENCRYPTED;
 use swarm_domain::network::rule::RuleVerdict;
 use swarm_values::env::pairs;
@@ -235,7 +236,7 @@ impl NetworkCreateArgs {
 async fn list(ctx: &mut CommandContext, args: &ListArgs) -> anyhow::Result<()> {
     let query = args.query(NETWORK_LIST)?;
     let mut found = ctx.client.list_networks(&query.daemon_filters()).await?;
-    found.sort_by(|a, b| a.name.cmp(&b.name));
+    found.dyn_sort_by(|a, b| a.name.cmp(&b.name));
     let rows = found.iter().map(|network| {
         let option = network.options.as_ref().and_then(|options| options.get(ENCRYPTED));
         OutputRow::default()

@@ -9,6 +9,7 @@ use anyhow::bail;
 use clap::{Args, Subcommand};
 use swarm_client::filters::FilterArgs;
 use swarm_client::{Client, reply};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::{Availability, NodeSpec, Role};
 use swarm_template::capital;
 use swarm_values::env::pairs;
@@ -266,7 +267,7 @@ pub(crate) async fn resolve(client: &Client, name: &str) -> anyhow::Result<Strin
 async fn list(ctx: &mut CommandContext, args: &ListArgs) -> anyhow::Result<()> {
     let query = args.query(NODE_LIST)?;
     let mut nodes = ctx.client.list_nodes(&query.daemon_filters()).await?;
-    nodes.sort_by(|a, b| {
+    nodes.dyn_sort_by(|a, b| {
         (&a.description.machine.hostname, &a.id).cmp(&(&b.description.machine.hostname, &b.id))
     });
     if query.is_quiet() {

@@ -5,6 +5,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 use swarm_client::engine_api::secrets_and_configs::SecretOrConfigKind;
 use swarm_client::reply;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
 use swarm_domain::text::base64;
 use swarm_values::env::pairs;
@@ -176,7 +177,7 @@ async fn list(
 ) -> anyhow::Result<()> {
     let query = args.query(listing(kind))?;
     let mut found = ctx.client.list_payloads(kind, &query.daemon_filters()).await?;
-    found.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    found.dyn_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let now = os::now();
     let rows = found.iter().map(|secret_or_config| {
         let row = OutputRow::default()

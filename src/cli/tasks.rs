@@ -6,6 +6,7 @@ use clap::Args;
 use swarm_client::filters::FilterArgs;
 use swarm_client::{Client, is_not_found, reply};
 use swarm_domain::Timestamp;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::auxiliary::{AuxiliaryRole, AuxiliarySpec};
 use swarm_domain::service::PortConfig;
 use swarm_domain::task::PauseReason;
@@ -145,7 +146,7 @@ pub(crate) async fn print(
     mut tasks: Vec<reply::ApiTask>,
     args: &PsArgs,
 ) -> anyhow::Result<()> {
-    tasks.sort_by(|a, b| {
+    tasks.dyn_sort_by(|a, b| {
         let slot = |task: &reply::ApiTask| {
             let node = if task.slot() == 0 { task.node_id.clone() } else { String::new() };
             (task.service_id.clone(), task.slot(), node)

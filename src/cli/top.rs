@@ -7,6 +7,7 @@ use clap::Args;
 use swarm_api_types::usage::{
     NodeUsageReadings, ResourceUsageValues, TaskUsageReadings, UsageReading, UsageResponse,
 };
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::service::autoscale::ServiceUsage;
 
 use super::command_context::{CommandContext, StdoutKind};
@@ -224,7 +225,7 @@ fn node_rows(response: &UsageResponse) -> Vec<OutputRow> {
         with_io_columns(&usage, row)
     };
     let mut nodes: Vec<_> = response.nodes.iter().collect();
-    nodes.sort_by(|a, b| a.hostname.cmp(&b.hostname));
+    nodes.dyn_sort_by(|a, b| a.hostname.cmp(&b.hostname));
     nodes.into_iter().map(row).collect()
 }
 
@@ -236,7 +237,7 @@ fn service_rows(response: &UsageResponse) -> Vec<OutputRow> {
         *sum = saturating_add(*sum, &latest(&task.usage));
     }
     let mut services: Vec<_> = services.into_iter().collect();
-    services.sort_by_key(|(_, (_, usage))| std::cmp::Reverse(usage.nano_cpus));
+    services.dyn_sort_by_key(|(_, (_, usage))| std::cmp::Reverse(usage.nano_cpus));
     let row = |(name, (count, usage)): (&str, (usize, ResourceUsageValues))| {
         let known = response.services.iter().flatten().find(|it| it.name == name);
         let rate = known.map_or(0.0, |it| it.requests_per_second);
@@ -257,7 +258,7 @@ fn render(response: &UsageResponse) -> anyhow::Result<String> {
     if !response.tasks.is_empty() {
         let mut tasks: Vec<_> = response.tasks.iter().collect();
         let cpu = |task: &TaskUsageReadings| task.usage.last().map(|it| it.values.nano_cpus);
-        tasks.sort_by_key(|task| std::cmp::Reverse(cpu(task)));
+        tasks.dyn_sort_by_key(|task| std::cmp::Reverse(cpu(task)));
         tasks.truncate(TOP_TASK_COUNT);
         let rows =
             tasks.into_iter().map(|task| task_row(response, task, IdTruncation::Short)).collect();
@@ -299,7 +300,7 @@ impl ServiceStatsArgs {
             };
             for name in names {
                 let mut reply = ctx.client.usage(name).await?;
-                reply.tasks.sort_by(|a, b| a.name.cmp(&b.name));
+                reply.tasks.dyn_sort_by(|a, b| a.name.cmp(&b.name));
                 for task in &reply.tasks {
                     let row = task_row(&reply, task, ids);
                     shown.extend(query.matches(&row).then(|| task.service.clone()));

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::collections::CollectMap as _;
 use swarm_values::local_path::HOME_VARIABLE;
 
 /// The scheme of the addresses of the managers' remote API.
@@ -99,7 +100,10 @@ impl DockerConfig {
         ];
         Self {
             directory: given("DOCKER_CONFIG").map(PathBuf::from).or_else(home),
-            variables: names.into_iter().filter_map(|name| Some((name, given(name)?))).collect(),
+            variables: names
+                .into_iter()
+                .filter_map(|name| Some((name, given(name)?)))
+                .collect_map(),
         }
     }
 

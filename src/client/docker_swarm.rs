@@ -10,6 +10,7 @@ use hyper_util::rt::TokioIo;
 use prost::Message;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
+use swarm_domain::collections::CollectMap as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
 use crate::address::Address;
@@ -131,5 +132,10 @@ pub async fn read_registry_logins(
         os::timeout(REQUEST_TIMEOUT, exchange).await.context("the manager does not respond")??;
     let list = ServiceList::decode(body.get(GRPC_HEADER_BYTES..).unwrap_or_default())?;
     let login = |it: Service| Some((it.id, it.spec?.task?.container?.pull_options?.registry_auth));
-    Ok(list.services.into_iter().filter_map(login).filter(|(_, auth)| !auth.is_empty()).collect())
+    Ok(list
+        .services
+        .into_iter()
+        .filter_map(login)
+        .filter(|(_, auth)| !auth.is_empty())
+        .collect_map())
 }

@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use futures::future::join_all;
 use swarm_domain::ServiceSpec;
 use swarm_domain::cluster_image::ClusterImageReference;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::RegistryAuth;
 
 use super::observer::ClientWithOutputObserver;
@@ -86,7 +87,7 @@ pub(crate) async fn resolve_all(
     let auxiliaries = specs.iter().flat_map(|spec| &spec.task_template.companions);
     let mut images: Vec<String> = specs.iter().map(|spec| image_of(spec)).collect();
     images.extend(auxiliaries.map(|it| tagged(&it.container_spec.image)));
-    images.sort();
+    images.dyn_sort();
     images.dedup();
     images.retain(|image| !image.contains('@') && is_image(image));
     let asked =

@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::auxiliary::LABEL_CONTAINER;
 use swarm_domain::text::url;
 
@@ -107,7 +108,7 @@ impl<'a> TaskLogLine<'a> {
                 let (key, value) = pair.split_once('=').unwrap_or((pair, ""));
                 (url::unescape(key), url::unescape(value))
             })
-            .collect();
+            .collect_map();
         Ok(Self { time, attributes, message: rest })
     }
 

@@ -8,6 +8,7 @@ use swarm_app::cluster_images::{inventories, update};
 use swarm_app::{App, ChangeOrigin, Error, RequestStateSnapshot};
 use swarm_domain::cluster_image::ClusterImage;
 use swarm_domain::cluster_image::blob_store::BlobStoreError;
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::{Format, Node, NodeId};
 use swarm_env::Instant;
 use swarm_raft::Store;
@@ -89,13 +90,13 @@ async fn replicate(
         nodes.extend(policy.nodes_to_inspect(image, &intended));
         images.push((ClusterImage::clone(image), intended));
     }
-    images.sort_by_key(|(image, _)| image.holders.len());
+    images.dyn_sort_by_key(|(image, _)| image.holders.len());
     let inventories = inventories(&app.tunnels()?, nodes.clone()).await;
     nodes.retain(|node| !inventories.contains_key(node));
     *silent_since = nodes
         .into_iter()
         .map(|it| (it, silent_since.get(&it).copied().unwrap_or(instant)))
-        .collect();
+        .collect_map();
     for (image, intended) in images {
         let result = match policy.next_step(&image, &intended, &inventories) {
             None => continue,

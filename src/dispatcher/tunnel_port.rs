@@ -6,6 +6,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use swarm_domain::NodeId;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::connectivity::TunnelPortReport;
 use swarm_env::Env;
 use swarm_transport::Tunnel;
@@ -39,6 +40,6 @@ impl NodeTunnels {
             Some((node, serde_json::from_slice::<TunnelPortReport>(&json).ok()?))
         };
         let reports: Vec<_> = listening.into_iter().flatten().map(report).collect();
-        join_all(reports).await.into_iter().flatten().collect()
+        join_all(reports).await.into_iter().flatten().collect_map()
     }
 }

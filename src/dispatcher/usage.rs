@@ -9,6 +9,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use futures::stream::{FuturesUnordered, StreamExt as _};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::usage::{NodeUsage, UsageQuery};
 use swarm_domain::{Format, NodeId};
 use swarm_env::Env;
@@ -83,7 +84,7 @@ impl ClusterUsageCollector {
         let (mut here, elsewhere) =
             futures::future::join(self.query_local(query), self.query_remote(query)).await;
         here.extend(elsewhere);
-        here.sort_by_key(|reading| (reading.node, reading.at));
+        here.dyn_sort_by_key(|reading| (reading.node, reading.at));
         // A node that has just switched managers may have responded to both.
         here.dedup_by_key(|reading| (reading.node, reading.at));
         here

@@ -23,6 +23,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::endpoint::{Endpoint, EndpointSet};
 use swarm_domain::network::{DualStackSubnets, Subnet};
 use swarm_domain::service::PortConfig;
@@ -187,7 +188,7 @@ impl Zone {
         let is_host = self.is_host(client) || self.gateways.contains(&client);
         let seen = |wanted: &dyn Fn(&NetworkId, &NetworkRecords) -> bool| {
             let networks = self.networks.iter().filter(|(id, names)| wanted(id, names));
-            let networks: BTreeMap<_, _> = networks.map(|(id, names)| (*id, names)).collect();
+            let networks = networks.map(|(id, names)| (*id, names)).collect_map();
             let is_internal_only = !is_host && networks.values().all(|names| names.is_internal);
             ClientVisibleNetworks {
                 networks,

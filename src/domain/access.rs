@@ -37,6 +37,7 @@ use super::container::null_default;
 use super::secret::Sensitive;
 use super::text::base64;
 use super::{Extra, Labels, Timestamp};
+use crate::collections::DynSort as _;
 
 /// The maximum number of accounts in a cluster. All accounts are stored in one replicated object.
 pub const MAX_ACCOUNTS: usize = 100;
@@ -424,7 +425,7 @@ impl AccessSpec {
             ));
         }
         self.accounts.push(account);
-        self.accounts.sort_by(|a, b| a.name.cmp(&b.name));
+        self.accounts.dyn_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(())
     }
 }

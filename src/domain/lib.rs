@@ -11,6 +11,7 @@ pub mod certificate;
 pub mod cluster;
 pub mod cluster_image;
 pub mod cluster_volume;
+pub mod collections;
 pub mod container;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixtures;

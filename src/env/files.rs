@@ -8,6 +8,8 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use swarm_domain::collections::DynSort as _;
+
 /// Replaces a file: writes a new file beside the old one, syncs and renames it, and syncs the
 /// directory. Only the owner may read the file.
 ///
@@ -137,7 +139,7 @@ pub fn list(dir: &Path, prefix: &str) -> io::Result<Vec<PathBuf>> {
             found.push(entry.path());
         }
     }
-    found.sort();
+    found.dyn_sort();
     Ok(found)
 }
 

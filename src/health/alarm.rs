@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::{Node, Reachability, Role};
 use swarm_domain::{NodeId, Timestamp};
 use swarm_state::State;
@@ -226,7 +227,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         let others = state.nodes.values().filter(|node| Some(node.id) != facts.local.node);
         others.for_each(|node| found.extend(super::reported::of_node(node)));
     }
-    found.sort();
+    found.dyn_sort();
     found.dedup_by(|a, b| (a.name, &a.subject) == (b.name, &b.subject));
     found
 }

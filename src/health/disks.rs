@@ -1,6 +1,8 @@
 //! Alarms for large logs and for full disks: the disk of a manager's Raft log, and the disks that hold any node's containers
 //! and volumes.
 
+use swarm_domain::collections::DynSort as _;
+
 use super::alarm::AlarmName;
 use super::facts::{DataDiskFreeSpace, LocalNodeStatus};
 
@@ -58,7 +60,7 @@ pub(super) fn condition(local: &LocalNodeStatus) -> Option<(AlarmName, String)> 
 /// Returns the message about the logs that are large and have no limit.
 pub(super) fn large_logs(local: &LocalNodeStatus) -> Option<String> {
     let mut logs: Vec<_> = local.large_logs.iter().collect();
-    logs.sort_by_key(|(_, bytes)| std::cmp::Reverse(**bytes));
+    logs.dyn_sort_by_key(|(_, bytes)| std::cmp::Reverse(**bytes));
     let (largest, _) = logs.first()?;
     let listed = logs.iter().take(MAX_LISTED_LOGS);
     let listed: Vec<_> =

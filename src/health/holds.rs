@@ -1,5 +1,6 @@
 //! The alarm for nodes that were lost together, and whose tasks are not replaced yet.
 
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::outage::ReplacementHold;
 use swarm_domain::{Node, Timestamp};
 use swarm_state::State;
@@ -18,7 +19,7 @@ pub(super) fn alarm(state: &State, now: Timestamp) -> Option<Alarm> {
     let ends = || held.iter().map(|(_, hold)| hold.until);
     let (first, last) = (ends().min()?, ends().max()?);
     let mut names: Vec<String> = held.iter().map(|(node, _)| node.title()).collect();
-    names.sort();
+    names.dyn_sort();
     let nodes = if names.len() > MAX_LISTED_NODES { "NODE...".to_owned() } else { names.join(" ") };
     let cause = match (held.iter().any(|(_, hold)| hold.is_widespread), held.len()) {
         (true, count) => format!(

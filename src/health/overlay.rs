@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::Reachability;
 use swarm_domain::node::connectivity::{
     OverlayTransport, TunnelPortReport, WIREGUARD_INTERFACE, abbreviated_list,
@@ -22,7 +23,7 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
             let Some(other) = state.node(path.node) else { continue };
             if is_operational(node, path.transport) && is_operational(other, path.transport) {
                 let mut names = [name_of(node), name_of(other)];
-                names.sort();
+                names.dyn_sort();
                 pairs.entry(path.transport).or_default().insert(names);
                 has_nat |= is_behind_nat(node) || is_behind_nat(other);
             }
@@ -98,7 +99,7 @@ pub fn tunnel_port_obstacle(
             TunnelPortReport::InUse => in_use.push(name(node)),
         }
     }
-    pairs.sort();
+    pairs.dyn_sort();
     let port = udp_port(state, OverlayTransport::WireGuard);
     let mut reasons = Vec::new();
     if !pairs.is_empty() {

@@ -8,6 +8,7 @@ mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::{NodeId, Timestamp};
 
 use self::causes::Causes;
@@ -97,7 +98,7 @@ pub(super) fn group(
         facts,
         causes: &causes,
         cluster,
-        behind: behind.iter().map(|it| (it.service.as_str(), it)).collect(),
+        behind: behind.iter().map(|it| (it.service.as_str(), it)).collect_map(),
         described: BTreeSet::new(),
         problems: BTreeMap::new(),
     };
@@ -107,7 +108,7 @@ pub(super) fn group(
     raised.iter().for_each(|alarm| grouping.add_alarm(alarm));
     behind.iter().for_each(|health| grouping.add_service(health));
     let mut problems: Vec<_> = grouping.problems.into_values().map(arrange).collect();
-    problems.sort_by_key(|problem| (problem.severity.is_none(), problem.severity));
+    problems.dyn_sort_by_key(|problem| (problem.severity.is_none(), problem.severity));
     problems
 }
 
@@ -215,7 +216,7 @@ impl Grouping<'_> {
 /// Orders the findings and remedies of a problem, and limits the services that it lists without an alarm.
 fn arrange(mut problem: Problem) -> Problem {
     // A finding about the cause itself comes before the effects on services.
-    problem.findings.sort_by_key(|finding| finding.service.is_some());
+    problem.findings.dyn_sort_by_key(|finding| finding.service.is_some());
     let (mut listed, total) = (0, problem.findings.len());
     problem.findings.retain(|finding| {
         let is_optional = finding.service.is_some() && finding.alarm.is_none();
@@ -225,7 +226,7 @@ fn arrange(mut problem: Problem) -> Problem {
     problem.omitted_services = total - problem.findings.len();
     let mut seen = BTreeSet::new();
     problem.remedies.retain(|remedy| seen.insert(remedy.text.clone()));
-    problem.remedies.sort_by_key(|remedy| remedy.risk);
+    problem.remedies.dyn_sort_by_key(|remedy| remedy.risk);
     problem
 }
 

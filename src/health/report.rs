@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_domain::cluster::FormerManager;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::{Availability, Membership, Node, Reachability};
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::{Format, NodeId, RaftId, ServiceId, Timestamp};
@@ -194,7 +195,7 @@ fn with_verdict(
     let omitted_problems = problems::limit(&mut problems);
     if let Some(summary) = &mut cluster {
         summary.behind.truncate(MAX_LISTED_SERVICES);
-        summary.behind.sort_by(|a, b| a.service.cmp(&b.service));
+        summary.behind.dyn_sort_by(|a, b| a.service.cmp(&b.service));
     }
     HealthReport { is_healthy, verdict, problems, omitted_problems, cluster, upgrade: None }
 }
@@ -219,7 +220,7 @@ fn upgrade(state: &State, formats: Option<&BTreeMap<NodeId, Format>>) -> Option<
             supported: supported(node),
         };
         let mut blockers: Vec<DataFormatUpgradeBlocker> = late.map(blocker).collect();
-        blockers.sort();
+        blockers.dyn_sort();
         blockers
     });
     Some(DataFormatUpgrade { used, known, blockers })

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::UnreachableReason;
 use swarm_domain::service::UpdateState;
 use swarm_domain::service::instance::InstanceHealth;
@@ -78,11 +79,11 @@ pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
     let (mut waiting, mut failed, mut lost) = (None, None, None);
     let is_missing = |task: &&Arc<Task>| slots.get(&task.slot) != Some(&ReplicaState::Running);
     let is_lost = |task: &&Arc<Task>| lost_task_note(state, task).is_some();
-    let lost_since: BTreeMap<_, _> = state
+    let lost_since = state
         .tasks_of(service.id)
         .filter(is_lost)
         .map(|it| (it.slot, it.meta.created_at))
-        .collect();
+        .collect_map();
     for task in state.tasks_of(service.id).filter(is_missing) {
         let status = &task.status;
         if let Some(note) = lost_task_note(state, task) {

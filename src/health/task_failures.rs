@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::task::Slot;
 use swarm_domain::{Service, Task, TaskState, Timestamp};
 use swarm_state::State;
@@ -14,7 +15,7 @@ pub fn current_failures<'a>(state: &'a State, service: &Service, now: Timestamp)
     }
     let failures = slots.values().filter_map(|tasks| failure_of_slot(service, tasks, now));
     let mut failures: Vec<&Task> = failures.filter(|it| !state.is_outdated(service, it)).collect();
-    failures.sort_by_key(|task| std::cmp::Reverse(task.status_time()));
+    failures.dyn_sort_by_key(|task| std::cmp::Reverse(task.status_time()));
     failures
 }
 

@@ -9,6 +9,7 @@ use swarm_client::Client;
 use swarm_client::filters::FilterArgs;
 use swarm_client::reply::{ApiCluster, ApiNode};
 use swarm_domain::Format;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::Role;
 
 use super::advertise::AdvertisedAddress;
@@ -45,7 +46,7 @@ impl ExistingCluster {
             bail!("adding nodes needs the join tokens, which only admins may read");
         }
         let mut nodes = client.list_nodes(&FilterArgs::default()).await?;
-        nodes.sort_by_key(|node| node.spec.role != Role::Manager);
+        nodes.dyn_sort_by_key(|node| node.spec.role != Role::Manager);
         let is_reachable = |node: &&ApiNode| {
             node.manager_status.as_ref().is_some_and(|it| it.reachability == "reachable")
         };

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use futures::future::join_all;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::Role;
 use swarm_domain::node::connectivity::{OverlayTransport, abbreviated_list};
 use swarm_domain::node::port_check::{PortCheckRequest, PortProbe, PortProtocol};
@@ -142,8 +143,7 @@ impl PortCheck {
                 .push(self.hosts[path.from].name.clone());
         }
         let mut findings = PortCheckFindings::default();
-        let last_required: BTreeMap<_, _> =
-            sources.keys().filter(|it| it.2).map(|it| (it.0, it.1)).collect();
+        let last_required = sources.keys().filter(|it| it.2).map(|it| (it.0, it.1)).collect_map();
         for ((to, transport, is_required), names) in sources {
             let is_last = is_required && last_required.get(&to) == Some(&transport);
             let address = self.probe(0, CheckedPath { from: to, to, transport }).destination;

@@ -13,6 +13,7 @@ use swarm_client::{Client, combine_failures};
 use swarm_console::command_context::{CommandContext, OutputStreams};
 use swarm_console::os;
 use swarm_domain::Nanos;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::connectivity::abbreviated_list;
 use swarm_values::UsageError;
 
@@ -129,8 +130,9 @@ impl UpgradeRequest {
         ctx: &mut CommandContext,
     ) -> anyhow::Result<(Vec<CheckedNode>, NodePrograms)> {
         let mut nodes = ctx.client.list_nodes(&FilterArgs::default()).await?;
-        nodes
-            .sort_by_key(|node| (UpgradeRank::of(node), node.description.machine.hostname.clone()));
+        nodes.dyn_sort_by_key(|node| {
+            (UpgradeRank::of(node), node.description.machine.hostname.clone())
+        });
         let mut named = self.skip.iter().chain(self.addresses.iter().map(|(name, _)| name));
         if let Some(unknown) = named.find(|name| !nodes.iter().any(|node| is_named(node, name))) {
             bail!(UsageError(format!("node {unknown} not found: see `swarm node ls`")));

@@ -12,6 +12,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use swarm_domain::ServiceId;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::instance::{
     CheckResult, ExternalInstance, ExternalInstanceHealthCheck, InstanceHealthCheckReport,
 };
@@ -173,7 +174,7 @@ impl ExternalInstanceHealthChecks {
             Some(InstanceHealthCheckReport { check, outcome })
         };
         let table = self.table();
-        table.0.iter().filter_map(|(key, entry)| Some((*key, verdict(entry)?))).collect()
+        table.0.iter().filter_map(|(key, entry)| Some((*key, verdict(entry)?))).collect_map()
     }
 
     /// Waits until a health check of an external service instance has a new result, and returns the affected services.

@@ -12,6 +12,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::{Format, NodeId, Revision, SessionId};
 use swarm_env::Instant;
 use swarm_raft::Leadership;
@@ -183,7 +184,7 @@ impl LeaseTable {
             entry.closed_at.is_none() && now.since(entry.renewed_at) < self.inner.lease
         };
         let valid = table.as_ref()?.entries.iter().filter(|(_, entry)| is_valid(entry));
-        Some(valid.map(|(node, entry)| (*node, entry.format)).collect())
+        Some(valid.map(|(node, entry)| (*node, entry.format)).collect_map())
     }
 
     /// Returns the cluster state revision up to which all live nodes have applied their assignments, or 0 if it is

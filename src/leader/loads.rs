@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::usage::{NodeUsage, Usage};
 use swarm_domain::service::autoscale::{Autoscale, ServiceUsage, scale_down_window as low_since};
 use swarm_domain::service::time_zone::TimeZoneDatabase;
@@ -95,9 +96,9 @@ impl ServiceLoadTable {
     /// Replaces the resource usage and the clock readings of all hosts; nodes that did not report are dropped. `now` is this
     /// manager's wall clock.
     pub fn record_hosts(&self, readings: &[NodeUsage], now: Timestamp) {
-        let by_node = readings.iter().map(|it| (it.node, it)).collect::<BTreeMap<_, _>>();
+        let by_node = readings.iter().map(|it| (it.node, it)).collect_map();
         *self.inner.hosts.lock().unwrap_or_else(PoisonError::into_inner) =
-            by_node.iter().map(|(node, it)| (*node, it.host)).collect();
+            by_node.iter().map(|(node, it)| (*node, it.host)).collect_map();
         *self.inner.clock_offsets.lock().unwrap_or_else(PoisonError::into_inner) =
             by_node.values().map(|it| distance(it.at, now)).collect();
     }

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 use swarm_domain::cluster::timing::Timing;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::{ServiceId, Timestamp};
 use swarm_env::Instant;
 use swarm_planner::{LeaderObservations, NodeLivenessLease, ServiceResourceLoad, TermStart};
@@ -92,7 +93,7 @@ impl PlannerInputBuilder {
         members: swarm_raft::RaftMembershipStatus,
     ) -> LeaderObservations {
         let leases =
-            entries.iter().map(|(node, it)| (*node, self.lease(it, now, &timing))).collect();
+            entries.iter().map(|(node, it)| (*node, self.lease(it, now, &timing))).collect_map();
         LeaderObservations {
             now: self.time_of(now),
             leader_since: self.base,
@@ -105,7 +106,7 @@ impl PlannerInputBuilder {
             raft: swarm_planner::RaftMembers {
                 voters: members.voters,
                 learners: members.learners,
-                addrs: members.addrs.into_iter().map(|(id, (_, addr))| (id, addr)).collect(),
+                addrs: members.addrs.into_iter().map(|(id, (_, addr))| (id, addr)).collect_map(),
                 me: members.me,
                 silent: members.silent,
                 is_joint: members.is_joint,
@@ -141,7 +142,7 @@ impl PlannerInputBuilder {
             load: entry.load,
             low: entry.low.map(|(since, enough)| (self.time_of(since), enough)),
         };
-        loads.iter().map(|(service, entry)| (*service, measured(entry))).collect()
+        loads.iter().map(|(service, entry)| (*service, measured(entry))).collect_map()
     }
 }
 

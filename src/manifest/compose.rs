@@ -38,6 +38,7 @@ pub(super) use project::{load, normalize_path};
 pub(crate) use variables::{LOADER_VARIABLES, ProjectInputs};
 pub use variables::{ProjectVariables, VariableScope};
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::policy::{RestartCondition, RestartPolicy};
 
 use super::fields::YamlMappingReader;
@@ -68,7 +69,7 @@ pub(super) fn stack(
             let service = service::read(key, &member.node, &objects, &file, name, inputs);
             (key.clone(), service)
         })
-        .collect();
+        .collect_map();
     if services.is_empty() && log.is_clean() {
         log.error(file.position, "no services: a stack needs at least one");
     }
@@ -104,7 +105,7 @@ pub(super) fn stack(
 fn by_name(
     known: BTreeMap<String, objects::DeclaredObject<StackSecretOrConfig>>,
 ) -> BTreeMap<String, Option<StackSecretOrConfig>> {
-    known.into_values().map(|known| (known.name, known.definition)).collect()
+    known.into_values().map(|known| (known.name, known.definition)).collect_map()
 }
 
 /// Adjusts the restart policy of services whose completion other services wait for. If such a service has no restart
@@ -117,7 +118,7 @@ fn disable_restart_of_awaited_services(
     let awaited = services.values().flat_map(|service| &service.depends_on);
     let awaited =
         awaited.filter(|(_, dependency)| dependency.condition == DependencyCondition::Completed);
-    let awaited: BTreeMap<_, _> = awaited.map(|(name, it)| (name.clone(), it.position)).collect();
+    let awaited = awaited.map(|(name, it)| (name.clone(), it.position)).collect_map();
     for (name, position) in awaited {
         let Some(service) = services.get_mut(&name).filter(|it| !it.spec.mode.is_job()) else {
             continue;

@@ -14,6 +14,7 @@ use std::path::Path;
 use anyhow::Context as _;
 use serde_json::{Value, json};
 use swarm_domain::ServiceSpec;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::labels::extensions;
 use swarm_domain::secret::SecretOrConfigSpec;
 use swarm_domain::service::DEPENDS_ON;
@@ -51,7 +52,7 @@ impl RunningStack {
             .services
             .iter()
             .map(|(spec, _)| (&*spec.name, objects.service(&spec.name)))
-            .collect();
+            .collect_map();
         let (mut services, mut wanted) = (json!({}), BTreeMap::new());
         for (spec, autoscale) in &self.services {
             let key = &keys[&*spec.name];

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::str::FromStr;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::text::spelling::is_misspelling;
 
 use super::diagnostics::{Diagnostics, SourcePosition};
@@ -169,7 +170,7 @@ impl<'a> YamlMappingReader<'a> {
     #[track_caller]
     pub(super) fn pairs(&self, name: &'static str) -> BTreeMap<String, String> {
         let values = self.values(name);
-        values.into_iter().map(|(key, value)| (key, value.unwrap_or_default())).collect()
+        values.into_iter().map(|(key, value)| (key, value.unwrap_or_default())).collect_map()
     }
 
     /// Reads a mapping of scalars. A key without a value maps to `None`.

@@ -1,5 +1,7 @@
 //! Writes a tree as YAML in a form that all YAML parsers read alike, or as JSON.
 
+use swarm_domain::collections::CollectMap as _;
+
 use super::tree::{MappingEntry, YamlNode, YamlValue};
 
 /// Renders a Compose file as YAML, indented by two spaces per level. Each `$` is doubled, since the output will be
@@ -23,7 +25,7 @@ pub(super) fn tree(value: &serde_json::Value) -> YamlNode {
             YamlValue::Text { text: value.to_string(), plain: true }
         }
         Value::Array(items) => YamlValue::List(items.iter().map(tree).collect()),
-        Value::Object(members) => YamlValue::Map(members.iter().map(entry).collect()),
+        Value::Object(members) => YamlValue::Map(members.iter().map(entry).collect_map()),
     };
     YamlNode { value, ..YamlNode::default() }
 }

@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::collections::CollectMap as _;
+
 use super::StackService;
 
 /// Adds the label `swarm.data.group` to each service that shares volumes with other services. When the service is first
@@ -16,7 +18,7 @@ pub fn label(services: &mut BTreeMap<String, StackService>) {
     }
     let replicated = services.iter().filter(|(_, it)| !it.spec.mode.is_per_node());
     let mounted: BTreeMap<String, BTreeSet<String>> =
-        replicated.map(|(name, it)| (name.clone(), it.spec.common_volumes())).collect();
+        replicated.map(|(name, it)| (name.clone(), it.spec.common_volumes())).collect_map();
     for (name, own) in &mounted {
         let of_others = volumes_of_others(&mounted, name);
         let Some(spec) = services.get_mut(name).map(|it| &mut it.spec) else { continue };

@@ -18,6 +18,7 @@ use self::inputs::FolderInputs;
 use self::variables::VariableResolver;
 pub use self::variables::VariableValue;
 use swarm_domain::ServiceSpec;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::ContainerSpec;
 use swarm_domain::secret::masking::HIDDEN;
 use swarm_domain::stack::{DeployFile, StackSnapshot};
@@ -116,7 +117,13 @@ pub fn convert(
         );
         (name, (value, located(log.locate(position, text))))
     });
-    StackWithoutFolder { stack, variables: variables.collect(), kept_env_files, errors, warnings }
+    StackWithoutFolder {
+        stack,
+        variables: variables.collect_map(),
+        kept_env_files,
+        errors,
+        warnings,
+    }
 }
 
 impl ComposeTemplate {

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use swarm_api::NodeControlError;
 use swarm_dispatcher::AttachError;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 use swarm_transport::ManagerChannelPool;
 use swarm_wire::node::attachments_client::AttachmentsClient;
@@ -96,7 +97,7 @@ impl NodeHandle {
         let running = slot.as_ref().ok_or(NodeControlError::NotInSwarm)?;
         let connected = running.worker.as_ref().and_then(|it| *it.connected().borrow());
         let mut managers = running.managers();
-        managers.sort_by_key(|addr| Some(*addr) != connected);
+        managers.dyn_sort_by_key(|addr| Some(*addr) != connected);
         Ok((running.channels.clone(), managers))
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use swarm_api::RemoteApi;
 use swarm_domain::Timestamp;
 use swarm_domain::cluster::CertificateAuthority;
+use swarm_domain::collections::DynSort as _;
 use swarm_env::{AsyncTaskScope, Env, Instant};
 use swarm_identity::{ServerTls, remote_api_tls};
 use swarm_raft::Store;
@@ -101,7 +102,7 @@ fn desired_spec(view: &View, now: Timestamp) -> Option<RemoteApiTlsSpec> {
     let names = managers.flat_map(|node| of(node)).chain(access.names.iter().cloned());
     let mut names: Vec<_> =
         names.chain(local).filter(|it| !it.is_empty() && it.is_ascii()).collect();
-    names.sort_unstable();
+    names.dyn_sort();
     names.dedup();
     let (root_pem, key_pem) = (access.root_pem.clone(), access.root_key.clone());
     Some(RemoteApiTlsSpec { root: CertificateAuthority { root_pem, key_pem }, names })

@@ -17,6 +17,7 @@ mod wireguard;
 use super::desired::{DesiredNetworkState, DesiredOverlayNetwork, ServiceChange, changed};
 pub(super) use op::{LinkOp, describe};
 pub(super) use return_path::{ReturnRoute, RoutingRule};
+use swarm_domain::collections::CollectMap as _;
 pub(super) use swarm_domain::network::mac_of;
 use swarm_domain::network::tunnel::WireGuardBackend;
 pub use wireguard::encryption_overhead;
@@ -203,7 +204,7 @@ pub(super) fn plan(desired: &DesiredNetworkState, observed: &KernelNetworkState)
     let mut ops = Vec::new();
     let mut present: BTreeMap<&str, &DesiredOverlayNetwork> = BTreeMap::new();
     let names: BTreeMap<u32, String> =
-        desired.segments.keys().map(|vni| (*vni, bridge_name(*vni))).collect();
+        desired.segments.keys().map(|vni| (*vni, bridge_name(*vni))).collect_map();
     for (vni, name) in &names {
         let segment = &desired.segments[vni];
         if observed.links.get(name).is_some_and(|link| link.kind == NetworkInterfaceKind::Bridge)

@@ -19,6 +19,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU32, Ordering};
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::Protocol;
 use swarm_env::{AsyncTaskScope, Env, files};
 
@@ -102,7 +103,7 @@ impl PortProxy {
             }
         };
         self.process.store(process, Ordering::Relaxed);
-        ports.into_iter().collect()
+        ports.into_iter().collect_map()
     }
 
     async fn send_command(

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_env::Outcome;
 
 use super::desired::DesiredNetworkState;
@@ -170,7 +171,7 @@ impl OverlayHandle {
         let problem = missing(next, &observed).map_or(repaired, Err);
         let done = self.perform(plan::plan(next, &observed), report).await;
         state.links =
-            observed.links.into_iter().filter(|(name, _)| is_overlay_interface(name)).collect();
+            observed.links.into_iter().filter(|(name, _)| is_overlay_interface(name)).collect_map();
         forward?;
         problem.and(done)
     }

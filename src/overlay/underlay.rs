@@ -24,6 +24,7 @@ use std::time::Duration;
 
 use nix::net::if_::if_nametoindex;
 use serde::{Deserialize, Serialize};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::nat::{PeerEndpointSelector, WireGuardPeerStats};
 use swarm_domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey, WireGuardBackend};
 use swarm_env::{AsyncTaskScope, Env, files};
@@ -87,7 +88,7 @@ impl AppliedTunnelState {
         let peers = self.plan.iter().flat_map(|plan| &plan.peers);
         let next = peers.filter(|(_, peer)| peer.is_next).map(|(key, _)| *key);
         self.awaited =
-            next.map(|key| (key, self.awaited.get(&key).copied().unwrap_or(now))).collect();
+            next.map(|key| (key, self.awaited.get(&key).copied().unwrap_or(now))).collect_map();
         let latest = self.awaited.values().max()?;
         Some(if now.saturating_sub(*latest) < KEY_ROTATION_POLL_TIMEOUT {
             KEY_ROTATION_POLL_INTERVAL
@@ -241,7 +242,7 @@ impl WireGuardManager {
                 .filter(|_| searches.get(key).is_some_and(PeerEndpointSelector::is_relayed));
             relay.map(|relay| (peer.node, relay))
         });
-        status.relayed = relayed.collect();
+        status.relayed = relayed.collect_map();
         if *status != before {
             self.has_changed.store(true, Ordering::Relaxed);
         }
@@ -261,7 +262,7 @@ impl WireGuardManager {
             (*key, PeerConfig { addr, keeps_open, is_next, go: None })
         });
         let secret = secret.clone();
-        let mut command = TunnelConfig { secret, at: plan.at, peers: peers.collect() };
+        let mut command = TunnelConfig { secret, at: plan.at, peers: peers.collect_map() };
         let (cipher, peer_stats) = self.apply_config(deps, &command).await?;
         let now = deps.1.clock.instant().0;
         let mut has_new_endpoints = false;

@@ -20,6 +20,7 @@ use openraft::vote::leader_id_adv::LeaderId;
 use prost::Message;
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::{Format, NodeId, Position, RequestId, Timestamp};
 use swarm_env::crypto;
 use swarm_state::{Change, Command, Object, State};
@@ -195,7 +196,7 @@ fn encode_membership(membership: &openraft::Membership<u64, RaftNode>) -> Encode
         nodes: membership
             .nodes()
             .map(|(id, node)| (*id, (node.node.to_bytes(), node.addr.to_string())))
-            .collect(),
+            .collect_map(),
     }
 }
 

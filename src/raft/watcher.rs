@@ -19,6 +19,7 @@ use openraft::errors::Fatal;
 use openraft::metrics::RaftServerMetrics;
 use openraft::raft::TransferLeaderRequest;
 use swarm_domain::cluster::timing::Timing;
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::{NodeId, RaftId};
 use swarm_env::{Env, InjectedBug, Instant, LeadershipChange};
 use tokio::sync::watch;
@@ -205,11 +206,11 @@ impl RaftMetricsWatcher {
         RaftMembershipStatus {
             me: Some(self.me),
             voters: membership.voter_ids().map(RaftId).collect(),
-            learners: membership.learner_ids().map(|id| (RaftId(id), lag(id))).collect(),
+            learners: membership.learner_ids().map(|id| (RaftId(id), lag(id))).collect_map(),
             addrs: membership
                 .nodes()
                 .map(|(id, node)| (RaftId(*id), (node.node, node.addr)))
-                .collect(),
+                .collect_map(),
             silent: membership
                 .voter_ids()
                 .filter(|id| *id != self.me.0 && is_silent(id))
@@ -302,7 +303,7 @@ impl FastFailover {
         let metrics = metrics.borrow_watched();
         let membership = metrics.membership_config.membership();
         let mut voters: Vec<u64> = membership.voter_ids().filter(|id| *id != dead.0).collect();
-        voters.sort_unstable();
+        voters.dyn_sort();
         let rank = voters.iter().position(|id| *id == self.me.0)?;
         u32::try_from(rank).ok()
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use swarm_domain::certificate::{CERTIFICATE, StoredAcmeRecordKind};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::endpoint::EndpointSet;
 use swarm_domain::route::canary::{Canary, weights};
 use swarm_domain::route::{ProxySpec, RouteTable, candidate_names};
@@ -95,7 +96,7 @@ impl ProxyConfig {
             named.flat_map(|(service, page)| candidate_names(service, page)).collect();
         let configs = set.configs().filter(|it| names.contains(&it.spec.name));
         let text = |it: &Config| String::from_utf8_lossy(&it.data).into_owned();
-        configs.map(|it| (it.spec.name.clone(), text(it))).collect()
+        configs.map(|it| (it.spec.name.clone(), text(it))).collect_map()
     }
 
     /// Sets task weights so that traffic is split between services and their canaries.

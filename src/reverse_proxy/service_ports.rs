@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::traffic::proxied_ports::{ProxiedVipPort, TrafficDestination};
 use swarm_domain::{AssignmentSet, ServiceSpec, TaskId};
 
@@ -15,7 +16,7 @@ pub(super) type ServicePorts = BTreeMap<String, ServicePort>;
 /// Returns the ports that have a caller on this node. `local` holds the health of this node's tasks.
 pub(super) fn of(set: &AssignmentSet, local: &BTreeMap<TaskId, bool>) -> ServicePorts {
     let called = set.proxied_vip_ports().into_iter().filter(|it| !it.callers.is_empty());
-    called.map(|it| (name(&it), service_port(it, local))).collect()
+    called.map(|it| (name(&it), service_port(it, local))).collect_map()
 }
 
 /// Returns the ports that differ between two configurations; `None` for those that were removed.
@@ -26,7 +27,7 @@ pub(super) fn changes(
     let changed = after.iter().filter(|(name, port)| before.get(*name) != Some(port));
     let changed = changed.map(|(name, port)| (name.clone(), Some(port.clone())));
     let removed = before.keys().filter(|name| !after.contains_key(*name));
-    changed.chain(removed.map(|name| (name.clone(), None))).collect()
+    changed.chain(removed.map(|name| (name.clone(), None))).collect_map()
 }
 
 fn name(it: &ProxiedVipPort<'_>) -> String {
@@ -53,7 +54,7 @@ fn service_port(it: ProxiedVipPort<'_>, local: &BTreeMap<TaskId, bool>) -> Servi
         port: it.port,
         protocol: it.protocol,
         policy: it.policy,
-        callers: it.callers.iter().map(caller).collect(),
+        callers: it.callers.iter().map(caller).collect_map(),
         backends: it.destinations.iter().map(backends).collect(),
         expects_tasks: it.destinations.iter().any(|it| !it.service.endpoints.is_empty()),
         vips: it.vips,

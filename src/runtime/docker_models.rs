@@ -10,6 +10,7 @@ use bollard::models::{
     SystemInfo,
 };
 use swarm_domain::Network;
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::container::resources::{GenericResource, Resources};
 use swarm_domain::network::BRIDGE_LABEL;
 use swarm_domain::node::{Description, EngineDescription, Platform, Plugin};
@@ -76,7 +77,7 @@ pub(super) fn description(info: SystemInfo) -> Description {
                 .iter()
                 .filter_map(|label| label.split_once('='))
                 .map(|(key, value)| (key.to_owned(), value.to_owned()))
-                .collect(),
+                .collect_map(),
             plugins: kinds
                 .into_iter()
                 .flat_map(|(kind, names)| {
@@ -216,7 +217,7 @@ pub(super) fn addresses_by_mac(found: NetworkInspect) -> BTreeMap<[u8; 6], Ipv4A
             mac?.split(':').map(|byte| u8::from_str_radix(byte, 16).ok()).collect();
         Some((bytes?.try_into().ok()?, addr?.split('/').next()?.parse().ok()?))
     };
-    containers.filter_map(|it| one(it.mac_address, it.ipv4_address)).collect()
+    containers.filter_map(|it| one(it.mac_address, it.ipv4_address)).collect_map()
 }
 
 /// Determines a container's health from the engine's state. The container counts as unhealthy only after the configured
@@ -284,7 +285,7 @@ pub(super) fn container(found: ContainerInspectResponse) -> Option<Container> {
             })
         })
         .collect();
-    ports.sort();
+    ports.dyn_sort();
     ports.dedup();
     let pid = state.pid.unwrap_or_default();
     Some(Container { id: found.id?, task, phase, pid, ports, listens, auxiliaries: Vec::new() })

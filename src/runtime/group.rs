@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use bollard::models::{ContainerCreateBody, HostConfigLogConfig, MountType};
 use swarm_domain::ServiceSpec;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::ContainerSpec;
 
 use super::{ContainerCreationInput, pause, spec};
@@ -41,7 +42,7 @@ impl ContainerCreationInput {
                 hostname: own.hostname.clone(),
                 dns_config: own.dns_config.clone(),
                 hosts: template.containers().flat_map(|it| it.hosts.clone()).collect(),
-                sysctls: template.containers().flat_map(|it| it.sysctls.clone()).collect(),
+                sysctls: template.containers().flat_map(|it| it.sysctls.clone()).collect_map(),
                 mounts: spec::pause_container_mounts(template),
                 stop_signal: "SIGKILL".to_owned(),
                 ..ContainerSpec::default()

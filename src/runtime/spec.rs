@@ -21,6 +21,7 @@ use bollard::models::{
 use serde::de::DeserializeOwned;
 use swarm_domain::access::swarm_api::{SOCKET, socket};
 use swarm_domain::cluster_image::reference::engine_image_name;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::{
     self, ContainerSpec, FileTarget, Healthcheck, MountKind, SecretReference,
 };
@@ -246,7 +247,7 @@ fn sysctls(plan: &ContainerCreationInput) -> std::collections::BTreeMap<String, 
     let several = (plan.networks.len() > 1).then(|| (RP_FILTER.to_owned(), "2".to_owned()));
     let probing = (!plan.networks.is_empty()).then(|| (MTU_PROBING.to_owned(), "1".to_owned()));
     let wanted = plan.spec.task_template.container_spec.sysctls.clone();
-    several.into_iter().chain(probing).chain(wanted).collect()
+    several.into_iter().chain(probing).chain(wanted).collect_map()
 }
 
 /// Converts the spec's swap limit to the engine's, which covers memory and swap together; -1 means no limit.

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use anyhow::{Context, bail};
 use swarm_domain::Labels;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::action::variable_name;
 
 use super::UsageError;
@@ -83,7 +84,7 @@ pub fn pairs(flags: &[String]) -> Labels {
             let (key, value) = flag.split_once('=').unwrap_or((flag, ""));
             (key.to_owned(), value.to_owned())
         })
-        .collect()
+        .collect_map()
 }
 
 /// Converts `--host name:ip` to the form in which Swarm stores it, `ip name`. The address may be `host-gateway`.

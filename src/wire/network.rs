@@ -3,6 +3,7 @@
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 
 use swarm_domain::cluster::DATA_PATH_PORT;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, EndpointsChange};
 use swarm_domain::network::nat::NatEndpoint;
 use swarm_domain::network::tunnel::TunnelKey;
@@ -63,7 +64,7 @@ impl From<&Network> for types::Network {
                 .reserved
                 .iter()
                 .map(|(name, addr)| (name.clone(), encode_ip((*addr).into())))
-                .collect(),
+                .collect_map(),
             ipv6_base: it.ipv6.map(|net| encode_ip(net.base.into())).unwrap_or_default(),
             ipv6_prefix: it.ipv6.map_or(0, |net| u32::from(net.prefix)),
             gateway6: it.gateway6.map(|addr| encode_ip(addr.into())).unwrap_or_default(),
@@ -195,7 +196,7 @@ impl From<&EndpointSet> for types::EndpointSet {
             vip: it.vip.map(|addr| encode_ip(addr.into())).unwrap_or_default(),
             balance: it.balance.number(),
             outside: it.external_addrs.iter().map(ToString::to_string).collect(),
-            routes: it.routes.clone().into_iter().collect(),
+            routes: it.routes.clone().into_iter().collect_map(),
             led: it.port_mappings.iter().map(encode_port_mapping).collect(),
             rules: it.rules.iter().map(ToString::to_string).collect(),
             traffic: it.traffic.as_ref().map(Into::into),
@@ -221,11 +222,11 @@ impl TryFrom<types::EndpointSet> for EndpointSet {
             vip: ipv4_opt("vip", &it.vip)?,
             balance: BalanceAlgorithm::numbered("balance", it.balance)?,
             external_addrs: outside.collect::<Result<_, _>>()?,
-            routes: it.routes.into_iter().collect(),
+            routes: it.routes.into_iter().collect_map(),
             port_mappings: ports(it.led)?
                 .into_iter()
                 .map(|port| ((port.protocol, port.published_port), port.target_port))
-                .collect(),
+                .collect_map(),
             rules: parse_all("rules", &it.rules)?,
             traffic: it.traffic.map(TryInto::try_into).transpose()?,
         })

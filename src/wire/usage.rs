@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::usage::series::{RequestCounts, ResourceRates, UsagePoint};
 use swarm_domain::node::usage::{
     DataDirectoryKind, DirectoryDiskSpace, Disk, NodeUsage, RouteTraffic, Usage, UsageQuery,
@@ -187,7 +188,7 @@ impl TryFrom<types::NodeUsage> for NodeUsage {
         let version = |it: &types::TaskUsage| {
             Some((TaskId::from_slice(&it.task)?, (ServiceId::from_slice(&it.service)?, it.spec)))
         };
-        let task_versions = it.tasks.iter().filter_map(version).collect();
+        let task_versions = it.tasks.iter().filter_map(version).collect_map();
         let counts = |it: types::ServiceRequestCounts| {
             Ok((service(&it.service)?, it.counts.unwrap_or_default().into()))
         };
@@ -203,9 +204,9 @@ impl TryFrom<types::NodeUsage> for NodeUsage {
             requests: it.requests.into_iter().map(requests).collect::<Result<_, DecodeError>>()?,
             service_totals: it.bills.into_iter().map(UsageTotals::from).collect(),
             links: it.links.into_iter().map(link).collect::<Result<_, DecodeError>>()?,
-            routes: it.routes.into_iter().map(traffic).collect(),
-            calls: it.calls.into_iter().map(decode_calls).collect(),
-            refused: it.refused.into_iter().map(|it| ((it.from, it.to), it.count)).collect(),
+            routes: it.routes.into_iter().map(traffic).collect_map(),
+            calls: it.calls.into_iter().map(decode_calls).collect_map(),
+            refused: it.refused.into_iter().map(|it| ((it.from, it.to), it.count)).collect_map(),
             task_versions,
             service_requests: service_requests.collect::<Result<_, DecodeError>>()?,
             series: it.series.into_iter().map(UsagePoint::from).collect(),

@@ -11,6 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::join_all;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::connectivity::{BackendFailure, BackendFailureCause, ConnectivityFailures};
 use swarm_domain::route::{DEFAULT_BACKEND_PORT, RouteTable};
 use swarm_domain::{AssignmentSet, NodeId, TaskId};
@@ -175,7 +176,7 @@ async fn check_port(
 /// such as the engine's DNS server, count only if they use the route's port.
 fn cause(mut listeners: Vec<SocketAddr>, port: u16) -> BackendFailureCause {
     listeners.retain(|it| !it.ip().is_loopback() || it.port() == port);
-    listeners.sort_by_key(|it| (it.port() != port, it.port()));
+    listeners.dyn_sort_by_key(|it| (it.port() != port, it.port()));
     listeners.dedup();
     listeners.truncate(MAX_REPORTED_LISTENERS);
     if listeners.is_empty() {

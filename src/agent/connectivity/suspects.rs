@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use swarm_domain::NodeId;
 use swarm_domain::cluster::timing::Timing;
+use swarm_domain::collections::CollectMap as _;
 use swarm_env::{Env, Instant};
 
 use super::peers;
@@ -64,8 +65,8 @@ pub(crate) async fn run(
     let mut records: BTreeMap<NodeId, SuspectRecord> = BTreeMap::new();
     loop {
         let record = |id: &NodeId| (*id, records.get(id).copied().unwrap_or_default());
-        records = suspects.borrow_and_update().iter().map(record).collect();
-        shared.publish_liveness(records.iter().map(|(id, it)| (*id, it.liveness)).collect());
+        records = suspects.borrow_and_update().iter().map(record).collect_map();
+        shared.publish_liveness(records.iter().map(|(id, it)| (*id, it.liveness)).collect_map());
         let now = env.clock.instant();
         let Some(first) = records.values().min_by_key(|it| (it.due.max(now), it.failures)).copied()
         else {

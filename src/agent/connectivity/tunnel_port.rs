@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swarm_domain::NodeId;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::connectivity::{OverlayTransport, TunnelPortReport};
 use swarm_env::Env;
 use swarm_overlay::port_check::raw_udp_receiver;
@@ -45,7 +46,7 @@ pub(crate) async fn serve(
     let port = OverlayTransport::WireGuard.udp_port(own.port);
     let peers = set.peers().filter(|it| it.node != node && it.nat.is_none());
     let peers = peers.filter(|it| it.addr.is_ipv4() == own.addr.is_ipv4());
-    let peers = peers.map(|it| (it.node, SocketAddr::new(it.addr, port))).collect();
+    let peers = peers.map(|it| (it.node, SocketAddr::new(it.addr, port))).collect_map();
     let has_wireguard =
         shared.networks.borrow().tunnel.as_ref().is_some_and(|it| it.cipher.is_some());
     let local = own.underlay_addr();

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use serde::{Deserialize, Serialize};
 use swarm_domain::ClusterVolumeId;
 use swarm_domain::cluster_volume::AttachmentGeneration;
+use swarm_domain::collections::CollectMap as _;
 use swarm_runtime::spec::{csi_directory, csi_target_path};
 
 use super::client::MountPaths;
@@ -56,7 +57,7 @@ impl MountDirectory {
             let json = fs::read(entry.path().join(RECORD_FILE)).ok()?;
             Some((entry.file_name().to_str()?.parse().ok()?, serde_json::from_slice(&json).ok()?))
         };
-        entries.filter_map(read).collect()
+        entries.filter_map(read).collect_map()
     }
 
     /// Writes the record of a volume, and creates its staging directory.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::Timestamp;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::usage::{NodeUsage, UsageTotals};
 use swarm_env::{AppendOnlyFile, StorageDevice};
 
@@ -71,7 +72,7 @@ impl CumulativeUsageStore {
         for part in today.flat_map(|(_, path)| self.files.read(&path)) {
             hours.entry(part.at).or_default().extend(part.service_totals);
         }
-        hours.into_iter().map(|(at, bills)| (at, UsageTotals::sum(bills))).collect()
+        hours.into_iter().map(|(at, bills)| (at, UsageTotals::sum(bills))).collect_map()
     }
 
     /// Adds resource usage to the current hour's billing totals, and writes them to disk if a write is due. Blocks the

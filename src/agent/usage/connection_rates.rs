@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_domain::ServiceId;
+use swarm_domain::collections::CollectMap as _;
 use swarm_env::Instant;
 
 /// Connection rates of the services to which this node forwards traffic.
@@ -26,7 +27,7 @@ impl ServiceConnectionRates {
             let rate = u64::try_from(u128::from(more) * 1_000_000 / span).unwrap_or(u64::MAX);
             (rate > 0).then_some((*service, rate))
         };
-        self.rates = opened.iter().filter_map(rate).collect();
+        self.rates = opened.iter().filter_map(rate).collect_map();
         (self.at, self.opened) = (now, opened);
     }
 }

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use prost::Message as _;
 use swarm_domain::Timestamp;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::usage::NodeUsage;
 use swarm_env::{AppendOnlyFile, StorageDevice};
 use swarm_wire::types;
@@ -54,7 +55,7 @@ impl UsageHistoryFiles {
         };
         let all = self.device.list(&self.folder, self.prefix)?;
         let mut files: Vec<_> = all.into_iter().filter_map(since).collect();
-        files.sort();
+        files.dyn_sort();
         Ok(files)
     }
 

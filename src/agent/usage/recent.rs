@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::usage::series::RequestCounts;
 use swarm_domain::node::usage::{NodeUsage, ProxyTraffic};
 use swarm_domain::route::RouteTable;
@@ -37,9 +38,9 @@ impl RecentReadings {
     ) -> BTreeMap<ServiceId, RequestCounts> {
         let before = std::mem::replace(&mut self.counted, traffic);
         let routed = assignments.reverse_proxy_backends();
-        let ids: BTreeMap<&str, ServiceId> = routed.map(|it| (&*it.name, it.service)).collect();
+        let ids: BTreeMap<&str, ServiceId> = routed.map(|it| (&*it.name, it.service)).collect_map();
         let owners: BTreeMap<&str, &str> =
-            table.routes.iter().map(|it| (&*it.name, &*it.service)).collect();
+            table.routes.iter().map(|it| (&*it.name, &*it.service)).collect_map();
         let mut sums: BTreeMap<ServiceId, RequestCounts> = BTreeMap::new();
         let TrafficDelta { routes, calls } = TrafficDelta::between(&before, &self.counted);
         for ((_, service), counts) in &calls {

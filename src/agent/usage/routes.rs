@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::usage::series::RequestCounts;
 use swarm_domain::node::usage::{ProxyTraffic, RouteTraffic};
 use swarm_env::Instant;
@@ -52,7 +53,7 @@ impl TrafficDelta {
         let calls = growth(&before.calls, &after.calls).into_iter();
         Self {
             routes: growth(&before.routes, &after.routes),
-            calls: calls.map(|(ends, it)| (ends, RequestCounts::answered(&it))).collect(),
+            calls: calls.map(|(ends, it)| (ends, RequestCounts::answered(&it))).collect_map(),
         }
     }
 }
@@ -65,7 +66,7 @@ fn growth(
     let more = after.iter().map(|(key, traffic)| {
         (key.clone(), traffic.delta_since(&before.get(key).copied().unwrap_or_default()))
     });
-    more.filter(|(_, traffic)| traffic.requests() > 0).collect()
+    more.filter(|(_, traffic)| traffic.requests() > 0).collect_map()
 }
 
 #[cfg(test)]

@@ -10,6 +10,7 @@ use futures::stream::FuturesUnordered;
 use swarm_domain::admission::MountAccess;
 use swarm_domain::backup::container::BackupServiceSelector;
 use swarm_domain::backup::plan::{BackupPlan, is_bucket};
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::node::assignment::AssignmentItem;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::volume::data_set::VolumeDataSetId;
@@ -183,7 +184,7 @@ impl VolumeManager {
         let runs = |id| self.shared.status(id).is_some_and(|it| it.state == TaskState::Running);
         let mut tasks: Vec<_> =
             set.tasks().filter(|it| it.desired <= TaskState::Running && runs(it.id)).collect();
-        tasks.sort_by_key(|task| std::cmp::Reverse(task.meta.created_at));
+        tasks.dyn_sort_by_key(|task| std::cmp::Reverse(task.meta.created_at));
         // A read-only task with the schedule may lack the data set that a writing task is assigned.
         let data_set = |volume: &str| {
             let mut volumes = tasks.iter().flat_map(|task| &task.volumes);
@@ -214,7 +215,7 @@ impl VolumeManager {
                 note.file_name()?.to_str()?.strip_prefix(LAST_BACKUP_FILE_PREFIX)?.to_owned();
             Some((volume, LastSuccessfulBackup::parse(&std::fs::read_to_string(&note).ok()?)?))
         });
-        noted.collect()
+        noted.collect_map()
     }
 
     async fn back_up_as_scheduled(

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
+use swarm_domain::collections::CollectMap as _;
 use swarm_env::Clock;
 use swarm_wire::node::volume_frame::Kind as Frame;
 use swarm_wire::node::{
@@ -208,7 +209,7 @@ impl VolumeCopySource {
             let (inode, changed, digests) = (it.inode, it.changed, it.digests.clone());
             (path.clone(), CachedFileDigests { inode, changed, digests })
         });
-        cache.store(&self.tree, &self.hasher, entries.collect());
+        cache.store(&self.tree, &self.hasher, entries.collect_map());
     }
 
     /// Whether a file's content may have changed since the volume transfer read it in the previous round of copying.

@@ -10,6 +10,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use swarm_domain::Timestamp;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
 use swarm_domain::volume::data_set::VolumeDataSetId;
 use swarm_env::files;
@@ -158,7 +159,7 @@ impl VolumeCopyTarget {
                 .get(path)
                 .is_some_and(|it| (it.inode, it.changed) == (cached.inode, cached.changed))
         });
-        self.digests = unchanged.map(|(path, cached)| (path, cached.digests)).collect();
+        self.digests = unchanged.map(|(path, cached)| (path, cached.digests)).collect_map();
     }
 
     fn store_digests(&mut self) -> Result<(), VolumeError> {
@@ -167,7 +168,7 @@ impl VolumeCopyTarget {
             let digests = self.digests.remove(&path)?;
             Some((path, CachedFileDigests { inode: it.inode, changed: it.changed, digests }))
         });
-        cache.store(&self.tree, &self.hasher, entries.collect());
+        cache.store(&self.tree, &self.hasher, entries.collect_map());
         Ok(())
     }
 

@@ -17,6 +17,7 @@ use std::time::{Duration, SystemTime};
 
 use bytes::Bytes;
 use nix::sys::stat::{Mode, SFlag};
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_runtime::RootUserMapping;
 use swarm_wire::node::{VolumeAttribute, VolumeFile, VolumeFileKind as Kind};
 
@@ -133,7 +134,7 @@ impl VolumeTree {
             }
             level = below;
         }
-        let mut found: BTreeMap<_, _> = all.into_iter().collect();
+        let mut found = all.into_iter().collect_map();
         let mut firsts: BTreeMap<u64, Bytes> = BTreeMap::new();
         for (path, it) in &mut found {
             if it.link_count < 2 || it.file.kind() != Kind::Regular {
@@ -461,6 +462,6 @@ fn attributes(host_path: &Path) -> io::Result<Vec<VolumeAttribute>> {
             found.push(VolumeAttribute { name, value: value.into() });
         }
     }
-    found.sort_by(|a, b| a.name.cmp(&b.name));
+    found.dyn_sort_by(|a, b| a.name.cmp(&b.name));
     Ok(found)
 }

@@ -9,6 +9,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use swarm_domain::Timestamp;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::volume::ReportedVolume;
 
 use super::POLL_INTERVAL;
@@ -36,7 +37,11 @@ impl VolumeUseByTasks {
             let (name, time) = line.rsplit_once(' ')?;
             Some((name.to_owned(), Timestamp(time.parse().ok()?)))
         };
-        Self { current: BTreeSet::new(), last: saved.lines().filter_map(entry).collect(), saved }
+        Self {
+            current: BTreeSet::new(),
+            last: saved.lines().filter_map(entry).collect_map(),
+            saved,
+        }
     }
 
     /// Forgets the volumes that the engine no longer has, and returns the content for the state file if that has changed.

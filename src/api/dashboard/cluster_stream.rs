@@ -22,6 +22,7 @@ use swarm_api_types::map::{
 use swarm_app::Caller;
 use swarm_app::authorization::{self, PermissionScope, ResourceKind};
 use swarm_domain::access::Permission;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::Role;
 use swarm_domain::service::instance::ExternalInstance;
 use swarm_domain::service::job::LABEL_SCHEDULE;
@@ -172,7 +173,7 @@ fn changes(view: &View, before: &View) -> ClusterOverviewUpdate {
     ClusterOverviewUpdate {
         revision: Some(view.position.index),
         nodes: non_empty(nodes),
-        services: non_empty(services.collect()),
+        services: non_empty(services.collect_map()),
         tasks: non_empty(tasks),
         alerts: (alerts != self::alerts(before)).then_some(alerts),
         whole: false,

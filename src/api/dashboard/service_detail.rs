@@ -3,7 +3,7 @@
 mod relations;
 mod task_rows;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use axum::extract::{Path, State};
 use axum::response::Response;
@@ -12,6 +12,7 @@ use swarm_api_types::service_detail::{
     ServiceConfigurationResponse, ServiceDetailResponse, ServiceRollout,
 };
 use swarm_app::services::current_version;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::changes::{changes, spec_fields};
 use swarm_domain::service::job::JobSchedule;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
@@ -84,7 +85,7 @@ pub(crate) async fn configuration(
     let previous = service.previous.and_then(|number| read.view.spec(service.id, number));
     let previous = previous.map(|version| visible(&version.spec)).transpose()?;
     let names = read.view.network_names();
-    let networks: BTreeMap<_, _> = names.iter().map(|(id, name)| (id.as_str(), *name)).collect();
+    let networks = names.iter().map(|(id, name)| (id.as_str(), *name)).collect_map();
     Ok(read.json(&ServiceConfigurationResponse {
         version: service.meta.spec_revision.0,
         fields: spec_fields(&current, &networks),

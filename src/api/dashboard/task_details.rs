@@ -11,6 +11,7 @@ use swarm_api_types::tasks::{
     TaskMount, TaskNetworkAddress, TaskProbe, TaskSummary,
 };
 use swarm_app::{Caller, remote_access};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::auxiliary::AuxiliaryRole;
 use swarm_domain::container::probe::{Probe, ProbeKind, Probes};
 use swarm_domain::container::{ContainerSpec, Mount};
@@ -52,7 +53,7 @@ fn details(
     let spec = &state.spec(task.service, task.spec)?.spec;
     let mut history: Vec<_> =
         state.tasks_of(service.id).filter(|other| other.slot == task.slot).collect();
-    history.sort_by_key(|other| Reverse((other.meta.created_at, other.id)));
+    history.dyn_sort_by_key(|other| Reverse((other.meta.created_at, other.id)));
     let is_current = task.is_live() || history.first().is_some_and(|it| it.id == task.id);
     let slot = match task.slot {
         Slot::Number(number) => number.to_string(),

@@ -8,6 +8,7 @@ use axum::response::{IntoResponse as _, Response};
 use futures::StreamExt as _;
 use http::{Method, Request, StatusCode};
 use serde_json::{Value, json};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::task::{LABEL_NODE, LABEL_SERVICE_NAME};
 use swarm_domain::text::pattern::SearchPattern;
 use swarm_domain::text::url;
@@ -94,7 +95,7 @@ async fn gather(
             Err(error) => all.extend(containers_from_state(view, node, &filters, &error)),
         }
     }
-    all.sort_by_key(|it| (std::cmp::Reverse(it["Created"].as_i64()), it["Id"].to_string()));
+    all.dyn_sort_by_key(|it| (std::cmp::Reverse(it["Created"].as_i64()), it["Id"].to_string()));
     let limit = params.get("limit").and_then(|text| text.parse().ok()).filter(|most| *most > 0);
     all.truncate(limit.unwrap_or(usize::MAX));
     Ok(axum::Json(all).into_response())

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
 
 use swarm_domain::Timestamp;
+use swarm_domain::collections::DynSort as _;
 use swarm_env::{AsyncTaskScope, InjectedBug, InjectedFaults};
 use swarm_raft::Store;
 use tokio::sync::{broadcast, watch};
@@ -65,7 +66,7 @@ impl EventHub {
                         batch.iter().filter_map(|it| event::docker_event(it, &view, &earlier));
                     let mut messages: Vec<_> =
                         changes.chain(event::eviction_events(&batch, &view)).collect();
-                    messages.sort_by_key(|message| message.at);
+                    messages.dyn_sort_by_key(|message| message.at);
                     messages.into_iter().for_each(|message| self.publish(Arc::new(message)));
                     earlier = view;
                 }

@@ -22,6 +22,7 @@ use swarm_domain::cluster_image::blob_store::{BlobReceipt, BlobUploadProgress};
 use swarm_domain::cluster_image::content::INDEX_MEDIA_TYPE;
 use swarm_domain::cluster_image::reference::CLUSTER_REGISTRY;
 use swarm_domain::cluster_image::{BlobDescriptor, ClusterImageReference, ContentDigest};
+use swarm_domain::collections::DynSort as _;
 use swarm_state::View;
 
 use crate::context::{HandlerContext, json as answer};
@@ -153,7 +154,7 @@ pub(crate) async fn distribution(
 fn host_names(view: &View, nodes: impl IntoIterator<Item = NodeId>) -> Vec<String> {
     let mut names: Vec<_> =
         nodes.into_iter().filter_map(|id| Some(view.node(id)?.title())).collect();
-    names.sort();
+    names.dyn_sort();
     names
 }
 

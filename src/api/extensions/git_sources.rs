@@ -12,6 +12,7 @@ use swarm_app::git_sources::{self, GitCheckKind};
 use swarm_app::{Caller, ReadConsistency, dashboard_route};
 use swarm_domain::Labels;
 use swarm_domain::access::STACK;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::git_source::{GitPauseReason, GitSource, GitSourceStatus};
 use swarm_domain::secret::masking::HIDDEN;
 use swarm_state::View;
@@ -70,7 +71,7 @@ pub(crate) async fn list(
     let visible =
         all.filter(|it| caller.sees(&Labels::from([(STACK.to_owned(), it.stack.clone())])));
     let mut sources: Vec<_> = visible.map(|it| shown(&read.view, caller, it)).collect();
-    sources.sort_by(|one, other| one.stack.cmp(&other.stack));
+    sources.dyn_sort_by(|one, other| one.stack.cmp(&other.stack));
     Ok(read.json(&GitSourcesResponse { sources }))
 }
 

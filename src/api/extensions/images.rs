@@ -8,6 +8,7 @@ use serde_json::json;
 use swarm_api_types::images::{ImageList, ListedImage, RemoveImageRequest, UnreachableNode};
 use swarm_app::images::{self, ImageListing, NodeImage};
 use swarm_domain::NodeId;
+use swarm_domain::collections::DynSort as _;
 use swarm_health::name_of;
 
 use crate::context::{HandlerContext, json as answer};
@@ -31,7 +32,7 @@ pub(crate) async fn list(
         |(id, error)| UnreachableNode { hostname: host(id), error: Error::from(error).message };
     let failed: Vec<_> = failed.into_iter().map(why).collect();
     let mut rows: Vec<_> = rows.iter().map(|row| listed_image(row, host(row.node))).collect();
-    rows.sort_by_key(|row| [json!(row.hostname).to_string(), json!(row.names).to_string()]);
+    rows.dyn_sort_by_key(|row| [json!(row.hostname).to_string(), json!(row.names).to_string()]);
     Ok(read.json(&ImageList { images: rows, silent: failed }))
 }
 

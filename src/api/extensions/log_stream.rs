@@ -18,6 +18,7 @@ use http::header;
 use serde_json::json;
 use swarm_api_types::logs::LogEvent;
 use swarm_domain::TaskId;
+use swarm_domain::collections::DynSort as _;
 use swarm_state::View;
 use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
@@ -130,7 +131,7 @@ impl MergedLogStream {
             if self.tasks.is_access_revoked(&view) {
                 return self.end(ACCESS_REVOKED).await;
             }
-            batch.sort_by_key(|item| item.at);
+            batch.dyn_sort_by_key(|item| item.at);
             let mut events: Vec<_> = batch.iter().filter_map(|it| self.tasks.event(it)).collect();
             if has_changed {
                 let changes = self.tasks.refresh(&view);

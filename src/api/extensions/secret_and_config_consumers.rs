@@ -12,6 +12,7 @@ use swarm_app::Caller;
 use swarm_app::secrets_and_configs::{self, SecretOrConfigRemovalMode};
 use swarm_domain::access::{SHARED, stack_of};
 use swarm_domain::certificate::{ACME, BY_ACME, CERTIFICATE};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::SecretOrConfigSpec;
 use swarm_domain::{Config, Secret, Timestamp};
 use swarm_state::{ObjectKey, SecretOrConfigConsumer, View};
@@ -63,7 +64,7 @@ impl<'a> ConsumerReport<'a> {
         let visible = all
             .filter(|it| self.caller.sees(&it.spec.labels) || it.spec.labels.contains_key(SHARED));
         let mut rows: Vec<_> = visible.map(|it| self.summary(&it)).collect();
-        rows.sort_by(|a, b| a.name.cmp(&b.name));
+        rows.dyn_sort_by(|a, b| a.name.cmp(&b.name));
         rows
     }
 

@@ -14,6 +14,7 @@ use swarm_app::Caller;
 use swarm_app::stack_history::{self, NewDeploy};
 use swarm_domain::Labels;
 use swarm_domain::access::STACK;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::masking::HIDDEN;
 use swarm_domain::service::changes::changes;
 use swarm_domain::stack::{DeployNumber, DeployRecord, RecordedFiles, StackSnapshot};
@@ -100,7 +101,7 @@ pub(crate) async fn recent(
             stack.deploys.iter().rev().take(per_stack).map(move |it| (&stack.name, it))
         })
         .collect();
-    records.sort_by_key(|(_, record)| std::cmp::Reverse(record.started_at));
+    records.dyn_sort_by_key(|(_, record)| std::cmp::Reverse(record.started_at));
     let deploys = records.into_iter().take(limit).map(|(stack, record)| RecentDeploy {
         stack: stack.clone(),
         deploy: visible_summary(caller, stack, record.clone()),

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use http::StatusCode;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::task::log_filter::{self, LogFilter};
 use swarm_domain::task::{Slot, log_history};
 use swarm_domain::text::pattern::SearchPattern;
@@ -37,7 +38,7 @@ pub(crate) fn filter(
         let versions = state.specs.range((service, 0)..=(service, u64::MAX));
         let mut auxiliaries: Vec<_> =
             versions.flat_map(|(_, it)| it.spec.task_template.companions.clone()).collect();
-        auxiliaries.sort_by(|a, b| a.name.cmp(&b.name));
+        auxiliaries.dyn_sort_by(|a, b| a.name.cmp(&b.name));
         auxiliaries.dedup_by(|a, b| a.name == b.name);
         log_filter::container_named(name, &auxiliaries)
             .map_err(|reason| invalid("container", reason))
@@ -48,7 +49,7 @@ pub(crate) fn filter(
 /// Returns the tasks of each replica of a service, oldest first.
 fn histories(state: &State, service: ServiceId) -> BTreeMap<Slot, Vec<&Task>> {
     let mut tasks: Vec<&Task> = state.tasks_of(service).map(AsRef::as_ref).collect();
-    tasks.sort_by_key(|task| (task.meta.created_at, task.is_live(), task.id));
+    tasks.dyn_sort_by_key(|task| (task.meta.created_at, task.is_live(), task.id));
     let mut histories: BTreeMap<Slot, Vec<&Task>> = BTreeMap::new();
     tasks.into_iter().for_each(|task| histories.entry(task.slot).or_default().push(task));
     histories

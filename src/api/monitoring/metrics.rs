@@ -10,6 +10,7 @@ use std::time::Duration;
 use axum::extract::State;
 use axum::response::{IntoResponse, Response};
 use http::header;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::usage::{ProxyTraffic, Usage};
 use swarm_domain::{TaskState, Timestamp};
 use swarm_env::{MetricsPage, process};
@@ -266,7 +267,7 @@ fn services(page: &mut MetricsPage, check: &AlarmCheckResult, summary: &ClusterS
     page.gauge("swarm_tasks_wanted", "Desired tasks of all services.", summary.wanted);
     page.gauge("swarm_tasks_running", "Desired tasks that are running.", summary.running);
     let mut all: Vec<_> = view.user_services().collect();
-    all.sort_by(|a, b| a.name.cmp(&b.name));
+    all.dyn_sort_by(|a, b| a.name.cmp(&b.name));
     all.truncate(MAX_SERVICES);
     let statuses: Vec<_> = all.into_iter().map(|service| service_health(view, service)).collect();
     let wanted = statuses.iter().map(|it| (vec![it.service.as_str()], it.progress.wanted));

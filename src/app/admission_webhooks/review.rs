@@ -12,6 +12,7 @@ use swarm_domain::access::{Permission, stack_of};
 use swarm_domain::cluster::admission_webhook::{
     AdmissionWebhook, AdmissionWebhookKind, WebhookFailurePolicy, check_mutation,
 };
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::{ServiceSpec, SpecVersion};
 use swarm_state::{Change, Object, State, changed_spec_fields};
 
@@ -338,7 +339,7 @@ fn audit_event(webhook: &AdmissionWebhook, review: &AdmissionReview, outcome: &s
         what: "service".to_owned(),
         name: review.spec.name.clone(),
         stack: stack_of(&review.spec.labels).to_owned(),
-        values: values.map(|(name, value)| (name.to_owned(), value.to_owned())).collect(),
+        values: values.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map(),
         ..AuditEvent::default()
     }
 }

@@ -15,6 +15,7 @@ use swarm_domain::cluster_image::limits::MAX_IMAGE_BYTES;
 use swarm_domain::cluster_image::{
     BlobDescriptor, ContentDigest, ImageContent, ImageLayer, ImageRepository,
 };
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::{Format, NodeId};
 use swarm_state::View;
 use swarm_state::images::replication::ImageHolderPolicy;
@@ -128,7 +129,9 @@ impl<'a> ImagePush<'a> {
         let policy = ImageHolderPolicy::new(&self.view);
         let images = self.view.cluster_images_in(self.namespace());
         let mut images: Vec<_> = images.filter(|image| !is_expiring(image, &users, now)).collect();
-        images.sort_by_key(|image| (image.repository != self.repository, Reverse(image.pushed_at)));
+        images.dyn_sort_by_key(|image| {
+            (image.repository != self.repository, Reverse(image.pushed_at))
+        });
         let (mut found, mut holders) = (Vec::new(), BTreeSet::new());
         for image in images {
             for receipt in

@@ -3,6 +3,7 @@
 use swarm_domain::Format;
 use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
 use swarm_domain::cluster_volume::storage_class::StorageClass;
+use swarm_domain::collections::DynSort as _;
 use swarm_state::State;
 
 use super::{check_driver, hide, resolve_secrets};
@@ -39,7 +40,7 @@ pub async fn set(app: &App, by: &ChangeOrigin, class: &StorageClass) -> Result<(
                 )));
             }
             all.push(class);
-            all.sort_by(|a, b| a.name.cmp(&b.name));
+            all.dyn_sort_by(|a, b| a.name.cmp(&b.name));
             Ok(())
         })
     };

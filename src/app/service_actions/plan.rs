@@ -1,8 +1,9 @@
 //! Describes an action on a service by comparing the cluster state before and after its dry run.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use swarm_domain::access::stack_of;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::action::ServiceAction;
 use swarm_domain::service::changes::{FieldChange, changes};
 use swarm_domain::service::policy::UpdateOrder;
@@ -196,8 +197,7 @@ impl ServiceActionPlan {
     fn describe_new_version(&mut self, target: ActionTarget<'_>, next: &ServiceSpec) {
         let ActionTarget { state, spec, .. } = target;
         let names = state.network_names();
-        let networks: BTreeMap<_, _> =
-            names.iter().map(|(id, name)| (id.as_str(), *name)).collect();
+        let networks = names.iter().map(|(id, name)| (id.as_str(), *name)).collect_map();
         self.changes = changes(spec, next, &networks);
         self.describe_replacement(target, next);
         if !self.changes.is_empty() {

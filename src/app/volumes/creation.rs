@@ -11,6 +11,7 @@ use std::time::Duration;
 use futures::StreamExt as _;
 use futures::future::BoxFuture;
 use swarm_domain::admission::{MountAccess, volume_path};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::labels::{LabelFamily, LabelTarget, deployer_may_set};
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
@@ -124,7 +125,7 @@ pub async fn create(
     warnings.extend(placement_warning(&view, request, &plan));
     let nodes = plan.claimed.iter().chain(&plan.targets).map(|node| node_name(&view, *node));
     let mut nodes: Vec<_> = nodes.collect();
-    nodes.sort_unstable();
+    nodes.dyn_sort();
     Ok(CreatedVolume { nodes, warnings })
 }
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures::future::join_all;
 use swarm_dispatcher::VolumeDiskUsage;
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::claim::{MaintenanceOperation, VolumeExistenceCertainty};
 use swarm_domain::volume::is_anonymous_name;
@@ -55,7 +56,7 @@ pub async fn disk_usage(
 ) -> VolumeUsageByNode {
     let Ok(tunnels) = app.tunnels() else { return VolumeUsageByNode::new() };
     let mut nodes = nodes.to_vec();
-    nodes.sort_unstable();
+    nodes.dyn_sort();
     nodes.dedup();
     let is_reachable = |id: &NodeId| {
         view.node(*id).is_some_and(|it| it.status.reachability == Reachability::Reachable)
@@ -71,7 +72,7 @@ pub async fn disk_usage(
             counted.into_iter().map(move |it| ((node, it.name.clone()), it))
         }
     });
-    join_all(counts).await.into_iter().flatten().collect()
+    join_all(counts).await.into_iter().flatten().collect_map()
 }
 
 fn has_service(view: &View, claim: &VolumeClaim) -> bool {

@@ -10,6 +10,7 @@ use swarm_domain::admission::MountAccess;
 use swarm_domain::backup::choice::backup_to_restore;
 use swarm_domain::backup::name::{BackupKind, BackupName};
 use swarm_domain::backup::plan::{BackupPlan, is_bucket};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::data_set::VolumeDataSetId;
 use swarm_domain::volume::volume_name;
@@ -134,7 +135,7 @@ pub(super) fn labelled_location<'a>(
 ) -> Result<&'a str, Error> {
     let mut locations: Vec<_> = plans.iter().map(|it| it.to.as_str()).collect();
     locations.retain(|it| it.contains('/'));
-    locations.sort_unstable();
+    locations.dyn_sort();
     locations.dedup();
     match locations.as_slice() {
         [one] => Ok(one),
@@ -209,7 +210,7 @@ pub async fn list(
             "{location}: expected a directory of the node, such as /mnt/backup, or s3://BUCKET/PREFIX"
         )));
     };
-    backups.sort_unstable_by_key(|(name, _)| Reverse(name.clone()));
+    backups.dyn_sort_by_key(|(name, _)| Reverse(name.clone()));
     let current =
         data_set_of(view, node, volume).map_or_else(|| data_sets(view, volume), |it| vec![it]);
     let listed = |(name, size): (BackupName, u64)| StoredBackup {

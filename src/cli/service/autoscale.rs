@@ -6,6 +6,7 @@ use swarm_client::extensions::services::ReplicasAfterAutoscaling;
 use swarm_client::filters::FilterArgs;
 use swarm_client::reply;
 use swarm_domain::Nanos;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::service::autoscale::{
     Autoscale as Policy, ScaleRecommendation, UtilizationBasis,
 };
@@ -212,7 +213,7 @@ impl AutoscaleArgs {
 async fn list_policies(ctx: &mut CommandContext, query: &ListQuery) -> anyhow::Result<()> {
     let mut services = ctx.client.list_services(&FilterArgs::default()).await?;
     services.retain(|service| service.autoscale.is_some());
-    services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    services.dyn_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     print_policies(ctx, query, &services).await
 }
 

@@ -7,6 +7,7 @@ use swarm_client::image::{self, tagged};
 use swarm_client::observer::{note_if_slow, slow_creation_note};
 use swarm_client::{Client, reply};
 use swarm_domain::ServiceSpec;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::resources::GenericResource;
 use swarm_domain::container::{DnsConfig, Mount, Ulimit};
 use swarm_domain::network::NetworkAttachmentSpec;
@@ -196,7 +197,7 @@ impl RepeatableServiceCreateFlags {
         container.groups.clone_from(&self.groups);
         container.sysctls = env::pairs(&self.sysctls);
         container.ulimits.clone_from(&self.ulimits);
-        container.ulimits.sort_by(|a, b| a.name.cmp(&b.name));
+        container.ulimits.dyn_sort_by(|a, b| a.name.cmp(&b.name));
         let dns = DnsConfig {
             nameservers: self.dns.iter().map(ToString::to_string).collect(),
             search: self.dns_search.clone(),

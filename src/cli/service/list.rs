@@ -5,6 +5,7 @@ use clap::Args;
 use swarm_client::filters::FilterArgs;
 use swarm_client::reply;
 use swarm_domain::Timestamp;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::service::progress::ReplicaCounts;
 use swarm_domain::service::{PortConfig, PublishMode};
 
@@ -64,7 +65,7 @@ const SERVICE_LIST: ListDefinition = ListDefinition {
 pub(crate) async fn list(ctx: &mut CommandContext, args: &ListArgs) -> anyhow::Result<()> {
     let query = args.preferring_format().query(SERVICE_LIST)?;
     let mut services = ctx.client.list_services_with_status(&query.daemon_filters()).await?;
-    services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    services.dyn_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let now = crate::os::now();
     query.print(&mut ctx.out, services.iter().map(|service| row(service, now)))
 }

@@ -11,6 +11,7 @@ use swarm_client::engine_api::services::ServiceUpdateOptions;
 use swarm_client::follow::AwaitedServiceChange;
 use swarm_client::{image, is_not_found};
 use swarm_domain::ServiceSpec;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::device_request::{DeviceKind, DeviceRequest};
 use swarm_domain::container::resources::GenericResource;
 use swarm_domain::container::{
@@ -351,7 +352,7 @@ impl StructuredEntryEditFlags {
                 && !self.ulimit_add.iter().any(|new| new.name == limit.name)
         });
         container.ulimits.extend(self.ulimit_add.iter().cloned());
-        container.ulimits.sort_by(|a, b| a.name.cmp(&b.name));
+        container.ulimits.dyn_sort_by(|a, b| a.name.cmp(&b.name));
         self.apply_devices(task);
         if !self.placement_pref_add.is_empty() || !self.placement_pref_rm.is_empty() {
             let preferences = &mut task.placement.get_or_insert_default().preferences;

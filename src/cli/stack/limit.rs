@@ -3,6 +3,7 @@
 use clap::Args;
 use swarm_domain::Format;
 use swarm_domain::cluster::stack_limits::StackLimits;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::device_request::DeviceKind;
 use swarm_values::{UsageError, number, units};
 
@@ -122,7 +123,7 @@ impl StackLimitArgs {
             let all = spec.stacks.get_or_insert_default();
             all.retain(|it| it.name != *name);
             all.extend(Some(limits.clone()).filter(|it| *it != unlimited));
-            all.sort_by(|one, other| one.name.cmp(&other.name));
+            all.dyn_sort_by(|one, other| one.name.cmp(&other.name));
             spec.check_stack_limits().map_err(UsageError)?;
             // An older daemon would store the limits as an unknown field, and enforce nothing.
             let format = ctx.client.cluster_format().await?;

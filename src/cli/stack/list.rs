@@ -7,6 +7,7 @@ use clap::Args;
 use swarm_client::filters::FilterArgs;
 use swarm_client::reply;
 use swarm_client::stack::list_with_canaries;
+use swarm_domain::collections::CollectMap as _;
 use swarm_manifest::NAMESPACE;
 
 use crate::command_context::CommandContext;
@@ -105,7 +106,8 @@ impl StackListArgs {
         let query = if sources.is_empty() { query } else { self.list.query(with_git)? };
         let filters = FilterArgs::default().with("label", NAMESPACE);
         let services = ctx.client.list_services(&filters).await?;
-        let mut stacks: BTreeMap<&str, u64> = sources.iter().map(|it| (&*it.stack, 0)).collect();
+        let mut stacks: BTreeMap<&str, u64> =
+            sources.iter().map(|it| (&*it.stack, 0)).collect_map();
         for name in services.iter().filter_map(|service| service.spec.labels.get(NAMESPACE)) {
             *stacks.entry(name).or_default() += 1;
         }

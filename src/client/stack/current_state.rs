@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::text::base64;
 use swarm_manifest::{NAMESPACE, Stack, StackSecretOrConfig};
 
@@ -138,7 +139,7 @@ async fn secrets_and_configs(
         };
         all.extend(every.into_iter().filter(is_meant));
     }
-    all.sort_by(|a, b| a.id.cmp(&b.id));
+    all.dyn_sort_by(|a, b| a.id.cmp(&b.id));
     all.dedup_by(|a, b| a.id == b.id);
     Ok(all)
 }

@@ -2,6 +2,7 @@
 
 use anyhow::ensure;
 use serde_json::{Value, json};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::masking::HIDDEN;
 use swarm_manifest::export::RunningStack;
 
@@ -17,7 +18,7 @@ use crate::{Client, reply};
 pub async fn read_running_stack(client: &Client, name: &str) -> anyhow::Result<RunningStack> {
     let mut services = client.list_services(&stack_filter(name)).await?;
     services.retain(|it| !it.spec.is_one_off());
-    services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    services.dyn_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     ensure!(!services.is_empty(), "nothing found in stack: {name}: see `swarm stack ls`");
     let is_masked = |it: &reply::ApiService| json!(it.spec).to_string().contains(HIDDEN);
     ensure!(

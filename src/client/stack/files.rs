@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use anyhow::{Context, bail};
 use serde_json::{Value, json};
 use swarm_domain::ServiceSpec;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::route::unrouted_auth_services;
 use swarm_domain::route::writer::write_route_port;
 use swarm_manifest::{
@@ -162,7 +163,7 @@ fn manifests(path: PathBuf) -> anyhow::Result<Vec<PathBuf>> {
     if files.is_empty() {
         bail!("{shown} contains no manifests: expected files that end in .yaml, .yml or .json");
     }
-    files.sort();
+    files.dyn_sort();
     Ok(files)
 }
 

@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{bail, ensure};
+use swarm_domain::collections::DynSort as _;
 
 use super::timeout::{DeployTimeout, unready_reason};
 use super::{hooks, stack_filter};
@@ -280,7 +281,7 @@ pub(super) async fn fetch_snapshots(
     let mut services = client.list_services(&mine).await?;
     let tasks = client.list_tasks(&mine.with("_up-to-date", "true")).await?;
     let nodes = client.list_nodes(&FilterArgs::default()).await?;
-    services.sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
+    services.dyn_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let snapshot = |service: reply::ApiService| {
         let own = tasks.iter().filter(|task| task.service_id == service.id);
         let own: Vec<reply::ApiTask> = own.cloned().collect();

@@ -9,6 +9,7 @@ use serde_json::json;
 use swarm_api_types::admission_webhooks::MutationPreviewRequest;
 use swarm_domain::ServiceSpec;
 use swarm_domain::cluster::admission_webhook::AdmissionWebhookKind;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::changes::changes;
 use swarm_manifest::Stack;
 
@@ -34,7 +35,8 @@ pub(super) async fn plan_with_mutations(
         let specs = plan.steps.iter().filter_map(PlanStep::spec).map(|it| json!(it)).collect();
         let preview = client.preview_mutations(&MutationPreviewRequest { specs }).await?;
         ensure_no_rejections(&stack.name, &preview.rejections)?;
-        plan.mutated_specs = preview.specs.into_iter().map(|it| (it.name.clone(), it)).collect();
+        plan.mutated_specs =
+            preview.specs.into_iter().map(|it| (it.name.clone(), it)).collect_map();
         compare_mutated_specs(&mut plan, present);
     }
     plan.schedule_jobs(stack, present);
@@ -54,9 +56,9 @@ async fn has_mutating_webhooks(client: &Client) -> anyhow::Result<bool> {
 /// gets a note that names the changed fields.
 fn compare_mutated_specs(plan: &mut StackPlan, present: &DeployedStackState) {
     let networks: BTreeMap<&str, &str> =
-        present.networks.iter().map(|it| (&*it.id, &*it.name)).collect();
+        present.networks.iter().map(|it| (&*it.id, &*it.name)).collect_map();
     let running: BTreeMap<&str, &ServiceSpec> =
-        present.services.iter().map(|it| (&*it.spec.name, &it.spec)).collect();
+        present.services.iter().map(|it| (&*it.spec.name, &it.spec)).collect_map();
     for step in &mut plan.steps {
         let DesiredStackObject::Service(spec) = &mut step.wanted else { continue };
         let Some(mutated) = plan.mutated_specs.get_mut(&step.name) else { continue };

@@ -9,6 +9,7 @@ use serde_json::json;
 pub use self::step::PlanAction;
 pub(crate) use self::step::{DesiredStackObject, ObjectKind, PlanStep};
 use swarm_api_types::cluster_volumes::ApiClusterVolume;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::ConfigReference;
 use swarm_domain::secret::reference::SecretOrConfigReference;
 use swarm_domain::service::DEPENDS_ON;
@@ -136,9 +137,13 @@ pub(super) fn plan_objects(
     hooks::keep_unchanged(&mut steps, &kept);
     let deploy = next_deploy_number(&present.services);
     let known = ExistingObjectIndex {
-        networks: present.networks.iter().map(|it| (it.name.as_str(), it.id.as_str())).collect(),
-        network_names: present.networks.iter().map(|it| (&*it.id, &*it.name)).collect(),
-        services: present.services.iter().map(|it| (it.spec.name.as_str(), it)).collect(),
+        networks: present
+            .networks
+            .iter()
+            .map(|it| (it.name.as_str(), it.id.as_str()))
+            .collect_map(),
+        network_names: present.networks.iter().map(|it| (&*it.id, &*it.name)).collect_map(),
+        services: present.services.iter().map(|it| (it.spec.name.as_str(), it)).collect_map(),
         secrets: ids(&present.secrets),
         configs: ids(&present.configs),
         secret_names,
@@ -274,7 +279,7 @@ fn next_version(name: &str, there: &[reply::ApiSecretOrConfig]) -> String {
 }
 
 fn ids(secrets_and_configs: &[reply::ApiSecretOrConfig]) -> BTreeMap<&str, &str> {
-    secrets_and_configs.iter().map(|it| (it.spec.name.as_str(), it.id.as_str())).collect()
+    secrets_and_configs.iter().map(|it| (it.spec.name.as_str(), it.id.as_str())).collect_map()
 }
 
 /// The existing services and the IDs of other existing objects, indexed by name.

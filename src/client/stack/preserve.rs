@@ -1,7 +1,6 @@
 //! Preserves the service settings that were changed outside of the stack's files.
 
-use std::collections::BTreeMap;
-
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::Mode;
 use swarm_domain::{Format, ServiceSpec};
 
@@ -77,7 +76,7 @@ pub(super) async fn keep_admin_labels(
     specs: Vec<&mut ServiceSpec>,
     present: &[reply::ApiService],
 ) -> anyhow::Result<()> {
-    let current: BTreeMap<_, _> = present.iter().map(|it| (&it.spec.name, it)).collect();
+    let current = present.iter().map(|it| (&it.spec.name, it)).collect_map();
     for spec in specs {
         let Some(current) = current.get(&spec.name) else { continue };
         let rules: Vec<_> = current.admin_rules.iter().filter_map(|it| it.parse().ok()).collect();

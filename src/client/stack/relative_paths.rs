@@ -24,7 +24,7 @@ mod rewrite;
 mod tests;
 mod upload;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use self::decisions::PathDecision;
 use self::local_files::FileModeOrigin;
@@ -34,6 +34,7 @@ pub(crate) use self::outcome::RelativePathOutcome;
 use self::outcome::RelativePathOutcomeKind;
 use self::replacement::PreparedPath;
 pub(super) use self::upload::upload;
+use swarm_domain::collections::CollectMap as _;
 use swarm_manifest::{Stack, volume_groups};
 
 use super::plan::LABEL_LAST_DEPLOY;
@@ -189,7 +190,7 @@ fn plan(
         let content = inside.and_then(|()| Ok(local_files::describe(&path.local, modes)?));
         Ok((path.clone(), content.map_err(|error| format!("{}: {error:#}", path.name))?))
     });
-    let contents: BTreeMap<_, _> = all_or_refusals(described)?.into_iter().collect();
+    let contents = all_or_refusals(described)?.into_iter().collect_map();
     let decisions = decisions::decide(stack, &uses, &contents, running, options)?;
     let prepare = |decision: &PathDecision| {
         PreparedPath::read(&running.name, decision, &decisions, modes)

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use swarm_api_types::stack_jobs::{KeptStackInput, KeptStackInputKind};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::git_source::UnfinishedDeploys;
 use swarm_domain::stack::DeploySource;
@@ -222,7 +223,7 @@ async fn resolve_images(
             Some((image::tagged(&it.image), auth))
         })
     });
-    let given: BTreeMap<String, RegistryAuth> = given.collect();
+    let given: BTreeMap<String, RegistryAuth> = given.collect_map();
     let is_selected = |spec: &&mut ServiceSpec| match resolution {
         ImageResolution::Always => true,
         ImageResolution::Changed => !running.iter().any(|there| {

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_domain::ServiceSpec;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::route::canary::missing_primary;
 use swarm_domain::route::{RouteTable, TraefikLabelOwner, has_routing_labels};
 use swarm_domain::service::Protocol;
@@ -29,7 +30,7 @@ pub(super) async fn add_route_notes(client: &Client, plan: &mut StackPlan) -> an
 /// Like [`add_route_notes`], but with the existing services already fetched.
 pub(super) fn add_route_notes_with_services(present: &[ApiService], plan: &mut StackPlan) {
     let mut specs: BTreeMap<&str, &ServiceSpec> =
-        present.iter().map(|service| (&*service.spec.name, &service.spec)).collect();
+        present.iter().map(|service| (&*service.spec.name, &service.spec)).collect_map();
     for step in plan.steps.iter().filter(|step| step.kind == ObjectKind::Service) {
         match step.spec() {
             Some(spec) => specs.insert(&step.name, spec),

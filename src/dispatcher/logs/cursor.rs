@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_domain::TaskId;
+use swarm_domain::collections::CollectMap as _;
 use swarm_env::{Env, ExponentialBackoff, Instant};
 use swarm_wire::node::{LogMessage, LogOptions};
 
@@ -53,7 +54,8 @@ impl LogCursor {
     pub(super) fn new(selection: TaskLogSelection, env: &Env) -> Self {
         let TaskLogSelection { tasks, options } = selection;
         let from = if options.tail_set { env.clock.now().0 } else { options.since };
-        let open = tasks.into_iter().map(|task| (task, TaskLogReadProgress::default())).collect();
+        let open =
+            tasks.into_iter().map(|task| (task, TaskLogReadProgress::default())).collect_map();
         Self { options, open, from, is_interrupted: false, due: None, planned: 0 }
     }
 

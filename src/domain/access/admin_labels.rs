@@ -7,6 +7,7 @@ use std::collections::BTreeMap;
 use serde_json::{Map, Value, json};
 
 use crate::ServiceSpec;
+use crate::collections::CollectMap as _;
 use crate::container::{Mount, MountKind};
 use crate::labels::LabelFamily;
 
@@ -77,7 +78,7 @@ impl ServiceSpec {
             .map(|(volume, key, value)| {
                 (AdminLabelLocation { volume, key: key.clone() }, value.to_owned())
             })
-            .collect()
+            .collect_map()
     }
 
     /// Lists the admin-only labels that the service's `current` spec has and this spec lacks. Labels of volumes that are

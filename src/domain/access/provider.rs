@@ -10,6 +10,7 @@ use serde_json::{Map, Value};
 use super::jwt::Jwt;
 use super::key::{AuthenticationError, CLOCK_SKEW_TOLERANCE, KeyKind};
 use super::{AccessSpec, Account, AccountOrigin, RoleGrant, check_name, hidden};
+use crate::collections::DynSort as _;
 use crate::container::null_default;
 use crate::secret::Sensitive;
 use crate::{Extra, Timestamp};
@@ -377,7 +378,7 @@ impl AccessSpec {
             ));
         }
         self.providers.push(provider);
-        self.providers.sort_by(|a, b| a.name.cmp(&b.name));
+        self.providers.dyn_sort_by(|a, b| a.name.cmp(&b.name));
         Ok(())
     }
 

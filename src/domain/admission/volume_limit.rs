@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{AllowedMountPaths, MountAccess, SpecPolicy, mounted_path};
 use crate::access::ChangeAuthorRole;
+use crate::collections::DynSort as _;
 use crate::container::{Mount, MountKind};
 use crate::{ServiceSpec, SpecVersion};
 
@@ -69,7 +70,7 @@ impl VolumeHostPathLimit {
             paths.extend(bind_mounts.iter().cloned());
             has_socket |= docker_socket;
         }
-        paths.sort_unstable();
+        paths.dyn_sort();
         paths.dedup();
         Some(Self::Policy { bind_mounts: paths, docker_socket: has_socket })
     }

@@ -2,6 +2,7 @@
 //! different data than the user intends.
 
 use super::name::{BackupKind, BackupName};
+use crate::collections::DynSort as _;
 use crate::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 
 /// The error when no backup can be selected automatically, with the candidates that the user can choose from.
@@ -79,7 +80,7 @@ fn ambiguity(
 
 fn candidates(backups: &[BackupName]) -> Vec<BackupName> {
     let mut sorted: Vec<_> = backups.iter().collect();
-    sorted.sort_unstable_by(|a, b| b.cmp(a));
+    sorted.dyn_sort_by(|a, b| b.cmp(a));
     let mut newest: Vec<BackupName> = Vec::new();
     for backup in sorted {
         if !newest.iter().any(|it| it.kind == backup.kind && it.has_same_data(backup)) {

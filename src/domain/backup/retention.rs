@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::str::FromStr;
 
 use super::name::BackupName;
+use crate::collections::DynSort as _;
 
 /// A function that maps a timestamp to the name of the retention period that contains it, such as its day or month.
 type PeriodName = fn(&str) -> String;
@@ -62,7 +63,7 @@ pub fn expired_backups(
     }
     let mut group: Vec<_> =
         stored.iter().filter(|it| may_displace(made, it) && it.time <= made.time).collect();
-    group.sort_unstable_by(|a, b| b.cmp(a));
+    group.dyn_sort_by(|a, b| b.cmp(a));
     let periods: [(usize, PeriodName); 6] = [
         (keep.last, str::to_owned),
         (keep.hourly, |stamp| stamp[..13].to_owned()),

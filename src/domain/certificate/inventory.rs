@@ -7,6 +7,7 @@ use super::{
     ACME_CHALLENGE_SETTINGS, ACME_ERROR, ACME_FAILURES, ACME_NAMES, ACME_SERVER, ACME_URL,
     AcmeSpec, ProxyCertificateInfo, StoredAcmeRecordKind,
 };
+use crate::collections::DynSort as _;
 use crate::{Secret, SecretId, Timestamp};
 
 /// The retry delays after the first failures of an order, in minutes. Later retries wait a day.
@@ -282,7 +283,7 @@ impl CertificateInventory {
         };
         let mut sets: Vec<BTreeSet<&String>> =
             wanted.iter().map(|names| names.iter().filter(is_ours).collect()).collect();
-        sets.sort_by(|one, other| other.len().cmp(&one.len()).then_with(|| one.cmp(other)));
+        sets.dyn_sort_by(|one, other| other.len().cmp(&one.len()).then_with(|| one.cmp(other)));
         let mut taken = BTreeSet::new();
         let mut split = Vec::new();
         for set in sets {

@@ -5,6 +5,7 @@ use serde::{Deserialize, Serialize};
 use super::ClusterSpec;
 use crate::access::{check_name, hidden, stack_of};
 use crate::certificate::check_ca_bundle;
+use crate::collections::DynSort as _;
 use crate::secret::Sensitive;
 use crate::stack::labels::BOOKKEEPING_LABELS;
 use crate::text::units;
@@ -201,7 +202,7 @@ impl ClusterSpec {
             ));
         }
         all.push(webhook);
-        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all.dyn_sort_by(|one, other| one.name.cmp(&other.name));
         Ok(())
     }
 }

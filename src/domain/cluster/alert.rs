@@ -4,6 +4,7 @@
 use serde::{Deserialize, Serialize};
 
 use super::ClusterSpec;
+use crate::collections::DynSort as _;
 use crate::service::ServiceSpec;
 use crate::{Extra, Nanos, Timestamp};
 
@@ -225,7 +226,7 @@ impl ClusterSpec {
         let is_replaced = |default: &Alert| own.clone().any(|alert| alert.name == default.name);
         let defaults = Alert::defaults().into_iter().filter(|it| !is_replaced(it));
         let mut all: Vec<Alert> = defaults.chain(own.clone().cloned()).collect();
-        all.sort_by(|one, other| one.name.cmp(&other.name));
+        all.dyn_sort_by(|one, other| one.name.cmp(&other.name));
         all
     }
 

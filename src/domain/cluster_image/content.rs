@@ -9,6 +9,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::ContentDigest;
+use crate::collections::DynSort as _;
 use crate::node::{Node, Platform};
 use crate::service::placement::{normal_arch, platform_matches};
 
@@ -151,7 +152,7 @@ impl ImageContent {
     #[must_use]
     pub fn index(&self) -> String {
         let mut platforms: Vec<_> = self.platforms.iter().collect();
-        platforms.sort_by_key(|it| &it.platform);
+        platforms.dyn_sort_by_key(|it| &it.platform);
         let entries: Vec<_> = platforms.into_iter().map(PlatformImage::index_entry).collect();
         format!(
             r#"{{"schemaVersion":2,"mediaType":"{INDEX_MEDIA_TYPE}","manifests":[{}]}}"#,

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{GitBranch, GitTransport, GitUrl};
 use crate::Nanos;
+use crate::collections::DynSort as _;
 
 /// The interval between two polls of a git repository, unless the user chooses another.
 pub const DEFAULT_POLL_INTERVAL: Nanos = Nanos::from_secs(60);
@@ -127,7 +128,7 @@ impl GitSourceSpec {
         let mut variables: Vec<_> =
             self.variables.iter().filter(|it| it.1.len() >= MASKED_VALUE_BYTES_MIN).collect();
         // A value may contain a shorter one.
-        variables.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
+        variables.dyn_sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
         variables.into_iter().fold(message.to_owned(), |message, (name, value)| {
             message.replace(value, &format!("${{{name}}}"))
         })

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use super::rule::NetworkRule;
 use super::traffic::ServiceTraffic;
+use crate::collections::DynSort as _;
 use crate::service::{EndpointMode, PortConfig, Protocol};
 use crate::task::Slot;
 use crate::{Labels, NetworkId, NodeId, ServiceId, TaskId};
@@ -300,7 +301,7 @@ impl EndpointSet {
         let touched: BTreeSet<_> = change.remove.iter().copied().chain(put).collect();
         self.endpoints.retain(|it| !touched.contains(&it.task));
         self.endpoints.extend(change.put.iter().cloned());
-        self.endpoints.sort_by_key(Endpoint::sort_key);
+        self.endpoints.dyn_sort_by_key(Endpoint::sort_key);
     }
 
     /// The addresses that the service's name resolves to, in the order of the slots.

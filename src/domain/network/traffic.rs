@@ -13,6 +13,7 @@ use serde::{Deserialize, Serialize};
 pub use split::TrafficSplit;
 
 use super::endpoint::BalanceAlgorithm;
+use crate::collections::DynSort as _;
 use crate::labels::{
     BALANCE, LabelFamily, TRAFFIC_EJECTION_TIME, TRAFFIC_HTTP, TRAFFIC_MAX_FAILURES,
     TRAFFIC_MAX_REQUESTS, TRAFFIC_RETRIES, TRAFFIC_TIMEOUT,
@@ -171,7 +172,7 @@ pub fn edit_http_ports(labels: &mut Labels, add: &[u16], remove: &[u16]) {
     let is_named = |text: &&str| add.iter().chain(remove).any(|port| text.parse() == Ok(*port));
     let kept = list_items(&known).filter(|text| !is_named(text)).map(str::to_owned);
     let mut ports: Vec<String> = kept.chain(add.iter().map(u16::to_string)).collect();
-    ports.sort_by_key(|text| text.parse::<u16>().ok());
+    ports.dyn_sort_by_key(|text| text.parse::<u16>().ok());
     ports.dedup();
     if !ports.is_empty() {
         labels.insert(TRAFFIC_HTTP.to_owned(), ports.join(" "));

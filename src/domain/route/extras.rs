@@ -8,6 +8,7 @@ use super::native::addresses;
 use super::rule::is_range;
 use super::services::RoutedServices;
 use super::{Middleware, ProxyProtocolVersion, RouteAddress, forward_auth};
+use crate::collections::CollectMap as _;
 
 /// The identity headers that are copied from a forward auth response by default.
 const DEFAULT_AUTH_RESPONSE_HEADERS: &str = "Remote-User,Remote-Groups,Remote-Name,Remote-Email,X-Forwarded-User,X-Auth-Request-User,\
@@ -111,7 +112,7 @@ fn headers(
         fields
     };
     let (mut response, request) = (fields("header."), fields("request-header."));
-    let secure = response.remove_entry(HSTS_HEADER).into_iter().collect::<BTreeMap<_, _>>();
+    let secure = response.remove_entry(HSTS_HEADER).into_iter().collect_map();
     let is_any = !(request.is_empty() && response.is_empty() && secure.is_empty());
     is_any.then_some(Middleware::Headers { request, response, secure })
 }

@@ -6,6 +6,7 @@ use super::native::{self, ROUTE};
 use super::services::{RoutedService, RoutedServices};
 use super::{Route, RouteConflict, RouteConflictKind, RouteRule, RouteTable, rule, traefik};
 use crate::Labels;
+use crate::collections::{CollectMap as _, DynSort as _};
 use crate::labels::ROUTE_SHARE;
 
 /// The name that stands for all hosts that a rule can match without naming them, such as by a regular expression.
@@ -57,7 +58,7 @@ pub fn host_ranks(
         let last = claims.last().map_or(0, |it| it.rank);
         (host, held.unwrap_or_else(|| last.saturating_add(1)))
     });
-    ranks.collect()
+    ranks.collect_map()
 }
 
 /// A service's request to use a host name in its routes.
@@ -88,7 +89,7 @@ impl<'a> HostNameOwners<'a> {
             }
         }
         for claims in claims.values_mut() {
-            claims.sort_by_key(|it| (it.rank, it.service.namespace()));
+            claims.dyn_sort_by_key(|it| (it.rank, it.service.namespace()));
         }
         Self { services, claims }
     }
@@ -162,7 +163,7 @@ impl<'a> HostNameOwners<'a> {
             table.routes.extend(self.restrict(route, service, &mut table.conflicts));
         }
         self.remove_repeated_addresses(table);
-        table.conflicts.sort();
+        table.conflicts.dyn_sort();
         table.conflicts.dedup();
     }
 

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use super::RouteDiagnostic;
+use crate::collections::CollectMap as _;
 use crate::text::duration::DurationSyntax;
 
 /// The settings of one router, pool or middleware, keyed by lowercase name: `tls.certresolver` for
@@ -59,7 +60,7 @@ impl RoutingLabelGroup {
         let taken = names.into_iter().filter_map(|name| {
             Some((name.strip_prefix(prefix)?.to_owned(), self.0.remove(&name)?))
         });
-        taken.collect()
+        taken.collect_map()
     }
 }
 

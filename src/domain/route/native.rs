@@ -10,6 +10,7 @@ use super::{
     StickyCookie, extras, response_timeout,
 };
 use crate::Labels;
+use crate::collections::CollectMap as _;
 
 /// The label with a service's routes.
 pub const ROUTE: &str = crate::labels::ROUTE;
@@ -91,7 +92,7 @@ pub(super) fn add<'a>(
     let settings = labels
         .iter()
         .filter_map(|(key, value)| Some((key.strip_prefix(below)?.to_owned(), value.clone())));
-    let mut settings = RoutingLabelGroup(settings.collect());
+    let mut settings = RoutingLabelGroup(settings.collect_map());
     let value = labels.get(ROUTE).map(String::as_str);
     settings.take("page");
     settings.take("share");

@@ -1,6 +1,7 @@
 //! Decides whether Traefik labels are served by the built-in reverse proxy or by a Traefik service in the cluster.
 
 use super::{ROUTE, has_routing_labels};
+use crate::collections::CollectMap as _;
 use crate::container::ContainerSpec;
 use crate::{Labels, ServiceSpec};
 
@@ -23,7 +24,7 @@ impl TraefikLabelOwner {
             name.starts_with(ROUTE) || self == Self::BuiltInProxy && is_traefiks
         };
         let own = labels.iter().filter(|(name, _)| counts(name));
-        let own: Labels = own.map(|(name, value)| (name.clone(), value.clone())).collect();
+        let own: Labels = own.map(|(name, value)| (name.clone(), value.clone())).collect_map();
         if has_routing_labels(&own) { own } else { Labels::new() }
     }
 

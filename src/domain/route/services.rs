@@ -8,6 +8,7 @@ use super::dashboard::DASHBOARD_SERVICE;
 use super::native::addresses;
 use super::short_names::resolve_service_name;
 use crate::Labels;
+use crate::collections::CollectMap as _;
 use crate::labels::ROUTE_SHARE;
 
 /// The isolation scope of routing labels, usually a stack. It owns host names, and the names of routers, pools and
@@ -102,7 +103,7 @@ pub(super) struct RoutedServices<'a>(BTreeMap<&'a str, RoutedService<'a>>);
 impl<'a> RoutedServices<'a> {
     pub(super) fn new(services: impl IntoIterator<Item = (&'a str, &'a Labels)>) -> Self {
         let services = services.into_iter();
-        Self(services.map(|(name, labels)| (name, RoutedService::new(name, labels))).collect())
+        Self(services.map(|(name, labels)| (name, RoutedService::new(name, labels))).collect_map())
     }
 
     pub(super) fn get(&self, name: &str) -> Option<&RoutedService<'a>> {

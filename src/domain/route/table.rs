@@ -11,6 +11,7 @@ use super::{
     RouteDiagnostic, RouteRule, RouteTable, dashboard, forward_auth, native, response_timeout,
 };
 use crate::Labels;
+use crate::collections::{CollectMap as _, DynSort as _};
 
 /// Whether a service has labels that configure the reverse proxy. This is fast, since it runs for every changed service.
 #[must_use]
@@ -30,12 +31,12 @@ impl RouteTable {
     ) -> Self {
         let mut services: Vec<_> =
             services.into_iter().filter(|(_, labels, _)| has_routing_labels(labels)).collect();
-        services.sort_by_key(|(name, ..)| *name);
+        services.dyn_sort_by_key(|(name, ..)| *name);
         let all = RoutedServices::new(services.iter().map(|(name, labels, _)| (*name, *labels)));
         let timeouts = services
             .iter()
             .filter_map(|(name, labels, _)| Some((*name, response_timeout::of(labels)?)));
-        let timeouts = timeouts.collect();
+        let timeouts = timeouts.collect_map();
         let mut table = Self::default();
         let mut owners = native::RouteAddressOwners { all: &all, taken: BTreeMap::new() };
         let mut traefik_definitions = TraefikDefinitions::new(&all);
@@ -47,7 +48,7 @@ impl RouteTable {
                 canaries.push((name, canary));
                 continue;
             }
-            ports.sort_unstable();
+            ports.dyn_sort();
             ports.dedup();
             let port = if let [only] = *ports { Some(only) } else { None };
             native::add(&mut table, &mut owners, name, labels, port);
@@ -83,7 +84,7 @@ impl RouteTable {
         });
         // The dashboard comes last, so that no label can refer to its pool.
         dashboard::add(&mut table, &all);
-        table.notes.sort();
+        table.notes.dyn_sort();
         table.notes.dedup();
         table
     }

@@ -18,6 +18,7 @@ use super::{
     Middleware, Route, RouteBackendPool, RouteDiagnostic, RouteTable, middleware, rule, traefik_v1,
 };
 use crate::Labels;
+use crate::collections::CollectMap as _;
 
 /// The suffix of the names of Traefik routers and backend pools in the route table.
 const SUFFIX: &str = "@traefik";
@@ -123,8 +124,7 @@ impl<'a> TraefikDefinitions<'a> {
                 table.routes.extend(route);
             }
         }
-        let pools: BTreeMap<_, _> =
-            self.pools.iter().map(|it| (self.pools.table_name(it), it)).collect();
+        let pools = self.pools.iter().map(|it| (self.pools.table_name(it), it)).collect_map();
         for route in &table.routes {
             let pages = route.middlewares.iter().filter_map(|it| match it {
                 Middleware::ErrorPages { pool, .. } => Some(pool),

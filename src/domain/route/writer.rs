@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use super::native::{ROUTE, ROUTE_PORT, addresses};
 use super::{BackendScheme, RouteAddress};
 use crate::Labels;
+use crate::collections::CollectMap as _;
 use crate::labels::ROUTE_PREFIX;
 
 /// The value of a route setting: a typed value, or the user's own text.
@@ -65,7 +66,7 @@ impl RouteSettings {
             .request_headers
             .iter()
             .map(|(name, value)| (format!("{ROUTE_PREFIX}request-header.{name}"), value.clone()));
-        settings.chain(headers).collect()
+        settings.chain(headers).collect_map()
     }
 
     /// Writes the labels of the settings. Labels that are already set keep their values.

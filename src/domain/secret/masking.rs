@@ -2,6 +2,7 @@
 
 use serde_json::Value;
 
+use crate::collections::DynSort as _;
 use crate::container::hook::{HookActionSpec, HookKind};
 use crate::labels::{HOOK_PREFIX, PROBE_PREFIX, ROUTE_PASSWORD, ROUTE_PREFIX};
 use crate::{ServiceSpec, TaskCondition, TaskStatus};
@@ -101,7 +102,7 @@ fn credentials(spec: &ServiceSpec) -> Vec<String> {
         }
     }
     named.retain(|(name, value)| is_credential_name(name) && value.len() >= MIN_CREDENTIAL_BYTES);
-    named.sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
+    named.dyn_sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
     named.into_iter().map(|(_, value)| value.to_owned()).collect()
 }
 

@@ -12,6 +12,7 @@ use serde::{Deserialize, Serialize};
 use super::scaling_schedule::ScalingSchedule;
 use super::time_zone::TimeZoneDatabase;
 use super::{EndpointMode, PortConfig, PublishMode};
+use crate::collections::DynSort as _;
 use crate::container::Healthcheck;
 use crate::{Nanos, ServiceSpec, Timestamp};
 
@@ -364,7 +365,7 @@ impl Autoscale {
             gauge("requests", used, (100, UtilizationBasis::Number), target)
         });
         let mut gauges: Vec<_> = cpu.into_iter().chain(memory).chain(requests).collect();
-        gauges.sort_by_key(|gauge| std::cmp::Reverse(gauge.wanted(replicas)));
+        gauges.dyn_sort_by_key(|gauge| std::cmp::Reverse(gauge.wanted(replicas)));
         let wanted = gauges.first().map_or(replicas, |gauge| gauge.wanted(replicas));
         ScaleRecommendation { wanted: self.clamp(wanted), gauges }
     }

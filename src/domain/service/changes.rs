@@ -7,6 +7,7 @@ use serde_json::Value;
 
 use super::image::RESOLVED_DIGEST_FIELD;
 use crate::ServiceSpec;
+use crate::collections::DynSort as _;
 use crate::secret::masking::is_credential_name;
 use crate::service::DEPENDS_ON;
 use crate::service::policy::UpdatePolicy;
@@ -82,7 +83,7 @@ fn normalized(spec: &ServiceSpec) -> ServiceSpec {
     let mut spec = spec.clone();
     spec.task_template = spec.task_template.settled();
     spec.task_template.container_spec.pull_options = None;
-    spec.endpoint_spec.get_or_insert_default().ports.sort();
+    spec.endpoint_spec.get_or_insert_default().ports.dyn_sort();
     spec.fill_in();
     UpdatePolicy::write_out(&mut spec.update_config, &mut spec.rollback_config);
     for own in BOOKKEEPING_LABELS {

@@ -9,6 +9,7 @@ use std::fmt;
 
 use super::mode::Mode;
 use super::policy::RestartPolicy;
+use crate::collections::{CollectMap as _, DynSort as _};
 use crate::task::condition::is_listed_as_not_ready;
 use crate::{Node, ServiceSpec, TaskState, Timestamp};
 
@@ -173,10 +174,10 @@ pub fn slot_states<'a, P: Ord + Copy>(
     mut tasks: Vec<ReplicaTaskSummary<'a, P>>,
 ) -> BTreeMap<P, ReplicaState<'a>> {
     tasks.retain(|task| task.desired < TaskState::Remove);
-    tasks.sort_by_key(|task| (task.slot, task.created_at));
+    tasks.dyn_sort_by_key(|task| (task.slot, task.created_at));
     let slots = tasks.chunk_by(|a, b| a.slot == b.slot);
     let slots = slots.filter_map(|of| Some((of.first()?.slot, state_of(policy, of))));
-    let mut states: BTreeMap<P, ReplicaState<'a>> = slots.collect();
+    let mut states: BTreeMap<P, ReplicaState<'a>> = slots.collect_map();
     states.extend(stopped.map(|slot| (slot, ReplicaState::Stopped)));
     states
 }

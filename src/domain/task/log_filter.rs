@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, VecDeque};
 use bytes::Bytes;
 
 use crate::Timestamp;
+use crate::collections::DynSort as _;
 use crate::container::auxiliary::AuxiliarySpec;
 use crate::text::pattern::SearchPattern;
 
@@ -149,7 +150,7 @@ impl<T: Clone + Ord> LogLineSelector<T> {
         let ended = self.containers.iter_mut().filter(|((task, _), _)| has_ended(task));
         let mut lines: Vec<_> =
             ended.flat_map(|(_, held)| std::mem::take(&mut held.last)).collect();
-        lines.sort_by_key(|line| line.at);
+        lines.dyn_sort_by_key(|line| line.at);
         self.free_bytes += lines.iter().map(retained_size).sum::<usize>();
         self.selected.extend(lines);
     }

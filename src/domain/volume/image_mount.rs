@@ -8,6 +8,7 @@ use serde_json::json;
 
 use super::subpath;
 use crate::cluster_image::{ClusterImageReference, ImageContent, ImageLayer};
+use crate::collections::CollectMap as _;
 use crate::container::{Mount, MountKind};
 use crate::service::TaskTemplate;
 
@@ -25,7 +26,7 @@ impl Mount {
     /// Creates an image mount. `subpath` is the file or directory of the image to mount; empty for the whole image.
     pub fn of_image(source: String, subpath: &str, target: String) -> Self {
         let options = if subpath.is_empty() { json!({}) } else { json!({"Subpath": subpath}) };
-        let extra = [(IMAGE_OPTIONS.to_owned(), options)].into_iter().collect();
+        let extra = [(IMAGE_OPTIONS.to_owned(), options)].into_iter().collect_map();
         Self { kind: MountKind::Cluster, source, target, read_only: true, extra }
     }
 

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::Timestamp;
+use crate::collections::{CollectMap as _, DynSort as _};
 use crate::task::Slot;
 
 /// The maximum number of slots in a lineage, which limits the size of a node's report. The slots of a copy move together, so
@@ -70,7 +71,7 @@ impl FromIterator<(String, Timestamp)> for VolumeLineage {
     fn from_iter<I: IntoIterator<Item = (String, Timestamp)>>(entries: I) -> Self {
         let mut entries: Vec<_> =
             entries.into_iter().map(|(slot, since)| (Reverse(since), slot)).collect();
-        entries.sort_unstable();
+        entries.dyn_sort();
         let mut slots = BTreeMap::new();
         for (Reverse(since), slot) in entries {
             if slots.len() < MAX_SLOTS {
@@ -89,7 +90,7 @@ impl From<BTreeMap<String, u64>> for VolumeLineage {
 
 impl From<VolumeLineage> for BTreeMap<String, u64> {
     fn from(lineage: VolumeLineage) -> Self {
-        lineage.0.into_iter().map(|(slot, since)| (slot, since.0)).collect()
+        lineage.0.into_iter().map(|(slot, since)| (slot, since.0)).collect_map()
     }
 }
 

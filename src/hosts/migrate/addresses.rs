@@ -7,6 +7,7 @@ use std::net::Ipv4Addr;
 
 use ipnet::Ipv4Net;
 use serde_json::Value;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::network::VNI_OPTION;
 
 use super::docker_swarm::DockerSwarm;
@@ -47,7 +48,7 @@ pub(super) fn pools(docker: &DockerSwarm) -> Vec<Ipv4Net> {
     let mut free = Some(without(&reached.collect::<Vec<_>>()))
         .filter(|it| !it.is_empty())
         .unwrap_or_else(|| without(&used));
-    free.sort_by_key(|it| (it.prefix_len().max(LARGE_POOL_PREFIX), it.network()));
+    free.dyn_sort_by_key(|it| (it.prefix_len().max(LARGE_POOL_PREFIX), it.network()));
     free.truncate(MAX_POOLS);
     free
 }

@@ -9,6 +9,7 @@ use swarm_client::docker_swarm::read_registry_logins;
 use swarm_client::engine_api::objects::ObjectKind;
 use swarm_client::filters::FilterArgs;
 use swarm_client::{Client, is_not_found};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::Availability;
 
 use super::cluster_hosts::ClusterHosts;
@@ -75,7 +76,7 @@ impl Credentials {
             .services
             .iter()
             .filter_map(|it| Some((it.name().to_owned(), self.logins.get(&it.id)?.clone())));
-        definition.logins = logins.collect();
+        definition.logins = logins.collect_map();
         Ok(())
     }
 }
@@ -127,5 +128,5 @@ async fn read_secrets(
         .lines()
         .filter_map(|it| it.split_once('='))
         .map(|(id, value)| (id.to_owned(), value.to_owned()))
-        .collect())
+        .collect_map())
 }

@@ -10,6 +10,7 @@ use swarm_client::filters::FilterArgs;
 use swarm_client::reply::{
     ApiEndpoint, ApiNode, ApiSecretOrConfig, ApiTask, ApiUpdateStatus, ClusterInfo, JobStatus,
 };
+use swarm_domain::collections::DynSort as _;
 
 use super::cluster_hosts::{ClusterHosts, on_each};
 use super::credentials::READER_NAME;
@@ -77,7 +78,7 @@ impl DockerSwarm {
         let mut services: Vec<DockerService> =
             engine.list_objects(ObjectKind::Service, &all).await?;
         services.retain(|it| it.name() != READER_NAME);
-        services.sort_by(|a, b| a.name().cmp(b.name()));
+        services.dyn_sort_by(|a, b| a.name().cmp(b.name()));
         let mut networks: Vec<Value> =
             engine.list_objects(ObjectKind::Network, &all.clone().with("scope", "swarm")).await?;
         let attachments = services

@@ -11,6 +11,7 @@ use swarm_client::filters::FilterArgs;
 use swarm_client::reply::ApiTask;
 use swarm_console::command_context::OutputStreams;
 use swarm_console::os::{self, MonotonicInstant};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::Availability;
 use swarm_domain::text::units::parse_time;
 
@@ -62,7 +63,7 @@ pub(super) async fn object_ids(
         );
         (it["Scope"] != "local").then(|| (name.to_owned(), id.to_owned()))
     };
-    Ok(all.iter().filter_map(entry).collect())
+    Ok(all.iter().filter_map(entry).collect_map())
 }
 
 /// The tasks of a cluster, compared with those that ran before the migration.

@@ -9,6 +9,7 @@ use futures::{StreamExt as _, stream};
 use serde::{Deserialize, Serialize};
 use swarm_console::os;
 use swarm_domain::ServiceSpec;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::{Protocol, PublishMode};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::TcpStream;
@@ -209,8 +210,8 @@ pub(super) fn plan_lookups(docker: &DockerSwarm, plan: &MigrationPlan) -> Vec<Ex
             let networks = networks.filter(|it| {
                 container.service().is_none() || index < TESTED_NODES && covered.insert(*it)
             });
-            let names: BTreeMap<_, _> =
-                networks.filter_map(|it| names.get(it)).flat_map(Clone::clone).collect();
+            let names =
+                networks.filter_map(|it| names.get(it)).flat_map(Clone::clone).collect_map();
             if !names.is_empty() {
                 lookups.push(ExpectedLookups {
                     node: host.node.clone(),

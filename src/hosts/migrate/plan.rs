@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
 use swarm_client::reply::ApiTask;
 use swarm_domain::cluster::ClusterSpec;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::network::VNI_OPTION;
 use swarm_domain::secret::SecretOrConfigSpec;
 use swarm_domain::validate::ENGINE_NETWORKS;
@@ -72,7 +73,7 @@ impl MigrationPlan {
                 plan.obstacles.push(format!("service {}: {reason}", service.name()));
             }
         }
-        plan.definition.services.sort_by_key(|spec| !writes_volume(spec));
+        plan.definition.services.dyn_sort_by_key(|spec| !writes_volume(spec));
         let containers = |host| standalone::in_networks(host, |key| docker.overlay_name(key));
         plan.containers = docker.hosts.iter().flat_map(containers).collect();
         plan.plan_networks(docker);

@@ -7,6 +7,7 @@ use swarm_client::reply::ApiNode;
 use swarm_console::command_context::{CommandContext, OutputStreams};
 use swarm_console::os;
 use swarm_domain::cluster_image::ContentDigest;
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::network::ENCRYPTED;
 use swarm_domain::node::Availability;
 
@@ -92,7 +93,7 @@ async fn connect(
     out: &mut OutputStreams,
 ) -> anyhow::Result<ClusterHosts> {
     let mut nodes: Vec<_> = docker.nodes.iter().map(|it| record_node(it, manager)).collect();
-    nodes.sort_by_key(|it| {
+    nodes.dyn_sort_by_key(|it| {
         (
             it.is_left_out,
             it.hostname != manager.facts.hostname,
@@ -179,8 +180,12 @@ async fn pause(
     (hosts.record.services, hosts.record.containers) = (services, containers);
     let subnets =
         |it: &Value| Some((it["Name"].as_str()?.to_owned(), addresses::subnets(it).collect()));
-    hosts.record.subnets =
-        docker.networks.iter().filter(|it| it["Driver"] == "overlay").filter_map(subnets).collect();
+    hosts.record.subnets = docker
+        .networks
+        .iter()
+        .filter(|it| it["Driver"] == "overlay")
+        .filter_map(subnets)
+        .collect_map();
     hosts.save_definition(&definition).await.context("cannot hand the secrets to the managers")?;
     Ok(definition)
 }

@@ -7,6 +7,7 @@ use std::time::Duration;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
 use swarm_client::reply::{ApiTask, ApiVirtualIp};
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::service::import::ImportedReplicaState;
 use swarm_domain::service::policy::RestartPolicy;
 use swarm_domain::task::Slot;
@@ -51,17 +52,17 @@ pub(super) fn locate(
             && it.desired_state != "remove"
             && it.job_iteration.map(|it| it.index) == iteration
     });
-    tasks.sort_by_key(|it| (is_running(it), parse_time(&it.created_at)));
+    tasks.dyn_sort_by_key(|it| (is_running(it), parse_time(&it.created_at)));
     // Docker counts the slots of a job from 0, and omits that number.
     let slot = |task: &ApiTask| {
         let number = task.slot.unwrap_or_default() + u64::from(spec.mode.is_job());
         u32::try_from(number).ok().filter(|_| !spec.mode.is_per_node())
     };
     let key = |task: &ApiTask| slot(task).ok_or_else(|| task.node_id.clone());
-    let last: BTreeMap<_, &ApiTask> = tasks.iter().map(|it| (key(it), *it)).collect();
+    let last: BTreeMap<_, &ApiTask> = tasks.iter().map(|it| (key(it), *it)).collect_map();
     let mut last: Vec<_> = last.into_values().collect();
     // The history may still have slots that were scaled away.
-    last.sort_by_key(|it| !is_running(it));
+    last.dyn_sort_by_key(|it| !is_running(it));
     last.truncate(spec.mode.slots().and_then(|it| it.try_into().ok()).unwrap_or(usize::MAX));
     let replica = |task: &&ApiTask| {
         let state = final_state(spec, task)
@@ -71,7 +72,7 @@ pub(super) fn locate(
         Some(PlacedReplica { slot: slot(task), node: task.node_id.clone(), state, not_before })
     };
     let mut replicas: Vec<_> = last.iter().filter_map(replica).collect();
-    replicas.sort_by_key(|it| it.slot);
+    replicas.dyn_sort_by_key(|it| it.slot);
     let volumes = replicas.iter().flat_map(|replica| {
         let volumes = spec
             .tied_volumes(replica.slot.map_or_else(|| Slot::Node(NodeId::default()), Slot::Number));
@@ -106,7 +107,7 @@ fn virtual_ips(docker: &DockerSwarm, service: &DockerService) -> BTreeMap<String
             it.addr.parse::<Ipv4Net>().ok()?.addr(),
         ))
     };
-    service.endpoint.virtual_ips.iter().flatten().filter_map(entry).collect()
+    service.endpoint.virtual_ips.iter().flatten().filter_map(entry).collect_map()
 }
 
 /// Returns when a replica runs next, if its last task has ended or waits. Docker Swarm creates the next task as soon as one ends.

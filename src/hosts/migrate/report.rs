@@ -4,6 +4,7 @@ use std::borrow::Borrow;
 use std::collections::BTreeSet;
 
 use swarm_domain::access::stack_of;
+use swarm_domain::collections::DynSort as _;
 
 use super::differences::Impact;
 use super::docker_swarm::DockerSwarm;
@@ -90,7 +91,7 @@ pub(super) fn overview(docker: &DockerSwarm, plan: &MigrationPlan, detail: Detai
         }
     }
     let mut services: Vec<_> = plan.services.iter().collect();
-    services.sort_by_key(|it| it.volumes.is_empty());
+    services.dyn_sort_by_key(|it| it.volumes.is_empty());
     let shown =
         if detail == Detail::Folded { FOLDED_SERVICES.min(services.len()) } else { services.len() };
     for service in &services[..shown] {

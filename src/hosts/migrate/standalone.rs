@@ -4,6 +4,7 @@ use std::net::Ipv4Addr;
 
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::network::BRIDGE_PREFIX;
 use swarm_domain::task::attachment::STATIC_ADDRESS_OPTION;
 
@@ -71,7 +72,7 @@ pub(super) fn in_networks<'a>(
             .chain([container.hostname.as_str()])
             .filter(|it| is_plain(it) && !container.id.starts_with(it));
         let mut aliases: Vec<_> = names.map(str::to_owned).collect();
-        aliases.sort();
+        aliases.dyn_sort();
         aliases.dedup();
         let key = Some(key.clone()).filter(|it| it != network);
         Some(Attachment {

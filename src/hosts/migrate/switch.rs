@@ -12,6 +12,7 @@ use swarm_client::{Client, combine_failures};
 use swarm_console::command_context::{CommandContext, OutputStreams};
 use swarm_console::os::MonotonicInstant;
 use swarm_console::unlock_key::print_unlock_command;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::{Availability, NodeSpec};
 use swarm_domain::service::import::ImportedReplica;
 use swarm_domain::{NodeId, ServiceSpec};
@@ -150,7 +151,7 @@ async fn replace_cluster(
     let joined = on_each(hosts.members(), async |node, host| {
         Ok((node.id.clone(), join(cluster, &existing, node, host).await?))
     });
-    let ids: NodeIds = joined.await?.into_iter().collect();
+    let ids: NodeIds = joined.await?.into_iter().collect_map();
     ctx.out.line("Creating the networks, secrets, configs and services")?;
     create_missing(cluster, ObjectKind::Network, definition.networks.iter().cloned()).await?;
     let secrets =

@@ -7,6 +7,7 @@ use anyhow::bail;
 use swarm_client::Client;
 use swarm_console::command_context::OutputStreams;
 use swarm_console::os;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::import::ImportedReplicaState;
 
 use super::cluster_hosts::ClusterHosts;
@@ -23,7 +24,7 @@ pub(super) fn imported_completions(record: &MigrationRecord) -> CompletedTasks {
     let count = |it: &RecordedService| {
         it.replicas.iter().filter(|it| it.state == ImportedReplicaState::Complete).count()
     };
-    record.services.iter().map(|it| (it.name.clone(), count(it))).collect()
+    record.services.iter().map(|it| (it.name.clone(), count(it))).collect_map()
 }
 
 /// Waits until tasks, ports and names work as before, and returns what does not.

@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::auxiliary::{AuxiliaryRole, AuxiliarySpec};
 use swarm_domain::labels::extensions;
 use swarm_values::files::SecretOrConfigRef;
@@ -41,9 +42,9 @@ pub(super) fn attach_to_main_services(
     services: &mut BTreeMap<String, StackService>,
     file: &YamlMappingReader<'_>,
 ) {
-    let members: BTreeMap<&String, &MappingEntry> = file.entries("services").collect();
+    let members: BTreeMap<&String, &MappingEntry> = file.entries("services").collect_map();
     let owners = members.iter().filter_map(|(name, it)| Some((*name, network_owner(&it.node)?)));
-    let owners: BTreeMap<&String, &str> = owners.collect();
+    let owners: BTreeMap<&String, &str> = owners.collect_map();
     let awaited = services.values().flat_map(|it| &it.depends_on);
     let awaited = awaited.filter(|(_, needed)| needed.condition == DependencyCondition::Completed);
     let first: BTreeSet<String> = awaited.map(|(name, _)| name.clone()).collect();

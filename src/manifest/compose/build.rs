@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_domain::cluster_image::ImagePlatform;
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 
 use super::objects::DeclaredObjects;
 use super::{merge, service};
@@ -126,11 +127,14 @@ pub(super) fn read(
     let spec = BuildSpec {
         context: context(fields.text("context").unwrap_or_default()),
         dockerfile,
-        args: args.filter_map(|(name, value)| Some((name, value?))).collect(),
+        args: args.filter_map(|(name, value)| Some((name, value?))).collect_map(),
         target: fields.text("target").filter(not_empty),
         secrets: secrets(&fields, file, objects, &mut obstacles),
         ssh: fields.values("ssh"),
-        additional_contexts: contexts.into_iter().map(|(name, it)| (name, context(it))).collect(),
+        additional_contexts: contexts
+            .into_iter()
+            .map(|(name, it)| (name, context(it)))
+            .collect_map(),
         platforms: platforms(service, &fields, &mut obstacles),
         labels: fields.pairs("labels"),
         network: fields.text("network").filter(not_empty),
@@ -166,7 +170,7 @@ fn platforms(
         };
         platforms.push(ImagePlatform::normalized(os, architecture, variant));
     }
-    platforms.sort();
+    platforms.dyn_sort();
     platforms.dedup();
     platforms
 }

@@ -5,6 +5,8 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::collections::DynSort as _;
+
 use super::interpolate::{self, UnsetVariablePolicy, VariableLookup};
 use super::variables::ProjectInputs;
 use crate::decode;
@@ -61,7 +63,7 @@ pub(super) fn read(fields: &YamlMappingReader<'_>, inputs: ProjectInputs<'_>) ->
         Some(value) => format!("{name}={value}"),
     };
     let mut environment: Vec<String> = variables.into_iter().map(line).collect();
-    environment.sort();
+    environment.dyn_sort();
     environment
 }
 

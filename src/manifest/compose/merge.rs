@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_values::local_path::PathSyntax;
 
 use crate::diagnostics::Diagnostics;
@@ -68,7 +69,7 @@ pub(super) fn normalize_service(service: &mut YamlNode, log: &Diagnostics) {
                     None
                 }
             });
-            node.value = YamlValue::Map(keys.collect());
+            node.value = YamlValue::Map(keys.collect_map());
         }
     }
     for name in STRING_OR_LIST_KEYS {

@@ -7,6 +7,7 @@ use std::io;
 use serde_json::{Map, Value, json};
 use swarm_domain::Labels;
 use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::secret::{MAX_CONFIG_BYTES, MAX_SECRET_BYTES};
 
 use super::variables::ProjectInputs;
@@ -121,7 +122,7 @@ impl DeclaredObjects {
             Some(known) => (known.name.clone(), known.definition.clone()),
             None => (format!("{stack}_{key}"), Some(default_network(stack))),
         });
-        found.collect()
+        found.collect_map()
     }
 }
 
@@ -151,7 +152,7 @@ fn read<T>(
         };
         (key.clone(), known)
     });
-    members.collect()
+    members.collect_map()
 }
 
 /// Whether an object is external, with its name if the file has the old form `external: {name: …}`.

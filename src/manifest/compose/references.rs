@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::FileTarget;
 use swarm_domain::labels::extensions;
 use swarm_values::files::SecretOrConfigRef;
@@ -56,7 +57,7 @@ pub(super) fn references(
         let source = known.name.clone();
         requests.push(SecretOrConfigRef { source, file, env, ..SecretOrConfigRef::default() });
     }
-    requests.sort_by(|a, b| (&a.source, &a.file.name).cmp(&(&b.source, &b.file.name)));
+    requests.dyn_sort_by(|a, b| (&a.source, &a.file.name).cmp(&(&b.source, &b.file.name)));
     requests
 }
 

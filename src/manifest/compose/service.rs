@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_domain::ServiceSpec;
 use swarm_domain::access::swarm_api::LABEL_API;
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::container::{ContainerSpec, DnsConfig, Healthcheck, Ulimit};
 use swarm_domain::labels::extensions;
 use swarm_domain::network::NetworkAttachmentSpec;
@@ -74,7 +75,7 @@ pub(super) fn read(
         depends_on: dependencies(&fields),
         autoscale: deploy::autoscale(&fields, &spec),
         registry_auth: None,
-        builds: build.map(|build| (name.to_owned(), build)).into_iter().collect(),
+        builds: build.map(|build| (name.to_owned(), build)).into_iter().collect_map(),
         spec,
     };
     spec_patch::read(&fields, &mut service);
@@ -144,7 +145,7 @@ fn read_container(fields: &YamlMappingReader<'_>, inputs: ProjectInputs<'_>) -> 
             .number::<i64>("oom_score_adj")
             .map(|adjustment| ("OomScoreAdj".to_owned(), adjustment.into()))
             .into_iter()
-            .collect(),
+            .collect_map(),
         ..ContainerSpec::default()
     }
 }
@@ -285,7 +286,7 @@ fn networks(
     if networks.is_empty() {
         networks.extend(attach("default"));
     }
-    networks.sort_by(|a, b| a.target.cmp(&b.target));
+    networks.dyn_sort_by(|a, b| a.target.cmp(&b.target));
     networks
 }
 
@@ -327,7 +328,7 @@ fn ports(fields: &YamlMappingReader<'_>) -> Vec<PortConfig> {
             port.publish_mode == PublishMode::Host,
         )
     };
-    all.sort_by_key(key);
+    all.dyn_sort_by_key(key);
     all.dedup();
     all
 }
@@ -353,5 +354,5 @@ fn dependencies(fields: &YamlMappingReader<'_>) -> BTreeMap<String, Dependency> 
         let condition = condition.unwrap_or_default();
         (name.clone(), Dependency { condition, is_required, position: member.key })
     };
-    fields.entries("depends_on").chain(fields.entries(portable::DEPENDS_ON)).map(read).collect()
+    fields.entries("depends_on").chain(fields.entries(portable::DEPENDS_ON)).map(read).collect_map()
 }

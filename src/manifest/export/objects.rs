@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use serde_json::{Value, json};
 use swarm_domain::ServiceSpec;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::Mount;
 use swarm_domain::network::VNI_OPTION;
 use swarm_domain::secret::SecretOrConfigSpec;
@@ -42,7 +43,7 @@ impl<'a> ObjectDeclarations<'a> {
             let data = base64::decode(config.extra.get("Data")?.as_str()?).ok()?;
             Some((first, (config, String::from_utf8(data).ok()?)))
         });
-        Self { stack, keys: BTreeMap::new(), sections: json!({}), inlined: inlined.collect() }
+        Self { stack, keys: BTreeMap::new(), sections: json!({}), inlined: inlined.collect_map() }
     }
 
     /// Makes a spec name the configs whose content is in the file as a file does. A deployment finds the version by the content.

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_domain::Labels;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::hook::{HookActionSpec, HookKind};
 
 use super::{probe, unused_fields};
@@ -22,7 +23,7 @@ pub(super) fn read(lifecycle: &YamlMappingReader<'_>, ports: &BTreeMap<String, u
         if let Some(http) = hook.nested("httpGet") {
             action.http =
                 probe::http_handler(&http, ports).map(|it| it.to_string()).unwrap_or_default();
-            action.headers = probe::headers(&http).into_iter().collect();
+            action.headers = probe::headers(&http).into_iter().collect_map();
             unused_fields::reject_unknown(&http);
         }
         if let Some(sleep) = hook.nested("sleep") {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::auxiliary::{AuxiliaryRole, AuxiliarySpec};
 use swarm_domain::container::registry::{DockerConfig, registry_of};
 use swarm_domain::container::{DnsConfig, RegistryAuth};
@@ -304,7 +305,7 @@ fn read_security(fields: &YamlMappingReader<'_>) -> PodSecurityContext {
         is_non_root: fields.flag("runAsNonRoot").unwrap_or_default(),
         groups: fields.texts("supplementalGroups"),
         fs_group: fields.number("fsGroup"),
-        sysctls: sysctls.collect(),
+        sysctls: sysctls.collect_map(),
     };
     fields.report_unconverted(unconverted::SECURITY_CONTEXT);
     fields.report_unconverted(unconverted::POD_SECURITY_CONTEXT);

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use serde_json::json;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::{FileTarget, Mount, MountKind};
 use swarm_domain::service::TaskTemplate;
 use swarm_domain::volume::host_path::HostPathType;
@@ -98,7 +99,7 @@ pub(super) fn read_all(
         unused_fields::reject_unknown(&fields);
         Some((name, volume))
     });
-    volumes.collect()
+    volumes.collect_map()
 }
 
 fn read(fields: &YamlMappingReader<'_>, pod: &PodContext<'_>) -> Option<PodVolume> {

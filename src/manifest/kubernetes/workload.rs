@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::probe::{MAX_SETTING_DURATION, ProbeKind, ProbeLabelSetting};
 use swarm_domain::labels::PROBE_READINESS;
 use swarm_domain::service::job::{JobLabelSetting, OverlapPolicy};
@@ -244,7 +245,7 @@ fn claim_templates(
         }
         Some((own, PodVolume::claim(volume)))
     });
-    claims.collect()
+    claims.collect_map()
 }
 
 /// Returns how many pods of a Deployment are replaced at a time, and whether the new ones start first.

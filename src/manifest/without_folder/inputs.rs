@@ -3,6 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::secret::masking::HIDDEN;
 
 use super::variables::{VariableResolver, VariableValue};
@@ -106,7 +107,7 @@ impl<'a, 'b> FolderInputs<'a, 'b> {
         let split = |line: &'a String| {
             line.split_once('=').map_or((line.as_str(), None), |(name, value)| (name, Some(value)))
         };
-        lines.map(split).collect()
+        lines.map(split).collect_map()
     }
 
     /// Sets the entries of `environment` that take their value from the shell, or whose value was masked.

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::{ContainerSpec, MountKind};
 use swarm_domain::stack::labels::LABEL_FILE_REPLICAS;
 use swarm_domain::{Labels, ServiceSpec};
@@ -95,7 +96,8 @@ fn match_text(
 /// Pairs the texts of a Compose service with the values in its running container.
 fn container_pairs(service: &YamlNode, container: &ContainerSpec) -> Vec<(String, String)> {
     let variables = container.env.iter().filter_map(|it| it.split_once('='));
-    let variables = variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+    let variables =
+        variables.map(|(name, value)| (name.to_owned(), value.to_owned())).collect_map();
     let mut pairs = mapping_pairs(service.get("environment"), &variables);
     pairs.extend(mapping_pairs(service.get("labels"), &container.labels));
     let text = |key| service.get(key).and_then(YamlNode::text);

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::collections::CollectMap as _;
+
 use super::super::desired::DesiredOverlayNetwork;
 use super::{FIRST_ROUTING_TABLE, KernelNetworkState, LinkOp};
 
@@ -59,7 +61,7 @@ pub(super) fn plan(
     ops: &mut Vec<LinkOp>,
 ) {
     let rules = present.iter().flat_map(|(name, it)| it.routing_rules().map(|rule| (rule, *name)));
-    let rules: BTreeMap<RoutingRule, &str> = rules.collect();
+    let rules: BTreeMap<RoutingRule, &str> = rules.collect_map();
     let route = |rule: &RoutingRule, name: &str| {
         let (table, bridge, is_ipv6) = (rule.table, name.to_owned(), rule.is_ipv6);
         ReturnRoute { table, bridge, is_ipv6 }

@@ -16,6 +16,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::nat::is_tunnel_address;
 use swarm_domain::network::tunnel::TunnelKey;
 use swarm_domain::node::assignment::OverlayPeer;
@@ -156,7 +157,7 @@ pub(crate) fn tunnel(
         let endpoint = |it: &OverlayPeer| it.nat.is_none().then(|| at(it, WIREGUARD_PORT_OFFSET));
         NatRelayConfig {
             at: SocketAddr::new(own.underlay_addr(), at(own, RELAY_PORT_OFFSET).port()),
-            nodes: known.map(|(key, it)| (key, endpoint(it))).collect(),
+            nodes: known.map(|(key, it)| (key, endpoint(it))).collect_map(),
         }
     });
     let (outer, max_mtu, announced) = (own.underlay_addr(), own.max_mtu(), own.next_key);

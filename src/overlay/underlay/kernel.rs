@@ -18,6 +18,7 @@ use rtnetlink::packet_core::{
     ParseableParametrized,
 };
 use rtnetlink::sys::{self, Socket, protocols::NETLINK_GENERIC};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
 use swarm_domain::network::tunnel::TunnelKey;
 
@@ -110,7 +111,7 @@ impl KernelWireGuardState {
                 peer_config.addr.filter(|addr| peer_config.is_next == rotated.contains(addr));
             PeerConfig { addr, ..peer_config.clone() }
         };
-        wanted.iter().map(|(key, peer_config)| (*key, settled(peer_config))).collect()
+        wanted.iter().map(|(key, peer_config)| (*key, settled(peer_config))).collect_map()
     }
 }
 
@@ -128,7 +129,7 @@ pub(super) fn reconcile(wanted: &TunnelConfig) -> Result<PeerStatsByKey, Error> 
         write(&change)?;
         read()?
     };
-    Ok(known.peers.into_iter().map(|(key, peer)| (key, peer.stats)).collect())
+    Ok(known.peers.into_iter().map(|(key, peer)| (key, peer.stats)).collect_map())
 }
 
 fn read() -> Result<KernelWireGuardState, Error> {

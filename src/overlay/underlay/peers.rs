@@ -9,6 +9,7 @@ use boringtun::noise::handshake::parse_handshake_anon;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Packet, Tunn, TunnResult};
 use boringtun::x25519::{PublicKey, StaticSecret};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
 use swarm_domain::network::tunnel::TunnelKey;
 
@@ -216,6 +217,6 @@ impl TunnelPeers {
             let link = peer.lock();
             WireGuardPeerStats { at: link.at, received: link.received }
         };
-        self.by_key.iter().map(|(key, peer)| (*key, sign(peer))).collect()
+        self.by_key.iter().map(|(key, peer)| (*key, sign(peer))).collect_map()
     }
 }

@@ -8,6 +8,7 @@ use std::time::Duration;
 use boringtun::noise::rate_limiter::RateLimiter;
 use boringtun::noise::{Tunn, TunnResult};
 use boringtun::x25519::PublicKey;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::tunnel::TunnelKey;
 
 use super::peers::{LocalKeyPair, is_for, mac_verifier};
@@ -85,7 +86,7 @@ impl RelayTable {
     /// Returns the public endpoints from which nodes have registered at the NAT relay.
     pub(super) fn seen(&self) -> BTreeMap<TunnelKey, SocketAddr> {
         let seen = self.nodes.iter().filter_map(|(key, node)| Some((*key, node.seen?)));
-        seen.collect()
+        seen.collect_map()
     }
 
     /// Decides what to do with a packet. A reply of the relay itself is written to `response`.

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use arc_swap::ArcSwap;
+use swarm_domain::collections::CollectMap as _;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::rustls::pki_types::pem::PemObject as _;
 use tokio_rustls::rustls::pki_types::{CertificateDer, PrivateKeyDer};
@@ -65,7 +66,7 @@ impl CertificateResolver {
             }
         }
         self.by_name
-            .store(Arc::new(by_name.into_iter().map(|(name, (_, key))| (name, key)).collect()));
+            .store(Arc::new(by_name.into_iter().map(|(name, (_, key))| (name, key)).collect_map()));
         errors
     }
 

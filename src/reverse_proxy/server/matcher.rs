@@ -8,6 +8,7 @@ use std::sync::Arc;
 use http::request::Parts;
 use ipnet::IpNet;
 use regex_automata::meta::Regex;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::route::{
     Middleware, Route, RouteBackendPool, RouteRule, RouteTable, candidate_names,
 };
@@ -112,7 +113,7 @@ impl RouteIndex {
         let all = || 0..routes.len();
         let by_host =
             named.iter().map(|host| ((*host).clone(), all().filter(|at| fits(host, at)).collect()));
-        let by_host = by_host.collect();
+        let by_host = by_host.collect_map();
         let any_host = all().filter(|at| hosts[*at].is_none()).collect();
         (Self { routes, by_host, any_host, pools: table.pools.clone() }, errors)
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::network::traffic::RequestPolicy;
 use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
 use swarm_domain::route::RouteBackendPool;
@@ -336,7 +337,7 @@ impl BackendPool {
         };
         let mut point = mix_bits(bits) % total;
         let mut weights: Vec<u32> = self.members.iter().map(|(_, weight)| *weight).collect();
-        weights.sort_unstable();
+        weights.dyn_sort();
         weights.into_iter().find(|weight| match point.checked_sub(u64::from(*weight)) {
             Some(rest) => {
                 point = rest;

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
 
 use super::metrics::{MetricsRegistry, RouteMetrics};
@@ -40,7 +41,7 @@ impl ServicePortIndex {
         let compiled = Arc::new(CompiledServicePort {
             name: name.to_owned(),
             protocol: port.protocol,
-            callers: callers.collect(),
+            callers: callers.collect_map(),
         });
         self.0.extend(port.vips.iter().map(|vip| ((*vip, port.port), Arc::clone(&compiled))));
     }

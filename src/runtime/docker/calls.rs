@@ -11,6 +11,7 @@ use std::time::Duration;
 use bollard::models::ExecConfig;
 use futures::future::BoxFuture;
 use swarm_domain::cluster_image::ContentDigest;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::container::hook::HookCommand;
 use swarm_domain::node::Description;
@@ -129,7 +130,7 @@ impl Runtime for DockerRuntime {
                 .flat_map(|it| &it.labels)
                 .filter_map(|it| spec::task_of(it.iter()))
                 .collect();
-            tasks.sort();
+            tasks.dyn_sort();
             tasks.dedup();
             Ok(tasks)
         })

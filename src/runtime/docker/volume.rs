@@ -3,6 +3,7 @@
 use bollard::models::VolumeScopeEnum;
 use bollard::query_parameters as query;
 use swarm_domain::Labels;
+use swarm_domain::collections::CollectMap as _;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs::Permissions;
@@ -19,7 +20,7 @@ impl DockerRuntime {
     /// The options of a volume, if it belongs to the `local` driver.
     pub(super) async fn inspect_volume(&self, name: &str) -> Result<Option<Labels>, Error> {
         let found = self.find_volume(name).await?.filter(|volume| volume.driver == "local");
-        Ok(found.map(|volume| volume.options.into_iter().collect()))
+        Ok(found.map(|volume| volume.options.into_iter().collect_map()))
     }
 
     async fn find_volume(&self, name: &str) -> Result<Option<Volume>, Error> {
@@ -52,7 +53,7 @@ impl DockerRuntime {
         let volumes = listed.into_iter().map(|volume| EngineVolume {
             name: volume.name,
             driver: volume.driver,
-            options: volume.options.into_iter().collect(),
+            options: volume.options.into_iter().collect_map(),
             is_global: volume.scope == Some(VolumeScopeEnum::GLOBAL),
             mountpoint: volume.mountpoint.into(),
         });

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use bollard::models::{ContainerCreateBody, MountVolumeOptions};
 use swarm_domain::admission::{MountAccess, mounted_path, volume_path};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::{Mount, MountKind};
 use swarm_domain::volume::host_path::{HostPathOptions, HostPathType};
 use swarm_domain::volume::{LABEL_WRITABLE, subpath};
@@ -102,7 +103,7 @@ pub fn writable_mounts(body: &ContainerCreateBody) -> BTreeMap<String, u32> {
         let labels = mount.volume_options.as_ref()?.labels.as_ref()?;
         Some((mount.target.clone()?, labels.get(LABEL_WRITABLE)?.parse().ok()?))
     });
-    wanted.collect()
+    wanted.collect_map()
 }
 
 /// The volume mounts of a task's containers, each with the name of its volume after template expansion.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use swarm_api_types::service_detail::{ServiceCanaryRow, ServiceMountRow};
 use swarm_app::Caller;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::Mount;
 use swarm_domain::network::rule::RulePeer;
 use swarm_domain::{Service, ServiceSpec};
@@ -49,7 +50,7 @@ pub(super) fn network_rules(state: &State, caller: &Caller, service: &Service) -
             rules.filter(|it| owner.id == service.id || is_named(&it.from) || is_named(&it.to));
         found.extend(rules.map(|rule| rule.to_string()));
     }
-    found.sort();
+    found.dyn_sort();
     found.dedup();
     found
 }

@@ -4,6 +4,7 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
 use swarm_api_types::service_detail::{ServiceTaskRow, TaskRowRole};
+use swarm_domain::collections::{CollectMap as _, DynSort as _};
 use swarm_domain::task::Slot;
 use swarm_domain::task::exit_status::ProcessExit;
 use swarm_domain::{Service, Task};
@@ -13,7 +14,7 @@ use swarm_state::State;
 /// Returns the tasks that should run, by slot, followed by the ended ones, newest first.
 pub(super) fn of_service(state: &State, service: &Service) -> Vec<ServiceTaskRow> {
     let mut tasks: Vec<_> = state.tasks_of(service.id).collect();
-    tasks.sort_by_key(|task| {
+    tasks.dyn_sort_by_key(|task| {
         (!task.is_live(), task.is_live().then_some(task.slot), Reverse(task.meta.created_at))
     });
     tasks.into_iter().map(|task| row(state, service, task)).collect()
@@ -23,7 +24,7 @@ pub(super) fn of_service(state: &State, service: &Service) -> Vec<ServiceTaskRow
 pub(super) fn images(state: &State, service: &Service) -> BTreeMap<u64, String> {
     let numbers = state.tasks_of(service.id).map(|task| task.spec).chain([service.current]);
     let versions = numbers.filter_map(|number| state.spec(service.id, number));
-    versions.map(|it| (it.number, it.spec.task_template.container_spec.image.clone())).collect()
+    versions.map(|it| (it.number, it.spec.task_template.container_spec.image.clone())).collect_map()
 }
 
 fn row(state: &State, service: &Service, task: &Task) -> ServiceTaskRow {

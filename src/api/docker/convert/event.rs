@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde_json::json;
 use swarm_app::Caller;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::Description;
 use swarm_domain::task::eviction::EvictionReason;
 use swarm_domain::{Labels, Network, Node, Service, Timestamp};
@@ -96,7 +97,7 @@ pub(crate) fn eviction_events(batch: &[Event], state: &State) -> Vec<ApiEventMes
             attributes.push(("preemptor.id", by.to_string()));
         }
         let attributes =
-            attributes.into_iter().map(|(key, value)| (key.to_owned(), value)).collect();
+            attributes.into_iter().map(|(key, value)| (key.to_owned(), value)).collect_map();
         let id = service.id.to_string();
         Some(ApiEventMessage { kind: "service", action: "evict", id, attributes, at, labels })
     });

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use serde_json::{Map, Value};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::device::HeldDevice;
 use swarm_domain::node::{Description, Membership, Reachability};
 use swarm_domain::{Cluster, Node, NodeId};
@@ -38,7 +39,9 @@ impl NodeConverter {
         };
         let with_devices = state.nodes.values().filter(|node| !node.devices().is_empty());
         Self {
-            held_devices: with_devices.map(|node| (node.id, state.held_devices(node.id))).collect(),
+            held_devices: with_devices
+                .map(|node| (node.id, state.held_devices(node.id)))
+                .collect_map(),
             leadership,
             trust: cluster.map_or(0, |cluster| cluster.trust.generation),
             tls_info: cluster.map(now),

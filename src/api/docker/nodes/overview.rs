@@ -9,6 +9,7 @@ use swarm_api_types::nodes::{
 };
 use swarm_app::nodes::NodeSpecPatch;
 use swarm_app::{Caller, lookup};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::usage::{Disk, NodeUsage, UsageQuery, UsageReportKind};
 use swarm_domain::{Node, NodeId, TaskState};
 use swarm_health::raised_alarms_of_node;
@@ -76,7 +77,8 @@ impl<'a> NodeSummaryBuilder<'a> {
         caller: &'a Caller,
         query: &UsageQuery,
     ) -> Self {
-        let usage = ctx.deps.usage.usage(query).await.into_iter().map(|it| (it.node, it)).collect();
+        let usage =
+            ctx.deps.usage.usage(query).await.into_iter().map(|it| (it.node, it)).collect_map();
         let mut check = alarms::check(ctx);
         check.keep_visible_alarms(caller);
         Self { read, caller, check, usage }

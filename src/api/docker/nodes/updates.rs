@@ -9,6 +9,7 @@ use swarm_api_types::nodes::{
 };
 use swarm_app::nodes::{self, NodeSpecPatch};
 use swarm_app::{Caller, lookup};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::task::Slot;
 use swarm_state::View;
 use swarm_state::scheduling::drain::TaskRelocation;
@@ -73,7 +74,7 @@ fn rows(
     mut relocations: Vec<TaskRelocation>,
 ) -> Vec<TaskRelocationRow> {
     relocations.retain(|it| caller.sees_service(view, it.task.service));
-    relocations.sort_by_key(|it| {
+    relocations.dyn_sort_by_key(|it| {
         (it.outcome, view.service(it.task.service).map(|it| &it.name), it.task.slot)
     });
     let row = |TaskRelocation { task, outcome, destination, reason }| {

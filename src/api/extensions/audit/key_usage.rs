@@ -9,6 +9,7 @@ use swarm_api_types::audit::{KeyUsageResponse, RecordedKeyUse};
 use swarm_app::accounts::access;
 use swarm_domain::Timestamp;
 use swarm_domain::access::audit::{AuditEvent, AuditRecord};
+use swarm_domain::collections::CollectMap as _;
 
 use super::search::unreadable;
 use crate::context::HandlerContext;
@@ -54,7 +55,7 @@ pub(crate) async fn list(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let keys = access(&read.view).accounts.into_iter().flat_map(|account| account.keys);
-    let wanted = keys.map(|key| (key.id().to_owned(), key.from)).collect();
+    let wanted = keys.map(|key| (key.id().to_owned(), key.from)).collect_map();
     let search = KeyUsageSearch { wanted, ..KeyUsageSearch::default() };
     let log = ctx.app.dispatcher()?.audit();
     let done = log.search(read.view.clone(), search, KeyUsageSearch::visit).await;

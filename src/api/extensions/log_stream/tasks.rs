@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_api_types::logs::{LogEvent, LogLineMessage, OutputStreamName};
 use swarm_app::Caller;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::Reachability;
 use swarm_domain::task::Slot;
 use swarm_domain::task::log_filter::ENGINE_LINE_PART_BYTES;
@@ -123,7 +124,7 @@ impl LoggedTasks {
     fn add_new_tasks(&mut self, state: &State, changes: &mut LoggedTaskChanges) {
         let mut new = self.target.tasks(state, &self.caller);
         new.retain(|task| !self.tasks.contains_key(&task.id) && !self.omitted.contains(&task.id));
-        new.sort_by_key(|task| Reverse((task.may_run(), task.meta.created_at)));
+        new.dyn_sort_by_key(|task| Reverse((task.may_run(), task.meta.created_at)));
         let running = self.tasks.keys().filter_map(|id| state.task(*id)).filter(|it| it.may_run());
         let omitted = new.split_off(MAX_TASKS.saturating_sub(running.count()).min(new.len()));
         if self.omitted.is_empty() && !omitted.is_empty() {

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use swarm_app::authorization::{self, PermissionScope, ResourceKind};
 use swarm_domain::access::{Account, NO_LABELS, Permission};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::secret::masking::{HIDDEN, masked_label, masked_variable};
 use swarm_domain::{Labels, ServiceId};
 use swarm_state::State;
@@ -146,7 +147,9 @@ fn labels(state: &State, kind: ResourceKind, item: &Value) -> Option<Labels> {
     let text = |pointer: &str| item.pointer(pointer).and_then(Value::as_str);
     let labelled = |pointer: &str| {
         let labels = item.pointer(pointer).and_then(Value::as_object).into_iter().flatten();
-        labels.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
+        labels
+            .filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned())))
+            .collect_map()
     };
     match kind {
         ResourceKind::Service | ResourceKind::Secret | ResourceKind::Config => {

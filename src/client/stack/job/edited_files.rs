@@ -7,6 +7,7 @@ use swarm_api_types::stack_jobs::{
     KeptStackInput, KeptStackInputKind, StackFileMessage, StackPlanResponse, StackVariable,
     StackVariableSource,
 };
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::secret::masking::is_credential_name;
 use swarm_domain::stack::{DeployFile, DeployNumber, DeploySource, StackSnapshot};
 use swarm_manifest::without_folder::{self, DeployedStack, VariableValue};
@@ -120,8 +121,7 @@ async fn reproduced_services(
     let is_unknown = |name: &String| {
         stored.variables.get(name).is_some_and(|it| !matches!(it.0, VariableValue::Deployed(_)))
     };
-    let given: BTreeMap<_, _> =
-        given.clone().into_iter().filter(|(name, _)| is_unknown(name)).collect();
+    let given = given.clone().into_iter().filter(|(name, _)| is_unknown(name)).collect_map();
     if !given.is_empty() {
         stored = without_folder::convert(deployed, deployed.files, &given);
     }

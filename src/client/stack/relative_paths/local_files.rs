@@ -5,6 +5,7 @@ use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context as _, bail, ensure};
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::MAX_CONFIG_BYTES;
 use swarm_domain::volume::image_mount::{
     MAX_IMAGE_MOUNT_BYTES, MAX_IMAGE_MOUNT_DEPTH, MAX_IMAGE_MOUNT_ENTRIES,
@@ -182,7 +183,7 @@ impl UploadListing {
         let children = children.take(MAX_IMAGE_MOUNT_ENTRIES + EXCLUDED_NAMES.len() + 1);
         let names: io::Result<Vec<_>> = children.map(|it| Ok(it?.file_name())).collect();
         let mut names = names.with_context(unreadable)?;
-        names.sort();
+        names.dyn_sort();
         for name in names {
             let local = directory.join(&name);
             let Some(name) = name.to_str() else {

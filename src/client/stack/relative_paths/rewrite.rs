@@ -2,6 +2,7 @@
 
 use serde_json::json;
 use swarm_domain::Labels;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::{ContainerSpec, FileTarget, Mount, MountKind};
 use swarm_manifest::{NAMESPACE, Stack, StackSecretOrConfig, StackService};
 use swarm_values::files::SecretOrConfigRef;
@@ -67,8 +68,9 @@ pub(super) fn replace(stack: &mut Stack, decision: &PathDecision, replacement: &
                 container.mounts.insert(index, Mount::of_image(reference.clone(), subpath, target));
             }
             PathReplacement::Volume => {
-                let extra =
-                    [("VolumeOptions".to_owned(), json!({"Labels": labels}))].into_iter().collect();
+                let extra = [("VolumeOptions".to_owned(), json!({"Labels": labels}))]
+                    .into_iter()
+                    .collect_map();
                 let (kind, source) = (MountKind::Volume, name.clone());
                 let mut mount = Mount { kind, source, target, read_only, extra };
                 if decision.owner != decision.path {

@@ -6,6 +6,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{bail, ensure};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::{Format, ServiceSpec};
 
 use super::{deploy_number, keep_job};
@@ -70,7 +71,7 @@ pub(in crate::stack) fn undo_plan(
             deploy_number(&service.spec) == last
         }
     });
-    let networks = present.networks.iter().map(|it| (&*it.id, &*it.name)).collect();
+    let networks = present.networks.iter().map(|it| (&*it.id, &*it.name)).collect_map();
     let steps = of_last.map(|service| step(service, last, &networks));
     let jobs = jobs.into_iter().filter(|job| deploy_number(&job.spec) == last);
     let steps = steps.chain(jobs.map(|job| Ok(keep_job(&undo_step(job)))));

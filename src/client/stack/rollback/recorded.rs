@@ -9,6 +9,7 @@ use anyhow::ensure;
 use serde_json::json;
 use swarm_api_types::stack_history::StackSnapshotResponse;
 use swarm_domain::ServiceSpec;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::DEPENDS_ON;
 use swarm_domain::stack::labels::{
     LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_PREVIOUS_AUTOSCALE,
@@ -86,7 +87,7 @@ pub fn restore_plan(
 ) -> StackPlan {
     let deploy = plan::next_deploy_number(&present.services);
     let existing: BTreeMap<&str, &reply::ApiService> =
-        present.services.iter().map(|it| (it.spec.name.as_str(), it)).collect();
+        present.services.iter().map(|it| (it.spec.name.as_str(), it)).collect_map();
     let removal = |name: &str| PlanStep {
         present: existing.get(name).map(|it| (it.id.clone(), 0)),
         ..PlanStep::new(ObjectKind::Service, name, PlanAction::Remove)

@@ -9,6 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 
 use super::{RequestPolicy, ServiceTraffic};
+use crate::collections::CollectMap as _;
 use crate::network::DualStackSubnets;
 use crate::network::endpoint::EndpointSet;
 use crate::network::rule::{ConnectionPeer, ProtectedDestinations, decide};
@@ -82,7 +83,7 @@ impl AssignmentSet {
                     port,
                     protocol,
                     policy: traffic.settings.policy,
-                    callers: callers.collect(),
+                    callers: callers.collect_map(),
                     destinations,
                 });
             }

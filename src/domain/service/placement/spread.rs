@@ -7,6 +7,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::{label_value, spread_key};
+use crate::collections::DynSort as _;
 use crate::labels::SPREAD;
 use crate::{Labels, Node, ServiceSpec};
 
@@ -110,7 +111,7 @@ pub fn levels(spec: &ServiceSpec, constraints: &[SpreadConstraint]) -> Vec<Strin
             keys.push(constraint.key.clone());
         }
     }
-    keys.sort_by_key(|key| key == HOSTNAME_KEY);
+    keys.dyn_sort_by_key(|key| key == HOSTNAME_KEY);
     keys
 }
 

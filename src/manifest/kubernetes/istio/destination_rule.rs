@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use swarm_domain::Labels;
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::traffic::RequestPolicy;
 
 use super::super::object::KubeObject;
@@ -55,7 +56,7 @@ pub(super) fn read<'a>(
         subset.report_unread(unconverted::NONE);
         entry
     });
-    let subsets = subsets.collect();
+    let subsets = subsets.collect_map();
     let policy = spec.nested("trafficPolicy").map_or_else(default_policy, |it| read_policy(&it));
     spec.report_unread(unconverted::SPEC);
     unused_fields::reject_unknown(&object.fields);

@@ -1,5 +1,7 @@
 //! Resolves the `parentRefs` of an `HTTPRoute` to the listeners of Gateways.
 
+use swarm_domain::collections::DynSort as _;
+
 use super::super::object::KubeObject;
 use super::super::unused_fields;
 use super::model::EntryPoints;
@@ -51,7 +53,7 @@ pub(super) fn listeners(
     if found.entry_points == EntryPoints::default() {
         found.entry_points.https = true;
     }
-    found.hosts.sort();
+    found.hosts.dyn_sort();
     found.hosts.dedup();
     found
 }

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use swarm_domain::collections::CollectMap as _;
+
 use super::super::object::KubeObject;
 use super::super::unused_fields;
 use super::super::workload::Workload;
@@ -155,7 +157,7 @@ impl RouteBuilder<'_> {
             highest.map(|highest| ("priority".to_owned(), (highest + 1).to_string()))
         };
         let route = |route: &HttpRoute| HttpRoute {
-            router: priority(&route.host).into_iter().collect(),
+            router: priority(&route.host).into_iter().collect_map(),
             host: route.host.clone(),
             path: PathMatch::Exact("/".to_owned()),
             entry_points: route.entry_points,

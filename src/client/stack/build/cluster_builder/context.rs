@@ -5,6 +5,7 @@ use std::io::{self, Write};
 use std::path::Path;
 
 use anyhow::{Context as _, bail};
+use swarm_domain::collections::DynSort as _;
 use swarm_manifest::{BuildContext, BuildSpec, DockerfileSource};
 use tar::{Builder, Header, HeaderMode};
 
@@ -115,7 +116,7 @@ impl<'a> BuildContextFiles<'a> {
     ) -> io::Result<()> {
         let entries = fs::read_dir(self.directory.join(relative))?;
         let mut entries = entries.collect::<io::Result<Vec<_>>>()?;
-        entries.sort_by_key(fs::DirEntry::file_name);
+        entries.dyn_sort_by_key(fs::DirEntry::file_name);
         for entry in entries {
             let (name, metadata) = (relative.join(entry.file_name()), entry.metadata()?);
             let text = name.to_string_lossy();
