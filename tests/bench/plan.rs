@@ -1,4 +1,5 @@
-//! Measures the time of a planner pass: `cargo bench --profile dist --bench plan` prints tables, those whose titles contain the given words.
+//! Measures the time of a planner pass: `cargo bench --profile dist --bench plan` prints tables, those whose
+//! titles contain the given words.
 //!
 //! Goals: at least 2,000,000 placements of one service per second on a fast core, 300,000 where each service has constraints
 //! of its own, and a pass with one change that costs the same whatever the number of services.
