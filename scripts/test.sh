@@ -36,15 +36,15 @@ lint() { install_cargo_tool deny; ./scripts/check.sh lint; }
 builds() { ./scripts/check.sh builds; }
 gate() { lint; builds; }
 unit() {
-    local skip=()
-    ! tier short || skip=(--skip more_seeds::)
     # With a fixed seed, only a change can make a property test fail.
     export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-20261121}
     # The tests of a real engine are left to the stage that has one.
     if install_cargo_tool nextest; then
-        nextest --locked --workspace "${UNIT_TESTS[@]}" --status-level slow -E 'not (binary(=it) & test(/^(engine|agent)::/))' -- "${skip[@]}"
+        # Some tests wait, so one more runs than there are cores.
+        nextest --locked --workspace "${UNIT_TESTS[@]}" --status-level slow --test-threads $(($(nproc) + 1)) \
+            -E 'not (binary(=it) & test(/^(engine|agent)::/))'
     else
-        cargo test --locked --workspace --lib --test fuzz --test operator --test scenarios --test tidy -- "${skip[@]}"
+        cargo test --locked --workspace --lib --test fuzz --test operator --test scenarios --test tidy
         cargo test --locked --workspace --test it -- --skip engine:: --skip agent::
     fi
 }
@@ -63,7 +63,7 @@ sim() {
     fi
     cargo test --locked --workspace --quiet --test sim -- --skip a_big_cluster --nocapture "$@"
 }
-seeds() { sim; cargo test --locked --workspace --quiet --test operator -- more_seeds::; }
+seeds() { sim; cargo test --locked --workspace --quiet --test operator; }
 engine() { with_engine cargo test --locked --workspace --quiet --test it -- --test-threads=1 engine:: agent::; }
 
 # With these lists, nextest needs no lock of cargo's, so that the end-to-end tests run while cargo builds something else.

@@ -164,5 +164,5 @@ fn sequence_with_webhooks(seed: u64) -> Vec<Command> {
 
 #[test]
 fn no_command_stores_a_spec_that_the_webhooks_have_not_admitted() {
-    check_sequences(super::chosen_seeds().unwrap_or(SEEDS), sequence_with_webhooks);
+    check_sequences(super::select_seeds(SEEDS), sequence_with_webhooks);
 }

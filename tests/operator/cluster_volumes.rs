@@ -237,8 +237,7 @@ async fn play(seed: u64) -> usize {
 
 #[test]
 fn no_sequence_of_commands_shares_or_leaks_a_cluster_volume() {
-    let forced: usize =
-        super::chosen_seeds().unwrap_or(SEEDS).map(|seed| block_on(play(seed))).sum();
+    let forced: usize = super::select_seeds(SEEDS).map(|seed| block_on(play(seed))).sum();
     assert!(forced > 0, "no sequence takes a volume from a lost host");
 }
 

@@ -354,7 +354,8 @@ fn no_sequence_of_a_deployers_requests_changes_another_stack() {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder.enable_all().start_paused(true).build().unwrap().block_on(play(seed))
     };
-    let successes: usize = SEEDS.map(run).sum();
+    let seeds = super::select_seeds(SEEDS);
+    let successes: usize = seeds.clone().map(run).sum();
     // A product that refuses everything changes no other stack either.
-    assert!(successes * 5 > SEEDS.count() * REQUESTS_PER_SEED, "only {successes} requests succeed");
+    assert!(successes * 5 > seeds.count() * REQUESTS_PER_SEED, "only {successes} requests succeed");
 }

@@ -176,7 +176,7 @@ async fn play(seed: u64) -> usize {
 
 #[test]
 fn no_sequence_of_commands_shares_or_leaks_a_gpu() {
-    let seeds = super::chosen_seeds().unwrap_or(SEEDS);
+    let seeds = super::select_seeds(SEEDS);
     let commands = seeds.clone().count() * COMMANDS_PER_SEED;
     let successes: usize = seeds.map(|seed| block_on(play(seed))).sum();
     assert!(successes * 2 > commands, "only {successes} of {commands} commands succeed");

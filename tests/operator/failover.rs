@@ -16,7 +16,7 @@ use super::hosts::{HOSTS, World, host_id};
 use super::oracle::Standing;
 use super::stack::{ServiceFile, ServiceMode, ServiceOption};
 
-/// The seeds of the sequences with failover.
+/// The seeds of the sequences with failover. Few of them reach one, so every tier plays all.
 const SEEDS: std::ops::Range<u64> = 0..30;
 /// The maximum age of a standby copy, which is the default for the interval of the labels and of the command.
 const MAX_AGE: Duration = Duration::from_secs(60);

@@ -184,7 +184,7 @@ async fn play(seed: u64) {
 
 #[test]
 fn every_commit_is_tried_once_and_none_while_the_stack_is_paused() {
-    for seed in super::chosen_seeds().unwrap_or(SEEDS) {
+    for seed in super::select_seeds(SEEDS) {
         let mut builder = tokio::runtime::Builder::new_current_thread();
         builder.enable_all().start_paused(true).build().unwrap().block_on(play(seed));
     }

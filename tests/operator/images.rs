@@ -240,7 +240,7 @@ impl Operator {
 #[tokio::test(start_paused = true)]
 async fn no_image_that_a_service_or_a_rollback_needs_is_removed() {
     let mut succeeded = Vec::new();
-    for seed in super::chosen_seeds().unwrap_or(SEEDS) {
+    for seed in super::select_seeds(SEEDS) {
         let (operator, random) = (Operator::new(seed).await, &mut Random(seed));
         let mut transcript = vec![format!("seed {seed}")];
         for _ in 0..COMMANDS_PER_SEED {

@@ -114,7 +114,7 @@ fn with_migration(mut commands: Vec<Command>) -> Vec<Command> {
 
 #[test]
 fn imported_replicas_keep_their_nodes_and_their_data() {
-    let seeds = super::chosen_seeds().unwrap_or(SEEDS);
+    let seeds = super::select_seeds(SEEDS);
     let count = seeds.end - seeds.start;
     assert_eq!(
         check_sequences(seeds, |seed| with_migration(sequence(seed))).get("migrate"),
@@ -124,7 +124,7 @@ fn imported_replicas_keep_their_nodes_and_their_data() {
 
 #[test]
 fn imported_replicas_keep_their_data_through_a_restore_of_the_cluster() {
-    let seeds = super::chosen_seeds().unwrap_or(RESTORE_SEEDS);
+    let seeds = super::select_seeds(RESTORE_SEEDS);
     assert!(
         check_sequences(seeds, |seed| with_migration(sequence_with_restore(seed)))
             .contains_key("migrate")

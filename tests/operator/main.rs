@@ -54,7 +54,7 @@ use std::time::Duration;
 use self::commands::{Command, sequence};
 use self::player::Operator;
 
-const SEEDS: Range<u64> = 0..100;
+const SEEDS: Range<u64> = 0..400;
 /// Seeds beyond [`SEEDS`] whose sequences reach rare cases, one for each. They run with the default seeds.
 const RARE_SEEDS: [u64; 23] = [
     1245, 1272, 2295, 4003, 4095, 4511, 4708, 5032, 7491, 11482, 12521, 16313, 25984, 31784, 37509,
@@ -125,6 +125,13 @@ fn chosen_seeds() -> Option<Range<u64>> {
     Some(first.parse().unwrap()..end.parse().unwrap())
 }
 
+/// The seeds that the user has chosen, or else a test's own, of which the short tier plays the first quarter.
+fn select_seeds(all: Range<u64>) -> Range<u64> {
+    let is_short_tier = std::env::var("SWARM_TEST_TIER").as_deref() == Ok("short");
+    let end = if is_short_tier { all.start + (all.end - all.start).div_ceil(4) } else { all.end };
+    chosen_seeds().unwrap_or(all.start..end)
+}
+
 /// Plays the sequences of some seeds, and panics if any breaks a rule. Returns how often each kind of command succeeded.
 fn check_sequences(
     seeds: impl Iterator<Item = u64>,
@@ -158,26 +165,13 @@ fn check_sequences(
 #[test]
 fn no_sequence_of_ordinary_commands_loses_data() {
     let rare = RARE_SEEDS.into_iter().filter(|_| chosen_seeds().is_none());
-    let successes = check_sequences(chosen_seeds().unwrap_or(SEEDS).chain(rare), sequence);
+    let seeds = select_seeds(SEEDS);
+    let enough = (seeds.end - seeds.start).div_ceil(80);
+    let successes = check_sequences(seeds.chain(rare), sequence);
     if chosen_seeds().is_none() {
         // A product that refuses everything loses no data either.
         for kind in ["move", "copy", "use", "detach", "backup", "restore", "prune", "canary"] {
-            assert!(successes.get(kind) >= Some(&5), "{kind} rarely succeeds: {successes:?}");
+            assert!(successes.get(kind) >= Some(&enough), "{kind} rarely succeeds: {successes:?}");
         }
-    }
-}
-
-/// The short tier leaves this module out.
-mod more_seeds {
-    use super::{SEEDS, check_sequences, sequence};
-
-    #[test]
-    fn seeds_up_to_250_lose_no_data() {
-        check_sequences(SEEDS.end..250, sequence);
-    }
-
-    #[test]
-    fn seeds_up_to_400_lose_no_data() {
-        check_sequences(250..400, sequence);
     }
 }

@@ -82,7 +82,7 @@ fn sequence_with_one_offs(seed: u64) -> Vec<Command> {
 
 #[test]
 fn one_off_tasks_use_only_current_data_and_are_removed() {
-    let seeds = super::chosen_seeds().unwrap_or(SEEDS);
+    let seeds = super::select_seeds(SEEDS);
     let count = seeds.end - seeds.start;
     let successes = check_sequences(seeds.chain([RARE_SEED]), sequence_with_one_offs);
     assert!(successes.get("run") >= Some(&count), "one-off tasks rarely start: {successes:?}");

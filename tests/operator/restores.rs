@@ -21,7 +21,7 @@ use super::failover::with_option;
 use super::hosts::{HOSTS, host_id, host_name};
 use super::oracle::Standing;
 use super::stack::{Access, ServiceFile, ServiceMode, ServiceOption, random_stack};
-use super::{Operator, check_sequences, chosen_seeds};
+use super::{Operator, check_sequences, chosen_seeds, select_seeds};
 
 const RESTORE_SEEDS: std::ops::Range<u64> = 0..40;
 /// Seeds beyond [`RESTORE_SEEDS`] whose sequences reach rare cases, one for each.
@@ -336,7 +336,7 @@ fn sequence_with_partitions(seed: u64) -> Vec<Command> {
 
 #[test]
 fn no_task_starts_on_old_data_after_a_restore_of_the_cluster() {
-    let seeds = chosen_seeds().unwrap_or(RESTORE_SEEDS);
+    let seeds = select_seeds(RESTORE_SEEDS);
     let count = seeds.end - seeds.start;
     let rare = RARE_RESTORE_SEEDS.into_iter().filter(|_| chosen_seeds().is_none());
     let successes = check_sequences(seeds.chain(rare), sequence_with_restore);
@@ -348,5 +348,5 @@ fn no_task_starts_on_old_data_after_a_restore_of_the_cluster() {
 
 #[test]
 fn no_partition_loses_data() {
-    check_sequences(chosen_seeds().unwrap_or(PARTITION_SEEDS), sequence_with_partitions);
+    check_sequences(select_seeds(PARTITION_SEEDS), sequence_with_partitions);
 }

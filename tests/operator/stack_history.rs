@@ -117,7 +117,7 @@ fn sequence_with_rollbacks(seed: u64) -> Vec<Command> {
 
 #[test]
 fn no_rollback_to_a_recorded_deployment_loses_data() {
-    let seeds = super::chosen_seeds().unwrap_or(SEEDS);
+    let seeds = super::select_seeds(SEEDS);
     let count = seeds.end - seeds.start;
     let successes = check_sequences(seeds, sequence_with_rollbacks);
     assert!(successes.get("rollback") >= Some(&count), "rollbacks rarely succeed: {successes:?}");
