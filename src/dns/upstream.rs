@@ -9,7 +9,6 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
-use swarm_domain::collections::DynSort as _;
 use swarm_env::{Env, Instant, ResolverConfig};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpStream, UdpSocket};
@@ -131,7 +130,7 @@ impl UpstreamForwarder {
     fn prefer(&self, server: SocketAddr) {
         let mut cache = self.cache.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some((_, servers)) = &mut *cache {
-            servers.primary.dyn_sort_by_key(|other| *other != server);
+            servers.primary.sort_by_key(|other| *other != server);
         }
     }
 }

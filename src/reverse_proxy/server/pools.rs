@@ -5,7 +5,6 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 use std::time::Duration;
 
-use swarm_domain::collections::DynSort as _;
 use swarm_domain::network::traffic::RequestPolicy;
 use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
 use swarm_domain::route::RouteBackendPool;
@@ -337,7 +336,7 @@ impl BackendPool {
         };
         let mut point = mix_bits(bits) % total;
         let mut weights: Vec<u32> = self.members.iter().map(|(_, weight)| *weight).collect();
-        weights.dyn_sort();
+        weights.sort_unstable();
         weights.into_iter().find(|weight| match point.checked_sub(u64::from(*weight)) {
             Some(rest) => {
                 point = rest;
