@@ -21,7 +21,8 @@ lint() {
     echo "== no test code in the program"
     features=$(cargo tree --locked --edges normal --prefix none --format '{p} {f}')
     if echo "$features" | grep '^swarm.*test-util'; then echo "enable test-util only in [dev-dependencies]" >&2; exit 1; fi
-    echo "== architecture"; cargo test --locked --quiet --workspace --test tidy
+    # test.sh runs these with the unit tests.
+    builds_with_lints || { echo "== architecture"; cargo test --locked --quiet --workspace --test tidy; }
     echo "== dependencies"
     if cargo deny --version >/dev/null 2>&1; then
         cargo deny --log-level error check bans licenses sources

@@ -29,7 +29,8 @@ tier() { [ "$SWARM_TEST_TIER" = "$1" ]; }
 UNIT_TESTS=(--lib --test it --test fuzz --test operator --test scenarios --test tidy)
 nextest() { cargo nextest run --config-file tests/nextest.toml --final-status-level slow "$@"; }
 build() {
-    cargo test --locked --workspace --no-run "${UNIT_TESTS[@]}" --test sim --test e2e
+    # Huge pages in the compiler's allocator save 5 % of the time, for up to a quarter more memory.
+    MALLOC_CONF=thp:always,metadata_thp:always cargo test --locked --workspace --no-run "${UNIT_TESTS[@]}" --test sim --test e2e
     list_e2e
 }
 lint() { install_cargo_tool deny; ./scripts/check.sh lint; }
@@ -207,7 +208,7 @@ stop_stages() {
     wait
 }
 
-# The stages that use the processors while the labs wait.
+# The stages that use the processors while tests wait.
 run_background_stages() {
     local failed=
     trap stop_stages EXIT
@@ -222,8 +223,8 @@ run_tier() {
     local background
     cargo fmt --all --check
     run build 60 || { failed=1; return; }
-    run unit 20 || { failed=1; return; }
     SWARM_TEST_PRIORITY=low run_background_stages >"$notes/background.log" 2>&1 & background=$!
+    SWARM_TEST_PRIORITY=normal run unit 20 || { failed=1; return; }
     # Without nextest, the tests would wait for cargo's lock.
     [ -s "$notes/e2e.json" ] || { wait $background || failed=1; background=; }
     SWARM_TEST_PRIORITY=normal run e2e 70 || failed=1

@@ -329,8 +329,9 @@ fn a_dependency_is_named_in_its_home_only() {
     let mut problems = Vec::new();
     for (name, text) in library().into_iter().filter(|(name, _)| !is_tests(name)) {
         let applies = |homes: &[&str]| homes.iter().any(|home| folder(home) == folder(&name));
+        let rules: Vec<_> = HOMES.iter().filter(|(_, homes)| applies(homes)).collect();
         for (number, line) in production(&text) {
-            for (dependency, homes) in HOMES.iter().filter(|(_, homes)| applies(homes)) {
+            for (dependency, homes) in &rules {
                 let named = line.match_indices(&format!("{dependency}::")).any(|(at, _)| {
                     !line[..at]
                         .chars()
