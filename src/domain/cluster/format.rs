@@ -168,7 +168,7 @@ impl Format {
     /// The claims of a volume that a user has deleted are dropped, unless it vanished while a service used it.
     pub const DELETED_VOLUMES: Self = Self(7);
     /// The newest data format version that this release supports.
-    pub const NEWEST: Self = Self(7);
+    pub const NEWEST: Self = Self(8);
 
     /// Whether this data format version includes a feature.
     #[must_use]
