@@ -162,6 +162,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     if !format.has(Format::UNUSABLE_NETWORKS) {
         known.unusable_networks.clear();
     }
+    if !format.has(Format::DEGRADATION_KINDS) {
+        known.degraded_kind = None;
+    }
     if !format.has(Format::ONE_TO_ONE_NAT) {
         known.local_addr = None;
     }

@@ -3,6 +3,7 @@
 pub mod assignment;
 pub mod builder;
 pub mod connectivity;
+pub mod degradation;
 pub mod device;
 pub mod drain;
 pub mod outage;
@@ -18,6 +19,7 @@ use std::net::{IpAddr, SocketAddr};
 use serde::{Deserialize, Serialize};
 
 use self::connectivity::ConnectivityFailures;
+use self::degradation::DegradationKind;
 use self::device::Device;
 use self::outage::ReplacementHold;
 pub use self::unreachable_reason::UnreachableReason;
@@ -80,14 +82,6 @@ impl Node {
     #[must_use]
     pub fn devices(&self) -> &[Device] {
         self.description.as_ref().map_or(&[], |it| it.devices.as_slice())
-    }
-
-    /// Whether the node accepts new tasks: it is active, reachable and not degraded.
-    #[must_use]
-    pub fn takes_tasks(&self) -> bool {
-        self.spec.availability == Availability::Active
-            && self.status.reachability == Reachability::Reachable
-            && self.description.as_ref().is_some_and(|it| it.degraded.is_empty())
     }
 
     /// Whether the node can take part in encrypted networks.
@@ -207,9 +201,12 @@ pub struct Description {
     /// version 5.
     #[serde(rename = "AgentFormat", skip_serializing_if = "Option::is_none")]
     pub agent_format: Option<u32>,
-    /// The reason why the node cannot currently run tasks, such as an unavailable engine; empty if it can.
+    /// The reason why the node is degraded, such as an unavailable engine or a full disk; empty if it is not.
     #[serde(rename = "Degraded", skip_serializing_if = "String::is_empty")]
     pub degraded: String,
+    /// The kind of that fault; absent before data format version 8. Decisions use [`Self::degradation`].
+    #[serde(rename = "DegradedKind", skip_serializing_if = "Option::is_none")]
+    pub degraded_kind: Option<DegradationKind>,
     /// Published ports that are not open on the node, since other programs listen on them.
     #[serde(rename = "TakenPorts", skip_serializing_if = "TakenPorts::is_empty")]
     pub taken_ports: TakenPorts,
