@@ -8,6 +8,7 @@ use swarm_domain::network::nat;
 use swarm_domain::node::Description;
 use swarm_domain::node::connectivity::ConnectivityFailures;
 use swarm_domain::node::device::MAX_NODE_DEVICES;
+use swarm_domain::node::outage::SilentNodeProbe;
 use swarm_domain::volume::MAX_VOLUMES;
 use swarm_domain::volume::lease::VolumeLeaseReport;
 use swarm_domain::volume::lineage::VolumeLineage;
@@ -146,6 +147,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     if !format.has(Format::CONNECTIVITY) {
         known.connectivity = ConnectivityFailures::default();
     }
+    if !format.has(Format::SILENT_NODE_PROBES) {
+        known.connectivity.silent_nodes.clear();
+    }
     if !format.has(Format::CLUSTER_IMAGES) {
         known.image_prefetches = None;
     }
@@ -200,6 +204,7 @@ pub(super) fn parse_description(json: &[u8]) -> Result<Description, Status> {
     description.image_volumes.retain(|name, paths| is_clean(name) && paths.iter().all(is_clean));
     description.connectivity.backends.truncate(ConnectivityFailures::MAX_BACKENDS);
     description.connectivity.peers.truncate(ConnectivityFailures::MAX_PEERS);
+    description.connectivity.silent_nodes.truncate(SilentNodeProbe::MAX_REPORTED);
     let prefetches = description.image_prefetches.iter_mut().flat_map(|it| it.values_mut());
     prefetches.filter_map(|it| it.error.as_mut()).for_each(|it| sanitize(it, MAX_TEXT_BYTES));
     description.csi_plugins.retain(|it| is_clean(&it.plugin_name) && is_clean(&it.node_id));

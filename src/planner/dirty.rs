@@ -4,11 +4,12 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use swarm_domain::node::Availability;
 use swarm_domain::{Network, NodeId, ServiceId, SpecVersion, Timestamp};
 use swarm_state::{Event, EventKind, Object, ObjectKey, View};
 
 use super::idle::IdleServiceDetector;
-use super::pass::PlanningPass;
+use super::pass::{NodeSummary, PlanningPass};
 use super::service_plan::ServicePlan;
 
 /// The objects that a planning pass must examine.
@@ -41,7 +42,7 @@ impl ObjectsToReplan {
     /// The objects that a planning pass must examine after these state change events.
     #[must_use]
     pub fn from_events(view: &View, events: &[Event]) -> Self {
-        if view.changes_ingress_members(events) {
+        if view.changes_ingress_members(events) || events.iter().any(changes_probe_results) {
             return Self::All;
         }
         let mut dirty = Self::none();
@@ -155,6 +156,19 @@ fn volumes_with_changed_lineage(event: &Event) -> Vec<&str> {
     changed.map(|it| it.name.as_str()).collect()
 }
 
+/// Whether an event changes which silent nodes are known to respond.
+fn changes_probe_results(event: &Event) -> bool {
+    let Object::Node(node) = &event.object else { return false };
+    let before = match &event.before {
+        Some(Object::Node(before)) if event.kind == EventKind::Updated => {
+            before.silent_node_probes()
+        }
+        _ => &[],
+    };
+    let now = node.silent_node_probes().iter().filter(|it| it.responds);
+    now.ne(before.iter().filter(|it| it.responds))
+}
+
 /// Whether a state change event only advanced a network's IP address allocation cursor, which affects no service.
 fn is_cursor_move(event: &Event) -> bool {
     let (Object::Network(now), Some(Object::Network(before))) = (&event.object, &event.before)
@@ -201,12 +215,32 @@ fn services(pass: &PlanningPass<'_>, set: &DirtySet) -> BTreeSet<ServiceId> {
     nodes.extend(pass.nodes.edited().map(|node| node.id));
     nodes.extend(pass.deleted_nodes.iter().map(|(id, _)| *id));
     nodes.extend(super::liveness::nodes_to_orphan(pass));
+    let reaches_silent_node = |node: &NodeSummary| node.responding_probes.is_some_and(|it| it > 0);
+    if !pass.deleted_nodes.is_empty() || pass.nodes.summaries().iter().any(reaches_silent_node) {
+        // A node's probes count only while it is up. Any change may end the wait of an update, a move or a drain.
+        let probes = nodes.iter().filter_map(|id| view.node(*id));
+        let probed: Vec<_> =
+            probes.flat_map(|it| it.silent_node_probes()).map(|it| it.node).collect();
+        let drained = pass.nodes.matching(|node| node.availability == Availability::Drain);
+        for node in drained.map(|node| node.id).chain(probed) {
+            services.extend(view.tasks_on(node).map(|task| task.service));
+        }
+        let changing = view.services.values().filter(|it| {
+            !it.slot_commands.is_empty()
+                || it.update.as_ref().is_some_and(|it| it.completed_at.is_none())
+        });
+        services.extend(changing.map(|it| it.id));
+    }
     for node in &nodes {
         services.extend(view.tasks_on(*node).map(|task| task.service));
     }
     if !nodes.is_empty() {
         // A node that appears or disappears concerns every service that runs one task on each node.
         services.extend(pass.cache.services.per_node());
+        // A task on a degraded node may wait for another node to become suitable.
+        for node in pass.nodes.matching(|it| it.degradation.is_some()) {
+            services.extend(view.tasks_on(node.id).map(|task| task.service));
+        }
     }
     if view.tasks.len() > view.tasks_by_node.len() {
         services.extend(pass.cache.tasks.waiting());

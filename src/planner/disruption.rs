@@ -11,6 +11,7 @@ use swarm_domain::task::eviction::EvictionReason;
 use swarm_domain::{Node, Task, TaskState};
 
 use super::drain::{is_awaiting_successor, is_on_drained_node};
+use super::node_loss::is_protected;
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
 
@@ -36,7 +37,9 @@ pub(super) fn evict(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) -> bool
     let mut evicted = Vec::new();
     for index in (0..plan.members.len()).filter(|index| plan.members[*index].is_live()) {
         let task = Arc::clone(&plan.members[index].task);
-        let is_due = applies_to(pass, plan, &task) && !is_awaiting_successor(pass, plan, index);
+        let is_due = applies_to(pass, plan, &task)
+            && !is_awaiting_successor(pass, plan, index)
+            && !is_protected(pass, &task);
         if let Some(node) = node_of(&task).filter(|node| is_due && !status.protects(&task, node)) {
             status.remove(&task, node);
             evicted.push(index);

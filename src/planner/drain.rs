@@ -5,7 +5,8 @@
 //! A task on a node that is only silent stays for a while, or for good: see `node_loss` and `data`.
 //!
 //! A drained node still works: with start-first, a task there continues until its successor has served elsewhere for the
-//! monitor period. A service's disruption budget may also keep a task there: see `disruption`.
+//! monitor period. A service's disruption budget may also keep a task there: see `disruption`. So may a silent node:
+//! see `node_loss::is_protected`.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -41,7 +42,9 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
         let (Some(id), number) = (task.node.or(pinned), task.spec) else { continue };
         let live = task.is_live();
         let waits_there = data::stays_with_data(pass, plan, &task);
-        let may_run = waits_there || plan.fences.contains(task.id);
+        let may_run = waits_there
+            || plan.fences.contains(task.id)
+            || pass.reached_silent_nodes().contains(id);
         if task.node.is_some() && liveness::is_permanently_lost(pass, id) && !may_run {
             let now = pass.now;
             let reason = node_eviction_reason(pass, id);
@@ -69,6 +72,7 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
             let leaves_later = || {
                 is_awaiting_successor(pass, plan, index)
                     || disruption::applies_to(pass, plan, &task)
+                    || is_on_drained_node(pass, &task) && node_loss::is_protected(pass, &task)
             };
             if !stays && !leaves_later() {
                 let reason = node_eviction_reason(pass, id);

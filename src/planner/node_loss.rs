@@ -3,6 +3,9 @@
 //! Such a task may well be serving, so it is replaced first and stopped later: once its replacement serves, and the node
 //! has had the time to return. If the node returns sooner, the replacement is removed. A task that cannot be replaced is not
 //! stopped. One that must never run twice has no replacement until its node has certainly stopped it.
+//!
+//! While other nodes reach the host, a task stays beside its replacement, and `state/network/endpoints/reachability` decides
+//! which of them gets the traffic.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -94,6 +97,7 @@ pub(super) fn stays(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, task: &
         Succession::StartFirst => {
             let is_widespread = node.replacement_hold().is_some_and(|it| it.is_widespread);
             is_widespread
+                || pass.reached_silent_nodes().contains(node.id)
                 || !is_overdue(pass, plan, &node)
                 || !has_serving_sibling(pass, plan, task)
         }
@@ -104,6 +108,11 @@ pub(super) fn stays(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, task: &
         }
         Succession::Never => true,
     }
+}
+
+/// Whether an update or a drain must leave a task running for the sake of a silent node that other nodes reach.
+pub(super) fn is_protected(pass: &PlanningPass<'_>, task: &Task) -> bool {
+    pass.reached_silent_nodes().awaited_by(pass.view, task).is_some()
 }
 
 /// The other live tasks of a task's slot.

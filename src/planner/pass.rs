@@ -21,6 +21,7 @@ use swarm_domain::{
     Cluster, ClusterVolumeId, Format, NetworkId, NetworkNode, NodeId, Revision, ServiceId,
     SpecVersion, Table, Task, Timestamp,
 };
+use swarm_state::network::silent_nodes::ReachedSilentNodes;
 use swarm_state::volumes::copies::VolumeOwnershipLookup;
 use swarm_state::volumes::placer::VolumePlacementResolver;
 use swarm_state::{Change, Object, ObjectKey, Precondition, View};
@@ -105,6 +106,7 @@ pub(super) struct PlanningPass<'a> {
     has_drained_node: OnceCell<bool>,
     /// Whether any node is down; computed lazily.
     has_lost_node: OnceCell<bool>,
+    reached_silent_nodes: OnceCell<ReachedSilentNodes>,
     /// The time of the latest change to a service of each stack; computed lazily.
     stacks: OnceCell<BTreeMap<&'a str, Timestamp>>,
     notes: Vec<(ObjectKey, String)>,
@@ -148,6 +150,7 @@ impl<'a> PlanningPass<'a> {
             usage: None,
             has_drained_node: OnceCell::new(),
             has_lost_node: OnceCell::new(),
+            reached_silent_nodes: OnceCell::new(),
             notes: Vec::new(),
             timers: Vec::new(),
             touches: 0,
@@ -203,6 +206,14 @@ impl<'a> PlanningPass<'a> {
     pub(super) fn has_lost_node(&self) -> bool {
         let is_lost = |node: &NodeSummary| node.reachability == Reachability::Unreachable;
         *self.has_lost_node.get_or_init(|| self.nodes.summaries().iter().any(is_lost))
+    }
+
+    /// The silent nodes that other nodes reach. The step `liveness` must have set the reachability of all nodes.
+    pub(super) fn reached_silent_nodes(&self) -> &ReachedSilentNodes {
+        self.reached_silent_nodes.get_or_init(|| {
+            let witnesses = self.nodes.matching(|node| node.responding_probes.is_some());
+            ReachedSilentNodes::new(self.view, witnesses, |id| self.nodes.get(id))
+        })
     }
 
     /// Returns a view for queries about volumes and their copies. It combines the cluster state with this planner run's

@@ -8,10 +8,10 @@ use std::ops::Range;
 use swarm_domain::service::placement::label_value;
 use swarm_domain::service::stateful::{ReplicaOrderingPolicy, unready_predecessor};
 use swarm_domain::task::Slot;
-use swarm_domain::{Node, NodeId, TaskState};
+use swarm_domain::{Node, NodeId, Task, TaskState};
 
 use super::data::has_data_in_slots;
-use super::node_loss::is_lost;
+use super::node_loss::{is_lost, is_protected};
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, has_stopping_task, is_postponed, refill, slot_need};
 use super::service_plan::ServicePlan;
@@ -30,6 +30,36 @@ enum TopologyDomain<'n> {
     /// The value of a label in a spread preference.
     Label(&'n str),
     Node(NodeId),
+}
+
+/// How much a live task contributes to its service, the least first.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum TaskUsefulness {
+    NotReady,
+    /// The task does not reach a silent host on which it may depend.
+    CutOff,
+    /// The task serves on a silent host that other nodes reach.
+    OnSilentNode,
+    Serving,
+    /// The task serves, and a silent host would go on calling its address.
+    Protected,
+}
+
+/// Returns `None` for a task on a host that nobody reaches.
+fn usefulness(pass: &PlanningPass<'_>, task: &Task) -> Option<TaskUsefulness> {
+    let silent = pass.reached_silent_nodes();
+    if is_lost(pass, task) {
+        return (silent.runs(task) && task.status.serves()).then_some(TaskUsefulness::OnSilentNode);
+    }
+    Some(if !task.status.serves() {
+        TaskUsefulness::NotReady
+    } else if silent.is_cut_off(pass.view, task) {
+        TaskUsefulness::CutOff
+    } else if is_protected(pass, task) {
+        TaskUsefulness::Protected
+    } else {
+        TaskUsefulness::Serving
+    })
 }
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
@@ -107,8 +137,8 @@ fn scale_down_victims(
     };
     // Slots without a ready task serve no traffic and are removed first, whatever the balance.
     let rank = |slot: &ReplicaSlot| {
-        let serves = live(slot).any(|it| it.task.status.serves());
-        Reverse((live(slot).next().is_some(), serves))
+        let tasks = plan.members[slot.members.clone()].iter().filter(|it| it.is_live());
+        Reverse(tasks.filter_map(|it| usefulness(pass, &it.task)).max())
     };
     let path = |slot: &ReplicaSlot| {
         let node: &Node = pass.nodes.get(live(slot).next()?.task.node?)?;

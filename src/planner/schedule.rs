@@ -368,7 +368,8 @@ fn tree(
     tree
 }
 
-/// Places tasks on the nodes that they prefer, as far as these have room.
+/// Places tasks on the nodes that they prefer, as far as these have room. One with a shortage is used only if no
+/// other node is better.
 fn place_on_preferred_nodes(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
@@ -378,8 +379,14 @@ fn place_on_preferred_nodes(
     let preferred =
         if group.pinned.is_none() { group.affinity.preferred(pass) } else { Vec::new() };
     while let Some(member) = group.members.last().copied() {
-        let rank = |index: &usize| rank_node(pass, plan, context, *index, group.bound);
-        let Some(NodeRank { index, .. }) = preferred.iter().filter_map(rank).min() else { return };
+        let mut rank = |index: usize| rank_node(pass, plan, context, index, group.bound);
+        let Some(best) = preferred.iter().copied().filter_map(&mut rank).min() else { return };
+        let index = best.index;
+        if pass.nodes.summaries()[index].has_shortage()
+            && (0..pass.nodes.len()).filter_map(rank).any(|it| it.risk() < best.risk())
+        {
+            return;
+        }
         group.members.pop();
         let placement = count_task(pass, plan, context, index);
         context.counts.zones.add(pass.nodes.at(index));
@@ -417,7 +424,9 @@ fn rank_node_with(
         refusal(&context.facts.demand, &spot).is_none() && context.counts.is_open(pass, index);
     fits.then(|| {
         let candidate = NodeScoringInput {
-            fails: context.counts.nodes[index].failures >= MAX_RECENT_FAILURES,
+            fails: context.counts.nodes[index].failures >= MAX_RECENT_FAILURES
+                || context.counts.cut_off.contains(&node.id),
+            has_shortage: pass.nodes.summaries()[index].has_shortage(),
             unmet: context.facts.demand.unmet_preferences(&spot),
             of_service: bounded,
             lacks_images: !context.counts.prefetched.is_empty()
@@ -444,7 +453,7 @@ fn kind(
 
 /// Finds the best node for one task without building a heap of all nodes, which is not worthwhile for a few tasks. The
 /// least loaded node is the best one if it scores zero on the criteria that matter more than load: recent task failures,
-/// unmet soft constraints, and tasks of the same service.
+/// a shortage, unmet soft constraints, and tasks of the same service.
 fn search(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,

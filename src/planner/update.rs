@@ -87,10 +87,11 @@ fn retire_replaced(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots: &
         // stop-first: the old task makes room.
         let moves = plan.service.moves_to(slot.slot).is_some();
         let needs_room = task.node.is_none() && !starts_first(plan) && !moves;
-        if has_served_long_enough(pass, plan, &task) {
+        let may_stop = !slot.has_protected_task(pass, plan);
+        if may_stop && has_served_long_enough(pass, plan, &task) {
             retire(pass, plan, &slot.old);
             super::drain::evict_leaving(pass, plan, &slot.leaving);
-        } else if needs_room {
+        } else if may_stop && needs_room {
             // A task that is still on a drained node is there because of its disruption budget.
             retire(pass, plan, &slot.old);
         } else {
@@ -358,7 +359,9 @@ fn update_next_slots(
     // A slot whose images are on their way keeps its turn. One whose prefetch has failed lets the others pass.
     due.retain(|slot| !matches!(prefetch_state(pass, plan, slot), SlotPrefetchState::Failed(_)));
     let is_ready = |slot: &&SlotUpdateState| {
-        may_try_again(pass, plan, slot) && !waits_for_repair(pass, plan, slot)
+        !slot.has_protected_task(pass, plan)
+            && may_try_again(pass, plan, slot)
+            && !waits_for_repair(pass, plan, slot)
     };
     let ready: Vec<&SlotUpdateState> = due.into_iter().filter(is_ready).take(free).collect();
     for slot in ready {
@@ -409,14 +412,16 @@ fn is_busy_from_earlier_update(
     (task.status.state < TaskState::Running || !slot.old.is_empty()) && of_update && comes()
 }
 
-/// Returns the sort key for the order in which a rolling update replaces replicas (slots). Replicas without a running
+/// Returns the sort key for the order in which a rolling update replaces replicas (slots). Replicas without a working
 /// task come first, as replacing them costs no availability. Two kinds come last: replicas whose task cannot be
 /// scheduled, since its replacement may not fit either until other replicas free resources; and tasks on nodes that
 /// accept no new tasks, since stopping them frees nothing useful.
 fn precedence(pass: &PlanningPass<'_>, plan: &ServicePlan, slot: &SlotUpdateState) -> u8 {
     let old = || slot.old.iter().map(|it| &*plan.members[*it].task);
-    if old().any(|task| task.status.state == TaskState::Running) {
-        let is_open = |id| pass.nodes.get(id).is_some_and(|node| node.takes_tasks());
+    let is_cut_off = |task| pass.reached_silent_nodes().is_cut_off(pass.view, task);
+    if old().any(|task| task.status.serves() && !is_cut_off(task)) {
+        let is_open =
+            |id| pass.nodes.get(id).is_some_and(|node| node.takes_tasks_without_shortage());
         return if old().filter_map(|task| task.node).all(is_open) { 1 } else { 2 };
     }
     let is_stuck = old().any(|task| task.node.is_none())

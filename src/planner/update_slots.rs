@@ -56,6 +56,14 @@ pub(super) struct SlotUpdateState {
     pub(super) has_completed: bool,
 }
 
+impl SlotUpdateState {
+    /// Whether the slot must wait for a silent node before its tasks are stopped.
+    pub(super) fn has_protected_task(&self, pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
+        let mut tasks = self.old.iter().chain(&self.leaving).map(|it| &plan.members[*it].task);
+        tasks.any(|task| node_loss::is_protected(pass, task))
+    }
+}
+
 /// Whether an update or rollback to the current version is under way.
 pub(super) fn is_active(plan: &ServicePlan) -> bool {
     plan.service.update.as_ref().is_some_and(|it| {

@@ -8,6 +8,7 @@ pub(crate) mod policy;
 pub(crate) mod ports;
 pub(crate) mod route_claims;
 pub(crate) mod service_traffic;
+pub mod silent_nodes;
 pub(crate) mod size;
 pub mod subnets;
 pub(crate) mod tunnels;

@@ -167,8 +167,10 @@ impl Format {
     pub const UNUSABLE_NETWORKS: Self = Self(7);
     /// The claims of a volume that a user has deleted are dropped, unless it vanished while a service used it.
     pub const DELETED_VOLUMES: Self = Self(7);
-    /// A degraded node names the kind of its fault, and tasks are evicted from a node that cannot start them.
+    /// A degraded node names the kind of its fault.
     pub const DEGRADATION_KINDS: Self = Self(8);
+    /// Nodes report whether they reach the nodes that the managers do not hear, and reply to task addresses that they do not know.
+    pub const SILENT_NODE_PROBES: Self = Self(8);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(8);
 

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
+use super::outage::SilentNodeProbe;
 use crate::route::RouteTable;
 use crate::{NodeId, TaskId};
 
@@ -20,6 +21,9 @@ pub struct ConnectivityFailures {
     /// The nodes that do not respond through the overlay network.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub peers: Vec<OverlayPath>,
+    /// The nodes that the managers do not hear, and whether they respond. Only a few nodes of each network report them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub silent_nodes: Vec<SilentNodeProbe>,
 }
 
 impl ConnectivityFailures {
@@ -31,7 +35,7 @@ impl ConnectivityFailures {
     /// Whether all checks pass.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.backends.is_empty() && self.peers.is_empty()
+        self.backends.is_empty() && self.peers.is_empty() && self.silent_nodes.is_empty()
     }
 }
 

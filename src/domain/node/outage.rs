@@ -1,7 +1,9 @@
 //! What the managers know about a node that is down: why, and whether the replacement of its tasks is held back.
 
+use serde::{Deserialize, Serialize};
+
 use super::{Availability, Node, Reachability, UnreachableReason};
-use crate::Timestamp;
+use crate::{NetworkId, NodeId, Timestamp};
 
 /// Delays the replacement of a lost node's tasks. If many nodes fall silent at once, the fault is more likely that of the
 /// managers or their network.
@@ -13,7 +15,30 @@ pub struct ReplacementHold {
     pub is_widespread: bool,
 }
 
+/// The result of a node's probes of another node, which the managers do not hear, through one overlay network.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct SilentNodeProbe {
+    /// The node that was probed.
+    pub node: NodeId,
+    /// A network in which that node has tasks.
+    pub network: NetworkId,
+    /// Whether its host responds.
+    pub responds: bool,
+}
+
+impl SilentNodeProbe {
+    /// The maximum number of results that a node reports.
+    pub const MAX_REPORTED: usize = 512;
+}
+
 impl Node {
+    /// The results of this node's probes of silent nodes, according to its latest report.
+    #[must_use]
+    pub fn silent_node_probes(&self) -> &[SilentNodeProbe] {
+        self.description.as_ref().map_or(&[], |it| it.connectivity.silent_nodes.as_slice())
+    }
+
     /// Whether the node is down without having said that its containers stop, so that they may well be running.
     #[must_use]
     pub fn is_silent(&self) -> bool {

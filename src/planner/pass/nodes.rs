@@ -6,6 +6,7 @@
 use std::borrow::Cow;
 use std::sync::Arc;
 
+use swarm_domain::node::degradation::DegradationKind;
 use swarm_domain::node::{Availability, Reachability};
 use swarm_domain::{Format, Node, NodeId, Table, Timestamp};
 use swarm_state::View;
@@ -21,7 +22,10 @@ pub(crate) struct NodeSummary {
     /// Whether the node has a manager status, even that of a removed manager.
     pub(crate) has_manager_status: bool,
     pub(crate) takes_tasks: bool,
+    pub(crate) degradation: Option<DegradationKind>,
     pub(crate) is_tainted: bool,
+    /// The number of silent nodes' gateways that respond to this node's probes; `None` if it reports no probes.
+    pub(crate) responding_probes: Option<u16>,
     /// The newest format that the node's agent supports; `None` for releases that do not report it.
     pub(crate) agent_format: Option<Format>,
     /// The node's CPUs in billionths, and its memory in bytes; `None` until the node has reported them.
@@ -29,7 +33,12 @@ pub(crate) struct NodeSummary {
 }
 
 impl NodeSummary {
+    pub(crate) fn has_shortage(&self) -> bool {
+        self.degradation == Some(DegradationKind::Shortage)
+    }
+
     fn of(node: &Node) -> Self {
+        let probes = node.silent_node_probes();
         let resources = node.description.as_ref().map(|it| &it.resources);
         Self {
             reachability: node.status.reachability,
@@ -38,7 +47,10 @@ impl NodeSummary {
             availability: node.spec.availability,
             has_manager_status: node.manager.is_some(),
             takes_tasks: node.takes_tasks(),
+            degradation: node.degradation(),
             is_tainted: node.spec.taints().next().is_some(),
+            responding_probes: (!probes.is_empty())
+                .then(|| probes.iter().map(|it| u16::from(it.responds)).sum()),
             agent_format: node.description.as_ref().and_then(|it| it.agent_format).map(Format),
             capacity: resources.map(|it| (it.nano_cpus, it.memory_bytes)),
         }

@@ -1,6 +1,6 @@
 //! The number of one service's tasks on each node, and the other per-service state that excludes nodes.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -9,7 +9,9 @@ use swarm_domain::{NetworkId, NodeId, TaskState};
 use swarm_state::scheduling::topology::TopologySpread;
 
 use super::candidates::{CandidateNodes, ConstraintIndex};
-use super::{FAILURES_WINDOW, PendingTaskGroup, PerNodeReplicaCountScope, kind};
+use super::{
+    FAILURES_WINDOW, MAX_RECENT_FAILURES, PendingTaskGroup, PerNodeReplicaCountScope, kind,
+};
 use crate::facts::SpecVersionSchedulingInfo;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
@@ -26,6 +28,8 @@ pub(super) struct ServiceTaskCounts {
     pub(super) exhausted: Vec<NetworkId>,
     /// The indexes of the nodes that are excluded for the pending tasks because of their volumes.
     pub(super) barred: BTreeSet<usize>,
+    /// The nodes that do not reach a silent host on which the pending tasks may depend.
+    pub(super) cut_off: BTreeSet<NodeId>,
     /// The service's task counts per topology domain, such as a zone, for checking its topology spread limits.
     pub(super) zones: TopologySpread,
     /// The placement strategy for the tasks to place: spread or pack.
@@ -55,6 +59,7 @@ impl ServiceTaskCounts {
         }
         self.nodes.resize(pass.nodes.len(), ServiceTasksOnNode::default());
         self.prefetched.clear();
+        let mut failed_on: BTreeMap<_, Vec<usize>> = BTreeMap::new();
         for member in 0..plan.members.len() {
             let node = plan.members[member].node();
             let Some(index) = node.and_then(|id| pass.nodes.index_of(id)) else { continue };
@@ -72,7 +77,13 @@ impl ServiceTaskCounts {
             // Failures of another version do not count against the current one.
             if failed && is_recent && !plan.is_outdated(pass, &task) {
                 self.touch(index).failures += 1;
+                failed_on.entry(task.slot).or_default().push(index);
             }
+        }
+        // The history of a slot is too short to reach the limit on two nodes, between which it would then alternate.
+        let failing = failed_on.into_values().filter(|it| it.len() >= MAX_RECENT_FAILURES as usize);
+        for index in failing.flatten() {
+            self.nodes[index].failures = MAX_RECENT_FAILURES;
         }
     }
 
@@ -86,6 +97,9 @@ impl ServiceTaskCounts {
         let facts = plan.facts(pass, group.version);
         self.exhausted = gateways::exhausted_networks(pass, &facts.demand.networks);
         self.barred = group.affinity.barred(pass, group.pinned);
+        let first = group.members.first().map(|index| &plan.members[*index].task);
+        let cut_off = first.map(|it| pass.reached_silent_nodes().nodes_cut_off_for(pass.view, it));
+        self.cut_off = cut_off.unwrap_or_default();
         self.zones = self.spread(pass, plan, &facts, group.bound);
         // With spread preferences, the tree must count the tasks on all nodes.
         let is_free = group.pinned.is_none() && facts.demand.spread().next().is_none();

@@ -14,8 +14,11 @@ const LOAD_BUCKET_PERCENT: u32 = 20;
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct NodeScoringInput {
     /// Whether the service's tasks have recently failed too often on the node. The exact number is not used, because all
-    /// tasks would then go to the node with slightly fewer failures.
+    /// tasks would then go to the node with slightly fewer failures. A node that does not reach a silent host on which they
+    /// may depend counts, too.
     pub(super) fails: bool,
+    /// Whether the node is short of a resource.
+    pub(super) has_shortage: bool,
     /// The number of soft constraints that the node does not satisfy.
     pub(super) unmet: u32,
     /// The number of the service's tasks on the node.
@@ -34,17 +37,21 @@ pub(super) type Scores = [u32; 5];
 type Score = fn(&NodeScoringInput) -> u32;
 
 /// The spread strategy: a service's tasks go to as many nodes as possible, preferring the least loaded.
-const SPREAD: [Score; 5] = [fails, unmet, of_service, load, tasks];
+const SPREAD: [Score; 5] = [risk, unmet, of_service, load, tasks];
 
 /// The number of scoring criteria of the spread placement strategy that take precedence over a node's load and total task
 /// count ([`room`]).
 pub(super) const SCORES_BEFORE_ROOM: usize = 3;
 
 /// The pack strategy: tasks fill one node after the other.
-const PACK: [Score; 5] = [fails, unmet, is_full, inverse_load, inverse_task_count];
+const PACK: [Score; 5] = [risk, unmet, is_full, inverse_load, inverse_task_count];
 
-fn fails(it: &NodeScoringInput) -> u32 {
-    it.fails.into()
+/// The number of values of the first score, [`risk`].
+pub(super) const RISK_LEVELS: usize = 4;
+
+/// How likely the task is to fail on the node. It may well start despite a shortage, so failures weigh more.
+fn risk(it: &NodeScoringInput) -> u32 {
+    2 * u32::from(it.fails) + u32::from(it.has_shortage)
 }
 
 fn unmet(it: &NodeScoringInput) -> u32 {

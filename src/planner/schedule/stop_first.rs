@@ -7,6 +7,7 @@ use swarm_domain::TaskState;
 
 use super::filter::filter_input;
 use super::{PendingTaskGroup, ReservedResources, ServiceTaskCounts};
+use crate::node_loss::is_protected;
 use crate::pass::PlanningPass;
 use crate::service_plan::ServicePlan;
 use crate::update_slots::starts_first;
@@ -42,7 +43,8 @@ pub(super) fn make_room(
         let slot = plan.members[waiting].task.slot;
         let old = (0..plan.members.len()).find_map(|member| {
             let task = Arc::clone(&plan.members[member].task);
-            let is_rival = plan.members[member].is_live() && task.slot == slot;
+            let is_rival =
+                plan.members[member].is_live() && task.slot == slot && !is_protected(pass, &task);
             let index = task.node.filter(|_| is_rival).and_then(|id| pass.nodes.index_of(id))?;
             let (node, found) = (pass.nodes.at(index), usage.at(index));
             let old_facts = plan.facts(pass, task.spec);
@@ -60,7 +62,7 @@ pub(super) fn make_room(
             let (freed, apart) =
                 (found.without(&held), usage.affinity_rules.anti_affine_to(plan.service.id));
             let refusal = facts.demand.refusal(&filter_input(node, &freed, apart, count, None));
-            refusal.is_none().then_some((member, message))
+            (refusal.is_none() && !node.has_shortage()).then_some((member, message))
         });
         if let Some((old, message)) = old {
             plan.raise_desired_state(pass, old, TaskState::Shutdown);

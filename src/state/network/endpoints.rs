@@ -24,6 +24,7 @@ use swarm_domain::{
 };
 
 use self::reachability::{EndpointServingStatus, EndpointServingStatusResolver};
+use super::silent_nodes::ReachedSilentNodes;
 use crate::{Table, View};
 
 /// The longest host name that Linux accepts.
@@ -53,6 +54,9 @@ pub struct EndpointIndex {
     traefiks: BTreeSet<ServiceId>,
     /// The services whose calls go through the reverse proxy.
     with_proxied_calls: BTreeSet<ServiceId>,
+    /// The nodes that report probes of silent nodes.
+    witnesses: BTreeSet<NodeId>,
+    silent_nodes: Arc<ReachedSilentNodes>,
 }
 
 impl EndpointIndex {
@@ -103,6 +107,7 @@ pub fn all(view: &View, previous: Option<&EndpointIndex>) -> EndpointIndex {
     if index.traefik() != traefik {
         touched = all_services(view, &before);
     }
+    reachability::update_silent_nodes(&mut index, &before, &mut touched);
     update_sets(&mut index, &before, touched);
     index
 }
@@ -257,7 +262,7 @@ fn sets_of(index: &EndpointIndex, service: &Service) -> Vec<EndpointSet> {
     for network in &joined {
         endpoints.entry(*network).or_default();
     }
-    let roles = EndpointServingStatusResolver::of(view, service, spec);
+    let roles = EndpointServingStatusResolver::of(index, service, spec);
     let publishes_not_ready = !not_ready_names::read(&spec.labels).is_empty() && !service.removing;
     for task in view.tasks_of(service.id).filter(|task| !task.status.state.is_terminal()) {
         let role = roles.role(task);
@@ -308,12 +313,13 @@ fn sets_of(index: &EndpointIndex, service: &Service) -> Vec<EndpointSet> {
 }
 
 /// Returns the fields of a task that its service's endpoints depend on. Most task status reports change none of them.
-fn endpoint_inputs(task: &Task) -> (Option<NodeId>, &[TaskAddress], [bool; 4]) {
+fn endpoint_inputs(task: &Task) -> (Option<NodeId>, &[TaskAddress], [bool; 5]) {
     let stage = [
         task.status.state.is_terminal(),
         task.is_live(),
         is_eligible_for_traffic(task),
         is_started(task),
+        task.desired == TaskState::Remove,
     ];
     (task.node, &task.addresses, stage)
 }

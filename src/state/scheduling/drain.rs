@@ -110,6 +110,10 @@ impl State {
             let reason = "a drain does not stop standalone containers: stop this one on its host";
             return (TaskRelocationOutcome::Stays, reason.to_owned());
         }
+        if let Some(node) = self.reached_silent_nodes().awaited_by(self, task) {
+            let reason = format!("the drain {}", self.silent_node_wait_message(node));
+            return (TaskRelocationOutcome::Blocked, reason);
+        }
         if let Some(wait) = self.disruption_budget_wait(task) {
             let never = service.and_then(|service| {
                 let it = self.disruption_status(service)?;
