@@ -390,9 +390,7 @@ fn plan_fdb(
             wanted.insert((name.clone(), mac, FdbEntryTarget::Tunnel(*addr)));
             wanted.insert((name.clone(), mac, FdbEntryTarget::Port));
         }
-        if !segment.is_internal {
-            wanted.insert((name, mac_of(RETURN_NEXT_HOP.into()), FdbEntryTarget::Port));
-        }
+        wanted.insert((name, mac_of(RETURN_NEXT_HOP.into()), FdbEntryTarget::Port));
     }
     // The entries of a tunnel that is removed or created again disappear with it.
     let stays: BTreeSet<&str> = observed
@@ -428,14 +426,13 @@ fn plan_neighbours(
     let mut wanted = BTreeMap::new();
     for (name, segment) in present {
         let gateways = segment.gateways.values().copied();
-        let back = (!segment.is_internal).then_some(RETURN_NEXT_HOP);
-        for addr in gateways.chain(back) {
+        for addr in gateways.chain([RETURN_NEXT_HOP]) {
             let mac = mac_of(IpAddr::V4(addr));
             let both = segment.ipv6_of(addr).map(IpAddr::V6).into_iter();
             let both = both.chain([IpAddr::V4(addr)]);
             wanted.extend(both.map(|addr| (((*name).to_owned(), addr), mac)));
         }
-        if segment.dual.is_some() && !segment.is_internal {
+        if segment.dual.is_some() {
             wanted.insert(
                 ((*name).to_owned(), IpAddr::V6(RETURN_NEXT_HOP6)),
                 mac_of(IpAddr::V4(RETURN_NEXT_HOP)),

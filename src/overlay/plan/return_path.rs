@@ -37,8 +37,7 @@ pub(crate) struct ReturnRoute {
 }
 
 impl DesiredOverlayNetwork {
-    /// The routing rules for replies to clients that came through another node, one per address family. Internal networks
-    /// have none.
+    /// The routing rules for replies to clients that came through another node, one per address family.
     fn routing_rules(&self) -> impl Iterator<Item = RoutingRule> {
         let (base, prefix) = self.subnet;
         let mask = u32::MAX.checked_shl(32 - u32::from(prefix)).unwrap_or_default();
@@ -49,7 +48,7 @@ impl DesiredOverlayNetwork {
             is_ipv6: false,
         };
         let other = self.dual.map(|_| RoutingRule { is_ipv6: true, ..rule });
-        [rule].into_iter().chain(other).filter(|_| !self.is_internal)
+        [rule].into_iter().chain(other)
     }
 }
 

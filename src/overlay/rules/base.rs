@@ -9,6 +9,9 @@
 //! Node N stores M's gateway as the connection's mark. Replies with this mark take the return route into the network
 //! (`plan`), and get M's hardware address on their way out (the chain `departure`). Virtual IPs are translated on the
 //! client's node.
+//!
+//! Replies to the tasks of other nodes take the same path over IPv4. So a node whose assignments are outdated still replies to
+//! a task that it has never heard of.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
@@ -20,6 +23,7 @@ use super::super::plan::{WIREGUARD_INTERFACE, bridge_name, hex, mac_of, vxlan_na
 use super::super::policy::FIXED as POLICY;
 use super::super::probe::PROBE_MARK;
 use super::super::published::{PortDestination, proxied_of};
+use super::super::reachability::PROBE_ID;
 use super::super::veth::VethPorts;
 use super::dual_stack::{self, ARRIVAL, BRIDGE_SETS, GUARD};
 use super::{ChainRules, RulesetFragment, ipv6};
@@ -66,6 +70,9 @@ const SETS: &str = "\tcounter led { }
 	set here { type ipv4_addr; }
 	set virtual { type ipv4_addr; }
 	set gone { type ipv4_addr; }
+	set unready { type ipv4_addr; }
+	set in_use { type ipv4_addr; flags dynamic,timeout; timeout 10s; gc-interval 30s; size 8192; }
+	set in_use6 { type ipv6_addr; flags dynamic,timeout; timeout 10s; gc-interval 30s; size 8192; }
 	set gateways { type mark; }
 	map ways { type ether_addr : mark; }
 	map networks { type ifname : verdict; }
@@ -83,6 +90,8 @@ const SETS: &str = "\tcounter led { }
 ///
 /// The counter `passed` counts the connections that `led` counted before the filters of other programs (`filter_chains`).
 /// It skips those from a tunnel, which pass twice if bridged packets pass iptables.
+///
+/// `@in_use` records the destinations of new connections, which this node then probes (`reachability`).
 fn nat_chains(dns_port: u16) -> String {
     format!(
         "	chain origin {{
@@ -93,7 +102,7 @@ fn nat_chains(dns_port: u16) -> String {
 		type filter hook prerouting priority mangle; policy accept;
 		iifname != @bridges accept
 		ct direction reply ct mark @gateways meta mark set ct mark accept
-		meta mark {FROM_TUNNEL_MARK} ct state new ip saddr != @subnets ct mark set ether saddr map @ways
+		meta mark {FROM_TUNNEL_MARK} ct state new meta nfproto ipv4 ct mark set ether saddr map @ways
 		meta mark {FROM_TUNNEL_MARK} ct state new ip6 saddr != @subnets6 ct mark set ether saddr map @ways
 		meta mark {FROM_TUNNEL_MARK} meta mark set 0
 	}}
@@ -132,6 +141,8 @@ fn nat_chains(dns_port: u16) -> String {
 		oifname != @bridges ip saddr @subnets masquerade
 		oifname != @bridges ip6 saddr @subnets6 masquerade
 		oifname != @bridges accept
+		meta l4proto != icmp ip daddr != @here update @in_use {{ ip daddr }}
+		ip6 daddr != @here6 update @in_use6 {{ ip6 daddr }}
 		ct status & dnat == 0 accept
 		iifname != @bridges ct mark 0 ip saddr != @subnets fib saddr type != local counter name passed
 		ip saddr . ip daddr @self masquerade
@@ -150,6 +161,8 @@ fn nat_chains(dns_port: u16) -> String {
 ///
 /// `filt_fwd` counts the first packets of clients to published ports, before other programs filter
 /// them.
+///
+/// Probes of the tasks in `@unready` are dropped, so that their senders choose other tasks.
 ///
 /// `@sealed` holds the VXLAN ports of encrypted networks. Their packets, and those of nodes behind NAT, may only use the
 /// WireGuard tunnel, and the tunnel carries nothing else.
@@ -171,6 +184,7 @@ fn filter_chains(dns_port: u16) -> String {
 		ip daddr {inside} oifname != {{ \"lo\", \"{WIREGUARD_INTERFACE}\" }} drop
 		ip6 daddr {inside6} oifname != {{ \"lo\", \"{WIREGUARD_INTERFACE}\" }} drop
 		meta nfproto ipv6 goto output6
+		meta l4proto icmp ip daddr @unready @th,32,32 {PROBE_ID:#x} drop
 		oifname @bridges icmp type destination-unreachable icmp code port-unreachable @th,240,16 {dns_port} drop
 		ip daddr @virtual jump nobody
 		ip daddr @gone jump nobody
@@ -179,6 +193,7 @@ fn filter_chains(dns_port: u16) -> String {
 		type filter hook forward priority filter - 10; policy accept;
 		iifname \"{WIREGUARD_INTERFACE}\" drop
 		meta nfproto ipv6 goto forward6
+		meta l4proto icmp ip daddr @unready @th,32,32 {PROBE_ID:#x} drop
 		ip daddr @gone jump nobody
 		jump judge
 		ct state established,related accept
@@ -225,7 +240,8 @@ fn filter_chains(dns_port: u16) -> String {
 }
 
 /// The rules of the bridges: a container may send only from its own addresses, no frame is switched past the host's IP
-/// layer, and a reply to a client goes to the node through which the client came.
+/// layer, and a reply to a client goes to the node through which the client came. That node is known by a frame's source
+/// address, so a frame that was switched after destination NAT gets the gateway's in place of the container's.
 fn bridge() -> String {
     format!(
         "	set tunnels {{ type ifname; }}
@@ -233,6 +249,7 @@ fn bridge() -> String {
 	set ends {{ type ifname; }}
 	set own {{ type ifname . ipv4_addr; }}
 	map gateways {{ type mark : ether_addr; }}
+	map own_gateways {{ type ifname : ether_addr; }}
 {BRIDGE_SETS}	chain arrival {{
 		type filter hook prerouting priority -300; policy accept;
 		iifname @tunnels meta mark set {FROM_TUNNEL_MARK}
@@ -252,6 +269,7 @@ fn bridge() -> String {
 	chain departure {{
 		type filter hook postrouting priority 0; policy accept;
 		oifname != @tunnels accept
+		meta mark {DNAT_MARK} ether saddr set oifname map @own_gateways
 		ether daddr set meta mark map @gateways
 		meta mark set 0
 	}}
@@ -369,16 +387,18 @@ pub(crate) fn network(segment: &DesiredOverlayNetwork) -> RulesetFragment {
     }
     let chain = format!("net_{}", segment.vni);
     fragment.entry("inet swarm networks", format!("\"{bridge}\""), format!("jump {chain}"));
+    for gateway in segment.gateways.values() {
+        let (mac, mark) = (hex(mac_of((*gateway).into())), mark(*gateway));
+        fragment.member("inet swarm gateways", mark.clone());
+        fragment.entry("inet swarm ways", mac.clone(), mark.clone());
+        fragment.entry("bridge swarm gateways", mark, mac);
+    }
+    let own = hex(mac_of(segment.gateway.into()));
+    fragment.entry("bridge swarm own_gateways", format!("\"{tunnel}\""), own);
     let rules = if segment.is_internal {
         fragment.member("inet swarm internal", format!("\"{bridge}\""));
         format!("ip saddr != {subnet} drop\nip daddr != {subnet} drop\n")
     } else {
-        for gateway in segment.gateways.values() {
-            let (mac, mark) = (hex(mac_of((*gateway).into())), mark(*gateway));
-            fragment.member("inet swarm gateways", mark.clone());
-            fragment.entry("inet swarm ways", mac.clone(), mark.clone());
-            fragment.entry("bridge swarm gateways", mark, mac);
-        }
         format!(
             "ip saddr != {subnet} meta mark != {FROM_TUNNEL_MARK} iifname . ip saddr != @astray drop\n\
              ip daddr != {subnet} ip daddr @subnets drop\n\
