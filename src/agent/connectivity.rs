@@ -1,12 +1,13 @@
 //! Checks that clients can reach services, without waiting for a client to fail.
 //!
-//! `backends`: this node's tasks listen on the ports of their routes · `peers`: other nodes respond through the overlay
-//! network · `suspects`: so do those that the managers do not hear · `tunnel_port`: other nodes reach the WireGuard
+//! `backends`: this node's tasks listen on the ports of their routes · `prober`: other nodes and tasks respond through the overlay
+//! network · `peers`: single probes of nodes · `tunnel_port`: other nodes reach the WireGuard
 //! port, before all networks are encrypted.
 
 mod backends;
 pub(super) mod peers;
-mod suspects;
+mod prober;
+mod silent_nodes;
 pub(super) mod tunnel_port;
 
 use std::collections::BTreeSet;
@@ -21,10 +22,11 @@ impl AgentHandle {
     pub(super) fn spawn_connectivity_checks(&self) {
         let (env, node, work) = (&self.deps.env, self.settings.node, &self.work);
         let shared = || Arc::clone(&self.shared);
+        let probes = silent_nodes::run(env.clone(), Arc::clone(&self.deps.overlay), shared(), node);
+        work.spawn("silent node probes", probes);
         work.spawn("backend checks", backends::run(env.clone(), shared(), node, work.clone()));
         let overlay = Arc::clone(&self.deps.overlay);
-        work.spawn("overlay probes", peers::run(env.clone(), Arc::clone(&overlay), shared(), node));
-        work.spawn("suspect probes", suspects::run(env.clone(), overlay, shared(), node));
+        work.spawn("overlay probes", prober::run(env.clone(), overlay, shared(), node));
     }
 
     /// Probes nodes through the overlay networks that this node shares with them, and returns those that respond on every path.

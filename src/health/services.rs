@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::collections::CollectMap as _;
-use swarm_domain::node::UnreachableReason;
+use swarm_domain::node::{Availability, UnreachableReason};
 use swarm_domain::service::UpdateState;
 use swarm_domain::service::instance::InstanceHealth;
 use swarm_domain::service::progress::{ReplicaCounts, ReplicaState};
@@ -122,7 +122,11 @@ pub(super) fn problem(
         return super::jobs::problem(state, service, now, zones)
             .or_else(|| stalled_job(state, service));
     }
-    let problems = [stuck_update(state, service, now), crash_loop(state, service, now)];
+    let problems = [
+        stuck_update(state, service, now),
+        waiting_drain(state, service),
+        crash_loop(state, service, now),
+    ];
     problems.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
 }
 
@@ -154,7 +158,9 @@ pub(super) fn stuck_update(state: &State, service: &Service, now: Timestamp) -> 
             Some(format!("{message}: fix it with `swarm service update`"))
         }
         Some((UpdateState::Updating | UpdateState::RollbackStarted, _)) => {
-            hanging_update(state, service, now).or_else(|| failing_replacements(state, service))
+            waiting_update(state, service)
+                .or_else(|| hanging_update(state, service, now))
+                .or_else(|| failing_replacements(state, service))
         }
         Some((UpdateState::Completed | UpdateState::RollbackCompleted, _)) | None => {
             let tasks = state.tasks_of(service.id);
@@ -169,6 +175,39 @@ pub(super) fn stuck_update(state: &State, service: &Service, now: Timestamp) -> 
             .or_else(|| failing_replacements(state, service))
         }
     }
+}
+
+/// Returns the reason why some tasks of a service are not stopped, if that is a silent node.
+fn silent_node_wait(
+    state: &State,
+    service: &Service,
+    must_stop: &dyn Fn(&Task) -> bool,
+) -> Option<String> {
+    let mut tasks =
+        state.tasks_of(service.id).filter(|it| it.is_live() && must_stop(it)).peekable();
+    tasks.peek()?;
+    let silent = state.reached_silent_nodes();
+    let node = tasks.find_map(|task| silent.awaited_by(state, task))?;
+    Some(state.silent_node_wait_message(node))
+}
+
+fn waiting_update(state: &State, service: &Service) -> Option<String> {
+    // An update passes over a task on a silent node once that task has a replacement.
+    let is_superseded = |task: &Task| {
+        let mut live = state.tasks_of(service.id).filter(|it| it.is_live());
+        state.is_on_unreachable_node(task)
+            && live.any(|it| it.slot == task.slot && it.id != task.id)
+    };
+    let is_due = |task: &Task| state.is_outdated(service, task) && !is_superseded(task);
+    silent_node_wait(state, service, &is_due).map(|reason| format!("its update {reason}"))
+}
+
+fn waiting_drain(state: &State, service: &Service) -> Option<String> {
+    let is_drained = |task: &Task| {
+        let node = task.node.and_then(|id| state.node(id));
+        node.is_some_and(|it| it.spec.availability == Availability::Drain)
+    };
+    silent_node_wait(state, service, &is_drained).map(|reason| format!("a drain {reason}"))
 }
 
 /// Returns the message for an update with a task that does not start.

@@ -1,6 +1,8 @@
 //! Faults that close no connection: a paused daemon, and a host whose packets are dropped (docs/operating/failures.md).
 
 mod databases;
+mod replacements;
+mod routing;
 
 use std::thread::sleep;
 use std::time::Duration;
@@ -128,6 +130,20 @@ mod full {
             swarm(lab, "node drain host-2 host-3");
             lab.until("the tasks are replaced", || lab.all_containers(&[1, 4], "web").len() == 4);
         });
+    }
+
+    #[test]
+    fn a_hold_ends_early_only_for_a_service_without_a_reachable_replica() {
+        let lab = Lab::cluster(3, 1);
+        lab.web(1, "everywhere", 3, &[]);
+        swarm(&lab, "node update --availability pause host-1");
+        lab.web(1, "web", 2, &[]);
+        swarm(&lab, "node update --availability active host-1");
+        lab.act(&["isolate", "2"]);
+        lab.act(&["isolate", "3"]);
+        lab.until("both are down", || lab.ready() == 1);
+        lab.until("the service runs again", || !lab.containers(1, "web").is_empty());
+        assert_eq!(lab.containers(1, "everywhere").len(), 1);
     }
 
     #[test]

@@ -2,7 +2,12 @@
 
 use swarm_domain::Format;
 use swarm_domain::cluster::FormerManager;
+use swarm_domain::network::endpoint::Endpoint;
+use swarm_domain::node::degradation::DegradationKind;
+use swarm_domain::node::outage::SilentNodeProbe;
 use swarm_domain::node::{Availability, Description, NodeSpec, Role};
+use swarm_state::Change;
+use swarm_state::network::endpoints;
 
 use super::script::{bytes, nano_cpus};
 use super::world::World;
@@ -14,12 +19,16 @@ pub(crate) fn step(world: &mut World, words: &[&str]) {
         ["set", name, ref options @ ..] => {
             world.edit_node(name, |node| options.iter().for_each(|it| set(&mut node.spec, it)));
         }
+        ["probes", name, result] => report_probe(world, name, result),
         ["rm", name] => world.remove_node(name),
         ["silent", name] => world.silence(name, None),
         ["closed", name] => world.silence(name, Some(world.now)),
         ["leaving", name] => world.begin_to_leave(name),
         ["leaves", name] => world.leave(name),
         ["back", name] => world.resume_heartbeats(name),
+        ["short", name] => degrade(world, name, Some(DegradationKind::Shortage)),
+        ["no-engine", name] => degrade(world, name, Some(DegradationKind::NoEngine)),
+        ["repaired", name] => degrade(world, name, None),
         ["former", hostname, ref options @ ..] => {
             let mut spec = NodeSpec { role: Role::Manager, ..NodeSpec::default() };
             options.iter().for_each(|it| set(&mut spec, it));
@@ -29,6 +38,51 @@ pub(crate) fn step(world: &mut World, words: &[&str]) {
         ["release", name, format] => world.release(name, Format(format.parse().unwrap())),
         ref other => panic!("what is {other:?} of a node?"),
     }
+}
+
+/// Lets a node report a fault, or that it has none.
+pub(crate) fn degrade(world: &mut World, name: &str, kind: Option<DegradationKind>) {
+    let node = world.node(name);
+    let mut description = Box::new(node.description.clone().unwrap());
+    description.degraded = kind.map(|it| format!("{it:?}")).unwrap_or_default();
+    description.degraded_kind = kind;
+    let addr = node.status.addr.unwrap();
+    world.commit(vec![Change::ReportNode { node: node.id, description, addr }]).unwrap();
+}
+
+/// Reports a node's probe of a silent node in the default network: `NODE=responds` or `NODE=fails`.
+fn report_probe(world: &mut World, name: &str, result: &str) {
+    let (silent, outcome) = result.split_once('=').unwrap();
+    let probe = SilentNodeProbe {
+        node: world.node(silent).id,
+        network: world.state.cluster.as_ref().unwrap().default_network,
+        responds: outcome == "responds",
+    };
+    let node = world.node(name);
+    let mut description = Box::new(node.description.clone().unwrap());
+    description.connectivity.silent_nodes = vec![probe];
+    let addr = node.status.addr.unwrap();
+    world
+        .commit(vec![swarm_state::Change::ReportNode { node: node.id, description, addr }])
+        .unwrap();
+}
+
+/// Lists the endpoints of a service, each with the traffic that the nodes are to send it.
+pub(crate) fn traffic(world: &World, name: &str) -> Vec<String> {
+    let line = |it: &Endpoint| {
+        let role = match (it.serving, it.unconfirmed, it.suspect) {
+            (false, false, _) => "open connections",
+            (_, _, true) => "serves whoever reaches it",
+            (true, _, false) => "serves",
+            (false, true, false) => "last resort",
+        };
+        format!("{name}.{} on {}: {role}", it.slot, world.name_of(it.node))
+    };
+    let index = endpoints::all(&world.view(), None);
+    let set = index.sets.values().find(|it| it.name == name).unwrap();
+    let mut lines: Vec<_> = set.endpoints.iter().map(line).collect();
+    lines.sort();
+    lines
 }
 
 fn add(world: &mut World, words: &[&str]) {
@@ -50,6 +104,7 @@ fn add(world: &mut World, words: &[&str]) {
                     super::devices::install(&mut description, value.parse().unwrap())
                 }
                 ("engine", value) => value.clone_into(&mut description.engine.id),
+                ("format", value) => description.agent_format = Some(value.parse().unwrap()),
                 ("addr", value) => last = Some(value.parse().unwrap()),
                 ("arch", value) => value.clone_into(&mut description.platform.architecture),
                 _ => set(&mut spec, option),

@@ -96,6 +96,7 @@ pub(crate) fn step(world: &mut World, words: &[&str]) -> Vec<String> {
         ["show", "tasks", name] => return tasks(world, name, |_| true),
         ["show", "live", name] => return tasks(world, name, Task::is_live),
         ["show", "evictions", name] => return super::tasks::evictions(world, name),
+        ["show", "traffic", name] => return super::nodes::traffic(world, name),
         ["show", "staying"] => return super::tasks::staying(world),
         ["show", "runs", name] => return super::clock::runs(world, name),
         ["show", "spread", name] => return spread(world, name),
