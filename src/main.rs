@@ -10,6 +10,7 @@ fn main() -> ExitCode {
         Ok(ProgramMode::Command(command)) => ExitCode::from(swarm_cli::run(*command)),
         Ok(ProgramMode::Daemon(arguments)) => swarm_daemon::main(arguments),
         Ok(ProgramMode::ReverseProxy) => swarm_reverse_proxy::server::run(),
+        Ok(ProgramMode::DnsFallback) => swarm_node::run_dns_fallback(),
         Ok(ProgramMode::StackJob) => swarm_stack_job::run(),
         Ok(ProgramMode::Tunnel) => swarm_overlay::run_tunnel(),
         Ok(ProgramMode::TunnelRelay) => swarm_overlay::run_relay(),

@@ -95,6 +95,8 @@ pub enum ProgramMode {
     Daemon(Vec<OsString>),
     /// `swarm front`, which the daemon runs to start the reverse proxy process.
     ReverseProxy,
+    /// `swarm dns-fallback front`, which the daemon runs to start the process that answers DNS queries while it does not.
+    DnsFallback,
     /// `swarm stack-job`, which the daemon runs to deploy a git commit, or to plan and apply a change for a browser.
     StackJob,
     /// `swarm tunnel`, which the daemon runs to start the process that encrypts overlay networks.
@@ -136,6 +138,7 @@ pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
     }
     match (arguments.get(1).and_then(|word| word.to_str()), arguments.get(2..)) {
         (Some("front"), Some([])) => return Ok(ProgramMode::ReverseProxy),
+        (Some("dns-fallback"), Some([_])) => return Ok(ProgramMode::DnsFallback),
         (Some("stack-job"), Some([])) => return Ok(ProgramMode::StackJob),
         (Some("tunnel"), Some([])) => return Ok(ProgramMode::Tunnel),
         (Some("tunnel-relay"), Some([])) => return Ok(ProgramMode::TunnelRelay),

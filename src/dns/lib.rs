@@ -6,13 +6,14 @@
 //! host's name servers. The server has no cache, no recursion of its own and no zone transfer.
 //!
 //! `zone` (pure): assignments → records · `answer` (pure): query → reply · `server`: sockets · `limits`: per-client
-//! limits · `upstream`: forwarding. hickory decodes requests and encodes messages; its server loop is not used, because
-//! that loop bounds neither connections nor queries.
+//! limits · `upstream`: forwarding · `fallback`: the process that answers while the daemon does not. hickory decodes
+//! requests and encodes messages; its server loop is not used, because that loop bounds neither connections nor queries.
 //!
 //! Separately, `zone_client` and `update` (pure) query and update public DNS zones for ACME DNS-01 challenges.
 
 mod answer;
 mod engine_resolver;
+mod fallback;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
 mod limits;
@@ -24,32 +25,34 @@ mod zone_client;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
+use std::os::fd::AsFd as _;
 use std::sync::Arc;
 use std::time::Duration;
 
-use arc_swap::ArcSwap;
 use swarm_domain::{AssignmentSet, NodeId, TaskId};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::net::{TcpListener, UdpSocket};
 use tokio::sync::watch;
 
-use server::{DnsServerState, QueryLimits, serve_tcp, serve_udp};
-use upstream::UpstreamForwarder;
+use server::{DnsServerState, serve_tcp, serve_udp};
 use zone::Zone;
 
+pub use fallback::{DnsFallbackSettings, run_fallback, stop_fallback};
 pub use zone_client::{DnsPropagationStatus, DnsRecordChange, PublicZoneClient, TxtRecord};
 
 /// The number of attempts to bind an ephemeral port for both UDP and TCP. Several may be needed, because a port that is
 /// free for UDP may be in use for TCP.
 const BIND_ATTEMPTS: usize = 16;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug)]
 pub struct DnsServerSettings {
     /// The UDP and TCP port on which the DNS server listens, on all addresses; 0 lets the system choose.
     pub port: u16,
     pub node: NodeId,
     /// The name servers for names outside of the cluster; `None` for those of the host.
     pub upstreams: Option<Vec<SocketAddr>>,
+    /// The settings of the fallback process; `None` to run without one.
+    pub fallback: Option<DnsFallbackSettings>,
 }
 
 /// Why the DNS server cannot start.
@@ -106,18 +109,27 @@ pub async fn start(
     mut sources: DnsRecordSources,
     scope: AsyncTaskScope,
 ) -> Result<DnsServerHandle, Error> {
-    let (udp, tcp, port) =
-        bind(settings.port).await.map_err(|source| Error::Bind { port: settings.port, source })?;
-    let node = settings.node;
-    let shared = Arc::new(DnsServerState {
-        upstream: UpstreamForwarder::new(env.clone(), settings.upstreams),
-        env,
-        port,
-        scope: scope.clone(),
-        zone: ArcSwap::from_pointee(next_zone(&Zone::default(), &mut sources, node)),
-        engine_resolvers: engine_resolver::EngineResolvers(sources.engine_resolvers.clone()),
-        limits: QueryLimits::default(),
-    });
+    let DnsServerSettings { port, node, upstreams, fallback } = settings;
+    let zone = next_zone(&Zone::default(), &mut sources, node);
+    if let Some(fallback) = &fallback {
+        stop_fallback(&fallback.run_dir, &env).await;
+    }
+    let failed = |source| Error::Bind { port, source };
+    let (udp, tcp, port) = bind(port).await.map_err(failed)?;
+    let resolvers = engine_resolver::EngineResolvers(sources.engine_resolvers.clone());
+    let shared =
+        Arc::new(DnsServerState::new(env, port, scope.clone(), upstreams.clone(), resolvers));
+    shared.zone.store(Arc::new(zone));
+    if let Some(settings) = fallback {
+        let supervisor = fallback::FallbackSupervisor {
+            settings,
+            upstreams,
+            server: Arc::clone(&shared),
+            udp: udp.as_fd().try_clone_to_owned().map_err(failed)?,
+            tcp: tcp.as_fd().try_clone_to_owned().map_err(failed)?,
+        };
+        scope.spawn("dns fallback", supervisor.run());
+    }
     scope.spawn("dns zone", watch_sources(Arc::clone(&shared), sources, node));
     scope.spawn("dns datagrams", serve_udp(Arc::clone(&shared), Arc::new(udp)));
     scope.spawn("dns streams", serve_tcp(shared, tcp));
@@ -203,5 +215,6 @@ async fn watch_sources(shared: Arc<DnsServerState>, mut sources: DnsRecordSource
         }
         let zone = next_zone(&shared.zone.load(), &mut sources, node);
         shared.zone.store(Arc::new(zone));
+        shared.zone_changed.notify_one();
     }
 }

@@ -9,6 +9,7 @@ use hickory_server::proto::op::ResponseCode;
 use swarm_env::{AsyncTaskScope, DnsResponseSource, Env, Instant};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream, UdpSocket};
+use tokio::sync::Notify;
 
 use super::answer::{DnsQueryDecision, Transport, decide, failure};
 use super::engine_resolver::EngineResolvers;
@@ -38,17 +39,19 @@ const SOCKET_ERROR_DELAY: Duration = Duration::from_millis(50);
 pub(super) struct DnsServerState {
     pub(super) env: Env,
     /// The port that this server listens on.
-    pub(super) port: u16,
-    pub(super) scope: AsyncTaskScope,
+    port: u16,
+    scope: AsyncTaskScope,
     pub(super) zone: ArcSwap<Zone>,
-    pub(super) upstream: UpstreamForwarder,
-    pub(super) engine_resolvers: EngineResolvers,
-    pub(super) limits: QueryLimits,
+    /// Wakes the supervisor of the fallback process.
+    pub(super) zone_changed: Notify,
+    upstream: UpstreamForwarder,
+    engine_resolvers: EngineResolvers,
+    limits: QueryLimits,
 }
 
 /// The limits on clients' pending queries, open connections and query rate.
 #[derive(Debug)]
-pub(super) struct QueryLimits {
+struct QueryLimits {
     forwards: ConcurrencyLimit,
     streams: ConcurrencyLimit,
     rate: RateLimiter,
@@ -65,6 +68,26 @@ impl Default for QueryLimits {
 }
 
 impl DnsServerState {
+    /// Creates the state of a server with an empty zone.
+    pub(super) fn new(
+        env: Env,
+        port: u16,
+        scope: AsyncTaskScope,
+        upstreams: Option<Vec<SocketAddr>>,
+        engine_resolvers: EngineResolvers,
+    ) -> Self {
+        Self {
+            upstream: UpstreamForwarder::new(env.clone(), upstreams),
+            env,
+            port,
+            scope,
+            zone: ArcSwap::default(),
+            zone_changed: Notify::new(),
+            engine_resolvers,
+            limits: QueryLimits::default(),
+        }
+    }
+
     /// Whether the client's query rate permits another query now.
     fn admits(&self, client: IpAddr) -> bool {
         self.limits.rate.admits(client, self.env.clock.instant())

@@ -19,21 +19,25 @@
 //! (NOERROR, never NXDOMAIN and never upstream). Answers are built on request: a cluster may have ten thousand tasks, and
 //! most are never looked up by name.
 
+pub(super) mod replica;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::endpoint::{Endpoint, EndpointSet};
 use swarm_domain::network::{DualStackSubnets, Subnet};
 use swarm_domain::service::PortConfig;
 use swarm_domain::task::Slot;
-use swarm_domain::{AssignmentSet, NetworkId, NodeId, Table, Task, TaskId, TaskState};
+use swarm_domain::{AssignmentSet, NetworkId, NodeId, ServiceId, Table, Task, TaskId, TaskState};
 
 /// All names that a node resolves, by network. Cheap to clone.
-#[derive(Clone, Debug, Default, PartialEq)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 pub(super) struct Zone {
     /// The assignments that the records are derived from.
+    #[serde(skip)]
     source: AssignmentSet,
     networks: BTreeMap<NetworkId, NetworkRecords>,
     /// The networks whose DNS names each local task may resolve, by the task's address.
@@ -49,7 +53,7 @@ pub(super) struct Zone {
     locally_unhealthy: BTreeSet<TaskId>,
 }
 
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct NetworkRecords {
     /// The suffix `.<network>`, in lower case.
     suffix: String,
@@ -59,10 +63,13 @@ struct NetworkRecords {
     /// Whether the network is internal, without a route to the outside.
     is_internal: bool,
     /// The endpoints of each service, by the service's name in lower case.
+    #[serde(skip)]
     services: Table<String, EndpointSet>,
     /// Maps each network alias to the names of the services that have it; all in lower case.
+    #[serde(skip)]
     aliases: Arc<BTreeMap<String, BTreeSet<String>>>,
     /// Maps each host name of a task to the names of the services that have such a task.
+    #[serde(skip)]
     hostnames: Arc<BTreeMap<Arc<str>, BTreeSet<String>>>,
 }
 
@@ -174,12 +181,21 @@ impl Zone {
         let with_own_servers = set.tasks().filter(|task| has_own_servers(set, task));
         let addresses = with_own_servers.flat_map(|task| &task.addresses);
         zone.with_own_servers = Arc::new(addresses.map(|it| it.addr).collect());
-        for endpoints in set.endpoints.values() {
-            if let Some(names) = zone.networks.get_mut(&endpoints.network) {
+        zone.with_services(&set.endpoints)
+    }
+
+    fn with_services(mut self, services: &Table<(NetworkId, ServiceId), EndpointSet>) -> Self {
+        for endpoints in services.values() {
+            if let Some(names) = self.networks.get_mut(&endpoints.network) {
                 names.add(endpoints);
             }
         }
-        zone
+        self
+    }
+
+    /// Whether the node has an unfinished task in a cluster network.
+    pub(super) fn has_clients(&self) -> bool {
+        self.source.tasks().any(|it| !it.addresses.is_empty() && !it.status.state.is_terminal())
     }
 
     /// Returns the networks whose DNS names a client may resolve: for a task, the networks that it is attached to; for

@@ -245,7 +245,7 @@ pub struct TaskAddress {
 
 /// The stable identity of a task within its service, which replacement tasks inherit: a replica number or, in a global
 /// service, a node.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Slot {
     /// The replica number in a replicated service: 1, 2, 3, …
     Number(u32),

@@ -20,6 +20,7 @@ mod failpoints;
 mod faults;
 pub mod files;
 mod forward_proxy;
+pub mod helper_process;
 mod log_throttle;
 mod machine;
 mod metrics;

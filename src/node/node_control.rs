@@ -359,6 +359,7 @@ impl NodeHandle {
             &manager::existing_raft_folders(&settings.state_dir).map_err(to_error)?,
         )?;
         keyring.set_aside().map_err(to_error)?;
+        swarm_dns::stop_fallback(&settings.run_dir, env).await;
         // A node in a swarm waits for the DNS port to become free; a new node is refused, as its
         // tasks would have no DNS.
         swarm_dns::probe(settings.dns_port, env)

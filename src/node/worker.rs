@@ -34,6 +34,7 @@ pub(super) struct RunningWorker {
     agent: swarm_agent::AgentHandle,
     overlay: swarm_overlay::OverlayHandle,
     scope: AsyncTaskScope,
+    env: Env,
     run_dir: PathBuf,
 }
 
@@ -115,21 +116,7 @@ impl RunningWorker {
         let agent = swarm_agent::start(agent_settings, deps, &scope)
             .await
             .context("cannot start the agent")?;
-        let dns_settings = swarm_dns::DnsServerSettings {
-            port: settings.dns_port,
-            node: record.node,
-            upstreams: settings.upstream_dns.clone(),
-        };
-        let sources = swarm_dns::DnsRecordSources {
-            assignments: agent.routes(),
-            local: agent.local(),
-            engine_resolvers: agent.engine_resolvers(),
-        };
-        let (dns_agent, dns_scope) = (agent.clone(), scope.child("dns"));
-        scope.spawn(
-            "names",
-            start_dns_when_port_is_free(dns_settings, env, sources, dns_agent, dns_scope),
-        );
+        start_dns(&settings, record.node, env.clone(), &agent, &scope);
         let proxy = swarm_reverse_proxy::ReverseProxySettings {
             listeners,
             dashboard_connections,
@@ -137,7 +124,7 @@ impl RunningWorker {
             run_dir: settings.run_dir.clone(),
         };
         start_reverse_proxy(proxy, parts.env.clone(), &agent, &overlay, &scope);
-        Ok(Self { agent, overlay, scope, run_dir: settings.run_dir })
+        Ok(Self { agent, overlay, scope, env, run_dir: settings.run_dir })
     }
 
     /// Watches the role that the managers have assigned to this node.
@@ -226,30 +213,48 @@ impl RunningWorker {
             LeaveMode::Force => ClusterLeaveMode::Forced,
         };
         let left = self.agent.clone().leave(farewell).await;
-        let run_dir = self.run_dir.clone();
+        let (env, run_dir) = (self.env.clone(), self.run_dir.clone());
         self.stop().await;
         swarm_reverse_proxy::stop_leftover_process(&run_dir);
+        swarm_dns::stop_fallback(&run_dir, &env).await;
         left
     }
 }
 
 /// Starts the DNS server as soon as its port is free. Until then the node gets no new tasks, because they could not
 /// resolve names.
-async fn start_dns_when_port_is_free(
-    settings: swarm_dns::DnsServerSettings,
+fn start_dns(
+    settings: &NodeSettings,
+    node: NodeId,
     env: Env,
-    sources: swarm_dns::DnsRecordSources,
-    agent: swarm_agent::AgentHandle,
-    scope: AsyncTaskScope,
+    agent: &swarm_agent::AgentHandle,
+    scope: &AsyncTaskScope,
 ) {
-    loop {
-        match swarm_dns::start(settings.clone(), env.clone(), sources.clone(), scope.clone()).await
+    let settings = swarm_dns::DnsServerSettings {
+        port: settings.dns_port,
+        node,
+        upstreams: settings.upstream_dns.clone(),
+        fallback: Some(swarm_dns::DnsFallbackSettings {
+            run_dir: settings.run_dir.clone(),
+            record_for_downgrade: swarm_reverse_proxy::record_for_downgrade,
+        }),
+    };
+    let sources = swarm_dns::DnsRecordSources {
+        assignments: agent.routes(),
+        local: agent.local(),
+        engine_resolvers: agent.engine_resolvers(),
+    };
+    let (agent, dns_scope) = (agent.clone(), scope.child("dns"));
+    scope.spawn("names", async move {
+        while let Err(error) =
+            swarm_dns::start(settings.clone(), env.clone(), sources.clone(), dns_scope.clone())
+                .await
         {
-            Ok(_) => return agent.set_problem(String::new()),
-            Err(error) => agent.set_problem(error.to_string()),
+            agent.set_problem(error.to_string());
+            env.clock.sleep(DNS_BIND_RETRY_DELAY).await;
         }
-        env.clock.sleep(DNS_BIND_RETRY_DELAY).await;
-    }
+        agent.set_problem(String::new());
+    });
 }
 
 /// Starts the reverse proxy, and passes its status, its request metrics and its applied Raft log position to the agent.
@@ -295,6 +300,7 @@ pub(super) async fn clean_up_stopped_worker(
 ) -> Vec<String> {
     let left = swarm_agent::remove_leftovers(env, runtime, &settings.run_dir).await;
     swarm_reverse_proxy::stop_leftover_process(&settings.run_dir);
+    swarm_dns::stop_fallback(&settings.run_dir, env).await;
     let run_dir = settings.run_dir.clone();
     let network = swarm_overlay::OverlaySettings {
         node,

@@ -4,13 +4,15 @@
 use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixListener as StdListener;
-use std::path::Path;
+use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swarm_env::{AsyncTaskScope, Env};
+use swarm_env::helper_process::HelperProcess;
+use swarm_env::{AsyncTaskScope, Env, files};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 
@@ -19,55 +21,120 @@ const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
 /// The user ID and group ID of `nobody`.
 pub(super) const NOBODY: u32 = 65_534;
 
-/// Starts the helper process `swarm COMMAND` with a control socket as its standard input. If `user` is given and the
-/// daemon is root, the process runs as that user.
-pub(super) fn start(
+/// The daemon's handle to the helper process `swarm COMMAND`, which an earlier daemon may have started.
+#[derive(Debug)]
+pub(super) struct OverlayHelper {
     command: &'static str,
-    socket: &Path,
-    user: Option<u32>,
-    scope: &AsyncTaskScope,
-) -> io::Result<()> {
-    let _stale = std::fs::remove_file(socket);
-    let control_socket = StdListener::bind(socket)?;
-    let mut process = tokio::process::Command::new("/proc/self/exe");
-    process
-        .arg(command)
-        .env_clear()
-        .current_dir("/")
-        .stdin(Stdio::from(OwnedFd::from(control_socket)))
-        .stdout(Stdio::null())
-        .stderr(Stdio::null())
-        .process_group(0);
-    if let Some(user) = user.filter(|_| nix::unistd::geteuid().is_root()) {
-        process.uid(user).gid(user);
-    }
-    let mut child = process.spawn()?;
-    scope.spawn(command, async move {
-        if let Ok(status) = child.wait().await {
-            tracing::info!(command, %status, "an overlay helper process exited");
-        }
-    });
-    Ok(())
+    socket: PathBuf,
+    /// The PID of the process while it is expected to run, or 0.
+    watched: AtomicU32,
 }
 
-/// Sends a command to a helper process over its control socket, and returns the reply without its newline; `None` if no
-/// process is listening.
-pub(super) async fn send_command(
-    env: &Env,
-    socket: &Path,
-    request: &impl Serialize,
-) -> Option<io::Result<String>> {
-    let mut stream = UnixStream::connect(socket).await.ok()?;
-    let work = async {
-        let line = serde_json::to_string(request)? + "\n";
-        stream.write_all(line.as_bytes()).await?;
-        let mut reply = String::new();
-        stream.read_to_string(&mut reply).await?;
-        let reply = reply.strip_suffix('\n').map(str::to_owned);
-        reply.ok_or_else(|| io::Error::other("the helper process exited"))
-    };
-    let timed_out = |_| Err(io::Error::other("the helper process did not respond"));
-    Some(env.clock.timeout(REPLY_TIMEOUT, work).await.unwrap_or_else(timed_out))
+impl OverlayHelper {
+    pub(super) const fn new(command: &'static str, socket: PathBuf) -> Self {
+        Self { command, socket, watched: AtomicU32::new(0) }
+    }
+
+    /// Starts the process with a control socket as its standard input. If `user` is given and the daemon is root, the process
+    /// runs as that user.
+    pub(super) fn start(&self, user: Option<u32>, scope: &AsyncTaskScope) -> io::Result<()> {
+        let command = self.command;
+        let _stale = std::fs::remove_file(&self.socket);
+        let control_socket = StdListener::bind(&self.socket)?;
+        let mut process = tokio::process::Command::new("/proc/self/exe");
+        process
+            .arg(command)
+            .env_clear()
+            .current_dir("/")
+            .stdin(Stdio::from(OwnedFd::from(control_socket)))
+            .stdout(Stdio::null())
+            .stderr(Stdio::null())
+            .process_group(0);
+        if let Some(user) = user.filter(|_| nix::unistd::geteuid().is_root()) {
+            process.uid(user).gid(user);
+        }
+        let mut child = process.spawn()?;
+        if let Some(pid) = child.id()
+            && let Err(error) = HelperProcess(pid).record(&self.pid_file())
+        {
+            tracing::warn!(command, %error, "cannot record an overlay helper process; it will not be replaced if it hangs");
+        }
+        scope.spawn(command, async move {
+            if let Ok(status) = child.wait().await {
+                tracing::info!(command, %status, "an overlay helper process exited");
+            }
+        });
+        Ok(())
+    }
+
+    /// Sends a command over the control socket, and returns the reply without its newline; `None` if no process is listening,
+    /// or if it hung and has been killed.
+    pub(super) async fn send_command(
+        &self,
+        env: &Env,
+        request: &impl Serialize,
+    ) -> Option<io::Result<String>> {
+        self.watch(None);
+        let mut stream = UnixStream::connect(&self.socket).await.ok()?;
+        let work = async {
+            let line = serde_json::to_string(request)? + "\n";
+            stream.write_all(line.as_bytes()).await?;
+            let mut reply = String::new();
+            stream.read_to_string(&mut reply).await?;
+            let reply = reply.strip_suffix('\n').map(str::to_owned);
+            reply.ok_or_else(|| io::Error::other("the helper process exited"))
+        };
+        let timed_out = |_| Err(io::Error::other("the helper process did not respond"));
+        let hung = async {
+            let process = self.process()?;
+            process.kill_when_hung(&*env.clock).await;
+            Some(process)
+        };
+        let killed = tokio::select! {
+            biased;
+            reply = env.clock.timeout(REPLY_TIMEOUT, work) => return Some(reply.unwrap_or_else(timed_out)),
+            Some(process) = hung => process,
+        };
+        killed.wait_for_exit(&*env.clock).await;
+        None
+    }
+
+    /// Returns the running process, if it has a PID file.
+    pub(super) fn process(&self) -> Option<HelperProcess> {
+        HelperProcess::find(&self.pid_file(), self.command)
+    }
+
+    /// Sets the process that is expected to run until the next command.
+    pub(super) fn watch(&self, process: Option<HelperProcess>) {
+        self.watched.store(process.map_or(0, |it| it.0), Ordering::Relaxed);
+    }
+
+    /// Whether the watched process has exited or has been stopped, which is reported once. This check is cheap.
+    pub(super) fn take_failure(&self) -> bool {
+        let pid = self.watched.load(Ordering::Relaxed);
+        let has_failed = pid != 0 && HelperProcess(pid).is_stopped();
+        if has_failed {
+            self.watch(None);
+        }
+        has_failed
+    }
+
+    pub(super) fn has_socket(&self) -> bool {
+        self.socket.exists()
+    }
+
+    /// Removes the control socket and the PID file.
+    pub(super) fn remove_files(&self) {
+        if let Err(error) =
+            files::remove(&self.socket).and_then(|()| files::remove(&self.pid_file()))
+        {
+            tracing::warn!(command = self.command, %error, "cannot remove a file of an overlay helper process");
+        }
+    }
+
+    fn pid_file(&self) -> PathBuf {
+        self.socket.with_extension("pid")
+    }
 }
 
 /// Returns the control socket that this process inherited as its standard input.

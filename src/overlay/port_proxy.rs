@@ -15,15 +15,15 @@ mod streams;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{Ipv4Addr, Ipv6Addr};
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::path::Path;
 
 use serde::{Deserialize, Serialize};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::Protocol;
-use swarm_env::{AsyncTaskScope, Env, files};
+use swarm_env::helper_process::HelperProcess;
+use swarm_env::{AsyncTaskScope, Env};
 
-use super::child::{self, NOBODY};
+use super::child::{NOBODY, OverlayHelper};
 pub use process::run;
 
 /// The loopback address on which the proxy connects to published ports. It is not 127.0.0.1, where a program of the host
@@ -40,9 +40,7 @@ pub(super) type PortProxyListenPorts = BTreeMap<ProxiedPort, u16>;
 /// The daemon's handle to the port proxy process.
 #[derive(Debug)]
 pub(super) struct PortProxy {
-    socket: PathBuf,
-    /// The PID of the port proxy process, or 0 while no published port needs the proxy.
-    process: AtomicU32,
+    pub(super) helper: OverlayHelper,
 }
 
 /// The configuration that the daemon sends to the port proxy process.
@@ -63,7 +61,7 @@ struct PortProxyReply {
 
 impl PortProxy {
     pub(super) fn new(run_dir: &Path) -> Self {
-        Self { socket: run_dir.join(SOCKET), process: AtomicU32::new(0) }
+        Self { helper: OverlayHelper::new("port-proxy", run_dir.join(SOCKET)) }
     }
 
     /// Makes the port proxy process listen for IPv6 clients of exactly the given published ports. If that fails, IPv6
@@ -75,34 +73,34 @@ impl PortProxy {
         ports: BTreeSet<ProxiedPort>,
     ) -> PortProxyListenPorts {
         let is_needed = !ports.is_empty() && has_ipv6();
-        if !is_needed && !self.socket.exists() {
+        if !is_needed && !self.helper.has_socket() {
             return PortProxyListenPorts::new();
         }
         let ports = if is_needed { ports } else { BTreeSet::new() };
         let command = PortProxyCommand { program: executable_id(), ports };
         let mut reply = self.send_command(env, &command).await;
         if reply.is_err() && is_needed {
-            reply = match child::start("port-proxy", &self.socket, Some(NOBODY), scope) {
+            reply = match self.helper.start(Some(NOBODY), scope) {
                 Ok(()) => self.send_command(env, &command).await,
                 Err(error) => Err(error.to_string()),
             };
         }
         let (process, ports) = match reply {
-            Ok(response) if is_needed => (response.process, response.ports),
-            Ok(_) => (0, Vec::new()),
+            Ok(response) if is_needed => (Some(HelperProcess(response.process)), response.ports),
+            Ok(_) => (None, Vec::new()),
             Err(error) => {
                 if is_needed {
                     tracing::warn!(
                         error,
                         "the port proxy is not working; published ports are unreachable over IPv6"
                     );
-                } else if let Err(error) = files::remove(&self.socket) {
-                    tracing::debug!(%error, "cannot remove the port proxy's control socket");
+                } else {
+                    self.helper.remove_files();
                 }
-                (0, Vec::new())
+                (None, Vec::new())
             }
         };
-        self.process.store(process, Ordering::Relaxed);
+        self.helper.watch(process);
         ports.into_iter().collect_map()
     }
 
@@ -111,17 +109,10 @@ impl PortProxy {
         env: &Env,
         command: &PortProxyCommand,
     ) -> Result<PortProxyReply, String> {
-        let response = child::send_command(env, &self.socket, command)
-            .await
-            .ok_or("the port proxy is not running")?;
+        let response =
+            self.helper.send_command(env, command).await.ok_or("the port proxy is not running")?;
         let response = response.map_err(|error| error.to_string())?;
         serde_json::from_str(&response).map_err(|_| response)
-    }
-
-    /// Whether the port proxy process has exited although it is still needed. This check is cheap.
-    pub(super) fn has_exited(&self) -> bool {
-        let process = self.process.load(Ordering::Relaxed);
-        process != 0 && !Path::new("/proc").join(process.to_string()).exists()
     }
 }
 

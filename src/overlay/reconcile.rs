@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 impl OverlayHandle {
     /// Completes when the network must be reconciled, with the scope that this needs: another program has changed something that
-    /// the overlay relies on or drops client traffic, a helper process has exited, or the tunnel's status has changed.
+    /// the overlay relies on or drops client traffic, a helper process has stopped, or the tunnel's status has changed.
     /// Cancel-safe.
     pub async fn drift(&self) -> NetworkReconcileScope {
         let OverlayState { env, link_changes, ruleset_changes, underlay, port_proxy, .. } =
@@ -39,7 +39,8 @@ impl OverlayHandle {
             let mut state = self.inner.state.lock().await;
             if state.loaded.is_loaded() && state.firewall_check.has_new_drops()
                 || state.desired.tunnel.is_some() && underlay.has_disappeared()
-                || port_proxy.has_exited()
+                || underlay.take_helper_failure()
+                || port_proxy.helper.take_failure()
                 || underlay.take_changed()
             {
                 return NetworkReconcileScope::Kernel;

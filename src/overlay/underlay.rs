@@ -30,6 +30,7 @@ use swarm_domain::network::tunnel::{RelayEndpoint, TunnelEndpoint, TunnelKey, Wi
 use swarm_env::{AsyncTaskScope, Env, files};
 
 use super::Error;
+use super::child::OverlayHelper;
 use super::netlink::RouteSocket;
 use super::plan::{DesiredWireGuardPeer, DesiredWireGuardTunnel, WIREGUARD_INTERFACE};
 pub use device::run;
@@ -60,7 +61,7 @@ type PeerStatsByKey = BTreeMap<TunnelKey, WireGuardPeerStats>;
 #[derive(Debug)]
 pub(super) struct WireGuardManager {
     file: PathBuf,
-    socket: PathBuf,
+    helper: OverlayHelper,
     relay: TunnelRelay,
     status: Mutex<TunnelEndpoint>,
     /// Whether a key rotation has been requested.
@@ -132,7 +133,7 @@ impl WireGuardManager {
         let (keys, plan, searches) = (TunnelKeys::new(secret), None, BTreeMap::new());
         Self {
             file,
-            socket: run_dir.join(SOCKET),
+            helper: OverlayHelper::new("tunnel", run_dir.join(SOCKET)),
             relay,
             status: Mutex::new(status),
             is_key_old: AtomicBool::new(false),
@@ -215,7 +216,10 @@ impl WireGuardManager {
         let AppliedTunnelState { keys, plan, searches, .. } = applied;
         let done = match &*plan {
             Some(plan) => self.configure_peers(deps, plan, &keys.current, searches).await.map(Some),
-            None => Ok(None),
+            None => {
+                self.helper.watch(None);
+                Ok(None)
+            }
         };
         let (_, env, scope) = deps;
         let seen = self.relay.reconcile(env, scope, plan.as_ref().and_then(|it| it.relay.as_ref()));
@@ -283,20 +287,20 @@ impl WireGuardManager {
         (socket, env, scope): TunnelDeps<'_>,
         command: &TunnelConfig,
     ) -> Result<(WireGuardBackend, PeerStatsByKey), Error> {
-        let mut is_open = interface_exists();
-        if is_open && let Some(reply) = process::send_config(env, &self.socket, command).await {
+        if interface_exists()
+            && let Some(reply) = process::send_config(env, &self.helper, command).await
+        {
             if reply.is_err() {
                 // The process exits if the listen address has changed, so that a new one can start.
                 env.clock.sleep(PROCESS_EXIT_DELAY).await;
-                is_open = interface_exists();
             }
-            if is_open {
+            if interface_exists() {
                 return reply.map(|peer_stats| (WireGuardBackend::Process, peer_stats));
             }
         }
-        if !is_open && !kernel::open(socket).await? {
-            process::open(&self.socket, scope)?;
-            let reply = process::send_config(env, &self.socket, command).await;
+        if !interface_exists() && !kernel::open(socket).await? {
+            process::open(&self.helper, scope)?;
+            let reply = process::send_config(env, &self.helper, command).await;
             return reply
                 .unwrap_or_else(|| Err(failed("encrypt", &"the tunnel process exited")))
                 .map(|peer_stats| (WireGuardBackend::Process, peer_stats));
@@ -310,9 +314,16 @@ impl WireGuardManager {
         self.status().problem.is_empty() && !interface_exists()
     }
 
+    /// Whether the userspace WireGuard process or the relay has exited or has been stopped since the last call.
+    pub(super) fn take_helper_failure(&self) -> bool {
+        self.helper.take_failure() || self.relay.helper.take_failure()
+    }
+
     /// Removes the keys and control sockets when the node leaves the cluster.
     pub(super) fn remove_files(&self) {
-        for file in [&self.file, &self.socket].into_iter().chain(self.relay.files()) {
+        self.helper.remove_files();
+        self.relay.helper.remove_files();
+        for file in [&self.file, &self.relay.file] {
             if let Err(error) = files::remove(file) {
                 tracing::warn!(%error, file = %file.display(), "cannot remove a file of the WireGuard tunnel");
             }

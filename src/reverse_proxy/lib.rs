@@ -8,7 +8,7 @@
 //! ```
 //!
 //! The daemon opens the listeners on ephemeral ports and passes them to the proxy process, so clients wait in the backlog
-//! while a crashed proxy is replaced. The proxy keeps serving its last configuration while the daemon is down. A new
+//! while a failed proxy is replaced. The proxy keeps serving its last configuration while the daemon is down. A new
 //! daemon starts its own proxy, redirects the ports to it, and lets the old one drain.
 //!
 //! `protocol`: the messages between agent and proxy · `config`, `service_ports` (pure): assignments → commands ·
@@ -24,7 +24,7 @@ pub mod server;
 mod service_ports;
 
 pub use dashboard_socket::DashboardConnection;
-pub use pid_files::stop_leftover_process;
+pub use pid_files::{record_for_downgrade, stop_leftover_process};
 
 use std::collections::BTreeMap;
 use std::net::TcpListener;

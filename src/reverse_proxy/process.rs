@@ -1,5 +1,5 @@
 //! Supervises the proxy process: starts it when it is first needed, sends it configuration changes, and restarts it if it
-//! exits.
+//! exits or hangs.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -9,10 +9,12 @@ use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::future::BoxFuture;
 use swarm_domain::Position;
 use swarm_domain::node::connectivity::ProxyStatus;
 use swarm_domain::node::usage::{ProxyTraffic, RouteTraffic};
-use swarm_env::{Env, ExponentialBackoff};
+use swarm_env::helper_process::HelperProcess;
+use swarm_env::{Clock, Env, ExponentialBackoff};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
@@ -28,8 +30,12 @@ use super::{ProxyConfigSources, ReverseProxySettings};
 /// The backoff between restarts of a failing proxy process.
 const RESTART_BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(30));
-/// The interval between pings of the proxy process, which must respond before the next one is due.
-const PING_INTERVAL: Duration = Duration::from_secs(6);
+/// How long a proxy process must have run for the backoff to start over.
+const STABLE_RUN_TIME: Duration = Duration::from_secs(5);
+/// The interval between pings of the proxy process. A hung process is killed 1.6 s after the next one.
+const PING_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of intervals without a report after which a busy proxy process is reported as not working.
+const MAX_SILENT_INTERVALS: u32 = 3;
 /// The sequence number that marks an acknowledgement request ([`ProxyCommand::Reach`]) to the proxy process as a liveness
 /// ping. The sequence numbers for configuration changes start at 1.
 const PING: u64 = 0;
@@ -61,8 +67,11 @@ struct ProxyProcess {
     /// balancing.
     busy: BTreeMap<String, Option<Position>>,
     next: u64,
-    /// Whether the process has sent nothing since the last ping.
-    is_ping_pending: bool,
+    /// The number of ping intervals that have begun since the last report.
+    silent_intervals: u32,
+    /// Kills the process if it hangs while a ping is unanswered.
+    watchdog: BoxFuture<'static, io::Error>,
+    clock: Arc<dyn Clock>,
 }
 
 impl ProxySupervisor {
@@ -101,7 +110,7 @@ impl ProxySupervisor {
                     self.set_error(Some(format!("its process exits or cannot start ({error})")));
                 }
             }
-            if self.env.clock.instant().since(began) > Duration::from_secs(60) {
+            if self.env.clock.instant().since(began) > STABLE_RUN_TIME {
                 back_off.reset();
             }
             back_off.wait(&self.env).await;
@@ -143,7 +152,8 @@ impl ProxySupervisor {
     /// Handles a report from the proxy process. Any report also counts as proof that the process is alive.
     fn handle_report(&self, proxy: &mut ProxyProcess, report: ProxyReport) {
         self.set_error(None);
-        proxy.is_ping_pending = false;
+        proxy.silent_intervals = 0;
+        proxy.watchdog = Box::pin(std::future::pending());
         match report {
             ProxyReport::Usage(usage) => {
                 self.traffic.send_modify(|all| add_usage(Arc::make_mut(all), &usage));
@@ -166,14 +176,18 @@ impl ProxySupervisor {
 
     /// Pings the proxy process, unless it has not responded to the last ping.
     async fn ping(&self, proxy: &mut ProxyProcess) -> io::Result<()> {
-        if !std::mem::replace(&mut proxy.is_ping_pending, true) {
+        proxy.silent_intervals = proxy.silent_intervals.saturating_add(1);
+        if proxy.silent_intervals == 1 {
+            proxy.watchdog = Box::pin(proxy.kill_when_hung());
             return proxy.send(&ProxyCommand::Reach(PING)).await;
         }
-        let pid = proxy.child.id().unwrap_or_default();
-        self.set_error(Some(format!(
-            "the reverse proxy process {pid} does not respond: kill it, and a new one will be \
-             started"
-        )));
+        if proxy.silent_intervals > MAX_SILENT_INTERVALS {
+            let pid = proxy.child.id().unwrap_or_default();
+            self.set_error(Some(format!(
+                "the reverse proxy process {pid} is busy and does not respond: if you kill it, a \
+                 new one will be started"
+            )));
+        }
         Ok(())
     }
 
@@ -196,8 +210,10 @@ impl ProxySupervisor {
             command.uid(NOBODY).gid(NOBODY);
         }
         let child = command.spawn()?;
-        if let Some(id) = child.id() {
-            pid_files::record(&self.settings.run_dir, id)?;
+        if let Some(id) = child.id()
+            && let Err(error) = pid_files::record(&self.settings.run_dir, id)
+        {
+            tracing::warn!(%error, "cannot record the reverse proxy process; the daemon will not be able to stop it");
         }
         let (reports, commands) = UnixStream::from_std(ours)?.into_split();
         Ok(ProxyProcess {
@@ -209,7 +225,9 @@ impl ProxySupervisor {
             reached: None,
             busy: BTreeMap::new(),
             next: 0,
-            is_ping_pending: false,
+            silent_intervals: 0,
+            watchdog: Box::pin(std::future::pending()),
+            clock: Arc::clone(&self.env.clock),
         })
     }
 
@@ -227,7 +245,7 @@ impl ProxySupervisor {
         let mut accepting = std::pin::pin!(dashboard.accept_into(&queue, &*clock));
         proxy.send_config(config, self.position()).await?;
         proxy.send(&ProxyCommand::Begin).await?;
-        let mut next_ping = self.env.clock.sleep(PING_INTERVAL);
+        let mut next_ping = clock.sleep(clock.aligned_interval(PING_INTERVAL));
         let (mut is_ready, mut has_taken_over) = (false, false);
         loop {
             let is_open = self.sources.network_assignments.borrow().position != Position::default();
@@ -249,8 +267,9 @@ impl ProxySupervisor {
                     }
                 }
                 never = &mut accepting => match never {},
+                hung = &mut proxy.watchdog => return Err(hung),
                 () = &mut next_ping => {
-                    next_ping = self.env.clock.sleep(PING_INTERVAL);
+                    next_ping = clock.sleep(clock.aligned_interval(PING_INTERVAL));
                     self.ping(&mut proxy).await?;
                     continue;
                 }
@@ -314,7 +333,21 @@ impl ProxyProcess {
     async fn send(&mut self, command: &ProxyCommand) -> io::Result<()> {
         let mut line = serde_json::to_vec(command)?;
         line.push(b'\n');
-        self.commands.write_all(&line).await
+        let hung = self.kill_when_hung();
+        tokio::select! {
+            biased;
+            written = self.commands.write_all(&line) => written,
+            hung = hung => Err(hung),
+        }
+    }
+
+    fn kill_when_hung(&self) -> impl Future<Output = io::Error> + Send + use<> {
+        let process = HelperProcess(self.child.id().unwrap_or_default());
+        let clock = Arc::clone(&self.clock);
+        async move {
+            process.kill_when_hung(&*clock).await;
+            io::Error::other("it did not respond, and was killed")
+        }
     }
 
     /// Sends the configuration changes to the proxy process, followed by a request to acknowledge them. `at` is the Raft

@@ -30,6 +30,7 @@ mod pages;
 mod pools;
 pub(super) mod proxy_protocol;
 mod raw_path;
+mod reachability;
 mod serve;
 mod service_calls;
 mod service_index;
@@ -66,7 +67,8 @@ use crate::protocol::{MetricsSubject, ProxyReport};
 
 /// How often a worker thread that is shutting down checks whether requests are still in flight.
 const DRAIN_POLL_INTERVAL: Duration = Duration::from_millis(100);
-const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(1);
+/// How often a worker thread closes its expired connections to tasks, which no request uses any more.
+const IDLE_SWEEP_INTERVAL: Duration = Duration::from_secs(4);
 /// The maximum number of reports that are queued for the agent.
 const REPORT_QUEUE_CAPACITY: usize = 4096;
 

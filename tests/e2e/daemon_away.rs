@@ -1,4 +1,4 @@
-//! A database whose container keeps running while its node's daemon is down.
+//! Tasks, names and routes that keep working while a node's daemon or one of its helper processes hangs or is down.
 
 use crate::data;
 use crate::lab::Lab;
@@ -31,4 +31,45 @@ fn irreplaceable_task_keeps_serving_while_its_daemon_is_down() {
     lab.act(&["start", "2", "daemon"]);
     lab.until("its node is back", || lab.replicas(1, "db") == "1/1");
     assert_eq!(lab.containers(2, "db"), before);
+}
+
+#[test]
+fn names_and_routes_work_whichever_process_hangs_or_exits() {
+    let lab = Lab::cluster(1, 1);
+    let pid = |name: &str| lab.exec(1, &["cat", &format!("/run/swarm/{name}.pid")]).out;
+    let signal = |signal: &str, pid: &str| assert!(lab.exec(1, &["kill", signal, pid]).ok);
+    let has_fallback = || lab.exec(1, &["pgrep", "--full", "exe dns-fallbac[k]"]).ok;
+    assert!(!has_fallback(), "a node without tasks needs none");
+    lab.web(1, "app", 1, &["--label", "swarm.route=http://app.test"]);
+    lab.web(1, "db", 1, &[]);
+    let app = lab.containers(1, "app").remove(0).0;
+    let app = lab.docker(1, &["inspect", "--format", "{{.State.Pid}}", &app]);
+    let resolves = || {
+        let enter = ["nsenter", "--target", &app, "--net", "--mount"];
+        lab.exec(1, &[&enter[..], &["/bin/wget", "-qO-", "http://db/"]].concat()).ok
+    };
+    let curl = ["curl", "-fsm20", "--noproxy", "*", "-H", "Host: app.test", "http://10.99.0.1/"];
+    let works = || resolves() && lab.outside(&curl).ok;
+    lab.until("the name and the route work", works);
+    for (fault, repair, process) in
+        [("pause", "resume", "daemon"), ("pause", "resume", "dockerd"), ("kill", "start", "daemon")]
+    {
+        let before = pid("front");
+        lab.act(&[fault, "1", process]);
+        assert!(works(), "{fault} {process}");
+        lab.act(&[repair, "1", process]);
+        lab.until("the daemon has a proxy", || fault == "pause" || pid("front") != before);
+        assert!(works(), "{repair} {process}");
+    }
+    let hung = pid("front");
+    signal("-STOP", &hung);
+    assert!(works(), "the request waits for the next proxy");
+    lab.until("the hung proxy is gone", || !lab.exec(1, &["kill", "-0", &hung]).ok);
+    let fallback = pid("dns-fallback");
+    signal("-STOP", &fallback);
+    assert!(resolves(), "the daemon does not depend on the fallback");
+    signal("-KILL", &fallback);
+    lab.until("the fallback is replaced", || pid("dns-fallback") != fallback && has_fallback());
+    lab.swarm(1, &["leave", "--force"]);
+    lab.until("the fallback has ended", || !has_fallback());
 }

@@ -82,7 +82,8 @@ async fn server(tasks: u16, upstreams: Vec<SocketAddr>) -> Server {
     let (assignments, watch_set) = watch::channel(set(tasks));
     let (local, watch_local) = watch::channel(Arc::new(BTreeMap::new()));
     let scope = AsyncTaskScope::root("test");
-    let settings = DnsServerSettings { port: 0, node: NODE, upstreams: Some(upstreams) };
+    let settings =
+        DnsServerSettings { port: 0, node: NODE, upstreams: Some(upstreams), fallback: None };
     let sources = DnsRecordSources {
         assignments: watch_set,
         local: watch_local,
@@ -291,7 +292,7 @@ async fn bind_error_names_the_port() {
     let (_keep, assignments) = watch::channel(set(1));
     let (_keep_too, local) = watch::channel(Arc::default());
     let port = first.handle.port();
-    let settings = DnsServerSettings { port, node: NODE, upstreams: None };
+    let settings = DnsServerSettings { port, node: NODE, upstreams: None, fallback: None };
     let sources = DnsRecordSources {
         assignments,
         local,

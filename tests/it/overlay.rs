@@ -364,8 +364,12 @@ fn dns_is_served_only_at_the_gateway() {
                     engine_resolvers: tokio::sync::watch::Sender::default().subscribe(),
                 };
                 let upstreams = Some(Vec::new());
-                let settings =
-                    swarm_dns::DnsServerSettings { port: DNS_PORT, node: node(1), upstreams };
+                let settings = swarm_dns::DnsServerSettings {
+                    port: DNS_PORT,
+                    node: node(1),
+                    upstreams,
+                    fallback: None,
+                };
                 let scope = AsyncTaskScope::root("dns");
                 swarm_dns::start(settings, Env::system(), sources, scope).await.unwrap();
                 ready.send(()).unwrap();

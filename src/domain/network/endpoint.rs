@@ -5,6 +5,8 @@ use std::fmt;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 use std::sync::Arc;
 
+use serde::{Deserialize, Serialize};
+
 use super::rule::NetworkRule;
 use super::traffic::ServiceTraffic;
 use crate::collections::DynSort as _;
@@ -12,8 +14,9 @@ use crate::service::{EndpointMode, PortConfig, Protocol};
 use crate::task::Slot;
 use crate::{Labels, NetworkId, NodeId, ServiceId, TaskId};
 
-/// The endpoints (tasks) of a service on one network. Sets are shared and compared by pointer.
-#[derive(Clone, Debug, PartialEq, Eq)]
+/// The endpoints (tasks) of a service on one network. Sets are shared and compared by pointer. Serialization
+/// omits the fields that DNS does not need.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointSet {
     /// The network on which the service has these endpoints.
     pub network: NetworkId,
@@ -27,6 +30,7 @@ pub struct EndpointSet {
     /// they are ready.
     pub not_ready_names: Vec<String>,
     /// Whether the name resolves to the virtual IP or to the tasks' addresses.
+    #[serde(skip)]
     pub mode: EndpointMode,
     /// Ports that the service publishes, with their allocated numbers.
     pub ports: Vec<PortConfig>,
@@ -35,16 +39,21 @@ pub struct EndpointSet {
     /// The service's virtual IP, which is load-balanced across its tasks; absent with `dnsrr`.
     pub vip: Option<Ipv4Addr>,
     /// The load-balancing algorithm for new connections.
+    #[serde(skip)]
     pub balance: BalanceAlgorithm,
     /// Addresses of the healthy instances of an external service, in order.
     pub external_addrs: Vec<SocketAddrV4>,
     /// The service's labels that configure the reverse proxy.
+    #[serde(skip)]
     pub routes: Labels,
     /// The virtual IP's ports that map to different container ports.
+    #[serde(skip)]
     pub port_mappings: VipPortMappings,
     /// The service's network policy rules.
+    #[serde(skip)]
     pub rules: Vec<NetworkRule>,
     /// How the reverse proxy forwards calls from other services; absent if they do not go through it.
+    #[serde(skip)]
     pub traffic: Option<ServiceTraffic>,
 }
 
@@ -202,7 +211,7 @@ impl BalanceAlgorithm {
 
 /// An incremental update of the tasks in an endpoint set. It keeps the size of messages proportional to the change
 /// instead of the whole set.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct EndpointsChange {
     /// The network of the endpoint set that this update changes.
     pub network: NetworkId,
@@ -216,7 +225,7 @@ pub struct EndpointsChange {
 
 /// A task that has an address on a network. Tasks that do not serve yet, or no longer, are
 /// included, since the overlay network must reach them as soon as they have an address.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[expect(
     clippy::struct_excessive_bools,
     reason = "one per field of the message that older agents read"

@@ -3,6 +3,8 @@
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
+use serde::{Deserialize, Serialize};
+
 use super::Subnet;
 use crate::ClusterId;
 
@@ -10,7 +12,7 @@ use crate::ClusterId;
 const PREFIX_MIN: u8 = 16;
 
 /// An IPv6 subnet.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Subnet6 {
     /// The first address of the IPv6 subnet.
     pub base: Ipv6Addr,
@@ -19,7 +21,7 @@ pub struct Subnet6 {
 }
 
 /// The subnets of a dual-stack network.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DualStackSubnets {
     /// The IPv4 subnet from which addresses are allocated.
     pub ipv4: Subnet,

@@ -6,32 +6,35 @@ use std::path::Path;
 use swarm_env::{AsyncTaskScope, Env};
 
 use super::{Error, PeerStatsByKey, TunnelConfig, failed};
-use crate::child;
+use crate::child::OverlayHelper;
 
 const ACT: &str = "start the userspace WireGuard process";
 
 /// Starts the userspace WireGuard process with a control socket.
-pub(super) fn open(socket: &Path, scope: &AsyncTaskScope) -> Result<(), Error> {
+pub(super) fn open(helper: &OverlayHelper, scope: &AsyncTaskScope) -> Result<(), Error> {
     if !Path::new("/dev/net/tun").exists() {
         let text =
             "the kernel supports neither WireGuard nor TUN devices: run `modprobe wireguard`";
         return Err(failed(ACT, &text));
     }
-    child::start("tunnel", socket, None, scope).map_err(|error| failed(ACT, &error))
+    helper.start(None, scope).map_err(|error| failed(ACT, &error))
 }
 
 /// Sends the tunnel's configuration to the userspace WireGuard process and returns the peers' statistics; `None` if that
 /// process is not running.
 pub(super) async fn send_config(
     env: &Env,
-    socket: &Path,
+    helper: &OverlayHelper,
     command: &TunnelConfig,
 ) -> Option<Result<PeerStatsByKey, Error>> {
-    let reply = child::send_command(env, socket, command).await?;
+    let reply = helper.send_command(env, command).await?;
     let response: io::Result<Result<PeerStatsByKey, String>> =
         reply.and_then(|response| Ok(serde_json::from_str(&response)?));
     Some(match response {
-        Ok(Ok(peer_stats)) => Ok(peer_stats),
+        Ok(Ok(peer_stats)) => {
+            helper.watch(helper.process());
+            Ok(peer_stats)
+        }
         Ok(Err(problem)) => Err(failed(ACT, &problem)),
         Err(error) => Err(failed(ACT, &error)),
     })

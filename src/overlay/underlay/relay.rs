@@ -20,7 +20,7 @@ use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-use super::super::child::{self, NOBODY, control_socket, receive_command, send_reply};
+use super::super::child::{NOBODY, OverlayHelper, control_socket, receive_command, send_reply};
 use super::super::plan::NatRelayConfig;
 use super::WireGuardPrivateKey;
 use super::datagrams::{self, PacketBatch, receive};
@@ -38,8 +38,8 @@ type ObservedEndpoints = BTreeMap<TunnelKey, SocketAddr>;
 /// The daemon's handle to the relay process.
 #[derive(Debug)]
 pub(super) struct TunnelRelay {
-    file: PathBuf,
-    socket: PathBuf,
+    pub(super) file: PathBuf,
+    pub(super) helper: OverlayHelper,
     secret: WireGuardPrivateKey,
 }
 
@@ -55,15 +55,11 @@ impl TunnelRelay {
     pub(super) fn open(run_dir: &Path, env: &Env) -> Self {
         let file = run_dir.join(KEY_FILE);
         let secret = WireGuardPrivateKey::open(&file, env);
-        Self { file, socket: run_dir.join(SOCKET), secret }
+        Self { file, helper: OverlayHelper::new("tunnel-relay", run_dir.join(SOCKET)), secret }
     }
 
     pub(super) fn key(&self) -> TunnelKey {
         self.secret.key()
-    }
-
-    pub(super) fn files(&self) -> [&PathBuf; 2] {
-        [&self.file, &self.socket]
     }
 
     /// Starts, reconfigures or stops the relay process. Returns the observed endpoints of the registered nodes.
@@ -73,20 +69,20 @@ impl TunnelRelay {
         scope: &AsyncTaskScope,
         plan: Option<&NatRelayConfig>,
     ) -> ObservedEndpoints {
-        if plan.is_none() && !self.socket.exists() {
+        if plan.is_none() && !self.helper.has_socket() {
             return ObservedEndpoints::new();
         }
         let command = RelayCommand { secret: self.secret.clone(), plan: plan.cloned() };
-        let mut reply = child::send_command(env, &self.socket, &command).await;
+        let mut reply = self.helper.send_command(env, &command).await;
         if reply.is_none() && plan.is_some() {
-            if let Err(error) = child::start("tunnel-relay", &self.socket, Some(NOBODY), scope) {
+            if let Err(error) = self.helper.start(Some(NOBODY), scope) {
                 tracing::warn!(%error, "cannot start the relay for nodes behind NAT");
                 return ObservedEndpoints::new();
             }
-            reply = child::send_command(env, &self.socket, &command).await;
+            reply = self.helper.send_command(env, &command).await;
         }
         if plan.is_none() {
-            let _gone = std::fs::remove_file(&self.socket);
+            self.helper.remove_files();
             return ObservedEndpoints::new();
         }
         let response = reply.unwrap_or_else(|| Err(io::ErrorKind::NotConnected.into()));
@@ -96,6 +92,7 @@ impl TunnelRelay {
                 io::Error::other(response)
             })
         });
+        self.helper.watch(self.helper.process().filter(|_| seen.is_ok()));
         seen.unwrap_or_else(|error| {
             tracing::warn!(%error, "the relay for nodes behind NAT is not working");
             ObservedEndpoints::new()

@@ -29,6 +29,7 @@ use super::lazy_futures::LazyTimer;
 use super::pages::ProxyError;
 use super::pools::{Backend, BackendChoice, BackendPool, BackendSelectionInput, InFlightRequest};
 use super::proxy_protocol;
+use super::reachability::{PROBE_DELAY, PooledRequest};
 use super::service_index::ServiceCall;
 use super::socket::PeerSocket;
 use super::state::PoolName;
@@ -87,6 +88,8 @@ enum SendOutcome {
     NotSent,
     /// The request failed, and the task may have received it.
     Failed(ProxyError),
+    /// The task is unreachable, and the request is to be retried on another.
+    Abandoned,
 }
 
 /// Whether a request can be retried: its method is idempotent and its body is small enough to buffer.
@@ -132,7 +135,11 @@ pub(super) async fn forward(
         };
         let copy = context.is_retryable.then(|| copy_headers(&head.headers));
         let sent_at = context.worker.clock.instant();
-        match send(context, connection, head, sent_at, policy.timeout).await {
+        let may_retry = context.is_retryable && retries < policy.retries;
+        let pooled = was_reused.then_some(PooledRequest { backend, pool, may_retry });
+        // A pooled connection may simply have been closed while idle, which does not count against the task.
+        let mut has_task_failed = !was_reused;
+        match send(context, connection, head, sent_at, policy.timeout, pooled).await {
             SendOutcome::Response(mut response) => {
                 if let Some(cookie) = cookie {
                     response.headers_mut().append(SET_COOKIE, cookie);
@@ -148,13 +155,14 @@ pub(super) async fn forward(
             // Neither does an upload that the client aborts.
             SendOutcome::Failed(proxy_error @ ProxyError::Malformed(_)) => return Err(proxy_error),
             SendOutcome::NotSent => {}
+            SendOutcome::Abandoned => {
+                (retries, has_task_failed) = (retries + 1, true);
+                head.headers = copy.into_iter().flatten().collect();
+            }
             SendOutcome::Failed(proxy_error) => {
                 retries += 1;
-                let copy = copy.filter(|_| {
-                    proxy_error == ProxyError::ConnectionClosed
-                        && retries <= policy.retries
-                        && context.worker.try_withdraw_retry()
-                });
+                let may_retry = may_retry && proxy_error == ProxyError::ConnectionClosed;
+                let copy = copy.filter(|_| may_retry && context.worker.try_withdraw_retry());
                 let Some(copy) = copy else {
                     backend.record_failure(&policy, context.worker.clock.instant());
                     return Err(proxy_error);
@@ -162,9 +170,7 @@ pub(super) async fn forward(
                 head.headers = copy.into_iter().collect();
             }
         }
-        // A pooled connection may simply have been closed while idle; only a failure on a new one counts against the
-        // task.
-        if !was_reused {
+        if has_task_failed {
             backend.record_failure(&policy, context.worker.clock.instant());
             search.tried.push(Arc::clone(backend));
         }
@@ -392,6 +398,7 @@ async fn send(
     head: &mut Parts,
     at: Instant,
     timeout: Duration,
+    pooled: Option<PooledRequest<'_>>,
 ) -> SendOutcome {
     let mut own = LazyTimer::default();
     let response = {
@@ -408,10 +415,16 @@ async fn send(
         let replayable_body = context.replayable_body.as_deref();
         let deadline =
             move || replayable_body.map_or(at, |it| it.last_chunk_at().max(at)).after(timeout);
+        let worker = &*context.worker;
+        let no_response = async {
+            timer.sleep_until(&*worker.clock, || at.after(PROBE_DELAY.min(timeout))).await;
+            // Boxed to keep the future small: most responses arrive earlier.
+            Box::pin(give_up(worker, timer.sleep_until(&*worker.clock, deadline), pooled, at)).await
+        };
         tokio::select! {
             biased;
             response = response_future => response,
-            () = timer.sleep_until(&*context.worker.clock, deadline) => return SendOutcome::Failed(ProxyError::ResponseTimeout),
+            outcome = no_response => return outcome,
         }
     };
     if let BackendConnection::Http1(connection) = connection {
@@ -430,6 +443,20 @@ async fn send(
             None if error.error().is_parse() => SendOutcome::Failed(ProxyError::InvalidResponse),
             None => SendOutcome::Failed(ProxyError::ConnectionClosed),
         },
+    }
+}
+
+/// Completes when a request must no longer wait for its response.
+async fn give_up(
+    worker: &WorkerThreadState,
+    timeout: impl Future<Output = ()>,
+    pooled: Option<PooledRequest<'_>>,
+    sent_at: Instant,
+) -> SendOutcome {
+    tokio::select! {
+        biased;
+        () = timeout => SendOutcome::Failed(ProxyError::ResponseTimeout),
+        Some(true) = async { Some(pooled?.should_retry(worker, sent_at).await) } => SendOutcome::Abandoned,
     }
 }
 

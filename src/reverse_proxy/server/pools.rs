@@ -12,6 +12,7 @@ use swarm_env::Instant;
 use tokio::sync::Notify;
 
 use super::connect::ConnectionPool;
+use super::reachability::LastProbe;
 
 /// The latency estimate of a new task.
 const INITIAL_LATENCY: Duration = Duration::from_millis(30);
@@ -33,6 +34,7 @@ pub(super) struct Backend {
     pub(super) addr: SocketAddr,
     /// The idle connections to the task, one pool per worker thread.
     pub(super) connection_pools: Vec<ConnectionPool>,
+    pub(super) last_probe: LastProbe,
     /// The number of requests in flight.
     load: AtomicUsize,
     /// The number of requests in flight that may last for hours: WebSockets and server-sent events.
@@ -110,6 +112,7 @@ impl Backend {
             service,
             addr,
             connection_pools: (0..options.threads).map(|_| ConnectionPool::default()).collect(),
+            last_probe: LastProbe::default(),
             load: AtomicUsize::new(0),
             long_lived: AtomicUsize::new(0),
             removed: AtomicBool::new(false),
@@ -189,6 +192,10 @@ impl Backend {
     pub(super) fn may_be_starting(&self, now: Instant, grace_period: Duration) -> bool {
         u128::from(millis(now).saturating_sub(self.latency_at.load(Ordering::Relaxed)))
             < grace_period.as_millis()
+    }
+
+    pub(super) fn has_responded_after(&self, time: Instant) -> bool {
+        self.latency_at.load(Ordering::Relaxed) > millis(time)
     }
 
     fn is_ejected(&self, now: Instant) -> bool {
@@ -306,6 +313,14 @@ impl BackendPool {
             }
         }
         BackendChoice::NoneAvailable
+    }
+
+    /// Whether a task other than this one could take a request.
+    pub(super) fn has_alternative_to(&self, backend: &Arc<Backend>, now: Instant) -> bool {
+        self.members.iter().any(|(it, weight)| {
+            let is_usable = it.is_healthy.load(Ordering::Relaxed) && !it.is_ejected(now);
+            *weight > 0 && is_usable && !it.is_full(&self.policy) && !Arc::ptr_eq(it, backend)
+        })
     }
 
     /// Draws the service that responds to one call, by the weights of the tasks.

@@ -4,6 +4,7 @@ mod compatibility;
 mod ingress;
 mod lifecycle;
 mod raw_paths;
+mod reachability;
 mod service_calls;
 
 use std::collections::BTreeMap;
