@@ -2,20 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Debug;
-use std::io::ErrorKind;
 use std::net::{IpAddr, Ipv4Addr, SocketAddrV4};
 
 use async_trait::async_trait;
 use swarm_domain::network::tunnel::TunnelEndpoint;
 use swarm_domain::{AssignmentSet, ServiceId, TaskId};
 use swarm_overlay::{NetworkApplyReport, NetworkReconcileScope, RejectedFlow};
-use tokio::net::TcpSocket;
 
-/// The TCP port to which probes connect: the DNS port of the other node's gateway, which accepts connections from its
-/// network.
-const DNS_PORT: u16 = 53;
-
-/// The result of one probe of another node through the overlay network.
+/// The result of one probe of another node or of a task through the overlay network.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProbeOutcome {
     /// The other host has responded.
@@ -77,6 +71,16 @@ pub trait OverlayDriver: Send + Sync + Debug {
         ProbeOutcome::NotSent
     }
 
+    /// Probes a task in the same way. It responds while its container exists, unless its node knows that it is not ready.
+    async fn probe_task(&self, _own: Ipv4Addr, _task: Ipv4Addr) -> ProbeOutcome {
+        ProbeOutcome::Response
+    }
+
+    /// The overlay addresses on other nodes to which this node has sent a new connection in the last seconds.
+    fn addresses_in_use(&self) -> BTreeSet<Ipv4Addr> {
+        BTreeSet::new()
+    }
+
     /// MTU of containers on a node with this address.
     fn mtu(&self, local: IpAddr) -> u32;
 
@@ -123,15 +127,15 @@ impl OverlayDriver for swarm_overlay::OverlayHandle {
     }
 
     async fn probe_gateway(&self, own: Ipv4Addr, other: Ipv4Addr) -> ProbeOutcome {
-        // The address exists only while the network's bridge does, so no connection takes the host's default route.
-        let bound =
-            TcpSocket::new_v4().and_then(|socket| socket.bind((own, 0).into()).map(|()| socket));
-        let Ok(socket) = bound else { return ProbeOutcome::NotSent };
-        match socket.connect((other, DNS_PORT).into()).await {
-            // A refusal also comes from the other host, whose daemon is only restarting.
-            Err(error) if error.kind() != ErrorKind::ConnectionRefused => ProbeOutcome::NoResponse,
-            Ok(_) | Err(_) => ProbeOutcome::Response,
-        }
+        self.ping(own, other).await.map_or(ProbeOutcome::NotSent, |()| ProbeOutcome::Response)
+    }
+
+    async fn probe_task(&self, own: Ipv4Addr, task: Ipv4Addr) -> ProbeOutcome {
+        self.probe_gateway(own, task).await
+    }
+
+    fn addresses_in_use(&self) -> BTreeSet<Ipv4Addr> {
+        Self::addresses_in_use(self)
     }
 
     async fn drift(&self) -> NetworkReconcileScope {

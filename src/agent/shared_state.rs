@@ -28,7 +28,7 @@ use tokio::sync::{Notify, mpsc, oneshot, watch};
 pub(super) use self::leases::{LeaderContact, LeaseState, VolumeLeases};
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
 use super::journal_writer::{PendingJournalEntry, write_journal};
-use super::routing::{PeerLiveness, Routing};
+use super::routing::{ProbeResults, Routing};
 use super::volume::digest_cache::DigestCaches;
 use super::volume::pause::ContainerPauses;
 
@@ -106,7 +106,7 @@ pub(super) enum ClusterLeaveProgress {
 pub(super) struct SharedState {
     /// Written only by [`Self::publish_assignments`].
     pub(super) assignments: watch::Sender<Arc<AssignmentSet>>,
-    /// The assignments with the endpoints that this node uses, and the nodes that it must probe for them.
+    /// The assignments with the endpoints that this node uses, and the nodes that the managers have marked as suspect.
     pub(super) routes: watch::Sender<Arc<AssignmentSet>>,
     pub(super) suspects: watch::Sender<BTreeSet<NodeId>>,
     routing: Mutex<Routing>,
@@ -306,8 +306,8 @@ impl SharedState {
         publish_if_changed(&self.suspects, routing.suspects());
     }
 
-    /// Publishes the routes that follow from new results of the probes of suspect nodes.
-    pub(super) fn publish_liveness(&self, liveness: BTreeMap<NodeId, PeerLiveness>) {
+    /// Publishes the routes that follow from new results of this node's probes.
+    pub(super) fn publish_liveness(&self, liveness: ProbeResults) {
         let mut routing = self.routing.lock().unwrap_or_else(PoisonError::into_inner);
         if routing.set_liveness(liveness) {
             self.routes.send_replace(routing.routes());

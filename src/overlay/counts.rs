@@ -29,7 +29,10 @@ impl OverlayHandle {
         to: &BTreeSet<Ipv4Addr>,
     ) -> BTreeMap<(Ipv4Addr, SocketAddrV4), u64> {
         let nets = self.nets().clone();
-        let found = nfnetlink::flows(&nets, |flow| to.contains(flow.reply_src.ip()));
+        // ICMP is left out, because the probes of other nodes are no clients.
+        let found = nfnetlink::flows(&nets, |flow| {
+            flow.protocol.is_some() && to.contains(flow.reply_src.ip())
+        });
         let found = found.unwrap_or_default();
         let mut links = BTreeMap::new();
         for flow in found {
@@ -41,12 +44,13 @@ impl OverlayHandle {
     /// Returns the number of packets that the network policy has rejected in the last hour, by flow. Blocks briefly.
     #[must_use]
     pub fn refused(&self) -> BTreeMap<RejectedFlow, u64> {
-        let elements = nfnetlink::elements(rules::TABLE, "refused").unwrap_or_default();
+        let mut filter = nfnetlink::NetfilterSocket::default();
+        let elements = filter.elements(rules::TABLE, "refused").unwrap_or_default();
         let ipv4 = elements.iter().map(|(key, count)| (policy::refused(key), *count));
         let nets = self.nets().clone();
         let elements = match nets.is_empty() {
             true => Vec::new(),
-            false => nfnetlink::elements(rules::TABLE, "refused6").unwrap_or_default(),
+            false => filter.elements(rules::TABLE, "refused6").unwrap_or_default(),
         };
         let ipv6 =
             elements.iter().map(|(key, count)| (policy::refused_by_ipv6(key, &nets), *count));

@@ -37,6 +37,7 @@ mod probe;
 mod program;
 mod proxy_ndp;
 mod published;
+mod reachability;
 mod reconcile;
 mod return_path;
 mod router_advertisements;
@@ -67,6 +68,7 @@ use firewall_check::FirewallCheck;
 use iptables::EngineRules;
 pub use listeners::other_tcp_listeners;
 use netlink::RouteSocket;
+use nfnetlink::NetfilterSocket;
 use nft::LoadedRuleset;
 use notifications::Notifications;
 use plan::{KernelNetworkInterface, KernelNetworkState};
@@ -161,6 +163,8 @@ struct OverlayState {
     mac_table: Mutex<MacTable>,
     /// The endpoint changes for which stale conntrack entries still have to be deleted. The lock is only held briefly.
     pending_scan: Mutex<PendingConntrackScan>,
+    /// Reads the addresses that are in use, once per round of probes.
+    set_reader: Mutex<NetfilterSocket>,
     applied: watch::Sender<AssignmentSet>,
 }
 
@@ -225,6 +229,7 @@ pub async fn start(
             nets: Mutex::default(),
             mac_table: Mutex::default(),
             pending_scan: Mutex::default(),
+            set_reader: Mutex::default(),
             applied: watch::Sender::default(),
         }),
     };

@@ -132,6 +132,20 @@ impl NetfilterSocket {
         found.ok_or_else(|| io::ErrorKind::NotFound.into())
     }
 
+    /// Returns the key of each element of an nftables set, and its packet count, or 0 if it has no counter. Each field of a
+    /// concatenated key is padded to a multiple of four bytes.
+    pub(super) fn elements(&mut self, table: &str, set: &str) -> io::Result<Vec<(Vec<u8>, u64)>> {
+        let text = |kind, name: &str| encode(kind, &[name.as_bytes(), &[0]].concat());
+        let names = [text(1, table), text(2, set)].concat();
+        let (mut found, request) =
+            (Vec::new(), message(GET_ELEMENTS, REQUEST | DUMP, INET, 0, &names));
+        self.round_trip(&request, REQUEST | DUMP, |message| {
+            let list = attribute(message, ELEMENTS).unwrap_or_default();
+            found.extend(attributes(list).filter_map(|(_, element, _)| read_element(element)));
+        })?;
+        Ok(found)
+    }
+
     /// Commits a batch of nftables netlink messages atomically. The last change of the batch must request an
     /// acknowledgement.
     pub(super) fn commit(&mut self, batch: &[u8]) -> io::Result<()> {
@@ -176,22 +190,11 @@ fn read_counter(message: &[u8], table: &str) -> Option<(String, u64)> {
     (is_ours && counts).then(|| text(OBJECT_NAME).map(|name| (name.to_owned(), packets)))?
 }
 
-/// Returns the key and the packet count of each element of an nftables set. Each field of a concatenated key is padded to
-/// a multiple of four bytes.
-pub(super) fn elements(table: &str, set: &str) -> io::Result<Vec<(Vec<u8>, u64)>> {
-    let text = |kind, name: &str| encode(kind, &[name.as_bytes(), &[0]].concat());
-    let set_name = [text(1, table), text(2, set)].concat();
-    let mut found = Vec::new();
-    exchange(GET_ELEMENTS, INET, REQUEST | DUMP, &set_name, |message| {
-        let list = attribute(message, ELEMENTS).unwrap_or_default();
-        found.extend(attributes(list).filter_map(|(_, element, _)| {
-            let key = attribute(attribute(element, ELEMENT_KEY)?, VALUE)?;
-            let counter = attribute(attribute(element, ELEMENT_COUNTER)?, EXPRESSION_DATA)?;
-            let packets = attribute(counter, COUNTED_PACKETS)?.first_chunk::<8>()?;
-            Some((key.to_vec(), u64::from_be_bytes(*packets)))
-        }));
-    })?;
-    Ok(found)
+fn read_element(element: &[u8]) -> Option<(Vec<u8>, u64)> {
+    let key = attribute(attribute(element, ELEMENT_KEY)?, VALUE)?;
+    let counter = attribute(element, ELEMENT_COUNTER).and_then(|it| attribute(it, EXPRESSION_DATA));
+    let packets = counter.and_then(|it| attribute(it, COUNTED_PACKETS)?.first_chunk::<8>());
+    Some((key.to_vec(), packets.map_or(0, |it| u64::from_be_bytes(*it))))
 }
 
 /// Returns the conntrack entries that match a predicate. IPv6 connections are included only if the server is a task in

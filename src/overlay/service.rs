@@ -29,6 +29,8 @@ pub(super) struct OverlayService {
     pub(super) tasks: BTreeSet<Ipv4Addr>,
     /// The addresses of the tasks that get new connections.
     pub(super) serving: BTreeSet<Ipv4Addr>,
+    /// The addresses of this node's tasks that cannot serve.
+    unready: BTreeSet<Ipv4Addr>,
 }
 
 impl OverlayService {
@@ -47,6 +49,7 @@ impl OverlayService {
             ndp_proxies: BTreeSet::new(),
             tasks: BTreeSet::new(),
             serving: BTreeSet::new(),
+            unready: BTreeSet::new(),
         };
         for endpoint in &source.endpoints {
             let gateway = segment.gateways.get(&endpoint.node);
@@ -60,7 +63,9 @@ impl OverlayService {
                 service.ndp_proxies.insert(other);
             }
             service.tasks.insert(addr);
-            if endpoint.serving && !locally_unhealthy.contains(&endpoint.task) {
+            if locally_unhealthy.contains(&endpoint.task) {
+                service.unready.insert(addr);
+            } else if endpoint.serving {
                 service.serving.insert(addr);
             }
         }
@@ -78,7 +83,7 @@ impl OverlayService {
 
     pub(super) fn rules(&self) -> RulesetFragment {
         let tasks = self.serving.iter().map(|addr| SocketAddrV4::new(*addr, 0));
-        rules::service(&LoadBalancedService {
+        let mut fragment = rules::service(&LoadBalancedService {
             vni: self.vni,
             id: self.source.service,
             vip: self.source.vip,
@@ -87,6 +92,10 @@ impl OverlayService {
             port_mappings: self.source.port_mappings.clone(),
             backends: tasks.chain(self.source.external_addrs.iter().copied()).collect(),
             dual: self.dual,
-        })
+        });
+        for addr in &self.unready {
+            fragment.member("inet swarm unready", addr.to_string());
+        }
+        fragment
     }
 }

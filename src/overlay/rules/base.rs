@@ -141,8 +141,8 @@ fn nat_chains(dns_port: u16) -> String {
 		oifname != @bridges ip saddr @subnets masquerade
 		oifname != @bridges ip6 saddr @subnets6 masquerade
 		oifname != @bridges accept
-		meta l4proto != icmp ip daddr != @here update @in_use {{ ip daddr }}
-		ip6 daddr != @here6 update @in_use6 {{ ip6 daddr }}
+		meta l4proto != icmp ip daddr @subnets ip daddr != @here update @in_use {{ ip daddr }}
+		ip6 daddr @subnets6 ip6 daddr != @here6 update @in_use6 {{ ip6 daddr }}
 		ct status & dnat == 0 accept
 		iifname != @bridges ct mark 0 ip saddr != @subnets fib saddr type != local counter name passed
 		ip saddr . ip daddr @self masquerade

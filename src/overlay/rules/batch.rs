@@ -2,7 +2,7 @@
 //!
 //! The program `nft` reads all chains and sets before each transaction, which costs a node with 1,000 services 20 ms of
 //! processor time. So the parts that change all the time are encoded here instead: the load balancing rules, and the
-//! addresses of removed tasks. The numbers are those of the kernel's `linux/netfilter/nf_tables.h`.
+//! addresses of removed and unready tasks. The numbers are those of the kernel's `linux/netfilter/nf_tables.h`.
 
 use std::net::IpAddr;
 
@@ -95,7 +95,7 @@ struct RulesetBatch(Vec<((u16, u16), Vec<u8>)>);
 
 impl RulesetBatch {
     /// Appends the netlink messages that add or delete elements of an nftables set. Only the sets that hold the addresses
-    /// of removed tasks are supported; returns `None` for any other set.
+    /// of removed and unready tasks are supported; returns `None` for any other set.
     fn elements<'k>(
         &mut self,
         kind: (u16, u16),
@@ -103,7 +103,7 @@ impl RulesetBatch {
         keys: impl Iterator<Item = &'k str>,
     ) -> Option<()> {
         let name = set.strip_prefix("inet swarm ");
-        let name = name.filter(|name| matches!(*name, "gone" | "gone6"))?;
+        let name = name.filter(|name| matches!(*name, "gone" | "gone6" | "unready"))?;
         let encoded = |key: &str| key.parse::<IpAddr>().map(|addr| element(&octets(addr), None));
         let elements = keys.map(encoded).collect::<Result<Vec<_>, _>>().ok()?;
         let set = [text(1, TABLE), text(2, name), nested(3, &elements)];
