@@ -208,6 +208,7 @@ impl NodeControl for MockControl {
                 term: 6,
                 last: swarm_domain::Position { term: 5, index: 41 },
                 committed: 40,
+                is_outdated: false,
                 newest: Timestamp(1_800_000_000_000_000_000),
                 removed: vec![(NodeId::from_bytes(id(2)), "host-2".to_owned())],
                 nodes: 3,

@@ -72,6 +72,9 @@ pub struct ClusterRecoveryResponse {
     pub committed_index: u64,
     pub last_change: String,
     pub removed_managers: Vec<RemovedManager>,
+    /// Whether nodes have seen a later state, which the recovery gives up.
+    #[serde(default)]
+    pub outdated: bool,
     pub nodes: usize,
     pub services: usize,
     pub tasks: usize,

@@ -26,6 +26,7 @@ mod error;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fixtures;
 mod formats;
+mod freshness;
 pub mod git_sources;
 mod image_volumes;
 pub mod images;
@@ -249,6 +250,9 @@ impl App {
         mut changes: Vec<Change>,
         admission: &mut SpecAdmission<'_>,
     ) -> Result<Revision, Error> {
+        if self.dry_run.is_none() {
+            self.check_freshness(store, &changes).await?;
+        }
         // The webhooks are called before the quota lock is taken, so that a slow one does not delay other requests.
         if SpecAdmission::is_needed(&self.proposal_view(store), &changes) {
             let view = self.proposal_view(store);

@@ -236,6 +236,8 @@ pub struct QuorumRecoveryResult {
     pub newest: Timestamp,
     /// The managers that the recovery removes from the cluster, with their host names.
     pub removed: Vec<(NodeId, String)>,
+    /// Whether nodes have seen a later state, which the recovery gives up.
+    pub is_outdated: bool,
     /// The number of nodes before the recovery.
     pub nodes: usize,
     /// The number of services in the recovered cluster state.

@@ -11,7 +11,7 @@ use swarm_domain::{Cluster, Node, NodeId, Timestamp};
 use swarm_env::{Env, Failpoint};
 use swarm_identity::authority::{self, IssuedCertificate};
 use swarm_identity::{Certificate, IdentityError, NodeIdentity, token};
-use swarm_raft::{ProposeError, Store};
+use swarm_raft::{ProposeError, STATE_OUTDATED, StateFreshness, Store};
 use swarm_state::{Change, Object, Precondition, Rejection, State, View};
 use swarm_transport::PeerIdentity;
 use swarm_wire::node::certificate_authority_server::{
@@ -80,6 +80,9 @@ impl CertificateIssuer {
         let is_known = check_known(&view, id, role)?;
         let identity = NodeIdentity { cluster: cluster.id, node: id, role };
         if !is_known {
+            if self.store.freshness().get() == StateFreshness::Outdated {
+                return Err(Status::failed_precondition(STATE_OUTDATED));
+            }
             check_address(&view, ip)?;
             self.check_clock(&cluster, request, identity)?;
             let trust = cluster.trust.generation;

@@ -25,7 +25,8 @@ pub(crate) async fn repeat_while_leading<F: Future<Output = ()>>(
     run_while_leading(app, repeat).await;
 }
 
-/// Starts `controller` whenever this node becomes the Raft leader, and cancels it when the leadership ends.
+/// Starts `controller` whenever this node becomes the Raft leader, and cancels it when the leadership ends. It runs only
+/// while the state is current.
 pub(crate) async fn run_while_leading<F: Future<Output = ()>>(
     app: &App,
     controller: impl Fn(Store) -> F,
@@ -35,7 +36,11 @@ pub(crate) async fn run_while_leading<F: Future<Output = ()>>(
         let store = stores.borrow_and_update().clone();
         let as_manager = async {
             if let Some(store) = &store {
-                while_leading(store, |_| controller(store.clone())).await;
+                let controller = &controller;
+                let in_term = |_| async move {
+                    store.freshness().while_current(|| controller(store.clone())).await;
+                };
+                while_leading(store, in_term).await;
             }
         };
         tokio::select! {

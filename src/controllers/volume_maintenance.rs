@@ -10,6 +10,7 @@ use swarm_app::volumes::moves;
 use swarm_domain::node::Role;
 use swarm_domain::volume::claim::{MaintenanceOperation, SupersededCopy, VolumeMaintenance};
 use swarm_domain::{NodeId, VolumeClaim};
+use swarm_raft::StateFreshness;
 use swarm_state::{State, View};
 
 /// How often a manager checks for volume moves and restores that were interrupted and must be finished.
@@ -36,6 +37,9 @@ pub(crate) async fn run(app: App) {
         else {
             continue;
         };
+        if store.freshness().get() != StateFreshness::Current {
+            continue;
+        }
         let (view, leads) = (store.view(), store.leadership().borrow().is_self);
         for claim in view.claims.values() {
             if claim

@@ -104,8 +104,8 @@ pub(crate) struct SessionContext {
     pub(crate) logs: LogBroker,
     pub(crate) usage: ClusterUsageCollector,
     pub(crate) audit: AuditLog,
-    /// When this manager, as the leader, last refused an agent that had a later state than its own.
-    pub(crate) refused_newer_agent: tokio::sync::watch::Sender<Option<swarm_env::Instant>>,
+    /// The manager's own node.
+    pub(crate) node: NodeId,
 }
 
 /// The dispatcher, which serves the agents that are connected to this manager: it sends them task assignments and
@@ -166,7 +166,7 @@ pub fn start(
         )),
         transfers: transfer_budget::TransferBudget::default(),
         updates,
-        refused_newer_agent: tokio::sync::watch::Sender::default(),
+        node,
         usage,
         audit,
         logs: LogBroker::new(env.clone(), store.clone(), dial, &scope, tunnels.clone()),
@@ -177,14 +177,6 @@ pub fn start(
 }
 
 impl Dispatcher {
-    /// Whether agents have a later state than this leader, whose data must then have been put back to an earlier copy.
-    #[must_use]
-    pub fn is_state_outdated(&self) -> bool {
-        const RECENTLY: std::time::Duration = std::time::Duration::from_secs(15);
-        let now = self.shared.env.clock.instant();
-        self.shared.refused_newer_agent.borrow().is_some_and(|at| now.since(at) < RECENTLY)
-    }
-
     /// The tunnels to the agents of all nodes.
     #[must_use]
     pub fn tunnels(&self) -> NodeTunnels {

@@ -10,7 +10,7 @@ use swarm_domain::node::Role;
 use swarm_domain::{Format, Position, Revision, SessionId, TaskId, TaskStatus};
 use swarm_env::Instant;
 use swarm_identity::NodeIdentity;
-use swarm_state::{Change, View};
+use swarm_state::Change;
 use swarm_wire::DecodeError;
 use swarm_wire::node::agent_message::Kind as FromAgent;
 use swarm_wire::node::manager_message::Kind as ToAgent;
@@ -37,6 +37,7 @@ use super::update_turns::UpdateTurn;
 mod assignments;
 mod certificates;
 mod clones;
+mod freshness;
 mod heartbeat;
 mod silence;
 
@@ -71,6 +72,8 @@ pub(super) struct AgentSession {
     committed: watch::Sender<u64>,
     reports: u64,
     delivery: AssignmentDelivery,
+    /// Whether the last update was not sent, because of the state's freshness.
+    is_withheld: bool,
     budget_share: BudgetShare,
     confirmations: AppliedAssignmentsTracker,
     /// Whether a task of the node is waiting to be removed from load balancing before it stops.
@@ -111,6 +114,7 @@ impl AgentSession {
             delivery: AssignmentDelivery::new(&Hello::default()),
             confirmations: AppliedAssignmentsTracker::default(),
             drains: false,
+            is_withheld: false,
             managers: Arc::default(),
             role_sent: None,
             trust: TrustBundleSync::default(),
@@ -147,9 +151,12 @@ impl AgentSession {
         let handshake = async {
             let hello = self.receive_hello(inbox).await?;
             self.refuse_clone(&hello).await?;
-            self.catch_up(&mut frames, &hello).await.map(|()| hello)
+            if self.check_if_ahead(&hello) {
+                return Ok((hello, true));
+            }
+            self.catch_up(&mut frames, &hello).await.map(|()| (hello, false))
         };
-        let hello = tokio::select! {
+        let (hello, is_ahead) = tokio::select! {
             biased;
             () = slot.token().cancelled() => {
                 return Err(Status::aborted("too many concurrent session handshakes from this node"));
@@ -158,8 +165,11 @@ impl AgentSession {
         };
         drop(slot);
         self.shared.reporter.open(node, self.id, Format::reported(hello.format));
-        let agent = ConnectedAgent::new(self.id, self.outbox.clone(), &hello);
-        self.shared.logs.attach(node, agent);
+        // Without tunnels, nothing that was decided from the old state reaches the node's volumes and images.
+        if !is_ahead {
+            let agent = ConnectedAgent::new(self.id, self.outbox.clone(), &hello);
+            self.shared.logs.attach(node, agent);
+        }
         tracing::info!(node.id = %node, session.id = %self.id.short(), "agent connected");
         self.timing = frames.borrow().index.view().timing(self.shared.timing);
         self.send_welcome().await?;
@@ -192,12 +202,6 @@ impl AgentSession {
     ) -> Result<(), Status> {
         let known = hello.position.map(Position::from).unwrap_or_default();
         let mut has_leader = self.shared.reporter.has_leader();
-        // Only this manager can have written what the agent has seen.
-        let is_lost = |view: &View| {
-            view.position < known
-                && view.managers().count() == 1
-                && self.shared.store.leadership().borrow().is_self
-        };
         let reached = frames.wait_for(|frame| frame.index.shared().position >= known);
         tokio::select! {
             biased;
@@ -206,10 +210,6 @@ impl AgentSession {
             reached = self.shared.env.clock.timeout(CATCH_UP_TIMEOUT, reached) => match reached {
                 Ok(Ok(_)) => Ok(()),
                 Ok(Err(_)) => Err(Status::unavailable("this manager is stopping")),
-                Err(_) if is_lost(&self.shared.store.view()) => {
-                    self.shared.refused_newer_agent.send_replace(Some(self.shared.env.clock.instant()));
-                    Err(Status::unavailable("its data is older than this node's: run `swarm status` there"))
-                }
                 Err(_) => Err(Status::unavailable("this manager has not caught up with the Raft log yet")),
             },
         }
@@ -322,6 +322,7 @@ impl AgentSession {
         let mut has_leader = self.shared.reporter.has_leader();
         let mut committed = self.committed.subscribe();
         let mut settled = self.shared.reporter.settled();
+        let mut freshness = self.shared.store.freshness().watch();
         let (mut behind, mut turn) = (true, UpdateTurn::default());
         loop {
             self.check_may_continue(&mut has_leader)?;
@@ -366,6 +367,7 @@ impl AgentSession {
                     behind = true;
                 }
                 _ = committed.changed(), if !behind => behind = true,
+                _ = freshness.changed(), if !behind && self.is_withheld => behind = true,
                 Ok(()) = settled.changed(), if self.drains => {
                     let index = settled.borrow_and_update().0;
                     self.send(ToAgent::Settled(Settled { index })).await?;
@@ -429,17 +431,33 @@ impl AgentSession {
         if std::mem::replace(&mut self.timing, timing) != timing {
             self.send_welcome().await?;
         }
+        self.is_withheld = self.keeps_its_assignments()
+            || !self.shared.store.freshness().try_send(node, frame.index.view().position);
+        if self.is_withheld {
+            self.budget_share.release_unused();
+            return self.acknowledge_reports(frame, acked).await;
+        }
         if frame.managers != self.managers {
             self.managers = Arc::clone(&frame.managers);
             self.send(ToAgent::Managers(Managers { managers: frame.managers.to_vec() })).await?;
         }
         self.assign(frame).await?;
-        if acked > self.acked {
-            self.acked = acked;
-            self.send(ToAgent::Ack(ReportAck { reports: acked })).await?;
-        }
+        self.acknowledge_reports(frame, acked).await?;
         self.sync_role(frame.index.view()).await?;
         self.sync_trust(frame.index.view()).await
+    }
+
+    async fn acknowledge_reports(
+        &mut self,
+        frame: &StateFeedSnapshot,
+        acked: u64,
+    ) -> Result<(), Status> {
+        if acked > self.acked {
+            self.acked = acked;
+            let format = frame.index.view().format().0;
+            self.send(ToAgent::Ack(ReportAck { reports: acked, format })).await?;
+        }
+        Ok(())
     }
 
     async fn send(&self, kind: ToAgent) -> Result<(), Status> {

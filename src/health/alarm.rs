@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::collections::DynSort as _;
+use swarm_domain::node::connectivity::abbreviated_list;
 use swarm_domain::node::{Node, Reachability, Role};
 use swarm_domain::{NodeId, Timestamp};
 use swarm_state::State;
@@ -124,7 +125,7 @@ names! {
     ClusterVolumeStuck = "cluster-volume-stuck", Warning, 10;
     /// A CSI plugin that a node's settings name does not respond. The delay lets a plugin restart.
     CsiPluginDown = "csi-plugin-down", Warning, 15;
-    /// A node is connected, but cannot run tasks.
+    /// A node is connected, but cannot run tasks or is short of a resource.
     NodeDegraded = "node-degraded", Warning, 0;
     /// Other processes on a node listen on ports that services publish.
     PortTaken = "port-taken", Warning, 0;
@@ -232,6 +233,19 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     found
 }
 
+fn outdated_state_text(facts: &HealthInputs<'_>) -> String {
+    let names = facts.local.nodes_ahead.iter().map(|id| {
+        facts.state.and_then(|it| it.node(*id)).map_or_else(|| id.to_string(), |it| name_of(it))
+    });
+    format!(
+        "{} had a later state than this manager, whose disk must have been put back to a snapshot. \
+         Containers keep running, but changes are refused and failed tasks are not replaced. Bring \
+         the newer disk back, or restore a newer backup; to go on with this state, and stop what was \
+         deployed since, run `swarm recover --force` here",
+        abbreviated_list(&names.collect::<Vec<_>>())
+    )
+}
+
 /// Returns the alarms that follow from this node's local status.
 pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     let HealthInputs { local, now, .. } = facts;
@@ -263,15 +277,11 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     if let Some(text) = session_problem(local) {
         alarm(AlarmName::NoSession, text);
     }
-    if local.is_state_outdated {
-        let text = "nodes have seen a later state than this manager, which therefore refuses them: its \
-                    disk was put back to a snapshot. Bring the newer disk back, or restore a newer \
-                    backup; to go on with this state, and stop what was deployed since, run `swarm \
-                    recover --force` here";
-        alarm(AlarmName::StateOutdated, text.to_owned());
+    if !local.nodes_ahead.is_empty() {
+        alarm(AlarmName::StateOutdated, outdated_state_text(facts));
     }
     if !local.degraded.is_empty() {
-        alarm(AlarmName::NodeDegraded, format!("this node cannot run tasks: {}", local.degraded));
+        alarm(AlarmName::NodeDegraded, format!("this node {}", local.degraded));
     }
     if let Some(error) = &local.proxy_error {
         let text =

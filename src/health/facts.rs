@@ -100,7 +100,7 @@ pub struct LocalNodeStatus {
     pub is_removed: bool,
     /// The node's tasks that it stops when it reaches no leader.
     pub self_fencing: SelfFencingTasks,
-    /// Why the node cannot run tasks; empty if it can.
+    /// Why the node is degraded and with which effect, as the rest of a sentence about it; empty if it is not.
     pub degraded: String,
     /// Why the node's reverse proxy serves no requests although there are routes.
     pub proxy_error: Option<String>,
@@ -120,8 +120,8 @@ pub struct LocalNodeStatus {
     pub certificate: Option<CertificateValidity>,
     /// The nodes whose identity is used by two agents at once. The leader finds them, and a clone knows it of itself.
     pub duplicate_identities: BTreeSet<NodeId>,
-    /// Whether this leader refuses agents because they have seen a later state than its own.
-    pub is_state_outdated: bool,
+    /// The nodes that have seen a later state than this manager, which is the only one.
+    pub nodes_ahead: BTreeSet<NodeId>,
     /// The newest data format version that each connected node's release supports; only known on the leader.
     pub formats: Option<BTreeMap<NodeId, Format>>,
     /// The message about an overdue backup, if backups are scheduled.

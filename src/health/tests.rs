@@ -101,7 +101,7 @@ fn every_local_problem_raises_its_alarm() {
     one("node-degraded", &|it| it.degraded = "no engine".into());
     one("manager-unfit", &|it| it.unfit_reasons.push("the disk does not answer".into()));
     one("clock-stepped", &|it| it.has_clock_stepped = true);
-    one("state-outdated", &|it| it.is_state_outdated = true);
+    one("state-outdated", &|it| it.nodes_ahead = [node_id(2)].into());
     one("log-large", &|it| it.large_logs = [("web".to_owned(), 200 << 20)].into());
     for (name, free) in [("disk-low", 5000), ("disk-full", 3)] {
         one(name, &|it| {
@@ -173,7 +173,7 @@ fn node_problems_in_the_state_are_raised_once() {
     change(&mut state, degraded);
     let local = LocalNodeStatus {
         name: "its-host".into(),
-        degraded: "no engine".into(),
+        degraded: "cannot run tasks: no engine".into(),
         ..healthy_status()
     };
     assert_eq!(found(&local, Some(&state)), [pair("node-degraded", "n1")], "not twice");

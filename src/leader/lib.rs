@@ -16,6 +16,7 @@
 mod address;
 mod clock;
 mod clock_check;
+mod freshness;
 mod health_checks;
 mod injected_bugs;
 mod lease_transport;
@@ -154,10 +155,9 @@ impl LeaderLoop {
             let Ok(elected) = leadership.wait_for(&mut is_elected).await.map(|now| *now) else {
                 return;
             };
-            let started = self.env.clock.instant();
             tracing::info!(term = elected.term, "this manager is now the leader");
             self.leases.open();
-            let ended = self.run_term(elected.term, started, start).await;
+            let ended = self.run_term_while_current(elected.term, start).await;
             start = TermStart::Succession;
             self.leases.close();
             if ended == TermEndReason::ClockSet {

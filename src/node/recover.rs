@@ -24,7 +24,7 @@ use swarm_domain::node::{ManagerStatus, Membership, NodeSpec, Role};
 use swarm_domain::{Node as Machine, NodeId, RaftId, Timestamp};
 use swarm_health::REMOVED;
 use swarm_identity::issue_manager_credentials;
-use swarm_raft::{SalvagedState, archive};
+use swarm_raft::{SalvagedState, StateFreshness, archive};
 use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
 use super::address::{self, AdvertisedAddress};
@@ -40,6 +40,8 @@ const NOT_A_MANAGER: &str = "this node is not a manager: run the recovery on the
 
 /// How long a recovery waits to find out whether the managers still have a quorum.
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long a recovery waits to find out whether nodes are ahead of the only manager.
+const FRESHNESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The error message for a recovery while the managers have a quorum.
 const HAS_QUORUM: &str = "the managers have a quorum: nothing needs to be recovered; remove the managers that are gone with \
                           `swarm node demote` and `swarm node rm`";
@@ -103,7 +105,10 @@ impl NodeHandle {
             return Err(NodeControlError::Unavailable(NOT_A_MANAGER.to_owned()));
         };
         let (listen, advertise) = resolve_addresses(&request.addresses, Some(&running.record))?;
-        self.refuse_quorum(running).await?;
+        let freshness = self.freshness(running).await;
+        if freshness != StateFreshness::Outdated {
+            self.refuse_quorum(running).await?;
+        }
         self.stop_manager(running).await;
         let settings = self.manager_deps(running).raft(&running.record, raft_id);
         let settings = settings.map_err(|error| internal(format!("{error:#}")))?;
@@ -125,19 +130,14 @@ impl NodeHandle {
         let epoch = RaftId(swarm_raft::epoch(now, salvaged.term));
         let mut changes =
             single_manager_changes(&salvaged.view, running.record.node, advertise.addr, epoch);
-        let report = report(&salvaged, running.record.node, advertise.addr, epoch);
-        if let Some(cluster) = &salvaged.view.cluster {
-            // The only manager of a cluster has every change, so it cannot have missed a revocation.
-            let access = if report.removed.is_empty() {
-                AccountSuspensionAfterRestore::Keep
-            } else {
-                request.access
-            };
+        let report = report(&salvaged, running.record.node, advertise.addr, epoch, freshness);
+        // Otherwise the only manager of a cluster has every change.
+        if let Some(cluster) = &salvaged.view.cluster
+            && (report.is_outdated || !report.removed.is_empty())
+        {
             let known = with_former_managers(&salvaged.view, cluster, running.record.node, now);
-            let object = Object::Cluster(Arc::new(with_recovered_access(known, access)));
+            let object = Object::Cluster(Arc::new(with_recovered_access(known, request.access)));
             changes.push(Change::Put { object, expect: Precondition::Any });
-        }
-        if !report.removed.is_empty() {
             changes.extend(paused_git_sources(&salvaged.view));
         }
         if request.run == ExecuteOrDryRun::Dry {
@@ -205,6 +205,14 @@ impl NodeHandle {
             keyring.certificates().save(&credentials)?;
         }
         self.run(record, &credentials, ManagerStartMode::Recover(Box::new(seed)), None).await
+    }
+
+    /// Returns whether nodes are ahead of this manager. If it has just started, they get the time to connect.
+    async fn freshness(&self, running: &RunningNode) -> StateFreshness {
+        let Some(manager) = &running.manager else { return StateFreshness::Unconfirmed };
+        let store = manager.store();
+        self.inner.env.clock.timeout(FRESHNESS_TIMEOUT, store.freshness().decided()).await.ok();
+        store.freshness().get()
     }
 
     /// Starts the manager again with its existing log.
@@ -320,10 +328,7 @@ fn with_former_managers(state: &State, cluster: &Cluster, me: NodeId, now: Times
     let mut cluster = cluster.clone();
     let removed: Vec<_> =
         state.nodes.values().filter(|node| node.id != me && is_manager(node)).collect();
-    // The only manager of a cluster has every change, and a restore of a backup removes at least one.
-    if !removed.is_empty() {
-        cluster.spec.last_restore = state.restore_record(now, removed.iter().copied());
-    }
+    cluster.spec.last_restore = state.restore_record(now, removed.iter().copied());
     for node in removed {
         let hostname = node.description.as_ref().map(|it| it.hostname.clone()).unwrap_or_default();
         let is_plain =
@@ -365,6 +370,7 @@ fn report(
     me: NodeId,
     addr: SocketAddr,
     epoch: RaftId,
+    freshness: StateFreshness,
 ) -> QuorumRecoveryResult {
     let SalvagedState { view, committed, last, term } = salvaged;
     let removed = view.nodes.values().filter(|node| node.id != me && is_manager(node));
@@ -380,6 +386,7 @@ fn report(
         last: *last,
         committed: *committed,
         newest: view.clock,
+        is_outdated: freshness == StateFreshness::Outdated,
         removed: removed.map(|node| (node.id, name(node))).collect(),
         nodes: view.nodes.values().count(),
         services: view.services.values().filter(|service| !service.removing).count(),

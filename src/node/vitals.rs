@@ -59,7 +59,11 @@ impl NodeHandle {
                 .as_ref()
                 .map(|it| SelfFencingTasks::on_node(&it.assignments().borrow()))
                 .unwrap_or_default(),
-            degraded: parts.agent.as_ref().map(|it| it.describe().degraded).unwrap_or_default(),
+            degraded: parts
+                .agent
+                .as_ref()
+                .and_then(|it| it.describe().degradation_message())
+                .unwrap_or_default(),
             proxy_error: parts.agent.as_ref().and_then(swarm_agent::AgentHandle::proxy_error),
             log_disk,
             data_disk: parts.disks.least_space,
@@ -72,12 +76,11 @@ impl NodeHandle {
                 && leadership.is_some_and(|now| now.is_self),
             certificate: certificate.or(parts.locked_certificate),
             duplicate_identities: duplicates,
-            is_state_outdated: self
-                .inner
-                .dispatcher
-                .borrow()
+            nodes_ahead: parts
+                .raft
                 .as_ref()
-                .is_some_and(swarm_dispatcher::Dispatcher::is_state_outdated),
+                .map(|it| it.store().freshness().nodes_ahead())
+                .unwrap_or_default(),
             formats: parts.leases.and_then(|it| it.formats(now)),
             backup_overdue: state.backups.as_ref().and_then(|it| overdue(it, wall)),
             time_zones: self.inner.env.time_zones.database(),

@@ -16,6 +16,7 @@ mod entry_clock;
 mod error;
 mod fitness;
 mod floor;
+mod freshness;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
 mod handle;
@@ -51,6 +52,7 @@ mod tests;
 pub use error::Error;
 pub use fitness::LeaderIneligibilityReason;
 pub use floor::owner;
+pub use freshness::{FreshnessMonitor, STATE_OUTDATED, StateFreshness};
 pub use handle::{
     CompactionPolicy, RaftMemberHandle, RaftMemberHealth, RaftSettings, ReplicationProgress,
 };

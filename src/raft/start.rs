@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use openraft::async_runtime::watch::WatchReceiver;
+use openraft::storage::RaftLogStorage;
 use openraft::{Config, SnapshotPolicy};
 use swarm_domain::RaftId;
 use swarm_env::disk::{OpenError, RaftLogStorageBackend};
@@ -11,6 +12,7 @@ use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::{mpsc, oneshot, watch};
 
 use super::entry_clock::LogEntryTimestampClock;
+use super::freshness::FreshnessRecorder;
 use super::handle::{RaftMemberHandle, RaftSettings};
 use super::heartbeater::LeaderHeartbeatTask;
 use super::inbound::{InboundRpcHandler, LeaderContact};
@@ -26,7 +28,7 @@ use super::store::{Leadership, Store};
 use super::types::{Executor, Raft};
 use super::watchdog::LeaderHealthWatchdog;
 use super::watcher::{FastFailover, RaftMembershipStatus, RaftMetricsWatcher};
-use super::{Error, log_writer};
+use super::{Error, codec, log_writer};
 
 /// The ratio of the heartbeat interval that openraft is configured with to the interval at which this crate itself sends
 /// Raft heartbeats. openraft's longer interval suffices, because openraft uses it only to check for an election timeout,
@@ -53,6 +55,10 @@ pub async fn start(
     space.poll();
     let (log, closed) = open_log(&settings, &env, &scope).await?;
     let machine = open_machine(&settings, &env, &scope, &log)?;
+    let last = log.clone().get_log_state().await.map_err(stored)?.last_log_id.max(machine.last());
+    let log_end = last.as_ref().map(codec::position).unwrap_or_default();
+    let recorder =
+        FreshnessRecorder::open(&settings.dir, log_end, &env, &scope).await.map_err(stored)?;
     let config = Arc::new(config(&settings)?);
     let (members, members_seen) = watch::channel(RaftMembershipStatus::default());
     let network = PeerFactory {
@@ -65,6 +71,8 @@ pub async fn start(
     let raft = Executor::scope(env.entropy.number(), raft)
         .await
         .map_err(|error| Error::Stopped(error.to_string()))?;
+    let size = raft.metrics().borrow_watched().membership_config.membership().nodes().count();
+    let freshness = recorder.monitor(size).await.map_err(stored)?;
     elect_if_alone(&raft, settings.raft_id).await;
     let (proposals, proposal_queue) = mpsc::channel(proposer::QUEUE_CAPACITY);
     let (reads, read_queue) = mpsc::channel(replica::READ_QUEUE_CAPACITY);
@@ -86,7 +94,8 @@ pub async fn start(
         RaftMemberTaskChannels { proposals: proposal_queue, reads: read_queue, members, stalls };
     spawn(&inbound, queues, &settings, &scope);
     scope.spawn("compact", compact(raft, log.clone(), env, settings.compaction.bytes));
-    let store = Store::new(local);
+    let store = Store::new(local).with_freshness(freshness);
+    scope.spawn("freshness", recorder.run(store.clone(), members_seen.clone()));
     Ok(RaftMemberHandle::new(settings, (store, inbound), members_seen, scope, log, closed))
 }
 

@@ -10,6 +10,8 @@ use swarm_domain::{RaftId, RequestId, Revision, Timestamp};
 use swarm_state::{Change, Event, Rejection, View};
 use tokio::sync::{broadcast, watch};
 
+use super::FreshnessMonitor;
+
 /// The current term and leader, as seen by this manager.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Default)]
 pub struct Leadership {
@@ -114,11 +116,22 @@ pub(super) enum ProposalForwarding {
 #[derive(Clone, Debug)]
 pub struct Store {
     replica: Arc<dyn RaftReplica>,
+    freshness: FreshnessMonitor,
 }
 
 impl Store {
     pub(super) fn new(replica: Arc<dyn RaftReplica>) -> Self {
-        Self { replica }
+        Self { replica, freshness: FreshnessMonitor::default() }
+    }
+
+    pub(super) fn with_freshness(self, freshness: FreshnessMonitor) -> Self {
+        Self { freshness, ..self }
+    }
+
+    /// The monitor that tells whether nodes have seen a later state than this manager's.
+    #[must_use]
+    pub const fn freshness(&self) -> &FreshnessMonitor {
+        &self.freshness
     }
 
     /// The newest state that this manager has applied. The leader's state may be newer.

@@ -10,6 +10,7 @@ use swarm_api_types::cluster_backups::{
 };
 use swarm_app::backups;
 use swarm_domain::access::AccountSuspensionAfterRestore;
+use swarm_domain::access::audit::AuditEvent;
 use swarm_domain::secret::Sensitive;
 use swarm_domain::text::base64;
 
@@ -62,6 +63,13 @@ pub(crate) async fn recover(
     let request =
         RecoverRequest { addresses: node_addresses(&req), run, access: recovered_access(&req)? };
     let recovery = ctx.deps.control.recover(request).await?;
+    if let Some(actor) = &req.by.actor
+        && recovery.is_outdated
+        && run == ExecuteOrDryRun::Real
+    {
+        let [action, what] = ["accept", "old state"].map(str::to_owned);
+        ctx.app.audit_completed(actor, AuditEvent { action, what, ..AuditEvent::default() });
+    }
     Ok(json(StatusCode::OK, &recover_response(&recovery)))
 }
 
@@ -117,6 +125,7 @@ fn recover_response(it: &QuorumRecoveryResult) -> ClusterRecoveryResponse {
         committed_index: it.committed,
         last_change: it.newest.to_string(),
         removed_managers: removed.collect(),
+        outdated: it.is_outdated,
         nodes: it.nodes,
         services: it.services,
         tasks: it.tasks,

@@ -133,7 +133,9 @@ pub(crate) struct BackupRestoreArgs {
 
 Use this when a majority of the managers is permanently lost. `swarm init --force-new-cluster` does
 the same without a preview. If the managers have only changed their addresses, --manager is
-enough: no state is lost, and no container is restarted.")]
+enough: no state is lost, and no container is restarted.
+
+On an only manager that was put back to a snapshot, --force accepts the old state.")]
 pub(crate) struct RecoverQuorumArgs {
     /// Make this node the only manager; without this flag, only show a preview
     #[arg(short, long)]
@@ -346,7 +348,33 @@ impl BackupRestoreArgs {
     }
 }
 
+const ACCESS_SUSPENDED: &str =
+    " Suspended until reviewed: all accounts and identity providers (see --keep-access)";
+
 impl RecoverQuorumArgs {
+    /// Prints the result or the preview for an only manager whose nodes have seen a later state.
+    async fn print_acceptance(
+        &self,
+        recovery: &ClusterRecoveryResponse,
+        ctx: &mut CommandContext,
+    ) -> anyhow::Result<()> {
+        let verb = if self.force { "goes" } else { "would go" };
+        ctx.out.line(format_args!(
+            "The swarm {verb} on with this manager's old state.\n Kept: {} services, {} nodes\n \
+             Lost: all later changes; the nodes stop the tasks that were created since",
+            recovery.services, recovery.nodes
+        ))?;
+        if self.force {
+            return print_access_review(ctx).await;
+        }
+        if !self.access.keep_access {
+            ctx.out.line(ACCESS_SUSPENDED)?;
+        }
+        Ok(ctx
+            .out
+            .line("\nNothing was changed. To accept this state, run `swarm recover --force`.")?)
+    }
+
     /// Runs `swarm recover`. With `--manager`, it gives this node the new addresses of managers. Otherwise it makes this
     /// node the only manager, or only previews that recovery unless `--force` is given.
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
@@ -358,6 +386,9 @@ impl RecoverQuorumArgs {
         }
         let (addresses, access) = (self.places.addresses(), self.access.choice());
         let recovery = ctx.client.recover_cluster(addresses, access, !self.force).await?;
+        if recovery.outdated {
+            return self.print_acceptance(&recovery, ctx).await;
+        }
         let ClusterRecoveryResponse { node, addr, last_index, last_term, committed_index, .. } =
             &recovery;
         let verb = if self.force { "is" } else { "would be" };
@@ -390,7 +421,7 @@ impl RecoverQuorumArgs {
         }
         let may_lose_changes = !recovery.removed_managers.is_empty();
         if may_lose_changes && access == AccountSuspensionAfterRestore::Suspend && !self.force {
-            lines.push(" Suspended until reviewed: all accounts and identity providers (see --keep-access)".to_owned());
+            lines.push(ACCESS_SUSPENDED.to_owned());
         }
         ctx.out.line(lines.join("\n"))?;
         if self.force {

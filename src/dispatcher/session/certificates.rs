@@ -14,6 +14,9 @@ use crate::trust::TrustBundleSyncStep;
 impl AgentSession {
     /// Tells the agent which root certificates to trust, and records the agent's confirmation.
     pub(super) async fn sync_trust(&mut self, state: &State) -> Result<(), Status> {
+        if self.keeps_its_assignments() {
+            return Ok(());
+        }
         let step = self.trust.step(state, self.peer.node);
         match step.map_err(|error| Status::internal(error.to_string()))? {
             TrustBundleSyncStep::Nothing => Ok(()),

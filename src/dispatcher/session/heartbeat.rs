@@ -24,7 +24,8 @@ impl AgentSession {
     /// not acknowledged, since the leader may not have renewed the lease.
     ///
     /// No heartbeat is acknowledged before the first assignments are sent: an agent that does not know yet that its
-    /// at-most-once tasks were given up must still stop them by itself.
+    /// at-most-once tasks were given up must still stop them by itself. An agent that keeps its assignments is exempt, since
+    /// nothing is planned meanwhile.
     pub(super) async fn handle_heartbeat(&mut self, heartbeat: Heartbeat) -> Result<(), Status> {
         let node = self.peer.node;
         let reporter = &self.shared.reporter;
@@ -39,7 +40,8 @@ impl AgentSession {
         if heartbeat.sent_ms > 0 {
             // Every batch that is sent to the leader from now on includes this heartbeat.
             self.confirmations.record_heartbeat(heartbeat.sent_ms, self.shared.env.clock.instant());
-            if let Some(sent_ms) = acked.filter(|_| self.delivery.is_synchronized()) {
+            let is_informed = self.delivery.is_synchronized() || self.keeps_its_assignments();
+            if let Some(sent_ms) = acked.filter(|_| is_informed) {
                 self.send(ToAgent::Heard(Heard { sent_ms })).await?;
             }
         }

@@ -171,6 +171,12 @@ impl Format {
     pub const DEGRADATION_KINDS: Self = Self(8);
     /// Nodes report whether they reach the nodes that the managers do not hear, and reply to task addresses that they do not know.
     pub const SILENT_NODE_PROBES: Self = Self(8);
+    /// A node reports whether a watchdog enforces its leases, and whether it has suspended fencing.
+    pub const LEASE_WATCHDOG: Self = Self(8);
+    /// A standby copy that could not take over is withdrawn from its volume's lease.
+    pub const STANDBY_WITHDRAWAL: Self = Self(8);
+    /// An only manager stores the log positions that it has sent to its nodes.
+    pub const SENT_POSITIONS: Self = Self(8);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(8);
 

@@ -45,7 +45,7 @@ pub enum NodeFault {
     /// The node, or its manager, does not respond, but its tasks are not replaced.
     Unresponsive,
     DiskFull,
-    /// The node cannot run tasks, for example because its engine is down.
+    /// The node is degraded, for example because its engine is down.
     Degraded,
     /// A user has drained the node.
     Drained,
@@ -185,7 +185,7 @@ impl<'a> Causes<'a> {
                 Some(Cause::NoLeader)
             }
             AlarmName::NodeDown | AlarmName::ReplacementsHeld
-                if self.facts.local.is_state_outdated =>
+                if !self.facts.local.nodes_ahead.is_empty() =>
             {
                 let own = self.raised.iter().find(|it| it.0 == AlarmName::StateOutdated)?;
                 Some(Cause::Alarm(own.0, own.1.to_owned()))
