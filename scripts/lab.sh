@@ -6,20 +6,25 @@
 #   lab.sh bare N                make hosts 1..N with systemd, sshd and an engine but without swarm, and a laptop (see below)
 #   lab.sh laptop CMD…           run a command on the laptop, in the current directory
 #   lab.sh exec K CMD…           run a command inside host K
-#   lab.sh kill K [WHAT]         SIGKILL: host (default: every process in it), daemon (swarm), dockerd; peers see closed connections
+#   lab.sh kill K [WHAT]         SIGKILL: host (default: every process in it), daemon, dockerd, swarm; peers see closed connections
+#   lab.sh shutdown K [WHAT]     stop in order, as systemd does: host (default), daemon, dockerd
 #   lab.sh stop K                cut the power: take the link down, then kill the host; peers see only silence
-#   lab.sh start K [WHAT]        bring back what was killed (host, daemon, dockerd)
+#   lab.sh start K [WHAT]        bring back what was killed or shut down
 #   lab.sh cut K | mend K        disable | enable the link of host K
 #   lab.sh partition A B         drop all frames between hosts A and B, in both directions
-#   lab.sh oneway A B            drop all frames from host A to host B
+#   lab.sh oneway A B            drop all frames from host A to host B; either may be `any`
 #   lab.sh isolate K             drop all frames between host K and all others; its link stays up
 #   lab.sh loss K PERCENT        drop this share of the frames from and to host K, at random
 #   lab.sh delay K MS [JITTER]   delay every frame from and to host K by MS and up to JITTER milliseconds more
 #   lab.sh narrow K BYTES        silently drop longer packets from and to host K (an MTU black hole)
-#   lab.sh heal                  end all partitions, losses, delays and MTU limits
+#   lab.sh undelay K             end the delay of host K
+#   lab.sh firewall K HOW WHAT   let host K `drop` or `reject` the traffic with `host A`, with `host any`, or of `port N`
+#   lab.sh heal                  end all partitions, losses, delays, MTU limits and firewalls
 #   lab.sh clock K SECONDS       set the wall clock of host K's daemon ahead (back, if negative); 0: the correct time
-#   lab.sh pause K [WHAT]        stop the process (SIGSTOP): daemon (default) or dockerd
-#   lab.sh resume K [WHAT]       continue the paused process (SIGCONT)
+#   lab.sh pause K [WHAT]        SIGSTOP: daemon (default), dockerd, proxy, watchdog, swarm; or host, which also cuts its link
+#   lab.sh resume K [WHAT]       continue what was paused (SIGCONT)
+#   lab.sh signal K WHAT NAME    send another signal; a daemon or dockerd that it ends is restarted
+#   lab.sh throttle K            let host K's daemon run for a fifth of each second, until `unthrottle K`
 #   lab.sh failpoint K TEXT      kill host K's daemon; the next one runs with SWARM_FAILPOINTS=TEXT (src/env/failpoints.rs)
 #   lab.sh files K N             limit host K's daemon to N open files; without N: restore the limit
 #   lab.sh fill K [MIB]          fill the disk of host K's daemon except for MIB (default 0); needs LAB_DISK
@@ -28,6 +33,8 @@
 #   lab.sh log K [WHAT]          the log of host K: swarm (default) or dockerd
 #   lab.sh load K TAR NAME       import a root file system as image NAME into host K
 #   lab.sh down                  remove everything that up or hosts created
+#
+# As WHAT, `swarm` is the daemon with all its helper processes, such as the reverse `proxy` and the lease `watchdog`.
 #
 # `kill`, `stop` and `down` return when the processes have exited, paused containers included, or fail with their names. To measure
 # from the moment of the signal, use `kill K daemon --no-wait`.
@@ -39,6 +46,7 @@
 # router, such as "3 4:random", each at 192.168.1.2; `random` is symmetric NAT, with another port for each destination;
 # `cloud` is one-to-one NAT from 198.51.100.K to 172.30.0.5),
 # LAB_ENGINE_HOSTS (hosts that run the engine of tool.sh dockerd with the containerd image store, such as "2 4"),
+# LAB_FAULT (a name for the partitions, losses and firewalls of a command; `heal` with that name ends only these),
 # LAB_LOW_PRIORITY=1 (hosts other than bare ones run at nice 15, so that a load generator on this machine gets enough CPU time).
 #
 # Bare hosts and the laptop have a private overlay as their root file system; they share only LAB_STATE, and can read this
@@ -56,6 +64,7 @@ LAB_STATE=${LAB_STATE:-/var/tmp/swarm-lab}
 LAB_NAME=${LAB_NAME:-swl}
 UL=$LAB_NAME-ul
 LAPTOP=99
+FAULT_TABLE=lab${LAB_FAULT:+_$LAB_FAULT}
 name() { echo "$LAB_NAME-h$1"; }
 tag() { realpath --canonicalize-missing "$LAB_STATE/$(name "$1")"; }
 fail() { echo "lab: $*" >&2; exit 1; }
@@ -350,9 +359,32 @@ drop() { # from to [match]
     [ "$1" = any ] || from="iifname { \"h$1\", \"d${1}a\" }"
     [ "$2" = any ] || to="oifname { \"h$2\", \"d${2}a\" }"
     ip netns exec "$UL" nft -f - <<NFT
-table bridge lab { chain cut { type filter hook forward priority 0; }; }
-add rule bridge lab cut $from $to ${3:-} drop
+table bridge $FAULT_TABLE { chain cut { type filter hook forward priority 0; }; }
+add rule bridge $FAULT_TABLE cut $from $to ${3:-} drop
 NFT
+}
+
+# Filters in the host itself, because the switch can neither reject a packet nor see a port within the overlay.
+firewall() { # K drop|reject host|port value
+    local peers=10.99.0.${4/any/1-10.99.0.$LAPTOP} matches match
+    case $2:$3 in
+    drop:host | reject:host) matches=("in ip saddr $peers" "out ip daddr $peers") ;;
+    drop:port | reject:port) matches=({in,out}" meta l4proto { tcp, udp } th "{sport,dport}" $4") ;;
+    *) fail "unknown rule '$2 $3': expected drop or reject, and then host or port" ;;
+    esac
+    {
+        echo "table inet $FAULT_TABLE {
+            chain in { type filter hook input priority -10; iif lo accept; }
+            chain out { type filter hook output priority -10; oif lo accept; }
+        }"
+        for match in "${matches[@]}"; do
+            # The rejections themselves must pass.
+            [ "$2" = drop ] || printf "add rule inet $FAULT_TABLE %s\n" "${match%% *} icmp type destination-unreachable accept" \
+                "$match tcp flags rst accept" "$match meta l4proto tcp reject with tcp reset"
+            echo "add rule inet $FAULT_TABLE $match $2"
+        done
+    } | ip netns exec "$(name "$1")" nft -f -
+    touch "$LAB_STATE/$(name "$1")/firewall-$FAULT_TABLE"
 }
 
 # Disables segmentation and checksum offloads on all hosts, so that their frames fit the MTU.
@@ -392,16 +424,65 @@ undelay() {
 
 heal() {
     local file k
-    ip netns exec "$UL" nft delete table bridge lab 2>/dev/null || true
+    ip netns exec "$UL" nft delete table bridge "$FAULT_TABLE" 2>/dev/null || true
+    for file in "$LAB_STATE"/*/"firewall-$FAULT_TABLE"; do
+        [ -e "$file" ] || continue
+        ip netns exec "$(basename "${file%/*}")" nft delete table inet "$FAULT_TABLE" 2>/dev/null || true
+        rm "$file"
+    done
+    [ -z "${LAB_FAULT:-}" ] || return 0
     for file in "$LAB_STATE"/delay-*.pid; do
         [ -e "$file" ] || continue
         k=${file##*delay-}; undelay "${k%.pid}"
     done
 }
 
-process_signal() { # host what signal
+# Prints process IDs, as the host sees them.
+process_ids() { # K what
+    case $2 in
+    daemon | dockerd) inside "$1" cat "/run/lab-$(process_of "$2").pid" ;;
+    proxy) inside "$1" pgrep --full '^[^ ]+ front( |$)' ;;
+    watchdog) inside "$1" pgrep --full '^[^ ]+ lease-watchdog( |$)' ;;
+    swarm) inside "$1" pgrep --full '^(/proc/self/exe |[^ ]+ (daemon|front|lease-watchdog)( |$))' ;;
+    host) inside "$1" pgrep . ;;
+    *) fail "unknown target '$2': expected host, daemon, dockerd, proxy, watchdog or swarm" ;;
+    esac
+}
+
+process_signal() { # K what signal
+    local pids
+    # A paused helper process may have been replaced.
+    pids=$(process_ids "$1" "$2") || { [[ $3:$2 =~ ^CONT:(proxy|watchdog)$ ]] || fail "host $1 runs no $2"; return; }
+    # The kill of bash succeeds if one of the processes still exists.
+    inside "$1" bash -c "kill -$3 ${pids//$'\n'/ }"
+}
+
+# Sends SIGTERM, and SIGKILL after systemd's 90 s.
+process_stop() { # K what
     local process; process=$(process_of "$2")
-    inside "$1" sh -c "kill -$3 \$(cat /run/lab-$process.pid)"
+    touch "$LAB_STATE/$(name "$1")/stop-$2"
+    inside "$1" sh -c "pid=\$(cat /run/lab-$process.pid); kill \$pid; timeout 90 tail --pid \$pid -s 0.1 -f /dev/null" ||
+        process_kill "$1" "$2"
+}
+
+power_off() { # K
+    # The kernel closes the sockets of killed processes. A host without power sends nothing, so these packets must not leave.
+    ip -n "$UL" link set "h$1" down 2>/dev/null || true
+    host_off "$1"
+}
+
+host_shutdown() { # K
+    # The daemon asks systemd whether the whole host is shutting down.
+    inside "$1" sh -c "mkdir -p /run/systemd/system; printf '#!/bin/sh\necho stopping\n' >/run/bin/systemctl; chmod +x /run/bin/systemctl"
+    process_stop "$1" daemon
+    power_off "$1"
+}
+
+throttle() { # K
+    inside "$1" touch /run/lab-throttle
+    # shellcheck disable=SC2016 # The shell in the host expands the command.
+    inside "$1" setsid --fork sh -c 'while [ -e /run/lab-throttle ]; do
+        read -r pid </run/lab-swarm.pid; kill -STOP $pid; sleep 0.8; kill -CONT $pid; sleep 0.2; done' >/dev/null 2>&1 </dev/null
 }
 
 process_of() {
@@ -436,18 +517,22 @@ kill)
     [ "${3:---no-wait}" = --no-wait ] || fail "unknown option $3: kill takes only --no-wait"
     case "${2:-host}" in
     host) host_kill "$k" ;;
+    swarm) touch "$LAB_STATE/$(name "$k")/stop-daemon"; process_signal "$k" swarm KILL ;;
     *) process_kill "$k" "$2" "${3:-}" ;;
     esac ;;
 stop)
     k=${1:?missing host number}
     check_host "$k"
-    # The kernel closes the sockets of killed processes. A host without power sends nothing, so these packets must not leave.
-    ip -n "$UL" link set "h$k" down 2>/dev/null || true
-    host_off "$k" ;;
+    power_off "$k" ;;
+shutdown)
+    k=${1:?missing host number}
+    check_host "$k"
+    if [ "${2:-host}" = host ]; then host_shutdown "$k"; else process_stop "$k" "$2"; fi ;;
 start)
     k=${1:?missing host number}
     case "${2:-host}" in
     host) host_up "$k" ;;
+    swarm) rm -f "$LAB_STATE/$(name "$k")/stop-daemon" ;;
     *) process_of "$2" >/dev/null; rm -f "$LAB_STATE/$(name "$k")/stop-$2" ;;
     esac ;;
 cut) ip -n "$UL" link set "h${1:?missing host number}" down ;;
@@ -462,14 +547,23 @@ delay) delay "${1:?missing host number}" "${2:?missing delay in milliseconds}" "
 narrow)
     long="meta length > ${2:?missing size in bytes}"
     disable_offloads; drop "${1:?missing host number}" any "$long"; drop any "$1" "$long" ;;
+undelay) undelay "${1:?missing host number}" ;;
+firewall) firewall "${1:?missing host number}" "${2:?expected drop or reject}" "${3:?expected host or port}" "${4:?missing host or port}" ;;
 heal) heal ;;
 clock)
     # The file is replaced atomically, because the daemon reads it once a second.
     file=$LAB_STATE/$(name "${1:?missing host number}")/clock
     [ -e "$file" ] || fail "host $1 uses the machine's clock: start the lab with LAB_CLOCK=1"
     printf '%+d\n' "${2:?missing offset in seconds}" >"$file.new"; mv "$file.new" "$file" ;;
-pause) process_signal "${1:?missing host number}" "${2:-daemon}" STOP ;;
-resume) process_signal "${1:?missing host number}" "${2:-daemon}" CONT ;;
+pause)
+    [ "${2:-}" != host ] || ip -n "$UL" link set "h$1" down
+    process_signal "${1:?missing host number}" "${2:-daemon}" STOP ;;
+resume)
+    [ "${2:-}" != host ] || ip -n "$UL" link set "h$1" up
+    process_signal "${1:?missing host number}" "${2:-daemon}" CONT ;;
+signal) process_signal "${1:?missing host number}" "${2:?missing target}" "${3:?missing signal}" ;;
+throttle) throttle "${1:?missing host number}" ;;
+unthrottle) inside "${1:?missing host number}" rm -f /run/lab-throttle ;;
 failpoint)
     d=$LAB_STATE/$(name "${1:?missing host number}"); text=${2:?missing failpoints}
     # A daemon that is just starting would take the failpoints and then be killed: wait until no daemon runs any more.
