@@ -1,5 +1,5 @@
 //! The node's description for the managers, kept up to date: the engine, the machine, and why the
-//! node cannot run tasks.
+//! node is degraded.
 //!
 //! A node without an engine stays in the cluster: it reports the missing engine and accepts tasks once the engine
 //! responds.
@@ -10,10 +10,12 @@ use std::time::Duration;
 
 use swarm_domain::Format;
 use swarm_domain::container::resources::Resources;
+use swarm_domain::node::degradation::DegradationKind;
 use swarm_domain::node::{Description, Platform};
 use swarm_domain::volume::ReportedVolume;
 use swarm_env::Env;
 use swarm_runtime::Runtime;
+use tokio::sync::watch;
 
 use super::shared_state::{CsiReport, SharedState, UnusableNetwork};
 
@@ -32,7 +34,41 @@ pub(super) async fn run(
     data_path_addr: Option<IpAddr>,
     nat_addr: Option<IpAddr>,
 ) {
-    let mut engine = shared.engine.subscribe();
+    let (described, descriptions) = watch::channel(None);
+    let query_engine = async {
+        let mut connections = shared.engine.subscribe();
+        let mut known = machine(&env);
+        loop {
+            let pause;
+            (known, pause) = describe_engine(&*runtime, known).await;
+            let description = with_host_details(&env, known.clone());
+            described.send_replace(Some(Description { data_path_addr, nat_addr, ..description }));
+            drop(env.clock.timeout(pause, connections.changed()).await);
+        }
+    };
+    // An engine that hangs must not delay the rest of the description.
+    tokio::select! {
+        biased;
+        () = query_engine => {}
+        () = publish_changes(&shared, descriptions) => {}
+    }
+}
+
+/// Returns the engine's description and the time until the next query. If the engine does not respond, the `known`
+/// description stays: without the engine's labels, constraints would stop the node's tasks.
+async fn describe_engine(runtime: &dyn Runtime, known: Description) -> (Description, Duration) {
+    match runtime.describe().await {
+        Ok(described) => (described, REFRESH_INTERVAL),
+        Err(error) => {
+            let degraded_kind = Some(DegradationKind::NoEngine);
+            (Description { degraded: error.to_string(), degraded_kind, ..known }, RETRY_INTERVAL)
+        }
+    }
+}
+
+/// Publishes the engine's description together with what the agent knows, whenever either changes.
+async fn publish_changes(shared: &SharedState, mut engine: watch::Receiver<Option<Description>>) {
+    drop(engine.wait_for(Option::is_some).await);
     let mut networks = shared.networks.subscribe();
     let (mut volumes, mut csi) = (shared.volumes.subscribe(), shared.csi.subscribe());
     let (mut prefetches, mut local_addr) =
@@ -46,83 +82,68 @@ pub(super) async fn run(
     let mut leases = shared.volume_leases.subscribe();
     let mut shortage = shared.shortage.subscribe();
     loop {
-        let (described, pause) = describe_engine(&env, &*runtime).await;
-        let description =
-            Description { data_path_addr, nat_addr, ..with_host_details(&env, described) };
-        let due = env.clock.instant().after(pause);
-        loop {
-            // A journal error comes first: without the journal, the node applies no new assignments at all.
-            let problems = [&mut journal_error, &mut shortage, &mut node_problem];
-            let mut problems = problems.map(|it| it.borrow_and_update().clone()).into_iter();
-            let network = networks.borrow_and_update().clone();
-            let problem = problems.find(|it| !it.is_empty()).unwrap_or(network.problem);
-            let CsiReport { plugins, mounted } = csi.borrow_and_update().clone();
-            let whole = Description {
-                csi_plugins: plugins.into_values().collect(),
-                mounted_cluster_volumes: mounted,
-                volume_leases: leases.borrow_and_update().report(),
-                taken_ports: network.taken,
-                shut: network.shut,
-                unusable_networks: UnusableNetwork::reasons(&network.unusable),
-                addresses: network.addresses,
-                tunnel: network.tunnel,
-                local_addr: *local_addr.borrow_and_update(),
-                local_images: images.borrow_and_update().clone(),
-                image_volumes: image_volumes.borrow_and_update().clone(),
-                image_prefetches: Some(prefetches.borrow_and_update().clone()),
-                alarms: alarms.borrow_and_update().clone(),
-                connectivity: connectivity.borrow_and_update().clone(),
-                ..with_volumes(&description, volumes.borrow_and_update().as_deref().cloned())
-            };
-            publish(&shared, &whole, &problem);
-            let rest = due.since(env.clock.instant());
-            tokio::select! {
-                biased;
-                changed = engine.changed() => {
-                    if changed.is_err() {
-                        return;
-                    }
-                    break;
-                }
-                changed = networks.changed() => if changed.is_err() { return },
-                changed = node_problem.changed() => if changed.is_err() { return },
-                changed = shortage.changed() => if changed.is_err() { return },
-                changed = volumes.changed() => if changed.is_err() { return },
-                changed = journal_error.changed() => if changed.is_err() { return },
-                changed = csi.changed() => if changed.is_err() { return },
-                changed = images.changed() => if changed.is_err() { return },
-                changed = image_volumes.changed() => if changed.is_err() { return },
-                changed = prefetches.changed() => if changed.is_err() { return },
-                changed = local_addr.changed() => if changed.is_err() { return },
-                changed = leases.changed() => if changed.is_err() { return },
-                changed = alarms.changed() => if changed.is_err() { return },
-                changed = connectivity.changed() => if changed.is_err() { return },
-                () = env.clock.sleep(rest) => break,
-            }
+        let Some(description) = engine.borrow_and_update().clone() else { return };
+        let network = networks.borrow_and_update().clone();
+        // The first fault is reported, so a shortage must not hide one that keeps all tasks from starting.
+        let faults = [
+            (
+                description.degradation().unwrap_or(DegradationKind::Unusable),
+                description.degraded.clone(),
+            ),
+            (DegradationKind::Unusable, journal_error.borrow_and_update().clone()),
+            (DegradationKind::Unusable, node_problem.borrow_and_update().clone()),
+            (DegradationKind::Unusable, network.problem),
+            (DegradationKind::Shortage, shortage.borrow_and_update().clone()),
+        ];
+        let (degraded_kind, degraded) = faults.into_iter().find(|(_, it)| !it.is_empty()).unzip();
+        let CsiReport { plugins, mounted } = csi.borrow_and_update().clone();
+        let whole = Description {
+            degraded: degraded.unwrap_or_default(),
+            degraded_kind,
+            csi_plugins: plugins.into_values().collect(),
+            mounted_cluster_volumes: mounted,
+            volume_leases: leases.borrow_and_update().report(),
+            taken_ports: network.taken,
+            shut: network.shut,
+            unusable_networks: UnusableNetwork::reasons(&network.unusable),
+            addresses: network.addresses,
+            tunnel: network.tunnel,
+            local_addr: *local_addr.borrow_and_update(),
+            local_images: images.borrow_and_update().clone(),
+            image_volumes: image_volumes.borrow_and_update().clone(),
+            image_prefetches: Some(prefetches.borrow_and_update().clone()),
+            alarms: alarms.borrow_and_update().clone(),
+            connectivity: connectivity.borrow_and_update().clone(),
+            ..with_volumes(&description, volumes.borrow_and_update().as_deref().cloned())
+        };
+        publish(shared, whole);
+        tokio::select! {
+            biased;
+            changed = engine.changed() => if changed.is_err() { return },
+            changed = networks.changed() => if changed.is_err() { return },
+            changed = node_problem.changed() => if changed.is_err() { return },
+            changed = shortage.changed() => if changed.is_err() { return },
+            changed = volumes.changed() => if changed.is_err() { return },
+            changed = journal_error.changed() => if changed.is_err() { return },
+            changed = csi.changed() => if changed.is_err() { return },
+            changed = images.changed() => if changed.is_err() { return },
+            changed = image_volumes.changed() => if changed.is_err() { return },
+            changed = prefetches.changed() => if changed.is_err() { return },
+            changed = local_addr.changed() => if changed.is_err() { return },
+            changed = leases.changed() => if changed.is_err() { return },
+            changed = alarms.changed() => if changed.is_err() { return },
+            changed = connectivity.changed() => if changed.is_err() { return },
         }
     }
 }
 
-/// Returns the engine's description, or the machine's with the engine's error, and the time until the next query.
-async fn describe_engine(env: &Env, runtime: &dyn Runtime) -> (Description, Duration) {
-    match runtime.describe().await {
-        Ok(described) => (described, REFRESH_INTERVAL),
-        Err(error) => (Description { degraded: error.to_string(), ..machine(env) }, RETRY_INTERVAL),
-    }
-}
-
-/// Publishes this node's description if it has changed. If the description already reports a problem of the container
-/// engine, that takes precedence over the `problem` argument.
-fn publish(shared: &SharedState, description: &Description, problem: &str) {
-    let mut description = description.clone();
-    if description.degraded.is_empty() {
-        problem.clone_into(&mut description.degraded);
-    }
+/// Publishes this node's description if it has changed.
+fn publish(shared: &SharedState, description: Description) {
     shared.description.send_if_modified(|known| {
         let changed = known.as_ref() != Some(&description);
         if changed {
             if !description.degraded.is_empty() {
-                tracing::warn!(reason = description.degraded, "this node cannot run tasks");
+                tracing::warn!(reason = description.degraded, "this node is degraded");
             }
             *known = Some(description);
         }

@@ -23,7 +23,7 @@ impl AgentHandle {
         self.shared.directories.send_replace(directories);
     }
 
-    /// Sets the reason why this node takes no new tasks for lack of a resource; empty if it lacks none.
+    /// Sets the message about the resource that this host is short of; empty if it lacks none.
     pub fn set_shortage(&self, reason: String) {
         publish_if_changed(&self.shared.shortage, reason);
     }

@@ -13,6 +13,7 @@ mod cluster_volumes;
 mod forced_stop;
 mod image_mounts;
 mod lifecycle_hooks;
+mod lost_engine;
 mod operations;
 mod policy_check;
 mod prerequisites;
@@ -95,6 +96,8 @@ pub(super) struct TaskRunner {
     hint: Arc<Notify>,
     status: TaskStatus,
     seen: ObservedContainer,
+    /// What was known of the container when this runner began.
+    first_seen: ObservedContainer,
     container: Option<Container>,
     /// The networks that the task had when its secret, config and `resolv.conf` files were written; `None` if these files
     /// are not written yet.
@@ -148,6 +151,7 @@ impl TaskRunner {
             hint,
             status,
             seen,
+            first_seen: seen,
             container: None,
             files: None,
             image_missing: false,
@@ -179,12 +183,14 @@ impl TaskRunner {
             self.publish_local(&wanted);
             let operation = step(&self.facts(&wanted));
             tracing::trace!(task.id = %self.task, ?operation, "step");
+            let exit = self.exit_without_engine();
             let is_leased = self.is_leased(&wanted);
             let expiry = volume_lease::expiry(self.wanted.clone());
             tokio::select! {
                 biased;
                 () = expiry, if is_leased => {}
                 control = self.perform(operation, &wanted) => if control == RunnerLoopControl::Exit { break },
+                error = exit => self.report_vanished(error).await,
             }
         }
         self.context.shared.forget(self.task);

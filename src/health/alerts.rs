@@ -258,9 +258,10 @@ fn node_problem(node: &Node) -> Option<String> {
     if node.status.reachability == Reachability::Unreachable {
         return Some("the node is unreachable".to_owned());
     }
-    let degraded = node.description.as_ref().map(|it| it.degraded.as_str()).unwrap_or_default();
-    if !degraded.is_empty() {
-        return Some(format!("the node cannot run tasks: {degraded}"));
+    if let Some(description) = &node.description
+        && let Some(message) = description.degradation_message()
+    {
+        return Some(format!("the node {message}"));
     }
     let alarm = reported::of_node(node).next()?;
     Some(format!("{} of {}: {}", alarm.name.as_str(), alarm.subject, alarm.text))

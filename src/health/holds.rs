@@ -36,7 +36,8 @@ pub(super) fn alarm(state: &State, now: Timestamp) -> Option<Alarm> {
         if last > first { format!(" (the last until {})", last.brief()) } else { String::new() };
     let text = format!(
         "{cause}; traffic avoids the hosts that do not respond, but the replacement of their tasks is held back until \
-         {}{gradually}; if they are really down, release it with `swarm node drain {nodes}`",
+         {}{gradually}, except for services without a reachable replica; if they are really down, \
+         release it with `swarm node drain {nodes}`",
         first.brief()
     );
     Some(Alarm { name: AlarmName::ReplacementsHeld, subject: String::new(), text })

@@ -109,7 +109,7 @@ fn node_status_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
             names.join(", ")
         )
     } else {
-        format!("this node cannot run tasks: {}", description.degraded)
+        format!("this node {}", description.degradation_message()?)
     };
     Some(Alarm { name: AlarmName::NodeDegraded, subject, text })
 }

@@ -61,7 +61,7 @@ fn is_operational(node: &Node, transport: OverlayTransport) -> bool {
     let Some(description) = &node.description else { return false };
     let can_encrypt = description.tunnel.as_ref().is_none_or(|it| it.problem.is_empty());
     node.status.reachability == Reachability::Reachable
-        && description.degraded.is_empty()
+        && description.can_start_tasks()
         && (transport == OverlayTransport::Vxlan || can_encrypt)
 }
 

@@ -79,7 +79,7 @@ pub struct ClusterSummary {
     pub ready: usize,
     /// The number of nodes that are unreachable.
     pub down: usize,
-    /// The number of nodes that are reachable but cannot run tasks.
+    /// The number of nodes that are reachable but degraded.
     pub degraded: usize,
     /// The number of nodes that users have drained or paused.
     pub drained: usize,

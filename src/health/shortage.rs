@@ -131,7 +131,7 @@ impl Shortages {
         self.0 = readings.iter().filter(is_short).map(|it| it.resource.clone()).collect();
     }
 
-    /// Returns why the node takes no new tasks; empty if it lacks nothing.
+    /// Returns what the host is short of, with advice; empty if it lacks nothing.
     #[must_use]
     pub fn reason(&self) -> String {
         self.0.first().map(ToString::to_string).unwrap_or_default()

@@ -239,11 +239,13 @@ impl<'a> WaitingService<'a> {
         if !is_updating(self.service) {
             return None;
         }
-        let has_other_node =
-            state.nodes.values().any(|it| it.takes_tasks() && degradation(it).is_none());
+        let has_other_node = state.nodes.values().any(|it| it.takes_tasks_without_shortage());
         let of_task = |task: &Task| {
             let is_tied = matches!(task.slot, Slot::Node(_)) || !task.volumes.is_empty();
-            let node = state.node(task.node?).filter(|_| is_tied || !has_other_node)?;
+            let is_once = state.current_spec(self.service).is_some_and(|it| it.is_once());
+            let node = state
+                .node(task.node?)
+                .filter(|it| is_tied || !has_other_node || is_once && it.has_lost_engine())?;
             let (host, reason) = (node.title(), degradation(node)?);
             let message = format!(
                 "the update leaves the task on {host} running until that node is repaired: {reason}"

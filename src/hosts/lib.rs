@@ -132,7 +132,7 @@ fn not_ready_reason(node: &ApiNode) -> Option<String> {
     if node.status.state != "ready" {
         Some(format!("the node's status is {}", node.status.state))
     } else if !degraded.is_empty() {
-        Some(format!("the node cannot run tasks: {degraded}"))
+        Some(format!("the node is degraded: {degraded}"))
     } else if node.spec.role == Role::Manager && !is_voting {
         Some("the other managers cannot reach the manager".to_owned())
     } else {

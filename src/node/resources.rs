@@ -1,4 +1,4 @@
-//! Measures the resources of this host. A node that has run out of one takes no new tasks.
+//! Measures the resources of this host. A node that has run out of one is the last choice for new tasks.
 
 mod kernel;
 

@@ -2,22 +2,25 @@
 //!
 //! Hosts rarely die together, and from the leader a fault of its own network looks the same. Replacing their tasks would
 //! overload the remaining nodes for nothing. Traffic does not wait: each node probes the lost ones itself.
+//!
+//! A hold is a preference. It yields for a service that has no reachable replica, and for a task that has certainly ended.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use swarm_domain::node::outage::ReplacementHold;
 use swarm_domain::node::{NodeStatus, Reachability, Role};
-use swarm_domain::{Format, Timestamp};
+use swarm_domain::{Format, Node, Task, TaskState, Timestamp};
 
 use super::TermStart;
 use super::pass::PlanningPass;
+use super::service_plan::ServicePlan;
 
 /// Nodes that are lost within this time of each other belong to one outage.
 const OUTAGE_WINDOW: Duration = Duration::from_secs(30);
 /// One in this many nodes, and always one, may be lost in an outage without a hold. Holds expire in groups of that size.
 const TOLERATED_ONE_IN: usize = 10;
-/// The length of a hold.
+/// The length of a hold, and the longest that any hold leaves a service without a reachable replica.
 const HOLD: Duration = Duration::from_secs(30);
 /// The length of a hold if most nodes or all workers are lost.
 const WIDESPREAD_HOLD: Duration = Duration::from_secs(300);
@@ -69,6 +72,38 @@ impl Outage {
             is_widespread: self.is_widespread,
         }
     }
+}
+
+/// Whether the replacement of a service's tasks on a silent node is held back.
+pub(super) fn is_held(pass: &mut PlanningPass<'_>, plan: &ServicePlan, node: &Node) -> bool {
+    let Some(hold) = node.replacement_hold() else { return false };
+    let can_wait = plan.spec.mode.is_job() || has_reachable_replica(pass, plan);
+    let until = if can_wait { hold.until } else { hold.until.min(node.status.since.after(HOLD)) };
+    !pass.elapsed(until, Duration::ZERO, plan.key())
+}
+
+/// Whether a hold keeps a task on its silent node. A task that the node stops by itself waits only for that.
+pub(super) fn is_task_held(
+    pass: &mut PlanningPass<'_>,
+    plan: &mut ServicePlan,
+    node: &Node,
+    task: &Task,
+) -> bool {
+    let facts = plan.facts(pass, task.spec);
+    let is_fenced = (facts.demand.spec.is_once() || task.has_self_fencing_volume())
+        && task.status.state == TaskState::Running
+        && !plan.spec.mode.is_job();
+    !is_fenced && is_held(pass, plan, node)
+}
+
+/// Whether a task of a service serves on a node that the managers or other nodes reach. Only the tasks' status counts, so
+/// that the decisions of a pass do not change the result.
+fn has_reachable_replica(pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
+    let is_reached = |id| pass.nodes.is_reachable(id) || pass.reached_silent_nodes().contains(id);
+    *plan.has_reachable_replica.get_or_init(|| {
+        let mut tasks = pass.view.tasks_of(plan.service.id);
+        tasks.any(|it| it.status.serves() && it.node.is_some_and(is_reached))
+    })
 }
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, changes: &LivenessChanges) {

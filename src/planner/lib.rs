@@ -248,11 +248,12 @@ const CLUSTER_STEPS: [fn(&mut PlanningPass<'_>); 6] = [
 ];
 
 /// The planning steps that decide which tasks one service should have.
-const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 21] = [
+const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 22] = [
     claims::decide,
     fence::decide,
     scale::decide,
     drain::decide,
+    degraded::decide,
     cluster_volumes::evict_tasks,
     claims::release,
     slot_commands::decide,

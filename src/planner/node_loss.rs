@@ -17,6 +17,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::{Node, Task, TaskState};
 
 use super::drain::is_leaving;
+use super::holds::{is_held, is_task_held};
 use super::pass::PlanningPass;
 use super::restart::next_attempt_time_for;
 use super::service_plan::{ADDED, ServicePlan};
@@ -52,10 +53,6 @@ fn silent_node(pass: &PlanningPass<'_>, task: &Task) -> Option<Arc<Node>> {
     (node.is_silent() && node.spec.availability != Availability::Drain).then(|| Arc::clone(node))
 }
 
-fn is_held(pass: &mut PlanningPass<'_>, plan: &ServicePlan, node: &Node) -> bool {
-    node.replacement_hold().is_some_and(|it| !pass.elapsed(it.until, Duration::ZERO, plan.key()))
-}
-
 /// Whether a silent node has had the time to return.
 fn is_overdue(pass: &mut PlanningPass<'_>, plan: &ServicePlan, node: &Node) -> bool {
     !is_held(pass, plan, node)
@@ -89,7 +86,7 @@ pub(super) fn stays(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, task: &
     if task.status.state <= TaskState::Assigned || plan.spec.is_one_off() {
         return false;
     }
-    if is_held(pass, plan, &node) {
+    if is_task_held(pass, plan, &node, task) {
         return true;
     }
     match succession(pass, plan, task) {

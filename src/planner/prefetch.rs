@@ -39,7 +39,11 @@ pub(super) fn prefetch_state(
         let prefetches = node.description.as_ref().is_some_and(|it| it.image_prefetches.is_some());
         let current = plan.service.current;
         let demand = &plan.facts(pass, current).demand;
-        if !(prefetches && node.takes_tasks() && demand.allows(node) && demand.runs_on(node)) {
+        if !(prefetches
+            && node.takes_tasks_without_shortage()
+            && demand.allows(node)
+            && demand.runs_on(node))
+        {
             continue;
         }
         match node.image_prefetch(task.service, current).map(|it| &it.error) {

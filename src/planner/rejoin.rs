@@ -101,7 +101,8 @@ fn restore_manager_settings(pass: &mut PlanningPass<'_>) {
         left.retain(|it| it.hostname != known.hostname);
         let Some(index) = back else { continue };
         let node = Arc::clone(pass.nodes.at(index));
-        let others = pass.nodes.iter().any(|it| it.id != node.id && it.takes_tasks());
+        let others =
+            pass.nodes.iter().any(|it| it.id != node.id && it.takes_tasks_without_shortage());
         let is_active = node.spec.availability == Availability::Active;
         pass.nodes.edit(index, |node| {
             if node.spec.labels.is_empty() {

@@ -14,6 +14,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::{Task, TaskState, Timestamp};
 
 use super::data::{has_active_writer, must_leave};
+use super::degraded::is_stuck;
 use super::fallback::is_rolling_back_failed_update;
 use super::pass::PlanningPass;
 use super::service_plan::{ADDED, PlannedTask, ServicePlan, ended_itself};
@@ -255,8 +256,7 @@ fn predecessor_timeout(
     longest
 }
 
-/// Whether a replica (slot) has a task that is stopping on a reachable node. Such a node will report when the task has
-/// stopped.
+/// Whether a replica (slot) has a task that is stopping on a node that will report when it has stopped.
 pub(super) fn has_stopping_task<'m>(
     pass: &PlanningPass<'_>,
     members: impl Iterator<Item = &'m PlannedTask>,
@@ -264,7 +264,7 @@ pub(super) fn has_stopping_task<'m>(
     members.filter(|it| !it.deleted).any(|it| {
         let task = &it.task;
         let stopping = task.may_run() && task.desired > TaskState::Running;
-        stopping && task.node.is_some_and(|id| pass.nodes.is_reachable(id))
+        stopping && task.node.is_some_and(|id| pass.nodes.is_reachable(id)) && !is_stuck(pass, task)
     })
 }
 

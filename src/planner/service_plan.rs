@@ -1,5 +1,6 @@
 //! The working copy of a service and all its tasks during a planning pass.
 
+use std::cell::OnceCell;
 use std::ops::Range;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -59,6 +60,8 @@ pub(super) struct ServicePlan {
     /// The tasks that may still run on unreachable nodes, if the service's replicas must never run twice at the same
     /// time.
     pub(super) fences: TasksPossiblyRunningOnLostNodes,
+    /// Whether a task of the service is known to be reachable; computed lazily by `holds`.
+    pub(super) has_reachable_replica: OnceCell<bool>,
     /// The number of the cron job run to which newly created tasks belong; 0 for services that are not cron jobs.
     pub(super) run: u64,
     /// The scheduling data (node requirements, node-bound volumes) of each spec version in use, starting with the current
@@ -212,6 +215,7 @@ impl ServicePlan {
             has_started_first: has_started_first(pass, service),
             has_volumes: has_volumes(pass, service, &version.spec),
             is_exclusive: false,
+            has_reachable_replica: OnceCell::new(),
             fences: TasksPossiblyRunningOnLostNodes::default(),
             run: service.cron_history.runs.last().map_or(0, |run| run.number),
             facts: vec![Rc::new(SpecVersionSchedulingInfo::new(pass.view, version, &version.spec))],

@@ -212,12 +212,16 @@ impl Proposer {
     }
 
     /// Refuses the Raft proposals for which the disk has no space, and returns the others. Proposals that revoke
-    /// someone's access to the cluster are accepted even on a full disk, because they cannot wait.
+    /// someone's access to the cluster are accepted even on a full disk, because they cannot wait. So are those that keep
+    /// tasks running, if no other manager could take over.
     fn refuse_for_lack_of_space(&self, group: Vec<Proposal>) -> Vec<Proposal> {
         let Some(reason) = self.space.space_error() else { return group };
         let view = self.machine.views().borrow().clone();
+        let runs_tasks = view.managers().count() == 1 && self.space.has_room_for_tasks();
         let (accepted, refused) = group.into_iter().partition(|proposal: &Proposal| {
-            view.only_revokes_access(&proposal.changes) && self.space.make_room_for_revocation()
+            runs_tasks && keeps_tasks_running(proposal, &view)
+                || view.only_revokes_access(&proposal.changes)
+                    && self.space.make_room_for_revocation()
         });
         self.refuse(refused, &ProposeError::NoSpace(reason));
         accepted
@@ -256,6 +260,23 @@ impl Proposer {
             Err(_) => Err(ProposeError::Unknown), // openraft has stopped
         }
     }
+}
+
+/// Whether a proposal is the planner's, which alone is bound to a term, or only has reports of nodes and the claims that a
+/// failover changes.
+fn keeps_tasks_running(proposal: &Proposal, state: &State) -> bool {
+    let is_needed = |change: &Change| match change {
+        Change::ReportTask { .. }
+        | Change::ReportNode { .. }
+        | Change::ReportTrust { .. }
+        | Change::Put { object: Object::Claim(_), .. } => true,
+        // A failover also checks that the lost node is unchanged.
+        Change::Put { object: Object::Node(node), .. } => state.node(node.id) == Some(node),
+        _ => false,
+    };
+    let mut changes =
+        proposal.changes.iter().filter(|it| !matches!(it, Change::Note { .. })).peekable();
+    proposal.term.is_some() || changes.peek().is_some() && changes.all(is_needed)
 }
 
 /// Whether a proposal needs a Raft log entry of its own. A proposal that adds a manager does, because the index of that

@@ -5,6 +5,8 @@
 //! file reserves disk space for emergencies. It is removed below [`RELEASE_BALLAST_BELOW`], so that votes, purges and an
 //! operator have space, and is created again above [`RESTORE_BALLAST_ABOVE`].
 //!
+//! An only manager goes on replacing tasks while its next snapshot leaves [`TASKS_HEADROOM`].
+//!
 //! Revocations of access, and the elections that they need, are accepted down to [`MIN_FREE_BYTES_FOR_REVOCATIONS`]. The
 //! program that fills the disk may also take the ballast's space, so a second file is removed only when they need it.
 
@@ -24,6 +26,9 @@ const MIN_FREE_BYTES: u64 = 64 << 20;
 const SNAPSHOT_HEADROOM: u64 = 32 << 20;
 /// The free disk space in bytes above which any Raft snapshot is assumed to fit, so that snapshot sizes are not checked.
 const AMPLE_FREE_BYTES: u64 = 2 << 30;
+/// The free bytes that changes of tasks need in addition to the size of a snapshot. It leaves room for a new segment file
+/// of the log, and for revocations after it.
+const TASKS_HEADROOM: u64 = 12 << 20;
 const RELEASE_BALLAST_BELOW: u64 = 16 << 20;
 const RESTORE_BALLAST_ABOVE: u64 = 256 << 20;
 const BALLAST_SIZE: u64 = 32 << 20;
@@ -80,6 +85,13 @@ impl DiskSpaceMonitor {
         has_room() || release(&self.ballast) || release(&self.revocation_ballast)
     }
 
+    /// Whether the changes that keep tasks running can be written although the disk is too full for other writes. This
+    /// blocks the caller briefly.
+    pub(super) fn has_room_for_tasks(&self) -> bool {
+        let free = self.device.free_space(&self.dir);
+        free.is_ok_and(|free| free >= self.next_snapshot_size() + TASKS_HEADROOM)
+    }
+
     fn restore_revocation_ballast(&self, free: u64, needed: u64) -> std::io::Result<()> {
         let is_held = self.device.length(&self.revocation_ballast) == Some(REVOCATION_BALLAST_SIZE);
         if is_held || free < needed + 2 * REVOCATION_BALLAST_SIZE {
@@ -114,16 +126,21 @@ impl DiskSpaceMonitor {
         self.update(free, if free < AMPLE_FREE_BYTES { self.needed() } else { MIN_FREE_BYTES });
     }
 
+    /// Returns the free disk space in bytes below which writes are refused.
+    fn needed(&self) -> u64 {
+        (self.next_snapshot_size() + SNAPSHOT_HEADROOM).max(MIN_FREE_BYTES)
+    }
+
     /// Returns the free disk space in bytes that the next Raft snapshot needs. It allows for the old snapshots, which
     /// still exist while the new one is written, and for growth of the cluster state. While a snapshot is being written,
-    /// only the general minimum is required, because that snapshot already uses the space.
-    fn needed(&self) -> u64 {
+    /// none is required, because that snapshot already uses the space.
+    fn next_snapshot_size(&self) -> u64 {
         let all = self.device.list(&self.dir.join("snapshots"), "snap-").unwrap_or_default();
         if all.len() > RETAINED_SNAPSHOTS || all.iter().any(|path| path.extension().is_some()) {
-            return MIN_FREE_BYTES;
+            return 0;
         }
         let largest = all.iter().filter_map(|path| self.device.length(path)).max();
-        largest.map_or(0, |bytes| bytes / 2 * 3 + SNAPSHOT_HEADROOM).max(MIN_FREE_BYTES)
+        largest.map_or(0, |bytes| bytes / 2 * 3)
     }
 
     fn update(&self, free: u64, needed: u64) {

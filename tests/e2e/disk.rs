@@ -120,6 +120,45 @@ fn full_disk_rejects_changes_with_a_clear_error_and_loses_nothing() {
     assert_eq!(lab.all_containers(&[1, 2], "web"), before, "no container was touched");
 }
 
+/// Kills the only container of a service on a host, and waits for its successor on the host `to`.
+fn crash(lab: &Lab, host: usize, service: &str, to: usize) {
+    let (before, old) = (lab.containers(to, service), lab.containers(host, service).remove(0));
+    lab.docker(host, &["kill", &old.0]);
+    lab.until("the task is restarted", || {
+        lab.containers(to, service).iter().any(|it| !before.contains(it))
+    });
+}
+
+#[test]
+fn crashed_tasks_are_restarted_although_every_daemon_is_short_of_space() {
+    let lab = Lab::hosts(2);
+    (1..=2).for_each(|host| shrink_disk(&lab, host));
+    lab.form(1);
+    lab.join(2, "worker");
+    lab.until("all nodes ready", || lab.ready() == 2);
+    let (soon, on_worker) = ("--restart-delay=0s", "--constraint=node.role==worker");
+    lab.web(1, "web", 2, &[soon]);
+    lab.web(1, "db", 1, &[soon, on_worker, "--mount=source=data,target=/d"]);
+    for host in [2, 1] {
+        fill(&lab, host, 50);
+        lab.until("the node is degraded", || lab.ready() == host - 1);
+        crash(&lab, 2, "db", 2);
+    }
+    // A node that cannot record its assignments starts nothing, and still reports what has ended.
+    assert!(lab.exec(1, &["sh", "-c", "rm /var/lib/swarm/filler-*"]).ok);
+    lab.until("the manager is well", || lab.ready() == 1);
+    fill(&lab, 2, 0);
+    let large = format!("--env=PADDING={}", "x".repeat(100_000));
+    lab.web(1, "waits", 1, &["--detach", on_worker, &large]);
+    lab.until("the node names its journal", || {
+        lab.swarm(1, &["node", "inspect", "host-2"])
+            .contains("cannot run tasks: assignment journal")
+    });
+    crash(&lab, 2, "web", 1);
+    assert!(lab.exec(2, &["sh", "-c", "rm /var/lib/swarm/filler-*"]).ok);
+    lab.until("the waiting task runs", || lab.replicas(1, "waits") == "1/1");
+}
+
 fn managers(lab: &Lab, by: usize) -> usize {
     let status = lab.try_swarm(by, &["node", "ls", "--format", "{{.ManagerStatus}}"]).out;
     status.lines().filter(|line| *line == "Leader" || *line == "Reachable").count()

@@ -135,3 +135,23 @@ fn manually_started_task_container_leaves_exactly_one_running() {
     });
     assert_eq!(one("the successor is left"), third);
 }
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn tasks_that_have_ended_or_not_started_leave_an_engine_that_hangs() {
+        let lab = Lab::cluster(2, 1);
+        lab.web(1, "web", 2, &["--restart-delay=0s"]);
+        let (_, life) = &lab.containers(2, "web")[0];
+        let pid = life.split(' ').next().unwrap();
+        let hang = format!("kill -STOP $(cat /run/lab-dockerd.pid); kill -9 {pid}");
+        assert!(lab.exec(2, &["sh", "-c", &hang]).ok);
+        lab.swarm(1, &["service", "scale", "--detach", "web=4"]);
+        lab.until("the node says why", || is_degraded(&lab, "host-2", "engine"));
+        lab.until("all run elsewhere", || lab.containers(1, "web").len() == 4);
+        assert!(lab.exec(2, &["sh", "-c", "kill -CONT $(cat /run/lab-dockerd.pid)"]).ok);
+        lab.until("the node is well", || is_healthy(&lab, "host-2"));
+        lab.until("none runs twice", || lab.containers(2, "web").is_empty());
+    }
+}

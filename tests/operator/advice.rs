@@ -113,6 +113,7 @@ impl Operator {
             None => {}
         }
         let view = self.cluster.view();
+        super::shortages::check_no_node_is_excluded(&view)?;
         let waits =
             view.tasks.values().filter(|it| it.is_live() && it.status.state < TaskState::Ready);
         // More replicas that run at most once than hosts are a matter of the spec.

@@ -134,6 +134,7 @@ impl Operator {
             Command::HostOn(host) => cluster.switch_on(*host),
             Command::Partition(host) => cluster.partition(*host),
             Command::CutOffFromManagers(host) => cluster.cut_off_from_managers(*host),
+            Command::Shortage(host) => cluster.begin_shortage(*host).await,
             Command::EnableLeases => cluster.world().has_leases = true,
             Command::BackUpCluster => cluster.back_up(),
             Command::RestoreCluster => cluster.restore(),

@@ -61,6 +61,8 @@ pub(super) enum Command {
     Partition(usize),
     /// The host still reaches the other hosts.
     CutOffFromManagers(usize),
+    /// A host is short of a resource from now on, and still starts tasks.
+    Shortage(usize),
     /// The agents enforce volume leases from now on.
     EnableLeases,
     /// `swarm backup create`.

@@ -112,7 +112,7 @@ pub(super) fn with_option(command: Command, option: ServiceOption) -> Command {
 }
 
 /// The ordinary sequence of a seed, with failover by labels or by command, and with hosts that stay lost for a minute.
-fn sequence_with_failover(seed: u64) -> Vec<Command> {
+pub(super) fn sequence_with_failover(seed: u64) -> Vec<Command> {
     let random = &mut Random(!seed);
     let option =
         random.pick(&[ServiceOption::Failover, ServiceOption::Failover, ServiceOption::Once]);

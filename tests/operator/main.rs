@@ -41,6 +41,7 @@ mod player;
 mod pruning;
 mod restores;
 mod rules;
+mod shortages;
 mod stack;
 mod stack_history;
 mod standby;

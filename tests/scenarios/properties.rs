@@ -8,6 +8,7 @@ use proptest::prelude::*;
 use swarm_domain::container::resources::{Reservations, ResourceRequirements};
 use swarm_domain::labels::{DISRUPTION_MAX_UNAVAILABLE, SPREAD, STATEFUL};
 use swarm_domain::network::NetworkAttachmentSpec;
+use swarm_domain::node::degradation::DegradationKind;
 use swarm_domain::node::{Availability, Description, NodeSpec};
 use swarm_domain::service::once::LABEL_ONCE;
 use swarm_domain::service::placement::Placement;
@@ -354,6 +355,13 @@ fn perform(world: &mut World, step: &Step, count: usize) {
                 super::networks::choose_ingress_nodes(world, constraints).unwrap();
             }
         }
+        // So do the faults of nodes.
+        Step::SlotCommand(which, how) => {
+            let kinds = [DegradationKind::Shortage, DegradationKind::NoEngine];
+            if let Some(name) = node(world, *which) {
+                super::nodes::degrade(world, &name, kinds.get(usize::from(*how)).copied());
+            }
+        }
         Step::Hear(which) => {
             if let Some(name) = service(world, *which) {
                 super::networks::toggle_rule(world, &name).unwrap();
@@ -370,6 +378,7 @@ fn assert_converges(world: &mut World) {
         world.state.nodes.values().map(|node| world.name_of(node.id)).collect();
     for name in names {
         world.resume_heartbeats(&name);
+        super::nodes::degrade(world, &name, None);
         world.edit_node(&name, |node| {
             node.spec.availability = Availability::Active;
             node.spec.labels.insert("zone".to_owned(), "a".to_owned());

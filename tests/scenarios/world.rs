@@ -562,7 +562,7 @@ impl World {
                 continue;
             };
             let is_busy = self.silent.contains_key(&node) || self.leaving.contains(&node);
-            if is_busy || self.state.node(node).is_none() {
+            if is_busy || self.state.node(node).is_none_or(|it| it.has_lost_engine()) {
                 continue;
             }
             if let Some((state, message, error)) = self.next_state(&task) {

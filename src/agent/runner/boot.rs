@@ -26,7 +26,7 @@ impl TaskRunner {
         }
         let mut descriptions = self.context.shared.description.subscribe();
         let is_fit =
-            |it: &Option<Description>| it.as_ref().is_some_and(|it| it.degraded.is_empty());
+            |it: &Option<Description>| it.as_ref().is_some_and(Description::can_start_tasks);
         drop(self.context.env.clock.timeout(BOOT_TIMEOUT, descriptions.wait_for(is_fit)).await);
     }
 }

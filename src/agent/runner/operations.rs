@@ -23,10 +23,6 @@ use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::stop_order::TaskStopOrdering;
 use crate::task_assignment::{TaskAssignment, TaskRunnerInputs};
 
-/// How long the agent waits before it reports a container that exited while the engine is unreachable. Within this time
-/// the engine may come back and provide the exit code.
-const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(10);
-
 /// The attempts to pull a task's image.
 #[derive(Debug, Default)]
 pub(super) struct ImagePullAttempts {
@@ -78,15 +74,10 @@ impl TaskRunner {
                 self.container = None;
             }
             Err(error @ Error::Unreachable(_)) if self.has_vanished() => {
-                self.stop_serving(&TaskCondition::Vanished.to_string()).await;
-                let now = self.context.env.clock.instant();
-                if now.since(*self.ended_by.get_or_insert(now)) < EXIT_CODE_TIMEOUT {
-                    self.handle_error(error).await;
-                } else if self.wanted.borrow().goal > DesiredTaskState::Run {
-                    self.report_state(TaskState::Shutdown).await;
-                } else {
-                    self.finish(TaskState::Failed, TaskCondition::Vanished.to_string()).await;
-                }
+                self.report_vanished(error).await;
+            }
+            Err(Error::Unreachable(_)) if self.is_stopped_before_start() => {
+                self.report_state(TaskState::Shutdown).await;
             }
             Err(error @ Error::Unreachable(_))
                 if self.status.condition() == TaskCondition::Vanished =>
@@ -133,14 +124,6 @@ impl TaskRunner {
             self.context.runtime.remove(self.task).await?;
         }
         Ok(())
-    }
-
-    /// Whether the task's container has exited while the engine is unreachable: an engine that is stopped stops its
-    /// containers too, unless it has `live-restore`.
-    fn has_vanished(&self) -> bool {
-        let container = self.status.container.as_ref();
-        let runs = self.status.state == TaskState::Running;
-        runs && container.is_some_and(|it| self.context.runtime.has_ended(it))
     }
 
     /// Removes the task from load balancing, on this node and on others, before the task is stopped.
@@ -313,7 +296,9 @@ impl TaskRunner {
         let has_others =
             inputs.as_ref().is_some_and(|it| it.spec.task_template.has_pause_container());
         let plan = inputs.as_ref().map(|it| self.plan(it, networks.clone()));
+        let watched = self.wait_for_watchdog(wanted);
         let begin = async {
+            watched.await;
             if let Some(plan) = &plan {
                 let container = other.as_ref().map_or("", |(_, name)| name);
                 crate::volume::lineage::record(&*context.runtime, &context.scope, &plan.task).await;

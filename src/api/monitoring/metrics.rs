@@ -74,7 +74,7 @@ fn node(page: &mut MetricsPage, check: &AlarmCheckResult, now: Timestamp) {
     );
     page.gauge(
         "swarm_node_degraded",
-        "Whether this node cannot run tasks.",
+        "Whether this node cannot run tasks, or is short of a resource.",
         flag(!local.degraded.is_empty()),
     );
     let tasks = &check.diagnostics.tasks;

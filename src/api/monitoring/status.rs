@@ -71,7 +71,7 @@ fn readiness(check: &AlarmCheckResult) -> Result<&'static str, String> {
         return Err("the node has no session with a manager".to_owned());
     }
     if !local.degraded.is_empty() {
-        return Err(format!("the node cannot run tasks: {}", local.degraded));
+        return Err(format!("the node {}", local.degraded));
     }
     Ok(word)
 }

@@ -305,7 +305,8 @@ async fn every_service_option_of_the_docker_cli_is_preserved() {
 async fn alarms_print_like_any_other_event() {
     for client in clients() {
         let api = TestApi::manager().await;
-        api.control.vitals.lock().unwrap().local.degraded = "no container engine".to_owned();
+        api.control.vitals.lock().unwrap().local.degraded =
+            "cannot run tasks: no container engine".to_owned();
         assert_eq!(api.get("/readyz").await.status, StatusCode::SERVICE_UNAVAILABLE);
         let cli = Cli { client, api: &api };
         // The client sends whole seconds.

@@ -90,7 +90,7 @@ async fn readiness_says_what_is_missing_in_each_state() {
     assert_eq!(api.ready().await, not("the node has no session with a manager"));
     api.change(|vitals| *vitals = healthy_diagnostics());
     assert_eq!(api.ready().await, ok("ok: worker"));
-    api.change(|vitals| vitals.local.degraded = "no container engine".to_owned());
+    api.change(|vitals| vitals.local.degraded = "cannot run tasks: no container engine".to_owned());
     assert_eq!(api.ready().await, not("the node cannot run tasks: no container engine"));
 
     let api = TestApi::healthy().await;
@@ -231,7 +231,7 @@ async fn alarms_come_and_go_as_events() {
         let frame = http_body_util::BodyExt::frame(&mut body).await.unwrap().unwrap();
         serde_json::from_slice::<Value>(&frame.into_data().unwrap()).unwrap()
     };
-    api.change(|vitals| vitals.local.degraded = "no container engine".to_owned());
+    api.change(|vitals| vitals.local.degraded = "cannot run tasks: no container engine".to_owned());
     let raised = next().await;
     assert_eq!((&raised["Type"], &raised["Action"]), (&"alarm".into(), &"raise".into()));
     assert_eq!(raised["Actor"]["ID"], "node-degraded/vm");

@@ -109,7 +109,7 @@ impl MovePlan {
             .collect();
         nodes.sort_by_cached_key(|node| {
             let tasks = state.tasks_on(node.id).filter(|it| it.is_live()).count();
-            (state.data().other_copy(node.id, volume).is_none(), tasks)
+            (node.has_shortage(), state.data().other_copy(node.id, volume).is_none(), tasks)
         });
         let mut refusal = None;
         for node in nodes {

@@ -294,7 +294,7 @@ fn node_without_an_engine_explains_its_tasks() {
     fixture.edit_node(2, |node| node.description.as_mut().unwrap().degraded = "no engine".into());
     fixture.replace_task(2);
     let problem = fixture.only_problem(&[]);
-    assert_eq!(problem.title, "n2 cannot run tasks");
+    assert_eq!(problem.title, "n2 is degraded");
     assert_eq!(texts(&problem)[1], "web2 runs 0 of 1 task: no suitable node");
 }
 

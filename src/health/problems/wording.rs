@@ -23,7 +23,7 @@ pub(super) fn title(cause: &Cause, condition: Option<String>) -> String {
         Cause::Node(NodeFault::Removed, node) => format!("{node} was removed from the swarm"),
         Cause::Node(NodeFault::Unresponsive, node) => format!("{node} does not respond"),
         Cause::Node(NodeFault::DiskFull, node) => format!("{node} has a full disk"),
-        Cause::Node(NodeFault::Degraded, node) => format!("{node} cannot run tasks"),
+        Cause::Node(NodeFault::Degraded, node) => format!("{node} is degraded"),
         Cause::Node(NodeFault::Drained, node) => format!("{node} is drained"),
         Cause::Node(NodeFault::Paused, node) => format!("{node} is paused"),
         Cause::Alarm(name, subject) => title_of_alarm(*name, subject),
@@ -73,7 +73,7 @@ pub(super) fn first_remedy(cause: &Cause) -> Option<Remedy> {
         NodeFault::DiskFull => format!("free space on {node}"),
         NodeFault::Degraded => {
             format!(
-                "fix that on {node}; it then takes tasks again, without a restart of its daemon"
+                "fix that on {node}; it then takes its share of tasks again, without a restart of its daemon"
             )
         }
         NodeFault::Drained | NodeFault::Paused => activate(node),

@@ -182,14 +182,15 @@ fn select_victims(
     full: &[usize],
     hosts: &mut [Vec<EvictionCandidate>],
 ) -> Vec<(usize, usize)> {
+    let has_shortage = |index: usize| pass.nodes.summaries()[index].has_shortage();
     let mut offers = BTreeSet::new();
     for index in full.iter().copied() {
         let offer = victims_on_node(pass, plan, group, context, index, &hosts[index]);
-        offers.extend(offer.map(|(cost, _)| (cost, index)));
+        offers.extend(offer.map(|(cost, _)| (has_shortage(index), cost, index)));
     }
     let mut victims = Vec::new();
     for member in waiting {
-        let Some((_, index)) = offers.pop_first() else { break };
+        let Some((.., index)) = offers.pop_first() else { break };
         let there = &mut hosts[index];
         let chosen = victims_on_node(pass, plan, group, context, index, there);
         let Some((_, chosen)) = chosen else { continue };
@@ -201,7 +202,7 @@ fn select_victims(
         let reserved = context.facts.demand.needs.holding(&placement.devices);
         context.usage.reserve(plan.members[*member].task.id, index, &reserved);
         let next = victims_on_node(pass, plan, group, context, index, there);
-        offers.extend(next.map(|(cost, _)| (cost, index)));
+        offers.extend(next.map(|(cost, _)| (has_shortage(index), cost, index)));
     }
     victims
 }

@@ -1,5 +1,5 @@
 //! Chooses the best of the suitable nodes: evenly over the values of the spread preference labels, level by level; then
-//! by their scores, then the smallest id.
+//! by their scores, then the smallest id. A label value with only nodes on which the task is likely to fail comes last.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BinaryHeap, VecDeque};
@@ -8,7 +8,7 @@ use swarm_domain::Node;
 use swarm_domain::service::placement::label_value;
 use swarm_state::scheduling::topology::TopologySpread;
 
-use super::score::Scores;
+use super::score::{RISK_LEVELS, Scores};
 
 /// The rank of a node; smaller is better.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -18,13 +18,20 @@ pub(super) struct NodeRank {
     pub(super) index: usize,
 }
 
+impl NodeRank {
+    /// How likely the task is to fail on the node, below [`RISK_LEVELS`].
+    pub(super) const fn risk(&self) -> usize {
+        self.scores[0] as usize
+    }
+}
+
 /// The candidate nodes, grouped by the values of the spread preference labels.
 #[derive(Debug, Default)]
 pub(super) struct SpreadTree {
     /// The number of the service's tasks on the nodes in this subtree of the spread preference tree.
     tasks: u32,
-    /// The number of nodes in this subtree of the spread preference tree that can take one more task.
-    open: usize,
+    /// The number of nodes in this subtree of the spread preference tree that can take one more task, by their risk.
+    open: [usize; RISK_LEVELS],
     branches: BTreeMap<String, Self>,
     nodes: NodeRankQueue,
 }
@@ -72,7 +79,9 @@ impl SpreadTree {
         rank: Option<NodeRank>,
     ) {
         self.tasks += tasks;
-        self.open += usize::from(rank.is_some());
+        if let Some(rank) = rank {
+            self.open[rank.risk()] += 1;
+        }
         let value = labels.by_ref().find_map(|label| label_value(node, label));
         match (value, rank) {
             (Some(value), _) => {
@@ -110,19 +119,28 @@ impl SpreadTree {
         });
         // Among single nodes with equally many tasks, the scores decide rather than the host names.
         let is_per_node = zones.is_per_node(level);
-        let order = |branch: &Self| (branch.tasks, branch.nodes.peek().filter(|_| is_per_node));
+        let order = |branch: &Self| {
+            (branch.least_risk(), branch.tasks, branch.nodes.peek().filter(|_| is_per_node))
+        };
         let best = branches.min_by(|a, b| (order(a.1), a.0).cmp(&(order(b.1), b.0)));
         if let Some((_, branch)) = best {
             let open = branch.open;
             branch.take_below(zones, level + 1, assign);
-            self.open -= open - branch.open;
+            for (risk, before) in open.into_iter().enumerate() {
+                self.open[risk] -= before - branch.open[risk];
+            }
         } else if let Some(best) = self.nodes.pop() {
             match assign(best) {
                 Some(rank) => self.nodes.push(rank),
-                None => self.open -= 1,
+                None => self.open[best.risk()] -= 1,
             }
         }
         self.tasks += 1;
+    }
+
+    /// The least risk among the nodes of this subtree that can take one more task.
+    fn least_risk(&self) -> Option<usize> {
+        self.open.iter().position(|count| *count > 0)
     }
 
     /// Whether a node in this subtree can take one more task within the limits of the topology spread (`zones`).
@@ -130,7 +148,7 @@ impl SpreadTree {
         let permits = |(value, branch): (&String, &Self)| {
             !zones.is_full(level, value) && branch.is_open(zones, level + 1)
         };
-        self.open > 0
+        self.least_risk().is_some()
             && (zones.is_empty() || self.branches.is_empty() || self.branches.iter().any(permits))
     }
 }

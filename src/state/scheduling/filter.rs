@@ -146,7 +146,7 @@ fn is_ready(
         None if status.reachability == Reachability::Reachable => {
             report(NodeRejectionReason::Unknown)
         }
-        Some(it) if !it.degraded.is_empty() => report(NodeRejectionReason::Degraded(&it.degraded)),
+        Some(it) if !it.can_start_tasks() => report(NodeRejectionReason::Degraded(&it.degraded)),
         None | Some(_) => {}
     }
 }

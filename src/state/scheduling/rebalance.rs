@@ -86,10 +86,12 @@ impl<'a> TaskDistribution<'a> {
         Some(Self { service, fit, rows: rows.collect() })
     }
 
-    /// How many more tasks a node can run.
+    /// How many more tasks may move to a node.
     fn free_capacity(&mut self, row: usize) -> u64 {
         let row = &mut self.rows[row];
-        *row.more.get_or_insert_with(|| self.fit.on(row.node).more)
+        *row.more.get_or_insert_with(|| {
+            if row.node.has_shortage() { 0 } else { self.fit.on(row.node).more }
+        })
     }
 
     /// Plans the move of the service's newest task on one node to another node.
@@ -230,7 +232,7 @@ impl State {
             let came = shifts.iter().filter(|shift| shift.to.0 == node.id).count();
             let left = shifts.iter().filter(|shift| shift.from.0 == node.id).count();
             let count = live.get(&node.id).map_or(0, |live| usize::try_from(*live).unwrap_or(0));
-            if node.takes_tasks() {
+            if node.takes_tasks_without_shortage() {
                 let count = (count + came).saturating_sub(left);
                 tasks.push((u64::try_from(count).unwrap_or(u64::MAX), index));
             }

@@ -4,7 +4,7 @@ use super::{on, sh, status, status_names};
 use crate::lab::{IMAGE, Lab};
 
 #[test]
-fn host_that_runs_out_of_something_says_so_and_gets_no_new_tasks() {
+fn host_that_runs_out_of_something_says_so_and_is_avoided() {
     let lab = Lab::cluster(2, 1);
     let volumes = sh(&lab, 2, "docker info --format '{{.DockerRootDir}}/volumes'");
     sh(&lab, 2, &format!("mount -t tmpfs -o size=600M,nr_inodes=9000 tmpfs {volumes}"));

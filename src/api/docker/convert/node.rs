@@ -74,10 +74,8 @@ impl NodeConverter {
 fn status(node: &Node) -> Value {
     let mut members = Map::new();
     put(&mut members, "State", Value::from(node.status.reachability.as_str()));
-    let degraded = node.description.as_ref().map_or("", |it| it.degraded.as_str());
-    let message = match (node.status.message.as_str(), degraded) {
-        ("", "") => String::new(),
-        ("", degraded) => format!("cannot run tasks: {degraded}"),
+    let message = match (node.status.message.as_str(), &node.description) {
+        ("", Some(description)) => description.degradation_message().unwrap_or_default(),
         (message, _) => message.to_owned(),
     };
     if !message.is_empty() {

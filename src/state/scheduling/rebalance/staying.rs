@@ -87,7 +87,8 @@ impl TaskDistribution<'_> {
     fn less_loaded_node(&self, from: usize, loads: &[(u64, usize)]) -> Option<usize> {
         let rows = self.rows.iter().enumerate();
         let emptier = rows.filter(|(_, row)| row.own + 1 < self.rows[from].own);
-        let emptiest = emptier.min_by_key(|(_, row)| (!row.node.takes_tasks(), row.own));
+        let emptiest =
+            emptier.min_by_key(|(_, row)| (!row.node.takes_tasks_without_shortage(), row.own));
         emptiest.map(|(index, _)| index).or_else(|| {
             let (least, to) = loads.first()?;
             loads.iter().any(|(load, index)| *index == from && *load > least + 1).then_some(*to)
@@ -100,7 +101,8 @@ impl TaskDistribution<'_> {
         if self.free_capacity(to) > 0 {
             return RebalanceObstacle::SpreadIsEven(node.title());
         }
-        let mut reasons = Vec::new();
+        let shortage = node.description.as_ref().filter(|_| node.has_shortage());
+        let mut reasons = Vec::from_iter(shortage.map(|it| it.degraded.clone()));
         self.fit.evaluate(node, &mut |reason| reasons.push(reason.to_string()));
         RebalanceObstacle::TargetUnsuitable { node: node.title(), reasons }
     }

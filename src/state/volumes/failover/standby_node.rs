@@ -30,7 +30,8 @@ impl<'a> FailoverGroup<'a> {
         present.filter(stays).or_else(|| self.best_standby_node(attempts, None)).or(present)
     }
 
-    /// Returns the best suitable node. Those to which a transfer has failed come last, in the order of their failures.
+    /// Returns the best suitable node. Those to which a transfer has failed come last, in the order of their failures,
+    /// and before them those with a shortage.
     pub(super) fn best_standby_node(
         &self,
         attempts: &StandbyAttempts,
@@ -38,7 +39,9 @@ impl<'a> FailoverGroup<'a> {
     ) -> Option<&'a Node> {
         let others = self.other_nodes().filter(|it| Some(it.id) != except);
         let suitable = others.filter(|it| self.check_standby_node(it).is_ok());
-        suitable.min_by_key(|node| (attempts.last_failure(node.id), self.rank(node)))
+        suitable.min_by_key(|node| {
+            (attempts.last_failure(node.id), node.has_shortage(), self.rank(node))
+        })
     }
 
     fn other_nodes(&self) -> impl Iterator<Item = &'a Node> + use<'a> {
