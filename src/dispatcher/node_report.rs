@@ -153,6 +153,10 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     if !format.has(Format::CLUSTER_IMAGES) {
         known.image_prefetches = None;
     }
+    if !format.has(Format::LEASE_WATCHDOG) {
+        known.volume_leases.has_watchdog = false;
+        known.volume_leases.suspended_at = None;
+    }
     if !format.has(Format::VOLUME_LEASES) {
         known.volume_leases = VolumeLeaseReport::default();
     }
@@ -250,6 +254,17 @@ mod tests {
         assert_eq!(stored(parsed(json!({"VolumesPending": true}))), listed);
         assert_eq!(stored(listed.clone()).volumes_after_restore, Some(restore.at));
         assert!(restrict_to_format(Format(5), &listed).volumes[0].lineage.is_empty());
+    }
+
+    #[test]
+    fn probes_of_silent_nodes_are_stored_from_their_format_on() {
+        let (node, network) = (NodeId::default(), swarm_domain::NetworkId::default());
+        let probes = json!({"SilentNodes": [{"Node": node, "Network": network, "Responds": true}]});
+        let reported = json!({"Connectivity": probes}).to_string();
+        let reported = parse_description(reported.as_bytes()).unwrap();
+        let stored = |format| serde_json::to_value(restrict_to_format(format, &reported)).unwrap();
+        assert_eq!(stored(Format(7)).get("Connectivity"), None);
+        assert_eq!(stored(Format(8))["Connectivity"], probes);
     }
 
     #[test]

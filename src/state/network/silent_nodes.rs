@@ -190,10 +190,7 @@ impl State {
     /// the planner asks `PlanningPass::reached_silent_nodes` instead, which also includes the changes of its pass.
     #[must_use]
     pub fn is_reached_by_peers(&self, node: NodeId) -> bool {
-        let witnesses = self.nodes.values().filter(|it| is_up(it));
-        let mut probes = witnesses.flat_map(|it| it.silent_node_probes());
-        self.node(node).is_some_and(|it| is_awaited(it))
-            && probes.any(|it| it.node == node && it.responds)
+        self.reached_silent_nodes().contains(node)
     }
 
     /// Says why an update or a drain waits for a silent node, as the rest of a sentence about it.
