@@ -71,7 +71,11 @@ pub async fn start(
     let raft = Executor::scope(env.entropy.number(), raft)
         .await
         .map_err(|error| Error::Stopped(error.to_string()))?;
-    let size = raft.metrics().borrow_watched().membership_config.membership().nodes().count();
+    // The metrics are empty until openraft's task has run.
+    let size = raft
+        .with_raft_state(|it| it.membership_state.effective().membership().nodes().count())
+        .await
+        .map_err(|error| Error::Stopped(error.to_string()))?;
     let freshness = recorder.monitor(size).await.map_err(stored)?;
     elect_if_alone(&raft, settings.raft_id).await;
     let (proposals, proposal_queue) = mpsc::channel(proposer::QUEUE_CAPACITY);
