@@ -93,7 +93,8 @@ impl FallbackSupervisor {
         let process = HelperProcess(child.id().unwrap_or_default());
         let ended = self.send_updates(process, &mut control, pid_file.clone()).await;
         child.kill().await?;
-        ended.and(files::remove(&pid_file))
+        files::remove(&pid_file)?;
+        ended
     }
 
     fn spawn(&self, control: StdStream) -> io::Result<Child> {

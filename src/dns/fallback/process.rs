@@ -121,7 +121,7 @@ impl FallbackServer {
 }
 
 /// Completes when a datagram or a connection is waiting, and leaves it in the socket.
-#[expect(deprecated, reason = "the successor is unsafe, and a borrowed descriptor stays open")]
+#[expect(deprecated, reason = "it is sound for a borrowed descriptor, which stays open")]
 async fn readable(socket: BorrowedFd<'_>) -> io::Result<()> {
     AsyncFd::with_interest(socket, Interest::READABLE)?.readable().await.map(drop)
 }
