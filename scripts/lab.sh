@@ -443,7 +443,7 @@ process_ids() { # K what
     daemon | dockerd) inside "$1" cat "/run/lab-$(process_of "$2").pid" ;;
     proxy) inside "$1" pgrep --full '^[^ ]+ front( |$)' ;;
     watchdog) inside "$1" pgrep --full '^[^ ]+ lease-watchdog( |$)' ;;
-    swarm) inside "$1" pgrep --full '^(/proc/self/exe |[^ ]+ (daemon|front|lease-watchdog)( |$))' ;;
+    swarm) inside "$1" pgrep --full '^(/proc/self/exe|swarm|[^ ]+ daemon) ' ;;
     host) inside "$1" pgrep . ;;
     *) fail "unknown target '$2': expected host, daemon, dockerd, proxy, watchdog or swarm" ;;
     esac

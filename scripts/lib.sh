@@ -65,6 +65,12 @@ install_browser() {
     fi
 }
 
+# Installs the programs that the tasks of the fault campaign run.
+install_campaign_tools() {
+    local servers=(/usr/lib/postgresql/*/bin/postgres)
+    { [ -x "${servers[0]}" ] && [ -x /usr/bin/python3 ] && command -v mkfs.ext4 >/dev/null; } || install_packages postgresql python3 e2fsprogs
+}
+
 # Installs the tools for the tests of the C library.
 install_c_tools() {
     command -v valgrind >/dev/null && command -v pkg-config >/dev/null && return

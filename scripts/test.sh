@@ -4,12 +4,12 @@
 #   scripts/test.sh              the short tier: unit tests, linters, a few seeds, the end-to-end tests of tests/e2e/short.txt
 #   scripts/test.sh long         also the documentation, more seeds, a real engine, the quickstart, and most end-to-end tests
 #   scripts/test.sh full         all tests, however long they take: all seeds, power cuts, chaos, the previous release, compose,
-#                                end-to-end tests on the latest Docker Engine
+#                                the fault campaign, end-to-end tests on the latest Docker Engine
 #   scripts/test.sh parts        lists the parts that `long` adds to the short tier
 #   scripts/test.sh part NAME…   only these parts
 #   scripts/test.sh STAGE…       only these stages of `full`: unit, lint, builds, gate (which is both), sim, engine, e2e, quickstart,
-#                                power, chaos, mixed, compose, libraries, clients, migration, today; and release, which `full` leaves
-#                                out: it builds the files of a Linux release, and runs the end-to-end tests on them
+#                                power, chaos, campaign, mixed, compose, libraries, clients, migration, today; and release, which `full`
+#                                leaves out: it builds the files of a Linux release, and runs the end-to-end tests on them
 #
 # docs/reference/benchmarks.md#builds has the times.
 #
@@ -19,7 +19,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
-STAGES=(unit lint builds gate sim engine e2e quickstart power chaos mixed compose libraries clients migration today release)
+STAGES=(unit lint builds gate sim engine e2e quickstart power chaos campaign mixed compose libraries clients migration today release)
 E2E_PARTS=8
 mapfile -t PARTS < <(printf '%s\n' builds seeds engine; seq -f e2e-%g $E2E_PARTS)
 # The stages read SWARM_TEST_TIER, which is short, long or full.
@@ -37,6 +37,7 @@ lint() { install_cargo_tool deny; ./scripts/check.sh lint; }
 builds() { ./scripts/check.sh builds; }
 gate() { lint; builds; }
 unit() {
+    python3 -B -m unittest discover --quiet --start-directory tests/campaign --top-level-directory tests
     # With a fixed seed, only a change can make a property test fail.
     export PROPTEST_RNG_SEED=${PROPTEST_RNG_SEED:-20261121}
     # The tests of a real engine are left to the stage that has one.
@@ -52,17 +53,18 @@ unit() {
 sim() {
     if tier short; then
         export SIM_SEEDS=1
-        set -- for_any_seed the_same_run_of_a_cluster
+        set -- for_any_seed in_named_cases in_the_manual the_same_run_of_a_cluster
     elif tier long; then
         # The time to find an injected bug depends on chance.
         set -- --skip injected_bugs::
     else
         ./scripts/sim.sh --seeds 100
         ./scripts/sim.sh --profile cluster --seeds 30
-        ./scripts/sim.sh --profile silence
+        ./scripts/sim.sh --profile stability
+        ./scripts/sim.sh --singles all
         set -- --skip for_any_seed
     fi
-    cargo test --locked --workspace --quiet --test sim -- --skip a_big_cluster --nocapture "$@"
+    cargo test --locked --workspace --quiet --test sim -- --skip a_big_cluster --skip every_single_fault --nocapture "$@"
 }
 seeds() { sim; cargo test --locked --workspace --quiet --test operator; }
 engine() { with_engine cargo test --locked --workspace --quiet --test it -- --test-threads=1 engine:: agent::; }
@@ -96,6 +98,7 @@ select_e2e() { # optional number of a part
 e2e() { # optional number of a part
     local tests
     tier short || install_browser
+    install_campaign_tools
     [ -s "$notes/e2e.txt" ] || list_e2e
     select_e2e "$@" >"$notes/selected.txt"
     mapfile -t tests <"$notes/selected.txt"
@@ -127,6 +130,7 @@ chaos() {
     cargo test --locked --workspace --quiet --test e2e -- chaos:: --skip chaos_leaves_what_was_promised
     ./scripts/chaos.sh --minutes 1 --seed "${CHAOS_SEED:-1}"
 }
+campaign() { ./scripts/campaign.sh --singles --seeded 30 --seed "${CAMPAIGN_SEED:-1}" --minutes 100; }
 mixed() {
     if [ "$(git rev-parse --is-shallow-repository)" = true ]; then
         echo "SKIPPED: the release before this one is not in a shallow clone: git fetch --unshallow"
@@ -235,6 +239,7 @@ run_tier() {
     ! tier long || return 0
     run power 40 || failed=1
     run chaos 15 || failed=1
+    run campaign 120 || failed=1
     run mixed 30 || failed=1
     run compose 10 || failed=1
     run libraries 45 || failed=1

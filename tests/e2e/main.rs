@@ -12,6 +12,7 @@ mod address;
 mod attachments;
 mod backups;
 mod builds;
+mod campaign;
 mod canaries;
 mod chaos;
 mod cleanup;

@@ -1,0 +1,105 @@
+"""Plays cases of the fault campaign on the lab. LAB_NAME and LAB_STATE are the prefixes of the labs' names and directories."""
+import argparse
+import dataclasses
+import math
+import os
+import re
+import shutil
+import sys
+import time
+from collections import Counter
+from concurrent.futures import ThreadPoolExecutor
+from pathlib import Path
+
+from . import cases
+from .history import History
+from .lab import Lab
+from .oracles import RULES, judge
+from .pool import FAILED, NOT_PLAYED, PASSED, Pool, read_result
+from .report import describe, violated_rules
+
+
+def positive(text: str) -> int:
+    if int(text) < 1:
+        raise ValueError(text)
+    return int(text)
+
+
+def make_parser() -> argparse.ArgumentParser:
+    parser = argparse.ArgumentParser("scripts/campaign.sh", description=__doc__, allow_abbrev=False)
+    add = parser.add_argument
+    add("names", nargs="*", metavar="CASE", help="such as two-workers:none, or one-worker:host-killed-writer-60s+deploy@5")
+    add("--singles", action="store_true", help="every kind of fault, for every role")
+    add("--all-layouts", action="store_true", help="with --singles: for every role in every layout")
+    add("--seconds", type=positive, help="with --singles: the length of all faults")
+    add("--seeded", type=positive, default=0, metavar="N", help="N random cases: pairs, other lengths, deploys, drains and scaling")
+    add("--seed", type=int, default=1, help="the seed of the first random case (default: 1)")
+    add("--only", default="", metavar="REGEX", help="only the cases whose names contain a match")
+    add("--list", action="store_true", help="print the names of the cases instead of playing them")
+    add("--labs", type=positive, default=3, help="the number of labs side by side (default: 3)")
+    add("--minutes", type=positive, default=math.inf, help="start no case that would end later")
+    add("--out", type=Path, default=Path("/var/tmp/swarm-campaign-results"), help="the directory for results (default: %(default)s)")
+    add("--resume", action="store_true", help="leave out the cases that have passed or failed there")
+    add("--rule", type=int, action="append", choices=RULES, help="judge only by this rule; repeatable")
+    add("--judge", type=Path, nargs="+", metavar="DIR", help="judge the histories below these directories again, without a lab")
+    return parser
+
+
+def select(options: argparse.Namespace) -> list[cases.Case]:
+    selected = [cases.parse(it) for it in options.names]
+    for case in cases.singles(all_layouts=options.all_layouts) if options.singles else []:
+        selected.append(cases.Case(case.layout, (dataclasses.replace(case.faults[0], seconds=options.seconds or case.seconds),)))
+    selected += [cases.seeded(options.seed + it) for it in range(options.seeded)]
+    return [it for it in dict.fromkeys(selected) if re.search(options.only, str(it))]
+
+
+def judge_again(directories: list[Path], rules: list[int]) -> bool:
+    paths, failed = [path for it in directories for path in sorted(it.rglob("history"))], 0
+    for history in map(History.load, paths):
+        findings = judge(history, rules)
+        print(describe(history, findings, verbose=len(paths) == 1))
+        failed += bool(violated_rules(findings))
+    print(f"campaign: {len(paths)} histories judged: {len(paths) - failed} passed, {failed} failed")
+    return bool(paths) and not failed
+
+
+def play(selected: list[cases.Case], rules: list[int], options: argparse.Namespace) -> bool:
+    waiting = [it for it in selected if not (options.resume and read_result(options.out, it) in (PASSED, FAILED))]
+    for case in waiting:
+        shutil.rmtree(options.out / str(case), ignore_errors=True)
+    pool = Pool(waiting, rules, options.out, time.time() + 60 * options.minutes)
+    name, state = os.environ.get("LAB_NAME", "swc"), os.environ.get("LAB_STATE", "/var/tmp/swarm-campaign")
+    labs = [Lab(f"{name}{it}", Path(f"{state}{it}").resolve(), Path(os.environ["SWARM_BIN"]).resolve()) for it in range(options.labs)]
+    with ThreadPoolExecutor(len(labs)) as threads:
+        list(threads.map(pool.work, labs))
+    results = {it: read_result(options.out, it) for it in selected}
+    for case, result in results.items():
+        if result in (FAILED, NOT_PLAYED):
+            print(f"{result}: scripts/campaign.sh {case}")
+    count = Counter(results.values())
+    print(f"campaign: {count[PASSED] + count[FAILED]} of {len(selected)} cases ran: {count[PASSED]} passed, {count[FAILED]} failed; "
+          f"{count[NOT_PLAYED]} could not be played, {count[None]} are left for --resume")
+    return count[PASSED] > 0 and count[FAILED] + count[NOT_PLAYED] == 0
+
+
+def main() -> bool:
+    parser = make_parser()
+    options = parser.parse_intermixed_args()
+    rules = options.rule or list(RULES)
+    if options.judge:
+        return judge_again(options.judge, rules)
+    try:
+        selected = select(options)
+    except (ValueError, re.error) as error:
+        parser.error(str(error))
+    if not selected:
+        parser.error("no case is selected: name one, or pass --singles or --seeded")
+    if not options.list:
+        return play(selected, rules, options)
+    seconds = sum(it.seconds + cases.OVERHEAD_SECONDS for it in selected) / min(options.labs, len(selected))
+    print(*selected, sep="\n")
+    print(f"campaign: {len(selected)} cases, about {seconds / 60:.0f} minutes", file=sys.stderr)
+    return True
+
+
+sys.exit(0 if main() else 1)

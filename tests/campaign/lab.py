@@ -1,0 +1,130 @@
+"""One lab of scripts/lab.sh: its commands, its daemons' API, and its faults."""
+import http.client
+import json
+import os
+import socket
+import subprocess
+import threading
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+ROOT = Path(__file__).resolve().parents[2]
+PORTS = {"controlport": 2377, "dataport": 4789, "leaseport": 2378}
+
+
+class LabError(Exception):
+    """A case could not be played."""
+
+
+def run(*command: object, env: dict[str, str] | None = None, timeout: float = 180) -> str:
+    words = [str(it) for it in command]
+    try:
+        done = subprocess.run(words, env=env, stdin=subprocess.DEVNULL, capture_output=True, text=True, timeout=timeout)
+    except subprocess.TimeoutExpired as error:
+        raise LabError(str(error)) from error
+    if done.returncode:
+        raise LabError(f"{' '.join(words)}: {done.stderr.strip() or done.stdout.strip()}")
+    return done.stdout
+
+
+class Lab:
+    def __init__(self, name: str, state: Path, program: Path) -> None:
+        self.name, self.state, self._program = name, state, program
+        self._engine_settings = state / "engine.json"
+        self._engine_lock = threading.Lock()
+        self._env = os.environ | {"LAB_NAME": name, "LAB_STATE": str(state), "SWARM_BIN": str(program), "LAB_DISK": "400M",
+                                  "LAB_DOCKERD": f"--config-file {self._engine_settings}"}
+
+    def act(self, *arguments: object, fault: str = "") -> str:
+        return run(ROOT / "scripts/lab.sh", *arguments, env=self._env | {"LAB_FAULT": fault})
+
+    def up(self, hosts: int, managers: int) -> None:
+        self.state.mkdir(parents=True)
+        self._engine_settings.write_text('{"live-restore": true}')
+        self.act("up", hosts, "--managers", managers)
+
+    def disk(self, host: int) -> Path:
+        return self.state / f"{self.name}-h{host}"
+
+    def swarm(self, host: int, *arguments: object, timeout: float = 60) -> str:
+        return run(self._program, "--socket", self.disk(host) / "sock/swarm.sock", *arguments, timeout=timeout)
+
+    def get(self, host: int, path: str, timeout: float = 10) -> Any:  # noqa: ANN401 (JSON)
+        connection = http.client.HTTPConnection("swarm")
+        try:
+            with socket.socket(socket.AF_UNIX) as connection.sock:
+                connection.sock.settimeout(timeout)
+                connection.sock.connect(str(self.disk(host) / "sock/swarm.sock"))
+                connection.request("GET", path)
+                response = connection.getresponse()
+                body = response.read()
+        except (OSError, http.client.HTTPException) as error:
+            raise LabError(f"host {host}: GET {path}: {error}") from error
+        if response.status != 200:
+            raise LabError(f"host {host}: GET {path}: {body.decode()}")
+        return json.loads(body)
+
+    def inject(self, target: str, manner: str, host: int, peer: int) -> Callable[[], object] | None:
+        """Injects a fault, and returns the function that ends it. A crash that swarm must repair has none."""
+        act = partial(self.act, fault=f"{target}{host}")
+        what = "dockerd" if target == "engine" else target
+        match target, manner:
+            case "tasks", _:
+                self._kill_tasks(host)
+                return None
+            case "proxy" | "watchdog", "killed":
+                act("signal", host, what, "KILL")
+                return None
+            case "engine", "stopped":
+                self._stop_engine(host)
+                return partial(act, "start", host, what)
+            case "host", "killed":
+                begin, end = f"stop {host}", f"start {host}"
+            case _, "killed":
+                begin, end = f"kill {host} {what}", f"start {host} {what}"
+            case _, "stopped":
+                begin, end = f"shutdown {host} {what}", f"start {host} {what}"
+            case _, "hung":
+                begin, end = f"pause {host} {what}", f"resume {host} {what}"
+            case "daemon", "slow":
+                begin, end = f"throttle {host}", f"unthrottle {host}"
+            case "daemon", "full":
+                begin, end = f"files {host} 8", f"files {host}"
+            case "disk", _:
+                begin, end = f"fill {host} {50 if manner == 'short' else 0}", f"empty {host}"
+            case "links", "slow":
+                begin, end = f"delay {host} 60 30", f"undelay {host}"
+            case "links", _:
+                begin, end = f"isolate {host}" if manner == "dropping" else f"firewall {host} reject host any", "heal"
+            case "link", _:
+                begin, end = f"partition {host} {peer}" if manner == "dropping" else f"firewall {host} reject host {peer}", "heal"
+            case "inbound", _:
+                begin, end = f"oneway any {host}", "heal"
+            case "outbound", _:
+                begin, end = f"oneway {host} any", "heal"
+            case _:
+                begin, end = f"firewall {host} {'drop' if manner == 'dropping' else 'reject'} port {PORTS[target]}", "heal"
+        act(*begin.split())
+        return partial(act, *end.split())
+
+    def _stop_engine(self, host: int) -> None:
+        """Stops an engine together with its containers, as Docker does by default."""
+        with self._engine_lock:
+            self._engine_settings.write_text('{"live-restore": false}')
+            self.act("signal", host, "dockerd", "HUP")
+            deadline = time.time() + 10
+            while "true" in self.act("exec", host, "docker", "-H", "unix:///run/docker.sock", "info", "-f", "{{.LiveRestoreEnabled}}"):
+                if time.time() > deadline:
+                    raise LabError(f"host {host}: the engine has not reloaded its settings")
+            self._engine_settings.write_text('{"live-restore": true}')
+        self.act("shutdown", host, "dockerd")
+
+    def _kill_tasks(self, host: int) -> None:
+        """Crashes a host's tasks, except its client. The engine, which may hang, is not involved."""
+        for path in self.disk(host).glob("docker/containers/*/config.v2.json"):
+            container = json.loads(path.read_text())
+            if container["State"]["Running"] and "client" not in container["Args"]:
+                self.act("exec", host, "sh", "-c", f"kill -KILL {container['State']['Pid']} || :")

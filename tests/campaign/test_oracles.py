@@ -1,0 +1,154 @@
+"""The oracles on made-up histories of 100 s: host 1 is the only manager, 2 has the database, and 3 its standby copy."""
+import tempfile
+import unittest
+from pathlib import Path
+
+from .history import Command, History, Injection, LossReport, Standby
+from .lab import ROOT
+from .oracles import judge
+from .oracles.finding import MANUAL_PAGE, Limit
+from .records import DATABASE, Heartbeat, Record, Request, Task, Write
+
+END = 100
+OLD, NEW = Task("old", 2), Task("new", 3)
+APP_1, APP_2, APP_3 = (Task("app", it) for it in (1, 2, 3))
+VIOLATION: list[Limit | None] = [None]
+
+
+def fault(kind: str, host: int, start: int = 10, end: int = 90, peer: int = 0) -> Injection:
+    return Injection(kind, host, peer, start, start, end, end)
+
+
+def writes(task: Task, start: int = 0, end: int = END, slot: str = DATABASE) -> list[Record]:
+    return [Write(it, it, slot, f"host-{task.host}", 1000 * task.host + it, task, "") for it in range(start, end + 1)]
+
+
+def runs(task: Task, start: int = 0, end: int = END) -> list[Record]:
+    return [Heartbeat(it, task) for it in range(start, end + 1)]
+
+
+def answers(task: Task, start: int = 0, end: int = END, error: str = "") -> list[Record]:
+    return [Request(it / 3, it / 3, "host-3", 3, "port", task, error) for it in range(3 * start, 3 * end)]
+
+
+def failure(time: int, task: Task | None = None, path: str = "port") -> list[Record]:
+    return [Request(time, time + 1, "host-3", 3, path, task, "timed out")]
+
+
+def made_up(records: list[Record], *faults: Injection) -> History:
+    return History("made up", 3, 1, 0, END, list(faults), standbys=[Standby(0, 3)], records=records)
+
+
+def verdict(rule: int, history: History) -> list[Limit | None]:
+    return [it.limit for _, it in judge(history, [rule])]
+
+
+APPS = runs(APP_1) + runs(APP_2)
+HEALTHY = APPS + writes(OLD)
+
+
+class OneWriter(unittest.TestCase):
+    def test_writers_may_follow_each_other_but_not_overlap(self) -> None:
+        for slot in DATABASE, "share.1":
+            for last, expected in (39, []), (41, VIOLATION):
+                records = writes(OLD, 0, last, slot) + writes(NEW, 40, END, slot)
+                self.assertEqual(verdict(1, made_up(records, fault("daemon-hung", 2))), expected)
+
+    def test_a_late_response_is_no_late_write(self) -> None:
+        late = Write(20, 50, DATABASE, "host-2", 1, OLD, "")
+        self.assertEqual(verdict(1, made_up([*writes(OLD, 0, 20), late, *writes(NEW, 40)])), [])
+
+    def test_without_daemon_and_watchdog_only_a_mount_may_be_written(self) -> None:
+        for slot, expected in (DATABASE, None), ("share.1", Limit.UNFENCED_MOUNT):
+            records = writes(OLD, 0, 90, slot) + writes(NEW, 40, END, slot)
+            self.assertEqual(verdict(1, made_up(records, fault("swarm-hung", 2))), [expected])
+
+    def test_the_reported_loss_covers_all_missing_rows(self) -> None:
+        history = made_up(writes(OLD, 0, 30) + writes(NEW, 40))
+        history.rows = [*range(2000, 2010), *range(3000, 4000)]
+        for history.reports, expected in ([], VIOLATION), ([LossReport(40, 2, 19)], VIOLATION), ([LossReport(40, 2, 20)], []):
+            self.assertEqual(verdict(1, history), expected)
+
+
+class Requests(unittest.TestCase):
+    def test_a_request_may_fail_only_near_a_change(self) -> None:
+        for time, expected in (5, VIOLATION), (9, []), (15, []), (16, VIOLATION), (94, []), (96, VIOLATION):
+            self.assertEqual(verdict(2, made_up(HEALTHY + failure(time), fault("host-killed", 1))), expected, time)
+
+    def test_a_request_may_fail_if_no_replica_is_reachable(self) -> None:
+        for kind, expected in ("dataport-dropping", []), ("controlport-dropping", VIOLATION), ("daemon-hung", VIOLATION):
+            self.assertEqual(verdict(2, made_up(HEALTHY + failure(50, path="name"), fault(kind, 3))), expected, kind)
+
+    def test_limits_excuse_only_what_they_name(self) -> None:
+        self.assertEqual(verdict(2, made_up(HEALTHY + failure(50, path="route"), fault("swarm-hung", 3))), [Limit.NO_HELPER])
+        self.assertEqual(verdict(2, made_up(HEALTHY + failure(50), fault("swarm-hung", 3))), VIOLATION)
+        records, hang = runs(APP_1) + runs(APP_2, 0, 20) + failure(50), fault("daemon-hung", 3)
+        self.assertEqual(verdict(2, made_up(records, hang)), VIOLATION)
+        self.assertEqual(verdict(2, made_up(records, hang, fault("host-killed", 2, 20))), [Limit.STALE_ROUTING])
+        self.assertEqual(verdict(2, made_up(runs(APP_1, 20) + failure(50), hang)), [Limit.UNKNOWN_TASK])
+
+    def test_a_replica_must_reach_a_database_that_its_host_can_reach(self) -> None:
+        failed = failure(50, APP_1)
+        self.assertEqual(verdict(2, made_up(HEALTHY + failed, fault("daemon-stopped", 2))), VIOLATION)
+        self.assertEqual(verdict(2, made_up(HEALTHY + failed, fault("link-dropping", 1, peer=2))), [Limit.UNSEEN_DEPENDENCY])
+        self.assertEqual(verdict(2, made_up(APPS + writes(OLD, 0, 40) + failed)), [])
+
+
+class NeverWorse(unittest.TestCase):
+    def test_a_replacement_must_work(self) -> None:
+        for error, expected in ("", []), ("database: timed out", VIOLATION):
+            records = HEALTHY + runs(APP_3, 20) + answers(APP_1) + answers(APP_2, 0, 25) + answers(APP_3, 25, error=error)
+            self.assertEqual(verdict(3, made_up(records, fault("controlport-dropping", 2))), expected)
+
+    def test_a_replica_that_a_fault_has_stopped_does_not_count(self) -> None:
+        records = writes(OLD) + runs(APP_1, 0, 10) + runs(APP_2) + answers(APP_1, 0, 10) + answers(APP_2)
+        self.assertEqual(verdict(3, made_up(records, fault("host-killed", 1))), [])
+
+    def test_a_database_is_paused_only_if_a_successor_could_start(self) -> None:
+        paused, manager = writes(OLD, 0, 60) + writes(OLD, 90), fault("daemon-stopped", 1, 50)
+        self.assertEqual(verdict(3, made_up(paused, manager)), VIOLATION)
+        self.assertEqual(verdict(3, made_up(paused, manager, fault("host-killed", 3, 50))), [Limit.LEASE_EXPIRES])
+        self.assertEqual(verdict(3, made_up(paused, manager, fault("host-killed", 3, 10))), VIOLATION)
+
+    def test_a_task_on_the_share_stops_only_without_a_leader_or_on_request(self) -> None:
+        stopped = writes(OLD, 0, 32, "share.1")
+        self.assertEqual(verdict(3, made_up(stopped, fault("links-dropping", 2))), [Limit.SHARE_IS_FENCED])
+        history = made_up(stopped, fault("disk-short", 2))
+        self.assertEqual(verdict(3, history), VIOLATION)
+        history.commands.append(Command("drain", 2, 30, ""))
+        self.assertEqual(verdict(3, history), [])
+
+
+class Progress(unittest.TestCase):
+    def test_a_crashed_replica_is_restarted_if_a_node_can_start_it(self) -> None:
+        records, crash = runs(APP_1) + runs(APP_2, 0, 15), fault("tasks-killed", 2, 15, 15)
+        shortages = [fault("disk-short", it) for it in (1, 2, 3)]
+        self.assertEqual(verdict(4, made_up(records, crash, *shortages)), VIOLATION)
+        self.assertEqual(verdict(4, made_up(records + runs(APP_3, 25), crash, *shortages)), [])
+        self.assertEqual(verdict(4, made_up(records, crash, fault("daemon-killed", 1))), [])
+
+    def test_a_database_fails_over_if_its_end_is_certain(self) -> None:
+        records = runs(APP_1) + runs(APP_3) + writes(OLD, 0, 10)
+        for kind, expected in ("host-killed", VIOLATION), ("engine-stopped", VIOLATION), ("engine-hung", []):
+            self.assertEqual(verdict(4, made_up(records, fault(kind, 2))), expected, kind)
+        self.assertEqual(verdict(4, made_up(records + writes(NEW, 35), fault("host-killed", 2))), [])
+
+    def test_a_cluster_must_recover(self) -> None:
+        history = made_up(HEALTHY)
+        history.unrecovered = "a node is not ready"
+        self.assertEqual(verdict(4, history), VIOLATION)
+
+
+class AllRules(unittest.TestCase):
+    def test_a_healthy_history_passes(self) -> None:
+        self.assertEqual(judge(made_up(HEALTHY + answers(APP_1) + answers(APP_2))), [])
+
+    def test_a_saved_history_gets_the_same_verdict(self) -> None:
+        history = made_up(HEALTHY + writes(NEW, 40) + failure(50), fault("daemon-hung", 2))
+        with tempfile.NamedTemporaryFile() as file:
+            history.save(Path(file.name))
+            self.assertEqual(judge(History.load(Path(file.name))), judge(history))
+
+    def test_the_manual_states_every_limit(self) -> None:
+        manual = " ".join((ROOT / MANUAL_PAGE).read_text().split())
+        self.assertEqual([it for it in Limit if it.value not in manual], [])
