@@ -18,6 +18,7 @@ fn main() -> ExitCode {
         Ok(ProgramMode::PauseWatchdog(arguments)) => {
             swarm_runtime::docker::pause_watchdog::run(arguments)
         }
+        Ok(ProgramMode::LeaseWatchdog(socket)) => swarm_node::run_lease_watchdog(&socket),
         Ok(ProgramMode::PortCheck) => swarm_overlay::port_check::run(),
         Ok(ProgramMode::Relay(socket)) => swarm_node::relay(&socket),
         Ok(ProgramMode::Verify(verify)) => {

@@ -5,8 +5,7 @@
 //! than the leader's own timeout. That time is stored in the run directory as host uptime, so that restarting the agent
 //! does not extend the timeout. A rebooted host runs no containers.
 //!
-//! While the agent is not running, nothing stops its containers. The planner detects that from the closed session, and
-//! starts no replacement task then (`planner/fence`).
+//! This stops the tasks gracefully. Safety does not depend on it: `lease_watchdog` kills what is left after the grace period.
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -69,8 +68,15 @@ impl FencingMonitor {
     }
 
     fn fence(&self) {
+        let stops_tasks = !self.shared.volume_leases.borrow().is_suspended;
+        if stops_tasks && has_at_most_once_task(&self.shared.assignments.borrow()) {
+            tracing::warn!(
+                "this node cannot reach any manager: stopping the at-most-once tasks that another node could replace"
+            );
+        }
         self.shared.contact.send_modify(|known| {
-            *known = LeaderContact { is_connected: false, fence_count: known.fence_count + 1 };
+            let fence_count = known.fence_count + u64::from(stops_tasks);
+            *known = LeaderContact { is_connected: false, fence_count };
         });
     }
 
@@ -92,11 +98,6 @@ impl FencingMonitor {
                     .send_if_modified(|it| !std::mem::replace(&mut it.is_connected, true));
             } else if !is_cut && now >= self.deadline {
                 is_cut = true;
-                if has_at_most_once_task(&self.shared.assignments.borrow()) {
-                    tracing::warn!(
-                        "this node cannot reach any manager: stopping the at-most-once tasks that another node could replace"
-                    );
-                }
                 self.fence();
             }
             tokio::select! {

@@ -17,6 +17,7 @@ use tokio::sync::watch;
 use super::files::TaskFiles;
 use super::hooks::{self, LifecycleHookContainer};
 use super::image_mounts::ImageMountStore;
+use super::lease_watchdog::WatchdogProcess;
 use super::shared_state::ClusterLeaveProgress;
 use super::stop_order::TaskStopOrdering;
 use super::{AgentHandle, JOURNAL_FILE, JOURNAL_KEY_FILE, MAX_CONCURRENT_OPERATIONS, network};
@@ -72,6 +73,7 @@ impl AgentHandle {
             Err(_) => tokio::join!(removal, self.notify_tasks_stopped()).0,
         };
         self.scope.shutdown(LEAVE_GRACE_PERIOD).await;
+        self.deps.watchdog.kill().await;
         if let Err(error) = self.deps.overlay.teardown().await {
             warn_cleanup_failed(&error);
         }
@@ -177,6 +179,7 @@ impl AgentHandle {
 /// this. Returns why containers remain, if any do.
 pub async fn remove_leftovers(env: &Env, runtime: &dyn Runtime, run_dir: &Path) -> Vec<String> {
     let left = remove_containers(env, runtime, None).await;
+    WatchdogProcess::kill_leftover(run_dir).await;
     remove_files(run_dir);
     left
 }

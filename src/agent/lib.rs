@@ -32,6 +32,7 @@ mod image_mounts;
 mod images;
 mod journal;
 mod journal_writer;
+pub mod lease_watchdog;
 mod leaving;
 mod logs;
 mod network;
@@ -143,6 +144,7 @@ pub struct AgentDependencies {
     pub link: Arc<dyn ManagerLink>,
     /// The driver that sets up the overlay network between nodes.
     pub overlay: Arc<dyn OverlayDriver>,
+    pub watchdog: Arc<dyn lease_watchdog::WatchdogLink>,
 }
 
 /// Why an agent cannot start.
@@ -210,7 +212,7 @@ pub async fn start(
         work: scope.child("work"),
         scope,
     };
-    handle.spawn_volume_leases();
+    handle.spawn_volume_leases().await;
     handle.spawn_background_tasks();
     handle.spawn_connectivity_checks();
     Ok(handle)
@@ -231,7 +233,7 @@ fn warn_unless_in_memory(settings: &AgentSettings) {
 
 impl AgentHandle {
     fn spawn_background_tasks(&self) {
-        let AgentDependencies { env, runtime, link, overlay } = self.deps.clone();
+        let AgentDependencies { env, runtime, link, overlay, .. } = self.deps.clone();
         let (work, shared) = (&self.work, &self.shared);
         let settings = &self.settings;
         let context = self.runner_context();

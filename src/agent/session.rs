@@ -27,7 +27,9 @@ use super::fencing;
 use super::journal::JournalEntry;
 use super::logs::LogSubscriptions;
 use super::session_migration::SessionMigrationBackoff;
-use super::shared_state::{ClusterLeaveProgress, SharedState};
+use super::shared_state::{
+    ClusterLeaveProgress, CommittedSuspension, SharedState, publish_if_changed,
+};
 use super::usage::PendingUsageQuery;
 
 /// Maximum number of statuses in one report, which keeps the report well below the message size limit.
@@ -454,7 +456,17 @@ impl<'a> ManagerSession<'a> {
                 let sent = Instant(Duration::from_millis(heard.sent_ms));
                 shared.record_acked_heartbeat(sent.min(self.connector.env.clock.instant()));
             }
-            Some(FromManager::Ack(ack)) => self.committed = ack.reports.min(self.sent),
+            Some(FromManager::Ack(ack)) => {
+                self.committed = ack.reports.min(self.sent);
+                if let Some(described) =
+                    self.described.as_ref().filter(|_| ack.reports == self.sent)
+                {
+                    let at = described.volume_leases.suspended_at;
+                    let committed =
+                        at.map(|at| CommittedSuspension { at, format: Format(ack.format) });
+                    publish_if_changed(&shared.committed_suspension, committed);
+                }
+            }
             Some(FromManager::Welcome(welcome)) => self.apply_welcome(&welcome),
             Some(FromManager::Echo(_)) | None => {}
         }

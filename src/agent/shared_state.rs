@@ -25,11 +25,14 @@ use swarm_env::{AsyncTaskScope, Instant};
 use swarm_runtime::DesiredBridgeNetwork;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-pub(super) use self::leases::{LeaderContact, LeaseState, VolumeLeases};
+pub(super) use self::leases::{
+    CommittedSuspension, DaemonStopProgress, LeaderContact, LeaseState, VolumeLeases,
+};
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
 use super::journal_writer::{PendingJournalEntry, write_journal};
 use super::routing::{ProbeResults, Routing};
 use super::volume::digest_cache::DigestCaches;
+use super::volume::lost_engine::SentVolumes;
 use super::volume::pause::ContainerPauses;
 
 /// Capacity of the queue of journal entries; writers wait while the queue is full.
@@ -139,6 +142,8 @@ pub(super) struct SharedState {
     /// Whether at-most-once tasks may run on this node; written by `fencing`.
     pub(super) contact: watch::Sender<LeaderContact>,
     pub(super) volume_leases: watch::Sender<Arc<VolumeLeases>>,
+    pub(super) committed_suspension: watch::Sender<Option<CommittedSuspension>>,
+    pub(super) daemon_stop: watch::Sender<DaemonStopProgress>,
     /// Whether a write to the journal has hung for so long that the node sends no heartbeats; written by `session`.
     pub(super) is_disk_hanging: watch::Sender<bool>,
     /// Number of tasks that are waiting to stop until all nodes have removed them from load balancing. Written by the
@@ -195,6 +200,7 @@ pub(super) struct SharedState {
     pub(super) container_pauses: Arc<ContainerPauses>,
     /// The block digests of the volumes that this node sends or receives for failover.
     pub(super) volume_digests: DigestCaches,
+    pub(super) sent_volumes: SentVolumes,
     /// Counter that is incremented whenever a task on this node reports a status, starts or ends, to wake up watchers.
     pub(super) task_changes: watch::Sender<u64>,
     /// Resources that the tasks of each service have used on this node.
@@ -257,6 +263,8 @@ impl SharedState {
             acked_heartbeat: watch::Sender::default(),
             contact: watch::Sender::default(),
             volume_leases: watch::Sender::default(),
+            committed_suspension: watch::Sender::default(),
+            daemon_stop: watch::Sender::default(),
             is_disk_hanging: watch::Sender::default(),
             draining: watch::Sender::default(),
             removed: watch::Sender::default(),
@@ -284,6 +292,7 @@ impl SharedState {
             container_pauses: Arc::default(),
             locked_volumes: watch::Sender::default(),
             volume_digests: DigestCaches::default(),
+            sent_volumes: SentVolumes::default(),
             task_changes: watch::Sender::default(),
             usage: watch::Sender::default(),
             directories: watch::Sender::default(),

@@ -22,6 +22,7 @@ mod frame_relay;
 mod inventory;
 pub(super) mod lineage;
 mod lookup;
+pub(super) mod lost_engine;
 pub(super) mod marker;
 mod pack;
 pub(super) mod pause;
@@ -159,9 +160,7 @@ impl VolumeManager {
         wanted: VolumeSource,
         tunnel: Tunnel,
     ) -> Result<(), TunnelError> {
-        let root = self.runtime.volume_dir(&wanted.volume).await.map_err(refused)?;
-        let missing = || TunnelError::Refused(format!("there is no volume {}", wanted.volume));
-        let tree = self.tree(root.ok_or_else(missing)?).await?;
+        let tree = self.source_tree(&wanted).await?;
         if let Some(marker) =
             marker::read(&tree.root).filter(|it| it.kind != InactiveVolumeCopyKind::Standby)
         {
@@ -176,6 +175,19 @@ impl VolumeManager {
         };
         let route = self.route_to_target(tunnel, &wanted.peer).await?;
         self.serve(&wanted.volume, route, work).await
+    }
+
+    async fn source_tree(&self, wanted: &VolumeSource) -> Result<VolumeTree, TunnelError> {
+        if let Some(tree) = self.idle_tree_without_engine(&wanted.volume).await {
+            return Ok(tree);
+        }
+        let root = self.runtime.volume_dir(&wanted.volume).await.map_err(refused)?;
+        let missing = || TunnelError::Refused(format!("there is no volume {}", wanted.volume));
+        let tree = self.tree(root.ok_or_else(missing)?).await?;
+        if wanted.staged {
+            self.shared.sent_volumes.remember(&wanted.volume, &tree);
+        }
+        Ok(tree)
     }
 
     fn digest_cache(&self, volume: &str) -> VolumeDigestCache {
@@ -364,6 +376,9 @@ impl VolumeManager {
     }
 
     async fn containers_using(&self, volume: &str) -> Result<Vec<String>, TunnelError> {
+        if self.idle_tree_without_engine(volume).await.is_some() {
+            return Ok(Vec::new());
+        }
         self.runtime.volume_users(volume).await.map_err(refused)
     }
 

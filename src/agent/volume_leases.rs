@@ -1,40 +1,27 @@
-//! This node's part in volume leases (`domain/volume/lease`).
+//! The daemon's part in the leases of at-most-once tasks and their volumes (`domain/volume/lease`).
 //!
-//! ```text
-//!   leader ── acknowledges heartbeats ──▶ holder ◀── renews, when asked ── grantor (standby node)
-//!                                           │                                 │
-//!                              pauses the volume's writers      starts no task on its copy meanwhile
-//! ```
-//!
-//! The holder asks only while the leader is silent, so a healthy cluster has no such traffic and no promise to wait for. The
-//! request goes through the overlay network, which firewalls and NAT let pass between all nodes, and uses mutual TLS.
+//! The leases themselves are kept by another process (`lease_watchdog`). `supervisor` keeps that running, sends it the
+//! configuration (`config`), and publishes its decisions to the task runners and the managers.
 
-mod grantor;
-mod holder;
-mod promises;
+mod config;
+mod lost_sources;
 mod shutdown;
-mod state;
+mod supervisor;
+mod suspension;
 
-use std::net::SocketAddr;
 use std::sync::Arc;
-use std::time::Duration;
-
-use swarm_domain::volume::lease::{LEASE_PORT, VolumeLease};
-use swarm_domain::{AssignmentSet, NodeId};
 
 use super::AgentHandle;
 use super::shared_state::VolumeLeases;
 
-/// How often the holder and the grantor check their deadlines, if they have any.
-const TICK: Duration = Duration::from_millis(200);
-/// The timeout of one request to a standby node, including its connection.
-const REQUEST_TIMEOUT: Duration = Duration::from_millis(1_500);
-
 impl AgentHandle {
     /// Publishes the leases that follow from the journal, and then keeps them up to date. No task runner may exist yet.
-    pub(super) fn spawn_volume_leases(&self) {
-        self.work.spawn("lease holder", holder::LeaseHolder::new(self.clone()).run());
-        self.work.spawn("lease grantor", grantor::LeaseGrantor::new(self.clone()).run());
+    pub(super) async fn spawn_volume_leases(&self) {
+        let (lost, lost_sources) = tokio::sync::watch::channel([].into());
+        let supervisor = supervisor::WatchdogSupervisor::start(self.clone(), lost_sources).await;
+        // Tasks need their leases while they stop, which is after `work` has ended.
+        self.scope.spawn("lease watchdog", supervisor.run());
+        self.work.spawn("lease source probes", lost_sources::run(self.clone(), lost));
     }
 
     fn edit_volume_leases(&self, edit: impl FnOnce(&mut VolumeLeases)) {
@@ -44,9 +31,4 @@ impl AgentHandle {
             before != *known
         });
     }
-}
-
-/// The address at which a node grants a lease, and from which it asks for one.
-fn address_of(set: &AssignmentSet, lease: &VolumeLease, node: NodeId) -> Option<SocketAddr> {
-    set.network_node(lease.network, node).map(|it| (it.gateway, LEASE_PORT).into())
 }

@@ -20,6 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
+use sd_notify::NotifyState;
 use swarm_env::{
     AsyncTaskScope, Env, Failpoints, FileSystemStorage, ForwardProxySettings, InjectedFaults, files,
 };
@@ -34,6 +35,9 @@ const LOCK_FILE: &str = "lock";
 
 /// How long all async tasks may take to stop after a signal. Containers keep running in any case.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The time after which systemd restarts a daemon that hangs, unless the unit sets `WatchdogSec`.
+const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// How often the host's time zone rules are read again, so that an update of tzdata needs no restart.
 const TIME_ZONE_RELOAD_INTERVAL: Duration = Duration::from_secs(3600);
@@ -165,6 +169,7 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
         "swarm daemon is ready"
     );
     notify_ready();
+    scope.spawn("systemd watchdog", notify_alive(env.clone()));
     scope.spawn("alarm reports", alarm_reports::report(node.clone()));
     scope.spawn("resource measurements", swarm_node::resources::measure(node.clone()));
     node.resume().await;
@@ -231,9 +236,26 @@ fn holder(state_dir: &Path) -> String {
     text.trim().parse::<u32>().map_or_else(|_| String::new(), |pid| format!(" (process {pid})"))
 }
 
+/// Has systemd restart this process if it hangs. The unit file does not ask for that, since it may also start an earlier version.
+async fn notify_alive(env: Env) {
+    if std::env::var_os("NOTIFY_SOCKET").is_none() {
+        return;
+    }
+    let timeout = sd_notify::watchdog_enabled().unwrap_or(HANG_TIMEOUT);
+    let micros = timeout.as_micros().try_into().unwrap_or(u32::MAX);
+    loop {
+        if let Err(error) =
+            sd_notify::notify(&[NotifyState::WatchdogUsec(micros), NotifyState::Watchdog])
+        {
+            tracing::debug!(%error, "cannot send a keep-alive message to systemd");
+        }
+        env.clock.sleep(env.clock.aligned_interval(timeout / 4)).await;
+    }
+}
+
 /// Notifies systemd, if it started this process, that the API is ready.
 fn notify_ready() {
-    if let Err(error) = sd_notify::notify(&[sd_notify::NotifyState::Ready]) {
+    if let Err(error) = sd_notify::notify(&[NotifyState::Ready]) {
         tracing::debug!(%error, "cannot send the readiness notification to systemd");
     }
 }

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::collections::CollectMap as _;
-use swarm_domain::node::{Availability, UnreachableReason};
+use swarm_domain::node::Availability;
 use swarm_domain::service::UpdateState;
 use swarm_domain::service::instance::InstanceHealth;
 use swarm_domain::service::progress::{ReplicaCounts, ReplicaState};
@@ -59,8 +59,7 @@ pub fn lost_task_note(state: &State, task: &Task) -> Option<String> {
 /// Whether a task is not replaced because only the daemon of its node has stopped, so that its container may still run.
 pub(super) fn waits_for_admin(state: &State, task: &Task) -> bool {
     let node = task.node.and_then(|id| state.node(id));
-    node.is_some_and(|it| it.status.reason() == Some(UnreachableReason::DaemonClosed))
-        && state.fencing_of(task).is_some()
+    node.zip(state.fencing_of(task)).is_some_and(|(node, mode)| node.has_stopped_fencing(mode))
 }
 
 /// Returns a service's progress, with the reason why tasks are missing.

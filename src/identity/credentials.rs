@@ -60,7 +60,7 @@ impl Credentials {
 
     /// Serializes the credentials for their file; `key` is the private key, plain or encrypted. With one certificate and
     /// one root, the file has the layout that all releases can read.
-    fn to_file(&self, key: &[u8]) -> Vec<u8> {
+    pub(super) fn to_file(&self, key: &[u8]) -> Vec<u8> {
         let count = |pem: &str| pem.matches(END_CERTIFICATE).count();
         let is_plain = (count(&self.certificate_pem), count(&self.root_pem)) == (1, 1);
         let mark = if is_plain { None } else { Some(ROOTS_SEPARATOR.as_bytes()) };
@@ -73,7 +73,9 @@ impl Credentials {
         text
     }
 
-    fn from_file(text: &str) -> Option<Self> {
+    /// Parses the text of a credentials file.
+    #[must_use]
+    pub fn from_file(text: &str) -> Option<Self> {
         let (certificate, roots_and_key) = match text.split_once(ROOTS_SEPARATOR) {
             Some(parts) => parts,
             None => text.split_at_checked(text.find(END_CERTIFICATE)? + END_CERTIFICATE.len())?,

@@ -20,6 +20,7 @@ use rustls::{
     ServerConfig,
 };
 use swarm_domain::Timestamp;
+use swarm_domain::secret::Sensitive;
 use swarm_env::Clock;
 use tokio::sync::watch;
 
@@ -55,6 +56,8 @@ pub struct Identity {
     pub server: ServerTls,
     /// The node's TLS configuration for outgoing connections.
     pub client: ClientTls,
+    /// The certificates and the private key, as [`Credentials::from_file`] reads them.
+    pub pem: Sensitive,
     verifier: Arc<dyn ClientCertVerifier>,
 }
 
@@ -93,7 +96,8 @@ impl Identity {
             .with_client_auth_cert(chain, key)
             .map_err(mismatch)?;
         let (server, client) = (Arc::new(server), finished(client));
-        Ok(Self { certificate, root_pem: parts.root_pem.clone(), server, client, verifier })
+        let pem = Sensitive::new(&parts.to_file(parts.key_pem.expose()));
+        Ok(Self { certificate, root_pem: parts.root_pem.clone(), server, client, pem, verifier })
     }
 
     /// Returns the digest of the root CA certificates that the node trusts.

@@ -431,6 +431,12 @@ impl NodeHandle {
     pub async fn stop(&self, host: ShutdownKind) {
         let running = self.inner.running.lock().await.take();
         if let Some(mut running) = running {
+            // This needs a commit, and so perhaps this node's own manager.
+            if let Some(worker) =
+                running.worker.as_ref().filter(|_| host == ShutdownKind::DaemonOnly)
+            {
+                worker.agent().prepare_daemon_stop().await;
+            }
             self.stop_manager(&mut running).await;
             if let Some(worker) = running.worker.take() {
                 worker.shut_down(host).await;

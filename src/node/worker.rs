@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use swarm_agent::ClusterLeaveMode;
+use swarm_agent::lease_watchdog::WatchdogProcess;
 use swarm_api::LeaveMode;
 use swarm_domain::NodeId;
 use swarm_domain::access::swarm_api::node_socket;
@@ -111,8 +112,14 @@ impl RunningWorker {
             csi_plugins: settings.csi_plugins.clone(),
         };
         let network = Arc::new(overlay.clone());
-        let deps =
-            swarm_agent::AgentDependencies { env: env.clone(), runtime, link, overlay: network };
+        let watchdog = Arc::new(WatchdogProcess::new(&env, &settings.run_dir, Arc::clone(&link)));
+        let deps = swarm_agent::AgentDependencies {
+            env: env.clone(),
+            runtime,
+            link,
+            overlay: network,
+            watchdog,
+        };
         let agent = swarm_agent::start(agent_settings, deps, &scope)
             .await
             .context("cannot start the agent")?;

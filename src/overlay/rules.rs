@@ -23,6 +23,7 @@ use balance::LoadBalancingRule;
 pub(super) use balance::{LoadBalancedService, counted, service};
 pub(super) use base::OWN_HOST_MARK;
 pub(super) use base::{anti_spoofing, fixed, network, node, removed_task};
+pub(super) use batch::lease_batches;
 pub(super) use ipv6::IPV6_CLIENT_MARK;
 pub(super) use service_traffic::service_traffic;
 

@@ -2,7 +2,7 @@
 //! successors wait until then.
 //!
 //! A partitioned node stops such tasks by itself, and counts from an earlier heartbeat than the leader does. Nothing
-//! stops them if the agent has exited while its host keeps running: then only the node's return, its removal or the
+//! stops them if the node has suspended fencing for a stop of its daemon: then only the node's return, its removal or the
 //! task's end lets a successor start. The same holds for the writer of a local volume, unless its standby node is known to
 //! renew its lease no more (`domain/volume/lease`).
 
@@ -15,7 +15,6 @@ use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{NodeId, Task, TaskId, Timestamp, VolumeClaim};
 use swarm_state::ObjectKey;
 
-use super::liveness;
 use super::pass::PlanningPass;
 use super::service_plan::{PlannedTask, ServicePlan};
 
@@ -79,7 +78,8 @@ fn fence_of(
     let facts = plan.facts(pass, task.spec);
     let spec = &facts.demand.spec;
     // The node stops a task by itself only if the task's own spec version is at-most-once.
-    if has_lost_agent(pass, id) || !spec.is_once() {
+    let mode = pass.view.fencing_of(task).unwrap_or(FencingMode::Leader);
+    if has_stopped_fencing(pass, id, mode) || !spec.is_once() {
         return Some(LostTaskFencingState::Indefinite(id));
     }
     let is_silent = pass.nodes.get(id)?.is_silent();
@@ -121,11 +121,12 @@ fn is_lease_revoked(
     node.reachability == Reachability::Reachable && pass.elapsed(since.max(node.since), expiry, key)
 }
 
-/// Whether a node's agent has exited, so that nothing stops the node's containers.
-fn has_lost_agent(pass: &PlanningPass<'_>, id: NodeId) -> bool {
+/// Whether no process of a node stops a task when its lease ends.
+fn has_stopped_fencing(pass: &PlanningPass<'_>, id: NodeId, mode: FencingMode) -> bool {
     let has_closed =
         pass.observed.leases.get(&id).is_some_and(|it| it.closed_at.is_some() && !it.left);
-    has_closed || pass.nodes.get(id).is_some_and(|node| liveness::has_agent_exited(node))
+    let node = pass.nodes.get(id);
+    node.is_some_and(|it| it.has_stopped_fencing(mode) || has_closed && !it.has_lease_watchdog())
 }
 
 /// Whether a node is unreachable, and has been silent for as long as it needs to stop a task with this stop time. If the
@@ -151,7 +152,8 @@ pub(super) fn has_fenced_itself(
     stop_time: Duration,
     key: ObjectKey,
 ) -> bool {
-    !has_lost_agent(pass, id) && is_silent_for_fencing_delay(pass, id, stop_time, key)
+    !has_stopped_fencing(pass, id, FencingMode::Leader)
+        && is_silent_for_fencing_delay(pass, id, stop_time, key)
 }
 
 /// Returns why a task cannot be placed yet: an earlier task of its slot may still run elsewhere.

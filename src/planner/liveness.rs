@@ -9,7 +9,7 @@
 use std::time::Duration;
 
 use swarm_domain::node::{Reachability, UnreachableReason};
-use swarm_domain::{Node, NodeId, TaskState, Timestamp};
+use swarm_domain::{NodeId, TaskState, Timestamp};
 use swarm_state::ObjectKey;
 
 use super::NodeLivenessLease;
@@ -147,12 +147,6 @@ fn evaluate_lease(
         }
     };
     NodeLiveness { reachability, reason, until: Some(until) }
-}
-
-/// Whether a node is down because its agent exited, so that its host and containers may still run. The node's status
-/// message is the only record of this that survives a leader change.
-pub(super) fn has_agent_exited(node: &Node) -> bool {
-    node.status.reason() == Some(UnreachableReason::DaemonClosed)
 }
 
 /// Whether the tasks of a node are lost for good: the node was removed or has been down for too

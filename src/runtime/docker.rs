@@ -12,7 +12,7 @@ mod devices;
 mod errors;
 mod exec;
 mod fence;
-mod freezer;
+pub mod freezer;
 mod group;
 mod health_checks;
 mod image;

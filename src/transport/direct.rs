@@ -15,8 +15,9 @@ use prost::Message as _;
 use prost::encoding::{WireType, encode_key, encode_varint};
 use rustls::pki_types::ServerName;
 use swarm_domain::NodeId;
+use swarm_domain::secret::Sensitive;
 use swarm_env::{AsyncTaskScope, BufferPool, Env};
-use swarm_identity::{Certificate, TlsIdentityHandle, explain_handshake_error};
+use swarm_identity::{Certificate, Credentials, TlsIdentityHandle, explain_handshake_error};
 use swarm_wire::node::LineFrame;
 use tokio::io::{
     AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader, BufWriter, ReadHalf,
@@ -69,6 +70,19 @@ impl DirectTunnelConnector {
     #[must_use]
     pub const fn new(identity: TlsIdentityHandle, env: Env, scope: AsyncTaskScope) -> Self {
         Self { identity, env, scope }
+    }
+
+    /// The node's certificates and private key, for another process of this node.
+    #[must_use]
+    pub fn identity_pem(&self) -> Sensitive {
+        self.identity.current().pem.clone()
+    }
+
+    /// Creates a connector from the result of [`Self::identity_pem`].
+    #[must_use]
+    pub fn from_pem(pem: &str, env: Env, scope: AsyncTaskScope) -> Option<Self> {
+        let identity = Credentials::from_file(pem)?.identity(&env.clock).ok()?;
+        Some(Self::new(TlsIdentityHandle::new(identity), env, scope))
     }
 
     /// Opens a listener on an address of this node.

@@ -45,6 +45,7 @@ impl From<&VolumeClaim> for types::Claim {
                 engine: it.engine.clone(),
                 for_failover: it.is_for_failover,
                 after_shutdown: it.after_shutdown.unwrap_or_default().0,
+                withdrawn: it.is_withdrawn,
             }),
             switch: it.switch.as_ref().map(|it| types::VolumeSwitch {
                 from: encode_id(it.from.to_bytes()),
@@ -126,6 +127,7 @@ fn standby(it: types::VolumeStandby) -> Result<StandbyCopy, DecodeError> {
         engine: it.engine,
         is_for_failover: it.for_failover,
         after_shutdown: (it.after_shutdown > 0).then_some(Timestamp(it.after_shutdown)),
+        is_withdrawn: it.withdrawn,
     })
 }
 
@@ -139,6 +141,7 @@ impl From<&VolumeLease> for types::VolumeLease {
             network: encode_id(it.network.to_bytes()),
             source_down: it.is_source_down,
             has_last_writes: it.has_last_writes,
+            has_watchdog: it.has_watchdog,
         }
     }
 }
@@ -155,6 +158,7 @@ impl TryFrom<types::VolumeLease> for VolumeLease {
             network: id("network", &it.network, NetworkId::from_slice)?,
             is_source_down: it.source_down,
             has_last_writes: it.has_last_writes,
+            has_watchdog: it.has_watchdog,
             volume: it.volume,
         })
     }

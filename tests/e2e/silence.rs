@@ -1,6 +1,7 @@
 //! Faults that close no connection: a paused daemon, and a host whose packets are dropped (docs/operating/failures.md).
 
 mod databases;
+mod fencing;
 mod replacements;
 mod routing;
 

@@ -142,6 +142,9 @@ impl Fixture {
             runtime: runtime as Arc<dyn Runtime>,
             link: Arc::new(Link { sessions, output: sender }),
             overlay: Arc::new(BridgeOnly),
+            watchdog: Arc::new(swarm_agent::lease_watchdog::EmbeddedWatchdog::new(
+                self.env.clone(),
+            )),
         };
         let agent = swarm_agent::start(settings, deps, &scope).await.unwrap();
         let mut peer = peers.recv().await.unwrap();
@@ -183,7 +186,7 @@ impl RunningAgent {
             if let Some(FromAgent::Report(report)) = message.unwrap().kind {
                 report.tasks.into_iter().for_each(|report| self.record(report));
                 self.reports += 1;
-                self.send(ToAgent::Ack(ReportAck { reports: self.reports })).await;
+                self.send(ToAgent::Ack(ReportAck { reports: self.reports, format: 0 })).await;
             }
         }
     }

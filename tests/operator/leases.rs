@@ -84,6 +84,7 @@ impl World {
                     );
                 }
             }
+            report.has_watchdog = !report.held.is_empty();
             let host = &mut self.hosts[host];
             host.is_report_due |= host.leases.report != report;
             host.leases = HostLeases { report, granted, ..HostLeases::default() };

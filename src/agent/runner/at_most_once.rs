@@ -52,6 +52,17 @@ impl TaskRunner {
         }
     }
 
+    /// Completes when the watchdog would stop the task's containers in the daemon's place, if the task needs that.
+    pub(super) fn wait_for_watchdog(
+        &self,
+        wanted: &TaskAssignment,
+    ) -> impl Future<Output = ()> + use<> {
+        let mut leases = self.context.shared.volume_leases.subscribe();
+        let is_exempt = wanted.fencing().is_none_or(|it| it == FencingMode::NoSuccessor);
+        let task = self.task;
+        async move { drop(leases.wait_for(|it| is_exempt || it.watched.contains(&task)).await) }
+    }
+
     /// The error text of a task that was shut down; empty for a regular stop.
     pub(super) fn shutdown_error(&self) -> String {
         if let Some(end) = self.fencing.lease_end {

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use swarm_domain::TaskState;
 use swarm_domain::task::PauseReason;
+use swarm_domain::volume::lease::FencingMode;
 use swarm_runtime::{Error, FenceAction, PauseState};
 
 use super::TaskRunner;
@@ -67,6 +68,9 @@ impl TaskRunner {
                 }
                 Some(LeaseState::Expired | LeaseState::Revoked) => {
                     return self.kill_for_lease().await;
+                }
+                None if is_paused && wanted.fencing() == Some(FencingMode::NoSuccessor) => {
+                    return self.resume_after_lease().await;
                 }
                 None if is_paused => return self.kill_for_lease().await,
                 Some(LeaseState::Released) if is_wanted => {

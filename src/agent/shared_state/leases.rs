@@ -2,8 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_domain::Timestamp;
+use serde::{Deserialize, Serialize};
 use swarm_domain::volume::lease::{ExpiredLease, FencingMode, VolumeLeaseReport};
+use swarm_domain::{Format, TaskId, Timestamp};
 
 /// The node's connectivity to the leader, which decides whether at-most-once tasks may run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -16,7 +17,7 @@ pub(crate) struct LeaderContact {
 }
 
 /// What the writers of a volume with a standby node may do.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) enum LeaseState {
     /// They may run.
     #[default]
@@ -29,15 +30,37 @@ pub(crate) enum LeaseState {
     Revoked,
 }
 
+/// A report of a suspension of fencing that the managers have committed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct CommittedSuspension {
+    pub(crate) at: Timestamp,
+    /// The cluster's format, which tells whether they have stored the suspension.
+    pub(crate) format: Format,
+}
+
+/// How far the leases are prepared for the daemon to exit while its containers keep running.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum DaemonStopProgress {
+    #[default]
+    NotRequested,
+    Requested,
+    Prepared,
+}
+
 /// The volume leases that this node holds and grants, by volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VolumeLeases {
-    /// Written by the holder.
     pub(crate) held: BTreeMap<String, (FencingMode, LeaseState)>,
-    /// The standby copies on which no task may start, because their source may still write. Written by the grantor.
+    /// The standby copies on which no task may start, because their source may still write.
     pub(crate) promised: BTreeSet<String>,
-    /// Written by the grantor.
     pub(crate) expired: BTreeMap<String, ExpiredLease>,
+    /// The at-most-once tasks that the watchdog knows. No other may start.
+    pub(crate) watched: BTreeSet<TaskId>,
+    pub(crate) has_watchdog: bool,
+    /// The suspension of fencing that the node reports.
+    pub(crate) suspension_request: Option<Timestamp>,
+    /// Whether a suspension is in force.
+    pub(crate) is_suspended: bool,
     /// Written by `volume_leases/shutdown`.
     pub(crate) stopped_at: Option<Timestamp>,
 }
@@ -45,6 +68,12 @@ pub(crate) struct VolumeLeases {
 impl VolumeLeases {
     pub(crate) fn report(&self) -> VolumeLeaseReport {
         let held = self.held.iter().map(|(volume, (mode, _))| (volume.clone(), *mode)).collect();
-        VolumeLeaseReport { held, expired: self.expired.clone(), stopped_at: self.stopped_at }
+        VolumeLeaseReport {
+            held,
+            expired: self.expired.clone(),
+            stopped_at: self.stopped_at,
+            has_watchdog: self.has_watchdog,
+            suspended_at: self.suspension_request,
+        }
     }
 }

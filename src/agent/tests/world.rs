@@ -230,6 +230,7 @@ impl TestNode {
                 output: Arc::clone(&self.output),
                 caller: Arc::clone(&self.caller),
             }),
+            watchdog: Arc::new(crate::lease_watchdog::EmbeddedWatchdog::new(self.env.clone())),
             overlay: Arc::clone(&self.overlay_driver) as Arc<dyn OverlayDriver>,
         };
         let agent = start(settings, deps, &scope).await.unwrap();
@@ -330,7 +331,11 @@ impl FakeManager {
             let message = message.expect("the agent says nothing of its roots");
             if let Some(FromAgent::Report(report)) = message.unwrap().kind {
                 self.reports += 1;
-                self.send(ToAgent::Ack(ReportAck { reports: self.reports })).await;
+                self.send(ToAgent::Ack(ReportAck {
+                    reports: self.reports,
+                    format: swarm_domain::Format::NEWEST.0,
+                }))
+                .await;
                 if !report.trust.is_empty() {
                     return report.trust;
                 }
@@ -346,7 +351,11 @@ impl FakeManager {
                 Some(FromAgent::Leaving(leaving)) => return leaving.ended,
                 Some(FromAgent::Report(_)) => {
                     self.reports += 1;
-                    self.send(ToAgent::Ack(ReportAck { reports: self.reports })).await;
+                    self.send(ToAgent::Ack(ReportAck {
+                        reports: self.reports,
+                        format: swarm_domain::Format::NEWEST.0,
+                    }))
+                    .await;
                 }
                 _ => {}
             }
@@ -376,7 +385,11 @@ impl FakeManager {
             Some(FromAgent::Report(report)) => {
                 report.tasks.into_iter().for_each(|report| self.note(report));
                 self.reports += 1;
-                self.send(ToAgent::Ack(ReportAck { reports: self.reports })).await;
+                self.send(ToAgent::Ack(ReportAck {
+                    reports: self.reports,
+                    format: swarm_domain::Format::NEWEST.0,
+                }))
+                .await;
             }
             Some(FromAgent::Heartbeat(beat)) => {
                 if self.confirms && beat.sent_ms > 0 {

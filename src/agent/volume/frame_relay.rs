@@ -95,7 +95,8 @@ impl TransferFrameRelay<'_> {
                         .await?;
                 }
                 if pass.freeze {
-                    let paused = self.volume_manager.pauser.pause_users(self.volume).await;
+                    let users = self.volume_manager.containers_using(self.volume).await?;
+                    let paused = self.volume_manager.pauser.pause(users).await;
                     *self.paused.lock().await = Some(paused.map_err(refused)?);
                 }
             }

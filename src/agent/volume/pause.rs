@@ -83,7 +83,7 @@ impl ContainerPauser {
         self.pause(self.runtime.volume_users(volume).await?).await
     }
 
-    async fn pause(&self, containers: Vec<String>) -> Result<PausedContainers, Error> {
+    pub(super) async fn pause(&self, containers: Vec<String>) -> Result<PausedContainers, Error> {
         let requested: Vec<_> = containers.into_iter().map(|it| self.share(it)).collect();
         let mut shares = Vec::new();
         for share in requested {

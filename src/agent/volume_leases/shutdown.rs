@@ -1,23 +1,39 @@
-//! Hands volumes with failover over to their standby nodes before the host shuts down, so that no write is lost.
+//! Prepares the leases for a stop of the daemon, or of the whole host.
 //!
-//! The node stops their writers and reports that. The leader then updates the standby copies once more, and fails over as
-//! soon as the node is gone.
+//! Before its host shuts down, a node stops the writers of its volumes with failover and reports that. The leader then updates the
+//! standby copies once more, so that no write is lost, and fails over as soon as the node is gone.
 
 use std::time::Duration;
 
 use swarm_domain::AssignmentSet;
 use swarm_domain::volume::lease::VolumeLease;
 
-use super::holder::writers;
 use crate::AgentHandle;
-use crate::shared_state::ClusterLeaveProgress;
+use crate::shared_state::{ClusterLeaveProgress, DaemonStopProgress};
 
 /// The time for stopping the writers and copying their last writes. Systemd gives the whole shutdown 90 s.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long the agent may take to find a manager on another node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long the managers get to record that the daemon stops.
+const SUSPENSION_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl AgentHandle {
+    /// Prepares the at-most-once tasks to go on running without the daemon.
+    pub async fn prepare_daemon_stop(&self) {
+        let mut progress = self.shared.daemon_stop.subscribe();
+        self.shared.daemon_stop.send_replace(DaemonStopProgress::Requested);
+        let prepared =
+            async { drop(progress.wait_for(|it| *it == DaemonStopProgress::Prepared).await) };
+        let is_late = self.deps.env.clock.timeout(SUSPENSION_TIMEOUT, prepared).await.is_err();
+        let config = self.lease_config(&self.shared.assignments.borrow(), &[].into());
+        if is_late && config.depends_on_leader() {
+            tracing::warn!(
+                "no leader has recorded this stop: at-most-once tasks without a local volume will be fenced"
+            );
+        }
+    }
+
     fn leases_with_standby<'s>(
         &self,
         set: &'s AssignmentSet,
@@ -48,7 +64,12 @@ impl AgentHandle {
         let mut sets = shared.assignments.subscribe();
         let has_writers = || {
             let set = shared.assignments.borrow().clone();
-            self.leases_with_standby(&set).any(|it| !writers(shared, &set, &it.volume).is_empty())
+            let config = self.lease_config(&set, &[].into());
+            config
+                .writers
+                .values()
+                .flat_map(|it| &it.volumes)
+                .any(|it| config.held.contains_key(it))
         };
         let handover = async {
             while has_writers() && changes.changed().await.is_ok() {}

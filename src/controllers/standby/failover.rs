@@ -71,7 +71,10 @@ impl FailoverGroups {
                     if steady_for < plan.delay
                         || app.env.clock.now().since(plan.not_before) < store.clock_lag() => {}
                 // One after the other, so that two replicas with volumes of the same name do not get the same node.
-                FailoverStep::SetStandby(_) | FailoverStep::RemoveStandby => {
+                FailoverStep::SetStandby(_)
+                | FailoverStep::RemoveStandby
+                | FailoverStep::WithdrawStandby
+                | FailoverStep::ReinstateStandby => {
                     if let Err(error) = assign_standby(app, &key, &of_group).await {
                         tracing::warn!(volume = key.volume, %error, "failed to assign a standby node");
                     }
@@ -117,6 +120,14 @@ async fn assign_standby(
         let node = match next_step(app, &group, attempts) {
             FailoverStep::SetStandby(node) => read.view.node(node),
             FailoverStep::RemoveStandby => None,
+            step @ (FailoverStep::WithdrawStandby | FailoverStep::ReinstateStandby) => {
+                let is_withdrawn = step == FailoverStep::WithdrawStandby;
+                let node = group.standby().ok_or_else(changed_meanwhile)?.node;
+                return Ok(edit_standby(&read.view, &group, node, |it| StandbyCopy {
+                    is_withdrawn,
+                    ..it
+                }));
+            }
             FailoverStep::Wait | FailoverStep::UpdateStandby(_) | FailoverStep::FailOver(_) => {
                 return Ok(Vec::new());
             }
@@ -149,7 +160,11 @@ async fn update_or_fail_over(
             (update.replaces.unwrap_or(update.to), outcome)
         }
         FailoverStep::FailOver(plan) => (plan.to, fail_over(app, key, &group, plan).await),
-        FailoverStep::Wait | FailoverStep::SetStandby(_) | FailoverStep::RemoveStandby => return,
+        FailoverStep::Wait
+        | FailoverStep::SetStandby(_)
+        | FailoverStep::RemoveStandby
+        | FailoverStep::WithdrawStandby
+        | FailoverStep::ReinstateStandby => return,
     };
     let Err(error) = outcome else { return };
     tracing::warn!(volume = key.volume, %error, "failed to update or activate a standby copy");

@@ -170,6 +170,8 @@ pub struct StandbyCopy {
     pub is_for_failover: bool,
     /// If the copy was made after the source had stopped its writers for a shutdown: the time that the source gave for that.
     pub after_shutdown: Option<Timestamp>,
+    /// Whether the copy could not take over, so that the volume's writers run without a lease.
+    pub is_withdrawn: bool,
 }
 
 impl StandbyCopy {

@@ -9,6 +9,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
+use crate::node::UnreachableReason;
 use crate::task::Slot;
 use crate::{ClaimId, NetworkId, Node, NodeId, ServiceSpec, Task, Timestamp};
 
@@ -81,6 +82,8 @@ pub struct VolumeLease {
     pub is_source_down: bool,
     /// Whether the source is shutting down, and the standby copy has all its writes.
     pub has_last_writes: bool,
+    /// Whether the source reports that its writers stop in time without its daemon.
+    pub has_watchdog: bool,
 }
 
 impl VolumeLease {
@@ -104,6 +107,12 @@ pub struct VolumeLeaseReport {
     /// When the node stopped the writers of its volumes with failover, because its host is shutting down.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stopped_at: Option<Timestamp>,
+    /// Whether a watchdog and the kernel fence the node's tasks, even if its daemon hangs or has exited.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_watchdog: bool,
+    /// When the node gave notice that it does not fence the tasks that depend on the leader, as before its daemon stops.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suspended_at: Option<Timestamp>,
 }
 
 impl VolumeLeaseReport {
@@ -114,7 +123,7 @@ impl VolumeLeaseReport {
     }
 }
 
-/// A standby node's statement that its promise has expired, and that the source does not respond to it either.
+/// A standby node's statement that its promise has expired, and that it waits for the source no longer.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct ExpiredLease {
@@ -135,6 +144,26 @@ impl Node {
     #[must_use]
     pub fn writers_stopped_at(&self) -> Option<Timestamp> {
         self.volume_leases()?.stopped_at
+    }
+
+    /// Whether the node says that its tasks are fenced without its daemon.
+    #[must_use]
+    pub fn has_lease_watchdog(&self) -> bool {
+        self.volume_leases().is_some_and(|it| it.has_watchdog)
+    }
+
+    /// Whether a task on a node that is down may go on running beyond its lease, because no process there stops it.
+    #[must_use]
+    pub fn has_stopped_fencing(&self, mode: FencingMode) -> bool {
+        let is_suspended = self.volume_leases().is_some_and(|it| it.suspended_at.is_some());
+        let has_exited = self.status.reason() == Some(UnreachableReason::DaemonClosed);
+        match mode {
+            FencingMode::Leader if is_suspended => self.is_silent(),
+            FencingMode::Leader | FencingMode::Standby(_) => {
+                has_exited && !self.has_lease_watchdog()
+            }
+            FencingMode::NoSuccessor => has_exited,
+        }
     }
 
     /// How the node says that it fences the writers of a volume, if they do not depend on the leader.

@@ -4,6 +4,8 @@
 //! processor time. So the parts that change all the time are encoded here instead: the load balancing rules, and the
 //! addresses of removed and unready tasks. The numbers are those of the kernel's `linux/netfilter/nf_tables.h`.
 
+pub(crate) mod lease_batches;
+
 use std::net::IpAddr;
 
 use swarm_domain::network::endpoint::BalanceAlgorithm;

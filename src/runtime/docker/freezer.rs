@@ -3,26 +3,29 @@
 //! A pause can freeze an `exec` that is just starting, such as a health check. Docker Engine 20.10 holds a lock until that has
 //! started, and then answers no request about the container any more, not even one to unpause or kill it.
 
+use std::fs::File;
+use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::cgroups_of;
+use super::{cgroups_of, is_process_of};
 use crate::PauseState;
 
 const CONTAINER_ID_LENGTH: usize = 64;
 
 /// The cgroup that freezes a container's processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Freezer {
+pub enum Freezer {
     V1(PathBuf),
     V2(PathBuf),
 }
 
 impl Freezer {
     /// Finds the cgroup without asking the engine. Returns `None` if no process of the container is visible.
-    pub(super) fn find(container: &str) -> Option<Self> {
+    #[must_use]
+    pub fn find(container: &str) -> Option<Self> {
         processes_of(container).next().map(|(_, freezer)| freezer)
     }
 
@@ -53,20 +56,60 @@ impl Freezer {
         }
     }
 
-    pub(super) fn is_frozen(&self) -> bool {
+    #[must_use]
+    pub fn is_frozen(&self) -> bool {
         let (file, frozen) = self.setting(PauseState::Paused);
         std::fs::read_to_string(file).is_ok_and(|it| it.trim() == frozen)
     }
 
     /// Returns whether the kernel has accepted the state.
-    pub(super) fn set(&self, state: PauseState) -> bool {
+    pub fn set(&self, state: PauseState) -> bool {
         let (file, text) = self.setting(state);
         std::fs::write(file, text).is_ok()
     }
 }
 
+/// A process that the engine has started in a container.
+#[derive(Clone, Debug)]
+pub struct ContainerProcess {
+    container: String,
+    pid: i64,
+}
+
+impl ContainerProcess {
+    /// Finds one without asking the engine. Its descendants do not count, since they may have other namespaces.
+    #[must_use]
+    pub fn find(container: &str) -> Option<Self> {
+        let parent_of = |pid: i64| {
+            let status = std::fs::read(format!("/proc/{pid}/status")).ok()?;
+            let status = String::from_utf8_lossy(&status);
+            status.lines().find_map(|it| it.strip_prefix("PPid:"))?.trim().parse().ok()
+        };
+        let mut all = processes_of(container).map(|(pid, _)| i64::from(pid.as_raw()));
+        let pid =
+            all.find(|pid| parent_of(*pid).is_some_and(|it| !is_process_of(it, container)))?;
+        Some(Self { container: container.to_owned(), pid })
+    }
+
+    #[must_use]
+    pub fn exists(&self) -> bool {
+        is_process_of(self.pid, &self.container)
+    }
+
+    /// Opens the process's network namespace, unless that is the host's.
+    #[must_use]
+    pub fn own_network_namespace(&self) -> Option<File> {
+        let namespace = File::open(format!("/proc/{}/ns/net", self.pid)).ok()?;
+        let inode = namespace.metadata().ok()?.ino();
+        let of = |process: &str| {
+            std::fs::metadata(format!("/proc/{process}/ns/net")).map(|it| it.ino()).ok()
+        };
+        (of("self")? != inode && of("1") != Some(inode) && self.exists()).then_some(namespace)
+    }
+}
+
 /// Kills the processes of a container. Frozen ones do not run again before they end.
-pub(super) fn kill_container(container: &str) {
+pub fn kill_container(container: &str) {
     let mut found = None;
     for (pid, freezer) in processes_of(container) {
         // This fails if the process has ended meanwhile.

@@ -40,6 +40,7 @@ fn may_differ(view: &View, before: &View) -> bool {
             node.status.reachability,
             node.agent_supports(Format::VOLUME_LEASES),
             node.writers_stopped_at(),
+            node.has_lease_watchdog(),
         )
     };
     let mut nodes = view.nodes.differences(&before.nodes).into_iter();
@@ -64,7 +65,7 @@ fn lease_of(state: &State, claim: &VolumeClaim) -> Option<VolumeLease> {
     {
         return None;
     }
-    let standby = claim.standby.as_ref().filter(|it| it.is_for_failover);
+    let standby = claim.standby.as_ref().filter(|it| it.is_for_failover && !it.is_withdrawn);
     if standby.is_some_and(|it| state.node(it.node).is_some() && supports(it.node).is_none()) {
         return None;
     }
@@ -76,5 +77,6 @@ fn lease_of(state: &State, claim: &VolumeClaim) -> Option<VolumeLease> {
         network: cluster.default_network,
         is_source_down: source.status.reachability == Reachability::Unreachable,
         has_last_writes: standby.is_some_and(|it| it.has_last_writes_of(source)),
+        has_watchdog: source.has_lease_watchdog(),
     })
 }

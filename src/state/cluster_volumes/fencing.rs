@@ -7,7 +7,8 @@
 
 use swarm_domain::cluster_volume::spec::{VolumeAvailability, VolumeUsage};
 use swarm_domain::cluster_volume::{AttachmentState, ClusterVolume, VolumeAttachment};
-use swarm_domain::node::{Reachability, Role, UnreachableReason};
+use swarm_domain::node::{Reachability, Role};
+use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{Format, Node};
 
 use crate::{Change, State};
@@ -37,8 +38,7 @@ impl State {
         if node.status.reachability != Reachability::Unreachable || !(is_in_use || may_be_mounted) {
             return None;
         }
-        let keeps_tasks = is_in_use
-            && node.status.reason() == Some(UnreachableReason::DaemonClosed)
+        let keeps_tasks = is_in_use && node.has_stopped_fencing(FencingMode::Leader)
             || attachment.users.values().any(|it| !it.is_self_fencing);
         let host = node.title();
         let driver = &volume.spec.driver;

@@ -6,8 +6,10 @@
 
 mod attempts;
 mod fencing;
+mod lost_engine;
 mod obstacle;
 mod standby_node;
+mod withdrawal;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -30,6 +32,9 @@ use crate::State;
 /// How long a volume waits for a host that was shut down before its standby copy had the last writes.
 const REBOOT_GRACE: Duration = Duration::from_secs(300);
 
+/// How long a volume whose writers have ended waits for the engine of its node.
+const ENGINE_GRACE: Duration = Duration::from_secs(30);
+
 /// The volumes of one node that fail over together.
 #[derive(Clone, Debug)]
 pub struct FailoverGroup<'a> {
@@ -48,6 +53,10 @@ pub enum FailoverStep {
     SetStandby(NodeId),
     /// Stop updating the standby copies, because nobody asks for failover any more.
     RemoveStandby,
+    /// Let the writers run without a lease, because the standby copies could not take over.
+    WithdrawStandby,
+    /// Let the standby node take part in the lease again.
+    ReinstateStandby,
     /// Send the changes to the standby node, or to a node that is to replace it.
     UpdateStandby(StandbyUpdate),
     /// Make the standby copies the current ones.
@@ -174,10 +183,11 @@ impl<'a> FailoverGroup<'a> {
         self.claims().all(|it| it.standby.as_ref().is_some_and(is_same)).then_some(first.copied)
     }
 
-    /// Whether the node with the current copies is down or was removed.
+    /// Whether the node with the current copies is down or was removed, or cannot restart their writers for lack of an engine.
     #[must_use]
     pub fn is_lost(&self) -> bool {
         self.state.node(self.node).is_none_or(|it| down_since(it).is_some())
+            || self.waits_for_engine_since().is_some()
     }
 
     /// Whether the volumes are not ready for standby copies: they are yet to be created, or are being moved or restored.
@@ -204,7 +214,11 @@ impl<'a> FailoverGroup<'a> {
         }
         if self.is_lost() {
             let plan = self.plan(now).ok().filter(|it| it.not_before <= now);
-            return plan.map_or(FailoverStep::Wait, FailoverStep::FailOver);
+            let last_update = || self.last_update().map(FailoverStep::UpdateStandby);
+            return plan
+                .map(FailoverStep::FailOver)
+                .or_else(last_update)
+                .unwrap_or(FailoverStep::Wait);
         }
         let Some(policy) = self.policy() else {
             return self.standby().map_or(FailoverStep::Wait, |_| FailoverStep::RemoveStandby);
@@ -214,6 +228,9 @@ impl<'a> FailoverGroup<'a> {
         };
         if self.claims().any(|it| it.standby != Some(standby_on(it, node, policy))) {
             return FailoverStep::SetStandby(node.id);
+        }
+        if let Some(step) = self.withdrawal_step(node, policy, now) {
+            return step;
         }
         if attempts.is_unfit(node.id)
             && let Some(other) = self.best_standby_node(attempts, Some(node.id))
@@ -258,6 +275,12 @@ impl<'a> FailoverGroup<'a> {
                 max_age: policy.max_age,
             });
         }
+        if standby.is_withdrawn
+            && self.writing_tasks().next().is_some()
+            && self.state.node(self.node).is_some()
+        {
+            return Err(FailoverObstacle::Withdrawn(to.title()));
+        }
         Ok(plan)
     }
 
@@ -281,6 +304,10 @@ impl<'a> FailoverGroup<'a> {
         if self.has_last_writes() {
             return Ok(at_once(copied));
         }
+        if let Some(lost_at) = self.waits_for_engine_since() {
+            let not_before = lost_at.max(source.status.since).after(ENGINE_GRACE);
+            return Ok(FailoverPlan { lost_at, not_before, ..at_once(now) });
+        }
         let down_since = down_since(source).unwrap_or(now);
         let fencing = self.fencing(source, to)?;
         let lost_at = down_since.max(fencing.renewed_at.min(now));
@@ -288,8 +315,7 @@ impl<'a> FailoverGroup<'a> {
             && self.writers_stopped_at().is_some();
         let delay = if is_rebooting { fencing.delay.max(REBOOT_GRACE) } else { fencing.delay };
         // While the standby node was away too, the fault may have been the managers' own.
-        let held_until = source.replacement_hold().map(|it| it.until).unwrap_or_default();
-        let not_before = lost_at.max(to.status.since).after(delay).max(held_until);
+        let not_before = lost_at.max(to.status.since).after(delay);
         Ok(FailoverPlan {
             to: to.id,
             copied,

@@ -246,6 +246,9 @@ pub struct ReportAck {
     /// number of Report messages of this session, in order, that are committed
     #[prost(uint64, tag = "1")]
     pub reports: u64,
+    /// the cluster's format; managers before 0.8 send 0
+    #[prost(uint32, tag = "2")]
+    pub format: u32,
 }
 /// Somebody wants output of tasks of this node: publish it under this subscription.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -738,6 +738,9 @@ pub struct VolumeStandby {
     /// format 7; 0: the source was writing
     #[prost(uint64, tag = "9")]
     pub after_shutdown: u64,
+    /// format 8
+    #[prost(bool, tag = "10")]
+    pub withdrawn: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct EndpointSet {
@@ -1200,6 +1203,8 @@ pub struct VolumeLease {
     pub source_down: bool,
     #[prost(bool, tag = "7")]
     pub has_last_writes: bool,
+    #[prost(bool, tag = "8")]
+    pub has_watchdog: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ItemKey {

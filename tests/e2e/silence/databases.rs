@@ -11,7 +11,7 @@ const WRITER: &str =
     "trap exit TERM; cp /d/rows /d/found; while sleep 0.1; do date +%s >>/d/rows; done";
 
 /// Starts `db` on host 2 with a standby copy on host 3, and `plain` without one.
-fn cluster() -> Lab {
+pub(super) fn cluster() -> Lab {
     let lab = Lab::cluster(3, 1);
     swarm(&lab, "node update --availability pause host-1");
     swarm(&lab, "node update --availability pause host-3");
@@ -23,7 +23,7 @@ fn cluster() -> Lab {
 }
 
 /// Reads a file of the volume `data`.
-fn read(lab: &Lab, host: usize, file: &str) -> String {
+pub(super) fn read(lab: &Lab, host: usize, file: &str) -> String {
     let directory = lab.docker(host, &["volume", "inspect", "-f", "{{.Mountpoint}}", "data"]);
     lab.exec(host, &["cat", &format!("{directory}/{file}")]).out
 }

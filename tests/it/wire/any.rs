@@ -542,6 +542,7 @@ fn standby() -> impl Strategy<Value = StandbyCopy> {
         engine: error.to_lowercase(),
         is_for_failover: rate % 2 == 0,
         after_shutdown: (every % 2 == 1).then_some(Timestamp(every)),
+        is_withdrawn: copied % 2 == 1,
         error,
     })
 }
@@ -661,6 +662,7 @@ fn lease() -> impl Strategy<Value = VolumeLease> {
                 network: NetworkId::from_bytes(network),
                 is_source_down,
                 has_last_writes,
+                has_watchdog: claim[0] % 2 == 1,
             }
         },
     )

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use swarm_domain::cluster::timing::Timing;
-use swarm_domain::node::UnreachableReason;
 use swarm_domain::volume::failover::seconds_rounded_up;
 use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{Node, NodeId, ServiceSpec, Task, Timestamp};
@@ -84,7 +83,7 @@ impl<'a> FailoverGroup<'a> {
         if down_since(source).is_none() {
             return Ok(longest);
         }
-        if source.status.reason() == Some(UnreachableReason::DaemonClosed) {
+        if source.has_stopped_fencing(FencingMode::Standby(standby)) {
             return Err(FailoverObstacle::DaemonExited(source.title()));
         }
         for (task, spec) in self.writing_tasks() {
@@ -92,7 +91,8 @@ impl<'a> FailoverGroup<'a> {
                 service: spec.name.clone(),
                 host: source.title(),
             };
-            let mode = FencingMode::of_task(task, spec, of_volume).filter(|_| spec.is_once());
+            let mode = FencingMode::of_task(task, spec, of_volume)
+                .filter(|it| spec.is_once() && !source.has_stopped_fencing(*it));
             longest = longest.max(delay(mode, spec).ok_or_else(unfenced)?);
         }
         Ok(longest)

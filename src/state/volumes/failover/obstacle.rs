@@ -38,6 +38,8 @@ pub enum FailoverObstacle {
     StandbyLost(String),
     /// The node with the standby copies cannot take over, for the given reason.
     UnsuitableStandby(String),
+    /// The named node with the standby copies was withdrawn from the lease.
+    Withdrawn(String),
     /// The named node does not have complete standby copies of all volumes.
     NoCopy(String),
     /// The standby copies lack more writes than the policy allows.
@@ -80,7 +82,7 @@ impl fmt::Display for FailoverObstacle {
             Self::SourceResponds { source, standby } => write!(
                 f,
                 "{standby}, which has the standby copy, has not lost {source} too, so the old task may be running: \
-                 restore the connection of {source} to the managers, or switch it off"
+                 repair the daemon of {source} or its connection to the managers, or switch it off"
             ),
             Self::NoStandbyNode(None) => write!(f, "no other node has a standby copy"),
             Self::NoStandbyNode(Some(reason)) => {
@@ -90,6 +92,10 @@ impl fmt::Display for FailoverObstacle {
                 write!(f, "{host}, which has the standby copy, is down or was removed")
             }
             Self::UnsuitableStandby(reason) => f.write_str(reason),
+            Self::Withdrawn(host) => write!(
+                f,
+                "the standby copy on {host} was unavailable or too old, so the service was left to run without a lease"
+            ),
             Self::NoCopy(host) => write!(f, "{host} has no complete standby copy"),
             Self::TooOld { host, age, max_age } => write!(
                 f,

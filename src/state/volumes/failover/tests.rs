@@ -4,6 +4,7 @@ use serde_json::{Value, json};
 use swarm_domain::node::Availability;
 use swarm_domain::volume::ReportedVolume;
 use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
+use swarm_domain::volume::lease::{FencingMode, VolumeLeaseReport};
 use swarm_domain::{ClaimId, Cluster, Task, TaskState};
 
 use super::*;
@@ -84,6 +85,10 @@ impl Fixture {
         });
     }
 
+    fn report_leases(&mut self, edit: impl FnOnce(&mut VolumeLeaseReport)) {
+        self.edit_node(1, |node| edit(&mut node.description.as_mut().unwrap().volume_leases));
+    }
+
     fn report_copy(&mut self, number: u8, volume: &str) {
         let kind = InactiveVolumeCopyKind::Standby;
         let marker = Some(NonCurrentCopyMarker { kind, as_of: at(100), data_set: None });
@@ -146,7 +151,8 @@ fn a_standby_is_chosen_updated_and_given_up_with_the_labels() {
 fn a_standby_that_stays_down_or_is_drained_is_replaced() {
     let mut fixture = Fixture::with_standby(&failover_labels());
     fixture.lose(2, at(110));
-    assert_eq!(fixture.step(200), FailoverStep::Wait);
+    assert_eq!(fixture.step(119), FailoverStep::Wait);
+    assert_eq!(fixture.step(200), FailoverStep::WithdrawStandby);
     assert_eq!(fixture.step(201), FailoverStep::SetStandby(node_id(3)));
 
     let mut fixture = Fixture::with_standby(&failover_labels());
@@ -214,6 +220,26 @@ fn a_node_whose_daemon_has_exited_may_still_write() {
     fixture.lose(1, at(120));
     fixture.edit_node(1, |node| node.status.set_reason(Some(UnreachableReason::DaemonClosed)));
     assert_eq!(fixture.obstacle(), FailoverObstacle::DaemonExited("n1".to_owned()));
+    fixture.report_leases(|it| it.has_watchdog = true);
+    assert!(matches!(fixture.step(159), FailoverStep::FailOver(_)), "time alone ends its writers");
+    fixture.report_leases(|it| it.suspended_at = Some(at(110)));
+    assert!(matches!(fixture.obstacle(), FailoverObstacle::UnfencedTask { .. }));
+}
+
+#[test]
+fn a_withdrawn_standby_takes_over_nothing_and_returns_once_the_source_has_confirmed() {
+    let mut fixture = Fixture::with_standby(&failover_labels());
+    for volume in VOLUMES {
+        let mut claim = fixture.claim(volume);
+        claim.standby.as_mut().unwrap().is_withdrawn = true;
+        fixture.put_claim(claim);
+    }
+    let modes = |mode| VOLUMES.map(|it| (it.to_owned(), mode)).into();
+    fixture.report_leases(|it| it.held = modes(FencingMode::Standby(node_id(2))));
+    assert_eq!(fixture.step(110), FailoverStep::Wait);
+    assert_eq!(fixture.group().plan(at(110)), Err(FailoverObstacle::Withdrawn("n2".to_owned())));
+    fixture.report_leases(|it| it.held = modes(FencingMode::NoSuccessor));
+    assert_eq!(fixture.step(110), FailoverStep::ReinstateStandby);
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use serde::{Deserialize, Serialize};
 use swarm_env::Instant;
 
 use crate::shared_state::LeaseState;
@@ -10,9 +11,11 @@ use crate::shared_state::LeaseState;
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The lease of a volume that has a standby node.
-#[derive(Clone, Copy, Debug, Default)]
+#[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct HeldLease {
     pub(super) state: LeaseState,
+    /// When the lease expires, or has expired.
+    pub(super) valid_until: Instant,
     /// The end of the standby node's last renewal.
     granted_until: Instant,
     /// Since when the leader has been renewing the lease again, although it had expired.
@@ -52,6 +55,9 @@ impl HeldLease {
             LeaseState::Valid | LeaseState::Released | LeaseState::Expired => LeaseState::Expired,
             LeaseState::Revoked => LeaseState::Revoked,
         };
+        if self.state == LeaseState::Valid {
+            self.valid_until = leader_until.max(self.granted_until);
+        }
         if !has_leader || self.state != LeaseState::Expired {
             self.leader_back_since = None;
         }

@@ -1,0 +1,183 @@
+//! `swarm lease-watchdog`: the process that holds, grants and enforces the leases of at-most-once tasks, with or without its daemon
+//! (docs/contributing/decisions.md#at-most-once).
+//!
+//! ```text
+//!   daemon ── configuration, with the leader's last acknowledgement ──▶ watchdog ◀── renewals ──▶ standby node's watchdog
+//!          ◀───────────────────── the lease table ───────────────────      │
+//!                                            pauses or kills containers; sets the time at which the kernel drops their packets
+//! ```
+//!
+//! `table` (pure) decides, `renewal` talks to other nodes, `containers` to the kernel, and `process` to the daemon. Without a
+//! process, as in tests: create a [`LeaseWatchdog`] over an implementation of [`WriterContainers`], spawn [`LeaseWatchdog::run`],
+//! and implement [`WatchdogLink`] with [`LeaseWatchdog::handle`].
+
+pub(super) mod config;
+mod containers;
+#[cfg(any(test, feature = "test-util"))]
+mod embedded;
+mod held;
+mod process;
+mod promises;
+mod renewal;
+mod table;
+
+use std::collections::BTreeSet;
+use std::fmt::Debug;
+use std::io;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+
+use async_trait::async_trait;
+use serde::{Deserialize, Serialize};
+use swarm_domain::TaskId;
+use swarm_env::{Env, Instant};
+use swarm_transport::DirectTunnelConnector;
+use tokio::sync::{Notify, watch};
+
+pub use self::config::LeaseConfig;
+#[cfg(any(test, feature = "test-util"))]
+pub use self::embedded::EmbeddedWatchdog;
+pub use self::process::{WatchdogProcess, run};
+pub use self::table::{LeaseTable, WritePermit};
+
+/// How often deadlines are checked while one is near.
+pub(super) const TICK: Duration = Duration::from_millis(200);
+/// How often they are checked otherwise. The daemon's requests come sooner, so this timer rarely fires.
+const IDLE_TICK: Duration = Duration::from_millis(1_500);
+
+/// A request of the daemon. The response to each is the lease table.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+pub enum WatchdogRequest {
+    Read,
+    /// Continues the work of an earlier watchdog from its last known table.
+    Restore(Box<LeaseTable>),
+    Configure(Box<LeaseConfig>),
+}
+
+/// The daemon's connection to its watchdog.
+#[async_trait]
+pub trait WatchdogLink: Send + Sync + Debug {
+    /// The time on the watchdog's monotonic clock, which all processes of the host share.
+    fn now(&self) -> Instant;
+
+    /// Sends a request, and waits for the response without a limit.
+    ///
+    /// # Errors
+    /// When no watchdog runs, or it must be replaced.
+    async fn call(&self, request: WatchdogRequest) -> io::Result<LeaseTable>;
+
+    /// Starts a watchdog with an empty table.
+    ///
+    /// # Errors
+    /// When the process cannot be started.
+    async fn start(&self) -> io::Result<()>;
+
+    /// Kills the watchdog, if one runs. The kernel's deadlines stay.
+    async fn kill(&self);
+}
+
+/// The containers of this host's at-most-once tasks.
+pub trait WriterContainers: Send + Debug {
+    /// Makes the containers of a task comply with a permit. Returns whether one of them has a process.
+    ///
+    /// # Errors
+    /// When one has, but the kernel has refused its deadline.
+    fn enforce(
+        &mut self,
+        task: TaskId,
+        containers: &BTreeSet<String>,
+        permit: WritePermit,
+    ) -> io::Result<bool>;
+
+    /// Frees what is kept for a task.
+    fn forget(&mut self, task: TaskId);
+}
+
+/// The watchdog, apart from its process.
+#[derive(Debug)]
+pub struct LeaseWatchdog {
+    env: Env,
+    state: Mutex<WatchdogState>,
+    /// `None` until the daemon has passed the node's identity.
+    connector: watch::Sender<Option<DirectTunnelConnector>>,
+    /// Signalled after each request of the daemon.
+    requests: watch::Sender<()>,
+    renewal_due: Notify,
+}
+
+#[derive(Debug)]
+struct WatchdogState {
+    table: LeaseTable,
+    containers: Box<dyn WriterContainers>,
+}
+
+impl LeaseWatchdog {
+    /// The clock of `env` must be that of [`WatchdogLink::now`].
+    #[must_use]
+    pub fn new(env: Env, containers: Box<dyn WriterContainers>) -> Self {
+        Self {
+            env,
+            state: Mutex::new(WatchdogState { table: LeaseTable::default(), containers }),
+            connector: watch::Sender::default(),
+            requests: watch::Sender::default(),
+            renewal_due: Notify::new(),
+        }
+    }
+
+    /// Enforces, renews and grants leases without end.
+    pub async fn run(&self) {
+        tokio::join!(self.watch_deadlines(), self.renew_leases(), self.grant_leases());
+    }
+
+    /// Carries out a request. What the returned table says is enforced.
+    pub fn handle(&self, request: WatchdogRequest) -> LeaseTable {
+        let clock = &self.env.clock;
+        match request {
+            WatchdogRequest::Read => {}
+            WatchdogRequest::Restore(mut table) => {
+                table.assume_renewals(clock.instant(), clock.now());
+                self.state().table = *table;
+            }
+            WatchdogRequest::Configure(config) => {
+                let WatchdogState { table, containers } = &mut *self.state();
+                for (task, removed) in table.configure(*config, clock.instant(), clock.now()) {
+                    if removed.permit >= WritePermit::Paused {
+                        containers.enforce(task, &removed.containers, WritePermit::Killed).ok();
+                    }
+                    containers.forget(task);
+                }
+            }
+        }
+        self.enforce();
+        self.requests.send_replace(());
+        self.state().table.clone()
+    }
+
+    fn state(&self) -> MutexGuard<'_, WatchdogState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn enforce(&self) {
+        let WatchdogState { table, containers } = &mut *self.state();
+        let now = self.env.clock.instant();
+        table.advance(now);
+        for (task, writer) in &mut table.writers {
+            let enforced = containers.enforce(*task, &writer.containers, writer.permit);
+            writer.record(enforced.map_err(|error| error.to_string()));
+        }
+        if !table.due_renewals(now).is_empty() {
+            self.renewal_due.notify_one();
+        }
+    }
+
+    async fn watch_deadlines(&self) {
+        let clock = &self.env.clock;
+        let mut requests = self.requests.subscribe();
+        loop {
+            let pause = self.state().table.check_interval(clock.instant(), IDLE_TICK);
+            if clock.timeout(pause, requests.changed()).await.is_err() {
+                self.enforce();
+            }
+        }
+    }
+}

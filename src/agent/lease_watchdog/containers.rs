@@ -1,0 +1,117 @@
+//! Enforces write permits through the kernel alone, since the engine may hang too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_domain::TaskId;
+use swarm_env::{Clock, Instant};
+use swarm_overlay::PacketDeadline;
+use swarm_runtime::PauseState;
+use swarm_runtime::docker::freezer::{self, ContainerProcess, Freezer};
+
+use super::{WritePermit, WriterContainers};
+
+/// The kernel's deadline is extended once less than this is left of it.
+const EXTENSION_MARGIN: Duration = Duration::from_secs(7);
+
+/// The containers of this host.
+#[derive(Debug)]
+pub(super) struct HostContainers {
+    clock: Arc<dyn Clock>,
+    tasks: BTreeMap<TaskId, TaskContainers>,
+}
+
+#[derive(Debug, Default)]
+struct TaskContainers {
+    /// A process of one of the containers, which share a network namespace.
+    process: Option<ContainerProcess>,
+    /// That namespace, unless it is the host's, and the deadline that it has.
+    packets: Option<(PacketDeadline, Option<Instant>)>,
+    /// The cgroups of the containers that have run during the present pause.
+    paused: BTreeMap<String, Freezer>,
+    /// Whether a watchdog may have frozen them. A pause by the engine is for the daemon to end.
+    has_frozen: bool,
+}
+
+impl HostContainers {
+    pub(super) const fn new(clock: Arc<dyn Clock>) -> Self {
+        Self { clock, tasks: BTreeMap::new() }
+    }
+}
+
+impl WriterContainers for HostContainers {
+    fn enforce(
+        &mut self,
+        task: TaskId,
+        containers: &BTreeSet<String>,
+        permit: WritePermit,
+    ) -> io::Result<bool> {
+        let has_frozen = permit == WritePermit::Paused;
+        let first = || TaskContainers { has_frozen, ..TaskContainers::default() };
+        let task = self.tasks.entry(task).or_insert_with(first);
+        if !task.process.as_ref().is_some_and(ContainerProcess::exists) {
+            task.process = containers.iter().find_map(|id| ContainerProcess::find(id));
+            task.packets = None;
+        }
+        if task.process.is_none() {
+            return Ok(false);
+        }
+        let deadline = match permit {
+            WritePermit::Unlimited => None,
+            WritePermit::Until(end) => Some(end),
+            WritePermit::Paused | WritePermit::Killed => Some(Instant::default()),
+        };
+        let limited = task.limit_packets(deadline, &*self.clock);
+        match permit {
+            WritePermit::Unlimited | WritePermit::Until(_) => task.resume(),
+            WritePermit::Paused => task.pause(containers),
+            WritePermit::Killed => containers.iter().for_each(|id| freezer::kill_container(id)),
+        }
+        limited.map(|()| true)
+    }
+
+    fn forget(&mut self, task: TaskId) {
+        self.tasks.remove(&task);
+    }
+}
+
+impl TaskContainers {
+    fn limit_packets(&mut self, deadline: Option<Instant>, clock: &dyn Clock) -> io::Result<()> {
+        let suffices = |known: Option<Instant>| {
+            let is_far = known.is_some_and(|it| it.since(clock.instant()) > EXTENSION_MARGIN);
+            known == deadline || is_far && known < deadline
+        };
+        if self.packets.as_ref().is_some_and(|(_, known)| suffices(*known)) {
+            return Ok(());
+        }
+        let namespace = || self.process.as_ref().and_then(ContainerProcess::own_network_namespace);
+        let known = self.packets.take().map(|(packets, _)| Ok(packets));
+        let Some(packets) = known.or_else(|| namespace().map(PacketDeadline::open)) else {
+            return Ok(());
+        };
+        let mut packets = packets?;
+        packets.set(deadline.map(|it| it.since(clock.instant())))?;
+        self.packets = Some((packets, deadline));
+        Ok(())
+    }
+
+    /// The end of a volume copy's pause, or a user of the engine, could undo an earlier call.
+    fn pause(&mut self, containers: &BTreeSet<String>) {
+        for id in containers {
+            let Some(cgroup) = self.paused.remove(id).or_else(|| Freezer::find(id)) else {
+                continue;
+            };
+            self.has_frozen |= !cgroup.is_frozen() && cgroup.set(PauseState::Paused);
+            self.paused.insert(id.clone(), cgroup);
+        }
+    }
+
+    fn resume(&mut self) {
+        let has_frozen = std::mem::take(&mut self.has_frozen);
+        for cgroup in std::mem::take(&mut self.paused).values().filter(|_| has_frozen) {
+            cgroup.set(PauseState::Resumed);
+        }
+    }
+}

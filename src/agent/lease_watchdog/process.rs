@@ -1,0 +1,250 @@
+//! The watchdog as a process, and the daemon's connection to it: lines of JSON on a Unix socket.
+//!
+//! The process has its own process group, and systemd's `KillMode=process` spares it. A restarted daemon keeps it, unless the
+//! program has changed. A file lock ensures that there is only one. On `SIGUSR1`, it lifts its deadlines and exits, for a downgrade.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::pin::Pin;
+use std::process::{ExitCode, Stdio};
+use std::sync::Arc;
+use std::time::Duration;
+
+use async_trait::async_trait;
+use nix::fcntl::{Flock, FlockArg};
+use nix::sys::signal::{Signal, kill};
+use nix::time::ClockId;
+use nix::unistd::Pid;
+use serde::de::DeserializeOwned;
+use serde::{Deserialize, Serialize};
+use swarm_domain::Timestamp;
+use swarm_domain::secret::Sensitive;
+use swarm_env::{AsyncTaskScope, Clock, Env, Instant, files};
+use swarm_transport::{DirectTunnelConnector, ManagerLink};
+use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
+use tokio::net::{UnixListener, UnixStream};
+use tokio::signal::unix::{SignalKind, signal};
+use tokio::sync::Mutex;
+
+use super::containers::HostContainers;
+use super::{LeaseTable, LeaseWatchdog, WatchdogLink, WatchdogRequest};
+
+/// The name of the control socket in the run directory.
+const SOCKET_FILE: &str = "lease-watchdog.sock";
+/// How long a new watchdog waits for its predecessor to exit.
+const LOCK_TIMEOUT: Duration = Duration::from_secs(2);
+/// The pause between two attempts to take the lock, to connect to a new watchdog, or to accept a connection.
+const RETRY_DELAY: Duration = Duration::from_millis(20);
+/// How often a watchdog without a daemon checks that its socket has not been removed.
+const SOCKET_CHECK_INTERVAL: Duration = Duration::from_secs(30);
+
+#[derive(Serialize, Deserialize)]
+struct ControlMessage {
+    request: WatchdogRequest,
+    /// The node's certificates and private key, if they are new to this connection.
+    identity: Option<String>,
+}
+
+/// The time since the host booted. Unlike the monotonic clock, it includes the time for which the host was suspended.
+#[derive(Debug)]
+struct BootClock(Arc<dyn Clock>);
+
+impl Clock for BootClock {
+    fn now(&self) -> Timestamp {
+        self.0.now()
+    }
+
+    fn instant(&self) -> Instant {
+        // Without a clock, every lease has expired.
+        Instant(ClockId::CLOCK_BOOTTIME.now().map_or(Duration::MAX, Duration::from))
+    }
+
+    fn sleep(&self, duration: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
+        self.0.sleep(duration)
+    }
+}
+
+/// The daemon's handle of its watchdog process.
+#[derive(Debug)]
+pub struct WatchdogProcess {
+    clock: BootClock,
+    socket: PathBuf,
+    /// The source of the node's identity.
+    link: Arc<dyn ManagerLink>,
+    connection: Mutex<Option<Connection>>,
+}
+
+#[derive(Debug)]
+struct Connection {
+    stream: BufReader<UnixStream>,
+    is_same_program: bool,
+    identity: Option<Sensitive>,
+}
+
+impl WatchdogProcess {
+    #[must_use]
+    pub fn new(env: &Env, run_dir: &Path, link: Arc<dyn ManagerLink>) -> Self {
+        let clock = BootClock(Arc::clone(&env.clock));
+        Self { clock, socket: run_dir.join(SOCKET_FILE), link, connection: Mutex::default() }
+    }
+
+    /// Kills the watchdog of a node whose agent does not run.
+    pub(crate) async fn kill_leftover(run_dir: &Path) {
+        kill_listener(&run_dir.join(SOCKET_FILE)).await;
+    }
+
+    async fn connect(&self) -> io::Result<Connection> {
+        let stream = UnixStream::connect(&self.socket).await?;
+        let program = |pid: Pid| {
+            std::fs::metadata(format!("/proc/{pid}/exe")).map(|it| (it.dev(), it.ino())).ok()
+        };
+        let other = peer_of(&stream).and_then(program);
+        let is_same_program = other.is_none() || other == program(Pid::this());
+        Ok(Connection { stream: BufReader::new(stream), is_same_program, identity: None })
+    }
+}
+
+fn peer_of(stream: &UnixStream) -> Option<Pid> {
+    stream.peer_cred().ok()?.pid().filter(|it| *it > 0).map(Pid::from_raw)
+}
+
+async fn kill_listener(socket: &Path) {
+    if let Some(pid) = UnixStream::connect(socket).await.ok().as_ref().and_then(peer_of)
+        && kill(pid, Signal::SIGKILL).is_ok()
+    {
+        files::remove(socket).ok();
+    }
+}
+
+#[async_trait]
+impl WatchdogLink for WatchdogProcess {
+    fn now(&self) -> Instant {
+        self.clock.instant()
+    }
+
+    async fn call(&self, request: WatchdogRequest) -> io::Result<LeaseTable> {
+        // A call that fails or is cancelled closes its connection, so that the next one reads no late response.
+        let known = self.connection.lock().await.take();
+        let mut connection = match known {
+            Some(connection) => connection,
+            None => self.connect().await?,
+        };
+        if !connection.is_same_program && !matches!(request, WatchdogRequest::Read) {
+            return Err(io::Error::other("it belongs to another version of the program"));
+        }
+        let current = self.link.direct().map(|it| it.identity_pem());
+        let identity = current.as_ref().filter(|_| current != connection.identity);
+        let identity = identity.map(|it| String::from_utf8_lossy(it.expose()).into_owned());
+        send(&mut connection.stream, &ControlMessage { request, identity }).await?;
+        let table = receive(&mut connection.stream).await?;
+        *self.connection.lock().await = Some(Connection { identity: current, ..connection });
+        Ok(table)
+    }
+
+    async fn start(&self) -> io::Result<()> {
+        let mut command = tokio::process::Command::new("/proc/self/exe");
+        command.arg0("swarm").arg("lease-watchdog").arg(std::path::absolute(&self.socket)?);
+        command.env_clear().current_dir("/").process_group(0);
+        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut child = command.spawn()?;
+        while UnixStream::connect(&self.socket).await.is_err() {
+            if let Some(status) = child.try_wait()? {
+                return Err(io::Error::other(format!("it has ended with {status}")));
+            }
+            self.clock.sleep(RETRY_DELAY).await;
+        }
+        Ok(())
+    }
+
+    async fn kill(&self) {
+        *self.connection.lock().await = None;
+        kill_listener(&self.socket).await;
+    }
+}
+
+async fn send(
+    stream: &mut BufReader<UnixStream>,
+    value: &(impl Serialize + Sync),
+) -> io::Result<()> {
+    let line = serde_json::to_string(value)? + "\n";
+    stream.write_all(line.as_bytes()).await
+}
+
+async fn receive<T: DeserializeOwned>(stream: &mut BufReader<UnixStream>) -> io::Result<T> {
+    let mut line = String::new();
+    match stream.read_line(&mut line).await? {
+        0 => Err(io::Error::other("it has exited")),
+        _ => Ok(serde_json::from_str(&line)?),
+    }
+}
+
+/// Runs the watchdog process, given the path of its control socket.
+#[must_use]
+pub fn run(socket: &OsStr) -> ExitCode {
+    // The process has the node's private key.
+    nix::sys::prctl::set_dumpable(false).ok();
+    let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    let served = executor.and_then(|executor| executor.block_on(serve(Path::new(socket))));
+    if served.is_ok() { ExitCode::SUCCESS } else { ExitCode::FAILURE }
+}
+
+async fn serve(socket: &Path) -> io::Result<()> {
+    let system = Env::system();
+    let clock: Arc<dyn Clock> = Arc::new(BootClock(Arc::clone(&system.clock)));
+    let locked = clock.timeout(LOCK_TIMEOUT, lock(socket, &*clock)).await;
+    let _lock = locked.map_err(io::Error::other)??;
+    files::remove(socket)?;
+    let listener = UnixListener::bind(socket)?;
+    let containers = Box::new(HostContainers::new(Arc::clone(&clock)));
+    let watchdog = LeaseWatchdog::new(Env { clock: Arc::clone(&clock), ..system }, containers);
+    let scope = AsyncTaskScope::root("lease-watchdog");
+    let control = async {
+        while socket.exists() {
+            match clock.timeout(SOCKET_CHECK_INTERVAL, listener.accept()).await {
+                Ok(Ok((stream, _))) => drop(serve_daemon(&watchdog, stream, &scope).await),
+                Ok(Err(_)) | Err(_) => clock.sleep(RETRY_DELAY).await,
+            }
+        }
+    };
+    let mut downgrade = signal(SignalKind::user_defined1())?;
+    tokio::select! {
+        biased;
+        _ = downgrade.recv() => {
+            let config = watchdog.state().table.config_without_deadlines();
+            watchdog.handle(WatchdogRequest::Configure(Box::new(config)));
+            Ok(())
+        }
+        () = watchdog.run() => Ok(()),
+        () = control => Ok(()),
+    }
+}
+
+async fn lock(socket: &Path, clock: &dyn Clock) -> io::Result<Flock<std::fs::File>> {
+    let mut file = std::fs::File::create(socket.with_extension("lock"))?;
+    loop {
+        match Flock::lock(file, FlockArg::LockExclusiveNonblock) {
+            Ok(lock) => return Ok(lock),
+            Err((unlocked, _)) => file = unlocked,
+        }
+        clock.sleep(RETRY_DELAY).await;
+    }
+}
+
+async fn serve_daemon(
+    watchdog: &LeaseWatchdog,
+    stream: UnixStream,
+    scope: &AsyncTaskScope,
+) -> io::Result<()> {
+    let mut stream = BufReader::new(stream);
+    loop {
+        let ControlMessage { request, identity } = receive(&mut stream).await?;
+        if let Some(pem) = identity {
+            let connector =
+                DirectTunnelConnector::from_pem(&pem, watchdog.env.clone(), scope.clone());
+            watchdog.connector.send_replace(connector);
+        }
+        send(&mut stream, &watchdog.handle(request)).await?;
+    }
+}

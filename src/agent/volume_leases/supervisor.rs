@@ -1,0 +1,271 @@
+//! Keeps the lease watchdog running and configured while this node needs one, and publishes its decisions.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::sync::Arc;
+use std::time::Duration;
+
+use swarm_domain::collections::CollectMap as _;
+use swarm_domain::task::PauseReason;
+use swarm_domain::{AssignmentSet, Format, NodeId};
+use swarm_env::{Instant, LogThrottle};
+use tokio::sync::watch;
+
+use super::suspension::{Suspension, SuspensionNeed};
+use crate::lease_watchdog::{LeaseConfig, LeaseTable, WatchdogRequest};
+use crate::shared_state::{ClusterLeaveProgress, DaemonStopProgress, LeaseState};
+use crate::{AgentHandle, fencing};
+
+/// How often the watchdog is told of the leader's last acknowledgement, while no deadline is near.
+const INTERVAL: Duration = Duration::from_secs(1);
+/// The time after which a watchdog that has not responded is replaced.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
+/// How long a new watchdog may take for its start and its first responses.
+const START_TIMEOUT: Duration = Duration::from_secs(8);
+
+#[derive(Debug)]
+pub(super) struct WatchdogSupervisor {
+    agent: AgentHandle,
+    lost_sources: watch::Receiver<BTreeSet<NodeId>>,
+    /// The watchdog's last response.
+    table: LeaseTable,
+    is_running: bool,
+    /// When the watchdog is called next, if nothing changes.
+    due_at: Instant,
+    /// The send time of the last acknowledged heartbeat, on the daemon's clock.
+    heartbeat: Instant,
+    /// The same time on the watchdog's clock.
+    acked_at: Instant,
+    suspension: Suspension,
+    warnings: LogThrottle,
+}
+
+impl WatchdogSupervisor {
+    /// Continues from the table of the watchdog that an earlier daemon has left, or else from the journal.
+    pub(super) async fn start(
+        agent: AgentHandle,
+        lost_sources: watch::Receiver<BTreeSet<NodeId>>,
+    ) -> Self {
+        let env = &agent.deps.env;
+        let link = &agent.deps.watchdog;
+        let found = env.clock.timeout(RESPONSE_TIMEOUT, link.call(WatchdogRequest::Read)).await;
+        let is_running = !matches!(found, Ok(Err(_)));
+        let found = found.ok().and_then(Result::ok).filter(|it| !it.config.is_empty());
+        let acked_at = match &found {
+            Some(table) => table.config.acked_at,
+            None => Instant(
+                link.now().0.saturating_sub(fencing::time_since_last_ack(env, &agent.settings)),
+            ),
+        };
+        let table = found.unwrap_or_else(|| table_from_journal(&agent));
+        let suspended_at = table.config.suspended_at;
+        let mut supervisor = Self {
+            agent,
+            lost_sources,
+            table,
+            is_running,
+            due_at: Instant::default(),
+            heartbeat: Instant::default(),
+            acked_at,
+            suspension: Suspension { requested: suspended_at, active: suspended_at },
+            warnings: LogThrottle::default(),
+        };
+        supervisor.update().await;
+        supervisor
+    }
+
+    pub(super) async fn run(mut self) {
+        let shared = Arc::clone(&self.agent.shared);
+        let clock = Arc::clone(&self.agent.deps.env.clock);
+        let mut sets = shared.assignments.subscribe();
+        let mut tasks = shared.task_changes.subscribe();
+        let mut contact = shared.contact.subscribe();
+        let mut managers = shared.managers.subscribe();
+        let mut leaving = shared.leaving.subscribe();
+        let mut commits = shared.committed_suspension.subscribe();
+        let mut stop = shared.daemon_stop.subscribe();
+        loop {
+            self.update().await;
+            if *stop.borrow() == DaemonStopProgress::Requested && self.finish_stop().await {
+                shared.daemon_stop.send_replace(DaemonStopProgress::Prepared);
+                return;
+            }
+            let has_writers = fencing::has_at_most_once_task(&sets.borrow());
+            tokio::select! {
+                biased;
+                // A new request gets a new response, which has the cluster's present format.
+                _ = stop.changed() => self.suspension.requested = None,
+                _ = sets.changed() => {}
+                _ = tasks.changed(), if has_writers => {}
+                _ = contact.changed() => self.due_at = Instant::default(),
+                _ = managers.changed() => {}
+                _ = leaving.changed() => {}
+                _ = commits.changed() => {}
+                Ok(()) = self.lost_sources.changed() => {}
+                () = clock.sleep(self.due_at.since(clock.instant())) => {}
+            }
+        }
+    }
+
+    async fn update(&mut self) {
+        let set = Arc::clone(&self.agent.shared.assignments.borrow());
+        let clock = Arc::clone(&self.agent.deps.env.clock);
+        let mut config = self.agent.lease_config(&set, &self.lost_sources.borrow());
+        self.observe_heartbeat();
+        let committed = *self.agent.shared.committed_suspension.borrow();
+        self.suspension.advance(self.suspension_need(&config), committed, clock.now());
+        config.suspended_at = self.suspension.active;
+        config.acked_at = self.table.config.acked_at;
+        if config != self.table.config || clock.instant() >= self.due_at {
+            config.acked_at = self.acked_at;
+            let idle = clock.aligned_interval(INTERVAL);
+            let began = clock.instant();
+            let is_configured = self.configure(config).await;
+            let pause = self.table.check_interval(self.agent.deps.watchdog.now(), idle);
+            let is_settled = is_configured
+                && self.suspension_need(&self.table.config) != SuspensionNeed::UntilHeard;
+            self.due_at = began.after(if is_settled { pause } else { pause.min(idle) });
+        }
+        self.publish(&set);
+    }
+
+    /// Each time is converted once, because the daemon's clock stands still while the host is suspended.
+    fn observe_heartbeat(&mut self) {
+        let sent = *self.agent.shared.acked_heartbeat.borrow();
+        if std::mem::replace(&mut self.heartbeat, sent) != sent {
+            let now = self.agent.deps.watchdog.now();
+            let age = self.agent.deps.env.clock.instant().since(sent);
+            self.acked_at = Instant(now.0.saturating_sub(age));
+        }
+    }
+
+    fn suspension_need(&self, config: &LeaseConfig) -> SuspensionNeed {
+        let AgentHandle { shared, settings, deps, .. } = &self.agent;
+        let is_stopping = *shared.daemon_stop.borrow() != DaemonStopProgress::NotRequested;
+        let follows_leader = config.depends_on_leader();
+        let is_only_manager =
+            matches!(shared.managers.borrow()[..], [(id, _)] if id == settings.node);
+        let is_heard = self.heartbeat > Instant::default()
+            && deps.watchdog.now().since(self.acked_at) < settings.timing.volume_lease;
+        if is_stopping && !config.is_empty() || follows_leader && is_only_manager {
+            SuspensionNeed::Needed
+        } else if follows_leader && !is_heard {
+            SuspensionNeed::UntilHeard
+        } else {
+            SuspensionNeed::Needless
+        }
+    }
+
+    /// Returns whether the configuration is in force.
+    async fn configure(&mut self, config: LeaseConfig) -> bool {
+        let link = Arc::clone(&self.agent.deps.watchdog);
+        let is_needed = !config.is_empty();
+        // The task runners must know of a promise before the source does.
+        self.agent.edit_volume_leases(|it| it.promised.extend(config.granted.keys().cloned()));
+        let response = if is_needed || self.is_running { self.call(&config).await } else { None };
+        let clock = &self.agent.deps.env.clock;
+        self.is_running = is_needed && response.is_some();
+        match response {
+            Some(table) => {
+                self.table = table;
+                if !is_needed {
+                    link.kill().await;
+                }
+            }
+            // The task runners go on enforcing the leases.
+            None => {
+                self.table.assume_renewals(link.now(), clock.now());
+                self.table.configure(config, link.now(), clock.now());
+            }
+        }
+        if let Some(error) = self.table.error()
+            && self.warnings.record(clock.instant()).is_some()
+        {
+            tracing::warn!(error, "the lease watchdog is impaired");
+        }
+        self.is_running == is_needed
+    }
+
+    /// Sends the configuration to the watchdog, or else to a new one.
+    async fn call(&mut self, config: &LeaseConfig) -> Option<LeaseTable> {
+        let clock = &self.agent.deps.env.clock;
+        let link = &self.agent.deps.watchdog;
+        let configure = || link.call(WatchdogRequest::Configure(Box::new(config.clone())));
+        let timed_out = |_| Err(io::Error::other("it does not respond"));
+        if self.is_running {
+            match clock.timeout(RESPONSE_TIMEOUT, configure()).await.unwrap_or_else(timed_out) {
+                Ok(table) => return Some(table),
+                Err(reason) => tracing::info!(%reason, "replacing the lease watchdog"),
+            }
+        }
+        let replace = async {
+            link.kill().await;
+            link.start().await?;
+            link.call(WatchdogRequest::Restore(Box::new(self.table.clone()))).await?;
+            configure().await
+        };
+        let response = clock.timeout(START_TIMEOUT, replace).await.unwrap_or_else(timed_out);
+        if let Err(error) = &response {
+            link.kill().await;
+            if self.warnings.record(clock.instant()).is_some() {
+                tracing::warn!(%error, "cannot start the lease watchdog, which at-most-once tasks need: will retry");
+            }
+        }
+        response.ok()
+    }
+
+    fn publish(&self, set: &AssignmentSet) {
+        let table = &self.table;
+        let is_leaving = *self.agent.shared.leaving.borrow() != ClusterLeaveProgress::NotLeaving;
+        let least = if is_leaving { LeaseState::Released } else { LeaseState::Valid };
+        let held = self.agent.fencing_modes(set).into_iter().map(|(volume, mode)| {
+            let state = table.state_of(&volume).map(|it| it.max(least)).unwrap_or_default();
+            (volume, (mode, state))
+        });
+        let sees_all = table.writers.iter().all(|(task, writer)| {
+            writer.has_process.is_some()
+                || table.config.writers.get(task).is_none_or(|it| !it.is_running)
+        });
+        let watched = table.writers.iter().filter(|_| self.is_running).map(|(task, _)| *task);
+        self.agent.edit_volume_leases(|it| {
+            it.held = held.collect_map();
+            it.promised = table.promised(self.agent.deps.watchdog.now());
+            it.expired.clone_from(&table.expired);
+            it.watched = watched.collect();
+            it.has_watchdog = self.is_running && sees_all;
+            it.suspension_request = self.suspension.requested;
+            it.is_suspended = self.suspension.active.is_some();
+        });
+    }
+
+    /// Returns whether the daemon may exit. While it could be followed by a version that knows no watchdog, it leaves none.
+    async fn finish_stop(&mut self) -> bool {
+        let Suspension { requested, active } = self.suspension;
+        if !self.is_running || requested.is_some() && requested == active {
+            return true;
+        }
+        let committed = *self.agent.shared.committed_suspension.borrow();
+        if !committed
+            .is_some_and(|it| Some(it.at) == requested && !it.format.has(Format::LEASE_WATCHDOG))
+        {
+            return false;
+        }
+        let config = self.table.config_without_deadlines();
+        self.call(&config).await;
+        self.agent.deps.watchdog.kill().await;
+        true
+    }
+}
+
+/// Returns a table in which the leases of paused tasks have expired.
+fn table_from_journal(agent: &AgentHandle) -> LeaseTable {
+    let set = Arc::clone(&agent.shared.assignments.borrow());
+    let mut table = LeaseTable::default();
+    for (task, writer) in agent.lease_config(&set, &BTreeSet::new()).writers {
+        let reason = agent.shared.status(task).and_then(|it| it.pause_reason());
+        if reason == Some(PauseReason::LeaseExpired) {
+            writer.volumes.iter().for_each(|volume| table.assume_expiry(volume));
+        }
+    }
+    table
+}

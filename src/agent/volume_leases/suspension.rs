@@ -1,0 +1,68 @@
+//! Suspends the fencing of the tasks that depend on the leader: before the daemon stops, and on the only manager, without which
+//! no successor can start. This module does no I/O.
+//!
+//! The managers start no successor while a node reports a suspension. So it takes effect only after they have committed that
+//! report, and is reported until it has ended.
+
+use swarm_domain::{Format, Timestamp};
+
+use crate::shared_state::CommittedSuspension;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Suspension {
+    /// The time that identifies the latest request.
+    pub(super) requested: Option<Timestamp>,
+    /// The request that is in force.
+    pub(super) active: Option<Timestamp>,
+}
+
+/// Whether a node needs a suspension.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum SuspensionNeed {
+    Needed,
+    /// It needs none, but the leader has not heard it lately, and would take its tasks for fenced at once.
+    UntilHeard,
+    Needless,
+}
+
+impl Suspension {
+    pub(super) fn advance(
+        &mut self,
+        need: SuspensionNeed,
+        committed: Option<CommittedSuspension>,
+        now: Timestamp,
+    ) {
+        match need {
+            SuspensionNeed::Needed => {
+                let at = *self.requested.get_or_insert(now);
+                if committed.is_some_and(|it| it.at == at && it.format.has(Format::LEASE_WATCHDOG))
+                {
+                    self.active = Some(at);
+                }
+            }
+            SuspensionNeed::UntilHeard => {}
+            SuspensionNeed::Needless => *self = Self::default(),
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::SuspensionNeed::{Needed, Needless, UntilHeard};
+    use super::*;
+
+    #[test]
+    fn a_suspension_lasts_from_its_own_commit_until_the_leader_hears_the_node() {
+        let mut suspension = Suspension::default();
+        let mut is_active = |need, at, format| {
+            let committed = CommittedSuspension { at: Timestamp(at), format };
+            suspension.advance(need, Some(committed), Timestamp(5));
+            suspension.active.is_some()
+        };
+        assert!(!is_active(Needed, 4, Format::NEWEST), "an earlier request");
+        assert!(!is_active(Needed, 5, Format(7)), "the managers have not stored it");
+        assert!(is_active(Needed, 5, Format::NEWEST));
+        assert!(is_active(UntilHeard, 5, Format::NEWEST));
+        assert!(!is_active(Needless, 5, Format::NEWEST));
+    }
+}

@@ -1,0 +1,39 @@
+//! Withdraws a standby node from the lease while its copies could not take over. Otherwise an absence of the managers would pause
+//! the writers for nothing.
+
+use swarm_domain::cluster::timing::Timing;
+use swarm_domain::volume::failover::FailoverPolicy;
+use swarm_domain::volume::lease::FencingMode;
+use swarm_domain::{Format, Node, Timestamp};
+
+use super::{FailoverGroup, FailoverStep, down_since};
+
+impl FailoverGroup<'_> {
+    pub(super) fn withdrawal_step(
+        &self,
+        standby: &Node,
+        policy: FailoverPolicy,
+        now: Timestamp,
+    ) -> Option<FailoverStep> {
+        let source = self.state.node(self.node)?;
+        let is_too_old = self.copied().is_some_and(|at| now.since(at) > policy.max_age);
+        let copies = || self.claims().filter_map(|it| it.standby.as_ref());
+        let is_away =
+            down_since(standby).is_some_and(|at| now.since(at) >= Timing::DEFAULT.return_grace);
+        // An old copy whose updates have not failed is about to be updated.
+        if is_away || is_too_old && copies().any(|it| !it.error.is_empty()) {
+            let is_due = self.state.format().has(Format::STANDBY_WITHDRAWAL)
+                && copies().any(|it| !it.is_withdrawn);
+            return is_due.then_some(FailoverStep::WithdrawStandby);
+        }
+        // Once the source has confirmed the withdrawal, its next report of a lease cannot be an outdated one.
+        let is_leased = |volume| matches!(source.fencing_of(volume), Some(FencingMode::Standby(_)));
+        let mut withdrawn = self
+            .claims()
+            .filter(|it| it.standby.as_ref().is_some_and(|it| it.is_withdrawn))
+            .peekable();
+        let is_due = withdrawn.peek().is_some() && !withdrawn.any(|it| is_leased(&it.volume));
+        (is_due && !is_too_old && down_since(standby).is_none())
+            .then_some(FailoverStep::ReinstateStandby)
+    }
+}
