@@ -15,13 +15,14 @@ mod engine;
 mod fabric;
 mod fault_injection;
 mod final_checks;
-mod harm;
 mod links;
 mod machine;
 mod roles;
 mod rules;
+mod stability;
 mod users;
 mod watch;
+mod watchdog;
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -43,20 +44,46 @@ use crate::oracle::Oracle;
 use crate::rng::Rng;
 use crate::timeline::{Fault, FaultKind, Plan, Profile};
 use crate::world::Outcome;
-use harm::HarmRule;
 use machine::{Manager, ProcessEvent, Server};
 use rules::{MachineSnapshot, Rules};
+pub(crate) use stability::run_case;
 use users::{RequestStats, User};
 use watch::EventWatch;
 
-/// The step of simulated time: no message arrives faster.
-const TICK: Duration = Duration::from_millis(1);
-/// The interval, in ticks, at which faults are injected and rules are checked.
-const CHECK_INTERVAL_TICKS: u128 = 50;
+/// The shortest time that can pass.
+const TICK: Duration = Pace::EXACT.tick();
 /// How long the cluster may take to form, and to recover after all faults have ended.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(60);
 /// The minimum number of successful requests: a run with fewer has tested nothing.
 const MIN_SUCCESSFUL_REQUESTS: u64 = 20;
+
+/// How finely a run divides time.
+#[derive(Clone, Copy, Debug)]
+struct Pace {
+    /// The step of simulated time: no message arrives faster.
+    tick_millis: u64,
+    /// A machine without new messages takes part in only one of this many steps.
+    idle_worker_ticks: u128,
+    idle_manager_ticks: u128,
+    /// The interval at which the rules are checked.
+    check_millis: u64,
+    /// The chance that a starting container passes a health check.
+    health_permille: u64,
+}
+
+impl Pace {
+    const EXACT: Self = Self {
+        tick_millis: 1,
+        idle_worker_ticks: 8,
+        idle_manager_ticks: 1,
+        check_millis: 50,
+        health_permille: 300,
+    };
+
+    const fn tick(self) -> Duration {
+        Duration::from_millis(self.tick_millis)
+    }
+}
 
 /// A simulated cluster.
 struct World {
@@ -66,7 +93,7 @@ struct World {
     net: Net,
     oracle: SharedOracle,
     rules: Rules,
-    harm: HarmRule,
+    pace: Pace,
     stats: Arc<Mutex<RequestStats>>,
     active: Vec<Fault>,
     back_at: BTreeMap<Host, Duration>,
@@ -92,46 +119,52 @@ struct World {
 
 /// Runs a plan to its end.
 pub(crate) fn run(seed: u64, plan: Plan, faults: InjectedFaults) -> Outcome {
-    let mut rng = Rng::new(seed ^ 0x5157_4152_4d01);
-    let net = Net::new(rng.fork(1));
-    let run_dirs = machine::run_dirs();
-    let servers = (0..plan.managers + plan.workers)
-        .map(|host| {
-            let dir = run_dirs.path().join(host.to_string());
-            let mut server = Server::new(host, rng.fork(100 + host as u64), net.clone(), dir);
-            server.set_faults(faults);
-            server
-        })
-        .collect();
-    let mut world = World {
-        now: Duration::ZERO,
-        plan,
-        servers,
-        net,
-        oracle: Arc::new(Mutex::new(Oracle::new())),
-        rules: Rules::default(),
-        harm: HarmRule::default(),
-        stats: Arc::default(),
-        active: Vec::new(),
-        back_at: BTreeMap::new(),
-        leaving: BTreeMap::new(),
-        disturbed: BTreeMap::new(),
-        disturbed_all: Duration::ZERO,
-        fired: BTreeMap::new(),
-        rng,
-        apis: BTreeMap::new(),
-        watches: Arc::default(),
-        is_over: Arc::default(),
-        has_users: false,
-        nodes: 0,
-        roles_changed: 0,
-        _run_dirs: run_dirs,
-    };
+    let mut world = World::new(seed, plan, faults, Pace::EXACT);
     world.run_scenario();
     world.outcome()
 }
 
 impl World {
+    fn new(seed: u64, plan: Plan, faults: InjectedFaults, pace: Pace) -> Self {
+        let mut rng = Rng::new(seed ^ 0x5157_4152_4d01);
+        let net = Net::new(rng.fork(1));
+        let kernels = fabric::Kernels::default();
+        let run_dirs = machine::run_dirs();
+        let servers = (0..plan.managers + plan.workers)
+            .map(|host| {
+                let dir = run_dirs.path().join(host.to_string());
+                let mut server =
+                    Server::new(host, rng.fork(100 + host as u64), net.clone(), &kernels, dir);
+                server.set_faults(faults);
+                server
+            })
+            .collect();
+        Self {
+            now: Duration::ZERO,
+            plan,
+            servers,
+            net,
+            oracle: Arc::new(Mutex::new(Oracle::new())),
+            rules: Rules::default(),
+            pace,
+            stats: Arc::default(),
+            active: Vec::new(),
+            back_at: BTreeMap::new(),
+            leaving: BTreeMap::new(),
+            disturbed: BTreeMap::new(),
+            disturbed_all: Duration::ZERO,
+            fired: BTreeMap::new(),
+            rng,
+            apis: BTreeMap::new(),
+            watches: Arc::default(),
+            is_over: Arc::default(),
+            has_users: false,
+            nodes: 0,
+            roles_changed: 0,
+            _run_dirs: run_dirs,
+        }
+    }
+
     fn outcome(self) -> Outcome {
         let oracle = self.oracle.lock().unwrap();
         let (delivered, lost, order) = self.net.counts();
@@ -158,9 +191,6 @@ impl World {
 
     fn run_scenario(&mut self) {
         self.bootstrap();
-        if self.plan.profile == Profile::Silence {
-            self.deploy_steady_services();
-        }
         self.has_users = true;
         self.disturbed_all = self.now + rules::SETTLE_DELAY;
         let managers: Vec<(Host, Manager)> = self.managers().collect();
@@ -180,9 +210,6 @@ impl World {
         self.heal();
         self.is_over.store(true, Ordering::Relaxed);
         self.pass(Duration::from_secs(5));
-        if self.plan.profile == Profile::Silence {
-            self.check_recovery();
-        }
         self.check_final_state();
     }
 
@@ -235,13 +262,18 @@ impl World {
         while self.now < until && !self.has_failed() {
             self.tick();
             let millis = self.now.as_millis();
-            if millis.is_multiple_of(CHECK_INTERVAL_TICKS) {
+            if millis.is_multiple_of(50) {
+                self.servers.iter().for_each(|server| server.watchdog.step(self.now));
+            }
+            if millis.is_multiple_of(self.pace.check_millis.into()) {
                 self.restart();
                 self.follow_roles();
                 self.check_rules();
             }
             if millis.is_multiple_of(500) {
-                self.servers.iter().for_each(|server| server.engine.check_health());
+                self.servers
+                    .iter()
+                    .for_each(|server| server.engine.check_health(self.pace.health_permille));
             }
             if millis.is_multiple_of(2_000) {
                 for (host, manager) in self.managers() {
@@ -253,7 +285,8 @@ impl World {
     }
 
     fn tick(&mut self) {
-        let until = self.now + TICK;
+        let tick = self.pace.tick();
+        let until = self.now + tick;
         let first = self.rng.index(self.servers.len());
         for at in 0..self.servers.len() {
             let host = (first + at) % self.servers.len();
@@ -265,10 +298,10 @@ impl World {
                 self.refuse(host, messages);
                 continue;
             }
-            if !self.servers[host].is_due(until, &messages) {
+            if !self.servers[host].is_due(until, self.pace, &messages) {
                 continue;
             }
-            let event = self.servers[host].step(until, messages, &self.oracle);
+            let event = self.servers[host].step(until, tick, messages, &self.oracle);
             if let Some(event) = event {
                 self.handle_event(host, event);
             }
@@ -362,10 +395,7 @@ impl World {
         if !self.is_big() {
             self.watch(host, user.api.clone(), manager.raft.store());
         }
-        match self.plan.profile {
-            Profile::Silence => self.servers[host].spawn(user.observe()),
-            Profile::Raft | Profile::Cluster | Profile::Big => self.servers[host].spawn(user.run()),
-        }
+        self.servers[host].spawn(user.run());
     }
 
     fn restart(&mut self) {
@@ -420,9 +450,6 @@ impl World {
             })
             .collect();
         self.rules.check(&view, &machines);
-        if let Some(harm) = self.find_harm(&view, &machines) {
-            self.violate(harm);
-        }
     }
 
     fn is_big(&self) -> bool {

@@ -19,7 +19,7 @@ use crate::oracle::Oracle;
 use crate::rng::{Rng, SeededEntropy};
 
 /// The start of simulated time: 2026-01-01.
-const EPOCH: u64 = 1_767_225_600_000_000_000;
+pub(crate) const EPOCH: u64 = 1_767_225_600_000_000_000;
 
 /// The limits of a member's log, low enough that a run of a minute makes and sends snapshots.
 const COMPACTION: CompactionPolicy = CompactionPolicy { entries: 60, kept: 20, bytes: 200 << 10 };
@@ -82,6 +82,8 @@ impl Clock for SimClock {
 #[derive(Debug)]
 pub(crate) struct SimMachine {
     pub(crate) host: Host,
+    /// The clock of `/proc/uptime`, which only agents read.
+    pub(crate) uptime: Option<Arc<dyn Clock>>,
 }
 
 impl HostInfo for SimMachine {
@@ -92,6 +94,11 @@ impl HostInfo for SimMachine {
 
     fn hostname(&self) -> Option<String> {
         Some(format!("host-{}", self.host))
+    }
+
+    fn kernel_file(&self, path: &str) -> Option<String> {
+        let clock = self.uptime.as_ref().filter(|_| path == "/proc/uptime")?;
+        Some(clock.instant().0.as_secs_f64().to_string())
     }
 
     fn memory_bytes(&self) -> Option<i64> {
@@ -203,7 +210,7 @@ impl Server {
             clock: Arc::new(SimClock::new(now, started, &self.skew_millis)),
             entropy: Arc::new(SeededEntropy::new(self.rng.fork(2))),
             device: Arc::new(self.device.clone()),
-            machine: Arc::new(SimMachine { host: self.host }),
+            machine: Arc::new(SimMachine { host: self.host, uptime: None }),
             faults: self.faults,
             ..Env::system()
         };

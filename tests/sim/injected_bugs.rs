@@ -1,7 +1,6 @@
 //! Deliberately injected bugs, to prove that the simulation finds them.
 
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicUsize, Ordering};
 
 use swarm_env::{InjectedBug, InjectedFaults};
 
@@ -25,7 +24,7 @@ fn every_injected_bug_of_a_cluster_is_found() {
 
 fn assert_all_found(profile: Profile, bugs: &[InjectedBug]) {
     let missed = Mutex::new(Vec::new());
-    on_all_cores(bugs, |bug| {
+    sweep::on_all_cores(bugs, |bug| {
         let found = (1..=SEEDS).find_map(|seed| {
             let outcome = sweep::one(profile, seed, InjectedFaults::with(*bug));
             outcome.violation.map(|violation| (seed, violation))
@@ -37,18 +36,4 @@ fn assert_all_found(profile: Profile, bugs: &[InjectedBug]) {
     });
     let missed = missed.into_inner().unwrap();
     assert!(missed.is_empty(), "not found within {SEEDS} seeds: {missed:?}");
-}
-
-fn on_all_cores<T: Sync>(all: &[T], run: impl Fn(&T) + Sync) {
-    let next = AtomicUsize::new(0);
-    let cores = std::thread::available_parallelism().map_or(2, std::num::NonZero::get);
-    std::thread::scope(|threads| {
-        for _ in 0..cores {
-            threads.spawn(|| {
-                while let Some(it) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    run(it);
-                }
-            });
-        }
-    });
 }

@@ -20,6 +20,7 @@
 )]
 
 mod ballot;
+mod case;
 mod clients;
 mod cluster;
 mod device;
@@ -32,6 +33,7 @@ mod oracle;
 mod rng;
 #[path = "../support/skip.rs"]
 mod skip;
+mod stability;
 mod sweep;
 mod timeline;
 mod world;
@@ -43,7 +45,6 @@ use timeline::Profile;
 /// How many seeds a plain `cargo test` tries; `scripts/sim.sh` tries more.
 const SEEDS: u64 = 6;
 const CLUSTER_SEEDS: u64 = 2;
-const SILENCE_SEEDS: u64 = 4;
 
 #[test]
 fn raft_invariants_hold_for_any_seed() {
@@ -53,11 +54,6 @@ fn raft_invariants_hold_for_any_seed() {
 #[test]
 fn cluster_invariants_hold_for_any_seed() {
     sweep::run(&sweep::SweepOptions::from_environment(Profile::Cluster, CLUSTER_SEEDS));
-}
-
-#[test]
-fn silence_does_no_harm_for_any_seed() {
-    sweep::run(&sweep::SweepOptions::from_environment(Profile::Silence, SILENCE_SEEDS));
 }
 
 #[test]

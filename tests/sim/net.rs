@@ -119,7 +119,9 @@ pub(crate) enum HostState {
 /// The faults and delay of the link from one host to another.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LinkConditions {
+    /// Whether the packets of the managers' port are dropped, and whether those of the overlay network are.
     pub(crate) is_cut: bool,
+    pub(crate) is_overlay_cut: bool,
     /// The number of messages in a thousand that are lost, and that break their connection.
     pub(crate) lost: u64,
     pub(crate) broken: u64,
@@ -128,7 +130,19 @@ pub(crate) struct LinkConditions {
 }
 
 impl LinkConditions {
-    pub(crate) const GOOD: Self = Self { is_cut: false, lost: 0, broken: 0, delay: (1, 3) };
+    pub(crate) const GOOD: Self =
+        Self { is_cut: false, is_overlay_cut: false, lost: 0, broken: 0, delay: (1, 3) };
+    pub(crate) const CUT: Self = Self { is_cut: true, is_overlay_cut: true, ..Self::GOOD };
+
+    pub(crate) fn worst(self, other: Self) -> Self {
+        Self {
+            is_cut: self.is_cut || other.is_cut,
+            is_overlay_cut: self.is_overlay_cut || other.is_overlay_cut,
+            lost: self.lost.max(other.lost),
+            broken: self.broken.max(other.broken),
+            delay: self.delay.max(other.delay),
+        }
+    }
 }
 
 struct Inner {
@@ -238,6 +252,29 @@ impl Net {
         !self.lock().link_conditions(from, to).is_cut
     }
 
+    /// Whether a connection to the managers' port can last between two hosts.
+    pub(crate) fn carries_control(&self, one: Host, other: Host) -> bool {
+        let link = self.lock().both_ways(one, other);
+        !link.is_cut && link.broken < 1_000
+    }
+
+    /// Whether a host gets responses from another one through the overlay network.
+    pub(crate) fn carries_overlay(&self, from: Host, to: Host) -> bool {
+        let inner = self.lock();
+        !inner.both_ways(from, to).is_overlay_cut && inner.machine(to) != HostState::Silent
+    }
+
+    /// Sends a packet through the overlay network, and returns the time until its response; `None` if either is lost.
+    pub(crate) fn overlay_round_trip(&self, from: Host, to: Host) -> Option<Duration> {
+        self.carries_overlay(from, to).then_some(())?;
+        let mut inner = self.lock();
+        let mut one_way = |from, to| {
+            let LinkConditions { lost, delay, .. } = inner.link_conditions(from, to);
+            (!inner.rng.permille(lost)).then(|| inner.rng.millis(delay.0, delay.1))
+        };
+        Some(one_way(from, to)? + one_way(to, from)?)
+    }
+
     /// Delivers a response to its caller.
     pub(crate) fn complete(&self, id: u64, reply: Reply) {
         let waiting = self.lock().waiting.remove(&id);
@@ -310,6 +347,10 @@ impl Message {
 impl Inner {
     fn link_conditions(&self, from: Host, to: Host) -> LinkConditions {
         self.ways.get(&(from, to)).copied().unwrap_or(LinkConditions::GOOD)
+    }
+
+    fn both_ways(&self, one: Host, other: Host) -> LinkConditions {
+        self.link_conditions(one, other).worst(self.link_conditions(other, one))
     }
 
     fn hash_into_trace(&mut self, values: &[u64]) {

@@ -2,7 +2,8 @@
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::sync::atomic::{AtomicU64, Ordering};
+use std::ops::Range;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Mutex, Once};
 use std::time::{Duration, Instant};
 
@@ -32,10 +33,8 @@ pub(crate) struct SweepOptions {
 }
 
 impl SweepOptions {
-    /// Reads the environment: `SIM_SEED` with `SIM_ONLY` requests one run, `SIM_SEEDS` from
-    /// `SIM_FIRST` on request many. `SIM_CANARY` names a bug to inject.
+    /// Reads the environment: `SIM_ONLY` selects faults of a seed, and `SIM_CANARY` names a bug to inject.
     pub(crate) fn from_environment(profile: Profile, seeds: u64) -> Self {
-        let number = |name: &str| std::env::var(name).ok().map(|text| text.parse().unwrap());
         let only = std::env::var("SIM_ONLY").ok().filter(|text| !text.is_empty());
         let only = only.map(|text| text.split(',').map(|number| number.parse().unwrap()).collect());
         let bug = std::env::var("SIM_CANARY").ok();
@@ -44,17 +43,19 @@ impl SweepOptions {
             *all.find(|bug| format!("{bug:?}") == name).unwrap()
         });
         let faults = bug.map_or(InjectedFaults::NONE, InjectedFaults::with);
-        match number("SIM_SEED") {
-            Some(seed) => Self { profile, first: seed, seeds: 1, only, faults },
-            None => Self {
-                profile,
-                first: number("SIM_FIRST").unwrap_or(1),
-                seeds: number("SIM_SEEDS").unwrap_or(seeds),
-                only,
-                faults,
-            },
-        }
+        let Range { start, end } = requested_seeds(seeds);
+        Self { profile, first: start, seeds: end - start, only, faults }
     }
+}
+
+/// `SIM_SEED` requests one seed, `SIM_SEEDS` from `SIM_FIRST` on request many.
+pub(crate) fn requested_seeds(default_count: u64) -> Range<u64> {
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().unwrap());
+    if let Some(seed) = number("SIM_SEED") {
+        return seed..seed + 1;
+    }
+    let first = number("SIM_FIRST").unwrap_or(1);
+    first..first + number("SIM_SEEDS").unwrap_or(default_count)
 }
 
 thread_local! {
@@ -86,22 +87,20 @@ pub(crate) fn plan(profile: Profile, seed: u64) -> Plan {
     Plan::draw(profile, &mut Rng::new(seed))
 }
 
-fn simulate(seed: u64, plan: Plan, faults: InjectedFaults) -> Outcome {
-    match plan.profile {
+fn run_plan(seed: u64, plan: Plan, faults: InjectedFaults) -> Outcome {
+    observe(|| match plan.profile {
         Profile::Raft => world::run(seed, plan, faults),
-        Profile::Cluster | Profile::Big | Profile::Silence => cluster::run(seed, plan, faults),
-    }
+        Profile::Cluster | Profile::Big => cluster::run(seed, plan, faults),
+    })
 }
 
-/// Runs a plan on the current thread, and reports its panics as a violation.
-pub(crate) fn run_plan(seed: u64, plan: Plan, faults: InjectedFaults) -> Outcome {
+/// Runs a simulation on the current thread, and reports its panics as a violation.
+pub(crate) fn observe(simulate: impl FnOnce() -> Outcome) -> Outcome {
     catch_panics();
     PANICS.set(Some(Vec::new()));
     let mut outcome = match std::env::var("SIM_LOG") {
-        Ok(filter) => {
-            tracing::subscriber::with_default(log(&filter), || simulate(seed, plan, faults))
-        }
-        Err(_) => simulate(seed, plan, faults),
+        Ok(filter) => tracing::subscriber::with_default(log(&filter), simulate),
+        Err(_) => simulate(),
     };
     let panics = PANICS.take().unwrap_or_default();
     if let (None, Some(panic)) = (&outcome.violation, panics.first()) {
@@ -207,11 +206,7 @@ pub(crate) fn run(request: &SweepOptions) {
         let missing: Vec<_> =
             request.profile.kinds().iter().filter(|kind| !total.fired.contains_key(kind)).collect();
         assert!(missing.is_empty(), "coverage: these faults never struck: {missing:?}");
-        let writes_much = request.profile != Profile::Silence;
-        assert!(
-            total.snapshots > 0 || !writes_much,
-            "coverage: no member was ever brought up by a snapshot"
-        );
+        assert!(total.snapshots > 0, "coverage: no member was ever brought up by a snapshot");
     }
 }
 
@@ -296,4 +291,18 @@ fn explain(request: &SweepOptions, seed: u64, violation: &str) -> ! {
         only.join(",")
     );
     panic!("seed {seed}: {violation}");
+}
+
+pub(crate) fn on_all_cores<T: Sync>(all: &[T], run: impl Fn(&T) + Sync) {
+    let next = AtomicUsize::new(0);
+    let cores = std::thread::available_parallelism().map_or(2, std::num::NonZero::get);
+    std::thread::scope(|threads| {
+        for _ in 0..cores {
+            threads.spawn(|| {
+                while let Some(it) = all.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    run(it);
+                }
+            });
+        }
+    });
 }

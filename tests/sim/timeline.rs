@@ -108,10 +108,6 @@ impl FaultKind {
         Self::ManagersCutOff,
     ];
 
-    /// The faults of the profile `silence`: they close no connection, and stop no container.
-    const SILENT: [Self; 5] =
-        [Self::Pause, Self::Stutter, Self::LeaderPause, Self::SlowLeader, Self::ManagersCutOff];
-
     /// Faults that affect one machine only, and operations that should cause no disruption.
     const GENTLE: [Self; 6] = [
         Self::Crash,
@@ -133,8 +129,6 @@ pub(crate) enum Profile {
     Cluster,
     /// As many nodes and tasks as one core can simulate.
     Big,
-    /// Services that nobody changes, while managers, agents and the links between them fall silent.
-    Silence,
 }
 
 impl Profile {
@@ -143,7 +137,6 @@ impl Profile {
         match self {
             Self::Raft => &FaultKind::RAFT,
             Self::Cluster => &FaultKind::CLUSTER,
-            Self::Silence => &FaultKind::SILENT,
             Self::Big => {
                 &[FaultKind::HandOver, FaultKind::Crash, FaultKind::PowerCut, FaultKind::Split]
             }
@@ -191,7 +184,6 @@ impl Plan {
             Profile::Raft => Self::raft(rng),
             Profile::Cluster => Self::cluster(rng),
             Profile::Big => Self::big(rng),
-            Profile::Silence => Self::silence(rng),
         }
     }
 
@@ -256,21 +248,6 @@ impl Plan {
         Self { profile, managers, workers, prefix, clients: 1, faults, lasts }
     }
 
-    fn silence(rng: &mut Rng) -> Self {
-        let managers = if rng.permille(500) { 1 } else { 3 };
-        let (mut faults, mut at) = (Vec::new(), Duration::ZERO);
-        let mut kinds = FaultKind::SILENT.to_vec();
-        rng.shuffle(&mut kinds);
-        for kind in kinds {
-            let longest = if kind == FaultKind::ManagersCutOff { 45_000 } else { 14_000 };
-            let (lasts, who) = (rng.millis(2_500, longest), [rng.index(420), rng.index(420)]);
-            faults.push(Fault { kind, at, lasts, who, much: rng.next() });
-            at += lasts + rng.millis(0, 12_000);
-        }
-        let (profile, workers) = (Profile::Silence, 3 + rng.index(3));
-        Self { profile, managers, workers, prefix: 24, clients: 1, faults, lasts: at }
-    }
-
     fn big(rng: &mut Rng) -> Self {
         let lasts = Duration::from_secs(60);
         let mut faults = Vec::new();
@@ -317,7 +294,7 @@ impl Fault {
         hosts: usize,
     ) -> Option<LinkConditions> {
         let (a, b) = (self.who[0] % hosts, self.who[1] % hosts);
-        let cut = LinkConditions { is_cut: true, ..LinkConditions::GOOD };
+        let cut = LinkConditions::CUT;
         let is_in = |host: Host| (self.much >> (host % 64)) & 1 == 1;
         match self.kind {
             FaultKind::Split => (is_in(from) != is_in(to)).then_some(cut),

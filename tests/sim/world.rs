@@ -15,7 +15,7 @@ use swarm_state::Change;
 use crate::clients::{self, Client, SharedOracle};
 use crate::device::Death;
 use crate::host::{Membership, ProcessEvent, Server};
-use crate::net::{self, Host, HostState, LinkConditions, Message, Net};
+use crate::net::{self, Host, HostState, Message, Net};
 use crate::operator::{self, MembershipChange, NextAction, Operator, StepResult};
 use crate::oracle::{Counts, Oracle};
 use crate::rng::Rng;

@@ -1,6 +1,7 @@
 //! The engine of a simulated machine: the model engine with faults. It outlives the agent's process. Its calls take time,
 //! hang, fail, or succeed while their response is lost.
 
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -13,7 +14,8 @@ use swarm_env::Env;
 use swarm_runtime::model::{EngineAvailability, FakeRuntime};
 use swarm_runtime::{
     Container, ContainerChangeHint, ContainerCreationInput, ContainerHealth, ContainerLogOptions,
-    ContainerPhase, DesiredBridgeNetwork, Error, LogLine, PauseState, Runtime, SwarmMode,
+    ContainerPhase, DesiredBridgeNetwork, EngineVolume, Error, LogLine, PauseState, Runtime,
+    SwarmMode,
 };
 use tokio::sync::mpsc;
 
@@ -51,6 +53,10 @@ struct Inner {
     faults_config: EngineFaults,
     rng: Rng,
     actions: Vec<ContainerAction>,
+    starts: u64,
+    /// The name of each container's service.
+    services: BTreeMap<TaskId, String>,
+    is_host_stopping: bool,
 }
 
 /// The engine of a machine. Cheap to clone.
@@ -67,7 +73,14 @@ impl Engine {
     pub(crate) fn new(rng: Rng) -> Self {
         let model = FakeRuntime::new();
         IMAGES.iter().for_each(|image| model.publish_image(image));
-        let inner = Inner { faults_config: EngineFaults::GOOD, rng, actions: Vec::new() };
+        let inner = Inner {
+            faults_config: EngineFaults::GOOD,
+            rng,
+            actions: Vec::new(),
+            starts: 0,
+            services: BTreeMap::new(),
+            is_host_stopping: false,
+        };
         Self { model: Arc::new(model), inner: Arc::new(Mutex::new(inner)) }
     }
 
@@ -85,6 +98,19 @@ impl Engine {
         std::mem::take(&mut self.inner.lock().unwrap().actions)
     }
 
+    /// The number of containers that have started so far.
+    pub(crate) fn starts(&self) -> u64 {
+        self.inner.lock().unwrap().starts
+    }
+
+    pub(crate) fn service_of(&self, task: TaskId) -> String {
+        self.inner.lock().unwrap().services[&task].clone()
+    }
+
+    pub(crate) fn set_host_stopping(&self, is_stopping: bool) {
+        self.inner.lock().unwrap().is_host_stopping = is_stopping;
+    }
+
     /// The containers that run.
     pub(crate) fn running(&self) -> Vec<Container> {
         let mut all = self.model.containers();
@@ -93,9 +119,9 @@ impl Engine {
     }
 
     /// Lets the health checks of some starting containers pass.
-    pub(crate) fn check_health(&self) {
+    pub(crate) fn check_health(&self, permille: u64) {
         for container in self.running() {
-            let passes = self.inner.lock().unwrap().rng.permille(300);
+            let passes = self.inner.lock().unwrap().rng.permille(permille);
             if container.phase == ContainerPhase::Running(ContainerHealth::Starting) && passes {
                 self.model.set_health(container.task, ContainerHealth::Healthy);
             }
@@ -143,7 +169,13 @@ impl Client {
     }
 
     fn record(&self, action: ContainerAction) {
-        self.engine.inner.lock().unwrap().actions.push(action);
+        let mut inner = self.engine.inner.lock().unwrap();
+        match action {
+            ContainerAction::Started(_) => inner.starts += 1,
+            ContainerAction::Stopped(_) if inner.is_host_stopping => return,
+            ContainerAction::Stopped(_) => {}
+        }
+        inner.actions.push(action);
     }
 
     fn phase(&self, task: TaskId) -> Option<ContainerPhase> {
@@ -228,6 +260,13 @@ impl Runtime for Client {
         })
     }
 
+    fn volumes(&self) -> BoxFuture<'_, Result<Vec<EngineVolume>, Error>> {
+        Box::pin(async move {
+            let answer = self.begin_call().await?;
+            lost(answer, self.engine.model.volumes().await)
+        })
+    }
+
     fn volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Labels>, Error>> {
         Box::pin(async move {
             let answer = self.begin_call().await?;
@@ -241,6 +280,7 @@ impl Runtime for Client {
     ) -> BoxFuture<'a, Result<String, Error>> {
         Box::pin(async move {
             let answer = self.begin_call().await?;
+            self.engine.inner.lock().unwrap().services.insert(plan.task.id, plan.spec.name.clone());
             lost(answer, self.engine.model.create(plan).await)
         })
     }

@@ -159,8 +159,7 @@ impl World {
         }
         let (manager, worker) = (from.min(to), from.max(to));
         let is_between = manager < self.plan.managers && worker >= self.plan.managers;
-        (is_between && fault.cuts_off(worker, self.now))
-            .then_some(LinkConditions { is_cut: true, ..LinkConditions::GOOD })
+        (is_between && fault.cuts_off(worker, self.now)).then_some(LinkConditions::CUT)
     }
 
     fn apply_link_faults(&self) {
@@ -172,12 +171,7 @@ impl World {
                     && let Some(link_conditions) = self.link_conditions(fault, from, to)
                 {
                     self.net.set_link(from, to, |now| {
-                        *now = LinkConditions {
-                            is_cut: now.is_cut || link_conditions.is_cut,
-                            lost: now.lost.max(link_conditions.lost),
-                            broken: now.broken.max(link_conditions.broken),
-                            delay: now.delay.max(link_conditions.delay),
-                        };
+                        *now = now.worst(link_conditions);
                     });
                 }
             }

@@ -13,15 +13,16 @@ use swarm_agent::OverlayDriver;
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::node::Role;
 use swarm_domain::{NodeId, RaftId, SpecPolicy};
-use swarm_env::{AsyncTaskScope, Env, InjectedFaults};
+use swarm_env::{AsyncTaskScope, Clock, Env, InjectedFaults};
 use swarm_node::manager_services::{self, ManagerPeerConnections, ManagerServices};
 use swarm_raft::{CompactionPolicy, RaftMemberHandle};
 use tokio::runtime::{Builder, RngSeed, Runtime};
 
 use super::engine::Engine;
-use super::fabric::SimFabric;
+use super::fabric::{Kernels, SimFabric};
 use super::links::{self, AgentLink, ManagerEndpoints, Pipes, SimLeaseTransport};
-use super::roles;
+use super::watchdog::SimWatchdog;
+use super::{Pace, roles};
 use crate::clients::SharedOracle;
 use crate::device::{Death, SimDevice};
 use crate::host::{Membership, SimClock, SimMachine};
@@ -33,8 +34,6 @@ use crate::rng::{Rng, SeededEntropy};
 const COMPACTION: CompactionPolicy = CompactionPolicy { entries: 400, kept: 100, bytes: 1 << 20 };
 /// The timeout for a manager half to stop.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
-/// A machine without new messages takes part in only one of this many steps.
-const IDLE_STEP_RATIO: u128 = 8;
 
 type Slot<T> = Arc<Mutex<Option<T>>>;
 
@@ -75,6 +74,8 @@ struct Process {
     agent: Option<swarm_agent::AgentHandle>,
     /// The role request in progress, and its result once there is one.
     request: Option<Slot<RoleResponse>>,
+    /// Filled once an orderly shutdown is complete.
+    ended: Slot<Death>,
 }
 
 /// A machine of the cluster.
@@ -85,6 +86,7 @@ pub(crate) struct Server {
     pub(crate) data: SimDevice,
     pub(crate) engine: Engine,
     pub(crate) fabric: Arc<SimFabric>,
+    pub(crate) watchdog: SimWatchdog,
     pub(crate) run_dir: PathBuf,
     pub(crate) membership: Option<Membership>,
     /// The id of the node that the machine is, once it has joined.
@@ -109,16 +111,25 @@ pub(crate) enum ProcessEvent {
 }
 
 impl Server {
-    pub(crate) fn new(host: Host, mut rng: Rng, net: Net, run_dir: PathBuf) -> Self {
+    pub(crate) fn new(
+        host: Host,
+        mut rng: Rng,
+        net: Net,
+        kernels: &Kernels,
+        run_dir: PathBuf,
+    ) -> Self {
         let disk = SimDevice::new(rng.fork(1));
         let data = SimDevice::new(rng.fork(2));
         let engine = Engine::new(rng.fork(3));
+        let watchdog = SimWatchdog::new(engine.clone());
+        let fabric = SimFabric::new(host, net.clone(), kernels, engine.clone(), watchdog.clone());
         Self {
             host,
             disk,
             data,
+            watchdog,
             engine,
-            fabric: Arc::new(SimFabric::new(host, net.clone())),
+            fabric: Arc::new(fabric),
             run_dir,
             membership: None,
             node: None,
@@ -159,11 +170,12 @@ impl Server {
     }
 
     fn env(&mut self, now: Duration, started: tokio::time::Instant, device: &SimDevice) -> Env {
+        let clock: Arc<dyn Clock> = Arc::new(SimClock::new(now, started, &self.skew_millis));
         Env {
-            clock: Arc::new(SimClock::new(now, started, &self.skew_millis)),
+            clock: Arc::clone(&clock),
             entropy: Arc::new(SeededEntropy::new(self.rng.fork(2))),
             device: Arc::new(device.clone()),
-            machine: Arc::new(SimMachine { host: self.host }),
+            machine: Arc::new(SimMachine { host: self.host, uptime: Some(clock) }),
             faults: self.faults,
             ..Env::system()
         }
@@ -193,6 +205,7 @@ impl Server {
             manager: None,
             agent: None,
             request: None,
+            ended: Slot::default(),
         });
         // The machine refuses connections until the manager half runs: only that half serves other nodes.
         self.net.set_machine(self.host, HostState::Refuses);
@@ -221,6 +234,7 @@ impl Server {
             env: env.clone(),
             runtime: self.engine.runtime(&env),
             link: Arc::new(link),
+            watchdog: self.watchdog.link(&env),
             overlay: Arc::clone(&self.fabric) as Arc<dyn OverlayDriver>,
         };
         let settings = swarm_agent::AgentSettings {
@@ -335,13 +349,37 @@ impl Server {
         self.disk.replace();
     }
 
+    /// Begins an orderly shutdown of the daemon, or of the host if `death` is a power cut, in the order of `NodeHandle::stop`.
+    pub(crate) fn shut_down(&self, death: Death) {
+        let (Some(process), Some(agent)) = (&self.process, self.agent().cloned()) else { return };
+        let (manager, ended) = (process.manager.clone(), Arc::clone(&process.ended));
+        self.engine.set_host_stopping(death == Death::PowerCut);
+        let shutdown = async move {
+            if death != Death::PowerCut {
+                agent.prepare_daemon_stop().await;
+            }
+            if let Some(manager) = manager {
+                manager.raft.shutdown().await;
+                manager.scope.shutdown(STOP_TIMEOUT).await;
+            }
+            if death == Death::PowerCut {
+                agent.prepare_host_shutdown().await;
+            }
+            *ended.lock().unwrap() = Some(death);
+        };
+        self.enter(|| process.scope.spawn("shutdown", shutdown));
+    }
+
     /// Ends the process at once; a power cut also loses unwritten data and stops the containers.
     pub(crate) fn kill(&mut self, death: Death) {
         self.process = None;
+        self.engine.set_host_stopping(false);
         self.disk.reboot(death);
         self.data.reboot(death);
         if death == Death::PowerCut {
             self.engine.model.end_all();
+            self.fabric.clear();
+            self.watchdog.kill();
             if let Err(error) = std::fs::remove_dir_all(&self.run_dir)
                 && error.kind() != std::io::ErrorKind::NotFound
             {
@@ -380,16 +418,19 @@ impl Server {
         Some(process.executor.block_on(async { work() }))
     }
 
-    /// Whether the machine takes part in this step: idle workers are skipped to save time.
-    pub(crate) fn is_due(&self, until: Duration, messages: &[Message]) -> bool {
-        let phase = until.as_millis() + self.host as u128;
-        !messages.is_empty() || self.manager().is_some() || phase.is_multiple_of(IDLE_STEP_RATIO)
+    /// Whether the machine takes part in this step: idle ones are skipped to save time.
+    pub(super) fn is_due(&self, until: Duration, pace: Pace, messages: &[Message]) -> bool {
+        let phase = until.as_millis() / u128::from(pace.tick_millis) + self.host as u128;
+        let ticks =
+            if self.manager().is_some() { pace.idle_manager_ticks } else { pace.idle_worker_ticks };
+        !messages.is_empty() || phase.is_multiple_of(ticks)
     }
 
     /// Advances time until `until`, and handles the messages that have arrived.
     pub(crate) fn step(
         &mut self,
         until: Duration,
+        tick: Duration,
         messages: Vec<Message>,
         oracle: &SharedOracle,
     ) -> Option<ProcessEvent> {
@@ -410,7 +451,7 @@ impl Server {
         let at = Arrivals { net: &self.net, host: self.host, endpoints, inbound };
         let (scope, pipes) = (&process.scope, &process.pipes);
         process.executor.block_on(async {
-            let before = deadline - Duration::from_millis(1);
+            let before = deadline - tick;
             if was_paused {
                 // A paused process does nothing, but its clock goes on.
                 let missed = before.saturating_duration_since(tokio::time::Instant::now());
@@ -430,6 +471,10 @@ impl Server {
             return Some(ProcessEvent::Died(death));
         }
         let process = self.process.as_mut()?;
+        if let Some(death) = process.ended.lock().unwrap().take() {
+            self.net.died(self.host);
+            return Some(ProcessEvent::Died(death));
+        }
         let managed = process.manager_started.lock().unwrap().take();
         if let Some(outcome) = managed {
             return Some(match outcome {

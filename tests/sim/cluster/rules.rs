@@ -6,7 +6,7 @@
 //! |---|---|
 //! | I13 | the container of a task starts once; a task that its node reports as ended does not run |
 //! | I14 | a task's state only rises; its node and addresses are set once; it runs only there |
-//! | I15 | a healthy container whose task is to run is never stopped |
+//! | I15 | a healthy container whose task is to run is never stopped, except by fencing (`stability`) or a shutdown |
 //! | I16 | the reservations and host ports of a node's tasks fit the node |
 //! | I17 | an update takes no more slots out of service than its policy permits, and ends |
 //! | I18 | an agent's assignments never go back to an older state, not even by restarts and power cuts |
@@ -14,7 +14,6 @@
 //! | I22 | an address is not assigned again while its last task has a record, nor shortly after |
 //! | I26 | a node has the secrets of its own tasks only |
 //! | I28 | a removed node receives nothing that is newer than its removal |
-//! | I33 | silence does no harm to a task that serves (`harm`) |
 //!
 //! | | without any fault for [`SETTLE_DELAY`] |
 //! |---|---|
@@ -156,7 +155,11 @@ impl Rules {
                         self.counts.stopped += 1;
                         let known = view.task(task);
                         let is_wanted = known.is_some_and(|task| {
-                            task.desired <= TaskState::Running && !task.status.state.is_terminal()
+                            task.desired <= TaskState::Running
+                                && !task.status.state.is_terminal()
+                                && !view
+                                    .spec(task.service, task.spec)
+                                    .is_some_and(|it| it.spec.is_once())
                         });
                         self.require(!is_wanted, || {
                             format!("I15: host {host} stopped {task}, which shall run: {known:?}")

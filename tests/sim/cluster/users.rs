@@ -260,7 +260,7 @@ pub(crate) fn secret_data(number: u64) -> String {
 }
 
 impl User {
-    async fn request(
+    pub(crate) async fn request(
         &self,
         what: &'static str,
         method: &str,
@@ -310,21 +310,6 @@ impl User {
                 18 if self.rng.permille(400) => self.role().await,
                 _ => self.availability().await,
             }
-        }
-    }
-
-    /// Reads the tasks and changes nothing, until the simulation has ended.
-    pub(crate) async fn observe(self) {
-        while !self.is_over.load(Ordering::Relaxed) {
-            self.env.clock.sleep(Duration::from_secs(1)).await;
-            self.request("tasks", "GET", "/tasks", None).await;
-        }
-    }
-
-    /// Creates services.
-    pub(crate) async fn deploy(self, specs: Vec<Value>) {
-        for spec in specs {
-            self.request("create", "POST", "/services/create", Some(&spec)).await;
         }
     }
 

@@ -90,12 +90,7 @@ impl World {
                     && let Some(link_conditions) = fault.link_conditions(from, to, hosts)
                 {
                     self.net.set_link(from, to, |now| {
-                        *now = LinkConditions {
-                            is_cut: now.is_cut || link_conditions.is_cut,
-                            lost: now.lost.max(link_conditions.lost),
-                            broken: now.broken.max(link_conditions.broken),
-                            delay: now.delay.max(link_conditions.delay),
-                        };
+                        *now = now.worst(link_conditions);
                     });
                 }
             }
