@@ -44,50 +44,6 @@ fn clones_are_refused_and_the_originals_keep_their_tasks() {
 }
 
 #[test]
-fn only_manager_that_is_put_back_to_a_snapshot_stops_nothing_until_that_is_accepted() {
-    let lab = Lab::cluster(3, 1);
-    let swarm = |line: &str| lab.swarm(1, &line.split(' ').collect::<Vec<_>>());
-    let (state, snapshot) = (disk(1).join("swarm"), disk(1).join("snapshot"));
-    let restart = |meanwhile: &dyn Fn()| {
-        lab.act(&["kill", "1", "daemon"]);
-        meanwhile();
-        lab.act(&["start", "1", "daemon"]);
-        lab.until("it leads", || lab.try_swarm(1, &["service", "ls"]).ok);
-    };
-    let no_grace = "--stop-grace-period=0s";
-    lab.web(1, "db", 1, &[&on(2), no_grace, "--once", "--mount=src=data,dst=/data"]);
-    swarm("service update --constraint-rm node.hostname==host-2 db");
-    restart(&|| copy(&state, &snapshot));
-    lab.web(1, "later", 1, &[&on(2), no_grace, "--once", "--publish=8080:80"]);
-    lab.web(1, "local", 1, &[&on(1), no_grace]);
-    swarm("volume move data host-3");
-    lab.until("the database has moved", || lab.writers(3, "db") == 1);
-    let containers = || ["db", "later", "local"].map(|it| lab.all_containers(&[1, 2, 3], it));
-    let before = containers();
-
-    // The manager reaches a higher term than the workers have seen before they connect.
-    lab.act(&["isolate", "1"]);
-    restart(&|| copy(&snapshot, &state));
-    restart(&|| lab.act(&["heal"]));
-    status_names(&lab, &["the data of host-1 is out of date", "swarm recover --force"]);
-    assert!(swarm("recover").contains("old state"));
-    let refused = lab.try_swarm(1, &["service", "scale", "--detach", "db=0"]);
-    assert!(!refused.ok && refused.err.contains("out of date"), "{}", refused.err);
-    // Without acknowledged heartbeats, `later` would be stopped in this time.
-    std::thread::sleep(std::time::Duration::from_secs(22));
-    assert_eq!(containers(), before);
-    assert!(crate::load::answers(3, 8080));
-
-    swarm("recover --force");
-    lab.until("the nodes follow", || containers().iter().all(Vec::is_empty));
-    lab.until("the old copy is not used", || {
-        swarm("service ps --no-trunc db").contains("newer data on host-3")
-    });
-    assert!(!status(&lab).contains("the data of host-1 is out of date"));
-    lab.until("it is audited", || swarm("audit").contains("old state"));
-}
-
-#[test]
 fn worker_that_boots_with_another_address_is_no_clone() {
     let lab = Lab::cluster(2, 1);
     lab.web(1, "web", 1, &[&on(2), "--publish=8080:80", "--restart-delay=0s"]);
@@ -105,4 +61,52 @@ fn worker_that_boots_with_another_address_is_no_clone() {
     lab.until("both serve", || {
         lab.ready() == 2 && [1, 102].iter().all(|it| crate::load::answers(*it, 8080))
     });
+}
+
+mod full {
+    use super::*;
+
+    #[test]
+    fn only_manager_that_is_put_back_to_a_snapshot_stops_nothing_until_that_is_accepted() {
+        let lab = Lab::cluster(3, 1);
+        let swarm = |line: &str| lab.swarm(1, &line.split(' ').collect::<Vec<_>>());
+        let (state, snapshot) = (disk(1).join("swarm"), disk(1).join("snapshot"));
+        let restart = |meanwhile: &dyn Fn()| {
+            lab.act(&["kill", "1", "daemon"]);
+            meanwhile();
+            lab.act(&["start", "1", "daemon"]);
+            lab.until("it leads", || lab.try_swarm(1, &["service", "ls"]).ok);
+        };
+        let no_grace = "--stop-grace-period=0s";
+        lab.web(1, "db", 1, &[&on(2), no_grace, "--once", "--mount=src=data,dst=/data"]);
+        swarm("service update --constraint-rm node.hostname==host-2 db");
+        restart(&|| copy(&state, &snapshot));
+        lab.web(1, "later", 1, &[&on(2), no_grace, "--once", "--publish=8080:80"]);
+        lab.web(1, "local", 1, &[&on(1), no_grace]);
+        swarm("volume move data host-3");
+        lab.until("the database has moved", || lab.writers(3, "db") == 1);
+        let containers = || ["db", "later", "local"].map(|it| lab.all_containers(&[1, 2, 3], it));
+        let before = containers();
+
+        // The manager reaches a higher term than the workers have seen before they connect.
+        lab.act(&["isolate", "1"]);
+        restart(&|| copy(&snapshot, &state));
+        restart(&|| lab.act(&["heal"]));
+        status_names(&lab, &["the data of host-1 is out of date", "swarm recover --force"]);
+        assert!(swarm("recover").contains("old state"));
+        let refused = lab.try_swarm(1, &["service", "scale", "--detach", "db=0"]);
+        assert!(!refused.ok && refused.err.contains("out of date"), "{}", refused.err);
+        // Without acknowledged heartbeats, `later` would be stopped in this time.
+        std::thread::sleep(std::time::Duration::from_secs(22));
+        assert_eq!(containers(), before);
+        assert!(crate::load::answers(3, 8080));
+
+        swarm("recover --force");
+        lab.until("the nodes follow", || containers().iter().all(Vec::is_empty));
+        lab.until("the old copy is not used", || {
+            swarm("service ps --no-trunc db").contains("newer data on host-3")
+        });
+        assert!(!status(&lab).contains("the data of host-1 is out of date"));
+        lab.until("it is audited", || swarm("audit").contains("old state"));
+    }
 }
