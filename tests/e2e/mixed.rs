@@ -57,6 +57,10 @@ impl Upgrade {
 
     fn downgrade_host(&mut self, host: usize) {
         self.lab.replace_daemon(host, &self.previous, NONE);
+        let pid = format!("pid={},", self.lab.exec(host, &["cat", "/run/lab-swarm.pid"]).out);
+        self.lab.until("the earlier release has the DNS port", || {
+            self.lab.exec(host, &["ss", "-lunp", "sport = 10053"]).out.contains(&pid)
+        });
         self.check_cluster_works();
     }
 
