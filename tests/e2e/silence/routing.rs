@@ -22,9 +22,9 @@ fn traffic_goes_only_to_tasks_that_the_sender_reaches() {
         "--label",
         "swarm.probe.readiness=http://:80/index.html",
         "--label",
-        "swarm.probe.readiness.interval=500ms",
+        "swarm.probe.readiness.interval=1s",
     ];
-    lab.web(1, "web", 3, &[&SITE_FLAGS[..], &probe].concat());
+    lab.web(1, "web", 3, &[&SITE_FLAGS[..], &probe, &["--no-resolve-image"]].concat());
     wait_until_served(&lab, 3);
     assert!(lab.exec(3, &["sysctl", "net.ipv4.icmp_echo_ignore_all=1"]).ok);
 
