@@ -8,6 +8,7 @@ mod fixture;
 mod format_5;
 mod format_6;
 mod format_7;
+mod format_8;
 mod samples;
 
 use std::collections::BTreeMap;
