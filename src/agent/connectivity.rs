@@ -1,7 +1,7 @@
 //! Checks that clients can reach services, without waiting for a client to fail.
 //!
-//! `backends`: this node's tasks listen on the ports of their routes · `prober`: other nodes and tasks respond through the overlay
-//! network · `peers`: single probes of nodes · `silent_nodes`: reports on the nodes that the managers do not hear ·
+//! `backends`: this node's tasks listen on the ports of their routes · `prober`: other nodes and tasks respond through the
+//! overlay network · `peers`: single probes of nodes · `silent_nodes`: reports on the nodes that the managers do not hear ·
 //! `tunnel_port`: other nodes reach the WireGuard port, before all networks are encrypted.
 
 mod backends;

@@ -186,13 +186,6 @@ impl ReachedSilentNodes {
 }
 
 impl State {
-    /// Whether a node is silent and not drained, and another node reaches it through the overlay network. This reads all nodes:
-    /// the planner asks `PlanningPass::reached_silent_nodes` instead, which also includes the changes of its pass.
-    #[must_use]
-    pub fn is_reached_by_peers(&self, node: NodeId) -> bool {
-        self.reached_silent_nodes().contains(node)
-    }
-
     /// Says why an update or a drain waits for a silent node, as the rest of a sentence about it.
     #[must_use]
     pub fn silent_node_wait_message(&self, node: NodeId) -> String {
@@ -203,6 +196,7 @@ impl State {
         )
     }
 
+    /// This reads all nodes. The planner asks its pass instead, which caches the result and includes its own changes.
     #[must_use]
     pub fn reached_silent_nodes(&self) -> ReachedSilentNodes {
         ReachedSilentNodes::new(self, self.nodes.values(), |id| self.nodes.get(&id))
