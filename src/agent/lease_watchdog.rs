@@ -1,5 +1,5 @@
-//! `swarm lease-watchdog`: the process that holds, grants and enforces the leases of at-most-once tasks, with or without its daemon
-//! (docs/contributing/decisions.md#at-most-once).
+//! `swarm lease-watchdog`: the process that holds, grants and enforces the leases of at-most-once tasks, with or without its
+//! daemon (docs/contributing/decisions.md#at-most-once).
 //!
 //! ```text
 //!   daemon ── configuration, with the leader's last acknowledgement ──▶ watchdog ◀── renewals ──▶ standby node's watchdog

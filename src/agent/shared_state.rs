@@ -5,6 +5,7 @@
 //! module makes no decisions.
 
 mod leases;
+mod networks;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
@@ -13,21 +14,20 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use swarm_domain::cluster_image::prefetch::ImagePrefetches;
 use swarm_domain::cluster_volume::csi::{CsiPluginInfo, CsiService, MountedClusterVolumes};
 use swarm_domain::collections::CollectMap as _;
-use swarm_domain::network::tunnel::TunnelEndpoint;
 use swarm_domain::node::connectivity::{ConnectivityFailures, ProxyStatus};
 use swarm_domain::node::usage::{DirectoryDiskSpace, ProxyTraffic, Usage};
-use swarm_domain::node::{Description, LocalImages, ReportedAlarm, Role, TakenPorts};
+use swarm_domain::node::{Description, LocalImages, ReportedAlarm, Role};
 use swarm_domain::task::ContainerStatus;
 use swarm_domain::volume::image_volume::ImageVolumes;
 use swarm_domain::volume::{BackupState, ReportedVolume};
-use swarm_domain::{AssignmentSet, NetworkId, NodeId, Position, TaskId, TaskState, TaskStatus};
+use swarm_domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStatus};
 use swarm_env::{AsyncTaskScope, Instant};
-use swarm_runtime::DesiredBridgeNetwork;
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
 pub(super) use self::leases::{
     CommittedSuspension, DaemonStopProgress, LeaderContact, LeaseState, VolumeLeases,
 };
+pub(super) use self::networks::{NetworkStatus, UnusableNetwork};
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
 use super::journal_writer::{PendingJournalEntry, write_journal};
 use super::routing::{ProbeResults, Routing};
@@ -37,51 +37,6 @@ use super::volume::pause::ContainerPauses;
 
 /// Capacity of the queue of journal entries; writers wait while the queue is full.
 const JOURNAL_QUEUE_CAPACITY: usize = 1024;
-
-/// State of the cluster's networks on this node.
-#[derive(Clone, Debug, Default, PartialEq)]
-pub(super) struct NetworkStatus {
-    /// Networks that tasks may join.
-    pub(super) ready: BTreeMap<NetworkId, DesiredBridgeNetwork>,
-    /// Networks that the engine refuses to create.
-    pub(super) unusable: BTreeMap<NetworkId, UnusableNetwork>,
-    /// Why the node's network does not work, as text for users; empty if the network works.
-    pub(super) problem: String,
-    /// Published ports that are not open on this node, since other programs listen on them.
-    pub(super) taken: TakenPorts,
-    /// A message that says which firewall drops client traffic to published ports on this node; empty if none does.
-    pub(super) shut: String,
-    /// The addresses of the node's interfaces, without those of containers' networks.
-    pub(super) addresses: BTreeSet<IpAddr>,
-    /// This node's tunnel endpoint for encrypted overlay networks; it may be `None` while the node's networking is not
-    /// ready.
-    pub(super) tunnel: Option<TunnelEndpoint>,
-    /// Raft log position of the assignments that were last applied to the kernel's network configuration.
-    pub(super) applied: Position,
-}
-
-/// A network that this node cannot use.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct UnusableNetwork {
-    pub(super) name: String,
-    /// The engine's refusal, with the next step.
-    pub(super) reason: String,
-}
-
-impl UnusableNetwork {
-    /// Returns the reasons by the networks' names.
-    pub(super) fn reasons(all: &BTreeMap<NetworkId, Self>) -> BTreeMap<String, String> {
-        all.values().map(|it| (it.name.clone(), it.reason.clone())).collect_map()
-    }
-}
-
-impl NetworkStatus {
-    /// Why a network is not ready, as text for users; empty if nothing is wrong.
-    pub(super) fn not_ready_reason(&self) -> &str {
-        let tunnel = self.tunnel.as_ref().map_or("", |tunnel| &tunnel.problem);
-        if self.problem.is_empty() { tunnel } else { &self.problem }
-    }
-}
 
 /// What a node reports about its CSI plugins and cluster volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -238,10 +193,8 @@ impl SharedState {
         let (entries, receiver) = mpsc::channel(JOURNAL_QUEUE_CAPACITY);
         let (writer, journal_error) = (scope.clone(), watch::Sender::default());
         let failed = journal_error.clone();
-        scope.spawn(
-            "journal",
-            async move { write_journal(journal, receiver, failed, &writer).await },
-        );
+        let writes = async move { write_journal(journal, receiver, failed, &writer).await };
+        scope.spawn("journal", writes);
         let shared = Arc::new(Self {
             assignments: watch::Sender::default(),
             routes: watch::Sender::default(),

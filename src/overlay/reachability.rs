@@ -1,8 +1,8 @@
 //! Probes gateways and tasks through the overlay network, and lists the addresses that this node connects to.
 //!
 //! A probe is an ICMP request. It takes the same path as the traffic of tasks, no network policy applies to it, and the kernel
-//! responds without any process or queue. A node drops the probes for those of its tasks that are not ready (`rules::base`), which
-//! tells the senders so without a manager.
+//! responds without any process or queue. A node drops the probes for those of its tasks that are not ready (`rules::base`),
+//! which tells the senders so without a manager.
 
 use std::collections::BTreeSet;
 use std::io;

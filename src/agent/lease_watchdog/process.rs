@@ -1,7 +1,8 @@
 //! The watchdog as a process, and the daemon's connection to it: lines of JSON on a Unix socket.
 //!
 //! The process has its own process group, and systemd's `KillMode=process` spares it. A restarted daemon keeps it, unless the
-//! program has changed. A file lock ensures that there is only one. On `SIGUSR1`, it lifts its deadlines and exits, for a downgrade.
+//! program has changed. A file lock ensures that there is only one. On `SIGUSR1`, it lifts its deadlines and exits, for a
+//! downgrade.
 
 use std::ffi::OsStr;
 use std::io;

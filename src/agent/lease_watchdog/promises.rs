@@ -10,7 +10,8 @@ use swarm_env::Instant;
 
 use super::config::{GrantedLease, SourceStatus};
 
-/// How long a source waits after this node has retracted the report that its lease has expired: the leader may be failing over right now.
+/// How long a source waits after this node has retracted the report that its lease has expired: the leader may be failing over
+/// right now.
 const RETRACTION_DELAY: Duration = Duration::from_secs(2);
 /// How long a source's release of its lease counts.
 const RELEASE_VALIDITY: Duration = Duration::from_secs(5);

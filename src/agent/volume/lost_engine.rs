@@ -1,4 +1,5 @@
-//! Lets a volume be sent to its standby node while the engine does not respond, so that a failover for that reason loses no write.
+//! Lets a volume be sent to its standby node while the engine does not respond, so that a failover for that reason loses no
+//! write.
 
 use std::collections::BTreeMap;
 use std::sync::{Mutex, PoisonError};

@@ -1,7 +1,7 @@
 //! Prepares the leases for a stop of the daemon, or of the whole host.
 //!
-//! Before its host shuts down, a node stops the writers of its volumes with failover and reports that. The leader then updates the
-//! standby copies once more, so that no write is lost, and fails over as soon as the node is gone.
+//! Before its host shuts down, a node stops the writers of its volumes with failover and reports that. The leader then updates
+//! the standby copies once more, so that no write is lost, and fails over as soon as the node is gone.
 
 use std::time::Duration;
 
@@ -15,8 +15,10 @@ use crate::shared_state::{ClusterLeaveProgress, DaemonStopProgress};
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long the agent may take to find a manager on another node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long the managers get to record that the daemon stops.
-const SUSPENSION_TIMEOUT: Duration = Duration::from_secs(3);
+/// How long the managers get to record that the daemon stops, if a task depends on it. This allows for an election.
+const SUSPENSION_TIMEOUT: Duration = Duration::from_secs(15);
+/// The same if no task does.
+const NOTICE_TIMEOUT: Duration = Duration::from_secs(3);
 
 impl AgentHandle {
     /// Prepares the at-most-once tasks to go on running without the daemon.
@@ -25,9 +27,11 @@ impl AgentHandle {
         self.shared.daemon_stop.send_replace(DaemonStopProgress::Requested);
         let prepared =
             async { drop(progress.wait_for(|it| *it == DaemonStopProgress::Prepared).await) };
-        let is_late = self.deps.env.clock.timeout(SUSPENSION_TIMEOUT, prepared).await.is_err();
         let config = self.lease_config(&self.shared.assignments.borrow(), &[].into());
-        if is_late && config.depends_on_leader() {
+        let is_vital =
+            config.depends_on_leader() && !self.shared.volume_leases.borrow().is_suspended;
+        let timeout = if is_vital { SUSPENSION_TIMEOUT } else { NOTICE_TIMEOUT };
+        if self.deps.env.clock.timeout(timeout, prepared).await.is_err() && is_vital {
             tracing::warn!(
                 "no leader has recorded this stop: at-most-once tasks without a local volume will be fenced"
             );

@@ -169,7 +169,8 @@ impl Format {
     pub const DELETED_VOLUMES: Self = Self(7);
     /// A degraded node names the kind of its fault.
     pub const DEGRADATION_KINDS: Self = Self(8);
-    /// Nodes report whether they reach the nodes that the managers do not hear, and reply to task addresses that they do not know.
+    /// Nodes report whether they reach the nodes that the managers do not hear, and reply to task addresses that they do not
+    /// know.
     pub const SILENT_NODE_PROBES: Self = Self(8);
     /// A node reports whether a watchdog enforces its leases, and whether it has suspended fencing.
     pub const LEASE_WATCHDOG: Self = Self(8);

@@ -11,7 +11,7 @@ use swarm_state::Object;
 
 use super::{format_4_claim, samples};
 
-fn assert_encoding_ends_with(object: Object, end: &[u8]) {
+pub(super) fn assert_encoding_ends_with(object: Object, end: &[u8]) {
     let bytes = encode_object(&object);
     assert!(bytes.ends_with(end), "{bytes:02x?}");
     assert_eq!(decode_object(&bytes), Ok(object));

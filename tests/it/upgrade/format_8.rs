@@ -1,7 +1,13 @@
 //! The fields that format 8 adds.
 
+use std::sync::Arc;
+use swarm_domain::Timestamp;
+use swarm_domain::VolumeClaim;
 use swarm_domain::node::Description;
 use swarm_domain::node::degradation::DegradationKind;
+use swarm_domain::volume::claim::StandbyCopy;
+use swarm_domain::volume::lease::VolumeLeaseReport;
+use swarm_state::Object;
 
 #[test]
 fn a_degraded_node_stores_the_kind_of_its_fault() {
@@ -15,4 +21,21 @@ fn a_degraded_node_stores_the_kind_of_its_fault() {
     assert!(stored(Some(DegradationKind::Shortage)).contains(r#""DegradedKind":"shortage""#));
     assert!(stored(Some(DegradationKind::NoEngine)).contains(r#""DegradedKind":"no-engine""#));
     assert!(stored(Some(DegradationKind::Unusable)).contains(r#""DegradedKind":"unusable""#));
+}
+
+#[test]
+fn a_standby_copy_stores_its_withdrawal() {
+    let standby = Some(StandbyCopy { is_withdrawn: true, ..StandbyCopy::default() });
+    let object = Object::Claim(Arc::new(VolumeClaim { standby, ..super::format_4_claim() }));
+    super::format_7::assert_encoding_ends_with(object, &[0x50, 1]);
+}
+
+#[test]
+fn a_lease_report_stores_its_watchdog_and_its_suspension() {
+    let stored = |it| serde_json::to_string(&it).unwrap();
+    let report = VolumeLeaseReport { has_watchdog: true, ..VolumeLeaseReport::default() };
+    assert_eq!(stored(VolumeLeaseReport::default()), "{}");
+    assert_eq!(stored(report.clone()), r#"{"HasWatchdog":true}"#);
+    let suspended = VolumeLeaseReport { suspended_at: Some(Timestamp(9)), ..report };
+    assert_eq!(serde_json::from_str(&stored(suspended.clone())).ok(), Some(suspended));
 }
