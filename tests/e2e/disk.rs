@@ -134,7 +134,6 @@ fn crashed_tasks_are_restarted_although_every_daemon_is_short_of_space() {
     let lab = Lab::hosts(2);
     (1..=2).for_each(|host| shrink_disk(&lab, host));
     lab.form(1);
-    lab.join(2, "worker");
     lab.until("all nodes ready", || lab.ready() == 2);
     let (soon, on_worker) = ("--restart-delay=0s", "--constraint=node.role==worker");
     lab.web(1, "web", 2, &[soon]);
