@@ -366,10 +366,10 @@ NFT
 
 # Filters in the host itself, because the switch can neither reject a packet nor see a port within the overlay.
 firewall() { # K drop|reject host|port value
-    local peers=10.99.0.${4/any/1-10.99.0.$LAPTOP} matches match
+    local peers=10.99.0.${4/any/1-10.99.0.$LAPTOP} matches match rules
     case $2:$3 in
-    drop:host | reject:host) matches=("in ip saddr $peers" "out ip daddr $peers") ;;
-    drop:port | reject:port) matches=({in,out}" meta l4proto { tcp, udp } th "{sport,dport}" $4") ;;
+    drop:host | reject:host) matches=({"in ip saddr","out ip daddr"}" $peers"{" meta l4proto tcp",}) ;;
+    drop:port | reject:port) matches=({in,out}" "{tcp,udp}" "{sport,dport}" $4") ;;
     *) fail "unknown rule '$2 $3': expected drop or reject, and then host or port" ;;
     esac
     {
@@ -379,9 +379,12 @@ firewall() { # K drop|reject host|port value
         }"
         for match in "${matches[@]}"; do
             # The rejections themselves must pass.
-            [ "$2" = drop ] || printf "add rule inet $FAULT_TABLE %s\n" "${match%% *} icmp type destination-unreachable accept" \
-                "$match tcp flags rst accept" "$match meta l4proto tcp reject with tcp reset"
-            echo "add rule inet $FAULT_TABLE $match $2"
+            case $2:$match in
+            drop:*) rules=("$match drop") ;;
+            *tcp*) rules=("$match tcp flags rst accept" "$match reject with tcp reset") ;;
+            *) rules=("${match%% *} icmp type destination-unreachable accept" "$match reject") ;;
+            esac
+            printf '%s\n' "${rules[@]/#/add rule inet $FAULT_TABLE }"
         done
     } | ip netns exec "$(name "$1")" nft -f -
     touch "$LAB_STATE/$(name "$1")/firewall-$FAULT_TABLE"
