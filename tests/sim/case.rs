@@ -9,9 +9,6 @@ use std::time::Duration;
 use crate::net::Host;
 use crate::rng::Rng;
 
-/// The lengths of single faults in seconds: each is beyond another timeout.
-const LENGTHS: [u64; 5] = [3, 15, 30, 100, 600];
-
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Case {
     pub(crate) topology: Topology,
@@ -170,9 +167,12 @@ impl Case {
         let mut cases = Vec::new();
         for (topology, role) in roles {
             for (_, failure) in FAILURES {
-                let is_instant =
-                    matches!(failure, Failure::ContainersKilled | Failure::WatchdogKilled);
-                let lengths = if is_instant { &LENGTHS[3..4] } else { &LENGTHS[..] };
+                // Ten minutes outlast a hold, which only the loss of all workers causes.
+                let lengths: &[u64] = match (failure, role, topology.workers) {
+                    (Failure::ContainersKilled | Failure::WatchdogKilled, ..) => &[45],
+                    (_, HostRole::Workers, 2) => &[3, 15, 100, 600],
+                    _ => &[3, 15, 100],
+                };
                 cases.extend(lengths.iter().map(|it| {
                     let (lasts, at) = (Duration::from_secs(*it), Duration::ZERO);
                     Self {

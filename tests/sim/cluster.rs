@@ -264,9 +264,9 @@ impl World {
             let millis = self.now.as_millis();
             if millis.is_multiple_of(50) {
                 self.servers.iter().for_each(|server| server.watchdog.step(self.now));
+                self.restart();
             }
             if millis.is_multiple_of(self.pace.check_millis.into()) {
-                self.restart();
                 self.follow_roles();
                 self.check_rules();
             }
@@ -275,7 +275,7 @@ impl World {
                     .iter()
                     .for_each(|server| server.engine.check_health(self.pace.health_permille));
             }
-            if millis.is_multiple_of(2_000) {
+            if millis.is_multiple_of(40 * u128::from(self.pace.check_millis)) {
                 for (host, manager) in self.managers() {
                     let view = manager.raft.store().view();
                     self.oracle.lock().unwrap().state(host, &view);

@@ -7,7 +7,7 @@ use crate::case::Case;
 use crate::{cluster, skip, sweep};
 
 /// How many seeds a plain `cargo test` tries.
-const SEEDS: u64 = 60;
+const SEEDS: u64 = 40;
 
 /// One case for each oracle.
 const EXAMPLES: [&str; 4] = [

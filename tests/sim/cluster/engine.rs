@@ -2,6 +2,7 @@
 //! hang, fail, or succeed while their response is lost.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
@@ -265,6 +266,11 @@ impl Runtime for Client {
             let answer = self.begin_call().await?;
             lost(answer, self.engine.model.volumes().await)
         })
+    }
+
+    /// A volume has no files, and so no marker of a copy.
+    fn volume_dir<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<PathBuf>, Error>> {
+        Box::pin(async move { Ok(self.volume(name).await?.map(|_| "/nonexistent".into())) })
     }
 
     fn volume<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<Option<Labels>, Error>> {

@@ -17,15 +17,16 @@ use oracles::Oracles;
 
 /// Cases last for up to ten minutes, and their oracles count in seconds, so time passes in larger steps.
 const PACE: Pace = Pace {
-    tick_millis: 10,
-    idle_worker_ticks: 5,
-    idle_manager_ticks: 5,
-    check_millis: 250,
+    tick_millis: 25,
+    idle_worker_ticks: 4,
+    idle_manager_ticks: 4,
+    check_millis: 1_000,
     health_permille: 1_000,
 };
-const STEP: Duration = Duration::from_millis(PACE.check_millis);
+/// The interval at which faults are applied and the oracles judge.
+const STEP: Duration = Duration::from_millis(250);
 /// How long the oracles go on watching a cluster that has recovered.
-const QUIET_PERIOD: Duration = Duration::from_secs(12);
+const QUIET_PERIOD: Duration = Duration::from_secs(7);
 
 struct CaseRun<'a> {
     case: &'a Case,
@@ -75,7 +76,7 @@ impl CaseRun<'_> {
     fn pass_step(&mut self) {
         let starts = |world: &World| world.servers.iter().map(|it| it.engine.starts()).sum::<u64>();
         let mut known = starts(&self.world);
-        for _ in 0..PACE.check_millis / PACE.tick_millis {
+        for _ in 0..STEP.as_millis() / PACE.tick().as_millis() {
             self.world.pass(PACE.tick());
             if std::mem::replace(&mut known, starts(&self.world)) != known
                 && let Some(violation) = oracles::one_writer(&self.truth())

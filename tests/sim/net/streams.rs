@@ -1,7 +1,7 @@
 //! The connections of sessions: messages arrive complete and in order, or the connection breaks. A
 //! lost message is sent again, as TCP does, until one end gives up.
 
-use swarm_transport::LinkError;
+use swarm_transport::{LinkError, PING_INTERVAL};
 use swarm_wire::node::{AgentMessage, ManagerMessage};
 
 use super::*;
@@ -90,7 +90,7 @@ impl Net {
         if let Some(mut gone) = inner.conns.remove(&conn) {
             let (_, other) = gone.endpoints(by.other());
             gone.queue(by).clear();
-            inner.notify_broken(other, conn, by.other());
+            inner.notify_broken(other, conn, by.other(), Duration::ZERO);
         }
     }
 
@@ -140,12 +140,13 @@ impl Inner {
         if endpoints.is_cut || self.machine(to) == HostState::Silent || fate < endpoints.lost {
             self.lost += 1;
             if now.saturating_sub(since) > KEEP_ALIVE {
-                return self.break_off(conn);
+                // The agent gives up first, and the manager does not hear of that.
+                return self.break_off(conn, PING_INTERVAL);
             }
             return self.wake(to, now + RETRANSMIT_DELAY, conn, end);
         }
         if fate < endpoints.lost + endpoints.broken {
-            return self.break_off(conn);
+            return self.break_off(conn, Duration::ZERO);
         }
         let Some(open) = self.conns.get_mut(&conn) else { return };
         let queue = open.queue(end);
@@ -168,16 +169,16 @@ impl Inner {
     }
 
     /// Breaks a connection and notifies both ends.
-    fn break_off(&mut self, conn: u64) {
+    fn break_off(&mut self, conn: u64, manager_delay: Duration) {
         if let Some(gone) = self.conns.remove(&conn) {
-            self.notify_broken(gone.agent, conn, End::Agent);
-            self.notify_broken(gone.manager, conn, End::Manager);
+            self.notify_broken(gone.agent, conn, End::Agent, Duration::ZERO);
+            self.notify_broken(gone.manager, conn, End::Manager, manager_delay);
         }
     }
 
-    fn notify_broken(&mut self, host: Host, conn: u64, end: End) {
+    fn notify_broken(&mut self, host: Host, conn: u64, end: End, delay: Duration) {
         self.sequence += 1;
-        let key = (host, self.now + Duration::from_millis(1), self.sequence);
+        let key = (host, self.now + delay + Duration::from_millis(1), self.sequence);
         let message = Message::Packet { conn, end, packet: Packet::Broken };
         self.on_their_way.insert(key, (host, message));
     }

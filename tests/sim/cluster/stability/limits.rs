@@ -16,11 +16,14 @@ macro_rules! limits {
 limits! {
     NO_NEWS_WITHOUT_LEADER: "A node that reaches no manager does not learn of tasks",
     ROUTES_NEED_DAEMON: "A node whose own daemon hangs or has exited keeps sending traffic to the tasks that it chose last",
-    UNKNOWN_DEPENDENCY: "The cluster does not know which services call each other",
+    UNKNOWN_DEPENDENCY: "even if a broken link between two nodes keeps it from its database",
     FENCING: "it is stopped after 20 s",
-    STOPPED_DAEMON: "so no successor starts",
+    STOPPED_DAEMON: "no successor starts until the node is back or removed",
     STOP_FIRST: "An update that stops each task before it starts the new one (the default)",
     WRITER_WAITS_FOR_ENGINE: "a `swarm.once` task that the engine was already asked to start, since it may be running",
+    REPLACED: "each keeps its traffic until a replacement serves",
+    UNNOTICED_FAULT: "An update, a drain or a scale-down takes no account of a fault before the node is `Down` or degraded",
+    DRAIN: "A drain stops a task even if no other node can start its successor",
     HOLD: "So the managers wait before they replace these tasks",
 }
 

@@ -23,6 +23,8 @@ const ROUTING_BOUND: Duration = Duration::from_secs(5);
 const START_BOUND: Duration = Duration::from_secs(20);
 /// How long a service may be without any replica, while a host could start one.
 const OUTAGE_BOUND: Duration = Duration::from_secs(60);
+/// The time without a leader from which a writer may be fenced: 20 s, less what an election and a new session take.
+const FENCING_BOUND: Duration = Duration::from_secs(16);
 /// The longest hold, and the time to replace the tasks of all hosts after it.
 const HOLD_BOUND: Duration = Duration::from_secs(360);
 
@@ -32,8 +34,10 @@ pub(super) struct Oracles {
     before: Option<Truth>,
     /// When each service's replicas last changed.
     changed_at: BTreeMap<Workload, Duration>,
-    /// When each host last lacked a leader.
-    unleased_at: BTreeMap<Host, Duration>,
+    /// When each host last had a leader, or needed none for its writer.
+    leased_at: BTreeMap<Host, Duration>,
+    /// The replicas that a limit permits the cluster to stop using.
+    given_up: BTreeSet<TaskId>,
     /// The replicas that have ended on hosts which have been unable to notice or report that.
     unreported: Vec<Replica>,
     /// Since when some requests of a host to a service fail.
@@ -73,8 +77,24 @@ impl Oracles {
             }
         }
         for (host, it) in truth.hosts.iter().enumerate() {
-            if it.condition <= HostCondition::NoLeader {
-                self.unleased_at.insert(host, truth.now);
+            let leased_at = self.leased_at.entry(host).or_default();
+            let is_only_manager = host == 0 && truth.topology.managers == 1;
+            let had_leader = truth.now > truth.faults_changed_at + STEP
+                || (0..truth.topology.managers).any(|it| !truth.is_silent(it));
+            let is_suspended = it.is_stopped && had_leader && *leased_at + STEP >= truth.now;
+            if !truth.is_silent(host) || is_only_manager || is_suspended {
+                *leased_at = truth.now;
+            }
+        }
+        for replica in &truth.replicas {
+            let is_fenced = replica.service == Workload::Writer
+                && truth.now > self.leased_at[&replica.host] + FENCING_BOUND;
+            let is_just_retired =
+                replica.is_retired && before.replica(replica.task).is_some_and(|it| !it.is_retired);
+            if Limit::FENCING.applies_if(is_fenced)
+                || is_just_retired && may_give_up(truth, replica)
+            {
+                self.given_up.insert(replica.task);
             }
         }
         self.unreported
@@ -113,7 +133,12 @@ impl Oracles {
         let is_usable = |it: &Replica| {
             let is_unknown = sender.condition <= HostCondition::NoLeader
                 && !self.used.contains(&(host, it.task));
+            let is_replaced = it.host != host
+                && truth.is_silent(it.host)
+                && truth.of(service).count() > truth.wanted(service);
             truth.reaches(host, it)
+                && !self.given_up.contains(&it.task)
+                && !Limit::REPLACED.applies_if(is_replaced)
                 && truth.works(it)
                 && !Limit::NO_NEWS_WITHOUT_LEADER.applies_if(is_unknown)
         };
@@ -138,13 +163,9 @@ impl Oracles {
             before.works(it) && truth.replica(it.task).is_none_or(|it| !it.is_active)
         };
         for replica in before.replicas.iter().filter(is_gone) {
-            let is_unleased = self
-                .unleased_at
-                .get(&replica.host)
-                .is_some_and(|at| truth.now < *at + ROUTING_BOUND);
-            let is_fenced =
-                Limit::FENCING.applies_if(replica.service == Workload::Writer && is_unleased);
-            if !is_fenced && !truth.struck.contains(&replica.host) {
+            let is_excused = self.given_up.contains(&replica.task)
+                || !replica.is_retired && may_give_up(truth, replica);
+            if !is_excused && !truth.struck.contains(&replica.host) {
                 self.stops.push(Stop {
                     replica: *replica,
                     at: truth.now,
@@ -152,6 +173,12 @@ impl Oracles {
                 });
             }
         }
+        let has_broken_link = !truth.is_silent(truth.topology.database)
+            && truth.of(Workload::App).any(|it| it.is_ready && !truth.could_work(it));
+        self.stops.retain(|it| {
+            !Limit::UNKNOWN_DEPENDENCY
+                .applies_if(it.replica.service == Workload::App && has_broken_link)
+        });
         self.stops.retain(|it| {
             truth.working(it.replica.service)
                 < it.working_before.min(truth.wanted(it.replica.service))
@@ -197,7 +224,7 @@ impl Oracles {
             return None;
         }
         let unreported = || self.unreported.iter().filter(|it| it.service == service);
-        let lacks_engine = truth.hosts.iter().any(|it| it.condition == HostCondition::NoEngine);
+        let lacks_engine = truth.lacks_an_engine();
         let is_suspended = service.is_once()
             && truth.of(service).chain(unreported()).any(|it| truth.hosts[it.host].is_stopped);
         if Limit::WRITER_WAITS_FOR_ENGINE.applies_if(service.is_once() && lacks_engine)
@@ -233,19 +260,38 @@ fn backend_failure(truth: &Truth, host: Host, task: TaskId) -> Option<&'static s
     (!truth.works(replica) && !is_excused).then_some("has no route to the database")
 }
 
+/// Whether a user's operation may stop a replica now, whatever becomes of its successor.
+fn may_give_up(truth: &Truth, replica: &Replica) -> bool {
+    let is_unaware =
+        truth.hosts.iter().any(|it| it.condition != HostCondition::Able && !it.is_fault_known);
+    let must_wait = replica.service == Workload::App && truth.is_silent(truth.topology.database);
+    Limit::UNNOTICED_FAULT.applies_if(is_unaware && is_operated_on(truth, replica))
+        || Limit::DRAIN.applies_if(truth.hosts[replica.host].is_drained && !must_wait)
+}
+
+fn is_operated_on(truth: &Truth, replica: &Replica) -> bool {
+    truth.operation.is_some_and(|operation| match operation {
+        Operation::Update | Operation::UpdateStartFirst => {
+            matches!(replica.service, Workload::App | Workload::Writer)
+        }
+        Operation::Drain => truth.hosts[replica.host].is_drained,
+        Operation::ScaleDown => replica.service == Workload::App,
+        Operation::ScaleUp => false,
+    })
+}
+
 /// How long a service may lack a working replica that was stopped.
 fn permitted_gap(truth: &Truth, stop: &Stop) -> Duration {
     let service = stop.replica.service;
-    let stops_first = match truth.operation {
-        Some(Operation::Update) => matches!(service, Workload::App | Workload::Writer),
-        Some(Operation::UpdateStartFirst) => service == Workload::Writer,
-        Some(Operation::Drain) => truth.hosts[stop.replica.host].is_drained,
-        Some(Operation::ScaleUp | Operation::ScaleDown) | None => false,
-    };
+    let stops_first = is_operated_on(truth, &stop.replica)
+        && (service.is_once()
+            || matches!(truth.operation, Some(Operation::Update | Operation::Drain)));
     let was_last_of_several = stop.working_before == 1 && truth.wanted(service) > 1;
     let is_unaware =
         truth.operation.is_some() && stop.at <= truth.faults_changed_at + ROUTING_BOUND;
-    if is_unaware || Limit::STOP_FIRST.applies_if(stops_first && !was_last_of_several) {
+    if Limit::UNNOTICED_FAULT.applies_if(is_unaware)
+        || Limit::STOP_FIRST.applies_if(stops_first && !was_last_of_several)
+    {
         START_BOUND
     } else {
         Duration::ZERO

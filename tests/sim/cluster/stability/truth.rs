@@ -1,10 +1,10 @@
 //! What is true of a cluster at one moment, whatever its managers believe: which containers run, which packets pass, and where
-//! each kernel sends a request. Only the user's wishes are read from the managers' state.
+//! each kernel sends a request. The managers' state supplies only the user's wishes, and the conditions of some limits.
 
 use std::fmt;
 
 use swarm_domain::TaskId;
-use swarm_domain::node::Availability;
+use swarm_domain::node::{Availability, Reachability};
 use swarm_runtime::{ContainerHealth, ContainerPhase};
 
 use super::workload::Workload;
@@ -33,6 +33,8 @@ pub(super) struct HostTruth {
     pub(super) is_drained: bool,
     /// Whether the daemon was stopped cleanly, and is not back.
     pub(super) is_stopped: bool,
+    /// Whether the managers regard the node as down or degraded.
+    pub(super) is_fault_known: bool,
     /// The hosts with which this one can exchange packets of the overlay network, itself included.
     pub(super) peers: Vec<Host>,
     pub(super) routes: Arc<KernelRoutes>,
@@ -58,6 +60,8 @@ pub(super) struct Replica {
     /// Whether its processes run, and its packets pass.
     pub(super) is_active: bool,
     pub(super) is_ready: bool,
+    /// Whether the managers have decided to stop it.
+    pub(super) is_retired: bool,
 }
 
 impl Truth {
@@ -112,6 +116,14 @@ impl Truth {
         }
     }
 
+    pub(super) fn is_silent(&self, host: Host) -> bool {
+        self.hosts[host].condition <= HostCondition::NoLeader
+    }
+
+    pub(super) fn lacks_an_engine(&self) -> bool {
+        self.hosts.iter().any(|it| it.condition == HostCondition::NoEngine)
+    }
+
     /// Whether exactly the wanted replicas run, and all of them work.
     pub(super) fn is_settled(&self) -> bool {
         // A task that has nowhere else to go may stay on a drained host.
@@ -150,6 +162,11 @@ impl CaseRun<'_> {
                     service: Workload::ALL.into_iter().find(|it| it.name() == name).unwrap(),
                     host: server.host,
                     is_active: self.is_up(server.host) && !server.watchdog.blocks(it.task),
+                    is_retired: self
+                        .view
+                        .as_ref()
+                        .and_then(|view| view.task(it.task))
+                        .is_none_or(|it| !it.is_live()),
                     is_ready: it.phase == ContainerPhase::Running(ContainerHealth::Healthy),
                 }
             }));
@@ -196,6 +213,10 @@ impl CaseRun<'_> {
         HostTruth {
             condition,
             is_drained: node.is_some_and(|it| it.spec.availability == Availability::Drain),
+            is_fault_known: node.is_some_and(|it| {
+                it.status.reachability != Reachability::Reachable
+                    || it.description.as_ref().is_some_and(|it| !it.degraded.is_empty())
+            }),
             is_stopped: self.faults.has(host, &[Failure::DaemonStopped]),
             peers: (0..self.world.servers.len()).filter(is_peer).collect(),
             routes: server.fabric.routes(),

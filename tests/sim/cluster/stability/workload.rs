@@ -108,7 +108,7 @@ impl World {
                 && world.is_in_desired_state()
         });
         // The first fault begins at any phase of the heartbeats and probes.
-        let rest = Duration::from_millis(10_000 + 50 * self.rng.below(40));
+        let rest = Duration::from_millis(4_000 + 50 * self.rng.below(40));
         self.pass(rest);
     }
 }
