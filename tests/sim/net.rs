@@ -24,7 +24,7 @@ pub(crate) use streams::{End, Packet};
 /// The time after which a connection with a silent other end is given up, as in `transport`: for
 /// the connection that carries snapshots, and for all others.
 const BULK_KEEP_ALIVE: Duration = Duration::from_secs(6);
-const KEEP_ALIVE: Duration = Duration::from_millis(1_500);
+pub(crate) const KEEP_ALIVE: Duration = Duration::from_millis(1_500);
 
 mod streams;
 

@@ -9,12 +9,13 @@ use crate::{cluster, skip, sweep};
 /// How many seeds a plain `cargo test` tries.
 const SEEDS: u64 = 40;
 
-/// One case for each oracle.
-const EXAMPLES: [&str; 4] = [
+/// One case for each oracle, and one in which fencing must be suspended.
+const EXAMPLES: [&str; 5] = [
     "1+2,daemon.hung.writer.50@0",
     "1+2,host.killed.leader.15@0",
     "1+2,control.dropping.database.30@0",
     "1+2,disk.full.workers.30@0,containers.killed.workers.3@3",
+    "1+1,daemon.stopped.writer.50@0",
 ];
 
 /// `SIM_CASES` names other cases, separated by spaces.

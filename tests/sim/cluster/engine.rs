@@ -24,6 +24,8 @@ use crate::rng::Rng;
 
 /// The interval at which a hanging call checks whether the engine responds again.
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
+/// The timeout of calls that only read, the same as in `runtime`.
+const QUERY_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// A start or stop of a container, for the rules to check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -169,6 +171,11 @@ impl Client {
         Ok(if is_lost { Delivery::IsLost } else { Delivery::Comes })
     }
 
+    async fn begin_query(&self) -> Result<Delivery, Error> {
+        let begun = self.env.clock.timeout(QUERY_TIMEOUT, self.begin_call()).await;
+        begun.map_err(|_| Error::Unreachable("the engine does not respond".to_owned()))?
+    }
+
     fn record(&self, action: ContainerAction) {
         let mut inner = self.engine.inner.lock().unwrap();
         match action {
@@ -201,7 +208,7 @@ impl Runtime for Client {
 
     fn describe(&self) -> BoxFuture<'_, Result<Description, Error>> {
         Box::pin(async move {
-            let answer = self.begin_call().await?;
+            let answer = self.begin_query().await?;
             lost(answer, self.engine.model.describe().await)
         })
     }
@@ -212,14 +219,14 @@ impl Runtime for Client {
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<TaskId>, Error>> {
         Box::pin(async move {
-            let answer = self.begin_call().await?;
+            let answer = self.begin_query().await?;
             lost(answer, self.engine.model.list().await)
         })
     }
 
     fn inspect(&self, task: TaskId) -> BoxFuture<'_, Result<Container, Error>> {
         Box::pin(async move {
-            let answer = self.begin_call().await?;
+            let answer = self.begin_query().await?;
             lost(answer, self.engine.model.inspect(task).await)
         })
     }

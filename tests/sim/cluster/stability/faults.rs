@@ -5,7 +5,7 @@ use swarm_runtime::model::EngineAvailability;
 use super::*;
 use crate::case::{CaseFault, Failure, HostRole};
 use crate::cluster::engine::EngineFaults;
-use crate::net::LinkConditions;
+use crate::net::{KEEP_ALIVE, LinkConditions};
 
 #[derive(Default)]
 pub(super) struct ActiveFaults {
@@ -30,7 +30,7 @@ impl ActiveFaults {
         self.active.iter().filter(|(_, it)| strikes(it)).map(|(host, _)| *host).collect()
     }
 
-    fn link(&self, from: Host, to: Host, hosts: usize) -> LinkConditions {
+    fn link(&self, from: Host, to: Host, hosts: usize, now: Duration) -> LinkConditions {
         let either = |failure| self.has(from, &[failure]) || self.has(to, &[failure]);
         let drops_next = |one: Host, other| {
             (one + 1) % hosts == other && self.has(one, &[Failure::LinkDropping])
@@ -41,8 +41,14 @@ impl ActiveFaults {
             || self.has(to, &[Failure::InboundDropping])
             || drops_next(from, to)
             || drops_next(to, from);
+        // Without acknowledgements, a TCP connection soon carries nothing in the open direction either.
+        let has_timed_out = self.active.iter().any(|(host, it)| {
+            matches!(it.failure, Failure::InboundDropping | Failure::OutboundDropping)
+                && [from, to].contains(host)
+                && now >= it.at + KEEP_ALIVE
+        });
         LinkConditions {
-            is_cut: drops_all || either(Failure::ControlPortDropping),
+            is_cut: drops_all || has_timed_out || either(Failure::ControlPortDropping),
             is_overlay_cut: drops_all || either(Failure::OverlayPortDropping),
             lost: if either(Failure::NetworkLossy) { 100 } else { 0 },
             broken: if either(Failure::ControlPortRejecting) { 1_000 } else { 0 },
@@ -71,6 +77,10 @@ impl CaseRun<'_> {
         for host in changed {
             self.faults.changed_at = now;
             self.configure(host);
+            self.configure_links(host);
+        }
+        for (host, _) in self.faults.active.iter().filter(|(_, it)| it.at + KEEP_ALIVE == now) {
+            self.configure_links(*host);
         }
         (0..hosts).for_each(|host| self.sustain(host));
     }
@@ -104,9 +114,9 @@ impl CaseRun<'_> {
         self.world.apis.retain(|host, _| self.world.servers[*host].manager().is_some());
     }
 
-    /// Sets the condition of a host's engine, disks and links.
+    /// Sets the condition of a host's engine and disks.
     fn configure(&self, host: Host) {
-        let (server, hosts) = (&self.world.servers[host], self.world.servers.len());
+        let server = &self.world.servers[host];
         let has = |failure| self.faults.has(host, &[failure]);
         server.engine.set_faults(|it| {
             it.hangs = has(Failure::EngineHung);
@@ -122,10 +132,16 @@ impl CaseRun<'_> {
         for disk in [&server.disk, &server.data] {
             disk.set_latency(has(Failure::DiskSlow).then_some((100, 300)));
         }
+    }
+
+    fn configure_links(&self, host: Host) {
+        let hosts = self.world.servers.len();
         for (from, to) in
             (0..hosts).filter(|it| *it != host).flat_map(|it| [(host, it), (it, host)])
         {
-            self.world.net.set_link(from, to, |it| *it = self.faults.link(from, to, hosts));
+            self.world
+                .net
+                .set_link(from, to, |it| *it = self.faults.link(from, to, hosts, self.elapsed()));
         }
     }
 

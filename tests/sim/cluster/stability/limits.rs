@@ -24,6 +24,7 @@ limits! {
     REPLACED: "each keeps its traffic until a replacement serves",
     UNNOTICED_FAULT: "An update, a drain or a scale-down takes no account of a fault before the node is `Down` or degraded",
     DRAIN: "A drain stops a task even if no other node can start its successor",
+    EVICTION_IS_FINAL: "A task that was told to stop while no node reached its host is not used again",
     HOLD: "So the managers wait before they replace these tasks",
 }
 

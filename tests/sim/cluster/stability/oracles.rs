@@ -36,13 +36,15 @@ pub(super) struct Oracles {
     changed_at: BTreeMap<Workload, Duration>,
     /// When each host last had a leader, or needed none for its writer.
     leased_at: BTreeMap<Host, Duration>,
+    /// When each host was last without a leader.
+    silent_at: BTreeMap<Host, Duration>,
     /// The replicas that a limit permits the cluster to stop using.
     given_up: BTreeSet<TaskId>,
     /// The replicas that have ended on hosts which have been unable to notice or report that.
     unreported: Vec<Replica>,
     /// Since when some requests of a host to a service fail.
     failing_since: BTreeMap<(Host, Workload), Duration>,
-    /// The replicas to which each host has ever sent requests.
+    /// The replicas to which each host has sent requests, unless it has learned of their replacement since.
     used: BTreeSet<(Host, TaskId)>,
     stops: Vec<Stop>,
     /// Since when a service lacks a replica that could run.
@@ -77,6 +79,9 @@ impl Oracles {
             }
         }
         for (host, it) in truth.hosts.iter().enumerate() {
+            if truth.is_silent(host) {
+                self.silent_at.insert(host, truth.now);
+            }
             let leased_at = self.leased_at.entry(host).or_default();
             let is_only_manager = host == 0 && truth.topology.managers == 1;
             let had_leader = truth.now > truth.faults_changed_at + STEP
@@ -106,6 +111,11 @@ impl Oracles {
         let changed_at = self.changed_at.get(&service).copied().unwrap_or_default();
         for host in 0..truth.hosts.len() {
             let backends = truth.backends(host, service);
+            for replica in
+                truth.of(service).filter(|it| truth.is_replaced(it) && !truth.is_silent(host))
+            {
+                self.used.remove(&(host, replica.task));
+            }
             self.used.extend(backends.iter().map(|it| (host, *it)));
             let Some(failure) = self.failed_request(truth, host, service, &backends) else {
                 self.failing_since.remove(&(host, service));
@@ -133,9 +143,7 @@ impl Oracles {
         let is_usable = |it: &Replica| {
             let is_unknown = sender.condition <= HostCondition::NoLeader
                 && !self.used.contains(&(host, it.task));
-            let is_replaced = it.host != host
-                && truth.is_silent(it.host)
-                && truth.of(service).count() > truth.wanted(service);
+            let is_replaced = it.host != host && truth.is_replaced(it);
             truth.reaches(host, it)
                 && !self.given_up.contains(&it.task)
                 && !Limit::REPLACED.applies_if(is_replaced)
@@ -214,12 +222,8 @@ impl Oracles {
             let lacks = |host: &Host| !truth.of(service).any(|it| it.host == *host && it.is_active);
             return able.iter().any(lacks).then_some(START_BOUND);
         }
-        let is_lost = |host: Host| {
-            let it = &truth.hosts[host];
-            it.condition <= HostCondition::NoLeader
-                && it.peers.iter().all(|it| truth.hosts[*it].condition <= HostCondition::NoLeader)
-        };
-        let present = truth.of(service).filter(|it| it.is_active && !is_lost(it.host)).count();
+        let present =
+            truth.of(service).filter(|it| it.is_active && !truth.is_lost(it.host)).count();
         if able.is_empty() || present >= truth.wanted(service) {
             return None;
         }
@@ -232,8 +236,8 @@ impl Oracles {
         {
             return None;
         }
-        let silent =
-            truth.hosts.iter().filter(|it| it.condition <= HostCondition::NoLeader).count();
+        // A hold outlasts the return of some of its hosts.
+        let silent = self.silent_at.values().filter(|at| truth.now < **at + OUTAGE_BOUND).count();
         let is_held = Limit::HOLD.applies_if(silent >= truth.topology.workers.min(2));
         Some(match (is_held, present) {
             (true, 1..) => HOLD_BOUND,
@@ -256,17 +260,21 @@ fn backend_failure(truth: &Truth, host: Host, task: TaskId) -> Option<&'static s
     if !truth.reaches(host, replica) {
         return Some("it does not reach");
     }
-    let is_excused = Limit::UNKNOWN_DEPENDENCY.applies_if(!truth.could_work(replica));
+    let is_excused = Limit::UNKNOWN_DEPENDENCY.applies_if(!truth.could_work(replica))
+        || Limit::ROUTES_NEED_DAEMON
+            .applies_if(truth.hosts[replica.host].condition == HostCondition::NoDaemon)
+        || Limit::NO_NEWS_WITHOUT_LEADER.applies_if(truth.is_silent(replica.host));
     (!truth.works(replica) && !is_excused).then_some("has no route to the database")
 }
 
-/// Whether a user's operation may stop a replica now, whatever becomes of its successor.
+/// Whether the managers may decide to stop a replica now, whatever becomes of its successor.
 fn may_give_up(truth: &Truth, replica: &Replica) -> bool {
     let is_unaware =
         truth.hosts.iter().any(|it| it.condition != HostCondition::Able && !it.is_fault_known);
     let must_wait = replica.service == Workload::App && truth.is_silent(truth.topology.database);
     Limit::UNNOTICED_FAULT.applies_if(is_unaware && is_operated_on(truth, replica))
         || Limit::DRAIN.applies_if(truth.hosts[replica.host].is_drained && !must_wait)
+        || Limit::EVICTION_IS_FINAL.applies_if(truth.is_lost(replica.host) && replica.is_retired)
 }
 
 fn is_operated_on(truth: &Truth, replica: &Replica) -> bool {

@@ -120,6 +120,17 @@ impl Truth {
         self.hosts[host].condition <= HostCondition::NoLeader
     }
 
+    /// Whether neither the leader nor any node that it hears reaches a host.
+    pub(super) fn is_lost(&self, host: Host) -> bool {
+        self.hosts[host].peers.iter().all(|it| self.is_silent(*it))
+    }
+
+    /// Whether a replica is on a silent host, and its service has enough others.
+    pub(super) fn is_replaced(&self, replica: &Replica) -> bool {
+        self.is_silent(replica.host)
+            && self.of(replica.service).count() > self.wanted(replica.service)
+    }
+
     pub(super) fn lacks_an_engine(&self) -> bool {
         self.hosts.iter().any(|it| it.condition == HostCondition::NoEngine)
     }
