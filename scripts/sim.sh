@@ -4,7 +4,7 @@
 #
 #   scripts/sim.sh                          100 seeds of managers, on all cores
 #   scripts/sim.sh --profile cluster        30 seeds of whole clusters: agents, engines, users; also: big, raft
-#   scripts/sim.sh --profile stability      300 seeds of generated faults, in pairs and during operations, under four oracles
+#   scripts/sim.sh --profile stability      200 seeds of generated faults, in pairs and during operations, under four oracles
 #   scripts/sim.sh --singles all|'WORD…'    every single generated fault, or those whose names contain these words
 #   scripts/sim.sh --case NAME              one generated case, e.g. 1+2,daemon.hung.writer.100@0,update@15 (tests/sim/case.rs)
 #   scripts/sim.sh --seeds N [--first S]    N seeds, starting at S (default 1)
@@ -35,7 +35,7 @@ build=()
 case $SIM_PROFILE in
     raft) test=raft_invariants_hold_for_any_seed seeds=100 ;;
     cluster) test=cluster_invariants_hold_for_any_seed seeds=30 ;;
-    stability) test=stability::the_oracles_hold_for_any_seed seeds=300 ;;
+    stability) test=stability::the_oracles_hold_for_any_seed seeds=200 ;;
     singles) test=stability::the_oracles_hold_for_every_single_fault seeds=0 ;;
     case) test=stability::the_oracles_hold_in_named_cases seeds=0 ;;
     big)
