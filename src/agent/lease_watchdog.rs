@@ -44,6 +44,8 @@ pub use self::table::{LeaseTable, WritePermit};
 pub(super) const TICK: Duration = Duration::from_millis(200);
 /// How often they are checked otherwise. The daemon's requests come sooner, so this timer rarely fires.
 const IDLE_TICK: Duration = Duration::from_millis(1_500);
+/// The time without a request after which the daemon counts as away.
+const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A request of the daemon. The response to each is the lease table.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -88,6 +90,9 @@ pub trait WriterContainers: Send + Debug {
         containers: &BTreeSet<String>,
         permit: WritePermit,
     ) -> io::Result<bool>;
+
+    /// Makes a renewal also end the pauses that the daemon has begun for an expired lease, because that is away.
+    fn take_over_pauses(&mut self) {}
 
     /// Frees what is kept for a task.
     fn forget(&mut self, task: TaskId);
@@ -173,11 +178,17 @@ impl LeaseWatchdog {
     async fn watch_deadlines(&self) {
         let clock = &self.env.clock;
         let mut requests = self.requests.subscribe();
+        let mut last_request = clock.instant();
         loop {
             let pause = self.state().table.check_interval(clock.instant(), IDLE_TICK);
-            if clock.timeout(pause, requests.changed()).await.is_err() {
-                self.enforce();
+            if clock.timeout(pause, requests.changed()).await.is_ok() {
+                last_request = clock.instant();
+                continue;
             }
+            if clock.instant().since(last_request) >= DAEMON_TIMEOUT {
+                self.state().containers.take_over_pauses();
+            }
+            self.enforce();
         }
     }
 }

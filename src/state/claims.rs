@@ -43,7 +43,12 @@ impl State {
     #[must_use]
     pub fn unfenced_writer_advice(&self, node: NodeId, volume: &str) -> Option<String> {
         let node = self.node(node).filter(|it| {
-            it.is_silent() && it.fencing_of(volume) == Some(FencingMode::NoSuccessor)
+            // The node may follow a withdrawal that it has not confirmed yet.
+            let mut standbys =
+                self.claims_on(it.id, volume).filter_map(|claim| claim.standby.as_ref());
+            let is_withdrawn = standbys.any(|standby| standby.is_withdrawn);
+            it.is_silent()
+                && (is_withdrawn || it.fencing_of(volume) == Some(FencingMode::NoSuccessor))
         })?;
         let writes = |task: &&Arc<Task>| {
             let version = self.spec(task.service, task.spec).filter(|_| task.may_run());

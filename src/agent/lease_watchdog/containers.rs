@@ -31,8 +31,8 @@ struct TaskContainers {
     packets: Option<(PacketDeadline, Option<Instant>)>,
     /// The cgroups of the containers that have run during the present pause.
     paused: BTreeMap<String, Freezer>,
-    /// Whether a watchdog may have frozen them. A pause by the engine is for the daemon to end.
-    has_frozen: bool,
+    /// Whether the watchdog ends the pause. One by the engine is for the daemon to end, if that is there.
+    must_thaw: bool,
 }
 
 impl HostContainers {
@@ -48,8 +48,8 @@ impl WriterContainers for HostContainers {
         containers: &BTreeSet<String>,
         permit: WritePermit,
     ) -> io::Result<bool> {
-        let has_frozen = permit == WritePermit::Paused;
-        let first = || TaskContainers { has_frozen, ..TaskContainers::default() };
+        let must_thaw = permit == WritePermit::Paused;
+        let first = || TaskContainers { must_thaw, ..TaskContainers::default() };
         let task = self.tasks.entry(task).or_insert_with(first);
         if !task.process.as_ref().is_some_and(ContainerProcess::exists) {
             task.process = containers.iter().find_map(|id| ContainerProcess::find(id));
@@ -70,6 +70,10 @@ impl WriterContainers for HostContainers {
             WritePermit::Killed => containers.iter().for_each(|id| freezer::kill_container(id)),
         }
         limited.map(|()| true)
+    }
+
+    fn take_over_pauses(&mut self) {
+        self.tasks.values_mut().for_each(|it| it.must_thaw |= !it.paused.is_empty());
     }
 
     fn forget(&mut self, task: TaskId) {
@@ -103,15 +107,17 @@ impl TaskContainers {
             let Some(cgroup) = self.paused.remove(id).or_else(|| Freezer::find(id)) else {
                 continue;
             };
-            self.has_frozen |= !cgroup.is_frozen() && cgroup.set(PauseState::Paused);
+            self.must_thaw |= !cgroup.is_frozen() && cgroup.set(PauseState::Paused);
             self.paused.insert(id.clone(), cgroup);
         }
     }
 
     fn resume(&mut self) {
-        let has_frozen = std::mem::take(&mut self.has_frozen);
-        for cgroup in std::mem::take(&mut self.paused).values().filter(|_| has_frozen) {
-            cgroup.set(PauseState::Resumed);
+        if std::mem::take(&mut self.must_thaw) {
+            for cgroup in self.paused.values() {
+                cgroup.set(PauseState::Resumed);
+            }
         }
+        self.paused.retain(|_, cgroup| cgroup.is_frozen());
     }
 }

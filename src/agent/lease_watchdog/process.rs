@@ -132,10 +132,14 @@ impl WatchdogLink for WatchdogProcess {
             Some(connection) => connection,
             None => self.connect().await?,
         };
-        if !connection.is_same_program && !matches!(request, WatchdogRequest::Read) {
+        let current = self.link.direct().map(|it| it.identity_pem());
+        // A locked manager could give a new watchdog no identity with which to renew leases.
+        if !connection.is_same_program
+            && current.is_some()
+            && !matches!(request, WatchdogRequest::Read)
+        {
             return Err(io::Error::other("it belongs to another version of the program"));
         }
-        let current = self.link.direct().map(|it| it.identity_pem());
         let identity = current.as_ref().filter(|_| current != connection.identity);
         let identity = identity.map(|it| String::from_utf8_lossy(it.expose()).into_owned());
         send(&mut connection.stream, &ControlMessage { request, identity }).await?;

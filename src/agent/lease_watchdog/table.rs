@@ -52,7 +52,7 @@ pub(crate) struct Writer {
     /// Whether one of the containers has a process; `None` until the first one has been seen.
     pub(crate) has_process: Option<bool>,
     /// Why the kernel has refused the deadline for the task's packets.
-    error: Option<String>,
+    pub(crate) error: Option<String>,
 }
 
 impl Writer {

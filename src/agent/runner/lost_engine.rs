@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_domain::node::Description;
 use swarm_domain::node::degradation::DegradationKind;
 use swarm_domain::{TaskCondition, TaskState};
-use swarm_runtime::Error;
+use swarm_runtime::{Error, FenceAction};
 
 use super::TaskRunner;
 use crate::step::{DesiredTaskState, ObservedContainer};
@@ -52,8 +52,14 @@ impl TaskRunner {
         self.stop_serving(&TaskCondition::Vanished.to_string()).await;
         let now = self.context.env.clock.instant();
         if now.since(*self.ended_by.get_or_insert(now)) < EXIT_CODE_TIMEOUT {
-            self.handle_error(error).await;
-        } else if self.wanted.borrow().goal > DesiredTaskState::Run {
+            return self.handle_error(error).await;
+        }
+        if self.wanted.borrow().is_once() {
+            // A sidecar must not write beside the successor. The kernel is asked first, and the engine will not respond.
+            let kill = self.context.runtime.fence(self.task, FenceAction::Kill);
+            drop(self.context.env.clock.timeout(self.context.timing.kill_timeout, kill).await);
+        }
+        if self.wanted.borrow().goal > DesiredTaskState::Run {
             self.report_state(TaskState::Shutdown).await;
         } else {
             self.finish(TaskState::Failed, TaskCondition::Vanished.to_string()).await;

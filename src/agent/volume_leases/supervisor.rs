@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::task::PauseReason;
-use swarm_domain::{AssignmentSet, Format, NodeId};
-use swarm_env::{Instant, LogThrottle};
+use swarm_domain::{AssignmentSet, Format, NodeId, Timestamp};
+use swarm_env::{Instant, LogThrottle, files};
 use tokio::sync::watch;
 
 use super::suspension::{Suspension, SuspensionNeed};
@@ -22,6 +22,8 @@ const INTERVAL: Duration = Duration::from_secs(1);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a new watchdog may take for its start and its first responses.
 const START_TIMEOUT: Duration = Duration::from_secs(8);
+/// The file in the run directory that has the suspension in force, in case the watchdog does not outlive the daemon.
+const SUSPENSION_FILE: &str = "fencing-suspended";
 
 #[derive(Debug)]
 pub(super) struct WatchdogSupervisor {
@@ -58,7 +60,7 @@ impl WatchdogSupervisor {
             ),
         };
         let table = found.unwrap_or_else(|| table_from_journal(&agent));
-        let suspended_at = table.config.suspended_at;
+        let suspended_at = table.config.suspended_at.or_else(|| read_suspension(&agent));
         let mut supervisor = Self {
             agent,
             lost_sources,
@@ -113,7 +115,11 @@ impl WatchdogSupervisor {
         let mut config = self.agent.lease_config(&set, &self.lost_sources.borrow());
         self.observe_heartbeat();
         let committed = *self.agent.shared.committed_suspension.borrow();
+        let before = self.suspension.active;
         self.suspension.advance(self.suspension_need(&config), committed, clock.now());
+        if self.suspension.active != before {
+            write_suspension(&self.agent, self.suspension.active);
+        }
         config.suspended_at = self.suspension.active;
         config.acked_at = self.table.config.acked_at;
         if config != self.table.config || clock.instant() >= self.due_at {
@@ -232,7 +238,8 @@ impl WatchdogSupervisor {
             it.promised = table.promised(self.agent.deps.watchdog.now());
             it.expired.clone_from(&table.expired);
             it.watched = watched.collect();
-            it.has_watchdog = self.is_running && sees_all;
+            it.has_watchdog =
+                self.is_running && sees_all && table.writers.values().all(|it| it.error.is_none());
             it.suspension_request = self.suspension.requested;
             it.is_suspended = self.suspension.active.is_some();
         });
@@ -254,6 +261,22 @@ impl WatchdogSupervisor {
         self.call(&config).await;
         self.agent.deps.watchdog.kill().await;
         true
+    }
+}
+
+fn read_suspension(agent: &AgentHandle) -> Option<Timestamp> {
+    let text = std::fs::read_to_string(agent.settings.run_dir.join(SUSPENSION_FILE)).ok()?;
+    text.parse().ok().map(Timestamp)
+}
+
+fn write_suspension(agent: &AgentHandle, active: Option<Timestamp>) {
+    let path = agent.settings.run_dir.join(SUSPENSION_FILE);
+    let written = match active {
+        Some(at) => files::replace(&path, at.0.to_string().as_bytes()),
+        None => files::remove(&path),
+    };
+    if let Err(error) = written {
+        tracing::warn!(%error, path = %path.display(), "cannot record whether fencing is suspended");
     }
 }
 

@@ -4,9 +4,14 @@
 //! The managers start no successor while a node reports a suspension. So it takes effect only after they have committed that
 //! report, and is reported until it has ended.
 
+use std::time::Duration;
+
 use swarm_domain::{Format, Timestamp};
 
 use crate::shared_state::CommittedSuspension;
+
+/// How often a request is repeated until it takes effect, since the cluster's format may have been raised.
+const REPEAT_INTERVAL: Duration = Duration::from_secs(20);
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Suspension {
@@ -38,6 +43,8 @@ impl Suspension {
                 if committed.is_some_and(|it| it.at == at && it.format.has(Format::LEASE_WATCHDOG))
                 {
                     self.active = Some(at);
+                } else if now.since(at) >= REPEAT_INTERVAL {
+                    self.requested = Some(now);
                 }
             }
             SuspensionNeed::UntilHeard => {}
@@ -64,5 +71,14 @@ mod tests {
         assert!(is_active(Needed, 5, Format::NEWEST));
         assert!(is_active(UntilHeard, 5, Format::NEWEST));
         assert!(!is_active(Needless, 5, Format::NEWEST));
+    }
+
+    #[test]
+    fn a_request_that_was_not_stored_is_repeated() {
+        let at = Timestamp(5);
+        let mut suspension = Suspension { requested: Some(at), active: None };
+        let later = at.after(REPEAT_INTERVAL);
+        suspension.advance(Needed, Some(CommittedSuspension { at, format: Format(7) }), later);
+        assert_eq!(suspension, Suspension { requested: Some(later), active: None });
     }
 }

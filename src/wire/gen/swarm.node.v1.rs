@@ -243,7 +243,7 @@ pub struct Heard {
 /// Reports of these tasks are committed.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct ReportAck {
-    /// number of Report messages of this session, in order, that are committed
+    /// number of Hello and Report messages of this session, in order, that are committed
     #[prost(uint64, tag = "1")]
     pub reports: u64,
     /// the cluster's format; managers before 0.8 send 0

@@ -37,6 +37,7 @@ mod full {
         lab.act(&["shutdown", "2", "daemon"]);
         sleep(Duration::from_secs(40));
         assert_eq!((lab.writers(2, "db"), lab.writers(2, "lock")), (1, 1));
+        lab.act(&["signal", "2", "watchdog", "KILL"]);
         lab.act(&["start", "2", "daemon"]);
         lab.until("all nodes are ready", || lab.ready() == 3);
         sleep(Duration::from_secs(5));
@@ -45,6 +46,24 @@ mod full {
         lab.act(&["pause", "2"]);
         lab.until("a successor runs", || lab.writers(3, "lock") == 1);
         assert_eq!((lab.writers(2, "db"), lab.writers(2, "lock")), (1, 0));
+    }
+
+    #[test]
+    fn a_paused_database_resumes_while_its_daemon_hangs() {
+        let lab = cluster();
+        lab.act(&["isolate", "1"]);
+        lab.act(&["partition", "2", "3"]);
+        lab.until("it is paused", || lab.writers(2, "db") == 0);
+        lab.act(&["pause", "1"]);
+        lab.act(&["pause", "2"]);
+        let rows = read(&lab, 2, "rows");
+        lab.act(&["heal"]);
+        lab.until("it writes again", || read(&lab, 2, "rows") != rows);
+        lab.act(&["resume", "2"]);
+        lab.until("the engine knows it", || {
+            lab.docker(2, &["ps", "-qf", "status=paused"]).is_empty()
+        });
+        assert_eq!(lab.writers(2, "db"), 1);
     }
 
     #[test]
