@@ -29,7 +29,7 @@ struct TaskContainers {
     process: Option<ContainerProcess>,
     /// That namespace, unless it is the host's, and the deadline that it has.
     packets: Option<(PacketDeadline, Option<Instant>)>,
-    /// The cgroups of the containers that have run during the present pause.
+    /// The cgroups of the containers that have run since the lease expired, until they are thawed.
     paused: BTreeMap<String, Freezer>,
     /// Whether the watchdog ends the pause. One by the engine is for the daemon to end, if that is there.
     must_thaw: bool,
@@ -65,6 +65,8 @@ impl WriterContainers for HostContainers {
         };
         let limited = task.limit_packets(deadline, &*self.clock);
         match permit {
+            // The daemon pauses the containers first.
+            WritePermit::Until(end) if end <= self.clock.instant() => task.find_cgroups(containers),
             WritePermit::Unlimited | WritePermit::Until(_) => task.resume(),
             WritePermit::Paused => task.pause(containers),
             WritePermit::Killed => containers.iter().for_each(|id| freezer::kill_container(id)),
@@ -101,14 +103,18 @@ impl TaskContainers {
         Ok(())
     }
 
+    fn find_cgroups(&mut self, containers: &BTreeSet<String>) {
+        for id in containers {
+            let cgroup = self.paused.remove(id).or_else(|| Freezer::find(id));
+            self.paused.extend(cgroup.map(|it| (id.clone(), it)));
+        }
+    }
+
     /// The end of a volume copy's pause, or a user of the engine, could undo an earlier call.
     fn pause(&mut self, containers: &BTreeSet<String>) {
-        for id in containers {
-            let Some(cgroup) = self.paused.remove(id).or_else(|| Freezer::find(id)) else {
-                continue;
-            };
+        self.find_cgroups(containers);
+        for cgroup in self.paused.values() {
             self.must_thaw |= !cgroup.is_frozen() && cgroup.set(PauseState::Paused);
-            self.paused.insert(id.clone(), cgroup);
         }
     }
 
