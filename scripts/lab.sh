@@ -29,12 +29,13 @@
 #   lab.sh files K N             limit host K's daemon to N open files; without N: restore the limit
 #   lab.sh fill K [MIB]          fill the disk of host K's daemon except for MIB (default 0); needs LAB_DISK
 #   lab.sh empty K               delete the files that fill created
+#   lab.sh disk K STATE          make writes to that disk `hung`, `slow` (possible for a fifth of each second) or `normal`
 #   lab.sh ip K                  the address of host K
 #   lab.sh log K [WHAT]          the log of host K: swarm (default) or dockerd
 #   lab.sh load K TAR NAME       import a root file system as image NAME into host K
 #   lab.sh down                  remove everything that up or hosts created
 #
-# As WHAT, `swarm` is the daemon with all its helper processes, such as the reverse `proxy` and the lease `watchdog`.
+# As WHAT, `swarm` is every process of the program: the daemon and its helpers, such as the reverse `proxy` and the lease `watchdog`.
 #
 # `kill`, `stop` and `down` return when the processes have exited, paused containers included, or fail with their names. To measure
 # from the moment of the signal, use `kill K daemon --no-wait`.
@@ -296,6 +297,8 @@ host_processes() { # tag cgroup…
 
 host_kill() {
     local h pid cgroups; h=$(name "$1")
+    # A process that waits for a frozen disk cannot be killed.
+    [ ! -e "$LAB_STATE/$h/disk-fault" ] || "$here/lab/disk.sh" "$LAB_STATE/$h" normal || true
     # With process 1, the kernel kills all others at once, so that none of them reacts to the death of another.
     { read -r pid <"$LAB_STATE/$h/pid" && is_in "$pid" "$h" && kill -KILL "$pid"; } 2>/dev/null || true
     rm -f "$LAB_STATE/$h/pid"
@@ -591,6 +594,7 @@ fill)
         [ \$free -le 0 ] || fallocate -l \${free}M /var/lib/swarm/filler-\$\$
         [ ${2:-0} != 0 ] || cat /dev/zero >/var/lib/swarm/filler-last-\$\$ 2>/dev/null; :" ;;
 empty) inside "${1:?missing host number}" sh -c "rm -f /var/lib/swarm/filler-*" ;;
+disk) "$here/lab/disk.sh" "$LAB_STATE/$(name "${1:?missing host number}")" "${2:?expected hung, slow or normal}" ;;
 ip) echo "10.99.0.${1:?missing host number}" ;;
 log) cat "$LAB_STATE/$(name "${1:?missing host number}")/${2:-swarm}.log" ;;
 load) docker -H "unix://$LAB_STATE/$(name "${1:?missing host number}")/sock/docker.sock" import "${2:?missing tar file}" "${3:?missing image name}" ;;

@@ -39,7 +39,7 @@ KINDS = {
     "leaseport": {"dropping": PAST_LEASE},
     "inbound": {"dropping": PAST_SUCCESSOR},
     "outbound": {"dropping": PAST_SUCCESSOR},
-    "disk": {"full": PAST_LEASE, "short": BRIEF},
+    "disk": {"full": PAST_LEASE, "short": BRIEF, "hung": PAST_SUCCESSOR, "slow": PAST_LEASE},
 }
 OPERATIONS = ("deploy", "drain", "scale")
 LENGTH_WEIGHTS = {3: 12, 8: 12, 15: 16, 30: 20, 60: 20, 100: 12, 330: 2, 600: 1}

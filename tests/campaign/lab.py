@@ -81,12 +81,17 @@ class Lab:
             case "engine", "stopped":
                 self._stop_engine(host)
                 return partial(act, "start", host, what)
+            case "daemon" | "swarm", "killed" | "stopped":
+                act("kill" if manner == "killed" else "shutdown", host, what)
+                return partial(self._start_daemon, host)
             case "host", "killed":
                 begin, end = f"stop {host}", f"start {host}"
             case _, "killed":
                 begin, end = f"kill {host} {what}", f"start {host} {what}"
             case _, "stopped":
                 begin, end = f"shutdown {host} {what}", f"start {host} {what}"
+            case "disk", "hung" | "slow":
+                begin, end = f"disk {host} {manner}", f"disk {host} normal"
             case _, "hung":
                 begin, end = f"pause {host} {what}", f"resume {host} {what}"
             case "daemon", "slow":
@@ -109,6 +114,14 @@ class Lab:
                 begin, end = f"firewall {host} {'drop' if manner == 'dropping' else 'reject'} port {PORTS[target]}", "heal"
         act(*begin.split())
         return partial(act, *end.split())
+
+    def _start_daemon(self, host: int) -> None:
+        """Returns once the program is loaded, which takes seconds on a busy machine."""
+        self.act("start", host, "daemon")
+        deadline = time.time() + 15
+        with socket.socket(socket.AF_UNIX) as connection:
+            while connection.connect_ex(str(self.disk(host) / "sock/swarm.sock")) and time.time() < deadline:
+                time.sleep(0.1)
 
     def _stop_engine(self, host: int) -> None:
         """Stops an engine together with its containers, as Docker does by default."""

@@ -14,7 +14,7 @@ ENGINE_SILENT = {"engine-killed", "engine-hung"}
 # The faults by which a host's tasks end or stand still.
 STOPS_TASKS = HOST_AWAY | {"engine-stopped", "tasks-killed"}
 # An agent writes its journal before it starts a task, and a manager its log.
-PREVENTS_STARTS = DAEMON_AWAY | ENGINE_SILENT | {"engine-stopped", "disk-full"}
+PREVENTS_STARTS = DAEMON_AWAY | ENGINE_SILENT | {"engine-stopped", "disk-full", "disk-hung"}
 CUTS_ALL_LINKS = HOST_AWAY | {"links-dropping", "links-rejecting", "inbound-dropping", "outbound-dropping"}
 
 
@@ -63,4 +63,4 @@ class Truth:
 
     def can_start(self, host: int) -> bool:
         is_fit = host not in self._drained and not self.has(host, PREVENTS_STARTS)
-        return is_fit and self.reaches_leader(host, DAEMON_AWAY | {"disk-full"})
+        return is_fit and self.reaches_leader(host, DAEMON_AWAY | {"disk-full", "disk-hung"})
