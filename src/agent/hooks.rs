@@ -43,7 +43,10 @@ pub(super) async fn run(
             HookAction::Request(probe) => match container.addr {
                 Some(addr) => {
                     let asked = env.clock.timeout(left, probe_once(addr, probe)).await;
-                    asked.unwrap_or_else(|_| Err(format!("no response within {left:?}")))
+                    match asked {
+                        Ok(response) => response.map_err(|error| error.to_string()),
+                        Err(_) => Err(format!("no response within {left:?}")),
+                    }
                 }
                 None => {
                     Err("the hook needs a network, but the task has none: use a command hook or \

@@ -9,6 +9,7 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use request::ProbeError;
 pub(super) use request::probe_once;
 use swarm_domain::container::probe::{
     ConsecutiveProbeResults, Probe, ProbeHandler, ProbeKind, Probes,
@@ -115,7 +116,7 @@ enum ProbeOutcome {
     Success,
     /// The task did not respond as expected.
     Failure(String),
-    /// The probe could not run, because the engine is not responding.
+    /// The probe could not run, because the engine is not responding or the daemon can open no connection.
     Unknown,
 }
 
@@ -273,13 +274,14 @@ impl ProbeLoop {
             };
         }
         let Some(addr) = self.task.addr else { return ProbeOutcome::Unknown };
-        let asked = self.env.clock.timeout(limit, probe_once(addr, probe)).await;
-        let late = |_| {
-            Err(format!(
-                "no response from {} within {limit:?}",
-                request::display_target(&probe.handler)
-            ))
-        };
-        asked.unwrap_or_else(late).map_or_else(ProbeOutcome::Failure, |()| ProbeOutcome::Success)
+        match self.env.clock.timeout(limit, probe_once(addr, probe)).await {
+            Ok(Ok(())) => ProbeOutcome::Success,
+            Ok(Err(ProbeError::Failed(reason))) => ProbeOutcome::Failure(reason),
+            Ok(Err(ProbeError::NotSent(_))) => ProbeOutcome::Unknown,
+            Err(_) => {
+                let target = request::display_target(&probe.handler);
+                ProbeOutcome::Failure(format!("no response from {target} within {limit:?}"))
+            }
+        }
     }
 }

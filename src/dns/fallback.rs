@@ -15,11 +15,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
-use swarm_env::helper_process::HelperProcess;
+use swarm_env::helper_process::{self, HelperProcess, NOBODY};
 use swarm_env::{Env, ExponentialBackoff, files};
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::net::UnixStream;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 
 use super::server::DnsServerState;
 use super::zone::Zone;
@@ -29,8 +29,6 @@ pub use process::run_fallback;
 const COMMAND: &str = "dns-fallback";
 /// The name of the PID file, in the run directory.
 const PID_FILE: &str = "dns-fallback.pid";
-/// The user ID and group ID of `nobody`.
-const NOBODY: u32 = 65_534;
 /// The minimum time between two updates, so that a burst of changes becomes one.
 const UPDATE_INTERVAL: Duration = Duration::from_millis(50);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
@@ -98,14 +96,11 @@ impl FallbackSupervisor {
     }
 
     fn spawn(&self, control: StdStream) -> io::Result<Child> {
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = helper_process::command(COMMAND);
         // Version 0.7 signals a recorded process only if its last argument is `front`.
-        command.args([COMMAND, "front"]).env_clear().current_dir("/").process_group(0);
-        command.stdin(OwnedFd::from(control));
+        command.arg("front").stdin(OwnedFd::from(control));
         command.stdout(self.udp.try_clone()?).stderr(self.tcp.try_clone()?);
-        if nix::unistd::geteuid().is_root() {
-            command.uid(NOBODY).gid(NOBODY);
-        }
+        helper_process::run_as(&mut command, NOBODY);
         command.spawn()
     }
 

@@ -8,6 +8,7 @@ use std::io::{self, Write};
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt, PermissionsExt};
 use std::path::{Path, PathBuf};
 
+use nix::errno::Errno;
 use swarm_domain::collections::DynSort as _;
 
 /// Replaces a file: writes a new file beside the old one, syncs and renames it, and syncs the
@@ -37,6 +38,13 @@ pub fn replace_with(
     drop(file);
     fs::rename(&temporary, path)?;
     sync_parent(path)
+}
+
+/// Whether this process has run out of files or memory, so that an error says nothing about the file or peer that it was opening.
+#[must_use]
+pub fn is_local_shortage(error: &io::Error) -> bool {
+    let code = error.raw_os_error().map(Errno::from_raw);
+    matches!(code, Some(Errno::EMFILE | Errno::ENFILE | Errno::ENOBUFS | Errno::ENOMEM))
 }
 
 /// The content of a file; `None` if there is no such file.

@@ -1,11 +1,13 @@
-//! The helper processes that outlive the daemon: finds them by their PID files, and tells a hung one from a busy one.
+//! The helper processes that outlive the daemon: starts them, finds them by their PID files, and tells a hung one from a busy one.
 
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
+use std::process::Stdio;
 use std::time::Duration;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use tokio::process::Command;
 
 use crate::{Clock, files};
 
@@ -17,6 +19,33 @@ const INACTIVE_INTERVALS: u32 = 3;
 /// How long a killed process may take to release its sockets and devices.
 const EXIT_TIMEOUT: Duration = Duration::from_secs(1);
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
+
+/// The user ID and group ID of `nobody`.
+pub const NOBODY: u32 = 65_534;
+
+/// Prepares the process `swarm NAME`, of the daemon's own version.
+#[must_use]
+pub fn command(name: &str) -> Command {
+    let mut command = detached("/proc/self/exe");
+    command.arg(name);
+    command
+}
+
+/// Prepares a process that inherits neither environment, working directory, standard streams nor process group.
+#[must_use]
+pub fn detached(program: &str) -> Command {
+    let mut command = Command::new(program);
+    command.env_clear().current_dir("/").process_group(0);
+    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+    command
+}
+
+/// Lets a process run as another user and group, if this one is root.
+pub fn run_as(command: &mut Command, id: u32) {
+    if nix::unistd::geteuid().is_root() {
+        command.uid(id).gid(id);
+    }
+}
 
 /// A helper process, by its PID. It may be the child of an earlier daemon.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,8 +79,10 @@ impl HelperProcess {
     /// Whether the process has exited, or has been stopped by a signal. This check is cheap, and does not wake it.
     #[must_use]
     pub fn is_stopped(self) -> bool {
-        let main = ThreadStat::read(Path::new(&format!("/proc/{0}/task/{0}", self.0)));
-        main.is_none_or(|it| matches!(it.state, 'T' | 'Z' | 'X'))
+        let main = PathBuf::from(format!("/proc/{0}/task/{0}", self.0));
+        // The read also fails if this process can open no more files.
+        ThreadStat::read(&main)
+            .map_or_else(|| !main.exists(), |it| matches!(it.state, 'T' | 'Z' | 'X'))
     }
 
     /// Kills the process once it has been inactive for over a second, and only then completes. The caller waits for a reply

@@ -5,21 +5,18 @@ use std::io;
 use std::os::fd::{AsFd as _, OwnedFd};
 use std::os::unix::net::UnixListener as StdListener;
 use std::path::PathBuf;
-use std::process::Stdio;
 use std::sync::atomic::{AtomicU32, Ordering};
 use std::time::Duration;
 
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swarm_env::helper_process::HelperProcess;
+use swarm_env::helper_process::{self, HelperProcess};
 use swarm_env::{AsyncTaskScope, Env, files};
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{UnixListener, UnixStream};
 
 /// How long a helper process may take to reply.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(3);
-/// The user ID and group ID of `nobody`.
-pub(super) const NOBODY: u32 = 65_534;
 
 /// The daemon's handle to the helper process `swarm COMMAND`, which an earlier daemon may have started.
 #[derive(Debug)]
@@ -39,21 +36,16 @@ impl OverlayHelper {
     /// runs as that user.
     pub(super) fn start(&self, user: Option<u32>, scope: &AsyncTaskScope) -> io::Result<()> {
         let command = self.command;
-        let _stale = std::fs::remove_file(&self.socket);
-        let control_socket = StdListener::bind(&self.socket)?;
-        let mut process = tokio::process::Command::new("/proc/self/exe");
-        process
-            .arg(command)
-            .env_clear()
-            .current_dir("/")
-            .stdin(Stdio::from(OwnedFd::from(control_socket)))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .process_group(0);
-        if let Some(user) = user.filter(|_| nix::unistd::geteuid().is_root()) {
-            process.uid(user).gid(user);
+        // If the start fails, a process that still runs must stay reachable.
+        let temporary = self.socket.with_extension("new");
+        files::remove(&temporary)?;
+        let mut process = helper_process::command(command);
+        process.stdin(OwnedFd::from(StdListener::bind(&temporary)?));
+        if let Some(user) = user {
+            helper_process::run_as(&mut process, user);
         }
         let mut child = process.spawn()?;
+        std::fs::rename(&temporary, &self.socket)?;
         if let Some(pid) = child.id()
             && let Err(error) = HelperProcess(pid).record(&self.pid_file())
         {
@@ -75,7 +67,10 @@ impl OverlayHelper {
         request: &impl Serialize,
     ) -> Option<io::Result<String>> {
         self.watch(None);
-        let mut stream = UnixStream::connect(&self.socket).await.ok()?;
+        let mut stream = match UnixStream::connect(&self.socket).await {
+            Ok(stream) => stream,
+            Err(error) => return files::is_local_shortage(&error).then_some(Err(error)),
+        };
         let work = async {
             let line = serde_json::to_string(request)? + "\n";
             stream.write_all(line.as_bytes()).await?;

@@ -20,10 +20,10 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::Protocol;
-use swarm_env::helper_process::HelperProcess;
+use swarm_env::helper_process::{HelperProcess, NOBODY};
 use swarm_env::{AsyncTaskScope, Env};
 
-use super::child::{NOBODY, OverlayHelper};
+use super::child::OverlayHelper;
 pub use process::run;
 
 /// The loopback address on which the proxy connects to published ports. It is not 127.0.0.1, where a program of the host

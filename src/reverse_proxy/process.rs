@@ -5,7 +5,6 @@ use std::collections::BTreeMap;
 use std::io;
 use std::os::fd::OwnedFd;
 use std::os::unix::net::UnixStream as StdStream;
-use std::process::Stdio;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -13,12 +12,12 @@ use futures::future::BoxFuture;
 use swarm_domain::Position;
 use swarm_domain::node::connectivity::ProxyStatus;
 use swarm_domain::node::usage::{ProxyTraffic, RouteTraffic};
-use swarm_env::helper_process::HelperProcess;
+use swarm_env::helper_process::{self, HelperProcess, NOBODY};
 use swarm_env::{Clock, Env, ExponentialBackoff};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
 use tokio::net::UnixStream;
 use tokio::net::unix::{OwnedReadHalf, OwnedWriteHalf};
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::sync::watch;
 
 use super::config::ProxyConfig;
@@ -39,8 +38,6 @@ const MAX_SILENT_INTERVALS: u32 = 3;
 /// The sequence number that marks an acknowledgement request ([`ProxyCommand::Reach`]) to the proxy process as a liveness
 /// ping. The sequence numbers for configuration changes start at 1.
 const PING: u64 = 0;
-/// The user ID and group ID of `nobody`, as which the proxy process runs if the daemon is root.
-const NOBODY: u32 = 65_534;
 
 /// The async task that starts, configures and restarts the proxy process.
 #[derive(Debug)]
@@ -197,18 +194,12 @@ impl ProxySupervisor {
         ours.set_nonblocking(true)?;
         let listeners = &self.settings.listeners;
         let [http, https] = [&listeners.http, &listeners.https].map(|it| it.try_clone());
-        let mut command = Command::new("/proc/self/exe");
+        let mut command = helper_process::command("front");
         command
-            .arg("front")
-            .env_clear()
-            .current_dir("/")
-            .stdin(Stdio::from(OwnedFd::from(theirs)))
-            .stdout(Stdio::from(OwnedFd::from(http?)))
-            .stderr(Stdio::from(OwnedFd::from(https?)))
-            .process_group(0);
-        if nix::unistd::geteuid().is_root() {
-            command.uid(NOBODY).gid(NOBODY);
-        }
+            .stdin(OwnedFd::from(theirs))
+            .stdout(OwnedFd::from(http?))
+            .stderr(OwnedFd::from(https?));
+        helper_process::run_as(&mut command, NOBODY);
         let child = command.spawn()?;
         if let Some(id) = child.id()
             && let Err(error) = pid_files::record(&self.settings.run_dir, id)

@@ -5,12 +5,23 @@ use std::net::{IpAddr, SocketAddr};
 
 use http::{Request, header};
 use swarm_domain::container::probe::{Probe, ProbeHandler};
+use swarm_env::files;
 use swarm_transport::{HttpProbeError, connect_tls_unverified, grpc_health, http_probe};
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
 
-/// Probes the task at an address; the error describes the failure or the unexpected response.
-pub(crate) async fn probe_once(addr: IpAddr, probe: &Probe) -> Result<(), String> {
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum ProbeError {
+    /// The task has not responded as expected.
+    #[error("{0}")]
+    Failed(String),
+    /// The daemon has run out of files or memory, which says nothing about the task.
+    #[error("the daemon cannot open a connection: {0}")]
+    NotSent(String),
+}
+
+/// Probes the task at an address.
+pub(crate) async fn probe_once(addr: IpAddr, probe: &Probe) -> Result<(), ProbeError> {
     let handler = &probe.handler;
     let response = match handler {
         ProbeHandler::Http { tls: false, port, .. } => {
@@ -28,7 +39,8 @@ pub(crate) async fn probe_once(addr: IpAddr, probe: &Probe) -> Result<(), String
         }
         ProbeHandler::Command(_) => Ok(()),
     };
-    response.map_err(|reason| format!("{reason} from {}", display_target(handler)))
+    response
+        .map_err(|reason| ProbeError::Failed(format!("{reason} from {}", display_target(handler))))
 }
 
 /// The probe's target as it is shown to users: `:8080/healthz`.
@@ -37,10 +49,13 @@ pub(super) fn display_target(handler: &ProbeHandler) -> String {
     text.split_once("://").map_or_else(|| text.clone(), |(_, target)| target.to_owned())
 }
 
-async fn connect(addr: IpAddr, port: u16) -> Result<TcpStream, String> {
+async fn connect(addr: IpAddr, port: u16) -> Result<TcpStream, ProbeError> {
     TcpStream::connect(SocketAddr::new(addr, port)).await.map_err(|error| match error.kind() {
-        io::ErrorKind::ConnectionRefused => format!("connection refused by :{port}"),
-        _ => format!("no connection to :{port}: {error}"),
+        io::ErrorKind::ConnectionRefused => {
+            ProbeError::Failed(format!("connection refused by :{port}"))
+        }
+        _ if files::is_local_shortage(&error) => ProbeError::NotSent(error.to_string()),
+        _ => ProbeError::Failed(format!("no connection to :{port}: {error}")),
     })
 }
 
@@ -105,7 +120,7 @@ mod tests {
             let response = format!("HTTP/1.1 {status}\r\ncontent-length: 0\r\n\r\n");
             stream.write_all(response.as_bytes()).await.unwrap();
         };
-        let response = async || probe_once(at.ip(), &probe).await;
+        let response = async || probe_once(at.ip(), &probe).await.map_err(|it| it.to_string());
         assert_eq!(tokio::join!(response(), serve("302 Found")).0, Ok(()));
         let refused = tokio::join!(response(), serve("503 Service Unavailable")).0;
         assert_eq!(refused, Err(format!("HTTP 503 from :{}/up?a=1", at.port())));

@@ -5,11 +5,11 @@ use std::ffi::OsString;
 use std::io;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::{Path, PathBuf};
-use std::process::{ExitCode, Stdio};
+use std::process::ExitCode;
 use std::time::Duration;
 
 use nix::fcntl::{Flock, FlockArg};
-use swarm_env::{AsyncTaskScope, Clock, Env, files};
+use swarm_env::{AsyncTaskScope, Clock, Env, files, helper_process};
 use tokio::net::{UnixListener, UnixStream};
 
 /// The delay after a failure to accept a connection, or to reach the daemon.
@@ -34,10 +34,7 @@ pub(super) fn copy_permissions(from: &Path, to: &Path) -> io::Result<()> {
 
 /// Starts the relay process of a socket.
 pub(super) fn spawn(socket: &Path) -> io::Result<()> {
-    let mut command = tokio::process::Command::new("/proc/self/exe");
-    command.arg("relay").arg(socket).env_clear().current_dir("/").process_group(0);
-    command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
-    command.spawn().map(drop)
+    helper_process::command("relay").arg(socket).spawn().map(drop)
 }
 
 /// Runs the relay process of a socket.

@@ -20,12 +20,13 @@ use boringtun::device::tun::TunSocket;
 use boringtun::noise::errors::WireGuardError;
 use boringtun::noise::{Tunn, TunnResult};
 use nix::unistd::{Gid, Uid, setgid, setgroups, setuid};
+use swarm_env::helper_process::NOBODY;
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::Interest;
 use tokio::io::unix::AsyncFd;
 use tokio::net::UdpSocket;
 
-use super::super::child::{NOBODY, control_socket, receive_command, send_reply};
+use super::super::child::{control_socket, receive_command, send_reply};
 use super::super::plan::WIREGUARD_INTERFACE;
 use super::datagrams::{self, MAX_BATCH, PacketBatch, receive};
 use super::peers::{TunnelPeer, TunnelPeers};

@@ -16,11 +16,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use serde::{Deserialize, Serialize};
 use swarm_domain::network::tunnel::TunnelKey;
+use swarm_env::helper_process::NOBODY;
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
-use super::super::child::{NOBODY, OverlayHelper, control_socket, receive_command, send_reply};
+use super::super::child::{OverlayHelper, control_socket, receive_command, send_reply};
 use super::super::plan::NatRelayConfig;
 use super::WireGuardPrivateKey;
 use super::datagrams::{self, PacketBatch, receive};
