@@ -70,6 +70,7 @@ const SETS: &str = "\tcounter led { }
 	set here { type ipv4_addr; }
 	set virtual { type ipv4_addr; }
 	set gone { type ipv4_addr; }
+	set returned { type ipv4_addr; flags dynamic,timeout; timeout 10m; gc-interval 5m; size 8192; }
 	set unready { type ipv4_addr; }
 	set in_use { type ipv4_addr; flags dynamic,timeout; timeout 10s; gc-interval 30s; size 8192; }
 	set in_use6 { type ipv6_addr; flags dynamic,timeout; timeout 10s; gc-interval 30s; size 8192; }
@@ -157,7 +158,8 @@ fn nat_chains(dns_port: u16) -> String {
 }
 
 /// The chains that filter packets. A client of a removed task gets a reset or an ICMP error, regardless of connection
-/// tracking.
+/// tracking. So does its server, unless the address has opened a connection since (`@returned`): the task then still runs, or
+/// the address belongs to a new one of which this node has not heard.
 ///
 /// `filt_fwd` counts the first packets of clients to published ports, before other programs filter
 /// them.
@@ -194,9 +196,10 @@ fn filter_chains(dns_port: u16) -> String {
 		iifname \"{WIREGUARD_INTERFACE}\" drop
 		meta nfproto ipv6 goto forward6
 		meta l4proto icmp ip daddr @unready @th,32,32 {PROBE_ID:#x} drop
-		ip daddr @gone jump nobody
+		ip daddr @gone jump removed
 		jump judge
 		ct state established,related accept
+		ip saddr @gone iifname @bridges ct state new update @returned {{ ip saddr }}
 		iifname @bridges ct state invalid drop
 		oifname @bridges ct state invalid drop
 		iifname @bridges oifname @bridges iifname . oifname != @samenet ct status & dnat == 0 drop
@@ -204,6 +207,10 @@ fn filter_chains(dns_port: u16) -> String {
 		ip daddr @virtual jump nobody
 		iifname @bridges oifname != @bridges jump leave
 		iifname != @bridges oifname @bridges ip saddr != @subnets ct status & confirmed == 0 counter name led
+	}}
+	chain removed {{
+		ct direction reply ip daddr @returned update @returned {{ ip daddr }} return
+		goto nobody
 	}}
 	chain nobody {{
 		meta l4proto tcp reject with tcp reset

@@ -51,3 +51,20 @@ fn no_request_fails_while_the_host_of_the_database_has_no_manager() {
         swarm(&lab, "service inspect web").contains("update completed")
     });
 }
+
+#[test]
+fn a_host_without_a_daemon_replies_to_a_task_that_it_had_given_up() {
+    let lab = Lab::cluster(3, 1);
+    lab.web(1, "db", 1, &["--update-monitor", "1s", "--constraint", "node.hostname==host-2"]);
+    create(&lab, "--name client --constraint node.hostname==host-3", "exec sleep inf");
+    let (client, _) = lab.containers(3, "client").remove(0);
+    lab.act(&["isolate", "3"]);
+    lab.until("the client's address is removed", || {
+        lab.exec(2, &["nft", "list", "set", "inet", "swarm", "gone"]).out.contains("elements")
+    });
+    lab.act(&["pause", "2"]);
+    lab.act(&["heal"]);
+    lab.until("the client reaches the database", || {
+        lab.try_docker(3, &["exec", &client, "timeout", "2", "wget", "-qO-", "http://db/"]).ok
+    });
+}
