@@ -142,7 +142,7 @@ pub(super) fn time_since_last_ack(env: &Env, settings: &AgentSettings) -> Durati
 }
 
 /// The time since the host booted, including the time for which it was suspended.
-fn uptime(env: &Env) -> Option<Duration> {
+pub(super) fn uptime(env: &Env) -> Option<Duration> {
     let text = env.machine.kernel_file("/proc/uptime")?;
     Duration::try_from_secs_f64(text.split_whitespace().next()?.parse().ok()?).ok()
 }

@@ -16,6 +16,7 @@ mod containers;
 #[cfg(any(test, feature = "test-util"))]
 mod embedded;
 mod held;
+mod kill_timer;
 mod process;
 mod promises;
 mod renewal;
@@ -30,6 +31,7 @@ use std::time::Duration;
 use async_trait::async_trait;
 use serde::{Deserialize, Serialize};
 use swarm_domain::TaskId;
+use swarm_domain::volume::lease::FencingMode;
 use swarm_env::{Env, Instant};
 use swarm_transport::DirectTunnelConnector;
 use tokio::sync::{Notify, watch};
@@ -90,6 +92,19 @@ pub trait WriterContainers: Send + Debug {
         containers: &BTreeSet<String>,
         permit: WritePermit,
     ) -> io::Result<bool>;
+
+    /// Has the containers of a task killed at a deadline even if the watchdog fails; `None` cancels that.
+    ///
+    /// # Errors
+    /// When the timer cannot be set.
+    fn set_kill_timer(
+        &mut self,
+        _task: TaskId,
+        _containers: &BTreeSet<String>,
+        _deadline: Option<Instant>,
+    ) -> io::Result<()> {
+        Ok(())
+    }
 
     /// Makes a renewal also end the pauses that the daemon has begun for an expired lease, because that is away.
     fn take_over_pauses(&mut self) {}
@@ -168,7 +183,14 @@ impl LeaseWatchdog {
         table.advance(now);
         for (task, writer) in &mut table.writers {
             let enforced = containers.enforce(*task, &writer.containers, writer.permit);
+            let mode = table.config.writers.get(task).map(|it| it.mode);
+            let deadline = match (mode, writer.permit) {
+                (Some(FencingMode::Leader), WritePermit::Until(end)) => Some(end),
+                _ => None,
+            };
+            let timer = containers.set_kill_timer(*task, &writer.containers, deadline);
             writer.record(enforced.map_err(|error| error.to_string()));
+            writer.timer_error = timer.err().map(|it| it.to_string());
         }
         if !table.due_renewals(now).is_empty() {
             self.renewal_due.notify_one();

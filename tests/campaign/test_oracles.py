@@ -58,10 +58,15 @@ class OneWriter(unittest.TestCase):
         late = Write(20, 50, DATABASE, "host-2", 1, OLD, "")
         self.assertEqual(verdict(1, made_up([*writes(OLD, 0, 20), late, *writes(NEW, 40)])), [])
 
-    def test_without_daemon_and_watchdog_only_a_mount_may_be_written(self) -> None:
-        for slot, expected in (DATABASE, None), ("share.1", Limit.UNFENCED_MOUNT):
-            records = writes(OLD, 0, 90, slot) + writes(NEW, 40, END, slot)
-            self.assertEqual(verdict(1, made_up(records, fault("swarm-hung", 2))), [expected])
+    def test_only_a_mount_of_a_resumed_host_may_be_written_late(self) -> None:
+        for kind, slot, last, expected in [
+            ("host-hung", "share.1", 91, [Limit.HOST_RESUMES]),
+            ("host-hung", "share.1", 95, [Limit.HOST_RESUMES, None]),
+            ("host-hung", DATABASE, 91, VIOLATION),
+            ("swarm-hung", "share.1", 91, VIOLATION),
+        ]:
+            records = writes(OLD, 0, 10, slot) + writes(OLD, 90, last, slot) + writes(NEW, 40, END, slot)
+            self.assertEqual(verdict(1, made_up(records, fault(kind, 2))), expected)
 
     def test_the_reported_loss_covers_all_missing_rows(self) -> None:
         history = made_up(writes(OLD, 0, 30) + writes(NEW, 40))

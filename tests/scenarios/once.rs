@@ -44,7 +44,7 @@ impl Containers {
         self.running.retain(|id, it| {
             let Some(lease) = silent.get(&it.node) else { return false };
             let is_over = it.limit.is_some_and(|limit| now.since(lease.renewed_at) >= limit);
-            // A container outlives its agent, but not its host.
+            // These nodes report no lease watchdog, so a container outlives its agent.
             let ends = lease.left || lease.closed_at.is_none() && is_over;
             if ends {
                 stopped.insert(*id);

@@ -2,15 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
-use std::sync::Arc;
+use std::path::PathBuf;
 use std::time::Duration;
 
 use swarm_domain::TaskId;
-use swarm_env::{Clock, Instant};
+use swarm_env::{Clock, Env, Instant};
 use swarm_overlay::PacketDeadline;
 use swarm_runtime::PauseState;
 use swarm_runtime::docker::freezer::{self, ContainerProcess, Freezer};
 
+use super::kill_timer::KillTimer;
 use super::{WritePermit, WriterContainers};
 
 /// The kernel's deadline is extended once less than this is left of it.
@@ -19,7 +20,8 @@ const EXTENSION_MARGIN: Duration = Duration::from_secs(7);
 /// The containers of this host.
 #[derive(Debug)]
 pub(super) struct HostContainers {
-    clock: Arc<dyn Clock>,
+    env: Env,
+    run_dir: PathBuf,
     tasks: BTreeMap<TaskId, TaskContainers>,
 }
 
@@ -33,11 +35,12 @@ struct TaskContainers {
     paused: BTreeMap<String, Freezer>,
     /// Whether the watchdog ends the pause. One by the engine is for the daemon to end, if that is there.
     must_thaw: bool,
+    timer: Option<KillTimer>,
 }
 
 impl HostContainers {
-    pub(super) const fn new(clock: Arc<dyn Clock>) -> Self {
-        Self { clock, tasks: BTreeMap::new() }
+    pub(super) const fn new(env: Env, run_dir: PathBuf) -> Self {
+        Self { env, run_dir, tasks: BTreeMap::new() }
     }
 }
 
@@ -63,10 +66,12 @@ impl WriterContainers for HostContainers {
             WritePermit::Until(end) => Some(end),
             WritePermit::Paused | WritePermit::Killed => Some(Instant::default()),
         };
-        let limited = task.limit_packets(deadline, &*self.clock);
+        let limited = task.limit_packets(deadline, &*self.env.clock);
         match permit {
             // The daemon pauses the containers first.
-            WritePermit::Until(end) if end <= self.clock.instant() => task.find_cgroups(containers),
+            WritePermit::Until(end) if end <= self.env.clock.instant() => {
+                task.find_cgroups(containers)
+            }
             WritePermit::Unlimited | WritePermit::Until(_) => task.resume(),
             WritePermit::Paused => task.pause(containers),
             WritePermit::Killed => containers.iter().for_each(|id| freezer::kill_container(id)),
@@ -74,12 +79,33 @@ impl WriterContainers for HostContainers {
         limited.map(|()| true)
     }
 
+    fn set_kill_timer(
+        &mut self,
+        task: TaskId,
+        containers: &BTreeSet<String>,
+        deadline: Option<Instant>,
+    ) -> io::Result<()> {
+        let Some(known) = self.tasks.get_mut(&task) else { return Ok(()) };
+        let new = || KillTimer::new(self.run_dir.join(format!("lease-deadline-{task}")));
+        let timer = known.timer.get_or_insert_with(new);
+        match deadline.filter(|_| known.process.is_some()) {
+            Some(deadline) => timer.set(containers, deadline, &self.env)?,
+            None => timer.cancel(),
+        }
+        Ok(())
+    }
+
     fn take_over_pauses(&mut self) {
         self.tasks.values_mut().for_each(|it| it.must_thaw |= !it.paused.is_empty());
     }
 
     fn forget(&mut self, task: TaskId) {
-        self.tasks.remove(&task);
+        if let Some(TaskContainers { process, timer: Some(mut timer), .. }) =
+            self.tasks.remove(&task)
+            && !process.is_some_and(|it| it.exists())
+        {
+            timer.cancel();
+        }
     }
 }
 

@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
-use std::process::{ExitCode, Stdio};
+use std::process::ExitCode;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -22,7 +22,7 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use swarm_domain::Timestamp;
 use swarm_domain::secret::Sensitive;
-use swarm_env::{AsyncTaskScope, Clock, Env, Instant, files};
+use swarm_env::{AsyncTaskScope, Clock, Env, Instant, files, helper_process};
 use swarm_transport::{DirectTunnelConnector, ManagerLink};
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::{UnixListener, UnixStream};
@@ -149,10 +149,9 @@ impl WatchdogLink for WatchdogProcess {
     }
 
     async fn start(&self) -> io::Result<()> {
-        let mut command = tokio::process::Command::new("/proc/self/exe");
-        command.arg0("swarm").arg("lease-watchdog").arg(std::path::absolute(&self.socket)?);
-        command.env_clear().current_dir("/").process_group(0);
-        command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null());
+        let mut command = helper_process::command("lease-watchdog");
+        command.arg0("swarm").arg(std::path::absolute(&self.socket)?);
+        command.envs(std::env::var_os("PATH").map(|it| ("PATH", it)));
         let mut child = command.spawn()?;
         while UnixStream::connect(&self.socket).await.is_err() {
             if let Some(status) = child.try_wait()? {
@@ -202,8 +201,9 @@ async fn serve(socket: &Path) -> io::Result<()> {
     let _lock = locked.map_err(io::Error::other)??;
     files::remove(socket)?;
     let listener = UnixListener::bind(socket)?;
-    let containers = Box::new(HostContainers::new(Arc::clone(&clock)));
-    let watchdog = LeaseWatchdog::new(Env { clock: Arc::clone(&clock), ..system }, containers);
+    let env = Env { clock: Arc::clone(&clock), ..system };
+    let containers = Box::new(HostContainers::new(env.clone(), socket.with_file_name("")));
+    let watchdog = LeaseWatchdog::new(env, containers);
     let scope = AsyncTaskScope::root("lease-watchdog");
     let control = async {
         while socket.exists() {

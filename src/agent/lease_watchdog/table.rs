@@ -53,6 +53,8 @@ pub(crate) struct Writer {
     pub(crate) has_process: Option<bool>,
     /// Why the kernel has refused the deadline for the task's packets.
     pub(crate) error: Option<String>,
+    /// Why the task has no kill timer, although it should.
+    pub(super) timer_error: Option<String>,
 }
 
 impl Writer {
@@ -88,6 +90,7 @@ impl LeaseTable {
                 containers: BTreeSet::new(),
                 has_process: None,
                 error: None,
+                timer_error: None,
             });
             writer.containers.extend(config.containers.iter().cloned());
             let was_leased = before.writers.get(task).is_some_and(|it| it.mode != config.mode);
@@ -183,13 +186,18 @@ impl LeaseTable {
     /// What the watchdog is unable to do, if anything.
     pub(crate) fn error(&self) -> Option<String> {
         let listener = self.listener_error.iter().filter(|_| self.config.listener.is_some());
-        let writers = self.writers.iter().filter_map(|(task, it)| Some((task, it.error.as_ref()?)));
         let listener = listener.map(|it| format!("cannot renew the leases of volumes at {it}"));
-        listener
-            .chain(
-                writers.map(|(task, it)| format!("cannot limit the packets of task {task}: {it}")),
-            )
-            .next()
+        let writers =
+            self.writers.iter().filter_map(|(task, it)| match (&it.error, &it.timer_error) {
+                (Some(error), _) => {
+                    Some(format!("cannot limit the packets of task {task}: {error}"))
+                }
+                (None, Some(error)) => {
+                    Some(format!("cannot start the timer of task {task} with /bin/sh: {error}"))
+                }
+                (None, None) => None,
+            });
+        listener.chain(writers).next()
     }
 
     /// The state of a volume's lease, if a standby node takes part in it.

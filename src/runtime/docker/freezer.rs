@@ -15,6 +15,12 @@ use crate::PauseState;
 
 const CONTAINER_ID_LENGTH: usize = 64;
 
+/// Whether a text is a whole container ID. A shorter one could occur in the name of any cgroup.
+#[must_use]
+pub fn is_container_id(text: &str) -> bool {
+    text.len() == CONTAINER_ID_LENGTH && text.bytes().all(|it| it.is_ascii_hexdigit())
+}
+
 /// The cgroup that freezes a container's processes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Freezer {
@@ -36,8 +42,7 @@ impl Freezer {
             let (_, path) = lines.find(|(names, _)| names.split(',').any(|it| it == controller))?;
             let is_named = |it: &&Path| {
                 let name = it.file_name().map(|name| name.to_string_lossy());
-                container.len() == CONTAINER_ID_LENGTH
-                    && name.is_some_and(|name| name.contains(container))
+                is_container_id(container) && name.is_some_and(|name| name.contains(container))
             };
             Path::new(path.trim_start_matches('/')).ancestors().filter(is_named).last()
         };

@@ -4,15 +4,17 @@ from collections.abc import Iterator
 from ..activity import APP, MAX_GAP_SECONDS, Activity, Period
 from ..history import REPLICAS, History
 from ..records import DATABASE, Request, Task
-from ..truth import GRACE_SECONDS, HOST_AWAY, STOPS_TASKS, Truth, moments
+from ..truth import DAEMON_AWAY, GRACE_SECONDS, HOST_AWAY, STOPS_TASKS, Truth, moments
 from .finding import Finding, Limit
-from .requests import judge_failure
+from .requests import judge_failure, known_to
 
 # A replica that is in service answers at least one of so many requests, which a host routes in about five seconds.
 SAMPLE_SIZE = 30
 LEASE_SECONDS, SHARE_LEASE_SECONDS = 10, 20
 # A standby host that has been away for so long, under the eyes of a leader, is no longer part of the lease.
 WITHDRAWAL_SECONDS = 20
+# The longest time until a node is down, and until a task has ended that was told to stop just before.
+NOTICE_SECONDS = 10 + 5
 
 
 def check(history: History) -> Iterator[Finding]:
@@ -49,9 +51,21 @@ def _lost_replicas(history: History, activity: Activity, entry: int) -> Iterator
 
 
 def _limit(history: History, activity: Activity, sample: list[Request], lost: set[Task]) -> Limit | None:
-    """Returns the limit by which a replica that is still in service fails."""
-    findings = (judge_failure(history, activity, it) for it in sample if it.task in lost)
-    return next((it.limit for it in findings if it), None)
+    """Returns the limit by which a replica that is in service fails, or by which a host does not learn of a change."""
+    findings = (judge_failure(history, activity, it) for it in sample if it.task and it.error)
+    if finding := next(filter(None, findings), None):
+        return finding.limit
+    entry, ends = sample[0].entry, {it.task: it.end for it in activity.periods[APP]}
+    for fault in history.injections:
+        if fault.host == entry and fault.kind in DAEMON_AWAY and fault.start < sample[0].start < fault.end:
+            last_seen = Truth(history, fault.start - GRACE_SECONDS, fault.start)
+            if not any(last_seen.connects(entry, it.host) for it in lost):
+                return Limit.STALE_ROUTING
+    is_cut_off = not Truth(history, sample[0].start - GRACE_SECONDS, sample[-1].start).reaches_leader(entry)
+    if is_cut_off and not lost & known_to(history, activity, APP, entry):
+        return Limit.UNKNOWN_TASK
+    is_early = all(Truth(history, ends[it] - NOTICE_SECONDS).reaches_leader(entry) and ends[it] < sample[-1].start for it in lost)
+    return Limit.UNNOTICED_FAULT if history.commands and is_cut_off and is_early else None
 
 
 def _is_requested(history: History, slot: str, outage: Period) -> bool:

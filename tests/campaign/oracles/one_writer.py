@@ -5,8 +5,10 @@ from collections.abc import Iterator
 
 from ..history import History
 from ..records import DATABASE, Task, Write
-from ..truth import GRACE_SECONDS, Truth
 from .finding import Finding, Limit
+
+# The time in which a watchdog that runs again kills a task whose lease has expired.
+KILL_SECONDS = 2
 
 
 def check(history: History) -> Iterator[Finding]:
@@ -45,5 +47,6 @@ def _losses(history: History, tasks: dict[Task, list[Write]], stored: set[int]) 
 
 
 def _limit(history: History, task: Task, write: Write) -> Limit | None:
-    is_unwatched = Truth(history, write.start - GRACE_SECONDS, write.start).lacks_helper(task.host, "watchdog")
-    return Limit.UNFENCED_MOUNT if is_unwatched and write.slot != DATABASE else None
+    pauses = [it for it in history.injections if it.host == task.host and it.kind == "host-hung"]
+    has_resumed = any(it.lifted <= write.start <= it.end + KILL_SECONDS for it in pauses)
+    return Limit.HOST_RESUMES if has_resumed and write.slot != DATABASE else None

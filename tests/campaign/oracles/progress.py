@@ -12,6 +12,8 @@ from .never_worse import LEASE_SECONDS
 
 # The longest waits of the manual's sections "When a task starts again" and "Databases", and the time for a restart delay and a start.
 APP_WAIT, DATABASE_WAIT, SHARE_WAIT, START_SECONDS = 15, 30, 40, 15
+# A node whose engine is gone reports the end of a container after this time, from which the wait for a failover counts.
+REPORT_WITHOUT_ENGINE_SECONDS = 15
 # When several nodes are lost, their hold may leave a service without a replica for less than this.
 HOLD_SECONDS = 60
 # The wait for a successor that was first assigned to a node whose engine has failed.
@@ -27,6 +29,8 @@ def check(history: History) -> Iterator[Finding]:
         yield Finding(f"app lacks a replica from {history.at(start)} to {history.at(end)}, although a node can start one; it has {running}")
     for slot, outage in activity.outages():
         wait, could_run = (DATABASE_WAIT, _database_could_run) if slot == DATABASE else (share_wait, _share_could_run)
+        if slot == DATABASE and Truth(history, outage.start, outage.end).has(outage.task.host, {"engine-stopped"}):
+            wait += REPORT_WITHOUT_ENGINE_SECONDS
         for start, end in _overdue(history, outage.start, outage.end, wait, partial(could_run, history, outage)):
             yield Finding(f"{slot} does not run from {history.at(start)} to {history.at(end)}, although a node can start it; "
                           f"{outage.task} confirmed its last write at {history.at(outage.start)}")

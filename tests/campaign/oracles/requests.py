@@ -41,10 +41,11 @@ def judge_failure(history: History, activity: Activity, request: Request) -> Fin
     def limit(name: str, host: int, path: str) -> Limit | None:
         if path in HELPERS and truth.lacks_helper(host, HELPERS[path]):
             return Limit.NO_HELPER
+        usable = set(reachable(name, host))
         if truth.reaches_leader(host):
-            return None
-        lost = min(it.start for it in history.injections if not Truth(history, it.start).reaches_leader(host))
-        known, usable = set(activity.throughout(name, lost - 2, lost - 2)), set(reachable(name, host))
+            is_reported = any(truth.reaches_leader(it.host) or it in known_to(history, activity, name, it.host) for it in usable)
+            return None if is_reported else Limit.UNREPORTED_TASK
+        known = known_to(history, activity, name, host)
         if not known & usable:
             return Limit.UNKNOWN_TASK
         # Without a second cause, it is swarm that has taken a known task away.
@@ -63,6 +64,13 @@ def judge_failure(history: History, activity: Activity, request: Request) -> Fin
     if any(reachable(DATABASE, it.host) for it in replicas):
         return Finding(f"the replica {request.task} gets requests, although it is cut off from the database", Limit.UNSEEN_DEPENDENCY)
     return None
+
+
+def known_to(history: History, activity: Activity, name: str, host: int) -> set[Task]:
+    """Returns the tasks that were ready before a host lost the leader."""
+    starts = [it.start for it in history.injections]
+    lost = min((it for it in starts if not Truth(history, it).reaches_leader(host)), default=max(starts))
+    return set(activity.throughout(name, lost - 2, lost - 2))
 
 
 def _counts(counter: Counter[str]) -> str:

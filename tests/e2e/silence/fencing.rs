@@ -49,6 +49,24 @@ mod full {
     }
 
     #[test]
+    fn a_task_ends_before_its_successor_starts_although_every_process_of_the_program_is_killed() {
+        let lab = cluster();
+        swarm(&lab, "node update --availability pause host-3");
+        create(&lab, "--name lock --once --stop-grace-period 1s", "exec sleep inf");
+        swarm(&lab, "node update --availability active host-3");
+        let before = lab.containers(2, "lock");
+        lab.act(&["signal", "2", "swarm", "KILL"]);
+        sleep(Duration::from_secs(30));
+        assert_eq!(lab.containers(2, "lock"), before, "a new watchdog takes over the timer");
+        assert_eq!(lab.exec(2, &["pgrep", "-cf", "lease-timer$"]).out, "1");
+
+        lab.act(&["kill", "2", "swarm"]);
+        lab.until("a successor runs", || lab.writers(3, "lock") == 1);
+        assert_eq!(lab.writers(2, "lock"), 0);
+        assert_eq!(lab.exec(2, &["pgrep", "-cf", "lease-timer$"]).out, "0");
+    }
+
+    #[test]
     fn a_paused_database_resumes_while_its_daemon_hangs() {
         let lab = cluster();
         lab.act(&["isolate", "1"]);
