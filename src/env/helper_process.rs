@@ -1,4 +1,4 @@
-//! The helper processes that outlive the daemon: starts them, finds them by their PID files, and tells a hung one from a busy one.
+//! The helper processes that outlive the daemon: starts and finds them, and tells a hung one from a busy one.
 
 use std::io;
 use std::path::{Path, PathBuf};
