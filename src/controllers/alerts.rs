@@ -43,7 +43,7 @@ pub(crate) async fn evaluate_alerts(env: Env, store: Store, dispatcher: Dispatch
 async fn evaluate_in_term(env: &Env, store: &Store, dispatcher: &Dispatcher) {
     let mut watch = AlertEvaluator::default();
     loop {
-        env.clock.sleep(env.clock.aligned_interval(EVALUATION_INTERVAL)).await;
+        env.clock.tick(EVALUATION_INTERVAL).await;
         // A manager of the previous release would drop the firing alerts from the state.
         if !store.view().format().has(Format::ALERTS) {
             continue;

@@ -10,7 +10,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub(crate) async fn run(app: App) {
     loop {
-        app.env.clock.sleep(POLL_INTERVAL).await;
+        app.env.clock.tick(POLL_INTERVAL).await;
         let view = app.store.borrow().as_ref().map(Store::view);
         if view.is_some_and(|it| it.one_offs().next().is_some() && !abandoned(&app, &it).is_empty())
         {

@@ -82,7 +82,7 @@ async fn sample_services(
                 &env.time_zones.database(),
             );
         }
-        env.clock.sleep(SAMPLE_INTERVAL).await;
+        env.clock.tick(SAMPLE_INTERVAL).await;
     }
 }
 

@@ -38,6 +38,9 @@ async fn reconcile(app: &App, store: Store) {
     loop {
         app.env.clock.sleep(pause).await;
         scheduled.start_due_updates(app, &store, &term.0);
-        pause = groups.step(app, &store, &term.0).await.min(POLL_INTERVAL);
+        pause = groups
+            .step(app, &store, &term.0)
+            .await
+            .min(app.env.clock.aligned_interval(POLL_INTERVAL));
     }
 }

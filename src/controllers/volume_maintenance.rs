@@ -32,7 +32,7 @@ fn is_responsible_for(state: &State, by: NodeId, own: NodeId, leader: Option<Nod
 /// outdated copies of volumes.
 pub(crate) async fn run(app: App) {
     loop {
-        app.env.clock.sleep(POLL_INTERVAL).await;
+        app.env.clock.tick(POLL_INTERVAL).await;
         let (Some(store), Some(own)) = (app.store.borrow().clone(), app.control.state().node)
         else {
             continue;

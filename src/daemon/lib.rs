@@ -249,7 +249,7 @@ async fn notify_alive(env: Env) {
         {
             tracing::debug!(%error, "cannot send a keep-alive message to systemd");
         }
-        env.clock.sleep(env.clock.aligned_interval(timeout / 4)).await;
+        env.clock.tick(timeout / 4).await;
     }
 }
 

@@ -1,7 +1,7 @@
 //! The machine's cores, memory, name and file systems.
 
 use std::fmt::Debug;
-use std::io;
+use std::io::{self, Read as _};
 use std::net::{IpAddr, UdpSocket};
 use std::num::NonZero;
 
@@ -61,7 +61,10 @@ impl HostInfo for SystemHostInfo {
     }
 
     fn kernel_file(&self, path: &str) -> Option<String> {
-        std::fs::read_to_string(path).ok()
+        // These files report no size, so an empty buffer would grow by many small reads.
+        let mut text = String::with_capacity(4096);
+        std::fs::File::open(path).ok()?.read_to_string(&mut text).ok()?;
+        Some(text)
     }
 
     fn disk(&self, path: &str) -> Option<(u64, u64)> {

@@ -29,7 +29,7 @@ impl LeaderAddress {
     pub(super) async fn changed(self, env: &Env, timing: &Timing) {
         let Some(addr) = self.addr else { return std::future::pending().await };
         while env.machine.has_address(addr) == self.is_held {
-            env.clock.sleep(env.clock.aligned_interval(timing.agent_heartbeat)).await;
+            env.clock.tick(timing.agent_heartbeat).await;
         }
     }
 }

@@ -100,7 +100,7 @@ async fn start_due_checks(
                 checks.end(key, &check, outcome);
             });
         }
-        env.clock.sleep(POLL_INTERVAL).await;
+        env.clock.tick(POLL_INTERVAL).await;
     }
 }
 

@@ -45,7 +45,7 @@ impl NodeHandle {
             let (mut interface, mut next, mut failures) = (None, None, LogThrottle::default());
             loop {
                 let clock = &node.inner.env.clock;
-                clock.sleep(clock.aligned_interval(POLL_INTERVAL)).await;
+                clock.tick(POLL_INTERVAL).await;
                 next = node.check_address(&mut interface, next).await;
                 if let Err(error) = node.report_address().await
                     && let Some(times) = failures.record(clock.instant())

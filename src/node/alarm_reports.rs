@@ -19,7 +19,7 @@ pub async fn report(node: NodeHandle) {
     let clock = &node.inner.env.clock;
     let mut reported: Vec<ReportedAlarm> = Vec::new();
     for check in 0.. {
-        clock.sleep(clock.aligned_interval(POLL_INTERVAL)).await;
+        clock.tick(POLL_INTERVAL).await;
         let local = node.collect_vitals().local;
         let view = node.inner.store.borrow().as_ref().map(Store::view);
         let facts = HealthInputs { now: clock.now(), local: &local, state: view.as_deref() };

@@ -131,7 +131,7 @@ impl ContainerApiSockets {
                 changed = parts.changed() => if changed.is_err() { return },
                 Ok(()) = requested.changed() => {}
                 () = changed => clock.sleep(Duration::from_millis(250)).await,
-                () = clock.sleep(POLL_INTERVAL) => {}
+                () = clock.tick(POLL_INTERVAL) => {}
             }
         }
     }
@@ -220,7 +220,7 @@ impl ContainerApiSockets {
                     renewed.insert(path, (inode, rounds + 1));
                 }
             }
-            self.node.inner.env.clock.sleep(REPLACEMENT_CHECK_INTERVAL).await;
+            self.node.inner.env.clock.tick(REPLACEMENT_CHECK_INTERVAL).await;
         }
     }
 }

@@ -158,7 +158,7 @@ impl RemoteApiPort {
         tokio::select! {
             changed = self.stores.changed() => changed?,
             () = changed => {}
-            () = self.env.clock.sleep(POLL_INTERVAL) => {}
+            () = self.env.clock.tick(POLL_INTERVAL) => {}
         }
         self.env.clock.sleep(MIN_RECONCILE_INTERVAL).await;
         Ok(())

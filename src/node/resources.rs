@@ -32,7 +32,7 @@ pub async fn measure(node: NodeHandle) {
     let (mut of_engine, mut shortages, mut large_logs) =
         (Vec::new(), Shortages::default(), BTreeMap::new());
     for round in 0.. {
-        inner.env.clock.sleep(inner.env.clock.aligned_interval(POLL_INTERVAL)).await;
+        inner.env.clock.tick(POLL_INTERVAL).await;
         let Some(agent) = inner.parts.borrow().agent.clone() else { continue };
         if of_engine.is_empty() {
             of_engine = agent.engine_directories().await;

@@ -25,7 +25,7 @@ impl OverlayHandle {
     pub async fn drift(&self) -> NetworkReconcileScope {
         let OverlayState { env, link_changes, ruleset_changes, underlay, port_proxy, .. } =
             &*self.inner;
-        let mut poll = env.clock.sleep(POLL_INTERVAL);
+        let mut poll = env.clock.tick(POLL_INTERVAL);
         loop {
             if let Some(scope) = self.announced_drift(&mut *self.inner.state.lock().await) {
                 return scope;
@@ -45,7 +45,7 @@ impl OverlayHandle {
             {
                 return NetworkReconcileScope::Kernel;
             }
-            poll = env.clock.sleep(POLL_INTERVAL);
+            poll = env.clock.tick(POLL_INTERVAL);
         }
     }
 

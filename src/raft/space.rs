@@ -110,7 +110,7 @@ impl DiskSpaceMonitor {
         loop {
             let me = Arc::clone(&self);
             scope.blocking(move || me.poll()).await;
-            env.clock.sleep(env.clock.aligned_interval(POLL_INTERVAL)).await;
+            env.clock.tick(POLL_INTERVAL).await;
         }
     }
 

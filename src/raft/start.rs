@@ -245,7 +245,7 @@ pub(super) async fn open_log(
 async fn compact(raft: Raft, log: RaftLog, env: Env, limit: usize) {
     let mut requested_at = 0;
     loop {
-        env.clock.sleep(env.clock.aligned_interval(Duration::from_secs(1))).await;
+        env.clock.tick(Duration::from_secs(1)).await;
         let bytes = log.bytes();
         if bytes < limit {
             requested_at = 0;

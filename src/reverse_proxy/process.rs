@@ -236,7 +236,7 @@ impl ProxySupervisor {
         let mut accepting = std::pin::pin!(dashboard.accept_into(&queue, &*clock));
         proxy.send_config(config, self.position()).await?;
         proxy.send(&ProxyCommand::Begin).await?;
-        let mut next_ping = clock.sleep(clock.aligned_interval(PING_INTERVAL));
+        let mut next_ping = clock.tick(PING_INTERVAL);
         let (mut is_ready, mut has_taken_over) = (false, false);
         loop {
             let is_open = self.sources.network_assignments.borrow().position != Position::default();
@@ -260,7 +260,7 @@ impl ProxySupervisor {
                 never = &mut accepting => match never {},
                 hung = &mut proxy.watchdog => return Err(hung),
                 () = &mut next_ping => {
-                    next_ping = clock.sleep(clock.aligned_interval(PING_INTERVAL));
+                    next_ping = clock.tick(PING_INTERVAL);
                     self.ping(&mut proxy).await?;
                     continue;
                 }

@@ -371,7 +371,7 @@ impl ConnectionLimiter {
     async fn sweep(&self) {
         loop {
             let clock = &self.server_config.env.clock;
-            clock.sleep(clock.aligned_interval(self.server_config.limits.sweep)).await;
+            clock.tick(self.server_config.limits.sweep).await;
             let peers = self.members.keys();
             // All nodes are checked concurrently: a query to the leader about one of them must not delay the others.
             futures::future::join_all(peers.into_iter().map(|peer| self.check_member(peer))).await;

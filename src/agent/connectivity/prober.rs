@@ -50,7 +50,7 @@ pub(super) async fn run(
                 if shared.connected.borrow().is_none() {
                     schedule.sweep();
                 }
-                round = clock.sleep(clock.aligned_interval(ROUND_INTERVAL));
+                round = clock.tick(ROUND_INTERVAL);
                 hedge = Some(clock.sleep(HEDGE_DELAY));
             }
             Ok(()) = suspects.changed() => {

@@ -95,7 +95,7 @@ pub(crate) async fn run(
 ) {
     let deps = Arc::clone(&context.as_ref().deps);
     loop {
-        deps.env.clock.sleep(deps.env.clock.aligned_interval(CHECK_INTERVAL)).await;
+        deps.env.clock.tick(CHECK_INTERVAL).await;
         let is_large = deps.store.borrow().as_ref().is_some_and(|it| it.view().is_large());
         if is_large {
             let context = context.clone();
