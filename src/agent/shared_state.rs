@@ -101,6 +101,8 @@ pub(super) struct SharedState {
     pub(super) daemon_stop: watch::Sender<DaemonStopProgress>,
     /// Whether a write to the journal has hung for so long that the node sends no heartbeats; written by `session`.
     pub(super) is_disk_hanging: watch::Sender<bool>,
+    /// Whether the disk of the volumes has failed as well; written by `volume_leases/hung_disk`.
+    pub(super) is_releasing_leases: watch::Sender<bool>,
     /// Number of tasks that are waiting to stop until all nodes have removed them from load balancing. Written by the
     /// task runners.
     pub(super) draining: watch::Sender<usize>,
@@ -219,6 +221,7 @@ impl SharedState {
             committed_suspension: watch::Sender::default(),
             daemon_stop: watch::Sender::default(),
             is_disk_hanging: watch::Sender::default(),
+            is_releasing_leases: watch::Sender::default(),
             draining: watch::Sender::default(),
             removed: watch::Sender::default(),
             is_duplicate: watch::Sender::default(),

@@ -4,6 +4,7 @@
 //! configuration (`config`), and publishes its decisions to the task runners and the managers.
 
 mod config;
+mod hung_disk;
 mod lost_sources;
 mod shutdown;
 mod supervisor;
@@ -21,6 +22,7 @@ impl AgentHandle {
         let supervisor = supervisor::WatchdogSupervisor::start(self.clone(), lost_sources).await;
         // Tasks need their leases while they stop, which is after `work` has ended.
         self.scope.spawn("lease watchdog", supervisor.run());
+        self.work.spawn("volume disk probes", hung_disk::run(self.clone()));
         self.work.spawn("lease source probes", lost_sources::run(self.clone(), lost));
     }
 

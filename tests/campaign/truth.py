@@ -6,6 +6,8 @@ from .history import History, Injection
 
 # The time that the cluster has to adapt to a change.
 GRACE_SECONDS = 5
+# How long a node whose disk hangs goes on sending heartbeats.
+HUNG_DISK_SECONDS = 30
 
 HOST_AWAY = {"host-killed", "host-stopped", "host-hung"}
 SWARM_AWAY = HOST_AWAY | {"swarm-killed", "swarm-hung"}
@@ -42,6 +44,10 @@ class Truth:
         is_killed = any(Truth(self._history, it.start - 1, self._end).has(host, {f"{helper}-killed"}) for it in absences)
         return self.has(host, SWARM_AWAY) or is_killed or bool(absences) and self.has(host, {f"{helper}-hung"})
 
+    def detection_delay(self, host: int) -> int:
+        """The extra time until the managers miss a host."""
+        return HUNG_DISK_SECONDS if self.has(host, {"disk-hung"}) else 0
+
     def has_change(self) -> bool:
         return any(self._start <= it.applied or it.lifted <= self._end for it in self._faults)
 
@@ -55,7 +61,9 @@ class Truth:
     def reaches_leader(self, host: int, away: set[str] = DAEMON_AWAY) -> bool:
         managers = [it for it in self._managers if not self.has(it, away)]
         leaders = [a for a in managers if 2 * sum(self.connects(a, b, "controlport") for b in managers) > len(self._managers)]
-        return not self.has(host, DAEMON_AWAY) and any(self.connects(host, it, "controlport") for it in leaders)
+        # A session stalls at the first change that it must save.
+        is_stalled = self.has(host, {"disk-hung"}) and len(self._history.injections + self._history.commands) > 1
+        return not (is_stalled or self.has(host, DAEMON_AWAY)) and any(self.connects(host, it, "controlport") for it in leaders)
 
     def reaches_standby(self, host: int, standby: int) -> bool:
         is_away = self.lacks_helper(host, "watchdog") or self.lacks_helper(standby, "watchdog")

@@ -25,7 +25,7 @@ impl AgentHandle {
         let mut config = LeaseConfig {
             lease: self.settings.timing.volume_lease,
             expiry: self.settings.timing.volume_lease_expiry(),
-            is_releasing: *self.shared.is_disk_hanging.borrow(),
+            is_releasing: *self.shared.is_releasing_leases.borrow(),
             writers: set
                 .tasks()
                 .filter_map(|it| Some((it.id, self.writer(set, &modes, it)?)))

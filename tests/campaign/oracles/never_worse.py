@@ -64,7 +64,8 @@ def _limit(history: History, activity: Activity, sample: list[Request], lost: se
     is_cut_off = not Truth(history, sample[0].start - GRACE_SECONDS, sample[-1].start).reaches_leader(entry)
     if is_cut_off and not lost & known_to(history, activity, APP, entry):
         return Limit.UNKNOWN_TASK
-    is_early = all(Truth(history, ends[it] - NOTICE_SECONDS).reaches_leader(entry) and ends[it] < sample[-1].start for it in lost)
+    notice = NOTICE_SECONDS + Truth(history, sample[0].start).detection_delay(entry)
+    is_early = all(Truth(history, history.start, ends[it] - notice).reaches_leader(entry) for it in lost)
     return Limit.UNNOTICED_FAULT if history.commands and is_cut_off and is_early else None
 
 

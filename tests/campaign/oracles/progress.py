@@ -29,7 +29,9 @@ def check(history: History) -> Iterator[Finding]:
         yield Finding(f"app lacks a replica from {history.at(start)} to {history.at(end)}, although a node can start one; it has {running}")
     for slot, outage in activity.outages():
         wait, could_run = (DATABASE_WAIT, _database_could_run) if slot == DATABASE else (share_wait, _share_could_run)
-        if slot == DATABASE and Truth(history, outage.start, outage.end).has(outage.task.host, {"engine-stopped"}):
+        truth = Truth(history, outage.start, outage.end)
+        wait += max(map(truth.detection_delay, truth.hosts))
+        if slot == DATABASE and truth.has(outage.task.host, {"engine-stopped"}):
             wait += REPORT_WITHOUT_ENGINE_SECONDS
         for start, end in _overdue(history, outage.start, outage.end, wait, partial(could_run, history, outage)):
             yield Finding(f"{slot} does not run from {history.at(start)} to {history.at(end)}, although a node can start it; "
