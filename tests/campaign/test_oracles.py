@@ -92,6 +92,10 @@ class Requests(unittest.TestCase):
         self.assertEqual(verdict(2, made_up(records, hang, fault("host-killed", 2, 20))), [Limit.STALE_ROUTING])
         self.assertEqual(verdict(2, made_up(runs(APP_1, 20) + failure(50), hang)), [Limit.UNKNOWN_TASK])
 
+    def test_a_task_on_a_silent_host_gets_traffic_if_it_was_ready_before(self) -> None:
+        for ready, expected in (0, VIOLATION), (12, [Limit.UNREPORTED_TASK]):
+            self.assertEqual(verdict(2, made_up(runs(APP_2, ready) + failure(50), fault("daemon-hung", 2))), expected)
+
     def test_a_replica_must_reach_a_database_that_its_host_can_reach(self) -> None:
         failed = failure(50, APP_1)
         self.assertEqual(verdict(2, made_up(HEALTHY + failed, fault("daemon-stopped", 2))), VIOLATION)
@@ -108,6 +112,18 @@ class NeverWorse(unittest.TestCase):
     def test_a_replica_that_a_fault_has_stopped_does_not_count(self) -> None:
         records = writes(OLD) + runs(APP_1, 0, 10) + runs(APP_2) + answers(APP_1, 0, 10) + answers(APP_2)
         self.assertEqual(verdict(3, made_up(records, fault("host-killed", 1))), [])
+
+    def test_a_drain_may_take_a_replica_from_a_host_only_before_that_is_down(self) -> None:
+        for end, expected in (20, [Limit.UNNOTICED_FAULT]), (40, VIOLATION):
+            records = writes(OLD) + runs(APP_1, 0, end) + runs(APP_2) + answers(APP_1, 0, end) + answers(APP_2)
+            history = made_up(records, fault("daemon-killed", 3, end=END))
+            history.commands.append(Command("drain", 1, end - 3, ""))
+            self.assertEqual(verdict(3, history), expected)
+
+    def test_a_host_misses_the_repair_of_a_link_only_without_its_daemon(self) -> None:
+        records, link = HEALTHY + answers(APP_1, 0, 10) + answers(APP_2), fault("link-dropping", 3, 10, 30, peer=1)
+        for kind, expected in ("daemon-hung", [Limit.STALE_ROUTING]), ("controlport-dropping", VIOLATION):
+            self.assertEqual(verdict(3, made_up(records, link, fault(kind, 3, 20, END))), expected)
 
     def test_a_database_is_paused_only_if_a_successor_could_start(self) -> None:
         paused, manager = writes(OLD, 0, 60) + writes(OLD, 90), fault("daemon-stopped", 1, 50)
