@@ -360,7 +360,7 @@ impl AcmeClient {
             let [start, end] = [window.start, window.end]
                 .map(|at| Timestamp(u64::try_from(at.unix_timestamp_nanos()).unwrap_or_default()));
             // The certificate's id determines its time within the window, so every leader picks the same one.
-            let part = u32::from(id.to_bytes()[0]);
+            let part = u32::from(id.low_bytes()[0]);
             hints.insert(*id, (start.after(end.since(start) / 256 * part), again));
         }
         hints

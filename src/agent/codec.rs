@@ -20,7 +20,7 @@ pub(super) fn decode_diff(bytes: &[u8]) -> Option<AssignmentDiff> {
 
 /// Converts a task's status to its Protobuf message.
 pub(super) fn report(task: TaskId, status: &TaskStatus) -> TaskReport {
-    TaskReport { task: task.to_bytes().to_vec().into(), status: Some(status.into()) }
+    TaskReport { task: task.encode(), status: Some(status.into()) }
 }
 
 /// Encodes a task's status.
@@ -39,10 +39,7 @@ pub(super) fn decode_status(bytes: &[u8]) -> Option<(TaskId, TaskStatus)> {
 pub(super) fn encode_managers(managers: &[(NodeId, SocketAddr)]) -> Vec<u8> {
     let managers = managers
         .iter()
-        .map(|(node, addr)| ManagerAddr {
-            node: node.to_bytes().to_vec().into(),
-            addr: addr.to_string(),
-        })
+        .map(|(node, addr)| ManagerAddr { node: node.encode(), addr: addr.to_string() })
         .collect();
     Managers { managers }.encode_to_vec()
 }

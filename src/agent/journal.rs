@@ -214,7 +214,7 @@ impl AssignmentJournal {
             return 0;
         }
         let Some((KIND_NODE, owner, mut at)) = read_record(bytes, MAGIC.len()) else { return 0 };
-        if owner != self.node.to_bytes() {
+        if owner != self.node.encode() {
             tracing::warn!("discarding the assignment journal, which belongs to another node");
             return bytes.len();
         }
@@ -231,7 +231,7 @@ impl AssignmentJournal {
     /// Compacts the journal: replaces its file with one that holds only the current state.
     fn rewrite(&mut self) -> io::Result<()> {
         let mut bytes = MAGIC.to_vec();
-        put_record(KIND_NODE, &self.node.to_bytes(), &mut bytes);
+        put_record(KIND_NODE, &self.node.encode(), &mut bytes);
         self.encode(&JournalEntry::Diff(self.content.set.complete()), &mut bytes);
         for (task, status) in &self.content.statuses {
             self.encode(&JournalEntry::Status(*task, status.clone()), &mut bytes);

@@ -315,8 +315,8 @@ impl TaskLogPublisher {
     fn message(&self, name: &str) -> LogMessage {
         LogMessage {
             subscription: self.subscription.id.clone(),
-            task: Bytes::copy_from_slice(&self.task.to_bytes()),
-            node: Bytes::copy_from_slice(&self.subscription.node.to_bytes()),
+            task: self.task.encode(),
+            node: self.subscription.node.encode(),
             container: name.to_owned(),
             ..LogMessage::default()
         }

@@ -66,7 +66,7 @@ pub(super) async fn deregister(
 /// Converts the registered instances of an external service to task JSON, so that `docker service ps` lists them.
 pub(super) fn as_tasks(service: &Service) -> impl Iterator<Item = Value> + '_ {
     service.instances.iter().zip(1..).map(|(it, slot)| {
-        let mut id = service.id.to_bytes();
+        let mut id = service.id.low_bytes();
         let at = it.at.ip().octets().into_iter().chain(it.at.port().to_be_bytes());
         id.iter_mut().zip(at).for_each(|(byte, more)| *byte ^= more);
         let state = match it.health {

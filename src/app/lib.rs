@@ -349,7 +349,7 @@ impl App {
     pub(crate) fn generate_id(&self, kind: &str, by: &ChangeOrigin, store: &Store) -> [u8; 16] {
         let Some(key) = &by.key else { return self.env.entropy.id() };
         let view = store.view();
-        let cluster = view.cluster.as_ref().map(|cluster| cluster.id.to_bytes());
+        let cluster = view.cluster.as_ref().map(|cluster| cluster.id.low_bytes());
         let mut text = [kind.as_bytes(), &cluster.unwrap_or_default(), key.as_bytes()].join(&0);
         if !by.caller.name().is_empty() {
             // Two accounts may choose the same idempotency key.

@@ -19,7 +19,7 @@ const ANIMALS: [&str; 32] = [
 /// Generates an unused name for a new service. The name is derived from the service's ID, so that a retried request gets
 /// the same name.
 pub(super) fn generate(state: &State, id: ServiceId) -> String {
-    let bytes = id.to_bytes();
+    let bytes = id.low_bytes();
     let word = |words: [&'static str; 32], byte: u8| words[usize::from(byte % 32)];
     let names = bytes
         .windows(2)

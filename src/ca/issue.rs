@@ -324,13 +324,10 @@ fn is_member(node: &Node) -> bool {
 fn reply(state: &State, identity: NodeIdentity, issued: IssuedCertificate) -> IssueReply {
     let managers = state
         .managers()
-        .map(|(node, part)| ManagerAddr {
-            node: node.id.to_bytes().to_vec().into(),
-            addr: part.addr.to_string(),
-        })
+        .map(|(node, part)| ManagerAddr { node: node.id.encode(), addr: part.addr.to_string() })
         .collect();
     IssueReply {
-        node: identity.node.to_bytes().to_vec().into(),
+        node: identity.node.encode(),
         role: u32::from(identity.role == Role::Manager),
         certificate_pem: issued.certificate_pem,
         root_pem: issued.root_pem,

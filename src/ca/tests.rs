@@ -228,7 +228,7 @@ async fn join_can_be_retried_with_the_same_key_only() {
         csr_pem: key.request().unwrap(),
         token: manager.token(role),
         availability: 0,
-        node: id.to_bytes().to_vec().into(),
+        node: id.encode(),
         ..IssueRequest::default()
     };
     let mut client = CertificateAuthorityClient::new(channels.channel(manager.addr));
@@ -259,7 +259,7 @@ async fn node_with_clock_skew_is_refused_before_it_joins() {
             csr_pem: key.request().unwrap(),
             token: manager.token(Role::Worker),
             availability: 0,
-            node: key.node_id().to_bytes().to_vec().into(),
+            node: key.node_id().encode(),
             clock: clock.0,
             ..IssueRequest::default()
         }
@@ -429,7 +429,7 @@ async fn leaving_waits_until_the_group_is_left() {
     let (id, _, channels) = manager.joined(Role::Manager).await;
     let addr = "10.0.0.9:2377".to_owned();
     manager.members(&channels).join(JoinRequest { addr, format: 2 }).await.unwrap();
-    let leave = |id: NodeId| LeaveRequest { node: id.to_bytes().to_vec().into() };
+    let leave = |id: NodeId| LeaveRequest { node: id.encode() };
     let other = manager.members(&channels).leave(leave(node(100))).await.unwrap_err();
     assert_eq!(other.code(), Code::PermissionDenied);
     let (done, mut is_done) = mpsc::channel(1);
@@ -450,7 +450,7 @@ async fn the_last_manager_does_not_leave() {
     let (id, _, channels) = manager.joined(Role::Manager).await;
     manager.propose(vec![Change::JoinManager { node: id, addr: manager.addr }]).await;
     manager.set_membership(node(100), Membership::Removed).await;
-    let leave = LeaveRequest { node: id.to_bytes().to_vec().into() };
+    let leave = LeaveRequest { node: id.encode() };
     let refused = manager.members(&channels).leave(leave).await.unwrap_err();
     assert!(refused.message().contains("last manager"), "{}", refused.message());
 }

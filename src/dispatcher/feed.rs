@@ -8,7 +8,6 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::Bytes;
 use swarm_domain::Node;
 use swarm_domain::node::ManagerStatus;
 use swarm_env::{AsyncTaskScope, Clock, Env, Instant};
@@ -146,7 +145,7 @@ async fn follow(
 
 fn managers(state: &State) -> Vec<ManagerAddr> {
     let address = |(node, part): (&Arc<Node>, ManagerStatus)| ManagerAddr {
-        node: Bytes::copy_from_slice(&node.id.to_bytes()),
+        node: node.id.encode(),
         addr: part.addr.to_string(),
     };
     state.managers().map(address).collect()

@@ -238,7 +238,7 @@ impl LogBroker {
         }
         let mut unasked = Vec::new();
         for (node, tasks) in &pending {
-            let tasks = tasks.iter().map(|task| id_bytes(task.to_bytes())).collect();
+            let tasks = tasks.iter().map(|task| task.encode()).collect();
             let options = Some(selection.options.clone());
             let wanted = LogRequest { tasks, options, ..request(id) };
             if self.tunnels.send_to_agent(*node, ToAgent::Logs(wanted)) == SendOutcome::Dropped {
@@ -265,7 +265,7 @@ impl LogBroker {
             let mut client = LogsClient::new((self.dial)(addr));
             let subscription = LogSubscription {
                 subscription: id_bytes(id),
-                tasks: selection.tasks.iter().map(|task| id_bytes(task.to_bytes())).collect(),
+                tasks: selection.tasks.iter().map(|task| task.encode()).collect(),
                 options: Some(selection.options.clone()),
             };
             let answer =
@@ -341,7 +341,7 @@ impl LogBroker {
                 Some(Err(status)) => break Err(status),
                 None => break Ok(()),
             };
-            line.node = id_bytes(node.to_bytes());
+            line.node = node.encode();
             subscription.clone_from(&line.subscription);
             let Some(reader) = self.route(node, &line) else {
                 break Err(Status::cancelled("the log subscription has no reader"));

@@ -138,7 +138,7 @@ mod tests {
         acked.wait_for(|count| *count == 1).await.unwrap();
         let view = store.view();
         let described = view.nodes.values().filter(|it| it.description.is_some());
-        let described: Vec<u8> = described.map(|it| it.id.to_bytes()[0]).collect();
+        let described: Vec<u8> = described.map(|it| it.id.low_bytes()[0]).collect();
         assert_eq!(described, [1, 2, 3, 4, 6, 7, 8, 9]);
         scope.shutdown(PROPOSE_TIMEOUT).await;
     }

@@ -263,7 +263,7 @@ impl NodeTunnels {
         scope: PortForwardAddressScope,
     ) -> Result<TunnelStream, TunnelError> {
         let loopback = scope == PortForwardAddressScope::NetworkAndLoopback;
-        let task = Bytes::copy_from_slice(&task.to_bytes());
+        let task = task.encode();
         self.stream(node, Kind::TaskPort(TaskPort { task, port: port.into(), loopback })).await
     }
 
@@ -361,7 +361,7 @@ impl NodeTunnels {
         request: TunnelRequest,
     ) -> Result<Tunnel, Status> {
         let (outgoing, frames) = mpsc::channel(TUNNEL_QUEUE_CAPACITY);
-        let node = Bytes::copy_from_slice(&node.to_bytes());
+        let node = node.encode();
         let head = Some(LineHead { node, request: Some(request), ..LineHead::default() });
         // The queue is empty, so the first frame has room.
         drop(outgoing.try_send(LineFrame { head, ..LineFrame::default() }));

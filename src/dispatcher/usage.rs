@@ -137,7 +137,7 @@ impl ClusterUsageCollector {
 
     /// Decodes a resource usage sample from an agent, and accepts only data of the reporting node and its own tasks.
     fn reading(&self, node: NodeId, report: UsageReport) -> Option<NodeUsage> {
-        let message = types::NodeUsage { node: node.to_bytes().to_vec().into(), ..report.reading? };
+        let message = types::NodeUsage { node: node.encode(), ..report.reading? };
         let mut reading = NodeUsage::try_from(message).ok()?;
         let view = self.store.view();
         reading.tasks.retain(|id, _| view.task(*id).is_some_and(|task| task.node == Some(node)));

@@ -206,7 +206,7 @@ impl NodeTunnels {
             let provided = self.provide_image(*to, image).await;
             needed.push(provided.map_err(|error| TunnelError::Refused(error.to_string()))?);
         }
-        let id = |node: &NodeId| Bytes::copy_from_slice(&node.to_bytes());
+        let id = |node: &NodeId| node.encode();
         let staged = staged_beside.is_some();
         let wanted = VolumeSource { volume: volume.clone(), peer: id(to), staged };
         let kind = Some(Request::VolumeSource(wanted));

@@ -168,8 +168,8 @@ impl LeaseSender {
 
 fn to_wire(renewal: &LeaseRenewal) -> WireLease {
     WireLease {
-        node: renewal.node.to_bytes().to_vec().into(),
-        session: renewal.session.to_bytes().to_vec().into(),
+        node: renewal.node.encode(),
+        session: renewal.session.encode(),
         age_ms: u32::try_from(renewal.age.as_millis()).unwrap_or(u32::MAX),
         applied: renewal.applied.0,
         closed: renewal.closed,

@@ -54,7 +54,7 @@ impl RaftMembershipClient<'_> {
         if managers.is_empty() {
             return;
         }
-        let request = LeaveRequest { node: node.to_bytes().to_vec().into() };
+        let request = LeaveRequest { node: node.encode() };
         let call = managers.iter().map(|manager| {
             let mut client = MembershipClient::new(self.channels.channel(*manager));
             let request = request.clone();

@@ -375,8 +375,8 @@ pub(super) fn update_fragments(
         fragments
             .insert(RulesetFragmentKey::DefaultEgress, Arc::new(new.default_egress_fragment()));
     }
-    let [first, last] = [[0; 16], [0xff; 16]]
-        .map(|id| RulesetFragmentKey::Policy(NetworkId::from_bytes(id), ServiceId::from_bytes(id)));
+    let first = RulesetFragmentKey::Policy(NetworkId::MIN, ServiceId::MIN);
+    let last = RulesetFragmentKey::Policy(NetworkId::MAX, ServiceId::MAX);
     let has_policy = fragments.range(first..=last).next().is_some();
     let mut policy_chains = RulesetFragment::default();
     for (chain, rules) in [("judge", POLICY_CHAIN_RULES), ("judge6", POLICY_CHAIN_RULES6)] {

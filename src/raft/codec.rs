@@ -108,13 +108,14 @@ struct EncodedCommand {
 #[derive(Serialize, Deserialize)]
 struct EncodedMembership {
     configs: Vec<BTreeSet<u64>>,
+    /// Each member's node ID and address. The text is `ID@ADDRESS` if the ID does not fit into the 16 bytes.
     nodes: BTreeMap<u64, ([u8; 16], String)>,
 }
 
 /// Encodes a Raft log entry as bytes.
 pub(super) fn encode_entry(entry: &Entry) -> Result<Vec<u8>, CodecError> {
     let mut tail = Vec::new();
-    // The entries that openraft writes itself are the same in every format.
+    // The entries that openraft writes itself are the same in every format, unless they have a wide ID.
     let mut format = FORMAT;
     let body = match &entry.payload {
         EntryPayload::Blank => EncodedPayload::Blank,
@@ -125,6 +126,9 @@ pub(super) fn encode_entry(entry: &Entry) -> Result<Vec<u8>, CodecError> {
             )
         }
         EntryPayload::Membership(membership) => {
+            if membership.nodes().any(|(_, member)| member.node.is_wide()) {
+                format = byte(Format::IMPORTED_IDS);
+            }
             EncodedPayload::Membership(encode_membership(membership))
         }
     };
@@ -193,11 +197,12 @@ fn decode_command(head: EncodedCommand, rest: &mut &[u8]) -> Result<Command, Cod
 fn encode_membership(membership: &openraft::Membership<u64, RaftNode>) -> EncodedMembership {
     EncodedMembership {
         configs: membership.get_joint_config().clone(),
-        nodes: membership
-            .nodes()
-            .map(|(id, node)| (*id, (node.node.to_bytes(), node.addr.to_string())))
-            .collect_map(),
+        nodes: membership.nodes().map(|(id, node)| (*id, encode_member(node))).collect_map(),
     }
+}
+
+fn encode_member(RaftNode { node, addr }: &RaftNode) -> ([u8; 16], String) {
+    (node.low_bytes(), if node.is_wide() { format!("{node}@{addr}") } else { addr.to_string() })
 }
 
 fn decode_membership(
@@ -205,9 +210,13 @@ fn decode_membership(
 ) -> Result<openraft::Membership<u64, RaftNode>, CodecError> {
     const WHAT: &str = "a list of members";
     let mut nodes = BTreeMap::new();
-    for (id, (node, addr)) in members.nodes {
+    for (id, (bytes, text)) in members.nodes {
+        let (node, addr) = match text.split_once('@') {
+            Some((node, addr)) => (node.parse().map_err(|error| damaged(WHAT, &error))?, addr),
+            None => (NodeId::from_bytes(bytes), text.as_str()),
+        };
         let addr = addr.parse().map_err(|error| damaged(WHAT, &error))?;
-        nodes.insert(id, RaftNode { node: NodeId::from_bytes(node), addr });
+        nodes.insert(id, RaftNode { node, addr });
     }
     // The membership before the first election has no members, which openraft's constructor
     // refuses.

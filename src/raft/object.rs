@@ -8,9 +8,7 @@ use swarm_domain::{
     SecretId, ServiceId, StackContentId, StackId, TaskId,
 };
 use swarm_state::{Change, Object, ObjectKey, Precondition, Rejection};
-use swarm_wire::parts::{
-    encode_id, encode_ip, encode_json, id, invalid_field, ip, json, required, socket,
-};
+use swarm_wire::parts::{encode_ip, encode_json, id, invalid_field, ip, json, required, socket};
 use swarm_wire::{DecodeError, types};
 
 /// A part of the state that has a protobuf message.
@@ -113,26 +111,28 @@ impl Protobuf for ObjectKey {
     fn to_message(&self) -> types::ObjectKey {
         let (kind, id, second, number) = match self {
             Self::Cluster => (1, None, None, 0),
-            Self::Node(id) => (2, Some(id.to_bytes()), None, 0),
-            Self::Service(id) => (3, Some(id.to_bytes()), None, 0),
-            Self::SpecVersion(id, number) => (4, Some(id.to_bytes()), None, *number),
-            Self::Task(id) => (5, Some(id.to_bytes()), None, 0),
-            Self::Network(id) => (6, Some(id.to_bytes()), None, 0),
-            Self::NetworkNode(network, node) => {
-                (7, Some(network.to_bytes()), Some(node.to_bytes()), 0)
-            }
-            Self::Secret(id) => (8, Some(id.to_bytes()), None, 0),
-            Self::Config(id) => (9, Some(id.to_bytes()), None, 0),
-            Self::Claim(id) => (10, Some(id.to_bytes()), None, 0),
-            Self::ClusterImage(id) => (11, Some(id.to_bytes()), None, 0),
-            Self::Stack(id) => (12, Some(id.to_bytes()), None, 0),
-            Self::StackContent(stack, id) => (13, Some(stack.to_bytes()), Some(id.to_bytes()), 0),
-            Self::GitSource(id) => (14, Some(id.to_bytes()), None, 0),
-            Self::ClusterVolume(id) => (19, Some(id.to_bytes()), None, 0),
+            Self::Node(id) => (2, Some(id.encode()), None, 0),
+            Self::Service(id) => (3, Some(id.encode()), None, 0),
+            Self::SpecVersion(id, number) => (4, Some(id.encode()), None, *number),
+            Self::Task(id) => (5, Some(id.encode()), None, 0),
+            Self::Network(id) => (6, Some(id.encode()), None, 0),
+            Self::NetworkNode(network, node) => (7, Some(network.encode()), Some(node.encode()), 0),
+            Self::Secret(id) => (8, Some(id.encode()), None, 0),
+            Self::Config(id) => (9, Some(id.encode()), None, 0),
+            Self::Claim(id) => (10, Some(id.encode()), None, 0),
+            Self::ClusterImage(id) => (11, Some(id.encode()), None, 0),
+            Self::Stack(id) => (12, Some(id.encode()), None, 0),
+            Self::StackContent(stack, id) => (13, Some(stack.encode()), Some(id.encode()), 0),
+            Self::GitSource(id) => (14, Some(id.encode()), None, 0),
+            Self::ClusterVolume(id) => (19, Some(id.encode()), None, 0),
             Self::Audit(number) => (60, None, None, *number),
         };
-        let bytes = |id: Option<[u8; 16]>| id.map(encode_id).unwrap_or_default();
-        types::ObjectKey { kind, id: bytes(id), second: bytes(second), number }
+        types::ObjectKey {
+            kind,
+            id: id.unwrap_or_default(),
+            second: second.unwrap_or_default(),
+            number,
+        }
     }
 
     fn from_message(it: types::ObjectKey) -> Result<Self, DecodeError> {
@@ -205,21 +205,20 @@ impl Protobuf for Change {
                 expect: Some(expect.to_message()),
             }),
             Self::ReportTask { task, node, status } => Kind::ReportTask(types::ReportTask {
-                task: encode_id(task.to_bytes()),
-                node: encode_id(node.to_bytes()),
+                task: task.encode(),
+                node: node.encode(),
                 status: Some((&**status).into()),
             }),
             Self::ReportNode { node, description, addr } => Kind::ReportNode(types::ReportNode {
-                node: encode_id(node.to_bytes()),
+                node: node.encode(),
                 description_json: encode_json(&**description),
                 addr: encode_ip(*addr),
             }),
-            Self::ReportTrust { node, trust } => Kind::ReportTrust(types::ReportTrust {
-                node: encode_id(node.to_bytes()),
-                trust: *trust,
-            }),
+            Self::ReportTrust { node, trust } => {
+                Kind::ReportTrust(types::ReportTrust { node: node.encode(), trust: *trust })
+            }
             Self::JoinManager { node, addr } => Kind::JoinManager(types::JoinManager {
-                node: encode_id(node.to_bytes()),
+                node: node.encode(),
                 addr: addr.to_string(),
             }),
             Self::SetClockBack(it) => {

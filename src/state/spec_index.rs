@@ -61,8 +61,8 @@ impl State {
         &self,
         feature: SpecFeature,
     ) -> impl Iterator<Item = &Arc<SpecVersion>> {
-        let first = (feature, ServiceId::from_bytes([0; 16]), 0);
-        let last = (feature, ServiceId::from_bytes([0xff; 16]), VersionNumber::MAX);
+        let first = (feature, ServiceId::MIN, 0);
+        let last = (feature, ServiceId::MAX, VersionNumber::MAX);
         self.spec_features.0.range(first..=last).map(|(_, version)| version)
     }
 

@@ -253,15 +253,15 @@ impl State {
 
     /// The tasks of a service, in the order of their ids.
     pub fn tasks_of(&self, service: ServiceId) -> impl Iterator<Item = &Arc<Task>> {
-        let first = (service, TaskId::from_bytes([0; 16]));
-        let last = (service, TaskId::from_bytes([0xff; 16]));
+        let first = (service, TaskId::MIN);
+        let last = (service, TaskId::MAX);
         self.tasks_by_service.range(first..=last).map(|(_, task)| task)
     }
 
     /// The tasks on a node, in the order of their ids.
     pub fn tasks_on(&self, node: NodeId) -> impl Iterator<Item = &Arc<Task>> {
-        let first = (node, TaskId::from_bytes([0; 16]));
-        let last = (node, TaskId::from_bytes([0xff; 16]));
+        let first = (node, TaskId::MIN);
+        let last = (node, TaskId::MAX);
         self.tasks_by_node.range(first..=last).map(|(_, task)| task)
     }
 
@@ -278,8 +278,8 @@ impl State {
 
     /// The nodes that take part in a network.
     pub fn nodes_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<NetworkNode>> {
-        let first = (network, NodeId::from_bytes([0; 16]));
-        let last = (network, NodeId::from_bytes([0xff; 16]));
+        let first = (network, NodeId::MIN);
+        let last = (network, NodeId::MAX);
         self.network_nodes.range(first..=last).map(|(_, part)| part)
     }
 }

@@ -236,7 +236,7 @@ impl EnrollAttempt<'_> {
                 Availability::Pause => 1,
                 Availability::Drain => 2,
             },
-            node: self.key.node_id().to_bytes().to_vec().into(),
+            node: self.key.node_id().encode(),
             clock: self.env.clock.now().0,
             ..IssueRequest::default()
         };

@@ -119,7 +119,7 @@ impl TestManager {
         let now = Timestamp(self.env.clock.now().0.saturating_add_signed(skew));
         let pem = authority::sign(&cluster.authority, request, identity, now, 90 * DAY).unwrap();
         IssueReply {
-            node: identity.node.to_bytes().to_vec().into(),
+            node: identity.node.encode(),
             certificate_pem: pem,
             root_pem: cluster.authority.root_pem,
             ..IssueReply::default()
@@ -161,7 +161,7 @@ impl Dispatcher for TestManager {
         &self,
         request: Request<tonic::Streaming<AgentMessage>>,
     ) -> Result<Response<Self::SessionStream>, Status> {
-        let session = peer(&request)?.node.to_bytes().to_vec();
+        let session = peer(&request)?.node.low_bytes().to_vec();
         let mut messages = request.into_inner();
         let (sender, receiver) = tokio::sync::mpsc::channel(8);
         AsyncTaskScope::root("test").spawn("session", async move {

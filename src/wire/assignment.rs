@@ -11,7 +11,7 @@ use swarm_domain::network::endpoint::EndpointsChange;
 use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, AssignmentItemKey};
 use swarm_domain::{ClaimId, ConfigId, NetworkId, NodeId, Position, SecretId, ServiceId, TaskId};
 
-use super::parts::{encode_id, id, invalid_field, required};
+use super::parts::{id, invalid_field, required};
 use super::{DecodeError, types};
 
 impl From<&AssignmentItem> for types::Item {
@@ -54,21 +54,21 @@ impl TryFrom<types::Item> for AssignmentItem {
 impl From<&AssignmentItemKey> for types::ItemKey {
     fn from(it: &AssignmentItemKey) -> Self {
         let (kind, id, second, number) = match it {
-            AssignmentItemKey::Task(id) => (1, id.to_bytes(), None, 0),
-            AssignmentItemKey::SpecVersion(id, number) => (2, id.to_bytes(), None, *number),
-            AssignmentItemKey::Secret(id) => (3, id.to_bytes(), None, 0),
-            AssignmentItemKey::Config(id) => (4, id.to_bytes(), None, 0),
-            AssignmentItemKey::Network(id) => (5, id.to_bytes(), None, 0),
+            AssignmentItemKey::Task(id) => (1, id.encode(), None, 0),
+            AssignmentItemKey::SpecVersion(id, number) => (2, id.encode(), None, *number),
+            AssignmentItemKey::Secret(id) => (3, id.encode(), None, 0),
+            AssignmentItemKey::Config(id) => (4, id.encode(), None, 0),
+            AssignmentItemKey::Network(id) => (5, id.encode(), None, 0),
             AssignmentItemKey::NetworkNode(network, node) => {
-                (6, network.to_bytes(), Some(node.to_bytes()), 0)
+                (6, network.encode(), Some(node.encode()), 0)
             }
-            AssignmentItemKey::Peer(id) => (7, id.to_bytes(), None, 0),
+            AssignmentItemKey::Peer(id) => (7, id.encode(), None, 0),
             AssignmentItemKey::Endpoints(network, service) => {
-                (8, network.to_bytes(), Some(service.to_bytes()), 0)
+                (8, network.encode(), Some(service.encode()), 0)
             }
-            AssignmentItemKey::VolumeLease(id) => (9, id.to_bytes(), None, 0),
+            AssignmentItemKey::VolumeLease(id) => (9, id.encode(), None, 0),
         };
-        Self { kind, id: encode_id(id), second: second.map(encode_id).unwrap_or_default(), number }
+        Self { kind, id, second: second.unwrap_or_default(), number }
     }
 }
 

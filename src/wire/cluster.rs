@@ -11,8 +11,8 @@ use swarm_domain::{
 };
 
 use super::parts::{
-    ProtobufEnum, encode_id, encode_ip, encode_json, id, in_field, invalid_field, ip, ipv4, json,
-    meta, narrow, numbered, prefix, socket,
+    ProtobufEnum, encode_ip, encode_json, id, in_field, invalid_field, ip, ipv4, json, meta,
+    narrow, numbered, prefix, socket,
 };
 use super::{DecodeError, types};
 
@@ -23,7 +23,7 @@ numbered!(Membership { None = 0, Learner = 1, Voter = 2, Removed = 3 });
 impl From<&Cluster> for types::Cluster {
     fn from(it: &Cluster) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             spec_json: encode_json(&it.spec),
             root_pem: it.authority.root_pem.clone(),
@@ -34,7 +34,7 @@ impl From<&Cluster> for types::Cluster {
             pool_base: encode_ip(it.pool.base.into()),
             pool_prefix: u32::from(it.pool.prefix),
             pool_subnet_size: u32::from(it.pool.subnet_size),
-            default_network: encode_id(it.default_network.to_bytes()),
+            default_network: it.default_network.encode(),
             data_path_port: u32::from(it.data_path_port),
             format: it.format.0,
             lock_generation: it.autolock.generation,
@@ -165,7 +165,7 @@ impl TryFrom<types::Manager> for ManagerStatus {
 impl From<&Node> for types::Node {
     fn from(it: &Node) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             spec_json: encode_json(&it.spec),
             description_json: it.description.as_ref().map(encode_json).unwrap_or_default(),

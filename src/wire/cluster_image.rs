@@ -4,7 +4,7 @@ use swarm_domain::cluster_image::reference::InvalidImageName;
 use swarm_domain::cluster_image::{ClusterImage, ContentDigest};
 use swarm_domain::{NodeId, Timestamp};
 
-use super::parts::{encode_id, encode_json, id, invalid_field, json, meta};
+use super::parts::{encode_json, id, invalid_field, json, meta};
 use super::{DecodeError, types};
 
 impl From<&ClusterImage> for types::ClusterImage {
@@ -15,7 +15,7 @@ impl From<&ClusterImage> for types::ClusterImage {
             digest: bytes::Bytes::copy_from_slice(&it.digest.0),
             tags: it.tags.iter().cloned().collect(),
             content_json: encode_json(&it.content),
-            holders: it.holders.iter().map(|node| encode_id(node.to_bytes())).collect(),
+            holders: it.holders.iter().map(|node| node.encode()).collect(),
             pushed_at: it.pushed_at.0,
         }
     }

@@ -4,13 +4,13 @@ use swarm_domain::cluster_volume::mount::AssignedClusterVolume;
 use swarm_domain::cluster_volume::{AttachmentGeneration, ClusterVolume};
 use swarm_domain::{ClusterVolumeId, from_json};
 
-use super::parts::{encode_id, encode_json, id, in_field, meta};
+use super::parts::{encode_json, id, in_field, meta};
 use super::{DecodeError, types};
 
 impl From<&ClusterVolume> for types::ClusterVolume {
     fn from(it: &ClusterVolume) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             spec_json: encode_json(&it.spec),
             status_json: encode_json(&it.status),
@@ -35,7 +35,7 @@ impl From<&AssignedClusterVolume> for types::TaskClusterVolume {
     fn from(it: &AssignedClusterVolume) -> Self {
         Self {
             source: it.source.clone(),
-            volume: encode_id(it.volume.to_bytes()),
+            volume: it.volume.encode(),
             generation: it.generation.0,
             self_fencing: it.is_self_fencing,
         }

@@ -4,14 +4,14 @@ use swarm_domain::GitSourceId;
 use swarm_domain::git_source::GitSource;
 use swarm_domain::secret::Sensitive;
 
-use super::parts::{encode_id, encode_json, id, json, meta};
+use super::parts::{encode_json, id, json, meta};
 use super::{DecodeError, types};
 
 impl From<&GitSource> for types::GitSource {
     fn from(it: &GitSource) -> Self {
         let webhook_secret = it.webhook_secret.as_ref().map(|secret| secret.expose().to_vec());
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             stack: it.stack.clone(),
             spec_json: encode_json(&it.spec),

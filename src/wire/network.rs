@@ -13,8 +13,8 @@ use swarm_domain::service::{EndpointMode, PortConfig, Protocol};
 use swarm_domain::{Network, NetworkId, NetworkNode, NodeId, ServiceId, TaskId};
 
 use super::parts::{
-    ProtobufEnum, encode_id, encode_ip, id, invalid_field, ip, ip_opt, ipv4, ipv4_opt, meta,
-    narrow, numbered, parse_all, prefix, socket_v4,
+    ProtobufEnum, encode_ip, id, invalid_field, ip, ip_opt, ipv4, ipv4_opt, meta, narrow, numbered,
+    parse_all, prefix, socket_v4,
 };
 use super::task::{encode_slot, ports, slot};
 use super::{DecodeError, types};
@@ -44,7 +44,7 @@ fn prefix6(field: &'static str, number: u32) -> Result<u8, DecodeError> {
 impl From<&Network> for types::Network {
     fn from(it: &Network) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             name: it.name.clone(),
             labels: it.labels.clone(),
@@ -110,8 +110,8 @@ impl TryFrom<types::Network> for Network {
 impl From<&NetworkNode> for types::NetworkNode {
     fn from(it: &NetworkNode) -> Self {
         Self {
-            network: encode_id(it.network.to_bytes()),
-            node: encode_id(it.node.to_bytes()),
+            network: it.network.encode(),
+            node: it.node.encode(),
             meta: Some(it.meta.into()),
             gateway: encode_ip(it.gateway.into()),
         }
@@ -135,10 +135,10 @@ impl From<&Endpoint> for types::Endpoint {
     fn from(it: &Endpoint) -> Self {
         let (slot, slot_node) = encode_slot(it.slot);
         Self {
-            task: encode_id(it.task.to_bytes()),
+            task: it.task.encode(),
             slot,
             slot_node,
-            node: encode_id(it.node.to_bytes()),
+            node: it.node.encode(),
             addr: encode_ip(it.addr),
             serving: it.serving,
             unconfirmed: it.unconfirmed,
@@ -185,8 +185,8 @@ fn encode_port_mapping(
 impl From<&EndpointSet> for types::EndpointSet {
     fn from(it: &EndpointSet) -> Self {
         Self {
-            network: encode_id(it.network.to_bytes()),
-            service: encode_id(it.service.to_bytes()),
+            network: it.network.encode(),
+            service: it.service.encode(),
             name: it.name.clone(),
             aliases: it.aliases.clone(),
             not_ready_names: it.not_ready_names.clone(),
@@ -236,10 +236,10 @@ impl TryFrom<types::EndpointSet> for EndpointSet {
 impl From<&EndpointsChange> for types::EndpointsChange {
     fn from(it: &EndpointsChange) -> Self {
         Self {
-            network: encode_id(it.network.to_bytes()),
-            service: encode_id(it.service.to_bytes()),
+            network: it.network.encode(),
+            service: it.service.encode(),
             put: it.put.iter().map(types::Endpoint::from).collect(),
-            remove: it.remove.iter().map(|task| encode_id(task.to_bytes())).collect(),
+            remove: it.remove.iter().map(|task| task.encode()).collect(),
         }
     }
 }
@@ -262,7 +262,7 @@ impl TryFrom<types::EndpointsChange> for EndpointsChange {
 impl From<&OverlayPeer> for types::Peer {
     fn from(it: &OverlayPeer) -> Self {
         Self {
-            node: encode_id(it.node.to_bytes()),
+            node: it.node.encode(),
             hostname: it.hostname.clone(),
             addr: encode_ip(it.addr),
             port: if it.port == DATA_PATH_PORT { 0 } else { it.port.into() },
@@ -316,7 +316,7 @@ impl From<&NatEndpoint> for types::NatPlace {
             lan: encode_ip(it.lan),
             seen: it.seen.map(|seen| encode_ip(seen.ip())).unwrap_or_default(),
             port: it.seen.map_or(0, |seen| seen.port().into()),
-            relay: it.relay.map(|node| encode_id(node.to_bytes())).unwrap_or_default(),
+            relay: it.relay.map(NodeId::encode).unwrap_or_default(),
         }
     }
 }

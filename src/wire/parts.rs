@@ -15,10 +15,6 @@ pub fn invalid_field(field: &'static str, reason: impl Into<String>) -> DecodeEr
     DecodeError { field, reason: reason.into() }
 }
 
-pub fn encode_id(id: [u8; 16]) -> Bytes {
-    Bytes::copy_from_slice(&id)
-}
-
 /// Decodes an id; `from` is the `from_slice` of the id's type.
 pub fn id<T>(
     field: &'static str,

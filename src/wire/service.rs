@@ -19,8 +19,8 @@ use swarm_domain::{
 };
 
 use super::parts::{
-    ProtobufEnum, encode_id, encode_json, id, id_opt, in_field, json, meta, numbered, parse_all,
-    socket_v4, time_opt,
+    ProtobufEnum, encode_json, id, id_opt, in_field, json, meta, numbered, parse_all, socket_v4,
+    time_opt,
 };
 use super::task::{addresses, encode_slot, ports, slot};
 use super::{DecodeError, types};
@@ -209,7 +209,7 @@ numbered!(ReplicaCommandKind { Stopped = 0, Start = 1, Restart = 2, Remove = 3, 
 impl From<&ReplicaStopStartCommand> for types::PlaceOrder {
     fn from(it: &ReplicaStopStartCommand) -> Self {
         let (slot, slot_node) = encode_slot(it.slot);
-        let to = it.to.map(|node| encode_id(node.to_bytes())).unwrap_or_default();
+        let to = it.to.map(NodeId::encode).unwrap_or_default();
         Self { slot, slot_node, wish: it.action.number(), to }
     }
 }
@@ -227,7 +227,7 @@ impl TryFrom<types::PlaceOrder> for ReplicaStopStartCommand {
 impl From<&Service> for types::Service {
     fn from(it: &Service) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             name: it.name.clone(),
             current: it.current,
@@ -283,7 +283,7 @@ impl TryFrom<types::Service> for Service {
 impl From<&SpecVersion> for types::SpecVersion {
     fn from(it: &SpecVersion) -> Self {
         Self {
-            service: encode_id(it.service.to_bytes()),
+            service: it.service.encode(),
             number: it.number,
             spec_json: encode_json(&*it.spec),
             leads_anywhere: it.mount_scope == AllowedMountPaths::Anywhere,
@@ -343,7 +343,7 @@ impl TryFrom<types::SpecVersion> for SpecVersion {
 impl From<&Secret> for types::SecretOrConfig {
     fn from(it: &Secret) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             spec_json: encode_json(&it.spec),
             data: Bytes::copy_from_slice(it.data.expose()),
@@ -367,7 +367,7 @@ impl TryFrom<types::SecretOrConfig> for Secret {
 impl From<&Config> for types::SecretOrConfig {
     fn from(it: &Config) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             spec_json: encode_json(&it.spec),
             data: Bytes::copy_from_slice(&it.data),

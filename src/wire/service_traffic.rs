@@ -5,7 +5,7 @@ use std::time::Duration;
 use swarm_domain::ServiceId;
 use swarm_domain::network::traffic::{RequestPolicy, ServiceTraffic, TrafficSettings};
 
-use super::parts::{encode_id, id, narrow};
+use super::parts::{id, narrow};
 use super::{DecodeError, types};
 
 impl From<&ServiceTraffic> for types::ServiceTraffic {
@@ -14,7 +14,7 @@ impl From<&ServiceTraffic> for types::ServiceTraffic {
             it.settings.policy;
         let nanos = |it: Duration| u64::try_from(it.as_nanos()).unwrap_or(u64::MAX);
         let share = |(service, share): (&ServiceId, &u32)| types::TrafficShare {
-            service: encode_id(service.to_bytes()),
+            service: service.encode(),
             share: *share,
         };
         Self {

@@ -3,13 +3,13 @@
 use swarm_domain::stack::{Stack, StackContent};
 use swarm_domain::{StackContentId, StackId, from_json};
 
-use super::parts::{encode_id, encode_json, id, in_field, meta};
+use super::parts::{encode_json, id, in_field, meta};
 use super::{DecodeError, types};
 
 impl From<&Stack> for types::Stack {
     fn from(it: &Stack) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             name: it.name.clone(),
             deploys_json: encode_json(&it.deploys),
@@ -32,11 +32,7 @@ impl TryFrom<types::Stack> for Stack {
 
 impl From<&StackContent> for types::StackContent {
     fn from(it: &StackContent) -> Self {
-        Self {
-            stack: encode_id(it.stack.to_bytes()),
-            id: encode_id(it.id.to_bytes()),
-            body_json: encode_json(&it.body),
-        }
+        Self { stack: it.stack.encode(), id: it.id.encode(), body_json: encode_json(&it.body) }
     }
 }
 

@@ -7,8 +7,7 @@ use swarm_domain::task::{ContainerStatus, CrashLoopState, Slot, TaskAddress};
 use swarm_domain::{NetworkId, NodeId, ServiceId, Task, TaskId, TaskState, TaskStatus, Timestamp};
 
 use super::parts::{
-    ProtobufEnum, encode_id, encode_ip, id, id_opt, invalid_field, ip, ip_opt, meta, narrow,
-    numbered,
+    ProtobufEnum, encode_ip, id, id_opt, invalid_field, ip, ip_opt, meta, narrow, numbered,
 };
 use super::{DecodeError, types};
 
@@ -20,7 +19,7 @@ numbered!(PublishMode { Ingress = 0, Host = 1 });
 pub(super) fn encode_slot(slot: Slot) -> (u32, bytes::Bytes) {
     match slot {
         Slot::Number(number) => (number, bytes::Bytes::new()),
-        Slot::Node(node) => (0, encode_id(node.to_bytes())),
+        Slot::Node(node) => (0, node.encode()),
     }
 }
 
@@ -120,7 +119,7 @@ impl TryFrom<types::TaskStatus> for TaskStatus {
 
 impl From<&TaskAddress> for types::TaskAddress {
     fn from(it: &TaskAddress) -> Self {
-        Self { network: encode_id(it.network.to_bytes()), addr: encode_ip(it.addr) }
+        Self { network: it.network.encode(), addr: encode_ip(it.addr) }
     }
 }
 
@@ -141,7 +140,7 @@ pub(super) fn addresses(list: Vec<types::TaskAddress>) -> Result<Vec<TaskAddress
 fn encode_eviction(reason: Option<EvictionReason>) -> (u32, bytes::Bytes) {
     let number = match reason {
         None => 0,
-        Some(EvictionReason::Preempted(by)) => return (1, encode_id(by.to_bytes())),
+        Some(EvictionReason::Preempted(by)) => return (1, by.encode()),
         Some(EvictionReason::NodeDrained) => 2,
         Some(EvictionReason::NodeDown) => 3,
         Some(EvictionReason::NodeRemoved) => 4,
@@ -193,18 +192,19 @@ impl From<&Task> for types::Task {
         let (slot, slot_node) = encode_slot(it.slot);
         let (eviction, preempted_by) = encode_eviction(it.eviction);
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
-            service: encode_id(it.service.to_bytes()),
+            service: it.service.encode(),
             spec: it.spec,
             slot,
             slot_node,
-            node: it.node.map(|node| encode_id(node.to_bytes())).unwrap_or_default(),
+            node: it.node.map(NodeId::encode).unwrap_or_default(),
             addresses: it.addresses.iter().map(types::TaskAddress::from).collect(),
             desired: it.desired.number(),
             not_before: it.not_before.0,
             status: Some(types::TaskStatus::from(&it.status)),
             paused: it.paused,
+            fencing_exempt: it.is_fencing_exempt,
             run: it.run,
             volumes: it.volumes.iter().map(Into::into).collect(),
             devices: it.devices.iter().map(Into::into).collect(),
@@ -235,6 +235,7 @@ impl TryFrom<types::Task> for Task {
             restarts: CrashLoopState { count: it.restarts, since: Timestamp(it.restarting_since) },
             status: it.status.unwrap_or_default().try_into()?,
             paused: it.paused,
+            is_fencing_exempt: it.fencing_exempt,
             run: it.run,
             devices: it.devices.into_iter().map(Into::into).collect(),
             cluster_volumes: it

@@ -10,7 +10,7 @@ use swarm_domain::node::usage::{
 };
 use swarm_domain::{NodeId, ServiceId, TaskId, Timestamp};
 
-use super::parts::{ProtobufEnum, encode_id, id, numbered, time_opt};
+use super::parts::{ProtobufEnum, id, numbered, time_opt};
 use super::{DecodeError, types};
 
 numbered!(UsageReportKind { Tasks = 0, Nodes = 1, ServiceTotals = 2, Connections = 3, Routes = 4, Refusals = 5, Series = 190 });
@@ -35,14 +35,14 @@ impl From<&NodeUsage> for types::NodeUsage {
         let task = |(task, usage): (&TaskId, &Usage)| {
             let version = it.task_versions.get(task);
             types::TaskUsage {
-                task: encode_id(task.to_bytes()),
+                task: task.encode(),
                 usage: Some(usage.into()),
-                service: version.map(|(id, _)| encode_id(id.to_bytes())).unwrap_or_default(),
+                service: version.map(|(id, _)| id.encode()).unwrap_or_default(),
                 spec: version.map_or(0, |(_, number)| *number),
             }
         };
         Self {
-            node: encode_id(it.node.to_bytes()),
+            node: it.node.encode(),
             at: it.at.0,
             host: Some((&it.host).into()),
             tasks: it.tasks.iter().map(task).collect(),
@@ -73,7 +73,7 @@ fn decode_directory(it: types::DirectoryDiskSpace) -> Option<DirectoryDiskSpace>
 }
 
 fn service_requests((id, counts): (&ServiceId, &RequestCounts)) -> types::ServiceRequestCounts {
-    types::ServiceRequestCounts { service: encode_id(id.to_bytes()), counts: Some(counts.into()) }
+    types::ServiceRequestCounts { service: id.encode(), counts: Some(counts.into()) }
 }
 
 impl From<&RequestCounts> for types::RequestCounts {
@@ -110,7 +110,7 @@ impl From<types::UsagePoint> for UsagePoint {
 }
 
 fn requests((service, rate): (&ServiceId, &u64)) -> types::Requests {
-    types::Requests { service: encode_id(service.to_bytes()), rate: *rate }
+    types::Requests { service: service.encode(), rate: *rate }
 }
 
 fn route(((route, service), it): (&(String, String), &RouteTraffic)) -> types::RouteTraffic {
@@ -149,8 +149,8 @@ fn padded_array<const N: usize>(numbers: &[u64]) -> [u64; N] {
 }
 
 fn link(((from, to), count): (&(Option<ServiceId>, ServiceId), &u64)) -> types::Link {
-    let from = from.map(|from| encode_id(from.to_bytes())).unwrap_or_default();
-    types::Link { from, to: encode_id(to.to_bytes()), count: *count }
+    let from = from.map(ServiceId::encode).unwrap_or_default();
+    types::Link { from, to: to.encode(), count: *count }
 }
 
 impl From<&UsageTotals> for types::Bill {
@@ -217,12 +217,12 @@ impl TryFrom<types::NodeUsage> for NodeUsage {
 impl From<&UsageQuery> for types::UsageQuery {
     fn from(it: &UsageQuery) -> Self {
         Self {
-            tasks: it.tasks.iter().map(|task| encode_id(task.to_bytes())).collect(),
+            tasks: it.tasks.iter().map(|task| task.encode()).collect(),
             since: it.since.unwrap_or_default().0,
             step: it.step.as_secs(),
             about: it.about.number(),
-            service: it.service.map(|id| encode_id(id.to_bytes())).unwrap_or_default(),
-            node: it.node.map(|id| encode_id(id.to_bytes())).unwrap_or_default(),
+            service: it.service.map(ServiceId::encode).unwrap_or_default(),
+            node: it.node.map(NodeId::encode).unwrap_or_default(),
         }
     }
 }

@@ -11,7 +11,7 @@ use swarm_domain::volume::failover::{FailoverPolicy, FailoverRecord};
 use swarm_domain::volume::lease::VolumeLease;
 use swarm_domain::{ClaimId, NetworkId, NodeId, Timestamp, VolumeClaim};
 
-use super::parts::{ProtobufEnum, encode_id, id, id_opt, invalid_field, meta, numbered};
+use super::parts::{ProtobufEnum, id, id_opt, invalid_field, meta, numbered};
 use super::task::{encode_slot, slot};
 use super::{DecodeError, types};
 
@@ -22,13 +22,13 @@ impl From<&VolumeClaim> for types::Claim {
     fn from(it: &VolumeClaim) -> Self {
         let (slot, slot_node) = encode_slot(it.slot);
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             service: it.service.clone(),
             slot,
             slot_node,
             source: it.source.clone(),
-            node: encode_id(it.node.to_bytes()),
+            node: it.node.encode(),
             volume: it.volume.clone(),
             generation: it.generation,
             since: it.since.0,
@@ -36,7 +36,7 @@ impl From<&VolumeClaim> for types::Claim {
             host: it.host.clone(),
             engine: it.engine.clone(),
             standby: it.standby.as_ref().map(|it| types::VolumeStandby {
-                node: encode_id(it.node.to_bytes()),
+                node: it.node.encode(),
                 every: it.every,
                 rate: it.rate,
                 copied: it.copied.0,
@@ -48,8 +48,8 @@ impl From<&VolumeClaim> for types::Claim {
                 withdrawn: it.is_withdrawn,
             }),
             switch: it.switch.as_ref().map(|it| types::VolumeSwitch {
-                from: encode_id(it.from.to_bytes()),
-                by: encode_id(it.by.to_bytes()),
+                from: it.from.encode(),
+                by: it.by.encode(),
                 rate: it.rate,
                 constraints: it.constraints.clone(),
             }),
@@ -134,11 +134,11 @@ fn standby(it: types::VolumeStandby) -> Result<StandbyCopy, DecodeError> {
 impl From<&VolumeLease> for types::VolumeLease {
     fn from(it: &VolumeLease) -> Self {
         Self {
-            claim: encode_id(it.claim.to_bytes()),
+            claim: it.claim.encode(),
             volume: it.volume.clone(),
-            source: encode_id(it.source.to_bytes()),
-            standby: it.standby.map(|it| encode_id(it.to_bytes())).unwrap_or_default(),
-            network: encode_id(it.network.to_bytes()),
+            source: it.source.encode(),
+            standby: it.standby.map(NodeId::encode).unwrap_or_default(),
+            network: it.network.encode(),
             source_down: it.is_source_down,
             has_last_writes: it.has_last_writes,
             has_watchdog: it.has_watchdog,
@@ -183,7 +183,7 @@ fn data_set(text: &str) -> Result<Option<VolumeDataSetId>, DecodeError> {
 }
 
 fn encode_superseded(it: &SupersededCopy) -> types::SupersededCopy {
-    let (node, data_set) = (encode_id(it.node.to_bytes()), encode_data_set(it.data_set));
+    let (node, data_set) = (it.node.encode(), encode_data_set(it.data_set));
     types::SupersededCopy { node, data_set, until: it.until.0 }
 }
 
@@ -197,10 +197,10 @@ fn superseded(it: &types::SupersededCopy) -> Result<SupersededCopy, DecodeError>
 
 fn encode_maintenance(it: VolumeMaintenance) -> types::VolumeMaintenance {
     let (to, rate) = match it.work {
-        MaintenanceOperation::Move { to, rate } => (encode_id(to.to_bytes()), rate),
+        MaintenanceOperation::Move { to, rate } => (to.encode(), rate),
         MaintenanceOperation::Restore => (bytes::Bytes::new(), 0),
     };
-    types::VolumeMaintenance { by: encode_id(it.by.to_bytes()), began: it.began.0, to, rate }
+    types::VolumeMaintenance { by: it.by.encode(), began: it.began.0, to, rate }
 }
 
 fn maintenance(it: &types::VolumeMaintenance) -> Result<VolumeMaintenance, DecodeError> {

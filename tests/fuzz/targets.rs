@@ -289,7 +289,7 @@ fn agent_sessions() -> Vec<Vec<u8>> {
     let (_, task) = worker();
     let running = TaskStatus { state: TaskState::Running, ..TaskStatus::default() };
     let status = Some(types::TaskStatus::from(&running));
-    let report = TaskReport { task: task.to_bytes().to_vec().into(), status };
+    let report = TaskReport { task: task.encode(), status };
     let mut messages: Vec<_> = agent_messages()
         .iter()
         .filter_map(|bytes| AgentMessage::decode(&**bytes).ok())

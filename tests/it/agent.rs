@@ -270,6 +270,7 @@ async fn agent_on_a_real_engine() {
         eviction: None,
         devices: Vec::new(),
         cluster_volumes: Vec::new(),
+        is_fencing_exempt: false,
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),
@@ -285,7 +286,7 @@ async fn agent_on_a_real_engine() {
 
     let follow = LogRequest {
         subscription: vec![1; 16].into(),
-        tasks: vec![task.id.to_bytes().to_vec().into()],
+        tasks: vec![task.id.encode()],
         options: Some(LogOptions { follow: true, ..LogOptions::default() }),
         cancel: false,
     };

@@ -413,7 +413,7 @@ fn root_rotation_encoding_is_stable() {
 
     let report = Change::ReportTrust { node: id, trust: 3 };
     let bytes = encode_change(&report);
-    let written = [&[0xa2, 0x01, 20, 0x0a, 16][..], &id.to_bytes(), &[0x10, 3]].concat();
+    let written = [&[0xa2, 0x01, 20, 0x0a, 16][..], &id.low_bytes(), &[0x10, 3]].concat();
     assert_eq!(bytes, written);
     assert_eq!(decode_change(&bytes), Ok(report));
 }
@@ -489,7 +489,7 @@ fn user_defined_network_encoding_is_stable() {
         ..(*service).clone()
     }));
     let bytes = encode_object(&object);
-    let id = [&[0x0a, 16][..], &network.id.to_bytes()].concat();
+    let id = [&[0x0a, 16][..], &network.id.low_bytes()].concat();
     let vip = [&[0x42, 24][..], &id, &[0x12, 4, 10, 0, 0, 5]].concat();
     let port = [0x4a, 12, 0x18, 80, 0x20, 0xb0, 0xea, 1, 0x32, 4, 127, 0, 0, 1];
     assert!(bytes.ends_with(&[&vip[..], &port[..]].concat()), "{bytes:02x?}");

@@ -298,7 +298,7 @@ fn payload(number: u64) -> Vec<u8> {
 }
 
 fn parse(config: &Config) -> (u64, bool) {
-    let number = u64::from_be_bytes(config.id.to_bytes()[8..].try_into().unwrap());
+    let number = u64::from_be_bytes(config.id.low_bytes()[8..].try_into().unwrap());
     (number, &config.data[..] == payload(number).as_slice())
 }
 

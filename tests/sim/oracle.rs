@@ -135,7 +135,7 @@ pub(crate) const REGISTERS: u64 = 5;
 
 fn number(config: &Config) -> u64 {
     let mut number = [0; 8];
-    number.copy_from_slice(&config.id.to_bytes()[8..]);
+    number.copy_from_slice(&config.id.low_bytes()[8..]);
     u64::from_be_bytes(number)
 }
 

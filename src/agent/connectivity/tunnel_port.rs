@@ -79,7 +79,7 @@ fn raw_receiver(at: SocketAddr) -> io::Result<UdpSocket> {
 }
 
 /// Sends test datagrams to the other nodes while receiving theirs. Each datagram has the token that identifies this
-/// check, followed by the sender's node ID.
+/// check, followed by the last 16 bytes of the sender's node ID.
 async fn exchange(
     env: &Env,
     sender: &UdpSocket,
@@ -89,7 +89,7 @@ async fn exchange(
     peers: BTreeMap<NodeId, SocketAddr>,
 ) -> TunnelPortReport {
     let mut missing: BTreeSet<NodeId> = peers.keys().copied().collect();
-    let datagram = [token, &node.to_bytes()].concat();
+    let datagram = [token, &node.low_bytes()].concat();
     let send = async {
         for _ in 0..DATAGRAMS_PER_PEER {
             for addr in peers.values() {
@@ -107,7 +107,7 @@ async fn exchange(
             if let Some((start, id)) = buffer[..length].split_last_chunk()
                 && start.ends_with(token)
             {
-                missing.remove(&NodeId::from_bytes(*id));
+                missing.retain(|node| node.low_bytes() != *id);
             }
         }
     };
@@ -130,7 +130,7 @@ mod tests {
         let (sender, unread) = (bind().await.unwrap(), bind().await.unwrap());
         let (at_a, at_b) = (bind().await.unwrap(), bind().await.unwrap());
         let to = |node, socket: &UdpSocket| BTreeMap::from([(node, socket.local_addr().unwrap())]);
-        let earlier_check = [b"other".as_slice(), &b.to_bytes()].concat();
+        let earlier_check = [b"other".as_slice(), &b.low_bytes()].concat();
         sender.send_to(&earlier_check, at_a.local_addr().unwrap()).await.unwrap();
         let reports = tokio::join!(
             exchange(&env, &sender, &at_a, b"token", a, to(b, &at_b)),

@@ -18,7 +18,7 @@ fn addr(text: &str) -> SocketAddr {
 
 pub(super) async fn send_managers(manager: &FakeManager, all: &[&str]) {
     let managers = all.iter().zip(1_u8..).map(|(text, number)| ManagerAddr {
-        node: NodeId::from_bytes([number; 16]).to_bytes().to_vec().into(),
+        node: NodeId::from_bytes([number; 16]).encode(),
         addr: (*text).to_owned(),
     });
     manager.send(ToAgent::Managers(Managers { managers: managers.collect() })).await;

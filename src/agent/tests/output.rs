@@ -10,7 +10,7 @@ use super::*;
 use crate::logs::MAX_SUBSCRIPTIONS;
 
 fn request(number: usize, task: TaskId) -> LogRequest {
-    let tasks = vec![Bytes::copy_from_slice(&task.to_bytes())];
+    let tasks = vec![task.encode()];
     let subscription = Bytes::copy_from_slice(&number.to_be_bytes());
     LogRequest { subscription, tasks, options: None, cancel: false }
 }
@@ -39,7 +39,7 @@ async fn stream_identifies_its_task_before_any_output() {
     let request = request(1, TaskId::from_bytes([5; 16]));
     manager.send(ToAgent::Logs(request.clone())).await;
     let (subscription, task) = (request.subscription, request.tasks[0].clone());
-    let node = Bytes::copy_from_slice(&NODE.to_bytes());
+    let node = NODE.encode();
     let first = LogMessage { subscription, task, node, ..LogMessage::default() };
     assert_eq!(receive(&world, &mut lines).await, first);
     life.kill().await;

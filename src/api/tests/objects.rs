@@ -96,7 +96,7 @@ async fn undecodable_members_from_earlier_releases_are_omitted() {
         "Mounts":[{"Type":"tmpfs","Target":"/t","TmpfsOptions":{"SizeBytes":9,"Options":["ro"]}}]},
         "Resources":{"SwapBytes":"1g","MemorySwappiness":"high"}}}"#;
     let version = swarm_wire::types::SpecVersion {
-        service: web.id.to_bytes().to_vec().into(),
+        service: web.id.encode(),
         number: 2,
         spec_json: Bytes::from_static(stored),
         leads_anywhere: false,

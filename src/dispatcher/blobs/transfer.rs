@@ -11,7 +11,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 
-use bytes::Bytes;
 use swarm_domain::NodeId;
 use swarm_domain::cluster_image::BlobDescriptor;
 use swarm_domain::cluster_image::blob_store::{
@@ -51,7 +50,7 @@ impl NodeTunnels {
             let is_direct = blob.size > SMALL_BLOB_BYTES && offset == 0;
             let request =
                 BlobStoreRequest::Send { blob, offset, peer: is_direct.then_some(receiver) };
-            let id = Bytes::copy_from_slice(&source.node.to_bytes());
+            let id = source.node.encode();
             send_blob_frame(&tunnel.to, Frame::Source(id)).await?;
             let outcome = tokio::select! {
                 biased;

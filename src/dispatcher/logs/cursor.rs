@@ -155,7 +155,7 @@ mod tests {
     const TWO: TaskId = TaskId::from_bytes([2; 16]);
 
     fn line(task: TaskId, at: u64) -> LogMessage {
-        let task = Bytes::copy_from_slice(&task.to_bytes());
+        let task = task.encode();
         LogMessage { task, at, ..LogMessage::default() }
     }
 

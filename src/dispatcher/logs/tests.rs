@@ -73,11 +73,11 @@ async fn readers_are_notified_of_an_interrupted_stream() {
     let (outbox, _asked) = mpsc::channel(9);
     broker.attach(node_id(1), agent(1, outbox));
     let lines = broker.subscribe_local([3; 16], &selection());
-    let task = id_bytes(task_id(1).to_bytes());
+    let task = task_id(1).encode();
     let line = LogMessage { subscription: id_bytes([3; 16]), task, ..LogMessage::default() };
     let published = [Ok(line.clone()), Err(Status::unavailable("the connection is gone"))];
     assert!(broker.receive_published(node_id(1), tokio_stream::iter(published)).await.is_err());
-    let line = LogMessage { node: id_bytes(node_id(1).to_bytes()), ..line };
+    let line = LogMessage { node: node_id(1).encode(), ..line };
     assert_eq!(rest(&env, lines).await, [line, LogMessage::default()]);
     scope.shutdown(TIMEOUT).await;
 }

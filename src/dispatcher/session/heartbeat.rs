@@ -11,7 +11,7 @@ impl AgentSession {
     pub(super) async fn send_welcome(&self) -> Result<(), Status> {
         let interval = self.timing.agent_heartbeat.as_millis();
         self.send(ToAgent::Welcome(Welcome {
-            session: Bytes::copy_from_slice(&self.id.to_bytes()),
+            session: self.id.encode(),
             heartbeat_ms: u32::try_from(interval).unwrap_or(u32::MAX),
             hears: true,
             echoes: true,

@@ -176,8 +176,12 @@ impl Format {
     pub const LEASE_WATCHDOG: Self = Self(8);
     /// A standby copy that could not take over is withdrawn from its volume's lease.
     pub const STANDBY_WITHDRAWAL: Self = Self(8);
+    /// A task without a possible successor is exempt from fencing, and nodes report the CSI controllers that cannot detach.
+    pub const FENCING_EXEMPTIONS: Self = Self(8);
     /// An only manager stores the log positions that it has sent to its nodes.
     pub const SENT_POSITIONS: Self = Self(8);
+    /// An object can have the ID that it had in Docker Swarm, which may need more than 16 bytes.
+    pub const IMPORTED_IDS: Self = Self(8);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(8);
 

@@ -33,7 +33,7 @@ impl Subnet6 {
     /// A unique local subnet (RFC 4193), derived from the cluster's ID and the network's VNI.
     #[must_use]
     pub fn unique_local(cluster: ClusterId, vni: u32) -> Self {
-        let words = cluster.to_bytes();
+        let words = cluster.low_bytes();
         let words = words.chunks_exact(4).map(|it| [it[0], it[1], it[2], it[3]]);
         let id = words.map(u32::from_be_bytes).fold(0, |mixed, word| mixed ^ word);
         let bits = 0xfd << 56 | u64::from(id) << 24 | u64::from(vni & 0xff_ffff);

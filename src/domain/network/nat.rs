@@ -52,7 +52,7 @@ pub struct NatEndpoint {
 /// The tunnel address of a node behind NAT. Its LAN address may collide with that of a node in another network.
 #[must_use]
 pub fn tunnel_address(node: NodeId, outer: IpAddr) -> IpAddr {
-    let id = node.to_bytes();
+    let id = node.low_bytes();
     let mut tail = [0; 8];
     tail.copy_from_slice(&id[8..]);
     let number = u64::from_be_bytes(tail);
@@ -96,7 +96,7 @@ pub fn nat_address(from: IpAddr, addr: IpAddr, description: &Description) -> Opt
 /// candidates. An unreachable node is chosen only as a last resort, since its relay process may still be running.
 #[must_use]
 pub fn select_relay<'a>(node: NodeId, nodes: impl Iterator<Item = &'a Node>) -> Option<&'a Node> {
-    let number = |id: NodeId| u128::from_be_bytes(id.to_bytes());
+    let number = |id: NodeId| u128::from_be_bytes(id.low_bytes());
     let candidates = nodes.filter_map(|it| {
         let rank = if it.spec.labels.get(RELAY_LABEL).is_some_and(|value| value != "false") {
             0

@@ -75,9 +75,6 @@ pub enum AssignmentItem {
     VolumeLease(Arc<VolumeLease>),
 }
 
-/// The first and the last possible id, as the ends of a range of keys.
-const ID_RANGE_BOUNDS: [[u8; 16]; 2] = [[0; 16], [0xff; 16]];
-
 /// Changes to the assignment items that nodes share.
 #[derive(Clone, Debug, Default, PartialEq)]
 pub struct NetworkWideAssignmentDiff {
@@ -197,7 +194,7 @@ impl AssignmentSet {
 
     /// The tasks of the node.
     pub fn tasks(&self) -> impl Iterator<Item = &Arc<Task>> {
-        let [first, last] = ID_RANGE_BOUNDS.map(TaskId::from_bytes).map(AssignmentItemKey::Task);
+        let [first, last] = [TaskId::MIN, TaskId::MAX].map(AssignmentItemKey::Task);
         self.between(first, last).filter_map(|item| match item {
             AssignmentItem::Task(task) => Some(task),
             _ => None,
@@ -233,8 +230,7 @@ impl AssignmentSet {
 
     /// The secrets that this node needs.
     pub fn secrets(&self) -> impl Iterator<Item = &Arc<Secret>> {
-        let [first, last] =
-            ID_RANGE_BOUNDS.map(SecretId::from_bytes).map(AssignmentItemKey::Secret);
+        let [first, last] = [SecretId::MIN, SecretId::MAX].map(AssignmentItemKey::Secret);
         self.between(first, last).filter_map(|item| match item {
             AssignmentItem::Secret(secret) => Some(secret),
             _ => None,
@@ -252,8 +248,7 @@ impl AssignmentSet {
 
     /// The configs that this node needs.
     pub fn configs(&self) -> impl Iterator<Item = &Arc<Config>> {
-        let [first, last] =
-            ID_RANGE_BOUNDS.map(ConfigId::from_bytes).map(AssignmentItemKey::Config);
+        let [first, last] = [ConfigId::MIN, ConfigId::MAX].map(AssignmentItemKey::Config);
         self.between(first, last).filter_map(|item| match item {
             AssignmentItem::Config(config) => Some(config),
             _ => None,
@@ -262,8 +257,7 @@ impl AssignmentSet {
 
     /// The networks the node takes part in.
     pub fn networks(&self) -> impl Iterator<Item = &Arc<Network>> {
-        let [first, last] =
-            ID_RANGE_BOUNDS.map(NetworkId::from_bytes).map(AssignmentItemKey::Network);
+        let [first, last] = [NetworkId::MIN, NetworkId::MAX].map(AssignmentItemKey::Network);
         self.between(first, last).filter_map(|item| match item {
             AssignmentItem::Network(network) => Some(network),
             _ => None,
@@ -272,10 +266,8 @@ impl AssignmentSet {
 
     /// The gateways of all nodes in all networks that the node takes part in.
     pub fn network_nodes(&self) -> impl Iterator<Item = &Arc<NetworkNode>> {
-        let key = |end| {
-            AssignmentItemKey::NetworkNode(NetworkId::from_bytes(end), NodeId::from_bytes(end))
-        };
-        let [first, last] = ID_RANGE_BOUNDS.map(key);
+        let first = AssignmentItemKey::NetworkNode(NetworkId::MIN, NodeId::MIN);
+        let last = AssignmentItemKey::NetworkNode(NetworkId::MAX, NodeId::MAX);
         self.between(first, last).filter_map(|item| match item {
             AssignmentItem::NetworkNode(part) => Some(part),
             _ => None,
@@ -284,8 +276,8 @@ impl AssignmentSet {
 
     /// The gateways of all nodes in a network.
     pub fn gateways_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<NetworkNode>> {
-        let [first, last] = ID_RANGE_BOUNDS
-            .map(|end| AssignmentItemKey::NetworkNode(network, NodeId::from_bytes(end)));
+        let [first, last] =
+            [NodeId::MIN, NodeId::MAX].map(|end| AssignmentItemKey::NetworkNode(network, end));
         self.between(first, last).filter_map(|item| match item {
             AssignmentItem::NetworkNode(part) => Some(part),
             _ => None,
@@ -312,7 +304,7 @@ impl AssignmentSet {
 
     /// The overlay peers of this node.
     pub fn peers(&self) -> impl Iterator<Item = &Arc<OverlayPeer>> {
-        let [first, last] = ID_RANGE_BOUNDS.map(NodeId::from_bytes).map(AssignmentItemKey::Peer);
+        let [first, last] = [NodeId::MIN, NodeId::MAX].map(AssignmentItemKey::Peer);
         self.between(first, last).filter_map(|item| match item {
             AssignmentItem::Peer(peer) => Some(peer),
             _ => None,
@@ -321,8 +313,7 @@ impl AssignmentSet {
 
     /// The leases of the volumes whose current copy or standby copy is on this node.
     pub fn volume_leases(&self) -> impl Iterator<Item = &Arc<VolumeLease>> {
-        let [first, last] =
-            ID_RANGE_BOUNDS.map(ClaimId::from_bytes).map(AssignmentItemKey::VolumeLease);
+        let [first, last] = [ClaimId::MIN, ClaimId::MAX].map(AssignmentItemKey::VolumeLease);
         self.between(first, last).filter_map(|item| match item {
             AssignmentItem::VolumeLease(lease) => Some(lease),
             _ => None,
@@ -331,7 +322,7 @@ impl AssignmentSet {
 
     /// The endpoints of all services in a network.
     pub fn endpoints_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<EndpointSet>> {
-        let [first, last] = ID_RANGE_BOUNDS.map(|end| (network, ServiceId::from_bytes(end)));
+        let [first, last] = [ServiceId::MIN, ServiceId::MAX].map(|end| (network, end));
         self.endpoints.range(first..=last).map(|(_, set)| set)
     }
 

@@ -42,7 +42,7 @@ impl BackupScheduleTimes {
     pub(super) fn new(every: Duration, node: NodeId) -> Self {
         let every = u64::try_from(every.as_nanos()).unwrap_or(u64::MAX).max(1);
         let mut number = [0; 8];
-        number.copy_from_slice(&node.to_bytes()[8..]);
+        number.copy_from_slice(&node.low_bytes()[8..]);
         Self { every, offset: u64::from_be_bytes(number) % every }
     }
 

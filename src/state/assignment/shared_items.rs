@@ -43,7 +43,7 @@ impl SharedItems {
 
     /// The endpoint sets of all services on a network.
     pub(super) fn sets_in(&self, network: NetworkId) -> impl Iterator<Item = &Arc<EndpointSet>> {
-        let [first, last] = [[0; 16], [0xff; 16]].map(|end| (network, ServiceId::from_bytes(end)));
+        let [first, last] = [ServiceId::MIN, ServiceId::MAX].map(|end| (network, end));
         self.sets.range(first..=last).map(|(_, set)| set)
     }
 
@@ -52,7 +52,7 @@ impl SharedItems {
         &self,
         network: NetworkId,
     ) -> impl Iterator<Item = &Arc<NetworkNode>> {
-        let [first, last] = [[0; 16], [0xff; 16]].map(|end| (network, NodeId::from_bytes(end)));
+        let [first, last] = [NodeId::MIN, NodeId::MAX].map(|end| (network, end));
         self.gateways.range(first..=last).map(|(_, gateway)| gateway)
     }
 

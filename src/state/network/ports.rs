@@ -40,8 +40,8 @@ impl PortHolderIndex {
     }
 
     fn services(&self, number: u16) -> impl Iterator<Item = ServiceId> {
-        let first = (number, ServiceId::from_bytes([0; 16]), None);
-        let last = (number, ServiceId::from_bytes([0xff; 16]), Some(VersionNumber::MAX));
+        let first = (number, ServiceId::MIN, None);
+        let last = (number, ServiceId::MAX, Some(VersionNumber::MAX));
         self.0.range(first..=last).map(|((_, service, _), _)| *service)
     }
 }

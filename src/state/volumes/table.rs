@@ -91,7 +91,7 @@ impl VolumeClaimTable {
         &'a self,
         volume: &str,
     ) -> impl Iterator<Item = &'a Arc<VolumeClaim>> + use<'a> {
-        self.between(volume, NodeId::from_bytes([0; 16]), NodeId::from_bytes([u8::MAX; 16]))
+        self.between(volume, NodeId::MIN, NodeId::MAX)
     }
 
     /// Returns the records (volume claims) of the service replicas that use one node's copy of a volume.

@@ -129,13 +129,13 @@ enum ShardGroup {
 /// The group of an item, and the ID by which a large group is divided.
 const fn group(key: &AssignmentItemKey) -> Option<(ShardGroup, [u8; 16])> {
     match *key {
-        AssignmentItemKey::Peer(node) => Some((ShardGroup::Peers, node.to_bytes())),
-        AssignmentItemKey::Network(id) => Some((ShardGroup::Network(id), id.to_bytes())),
+        AssignmentItemKey::Peer(node) => Some((ShardGroup::Peers, node.low_bytes())),
+        AssignmentItemKey::Network(id) => Some((ShardGroup::Network(id), id.low_bytes())),
         AssignmentItemKey::NetworkNode(id, node) => {
-            Some((ShardGroup::Network(id), node.to_bytes()))
+            Some((ShardGroup::Network(id), node.low_bytes()))
         }
         AssignmentItemKey::Endpoints(id, service) => {
-            Some((ShardGroup::Network(id), service.to_bytes()))
+            Some((ShardGroup::Network(id), service.low_bytes()))
         }
         AssignmentItemKey::Task(_)
         | AssignmentItemKey::SpecVersion(..)

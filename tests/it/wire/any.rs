@@ -54,7 +54,8 @@ use swarm_state::{Change, Object, Precondition, Rejection};
 macro_rules! ids {
     ($($name:ident => $id:ident),*) => {$(
         fn $name() -> impl Strategy<Value = $id> {
-            any::<[u8; 16]>().prop_map($id::from_bytes)
+            ("[0-9a-z]{25}", any::<[u8; 16]>())
+                .prop_map(|(text, bytes)| text.parse().unwrap_or($id::from_bytes(bytes)))
         }
     )*};
 }
@@ -150,7 +151,7 @@ fn task() -> impl Strategy<Value = Task> {
         let restarts = CrashLoopState { count: u32::MAX, since: Timestamp(since) };
         let (slot, node, addresses) = place;
         let not_before = Timestamp(not_before);
-        let data_set = VolumeDataSetId::new(VolumeDataOrigin::Copy, id.to_bytes());
+        let data_set = VolumeDataSetId::new(VolumeDataOrigin::Copy, id.low_bytes());
         let lineage = [("db.1".to_owned(), Timestamp(since))].into_iter().collect();
         let volume =
             TaskVolume { name: "db".to_owned(), data_set, must_exist: spec % 2 == 0, lineage };
@@ -169,6 +170,7 @@ fn task() -> impl Strategy<Value = Task> {
             eviction: paused.then_some(EvictionReason::Preempted(service)),
             devices: Vec::new(),
             cluster_volumes: Vec::new(),
+            is_fencing_exempt: since % 2 == 0,
             run: not_before.0 % 3,
             volumes: vec![volume; usize::from(paused)],
             status,
@@ -556,10 +558,10 @@ fn claim() -> impl Strategy<Value = VolumeClaim> {
         |((id, meta, slot, node), names, ([generation, since], detached, standby, switch))| {
             let ([service, source, volume, host, engine], since) = (names, Timestamp(since));
             let data_set =
-                detached.then(|| VolumeDataSetId::new(VolumeDataOrigin::Restore, id.to_bytes()));
+                detached.then(|| VolumeDataSetId::new(VolumeDataOrigin::Restore, id.low_bytes()));
             let work =
                 [MaintenanceOperation::Restore, MaintenanceOperation::Move { to: node, rate: 7 }];
-            let choice = usize::from(id.to_bytes()[0]);
+            let choice = usize::from(id.low_bytes()[0]);
             let maintenance = work.get(choice % 3).map(|work| VolumeMaintenance {
                 by: node,
                 began: since,

@@ -70,7 +70,7 @@ struct Silence {
 impl ProbeSchedule {
     pub(super) fn new(node: NodeId) -> Self {
         // The nodes of a cluster begin their turns with different targets.
-        let [.., high, low] = node.to_bytes();
+        let [.., high, low] = node.low_bytes();
         Self { node, round: u16::from_be_bytes([high, low]).into(), ..Self::default() }
     }
 
