@@ -6,7 +6,9 @@
 //! A task waits until its volumes are mounted for the attachments that it was assigned, so it never starts on a mount that is
 //! left from before a partition.
 
+mod bind_mount;
 mod client;
+mod discovery;
 mod records;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -17,8 +19,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures::future::join_all;
 use swarm_domain::cluster_volume::csi::{
-    AttachmentCall, CSI_REQUEST_TIMEOUT, CsiCall, CsiError, CsiPluginInfo, CsiRequest, CsiResponse,
-    CsiService, CsiSockets,
+    AttachmentCall, CSI_REQUEST_TIMEOUT, CsiCall, CsiError, CsiRequest, CsiResponse, CsiService,
 };
 use swarm_domain::cluster_volume::spec::VolumeSharing;
 use swarm_domain::collections::CollectMap as _;
@@ -31,9 +32,10 @@ use swarm_wire::parts::encode_json;
 use tokio::sync::watch;
 
 use self::client::CsiClient;
+use self::discovery::PluginSource;
 use self::records::{MountDirectory, MountRecord};
-use super::AgentSettings;
 use super::shared_state::SharedState;
+use super::{AgentDependencies, AgentSettings};
 
 /// How often each plugin is asked whether it is ready.
 const PROBE_INTERVAL: Duration = Duration::from_secs(5);
@@ -41,13 +43,13 @@ const PROBE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the node looks for mounts that no task needs. It unmounts one that it finds twice in a row.
 const UNUSED_MOUNT_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The CSI plugins that the node's settings name.
+/// The node's CSI plugins and their mounts.
 #[derive(Debug)]
 pub(super) struct CsiPlugins {
     env: Env,
     shared: Arc<SharedState>,
     scope: AsyncTaskScope,
-    sockets: BTreeMap<String, CsiSockets>,
+    sources: watch::Sender<BTreeMap<String, PluginSource>>,
     directory: MountDirectory,
     records: watch::Sender<BTreeMap<ClusterVolumeId, MountRecord>>,
     /// The volumes with a call in progress. CSI allows one at a time for each.
@@ -66,7 +68,7 @@ impl Drop for VolumeLock<'_> {
 impl CsiPlugins {
     /// Reads the mounts of an earlier agent process, and starts to probe the plugins.
     pub(super) fn start(
-        env: &Env,
+        deps: &AgentDependencies,
         shared: &Arc<SharedState>,
         settings: &AgentSettings,
         scope: &AsyncTaskScope,
@@ -76,28 +78,37 @@ impl CsiPlugins {
         let mounted = records.iter().filter(|(_, it)| it.is_mounted);
         let mounted = mounted.map(|(id, it)| (*id, it.generation)).collect_map();
         shared.csi.send_modify(|report| report.mounted = mounted);
+        let policy = settings.node_policy.clone();
+        // A task may be created before the engine has listed its plugins.
+        for published in records.values().filter_map(|it| it.published.as_ref()?.parent()) {
+            policy.protect_plugin_directory(published);
+        }
         let plugins = Arc::new(Self {
-            env: env.clone(),
+            env: deps.env.clone(),
             shared: Arc::clone(shared),
             scope: scope.clone(),
-            sockets: settings.csi_plugins.clone(),
+            sources: watch::Sender::new(discovery::merge(&settings.csi_plugins, Vec::new())),
             directory,
             records: watch::Sender::new(records),
             busy: watch::Sender::default(),
         });
-        for (name, sockets) in &settings.csi_plugins {
-            let instances: &[&[CsiService]] = match sockets {
-                CsiSockets::Unified(_) => &[&[CsiService::Node, CsiService::Controller]],
-                CsiSockets::Split { .. } => &[&[CsiService::Node], &[CsiService::Controller]],
-            };
-            for services in instances {
-                scope.spawn("csi-probe", Arc::clone(&plugins).probe(name.clone(), services));
-            }
-        }
-        if !settings.csi_plugins.is_empty() {
-            scope.spawn("csi-unused-mounts", Arc::clone(&plugins).unmount_unused());
-        }
+        let (runtime, configured) = (Arc::clone(&deps.runtime), settings.csi_plugins.clone());
+        scope.spawn(
+            "csi-discovery",
+            Arc::clone(&plugins).follow_engine(runtime, configured, policy),
+        );
+        scope.spawn("csi-probe", Arc::clone(&plugins).probe_all());
+        scope.spawn("csi-unused-mounts", Arc::clone(&plugins).unmount_unused());
+        scope.spawn("csi-disconnected-mounts", Arc::clone(&plugins).report_disconnected_mounts());
         plugins
+    }
+
+    fn source(&self, plugin: &str) -> Result<PluginSource, CsiError> {
+        self.sources.borrow().get(plugin).cloned().ok_or_else(|| {
+            CsiError::indeterminate(format!(
+                "the node has no CSI plugin {plugin}: install it there"
+            ))
+        })
     }
 
     async fn connect(
@@ -106,8 +117,7 @@ impl CsiPlugins {
         service: CsiService,
         secrets: Labels,
     ) -> Result<CsiClient, CsiError> {
-        let unknown = || CsiError::indeterminate(format!("the node has no CSI plugin {plugin}"));
-        CsiClient::connect(self.sockets.get(plugin).ok_or_else(unknown)?.of(service), secrets).await
+        CsiClient::connect(self.source(plugin)?.socket(service)?, secrets).await
     }
 
     async fn with_timeout<T>(
@@ -119,28 +129,6 @@ impl CsiPlugins {
             let seconds = timeout.as_secs();
             Err(CsiError::indeterminate(format!("the plugin has not responded for {seconds} s")))
         })
-    }
-
-    /// Keeps the report on the socket for these services up to date.
-    async fn probe(self: Arc<Self>, name: String, services: &'static [CsiService]) {
-        let mut info = CsiPluginInfo { plugin_name: name.clone(), ..CsiPluginInfo::default() };
-        loop {
-            let describe = async {
-                self.connect(&name, services[0], Labels::new())
-                    .await?
-                    .describe(&name, services)
-                    .await
-            };
-            match self.with_timeout(PROBE_TIMEOUT, describe).await {
-                Ok(found) => info = found,
-                Err(error) => info.error = Some(error.message),
-            }
-            self.shared.csi.send_if_modified(|report| {
-                report.plugins.insert((name.clone(), services[0]), info.clone()).as_ref()
-                    != Some(&info)
-            });
-            self.env.clock.sleep(PROBE_INTERVAL).await;
-        }
     }
 
     /// Serves a request of the leader. The call goes on if the tunnel breaks, so that a new leader's call waits for it.
@@ -171,6 +159,7 @@ impl CsiPlugins {
         let client = self.connect(&plugin, call.service(), secrets.0).await?;
         match call {
             CsiCall::Create(call) => return client.create(call).await.map(CsiResponse::Created),
+            CsiCall::Validate(call) => return client.validate(call).await,
             CsiCall::Attach(call) => return client.attach(call).await.map(CsiResponse::Attached),
             CsiCall::CreateSnapshot { volume_id, name } => {
                 return client.create_snapshot(volume_id, name).await.map(CsiResponse::Snapshot);
@@ -178,8 +167,9 @@ impl CsiPlugins {
             CsiCall::Mount(call) => self.mount(&client, volume, plugin, call).await?,
             CsiCall::Unmount(call) => match self.record(volume) {
                 Some(record) if record.generation > call.generation => {}
+                Some(record) => self.unmount(volume, record).await?,
                 // After a reboot there is no record, but the plugin may remember the mount.
-                _ => self.unmount(&client, volume, pending_record(plugin, &call)).await?,
+                None => self.unmount(volume, self.pending_record(volume, plugin, &call)?).await?,
             },
             CsiCall::Detach(call) => client.detach(call).await?,
             CsiCall::DeleteSnapshot(id) => client.delete_snapshot(id).await?,
@@ -207,34 +197,49 @@ impl CsiPlugins {
             }
             // The volume was detached under this mount, and may have changed elsewhere.
             Some(record) if record.generation < call.generation => {
-                self.unmount(client, volume, record).await?;
+                self.unmount(volume, record).await?;
             }
             Some(record) if record.is_mounted => return self.store(volume, record).await,
             Some(_) | None => {}
         }
-        let record = pending_record(plugin, &call);
+        let record = self.pending_record(volume, plugin, &call)?;
         self.store(volume, record.clone()).await?;
         let (group, sharing) = (call.writable_group, call.access_mode.sharing);
-        client.mount(call, self.directory.paths(volume)).await?;
+        client.mount(call, self.directory.paths(volume, &record)).await?;
+        let exposed = record.clone();
+        if let Err(error) = self.change_files(move |it| Ok(it.expose(volume, &exposed))).await? {
+            // The plugin may remember a mount that has ended, and would report success again.
+            self.unmount(volume, record).await?;
+            return Err(CsiError::indeterminate(format!(
+                "the plugin reports a mount that the host cannot use ({error}): if this lasts, restart the plugin, and check \
+                 its mount propagation"
+            )));
+        }
         if sharing != VolumeSharing::ReadOnly {
-            self.change_files(move |it| {
-                prepare_cluster_volume(it.paths(volume).target.as_ref(), group)
-            })
-            .await?;
+            self.change_files(move |it| prepare_cluster_volume(&it.target(volume), group)).await?;
         }
         self.store(volume, MountRecord { is_mounted: true, ..record }).await
     }
 
-    async fn unmount(
+    /// Returns the record for a volume whose plugin is about to mount or unmount it.
+    fn pending_record(
         &self,
-        client: &CsiClient,
         volume: ClusterVolumeId,
-        record: MountRecord,
-    ) -> Result<(), CsiError> {
-        let volume_id = record.volume_id.clone();
-        self.store(volume, MountRecord { is_mounted: false, ..record }).await?;
-        client.unmount(volume_id, self.directory.paths(volume)).await?;
-        self.change_files(move |directory| directory.remove(volume)).await?;
+        plugin: String,
+        call: &AttachmentCall,
+    ) -> Result<MountRecord, CsiError> {
+        let published = self.source(&plugin)?.published_path(volume);
+        let (volume_id, generation) = (call.volume.volume_id.clone(), call.generation);
+        Ok(MountRecord { plugin, volume_id, generation, is_mounted: false, published })
+    }
+
+    async fn unmount(&self, volume: ClusterVolumeId, record: MountRecord) -> Result<(), CsiError> {
+        self.store(volume, MountRecord { is_mounted: false, ..record.clone() }).await?;
+        let withdrawn = record.clone();
+        self.change_files(move |directory| directory.withdraw(volume, &withdrawn)).await?;
+        let client = self.connect(&record.plugin, CsiService::Node, Labels::new()).await?;
+        client.unmount(record.volume_id.clone(), self.directory.paths(volume, &record)).await?;
+        self.change_files(move |directory| directory.remove(volume, &record)).await?;
         self.records.send_if_modified(|records| records.remove(&volume).is_some());
         Ok(())
     }
@@ -251,10 +256,10 @@ impl CsiPlugins {
         Ok(())
     }
 
-    async fn change_files(
+    async fn change_files<T: Send + 'static>(
         &self,
-        change: impl FnOnce(&MountDirectory) -> io::Result<()> + Send + 'static,
-    ) -> Result<(), CsiError> {
+        change: impl FnOnce(&MountDirectory) -> io::Result<T> + Send + 'static,
+    ) -> Result<T, CsiError> {
         let directory = self.directory.clone();
         let result = self.scope.blocking(move || change(&directory)).await;
         let result = result.ok_or_else(|| CsiError::indeterminate("the agent is stopping"))?;
@@ -306,11 +311,34 @@ impl CsiPlugins {
             if is_needed {
                 return Ok(());
             }
-            let client = self.connect(&record.plugin, CsiService::Node, Labels::new()).await?;
-            self.unmount(&client, volume, record).await
+            self.unmount(volume, record).await
         };
         if let Err(error) = self.with_timeout(CSI_REQUEST_TIMEOUT, unmount).await {
             tracing::debug!(volume.id = %volume, %error, "cannot unmount an unused cluster volume");
+        }
+    }
+
+    /// Stops reporting the mounts that have ended with their managed plugin, so that the leader has them mounted again.
+    async fn report_disconnected_mounts(self: Arc<Self>) {
+        let mut records = self.records.subscribe();
+        while records.wait_for(|it| !it.is_empty()).await.is_ok() {
+            let mut managed = self.records.borrow().clone();
+            managed.retain(|_, it| it.is_mounted && it.published.is_some());
+            for (volume, record) in managed {
+                let target = self.directory.target(volume);
+                if self.scope.blocking(move || bind_mount::is_disconnected(&target)).await
+                    != Some(true)
+                {
+                    continue;
+                }
+                let _lock = self.lock(volume).await;
+                if self.record(volume).as_ref() == Some(&record) {
+                    tracing::warn!(volume.id = %volume, "the mount of a cluster volume has ended with its plugin");
+                    // This removes the dead mounts even if the plugin is still down.
+                    self.with_timeout(PROBE_TIMEOUT, self.unmount(volume, record)).await.ok();
+                }
+            }
+            self.env.clock.sleep(PROBE_INTERVAL).await;
         }
     }
 
@@ -318,20 +346,12 @@ impl CsiPlugins {
     pub(super) async fn unmount_all(&self) {
         for (volume, record) in self.directory.read_all() {
             let unmount = async {
-                let client = self.connect(&record.plugin, CsiService::Node, Labels::new()).await?;
-                client.unmount(record.volume_id.clone(), self.directory.paths(volume)).await
+                let _lock = self.lock(volume).await;
+                self.unmount(volume, record).await
             };
-            let unmounted =
-                self.with_timeout(PROBE_TIMEOUT, unmount).await.map_err(io::Error::other);
-            if let Err(error) = unmounted.and_then(|()| self.directory.remove(volume)) {
+            if let Err(error) = self.with_timeout(PROBE_TIMEOUT, unmount).await {
                 tracing::warn!(volume.id = %volume, %error, "cannot unmount a cluster volume");
             }
         }
     }
-}
-
-/// Returns the record for a volume whose plugin is about to mount or unmount it.
-fn pending_record(plugin: String, call: &AttachmentCall) -> MountRecord {
-    let volume_id = call.volume.volume_id.clone();
-    MountRecord { plugin, volume_id, generation: call.generation, is_mounted: false }
 }

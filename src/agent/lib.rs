@@ -205,7 +205,7 @@ pub async fn start(
     let blobs = blobs::BlobService::start(&deps, &shared, &settings.data_dir, &scope);
     let handle = AgentHandle {
         images: blobs::ClusterImageFetcher::start(blobs),
-        csi: csi::CsiPlugins::start(&deps.env, &shared, &settings, &scope),
+        csi: csi::CsiPlugins::start(&deps, &shared, &settings, &scope),
         shared: Arc::clone(&shared),
         settings: Arc::new(settings),
         deps,

@@ -6,10 +6,13 @@
 //! A link that is replaced between this check and the engine's mount goes unnoticed: the host must
 //! trust every user who can write to a permitted directory.
 
+use std::collections::BTreeSet;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
 
 use swarm_domain::SpecPolicy;
+use swarm_domain::access::swarm_api::{ENGINE, LABEL_API, SOCKET, exposes_socket};
 use swarm_domain::admission::{
     AllowedMountPaths, HostPathSensitivity, MountAccess, VolumeHostPathLimit, VolumeLimits,
     normalise, volume_path,
@@ -27,6 +30,10 @@ pub struct NodeAdmissionPolicyEnforcer {
     private: Vec<String>,
     /// Path of the daemon's API socket. It is in a private directory, but the policy can permit containers to mount it.
     socket: String,
+    /// Path of the engine's socket.
+    engine: PathBuf,
+    /// The directories in which managed CSI plugins mount volumes. Clones share them, because plugins are found later.
+    plugin_directories: Arc<Mutex<BTreeSet<PathBuf>>>,
 }
 
 /// An existing engine volume that is backed by a host path.
@@ -65,7 +72,25 @@ impl NodeAdmissionPolicyEnforcer {
     pub fn new(policy: SpecPolicy, private: &[PathBuf], socket: &Path) -> Self {
         let spelled = |path: &Path| path.to_str().and_then(normalise);
         let private = private.iter().filter_map(|path| spelled(path)).collect();
-        Self { policy, private, socket: spelled(socket).unwrap_or_default() }
+        Self {
+            policy,
+            private,
+            socket: spelled(socket).unwrap_or_default(),
+            plugin_directories: Arc::default(),
+            engine: SOCKET.into(),
+        }
+    }
+
+    /// Sets the path of the engine's socket, which a task with an API role must not reach.
+    #[must_use]
+    pub fn with_engine(self, engine: PathBuf) -> Self {
+        Self { engine, ..self }
+    }
+
+    /// Refuses further mounts of a directory in which a managed CSI plugin mounts volumes.
+    pub(super) fn protect_plugin_directory(&self, directory: &Path) {
+        let mut all = self.plugin_directories.lock().unwrap_or_else(PoisonError::into_inner);
+        all.insert(directory.to_owned());
     }
 
     /// A node policy that permits everything that the cluster's policy permits.
@@ -121,6 +146,11 @@ impl NodeAdmissionPolicyEnforcer {
             }
             self.check_bind_source(&source.path, source.access, leads)?;
         }
+        // The managers refuse a path that visibly has a socket, except in the specs of earlier releases, which keep running.
+        if plan.spec.api_role().is_some() && plan.spec.path_with_socket().is_none() {
+            let mut paths = sources.iter().map(|it| &it.path).chain(kept.iter().map(|it| &it.path));
+            paths.try_for_each(|path| self.check_has_no_socket(path))?;
+        }
         kept.iter().try_for_each(|HostPathVolume { name, path, access, limit }| {
             let told = |reason| format!("existing volume {name} on this node: {reason}");
             limit.iter().try_for_each(|limit| limit.check(path, *access)).map_err(told)?;
@@ -173,6 +203,23 @@ impl NodeAdmissionPolicyEnforcer {
                     .is_ok()
     }
 
+    /// Checks that a host path leads to no socket of an engine or daemon, whether by a link or by this node's settings.
+    fn check_has_no_socket(&self, path: &str) -> Result<(), String> {
+        let real = resolve(Path::new(path))
+            .map_err(|error| format!("cannot resolve the path {path}: {error}"))?;
+        let contains = |socket: &Path| resolve(socket).is_ok_and(|it| it.starts_with(&real));
+        if real.to_str().is_some_and(exposes_socket)
+            || contains(&self.engine)
+            || contains(Path::new(&self.socket))
+        {
+            return Err(format!(
+                "a mount of {path} would give more than the service's API role, because it has the socket of an engine or \
+                 daemon on this node: mount {SOCKET} instead, or set the label {LABEL_API}={ENGINE}"
+            ));
+        }
+        Ok(())
+    }
+
     fn check_bind_source(
         &self,
         source: &str,
@@ -207,16 +254,23 @@ impl NodeAdmissionPolicyEnforcer {
     }
 
     fn check_path(&self, path: &str, shown: &str, access: MountAccess) -> Result<(), String> {
-        let own = |place: &String| {
-            let (path, place) = (Path::new(path), Path::new(place));
+        let own = |place: &Path| {
+            let path = Path::new(path);
             let is_above = place.starts_with(path) && !self.policy.docker_socket;
             path.starts_with(place) && path != Path::new(&self.socket) || is_above
         };
-        if self.private.iter().any(own)
+        if self.private.iter().map(Path::new).any(own)
             || HostPathSensitivity::of(path) == HostPathSensitivity::Private
         {
             return Err(format!(
                 "a mount of {shown} is not permitted: the daemon keeps keys there"
+            ));
+        }
+        let of_plugins =
+            self.plugin_directories.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        if of_plugins.iter().any(|it| own(it)) {
+            return Err(format!(
+                "a mount of {shown} is not permitted: a CSI plugin mounts cluster volumes there"
             ));
         }
         self.policy.bind(path, access).map_err(|violation| {

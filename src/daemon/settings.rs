@@ -14,7 +14,7 @@ use serde::Deserialize;
 use swarm_domain::SpecPolicy;
 use swarm_domain::cluster::timing::Timing;
 use swarm_domain::cluster_volume::csi::{CsiService, CsiSockets};
-use swarm_domain::cluster_volume::spec::check_name;
+use swarm_domain::cluster_volume::plugin_name;
 use swarm_domain::network::rule::ProtectedDestinations;
 use swarm_domain::text::duration::DurationSyntax;
 use swarm_env::disk::LogStorageFormat;
@@ -286,17 +286,8 @@ impl Settings {
             policy: file.policy.policy()?,
             format_hold: file.format_hold.map_or(Timing::DEFAULT.format_hold, |hold| hold.0),
             backup: file.backup.map(BackupSettingsSection::validate).transpose()?,
-            csi_plugins: file.csi_plugins,
+            csi_plugins: validate_csi_plugins(file.csi_plugins)?,
         };
-        for (name, sockets) in &settings.csi_plugins {
-            check_name("csi-plugins", name).map_err(anyhow::Error::msg)?;
-            let paths = [CsiService::Node, CsiService::Controller].map(|it| sockets.of(it));
-            if name == "local" || !paths.iter().all(|it| it.is_absolute()) {
-                bail!(
-                    "csi-plugins.{name}: expected a name other than local, and the absolute path of a socket"
-                );
-            }
-        }
         for (name, path) in [
             ("state-dir", &settings.state_dir),
             ("run-dir", &settings.run_dir),
@@ -352,6 +343,27 @@ fn read_file(path: Option<&Path>) -> anyhow::Result<SettingsFile> {
         }
         Err(error) => Err(error).with_context(|| format!("settings file {}", path.display())),
     }
+}
+
+/// Checks the section `[csi-plugins]`, and normalizes its names.
+fn validate_csi_plugins(
+    written: BTreeMap<String, CsiSockets>,
+) -> anyhow::Result<BTreeMap<String, CsiSockets>> {
+    let mut plugins = BTreeMap::new();
+    for (name, sockets) in written {
+        plugin_name::check("csi-plugins", &name).map_err(anyhow::Error::msg)?;
+        let name = plugin_name::normalize(&name);
+        let paths = [CsiService::Node, CsiService::Controller].map(|it| sockets.of(it));
+        if name == "local" || !paths.iter().all(|it| it.is_absolute()) {
+            bail!(
+                "csi-plugins.{name}: expected a name other than local, and the absolute path of a socket"
+            );
+        }
+        if plugins.insert(name.to_owned(), sockets).is_some() {
+            bail!("csi-plugins.{name}: two entries name this plugin: remove one");
+        }
+    }
+    Ok(plugins)
 }
 
 #[cfg(test)]
@@ -429,6 +441,8 @@ mod tests {
             Ok::<_, String>(settings.csi_plugins["ebs"].of(CsiService::Controller).clone())
         };
         assert_eq!(load("'/a'"), Ok("/a".into()));
+        assert!(load("'/a'\n'hetznercloud/hcloud-csi-driver:swarm' = '/b'").is_ok());
+        assert!(load("'/a'\n'ebs:latest' = '/b'").unwrap_err().contains("two entries"));
         assert_eq!(load("{node = '/a', controller = '/b'}"), Ok("/b".into()));
         assert!(load("{node = '/a', controller = 'b'}").unwrap_err().contains("absolute"));
         assert!(load("{node = '/a', control = '/b'}").unwrap_err().contains("controller = PATH"));

@@ -6,6 +6,7 @@
 
 pub mod csi;
 pub mod mount;
+pub mod plugin_name;
 pub mod spec;
 pub mod storage_class;
 

@@ -23,7 +23,7 @@ pub(crate) fn alarms(state: &State) -> Vec<Alarm> {
             found.push(Alarm {
                 name: AlarmName::CsiPluginDown,
                 subject: format!("{}/{}", name_of(node), plugin.plugin_name),
-                text: format!("{error}: start the plugin, or remove it from the node's settings"),
+                text: format!("{error}: start the plugin, or remove it from the node"),
             });
         }
     }

@@ -8,6 +8,7 @@ mod calls;
 mod cluster_image;
 mod cluster_volume;
 mod command;
+pub mod csi_plugins;
 mod devices;
 mod errors;
 mod exec;
@@ -25,6 +26,7 @@ mod pull_record;
 mod resolv_conf;
 mod socket_mounts;
 mod stale_containers;
+mod tmpfs_options;
 mod version;
 mod volume;
 

@@ -48,6 +48,7 @@ pub use self::container::{
     AuxiliaryContainer, Container, ContainerHealth, ContainerPhase, StandaloneContainer,
 };
 pub use self::creation::{ContainerCreationInput, NodeInfo};
+use self::docker::csi_plugins::ManagedCsiPlugin;
 pub use self::error::{ENGINE_RULES_REMOVED, Error};
 pub use self::fence::{FenceAction, PauseState};
 pub use self::image::EngineImageIds;
@@ -228,6 +229,11 @@ pub trait Runtime: Send + Sync + Debug {
     /// loaded or tagged since.
     fn pulled_images(&self) -> BoxFuture<'_, Result<PulledImages, Error>> {
         Box::pin(async move { Ok(PulledImages::new()) })
+    }
+
+    /// The engine's managed plugins that are CSI drivers, enabled or not.
+    fn csi_plugins(&self) -> BoxFuture<'_, Result<Vec<ManagedCsiPlugin>, Error>> {
+        Box::pin(async move { Ok(Vec::new()) })
     }
 
     /// Signals whenever the engine's objects of a kind may have changed, until the receiver is dropped.

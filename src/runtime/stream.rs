@@ -42,6 +42,8 @@ pub enum EngineObjectKind {
     Image,
     /// Volumes change when one is created or deleted.
     Volume,
+    /// Managed plugins change when one is installed, enabled, disabled or removed.
+    Plugin,
 }
 
 impl EngineObjectKind {
@@ -50,6 +52,7 @@ impl EngineObjectKind {
         match self {
             Self::Image => ("image", &["tag", "untag", "load", "import", "pull", "delete"]),
             Self::Volume => ("volume", &["create", "destroy"]),
+            Self::Plugin => ("plugin", &["create", "pull", "enable", "disable", "remove"]),
         }
     }
 }

@@ -11,8 +11,10 @@ use serde::{Deserialize, Serialize};
 use swarm_domain::ClusterVolumeId;
 use swarm_domain::cluster_volume::AttachmentGeneration;
 use swarm_domain::collections::CollectMap as _;
+use swarm_runtime::docker::csi_plugins;
 use swarm_runtime::spec::{csi_directory, csi_target_path};
 
+use super::bind_mount;
 use super::client::MountPaths;
 
 const RECORD_FILE: &str = "mount.json";
@@ -29,6 +31,9 @@ pub(super) struct MountRecord {
     pub(super) generation: AttachmentGeneration,
     /// Whether the plugin has confirmed the mount, and has not been asked to undo it.
     pub(super) is_mounted: bool,
+    /// The path on the host at which a managed plugin publishes the volume; `None` for a plugin from the settings.
+    #[serde(default)]
+    pub(super) published: Option<PathBuf>,
 }
 
 /// The directory with the mount points and the records of cluster volumes.
@@ -44,11 +49,41 @@ impl MountDirectory {
         self.0.join(volume.to_string())
     }
 
-    pub(super) fn paths(&self, volume: ClusterVolumeId) -> MountPaths {
-        MountPaths {
-            staging: self.of(volume).join(STAGING_DIRECTORY).display().to_string(),
-            target: csi_target_path(&self.0, volume).display().to_string(),
+    /// Returns the path that containers mount.
+    pub(super) fn target(&self, volume: ClusterVolumeId) -> PathBuf {
+        csi_target_path(&self.0, volume)
+    }
+
+    pub(super) fn paths(&self, volume: ClusterVolumeId, record: &MountRecord) -> MountPaths {
+        match record.published {
+            Some(_) => MountPaths {
+                staging: format!("{}/{volume}", csi_plugins::STAGING_DIRECTORY),
+                target: format!("{}/{volume}", csi_plugins::PUBLISH_DIRECTORY),
+            },
+            None => MountPaths {
+                staging: self.of(volume).join(STAGING_DIRECTORY).display().to_string(),
+                target: self.target(volume).display().to_string(),
+            },
         }
+    }
+
+    /// Makes a volume that its plugin has published available to containers.
+    pub(super) fn expose(&self, volume: ClusterVolumeId, record: &MountRecord) -> io::Result<()> {
+        let target = self.target(volume);
+        match &record.published {
+            Some(published) => bind_mount::create(published, &target),
+            None => fs::symlink_metadata(target).map(drop),
+        }
+    }
+
+    /// Undoes [`Self::expose`].
+    pub(super) fn withdraw(&self, volume: ClusterVolumeId, record: &MountRecord) -> io::Result<()> {
+        let Some(published) = &record.published else { return Ok(()) };
+        // A plugin that has crashed leaves such a mount, and its next process may be unable to remove it.
+        if bind_mount::is_disconnected(published) {
+            bind_mount::remove(published)?;
+        }
+        bind_mount::remove(&self.target(volume))
     }
 
     pub(super) fn read_all(&self) -> BTreeMap<ClusterVolumeId, MountRecord> {
@@ -75,13 +110,18 @@ impl MountDirectory {
 
     /// Removes the directories and the record of a volume. It fails while the volume is mounted, and is never recursive,
     /// so it cannot reach the volume's data.
-    pub(super) fn remove(&self, volume: ClusterVolumeId) -> io::Result<()> {
+    pub(super) fn remove(&self, volume: ClusterVolumeId, record: &MountRecord) -> io::Result<()> {
+        if let Some(Err(error)) = record.published.as_ref().map(fs::remove_dir)
+            && error.kind() == io::ErrorKind::ResourceBusy
+        {
+            return Err(error);
+        }
         let unless_missing = |result: io::Result<()>| match result {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             result => result,
         };
         let directory = self.of(volume);
-        unless_missing(fs::remove_dir(csi_target_path(&self.0, volume)))?;
+        unless_missing(fs::remove_dir(self.target(volume)))?;
         unless_missing(fs::remove_dir(directory.join(STAGING_DIRECTORY)))?;
         unless_missing(fs::remove_file(directory.join(RECORD_FILE)))?;
         // A plugin may have left files of its own, which do no harm.

@@ -2,7 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::spec::{ClusterVolumeSpec, FileSystemOptions, VolumeSecret, check_name};
+use super::plugin_name;
+use super::spec::{ClusterVolumeSpec, FileSystemOptions, VolumeSecret};
 use crate::Labels;
 
 /// The plugin and the plugin settings for new cluster volumes. A volume copies them when it is created.
@@ -34,7 +35,7 @@ impl StorageClass {
     /// # Errors
     /// Returns a message that names the invalid field.
     pub fn validate(&self) -> Result<(), String> {
-        check_name("Driver", &self.driver)?;
+        plugin_name::check("Driver", &self.driver)?;
         let mut volume = ClusterVolumeSpec { name: self.name.clone(), ..Default::default() };
         self.apply_to(&mut volume);
         volume.validate()

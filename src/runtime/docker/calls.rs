@@ -23,6 +23,7 @@ use swarm_domain::{Labels, Network, Task, TaskId};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
 
+use super::csi_plugins::ManagedCsiPlugin;
 use super::exec::command;
 use super::{
     Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT, START_TIMEOUT, cgroups_of,
@@ -167,6 +168,10 @@ impl Runtime for DockerRuntime {
 
     fn pulled_images(&self) -> BoxFuture<'_, Result<PulledImages, Error>> {
         Box::pin(self.verified_pull_record())
+    }
+
+    fn csi_plugins(&self) -> BoxFuture<'_, Result<Vec<ManagedCsiPlugin>, Error>> {
+        Box::pin(self.list_csi_plugins())
     }
 
     fn watch_objects(self: Arc<Self>, kind: EngineObjectKind) -> mpsc::Receiver<()> {
