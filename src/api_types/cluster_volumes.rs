@@ -4,7 +4,9 @@ use serde::{Deserialize, Serialize};
 use swarm_domain::Labels;
 use swarm_domain::cluster_volume::AttachmentState;
 use swarm_domain::cluster_volume::csi::{CsiError, ProvisionedVolume};
-use swarm_domain::cluster_volume::spec::{ClusterVolumeOptions, VolumeAvailability};
+use swarm_domain::cluster_volume::spec::{
+    ClusterVolumeOptions, ClusterVolumeSpec, VolumeAvailability,
+};
 
 /// A cluster volume (Docker: `Volume`).
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -89,4 +91,34 @@ pub struct ApiVolumeSnapshot {
 #[serde(rename_all = "PascalCase")]
 pub struct ClusterVolumeUpdateRequest {
     pub availability: VolumeAvailability,
+}
+
+/// The request to make an existing volume of a plugin a cluster volume.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase", deny_unknown_fields)]
+pub struct ClusterVolumeAdoptionRequest {
+    /// The volume's settings. Its name is taken from the route.
+    pub spec: ClusterVolumeSpec,
+    /// What the plugin returned when it created the volume.
+    pub info: ProvisionedVolume,
+    /// Whether to record the volume without asking the plugin, which need not be running then.
+    #[serde(default)]
+    pub skip_validation: bool,
+}
+
+/// The result of an adoption.
+#[derive(Clone, Copy, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ClusterVolumeAdoption {
+    /// Whether the plugin has confirmed the volume.
+    pub validated: bool,
+}
+
+/// What a request to forget a cluster volume does if the volume cannot be detached.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StuckDetachPolicy {
+    /// The request waits for the plugin, and fails after a timeout.
+    Wait,
+    /// The volume may stay attached in the storage system.
+    Force,
 }

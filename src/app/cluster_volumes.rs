@@ -1,15 +1,17 @@
 //! The use cases for cluster volumes. They change only the records; `reconciler` calls the CSI plugins.
 
 pub(super) mod admission;
+pub mod adoption;
 pub mod snapshots;
 pub mod storage_classes;
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability, VolumeSecret};
-use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus};
+use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeStatus, plugin_name};
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::masking::HIDDEN;
 use swarm_domain::{ClusterVolumeId, Format, Meta, Node, Revision};
@@ -17,10 +19,12 @@ use swarm_state::cluster_volumes::fencing::wait_for_removed_node;
 use swarm_state::{Change, Object, ObjectKey, Precondition, Rejection, State, View};
 
 use super::formats::require_format;
-use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, lookup};
+use super::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot, imported_ids, lookup};
 
 /// How long a request waits for a plugin to delete a volume or a snapshot.
 const REMOVAL_TIMEOUT: Duration = Duration::from_secs(30);
+/// How long a request waits for the report on a plugin that it names, which may have been installed a moment ago.
+const PLUGIN_REPORT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// What a request to remove a cluster volume does if an earlier one could not finish.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -79,32 +83,43 @@ pub fn refuse_local_operation(state: &State, volume: &str) -> Result<(), Error> 
 /// Records a new cluster volume, which the leader then provisions. Repeating the request changes nothing.
 pub async fn create(app: &App, by: &ChangeOrigin, spec: &ClusterVolumeSpec) -> Result<(), Error> {
     spec.validate().map_err(Error::invalid)?;
+    wait_for_driver(app, &spec.driver).await;
     let id = ClusterVolumeId::from_bytes(app.env.entropy.id());
+    let id = imported_ids::chosen_or(app, by, ObjectKey::ClusterVolume, id).await?;
     let decide = |read: &RequestStateSnapshot| {
-        let (state, name) = (&read.view, &spec.name);
+        let state = &read.view;
         require_format(state, Format::CLUSTER_VOLUMES, "cluster volumes")?;
         let spec = complete(state, &by.caller, spec.clone())?;
-        match state.cluster_volume_named(name) {
-            Some(it) if it.status.removing => Err(Error::conflict(format!(
-                "cluster volume {name} is being removed: try again when `swarm volume ls --cluster` no longer lists it"
-            ))),
-            Some(it) if by.caller.sees(&it.spec.labels) && it.spec.has_same_settings(&spec) => {
-                Ok(Vec::new())
-            }
-            Some(_) => Err(Error::conflict(format!(
-                "cluster volume {name} exists with other settings, which cannot change: choose another name"
-            ))),
-            None => {
-                check_name_and_driver(state, &spec)?;
-                let (meta, default_topology) = (Meta::default(), state.default_topology(&spec));
-                let status = ClusterVolumeStatus { default_topology, ..Default::default() };
-                let object =
-                    Object::ClusterVolume(Arc::new(ClusterVolume { id, meta, spec, status }));
-                Ok(vec![Change::Put { object, expect: Precondition::Absent }])
-            }
+        if find_identical(state, &by.caller, &spec)?.is_some() {
+            return Ok(Vec::new());
         }
+        check_no_local_volume(state, &spec.name)?;
+        check_driver(state, &spec.driver)?;
+        let (meta, default_topology) = (Meta::default(), state.default_topology(&spec));
+        let status = ClusterVolumeStatus { default_topology, ..Default::default() };
+        let object = Object::ClusterVolume(Arc::new(ClusterVolume { id, meta, spec, status }));
+        Ok(vec![Change::Put { object, expect: Precondition::Absent }])
     };
     app.change(by, decide).await
+}
+
+/// Returns the volume that an earlier request with this spec has recorded. Fails if another volume has the name.
+fn find_identical<'a>(
+    state: &'a State,
+    caller: &Caller,
+    spec: &ClusterVolumeSpec,
+) -> Result<Option<&'a ClusterVolume>, Error> {
+    let name = &spec.name;
+    match state.cluster_volume_named(name).map(Arc::as_ref) {
+        Some(it) if it.status.removing => Err(Error::conflict(format!(
+            "cluster volume {name} is being removed: try again when `swarm volume ls --cluster` no longer lists it"
+        ))),
+        Some(it) if caller.sees(&it.spec.labels) && it.spec.has_same_settings(spec) => Ok(Some(it)),
+        Some(_) => Err(Error::conflict(format!(
+            "cluster volume {name} exists with other settings, which cannot change: choose another name"
+        ))),
+        None => Ok(None),
+    }
 }
 
 /// Replaces the IDs of a new volume's secrets with their names, and adds the settings that follow from its class or snapshot.
@@ -113,6 +128,7 @@ fn complete(
     caller: &Caller,
     mut spec: ClusterVolumeSpec,
 ) -> Result<ClusterVolumeSpec, Error> {
+    spec.driver = plugin_name::normalize(&spec.driver).into();
     resolve_secrets(state, caller, &mut spec.options.secrets)?;
     storage_classes::apply(state, &mut spec)?;
     snapshots::inherit_settings(state, caller, &mut spec)?;
@@ -133,27 +149,55 @@ fn resolve_secrets(
     Ok(())
 }
 
-fn check_name_and_driver(state: &State, spec: &ClusterVolumeSpec) -> Result<(), Error> {
-    let ClusterVolumeSpec { name, driver, .. } = spec;
+fn check_no_local_volume(state: &State, name: &str) -> Result<(), Error> {
     if let Some(node) =
-        state.nodes.values().find(|it| it.volumes().iter().any(|it| it.name == *name))
+        state.nodes.values().find(|it| it.volumes().iter().any(|it| it.name == name))
     {
         let host = node.title();
         return Err(Error::conflict(format!(
             "{host} has a local volume {name}: choose another name"
         )));
     }
-    check_driver(state, driver)
+    Ok(())
+}
+
+/// Waits briefly until a node reports a plugin's controller.
+async fn wait_for_driver(app: &App, driver: &str) {
+    let Ok(store) = app.store() else { return };
+    let (driver, mut views) = (plugin_name::normalize(driver), store.watch());
+    let is_known = |view: &View| {
+        driver.is_empty() || view.nodes.values().any(|it| it.csi_controller(driver).is_some())
+    };
+    let wait = async { views.wait_for(is_known).await.is_ok() };
+    app.env.clock.timeout(PLUGIN_REPORT_TIMEOUT, wait).await.ok();
 }
 
 fn check_driver(state: &State, driver: &str) -> Result<(), Error> {
     if state.nodes.values().all(|it| it.csi_plugin(driver).is_none()) {
-        return Err(Error::invalid(format!(
-            "Driver: no node has a CSI plugin {driver:?}: add its socket to the section [csi-plugins] in the nodes' \
-             settings, or choose another driver"
-        )));
+        return Err(unknown_plugin(state, "Driver", driver));
     }
     Ok(())
+}
+
+fn unknown_plugin(state: &State, field: &str, name: &str) -> Error {
+    let plugins =
+        state.nodes.values().flat_map(|it| &it.description).flat_map(|it| &it.csi_plugins);
+    let known: BTreeSet<_> = plugins.map(|it| it.plugin_name.as_str()).collect();
+    let choice = match known.is_empty() {
+        true => String::new(),
+        false => format!("; the nodes have {}", Vec::from_iter(known).join(", ")),
+    };
+    Error::invalid(format!(
+        "{field}: no node has a CSI plugin {name:?}: install it on the nodes as a managed plugin, or add its socket to the \
+         section [csi-plugins] of their settings{choice}"
+    ))
+}
+
+/// Normalizes the names of the CSI plugins that are declared to fence.
+pub(super) fn normalize_fencing_plugins(spec: &mut ClusterSpec) {
+    if let Some(names) = &mut spec.fencing_csi_plugins {
+        *names = names.iter().map(|it| plugin_name::normalize(it).to_owned()).collect();
+    }
 }
 
 /// Checks a change of the CSI plugins that are declared to fence.
@@ -166,16 +210,23 @@ pub(super) fn check_fencing_plugins(
         return Ok(());
     }
     require_format(state, Format::CSI_FENCING, "declarations that a CSI plugin fences")?;
+    let is_new = |name: &&String| !old.fencing_csi_plugins.iter().any(|it| it.contains(*name));
+    let mut added = new.fencing_csi_plugins.iter().flatten().filter(is_new);
+    if let Some(name) = added.find(|it| state.csi_plugin_cannot_detach(it)) {
+        return Err(Error::invalid(format!(
+            "FencingCsiPlugins: the CSI plugin {name:?} cannot detach volumes (it lacks PUBLISH_UNPUBLISH_VOLUME), so it does \
+             not fence: leave it out"
+        )));
+    }
     let is_known = |name: &String| {
         old.fencing_csi_plugins.iter().any(|it| it.contains(name))
             || state.nodes.values().any(|it| it.csi_plugin(name).is_some())
     };
-    new.fencing_csi_plugins.iter().flatten().find(|it| !is_known(it)).map_or(Ok(()), |name| {
-        Err(Error::invalid(format!(
-            "FencingCsiPlugins: no node has a CSI plugin {name:?}: use its key in the section [csi-plugins] of the nodes' \
-             settings"
-        )))
-    })
+    new.fencing_csi_plugins
+        .iter()
+        .flatten()
+        .find(|it| !is_known(it))
+        .map_or(Ok(()), |name| Err(unknown_plugin(state, "FencingCsiPlugins", name)))
 }
 
 /// Refuses to remove a node without force if that would let a volume move to which the node may still write.

@@ -2,8 +2,10 @@
 //! anything else could be a secret.
 
 mod changed_fields;
+mod containers;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 pub use self::changed_fields::changed_spec_fields;
 use swarm_domain::access::audit::AuditEvent;
@@ -12,10 +14,10 @@ use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::cluster_image::ClusterImage;
 use swarm_domain::container::{Mount, MountKind};
 use swarm_domain::service::PortConfig;
-use swarm_domain::{Cluster, Service, ServiceId, ServiceSpec, SpecVersion};
+use swarm_domain::{Cluster, Format, Service, ServiceId, ServiceSpec, SpecVersion};
 
 use self::changed_fields::{differences, json};
-use super::{Change, Object, ObjectKey, State};
+use super::{Change, Object, ObjectKey, Precondition, State};
 
 impl State {
     /// The audit events for applying changes to this state, one per object. The caller fills in who made them.
@@ -23,6 +25,17 @@ impl State {
     pub fn audit_events(&self, changes: &[Change]) -> Vec<AuditEvent> {
         let builder = AuditEventBuilder { state: self, changes };
         changes.iter().flat_map(|change| builder.change(change)).collect()
+    }
+
+    /// The audit record of an automatic rollback, which gives a service this new version.
+    #[must_use]
+    pub fn rollback_record(&self, service: &Service, version: &Arc<SpecVersion>) -> Option<Change> {
+        let object = Object::SpecVersion(Arc::clone(version));
+        let changes = &[Change::Put { object, expect: Precondition::Absent }];
+        let update = AuditEventBuilder { state: self, changes }.service(service);
+        let [who, action, result] = ["swarm", "rollback", "done"].map(str::to_owned);
+        let text = AuditEvent { who, action, result, ..update }.to_text();
+        self.format().has(Format::AUDIT).then_some(Change::Note { text })
     }
 }
 
@@ -109,6 +122,7 @@ impl AuditEventBuilder<'_> {
             Object::ClusterVolume(new) => {
                 let before = state.cluster_volumes.get(&new.id).map(|it| &it.status);
                 let action = match before {
+                    None if new.status.provisioned.is_some() => "adopt",
                     None => "create",
                     Some(_) if new.status.removing => "remove",
                     Some(old) if old.snapshots.len() < new.status.snapshots.len() => "snapshot",
@@ -367,12 +381,9 @@ fn values(spec: &ServiceSpec) -> BTreeMap<String, String> {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use swarm_domain::access::{AccessKey, AccessSpec, KeyKind};
 
     use super::*;
-    use crate::Precondition;
     use crate::fixtures::{commit, create, secret, service, small, version};
 
     fn spec(text: &str) -> ServiceSpec {

@@ -3,6 +3,7 @@
 pub mod fencing;
 pub mod operations;
 pub mod placement;
+pub mod successors;
 #[cfg(test)]
 mod tests;
 mod topology;
@@ -153,8 +154,25 @@ impl State {
         format!("cannot {action}: {}", failure.error)
     }
 
-    /// Checks that no other cluster volume has the name of this one.
-    pub(super) fn check_cluster_volume_name(&self, new: &ClusterVolume) -> Result<(), Rejection> {
+    /// Returns another cluster volume that stands for the same volume of the same plugin.
+    #[must_use]
+    pub fn cluster_volume_with_same_data(&self, volume: &ClusterVolume) -> Option<&ClusterVolume> {
+        let id = &volume.status.provisioned.as_ref()?.volume_id;
+        self.cluster_volumes.values().map(Arc::as_ref).find(|other| {
+            other.id != volume.id
+                && other.spec.driver == volume.spec.driver
+                && other.status.provisioned.as_ref().is_some_and(|it| it.volume_id == *id)
+        })
+    }
+
+    /// Checks that no other cluster volume has the name of this one, or its data if it is adopted.
+    pub(super) fn check_new_cluster_volume(&self, new: &ClusterVolume) -> Result<(), Rejection> {
+        if let Some(other) = self.cluster_volume_with_same_data(new) {
+            return Err(Rejection::NameInUse {
+                kind: "cluster volume",
+                name: other.spec.name.clone(),
+            });
+        }
         match self.cluster_volume_named(&new.spec.name) {
             Some(other) if other.id != new.id => {
                 Err(Rejection::NameInUse { kind: "cluster volume", name: new.spec.name.clone() })

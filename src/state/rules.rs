@@ -54,7 +54,7 @@ pub(super) fn check(
         (Object::Config(new), _) => config_name(state, new),
         (Object::Node(new), Some(Object::Node(old))) => node(state, new, Some(old)),
         (Object::Node(new), _) => node(state, new, None),
-        (Object::ClusterVolume(new), None) => state.check_cluster_volume_name(new),
+        (Object::ClusterVolume(new), None) => state.check_new_cluster_volume(new),
         (Object::ClusterVolume(_), Some(_)) => Ok(()),
         (Object::Claim(new), old) => claim(state, new, old),
         (Object::Stack(_) | Object::StackContent(_) | Object::GitSource(_), _) => Ok(()),

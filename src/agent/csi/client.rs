@@ -4,8 +4,8 @@ use std::path::Path;
 
 use swarm_domain::Labels;
 use swarm_domain::cluster_volume::csi::{
-    AttachmentCall, CreateVolumeCall, CsiError, CsiErrorKind, CsiPluginInfo, CsiService,
-    ProvisionedSnapshot, ProvisionedVolume,
+    AttachmentCall, CreateVolumeCall, CsiError, CsiErrorKind, CsiPluginInfo, CsiResponse,
+    CsiService, ProvisionedSnapshot, ProvisionedVolume, ValidateVolumeCall,
 };
 use swarm_domain::cluster_volume::spec::{
     CapacityRange, Topology, TopologyRequirement, VolumeAccessMode, VolumeScope, VolumeSharing,
@@ -27,7 +27,7 @@ pub(super) struct CsiClient {
     secrets: Labels,
 }
 
-/// The paths on the host at which a plugin mounts a volume.
+/// The paths at which a plugin mounts a volume, as the plugin sees them.
 #[derive(Debug)]
 pub(super) struct MountPaths {
     pub(super) staging: String,
@@ -185,6 +185,8 @@ impl CsiClient {
             max_volumes_per_node: u64::try_from(node.max_volumes_per_node).unwrap_or_default(),
             accessible_topology: Topology { segments },
             has_controller,
+            cannot_detach: has_controller
+                && !self.controller_has(ControllerCapability::PublishUnpublishVolume).await?,
             error: None,
         })
     }
@@ -227,6 +229,25 @@ impl CsiClient {
             volume_context: volume.volume_context,
             accessible_topology: areas.map(|it| Topology { segments: it.segments }).collect(),
         })
+    }
+
+    /// Asks about an existing volume. The response is `Done` if the plugin neither confirms nor refuses it.
+    pub(super) async fn validate(&self, call: ValidateVolumeCall) -> Result<CsiResponse, CsiError> {
+        let request = csi::ValidateVolumeCapabilitiesRequest {
+            volume_id: call.volume.volume_id,
+            volume_context: call.volume.volume_context,
+            volume_capabilities: vec![capability(&call.access_mode)],
+            secrets: self.secrets.clone(),
+        };
+        let response = match self.controller().validate_volume_capabilities(request).await {
+            Err(status) if status.code() == Code::Unimplemented => return Ok(CsiResponse::Done),
+            result => checked("ValidateVolumeCapabilities", result)?,
+        };
+        match response.confirmed {
+            Some(_) => Ok(CsiResponse::Validated),
+            None if response.message.is_empty() => Ok(CsiResponse::Done),
+            None => Err(CsiError::new(CsiErrorKind::Invalid, response.message)),
+        }
     }
 
     pub(super) async fn delete(&self, volume_id: String) -> Result<(), CsiError> {

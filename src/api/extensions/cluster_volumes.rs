@@ -8,10 +8,11 @@ use axum::response::{IntoResponse as _, Response};
 use bytes::Bytes;
 use http::StatusCode;
 use swarm_api_types::cluster_volumes::{
-    ApiClusterVolume, ApiVolumeSnapshot, ClusterVolumeDetails, ClusterVolumeUpdateRequest,
-    ClusterVolumeVersion, PublishStatus,
+    ApiClusterVolume, ApiVolumeSnapshot, ClusterVolumeAdoption, ClusterVolumeAdoptionRequest,
+    ClusterVolumeDetails, ClusterVolumeUpdateRequest, ClusterVolumeVersion, PublishStatus,
 };
 use swarm_app::Caller;
+use swarm_app::cluster_volumes::adoption::{self, AdoptionValidation};
 use swarm_app::cluster_volumes::{self, StuckRemovalPolicy, snapshots};
 use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
 use swarm_domain::cluster_volume::{ClusterVolume, ClusterVolumeOperation, SnapshotReference};
@@ -122,12 +123,37 @@ pub(crate) async fn remove(
     Path(name): Path<String>,
     req: ApiRequest,
 ) -> Result<Response, Error> {
-    let if_stuck = if req.params.flag("force") {
-        StuckRemovalPolicy::Forget
-    } else {
-        StuckRemovalPolicy::Wait
-    };
-    cluster_volumes::remove(&ctx.app, &req.by, &name, if_stuck).await?;
+    cluster_volumes::remove(&ctx.app, &req.by, &name, if_stuck(&req)).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+fn if_stuck(req: &ApiRequest) -> StuckRemovalPolicy {
+    if req.params.flag("force") { StuckRemovalPolicy::Forget } else { StuckRemovalPolicy::Wait }
+}
+
+/// `POST /x/v1/cluster-volumes/{name}/adopt`: makes an existing volume of a plugin a cluster volume.
+pub(crate) async fn adopt(
+    State(ctx): State<HandlerContext>,
+    Path(name): Path<String>,
+    req: ApiRequest,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let ClusterVolumeAdoptionRequest { spec, info, skip_validation } = extract::decode(&body)?;
+    let spec = ClusterVolumeSpec { name, ..spec };
+    let validation =
+        if skip_validation { AdoptionValidation::Skip } else { AdoptionValidation::AskPlugin };
+    let validated = adoption::adopt(&ctx.app, &req.by, &spec, &info, validation).await?;
+    Ok(json(StatusCode::CREATED, &ClusterVolumeAdoption { validated }))
+}
+
+/// `POST /x/v1/cluster-volumes/{name}/forget`: removes a cluster volume, but not its data. This is no parameter of `DELETE`,
+/// which an earlier release would ignore.
+pub(crate) async fn forget(
+    State(ctx): State<HandlerContext>,
+    Path(name): Path<String>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    adoption::forget(&ctx.app, &req.by, &name, if_stuck(&req)).await?;
     Ok(StatusCode::NO_CONTENT.into_response())
 }
 

@@ -132,6 +132,8 @@ const ROUTES: &[ApiRoute] = &[
     route!(GET, "/x/v1/cluster-volumes/{name}", cluster_volumes::inspect, Read, Filtered),
     route!(DELETE, "/x/v1/cluster-volumes/{name}", cluster_volumes::remove, Deploy, Filtered),
     route!(POST, "/x/v1/cluster-volumes/{name}/update", cluster_volumes::update, Deploy, Filtered),
+    route!(POST, "/x/v1/cluster-volumes/{name}/adopt", cluster_volumes::adopt, Admin, Swarm),
+    route!(POST, "/x/v1/cluster-volumes/{name}/forget", cluster_volumes::forget, Admin, Swarm),
     route!(
         POST,
         "/x/v1/cluster-volumes/{name}/snapshots/{snapshot}",
@@ -237,6 +239,7 @@ const ROUTES: &[ApiRoute] = &[
     // Clients look up an image's digest when they deploy. The manager then contacts whichever registry is named.
     route!(GET, "/distribution/{*rest}", system::distribution, Deploy, Each(Service)),
     route!(POST, "/services/create", services::create, Deploy, Each(Service)),
+    route!(POST, "/x/v1/nodes/{id}/import", swarm::import_node, Admin, Swarm),
     route!(POST, "/x/v1/services/import", services::import, Admin, Swarm),
     route!(POST, "/services/{id}/update", services::update, Deploy, One(Service)),
     route!(DELETE, "/services/{id}", services::remove, Deploy, One(Service)),

@@ -1,12 +1,13 @@
 //! The use cases for storage classes. Changing or removing a class does not affect the volumes that were created with it.
 
 use swarm_domain::Format;
+use swarm_domain::cluster_volume::plugin_name;
 use swarm_domain::cluster_volume::spec::ClusterVolumeSpec;
 use swarm_domain::cluster_volume::storage_class::StorageClass;
 use swarm_domain::collections::DynSort as _;
 use swarm_state::State;
 
-use super::{check_driver, hide, resolve_secrets};
+use super::{check_driver, hide, resolve_secrets, wait_for_driver};
 use crate::admission_webhooks::edit_cluster;
 use crate::formats::require_format;
 use crate::{App, Caller, ChangeOrigin, Error, RequestStateSnapshot};
@@ -26,10 +27,12 @@ pub fn list(state: &State, caller: &Caller) -> Vec<StorageClass> {
 /// Defines a storage class, or replaces the one with the same name.
 pub async fn set(app: &App, by: &ChangeOrigin, class: &StorageClass) -> Result<(), Error> {
     class.validate().map_err(Error::invalid)?;
+    wait_for_driver(app, &class.driver).await;
     let decide = |read: &RequestStateSnapshot| {
         require_format(&read.view, Format::CLUSTER_VOLUMES, "storage classes")?;
-        check_driver(&read.view, &class.driver)?;
-        let mut class = class.clone();
+        let driver = plugin_name::normalize(&class.driver).to_owned();
+        check_driver(&read.view, &driver)?;
+        let mut class = StorageClass { driver, ..class.clone() };
         resolve_secrets(&read.view, &by.caller, &mut class.secrets)?;
         edit_cluster(&read.view, |spec| {
             let all = &mut spec.storage_classes;

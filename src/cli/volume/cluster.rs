@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail};
 use clap::Args;
-use swarm_api_types::cluster_volumes::ClusterVolumeDetails;
+use swarm_api_types::cluster_volumes::{ClusterVolumeAdoptionRequest, ClusterVolumeDetails};
 use swarm_api_types::volumes::VolumeCreateRequest;
 use swarm_client::Client;
 use swarm_client::observer::SLOW_STEP;
-use swarm_domain::cluster_volume::SnapshotReference;
 use swarm_domain::cluster_volume::csi::CsiError;
 use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, VolumeAvailability};
+use swarm_domain::cluster_volume::{SnapshotReference, plugin_name};
 
 use self::flags::ClusterVolumeFlags;
 use crate::command_context::CommandContext;
@@ -78,6 +78,7 @@ async fn wait_for_plugin(
 
 /// Whether a driver is a CSI plugin of any node. A caller who may not list nodes gets no for an answer.
 pub(super) async fn is_csi_plugin(client: &Client, driver: &str) -> bool {
+    let driver = plugin_name::normalize(driver);
     driver != "local"
         && client.csi_plugin_names().await.is_ok_and(|it| it.iter().any(|it| it == driver))
 }
@@ -107,6 +108,10 @@ pub(super) async fn create(
     if spec.driver.is_empty() && spec.from_snapshot.is_none() && flags.class.is_none() {
         bail!("a cluster volume needs a CSI plugin: name one with --driver or --class");
     }
+    if let Some(info) = flags.adopted_volume() {
+        let skip_validation = flags.skip_validation;
+        return adopt(ctx, &ClusterVolumeAdoptionRequest { spec, info, skip_validation }).await;
+    }
     ctx.client.create_cluster_volume(&spec).await?;
     let progress = |it: ClusterVolumeDetails| match it.info {
         Some(_) => Progress::Done,
@@ -119,6 +124,21 @@ pub(super) async fn create(
         bail!("cannot create cluster volume {name}: {error}");
     }
     Ok(ctx.out.line(name)?)
+}
+
+async fn adopt(
+    ctx: &mut CommandContext,
+    request: &ClusterVolumeAdoptionRequest,
+) -> anyhow::Result<()> {
+    let name = request.spec.name.as_str();
+    let adoption = ctx.client.adopt_cluster_volume(request, None).await?;
+    ctx.out.line(name)?;
+    if !adoption.validated && !request.skip_validation {
+        ctx.out.note("WARNING: the plugin has not confirmed the volume: a wrong ID shows only when a task mounts it")?;
+    }
+    Ok(ctx.out.note(format_args!(
+        "Removing the volume deletes its data. To undo only the adoption, run `swarm volume rm --keep-data {name}`"
+    ))?)
 }
 
 /// Takes a snapshot of a cluster volume, and waits until it is ready. A snapshot that the plugin refuses is removed again.

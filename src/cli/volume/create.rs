@@ -18,6 +18,7 @@ use crate::{node, os};
   swarm volume create host-2/db-data       services that mount it will run on host-2
   swarm volume create --opt type=nfs --opt o=addr=192.0.2.7 --opt device=:/files files
   swarm volume create --driver ceph --required-bytes 10G db-data       with a CSI plugin
+  swarm volume create --driver ceph --adopt 0001-4f2a db-data          its existing volume
 
 A volume with a device or a driver other than local is created on all nodes. Any other volume is
 created on the given node, or else on the manager. Repeating the command changes nothing.")]

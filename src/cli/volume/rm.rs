@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use anyhow::bail;
 use clap::Args;
+use swarm_api_types::cluster_volumes::StuckDetachPolicy;
 use swarm_api_types::volumes::{UnusedVolume, VolumeRemoval};
 use swarm_client::is_not_found;
 use swarm_client::observer::note_if_slow;
@@ -26,6 +27,9 @@ pub(crate) struct VolumeRemoveArgs {
     /// Do not fail if a volume does not exist; forget a cluster volume whose removal is stuck
     #[arg(short, long)]
     force: bool,
+    /// Remove a cluster volume from the cluster only, and keep it in its storage system
+    #[arg(long, conflicts_with = "node")]
+    keep_data: bool,
 }
 
 /// The arguments of `swarm volume prune`.
@@ -51,12 +55,33 @@ pub(super) async fn run(ctx: &mut CommandContext, args: &VolumeRemoveArgs) -> an
             Some(node) => format!("{node}/{name}"),
             None => name.clone(),
         };
-        match remove(ctx, &volume, if_missing).await {
+        let result = match args.keep_data {
+            true => forget(ctx, name, args).await,
+            false => remove(ctx, &volume, if_missing).await,
+        };
+        match result {
             Ok(()) => ctx.out.line(name)?,
             Err(error) => failed.push(error.to_string()),
         }
     }
     if failed.is_empty() { Ok(()) } else { bail!("{}", failed.join("\n")) }
+}
+
+/// Removes a cluster volume without its data, and prints what is needed to adopt it again.
+async fn forget(
+    ctx: &mut CommandContext,
+    name: &str,
+    args: &VolumeRemoveArgs,
+) -> anyhow::Result<()> {
+    let Some(found) = ctx.client.find_cluster_volume(name).await? else {
+        bail!(
+            "cluster volume {name} not found: --keep-data is only for the volumes in `swarm volume ls --cluster`"
+        );
+    };
+    let if_stuck = if args.force { StuckDetachPolicy::Force } else { StuckDetachPolicy::Wait };
+    ctx.client.forget_cluster_volume(name, if_stuck).await?;
+    let (driver, info) = (found.driver, serde_json::to_string(&found.cluster_volume.info)?);
+    Ok(ctx.out.note(format_args!("The plugin {driver} keeps the data of {name}: {info}"))?)
 }
 
 /// Whether removing a volume that does not exist is an error.

@@ -1,7 +1,10 @@
 //! The routes below `/x/v1/cluster-volumes` and `/x/v1/storage-classes`.
 
 use serde::{Deserialize, Serialize};
-use swarm_api_types::cluster_volumes::{ApiClusterVolume, ClusterVolumeUpdateRequest};
+use swarm_api_types::cluster_volumes::{
+    ApiClusterVolume, ClusterVolumeAdoption, ClusterVolumeAdoptionRequest,
+    ClusterVolumeUpdateRequest, StuckDetachPolicy,
+};
 use swarm_domain::cluster_volume::SnapshotReference;
 use swarm_domain::cluster_volume::spec::VolumeAvailability;
 use swarm_domain::cluster_volume::storage_class::StorageClass;
@@ -31,6 +34,13 @@ fn snapshot_path(reference: &SnapshotReference) -> ApiPath {
 /// Whether the daemon does not know a volume or the route. An earlier release refuses unknown routes to accounts.
 fn is_unknown(error: &anyhow::Error) -> bool {
     error.downcast_ref::<ApiError>().is_some_and(|it| matches!(it.status, 403 | 404))
+}
+
+fn explain_missing_route(error: anyhow::Error) -> anyhow::Error {
+    match is_unknown(&error) && error.to_string().contains("page not found") {
+        true => anyhow::anyhow!("the manager's version cannot adopt or forget volumes: upgrade it"),
+        false => error,
+    }
 }
 
 #[doc(hidden)]
@@ -84,6 +94,28 @@ impl Client {
     /// Records a cluster volume. The plugin creates it afterwards.
     pub async fn create_cluster_volume(&self, spec: &impl Serialize) -> anyhow::Result<()> {
         self.post(&all(), spec).await
+    }
+
+    /// Makes an existing volume of a plugin a cluster volume. Repeating the request changes nothing.
+    pub async fn adopt_cluster_volume(
+        &self,
+        request: &ClusterVolumeAdoptionRequest,
+        id: Option<&str>,
+    ) -> anyhow::Result<ClusterVolumeAdoption> {
+        let route =
+            all().join([request.spec.name.as_str(), "adopt"]).optional_query("importId", id);
+        self.post_for(&route, request, None).await.map_err(explain_missing_route)
+    }
+
+    /// Removes a cluster volume from the cluster, and leaves its data in the storage system.
+    pub async fn forget_cluster_volume(
+        &self,
+        name: &str,
+        if_stuck: StuckDetachPolicy,
+    ) -> anyhow::Result<()> {
+        let force = if if_stuck == StuckDetachPolicy::Force { "true" } else { "false" };
+        let route = all().join([name, "forget"]).query("force", force);
+        self.post_empty(&route).await.map_err(explain_missing_route)
     }
 
     /// Sets whether tasks may use a cluster volume.

@@ -3,6 +3,7 @@
 
 use serde_json::json;
 use swarm_api_types::cluster_volumes::ApiClusterVolume;
+use swarm_domain::cluster_volume::plugin_name;
 use swarm_domain::cluster_volume::spec::{ClusterVolumeOptions, ClusterVolumeSpec};
 use swarm_domain::secret::masking::HIDDEN;
 use swarm_manifest::Stack;
@@ -44,6 +45,6 @@ fn differs(existing: &ApiClusterVolume, wanted: &ClusterVolumeSpec) -> bool {
     }
     let expected =
         ClusterVolumeOptions { availability: options.availability, ..wanted.options.clone() };
-    (&existing.driver, &existing.options, &existing.labels, options)
-        != (&wanted.driver, &wanted.driver_opts, &wanted.labels, &expected)
+    (existing.driver.as_str(), &existing.options, &existing.labels, options)
+        != (plugin_name::normalize(&wanted.driver), &wanted.driver_opts, &wanted.labels, &expected)
 }

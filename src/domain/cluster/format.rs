@@ -182,6 +182,12 @@ impl Format {
     pub const SENT_POSITIONS: Self = Self(8);
     /// An object can have the ID that it had in Docker Swarm, which may need more than 16 bytes.
     pub const IMPORTED_IDS: Self = Self(8);
+    /// A cluster volume can be recorded for a volume that its plugin has already, and agents ask plugins about such volumes.
+    pub const VOLUME_ADOPTION: Self = Self(8);
+    /// Agents give a service's API role to every mount of the engine's socket.
+    pub const ROLE_MOUNTS: Self = Self(8);
+    /// A service stores the version that its failed update must not restore.
+    pub const DENIED_ROLLBACKS: Self = Self(8);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(8);
 

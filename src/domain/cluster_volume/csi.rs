@@ -8,7 +8,8 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 
 use super::AttachmentGeneration;
-use super::spec::{CapacityRange, Topology, TopologyRequirement, VolumeAccessMode};
+use super::spec::{CapacityRange, MAX_SPEC_BYTES, Topology, TopologyRequirement, VolumeAccessMode};
+use crate::container::null_default;
 use crate::{ClusterVolumeId, Labels, Node};
 
 /// The time within which a node answers a request. A plugin that needs longer is asked again.
@@ -58,7 +59,7 @@ impl CsiSockets {
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct CsiPluginInfo {
-    /// The name that the node's settings give the plugin.
+    /// The plugin's normalized name, from the engine or from the node's settings.
     pub plugin_name: String,
     /// The plugin's ID for the node; empty if this instance cannot mount volumes.
     #[serde(rename = "NodeID")]
@@ -69,6 +70,9 @@ pub struct CsiPluginInfo {
     pub accessible_topology: Topology,
     /// Whether this instance of the plugin can create and attach volumes.
     pub has_controller: bool,
+    /// Whether its controller lacks the calls that attach and detach volumes, so that it cannot fence a node.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub cannot_detach: bool,
     /// Why the plugin cannot be used; `None` if it responds. The other fields keep their last known values.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -126,6 +130,8 @@ impl fmt::Debug for CsiSecrets {
 pub enum CsiCall {
     /// `CreateVolume`.
     Create(CreateVolumeCall),
+    /// `ValidateVolumeCapabilities`.
+    Validate(ValidateVolumeCall),
     /// `ControllerPublishVolume`, if the plugin has it.
     Attach(AttachmentCall),
     /// `NodeStageVolume`, if the plugin has it, and `NodePublishVolume`.
@@ -153,6 +159,7 @@ impl CsiCall {
         match self {
             Self::Mount(_) | Self::Unmount(_) => CsiService::Node,
             Self::Create(_)
+            | Self::Validate(_)
             | Self::Attach(_)
             | Self::Detach(_)
             | Self::CreateSnapshot { .. }
@@ -182,6 +189,15 @@ pub struct CreateVolumeCall {
     pub snapshot_id: Option<String>,
 }
 
+/// The arguments for asking whether a volume exists and supports an access mode.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ValidateVolumeCall {
+    /// The user's description of the volume.
+    pub volume: ProvisionedVolume,
+    /// How tasks will use the volume.
+    pub access_mode: VolumeAccessMode,
+}
+
 /// The arguments of the calls that concern a volume on one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AttachmentCall {
@@ -204,6 +220,8 @@ pub struct AttachmentCall {
 pub enum CsiResponse {
     /// The volume exists.
     Created(ProvisionedVolume),
+    /// The plugin confirms that the volume supports the access mode.
+    Validated,
     /// The volume is attached, with this publish context.
     Attached(Labels),
     /// The snapshot exists, but may not be ready yet.
@@ -222,9 +240,35 @@ pub struct ProvisionedVolume {
     /// The size of the volume; 0 if it is unknown.
     pub capacity_bytes: i64,
     /// The values that the plugin needs with later calls.
+    #[serde(deserialize_with = "null_default")]
     pub volume_context: Labels,
     /// The topologies from which the volume is accessible; empty for all.
+    #[serde(deserialize_with = "null_default")]
     pub accessible_topology: Vec<Topology>,
+}
+
+impl ProvisionedVolume {
+    /// Checks the description that a user gives of an existing volume.
+    ///
+    /// # Errors
+    /// Returns a message that names the invalid field.
+    pub fn validate(&self) -> Result<(), String> {
+        let id = &self.volume_id;
+        let problem = if id.is_empty() || id.trim() != id || id.contains(char::is_control) {
+            "VolumeID: give the plugin's ID for the volume, without surrounding spaces or control characters"
+        } else if self.capacity_bytes < 0 {
+            "CapacityBytes: a size must not be negative"
+        } else if self.volume_context.contains_key("") {
+            "VolumeContext: write each entry as KEY=VALUE"
+        } else if self.accessible_topology.iter().any(Topology::is_blank) {
+            "AccessibleTopology: write each topology as KEY=VALUE,KEY=VALUE"
+        } else if serde_json::to_vec(self).is_ok_and(|json| json.len() > MAX_SPEC_BYTES) {
+            "Info: the description of a volume must not exceed 16 KiB"
+        } else {
+            return Ok(());
+        };
+        Err(problem.to_owned())
+    }
 }
 
 /// A plugin's description of a snapshot that it has taken.

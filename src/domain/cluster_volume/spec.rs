@@ -12,7 +12,7 @@ use crate::volume::is_valid_name;
 /// The maximum length of the name of a volume, a group or a snapshot.
 const MAX_NAME_BYTES: usize = 128;
 /// The maximum size of a volume's settings as JSON.
-const MAX_SPEC_BYTES: usize = 16 << 10;
+pub(super) const MAX_SPEC_BYTES: usize = 16 << 10;
 
 /// The settings of a cluster volume. Only its availability can change.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -20,7 +20,7 @@ const MAX_SPEC_BYTES: usize = 16 << 10;
 pub struct ClusterVolumeSpec {
     /// The volume's name, unique among cluster volumes.
     pub name: String,
-    /// The name that the nodes' settings give the CSI plugin.
+    /// The name of the CSI plugin.
     pub driver: String,
     /// The plugin's parameters for the volume.
     #[serde(deserialize_with = "null_default")]
@@ -209,6 +209,12 @@ pub struct Topology {
 }
 
 impl Topology {
+    /// Whether the topology has no segment, or one without a key or a value.
+    pub(super) fn is_blank(&self) -> bool {
+        self.segments.is_empty()
+            || self.segments.iter().any(|it| it.0.is_empty() || it.1.is_empty())
+    }
+
     /// Whether a node with this topology lies within one of `areas`. An empty list means everywhere.
     #[must_use]
     pub fn is_within(&self, areas: &[Self]) -> bool {
@@ -239,7 +245,7 @@ pub struct VolumeSecret {
     pub secret: String,
 }
 
-/// Checks the name of a cluster volume, a group, a snapshot or a plugin.
+/// Checks the name of a cluster volume, a group or a snapshot.
 ///
 /// # Errors
 /// Returns a message that names the field.
@@ -266,17 +272,13 @@ impl ClusterVolumeSpec {
         }
         let CapacityRange { required_bytes, limit_bytes } = *capacity_range;
         let TopologyRequirement { requisite, preferred } = &self.options.accessibility_requirements;
-        let is_blank = |it: &Topology| {
-            it.segments.is_empty()
-                || it.segments.iter().any(|it| it.0.is_empty() || it.1.is_empty())
-        };
         let problem = if access_mode.block_volume.is_some() {
             "AccessMode: raw block volumes are not supported: use `--type mount`"
         } else if required_bytes < 0 || limit_bytes < 0 {
             "CapacityRange: a size must not be negative"
         } else if limit_bytes > 0 && limit_bytes < required_bytes {
             "CapacityRange: the limit must not be less than the required size"
-        } else if requisite.iter().chain(preferred).any(is_blank) {
+        } else if requisite.iter().chain(preferred).any(Topology::is_blank) {
             "AccessibilityRequirements: write each topology as KEY=VALUE,KEY=VALUE"
         } else if !requisite.is_empty() && preferred.iter().any(|it| !requisite.contains(it)) {
             "AccessibilityRequirements: each preferred topology must also be a required one"

@@ -5,7 +5,7 @@
 
 use swarm_domain::cluster_volume::csi::{
     AttachmentCall, CreateVolumeCall, CsiCall, CsiError, CsiErrorKind, CsiRequest, CsiResponse,
-    CsiSecrets,
+    CsiSecrets, ValidateVolumeCall,
 };
 use swarm_domain::cluster_volume::{
     AttachmentState, ClusterVolume, ClusterVolumeOperation as Operation, ClusterVolumeStatus,
@@ -78,6 +78,22 @@ impl State {
         };
         let (plugin, secrets) = (volume.spec.driver.clone(), self.csi_secrets(volume)?);
         Ok((node, CsiRequest { plugin, volume: volume.id, secrets, call }))
+    }
+
+    /// Returns the request that validates a volume before it is adopted, and the node whose plugin gets it.
+    ///
+    /// # Errors
+    /// Fails if no node can serve the request now, or a secret is missing.
+    pub fn csi_validation_request(
+        &self,
+        volume: &ClusterVolume,
+    ) -> Result<(NodeId, CsiRequest), CsiError> {
+        let call = CsiCall::Validate(ValidateVolumeCall {
+            volume: volume.status.provisioned.clone().unwrap_or_default(),
+            access_mode: volume.spec.options.access_mode.clone(),
+        });
+        let (plugin, secrets) = (volume.spec.driver.clone(), self.csi_secrets(volume)?);
+        Ok((self.controller_node(volume)?, CsiRequest { plugin, volume: volume.id, secrets, call }))
     }
 
     /// Returns the call for an operation; `None` if the volume lacks the attachment or snapshot that the operation names.

@@ -5,6 +5,7 @@ use swarm_domain::cluster_volume::ClusterVolume;
 use swarm_domain::cluster_volume::csi::{CsiError, CsiPluginInfo};
 use swarm_domain::cluster_volume::spec::{ClusterVolumeSpec, Topology, TopologyRequirement};
 use swarm_domain::node::Reachability;
+use swarm_domain::node::degradation::DegradationKind;
 use swarm_domain::{Format, Node, NodeId};
 
 use crate::State;
@@ -88,8 +89,11 @@ impl State {
             all.iter().any(|it| is_near(it.1) && it.0.csi_controller(driver).is_some());
         // A plugin that has never responded may be the one that has the volume.
         let is_unknown = |it: &CsiPluginInfo| !it.has_node_service() && !it.has_controller;
-        let may_be_remote =
-            !has_near_controller && (has_near_node || !all.iter().any(|it| is_unknown(it.1)));
+        // So may a managed plugin, which a node cannot find without its engine.
+        let mut descriptions = self.nodes.values().filter_map(|it| it.description.as_ref());
+        let has_unknown = all.iter().any(|it| is_unknown(it.1))
+            || descriptions.any(|it| it.degradation() == Some(DegradationKind::NoEngine));
+        let may_be_remote = !has_near_controller && (has_near_node || !has_unknown);
         // No task could use a volume in a required topology without nodes, which is probably misspelt.
         let is_useless = status.provisioned.is_none()
             && !status.removing
@@ -106,7 +110,9 @@ impl State {
             let is_in = |area: &&[Topology]| plugin.accessible_topology.is_within(area);
             (!is_near(plugin), preferred.chunks(1).take_while(|it| !is_in(it)).count())
         };
-        usable.min_by_key(|it| (rank(it.1), it.0.id)).map(|it| it.0.id).ok_or_else(|| {
+        // Docker Swarm calls only the controllers of managers, so those of workers may lack credentials.
+        let best = usable.min_by_key(|it| (rank(it.1), it.0.manager.is_none(), it.0.id));
+        best.map(|it| it.0.id).ok_or_else(|| {
             let place = if areas.is_empty() { "" } else { " in the volume's topology" };
             CsiError::indeterminate(format!(
                 "no reachable node{place} has a working controller of the CSI plugin {driver}"

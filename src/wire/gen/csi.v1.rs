@@ -393,6 +393,37 @@ pub struct DeleteSnapshotRequest {
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct DeleteSnapshotResponse {}
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct ValidateVolumeCapabilitiesRequest {
+    #[prost(string, tag = "1")]
+    pub volume_id: ::prost::alloc::string::String,
+    #[prost(btree_map = "string, string", tag = "2")]
+    pub volume_context: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+    #[prost(message, repeated, tag = "3")]
+    pub volume_capabilities: ::prost::alloc::vec::Vec<VolumeCapability>,
+    #[prost(btree_map = "string, string", tag = "5")]
+    pub secrets: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct ValidateVolumeCapabilitiesResponse {
+    #[prost(message, optional, tag = "1")]
+    pub confirmed: ::core::option::Option<
+        validate_volume_capabilities_response::Confirmed,
+    >,
+    #[prost(string, tag = "2")]
+    pub message: ::prost::alloc::string::String,
+}
+/// Nested message and enum types in `ValidateVolumeCapabilitiesResponse`.
+pub mod validate_volume_capabilities_response {
+    #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+    pub struct Confirmed {}
+}
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct NodeGetCapabilitiesRequest {}
 #[derive(Clone, PartialEq, ::prost::Message)]
@@ -1169,6 +1200,32 @@ pub mod controller_client {
                 .insert(GrpcMethod::new("csi.v1.Controller", "DeleteSnapshot"));
             self.inner.unary(req, path, codec).await
         }
+        pub async fn validate_volume_capabilities(
+            &mut self,
+            request: impl tonic::IntoRequest<super::ValidateVolumeCapabilitiesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ValidateVolumeCapabilitiesResponse>,
+            tonic::Status,
+        > {
+            self.inner
+                .ready()
+                .await
+                .map_err(|e| {
+                    tonic::Status::unknown(
+                        format!("Service was not ready: {}", e.into()),
+                    )
+                })?;
+            let codec = tonic_prost::ProstCodec::default();
+            let path = http::uri::PathAndQuery::from_static(
+                "/csi.v1.Controller/ValidateVolumeCapabilities",
+            );
+            let mut req = request.into_request();
+            req.extensions_mut()
+                .insert(
+                    GrpcMethod::new("csi.v1.Controller", "ValidateVolumeCapabilities"),
+                );
+            self.inner.unary(req, path, codec).await
+        }
     }
 }
 /// Generated server implementations.
@@ -1231,6 +1288,13 @@ pub mod controller_server {
             request: tonic::Request<super::DeleteSnapshotRequest>,
         ) -> std::result::Result<
             tonic::Response<super::DeleteSnapshotResponse>,
+            tonic::Status,
+        >;
+        async fn validate_volume_capabilities(
+            &self,
+            request: tonic::Request<super::ValidateVolumeCapabilitiesRequest>,
+        ) -> std::result::Result<
+            tonic::Response<super::ValidateVolumeCapabilitiesResponse>,
             tonic::Status,
         >;
     }
@@ -1631,6 +1695,58 @@ pub mod controller_server {
                     let inner = self.inner.clone();
                     let fut = async move {
                         let method = DeleteSnapshotSvc(inner);
+                        let codec = tonic_prost::ProstCodec::default();
+                        let mut grpc = tonic::server::Grpc::new(codec)
+                            .apply_compression_config(
+                                accept_compression_encodings,
+                                send_compression_encodings,
+                            )
+                            .apply_max_message_size_config(
+                                max_decoding_message_size,
+                                max_encoding_message_size,
+                            );
+                        let res = grpc.unary(method, req).await;
+                        Ok(res)
+                    };
+                    Box::pin(fut)
+                }
+                "/csi.v1.Controller/ValidateVolumeCapabilities" => {
+                    #[allow(non_camel_case_types)]
+                    struct ValidateVolumeCapabilitiesSvc<T: Controller>(pub Arc<T>);
+                    impl<
+                        T: Controller,
+                    > tonic::server::UnaryService<
+                        super::ValidateVolumeCapabilitiesRequest,
+                    > for ValidateVolumeCapabilitiesSvc<T> {
+                        type Response = super::ValidateVolumeCapabilitiesResponse;
+                        type Future = BoxFuture<
+                            tonic::Response<Self::Response>,
+                            tonic::Status,
+                        >;
+                        fn call(
+                            &mut self,
+                            request: tonic::Request<
+                                super::ValidateVolumeCapabilitiesRequest,
+                            >,
+                        ) -> Self::Future {
+                            let inner = Arc::clone(&self.0);
+                            let fut = async move {
+                                <T as Controller>::validate_volume_capabilities(
+                                        &inner,
+                                        request,
+                                    )
+                                    .await
+                            };
+                            Box::pin(fut)
+                        }
+                    }
+                    let accept_compression_encodings = self.accept_compression_encodings;
+                    let send_compression_encodings = self.send_compression_encodings;
+                    let max_decoding_message_size = self.max_decoding_message_size;
+                    let max_encoding_message_size = self.max_encoding_message_size;
+                    let inner = self.inner.clone();
+                    let fut = async move {
+                        let method = ValidateVolumeCapabilitiesSvc(inner);
                         let codec = tonic_prost::ProstCodec::default();
                         let mut grpc = tonic::server::Grpc::new(codec)
                             .apply_compression_config(

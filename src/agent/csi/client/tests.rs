@@ -50,6 +50,23 @@ impl Controller for Plugin {
         Err(Status::internal(format!("quota exceeded in {} zones", areas.len())))
     }
 
+    async fn validate_volume_capabilities(
+        &self,
+        request: Request<csi::ValidateVolumeCapabilitiesRequest>,
+    ) -> Reply<csi::ValidateVolumeCapabilitiesResponse> {
+        let (confirmed, message) = match request.get_ref().volume_id.as_str() {
+            "confirmed" => (Some(csi::validate_volume_capabilities_response::Confirmed {}), ""),
+            "unconfirmed" => (None, ""),
+            "read-only" => (None, "the volume is read-only"),
+            "unimplemented" => return Err(Status::unimplemented("")),
+            _ => return Err(Status::not_found("no such volume")),
+        };
+        Ok(Response::new(csi::ValidateVolumeCapabilitiesResponse {
+            confirmed,
+            message: message.to_owned(),
+        }))
+    }
+
     async fn delete_volume(
         &self,
         _: Request<csi::DeleteVolumeRequest>,
@@ -125,5 +142,22 @@ async fn only_a_plugin_with_topologies_gets_the_default_one() {
         let error = connect(&scope, plugin).await.create(call.clone()).await.unwrap_err();
         assert!(error.message.ends_with(&format!("in {count} zones")), "{error}");
         assert!(error.is_plugin_failure && !error.is_definite());
+    }
+}
+
+#[tokio::test]
+async fn validation_fails_only_if_the_plugin_refuses_the_volume() {
+    let scope = AsyncTaskScope::root("test");
+    let client = connect(&scope, Plugin(&[])).await;
+    for (id, expected) in [
+        ("confirmed", Ok(CsiResponse::Validated)),
+        ("unconfirmed", Ok(CsiResponse::Done)),
+        ("unimplemented", Ok(CsiResponse::Done)),
+        ("read-only", Err(CsiErrorKind::Invalid)),
+        ("missing", Err(CsiErrorKind::Rejected)),
+    ] {
+        let volume = ProvisionedVolume { volume_id: id.to_owned(), ..Default::default() };
+        let call = ValidateVolumeCall { volume, access_mode: VolumeAccessMode::default() };
+        assert_eq!(client.validate(call).await.map_err(|it| it.kind), expected, "{id}");
     }
 }

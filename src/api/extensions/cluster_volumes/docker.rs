@@ -7,8 +7,8 @@ use axum::response::{IntoResponse as _, Response};
 use http::{Method, Request, StatusCode, header};
 use serde_json::{Value, json};
 use swarm_app::cluster_volumes;
-use swarm_domain::cluster_volume::ClusterVolume;
 use swarm_domain::cluster_volume::spec::ClusterVolumeOptions;
+use swarm_domain::cluster_volume::{ClusterVolume, plugin_name};
 use swarm_state::View;
 
 use super::convert;
@@ -99,7 +99,7 @@ async fn with_cluster_volumes(
         // A cluster volume is never dangling, so that scripts which remove such volumes do not delete its data.
         filters.any("dangling", |dangling| matches!(dangling, "false" | "0"))
             && filters.any("name", |name| it.spec.name.contains(name))
-            && filters.any("driver", |driver| it.spec.driver == driver)
+            && filters.any("driver", |driver| it.spec.driver == plugin_name::normalize(driver))
             && filters.labels("label", &it.spec.labels)
     };
     let mut volumes = local["Volumes"].as_array().cloned().unwrap_or_default();

@@ -2,6 +2,7 @@
 
 use clap::Args;
 use swarm_domain::cluster_volume::SnapshotReference;
+use swarm_domain::cluster_volume::csi::ProvisionedVolume;
 use swarm_domain::cluster_volume::spec::{
     CapacityRange, ClusterVolumeOptions, FileSystemOptions, Topology, TopologyRequirement,
     VolumeAccessMode, VolumeAvailability, VolumeScope, VolumeSecret, VolumeSharing,
@@ -49,6 +50,15 @@ pub(crate) struct ClusterVolumeFlags {
     /// Create the volume with the data of a snapshot
     #[arg(long, value_name = "VOLUME@SNAPSHOT")]
     pub(super) from_snapshot: Option<SnapshotReference>,
+    /// Adopt the plugin's existing volume with this ID instead of creating one
+    #[arg(long, value_name = "ID", conflicts_with_all = ["from_snapshot", "topology_preferred"])]
+    adopt: Option<String>,
+    /// Value that the plugin needs to attach and mount the adopted volume
+    #[arg(long, value_name = "KEY=VALUE", requires = "adopt")]
+    volume_context: Vec<String>,
+    /// Adopt the volume without checking its ID and topology
+    #[arg(long, requires = "adopt")]
+    pub(super) skip_validation: bool,
 }
 
 /// Reads the values of `--secret KEY=SECRET`.
@@ -60,6 +70,16 @@ impl ClusterVolumeFlags {
     /// Whether any flag is given.
     pub(crate) fn is_set(&self) -> bool {
         *self != Self::default()
+    }
+
+    /// Returns the description of the existing volume that is to be adopted.
+    pub(super) fn adopted_volume(&self) -> Option<ProvisionedVolume> {
+        Some(ProvisionedVolume {
+            volume_id: self.adopt.clone()?,
+            capacity_bytes: self.required_bytes.unwrap_or_default(),
+            volume_context: pairs(&self.volume_context),
+            accessible_topology: self.options().accessibility_requirements.requisite,
+        })
     }
 
     pub(super) fn options(&self) -> ClusterVolumeOptions {
