@@ -1,9 +1,11 @@
 //! Cluster volumes on real hosts, with a CSI plugin that loses responses and checks the order of the calls.
 
 mod full;
-mod plugin;
+mod managed_plugin;
+pub(crate) mod plugin;
 
 use std::path::Path;
+use std::time::Duration;
 
 use self::plugin::TestPlugin;
 use super::lab::{self, IMAGE, Lab};
@@ -57,13 +59,11 @@ fn data_follows_its_task_off_a_host_that_is_cut_off() {
     assert!(deploy(&lab, "shop", STACK).contains("is up to date"));
     swarm(&lab, "node update --availability active host-1");
 
+    // The declaration reaches a task that runs already.
+    swarm(&lab, "update --fencing-csi-plugins test");
+    std::thread::sleep(Duration::from_secs(5));
     plugin.storage().lost_nodes.insert("host-2".to_owned());
     lab.act(&["isolate", "2"]);
-    lab.until("the task waits for the host", || {
-        swarm(&lab, "service ps --no-trunc shop_db").contains("is not declared to fence")
-    });
-    assert!(lab.try_swarm(1, &["node", "rm", "host-2"]).err.contains("start or reconnect"));
-    swarm(&lab, "update --fencing-csi-plugins test");
     lab.until("the task runs on the other host", || !lab.containers(1, "shop_db").is_empty());
     assert_eq!(lab.containers(2, "shop_db"), []);
     assert!(
@@ -78,6 +78,39 @@ fn data_follows_its_task_off_a_host_that_is_cut_off() {
     lab.stock(1, &["volume", "rm", "shop_data"]);
     let storage = plugin.storage();
     assert_eq!((storage.volumes.len(), &storage.violations), (0, &Vec::new()));
+}
+
+#[test]
+fn tasks_that_could_have_no_successor_outlive_the_only_manager_and_a_partition() {
+    let (lab, _plugin) = cluster(2);
+    for (paused, stack) in [("host-1", "shop"), ("host-2", "blog")] {
+        swarm(&lab, &format!("node update --availability pause {paused}"));
+        deploy(&lab, stack, STACK);
+        swarm(&lab, &format!("node update --availability active {paused}"));
+    }
+    lab.web(
+        1,
+        "pinned",
+        1,
+        &["--once", "--stop-grace-period=1s", "--constraint=node.role==worker"],
+    );
+    let containers = || ["shop_db", "blog_db", "pinned"].map(|it| lab.all_containers(&[1, 2], it));
+    let before = containers();
+    std::thread::sleep(Duration::from_secs(3));
+
+    lab.act(&["kill", "1", "daemon"]);
+    std::thread::sleep(Duration::from_secs(25));
+    lab.act(&["isolate", "2"]);
+    lab.act(&["signal", "2", "swarm", "KILL"]);
+    lab.act(&["start", "1", "daemon"]);
+    lab.until("the status names the remedy", || {
+        lab.try_swarm(1, &["status"]).out.contains("swarm node rm --force host-2")
+    });
+    assert!(lab.try_swarm(1, &["node", "rm", "host-2"]).err.contains("start or reconnect"));
+    lab.act(&["heal"]);
+    lab.until("the node is back", || lab.ready() == 2);
+    std::thread::sleep(Duration::from_secs(3));
+    assert_eq!(containers(), before);
 }
 
 #[test]

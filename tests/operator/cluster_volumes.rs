@@ -3,6 +3,8 @@
 //!
 //! In half of the sequences the plugin does not fence, so a host that is cut off can still write.
 
+mod adoption;
+mod imports;
 mod lost_hosts;
 
 use std::sync::Arc;
@@ -72,7 +74,7 @@ fn random_service(name: &str, random: &mut Random) -> ServiceSpec {
 
 impl Operator {
     /// Starts a cluster whose hosts have the plugin `test`. The first two are in the zone `a`.
-    async fn with_csi_plugin(seed: u64) -> Self {
+    pub(super) async fn with_csi_plugin(seed: u64) -> Self {
         let operator = Self::new(seed).await;
         let nodes = (0..HOSTS).map(|host| {
             let mut node = Node::clone(operator.cluster.view().node(host_id(host)).unwrap());
@@ -218,13 +220,16 @@ async fn play(seed: u64) -> usize {
         let spec = random_volume(name, &mut random);
         operator.create_cluster_volume(&ChangeOrigin::daemon(), spec).await.unwrap();
     }
+    let mut adoptions = adoption::Adoptions::new(seed);
     for _ in 0..COMMANDS_PER_SEED {
+        Box::pin(adoptions.random_command(&operator)).await;
         Box::pin(operator.random_cluster_volume_command(&mut random)).await.ok();
         // The short pauses end during CSI calls.
         let pause = Duration::from_millis(random.pick(&[1, 100, 2_000, 10_000, 45_000]));
         operator.cluster.env.clock.sleep(pause).await;
     }
     Box::pin(operator.use_and_remove_cluster_volumes(seed)).await;
+    Box::pin(adoptions.use_and_remove_forgotten_volumes(&operator)).await;
     let world = operator.cluster.world();
     let storage = &world.csi.storage;
     assert_eq!((&world.oracle.violation, &storage.violations), (&None, &Vec::new()), "seed {seed}");
@@ -296,7 +301,7 @@ fn a_volume_stays_on_a_lost_host_whose_task_does_not_fence_itself() {
         assert!(operator.task_summary("db")[0].contains("a task may still run there"));
         let view = operator.cluster.view();
         let problems = view.cluster_volume_problems(view.cluster_volume_named("v1").unwrap());
-        assert!(problems[0].ends_with(&format!("`swarm node rm --force {}`", host_name(host))));
+        assert!(problems[0].ends_with(&format!("`swarm node replace {}`", host_name(host))));
     });
 }
 

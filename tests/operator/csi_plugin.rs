@@ -9,8 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swarm_domain::cluster_volume::csi::{
-    CsiCall, CsiError, CsiRequest, CsiResponse, MountedClusterVolumes, ProvisionedSnapshot,
-    ProvisionedVolume,
+    CsiCall, CsiError, CsiErrorKind, CsiRequest, CsiResponse, MountedClusterVolumes,
+    ProvisionedSnapshot, ProvisionedVolume,
 };
 use swarm_domain::cluster_volume::spec::{
     Topology, VolumeAccessMode, VolumeScope, VolumeSharing, VolumeUsage,
@@ -73,7 +73,9 @@ impl World {
             let host = &self.hosts[user.host];
             host.containers.get(&user.task).is_some_and(|it| match it.phase {
                 Phase::Running(_) => true,
-                Phase::Killed => host.off_since.is_some_and(|at| now.since(at) < FENCING_TIME),
+                Phase::Killed => host.off_since.is_some_and(|at| {
+                    now.since(at) < FENCING_TIME || host.leases.report.exempt.contains(&user.task)
+                }),
                 Phase::Created => false,
             })
         };
@@ -163,13 +165,14 @@ impl World {
                     ..Default::default()
                 });
             }
+            CsiCall::Validate(it) => {
+                csi.access_modes.insert(volume, it.access_mode);
+                return CsiResponse::Validated;
+            }
             CsiCall::CreateSnapshot { name, .. } => {
                 let is_ready = !csi.storage.snapshots.insert(name.clone());
-                return CsiResponse::Snapshot(ProvisionedSnapshot {
-                    snapshot_id: name,
-                    size_bytes: 0,
-                    is_ready,
-                });
+                let taken = ProvisionedSnapshot { snapshot_id: name, size_bytes: 0, is_ready };
+                return CsiResponse::Snapshot(taken);
             }
             CsiCall::DeleteSnapshot(id) => {
                 csi.storage.snapshots.remove(&id);
@@ -225,6 +228,10 @@ impl VolumeAgent {
                     is_plugin_failure: true,
                     ..CsiError::indeterminate("quota exceeded")
                 })
+            } else if let CsiRequest { call: CsiCall::Validate(it), .. } = &request
+                && !world.csi.storage.volumes.contains_key(&it.volume.volume_id)
+            {
+                Err(CsiError::new(CsiErrorKind::Rejected, "no such volume"))
             } else {
                 let response = has_effect.then(|| world.call_plugin(self.host, request, now));
                 response

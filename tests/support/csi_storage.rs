@@ -15,7 +15,7 @@ pub(crate) enum NodeCall {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum Phase {
+pub(crate) enum Phase {
     Attached,
     Staged,
     Published,
@@ -24,7 +24,7 @@ enum Phase {
 #[derive(Debug, Default)]
 pub(crate) struct StoredVolume {
     pub(crate) is_multi_node: bool,
-    nodes: BTreeMap<String, Phase>,
+    pub(crate) nodes: BTreeMap<String, Phase>,
 }
 
 #[derive(Debug, Default)]

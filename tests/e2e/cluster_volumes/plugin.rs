@@ -1,5 +1,8 @@
 //! A CSI plugin for all hosts of a lab. Volumes are directories that every host can bind-mount, and the response to the
 //! first call of each kind is lost.
+//!
+//! The servers run in the test's process. As a managed plugin, it also has a container that the engine runs, in whose mount
+//! namespace it makes its mounts.
 
 #[path = "../../support/csi_storage.rs"]
 mod storage;
@@ -9,6 +12,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex, MutexGuard};
 
+use serde_json::json;
 use swarm_wire::csi::controller_server::{Controller, ControllerServer};
 use swarm_wire::csi::identity_server::{Identity, IdentityServer};
 use swarm_wire::csi::node_server::{Node, NodeServer};
@@ -25,7 +29,7 @@ const MAX_VOLUME_BYTES: i64 = 1 << 30;
 type Reply<T> = Result<Response<T>, Status>;
 
 /// The plugin's instances on all hosts. They stop when this is dropped.
-pub(super) struct TestPlugin {
+pub(crate) struct TestPlugin {
     storage: Arc<Mutex<CsiStorage>>,
     _runtime: tokio::runtime::Runtime,
 }
@@ -33,7 +37,7 @@ pub(super) struct TestPlugin {
 #[derive(Clone)]
 struct Instance {
     host: usize,
-    /// The command that runs a program in the host's namespaces.
+    /// The command that runs a program in the plugin's namespaces.
     enter: Arc<Command>,
     storage: Arc<Mutex<CsiStorage>>,
     failed_calls: Arc<Mutex<BTreeSet<String>>>,
@@ -60,6 +64,54 @@ impl TestPlugin {
         "[csi-plugins]\ntest = { node = \"/run/csi-n.sock\", controller = \"/run/csi-c.sock\" }\n";
 
     pub(super) fn start(lab: &Lab, hosts: usize) -> Self {
+        Self::serve(lab, hosts, &[])
+    }
+
+    /// Starts the plugin as a managed plugin of each host's engine.
+    pub(crate) fn managed(lab: &Lab, hosts: usize, name: &str) -> Self {
+        let enter = r#"exec nsenter --mount --target "$(cat /run/docker/plugins/*/csi.pid)" "$@""#;
+        let plugin = Self::serve(lab, hosts, &["sh", "-c", enter, "sh"]);
+        (1..=hosts).for_each(|host| Self::install(lab, host, name));
+        plugin
+    }
+
+    /// Creates and enables the managed plugin on a host.
+    pub(super) fn install(lab: &Lab, host: usize, name: &str) {
+        let (source, storage) = (lab::disk(host).join("csi-plugin"), directory(""));
+        let rootfs = source.join("rootfs");
+        for path in [&rootfs, &storage] {
+            std::fs::create_dir_all(path).unwrap();
+        }
+        let image = source.join("image.tar");
+        std::fs::write(&image, lab::script("make-image.sh").output().unwrap().stdout).unwrap();
+        assert!(
+            Command::new("tar")
+                .arg("-xf")
+                .arg(image)
+                .current_dir(rootfs)
+                .status()
+                .unwrap()
+                .success()
+        );
+        // The engine and the daemon resolve the link on the host.
+        let script = format!(
+            "cd /run/docker/plugins && echo $$ >csi.pid && ln -sf {} csi.sock && exec sleep 86400",
+            socket(host, "csi").display()
+        );
+        let config = json!({
+            "entrypoint": ["/bin/sh", "-c", script],
+            "interface": {"types": ["docker.csicontroller/1.0", "docker.csinode/1.0"], "socket": "csi.sock"},
+            "pidhost": true,
+            "propagatedMount": "/data/published",
+            "mounts": [{"source": storage, "destination": storage, "type": "bind", "options": ["bind"]}],
+        });
+        std::fs::write(source.join("config.json"), config.to_string()).unwrap();
+        lab.docker(host, &["plugin", "create", name, source.to_str().unwrap()]);
+        lab.docker(host, &["plugin", "enable", name]);
+        std::fs::remove_dir_all(source).unwrap();
+    }
+
+    fn serve(lab: &Lab, hosts: usize, enter: &[&str]) -> Self {
         std::fs::remove_dir_all(directory("")).ok();
         let runtime = tokio::runtime::Builder::new_multi_thread()
             .worker_threads(2)
@@ -70,7 +122,7 @@ impl TestPlugin {
         for host in 1..=hosts {
             let (storage, failed_calls) = (Arc::clone(&storage), Arc::clone(&failed_calls));
             let instance =
-                Instance { host, enter: Arc::new(lab.command(host, &[])), storage, failed_calls };
+                Instance { host, enter: Arc::new(lab.command(host, enter)), storage, failed_calls };
             for name in ["csi", "csi-n", "csi-c"] {
                 let (path, link) = (socket(host, name), format!("/run/{name}.sock"));
                 std::fs::remove_file(&path).ok();
@@ -89,7 +141,7 @@ impl TestPlugin {
         Self { storage, _runtime: runtime }
     }
 
-    pub(super) fn storage(&self) -> MutexGuard<'_, CsiStorage> {
+    pub(crate) fn storage(&self) -> MutexGuard<'_, CsiStorage> {
         self.storage.lock().unwrap()
     }
 }
@@ -112,6 +164,12 @@ impl Instance {
         } else {
             Ok(Response::new(response))
         }
+    }
+
+    fn mount(&self, from: &str, to: &str) {
+        self.shell(&format!(
+            "grep -q ' {to} ' /proc/mounts || {{ mkdir -p {to} && mount --bind {from} {to}; }}"
+        ));
     }
 
     fn shell(&self, script: &str) {
@@ -176,6 +234,17 @@ impl Controller for Instance {
         self.storage().volumes.entry(name.clone()).or_default();
         let volume = Some(Volume { capacity_bytes, volume_id: name, ..Volume::default() });
         self.reply(CreateVolumeResponse { volume })
+    }
+
+    async fn validate_volume_capabilities(
+        &self,
+        request: Request<ValidateVolumeCapabilitiesRequest>,
+    ) -> Reply<ValidateVolumeCapabilitiesResponse> {
+        if !self.storage().volumes.contains_key(&request.get_ref().volume_id) {
+            return Err(Status::not_found("no such volume"));
+        }
+        let confirmed = Some(validate_volume_capabilities_response::Confirmed {});
+        Ok(Response::new(ValidateVolumeCapabilitiesResponse { confirmed, message: String::new() }))
     }
 
     async fn delete_volume(
@@ -253,7 +322,7 @@ impl Node for Instance {
         let NodeStageVolumeRequest { volume_id, staging_target_path: to, publish_context, .. } =
             request.into_inner();
         self.storage().call(NodeCall::Stage, &volume_id, &self.name());
-        self.shell(&format!("mountpoint -q {to} || mount --bind {} {to}", publish_context["path"]));
+        self.mount(&publish_context["path"], &to);
         self.reply(NodeStageVolumeResponse {})
     }
 
@@ -264,7 +333,7 @@ impl Node for Instance {
         let NodeUnstageVolumeRequest { volume_id, staging_target_path: path } =
             request.into_inner();
         self.storage().call(NodeCall::Unstage, &volume_id, &self.name());
-        self.shell(&format!("! mountpoint -q {path} || umount {path}"));
+        self.shell(&format!("! grep -q ' {path} ' /proc/mounts || umount {path}"));
         self.reply(NodeUnstageVolumeResponse {})
     }
 
@@ -276,7 +345,7 @@ impl Node for Instance {
             volume_id, staging_target_path: from, target_path: to, ..
         } = request.into_inner();
         self.storage().call(NodeCall::Publish, &volume_id, &self.name());
-        self.shell(&format!("mountpoint -q {to} || {{ mkdir {to} && mount --bind {from} {to}; }}"));
+        self.mount(&from, &to);
         self.reply(NodePublishVolumeResponse {})
     }
 
@@ -286,7 +355,9 @@ impl Node for Instance {
     ) -> Reply<NodeUnpublishVolumeResponse> {
         let NodeUnpublishVolumeRequest { volume_id, target_path: path } = request.into_inner();
         self.storage().call(NodeCall::Unpublish, &volume_id, &self.name());
-        self.shell(&format!("! mountpoint -q {path} || {{ umount {path} && rmdir {path}; }}"));
+        self.shell(&format!(
+            "! grep -q ' {path} ' /proc/mounts || {{ umount {path} && rmdir {path}; }}"
+        ));
         self.reply(NodeUnpublishVolumeResponse {})
     }
 }
