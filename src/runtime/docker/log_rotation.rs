@@ -60,8 +60,12 @@ impl DockerRuntime {
     pub(super) async fn create_with_log_rotation(
         &self,
         name: &str,
-        body: ContainerCreateBody,
+        mut body: ContainerCreateBody,
     ) -> Result<ContainerCreateResponse, Error> {
+        if let Some(host) = &mut body.host_config {
+            let version = self.client().await?.client_version();
+            super::tmpfs_options::adapt(host, (version.major_version, version.minor_version));
+        }
         let create = |body| {
             let options = query::CreateContainerOptionsBuilder::default().name(name).build();
             self.call(Act::Create, SLOW_REQUEST_TIMEOUT, |docker| async move {
