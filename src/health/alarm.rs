@@ -8,6 +8,7 @@ use swarm_domain::node::connectivity::abbreviated_list;
 use swarm_domain::node::{Node, Reachability, Role};
 use swarm_domain::{NodeId, Timestamp};
 use swarm_state::State;
+use swarm_state::references::removal_command;
 
 use super::facts::{
     CertificateValidity, HealthInputs, LocalNodeStatus, NodeLifecyclePhase, name_of,
@@ -127,6 +128,8 @@ names! {
     CsiPluginDown = "csi-plugin-down", Warning, 15;
     /// A node is connected, but cannot run tasks or is short of a resource.
     NodeDegraded = "node-degraded", Warning, 0;
+    /// A node's engine is in Docker's own swarm mode.
+    EngineSwarmMode = "engine-swarm-mode", Warning, 0;
     /// Other processes on a node listen on ports that services publish.
     PortTaken = "port-taken", Warning, 0;
     /// A reverse proxy route is not served because its host name belongs to another stack, or is outside the domains
@@ -246,6 +249,19 @@ fn outdated_state_text(facts: &HealthInputs<'_>) -> String {
     )
 }
 
+fn engine_swarm_mode_text(local: &LocalNodeStatus) -> String {
+    let alternative = match local.phase {
+        NodeLifecyclePhase::Outside => {
+            "; or take that cluster over with `swarm migrate ssh://USER@MANAGER`"
+        }
+        _ => "",
+    };
+    format!(
+        "this node's engine is in Docker's own swarm mode, whose services swarm does not manage. To end that mode and its \
+         tasks, run `docker -H unix:///var/run/docker.sock swarm leave --force` on the node{alternative}"
+    )
+}
+
 /// Returns the alarms that follow from this node's local status.
 pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     let HealthInputs { local, now, .. } = facts;
@@ -307,6 +323,9 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     }
     if let Some(text) = super::disks::large_logs(local) {
         alarm(AlarmName::LogLarge, text);
+    }
+    if local.is_engine_in_swarm_mode {
+        alarm(AlarmName::EngineSwarmMode, engine_swarm_mode_text(local));
     }
     if let Some(text) = &local.backup_overdue {
         alarm(AlarmName::BackupOverdue, text.clone());
@@ -413,7 +432,12 @@ fn rotation(state: &State) -> Option<Alarm> {
     trust.rotation.as_ref()?;
     let waits: Vec<&Node> =
         state.nodes.values().map(Arc::as_ref).filter(|it| it.trust < trust.generation).collect();
-    let first = waits.first()?;
+    waits.first()?;
+    let lost = waits.iter().find(|it| it.status.reachability != Reachability::Reachable);
+    let removal = lost.map(|it| {
+        let command = removal_command(it, &it.id.to_string());
+        format!("; if {} is permanently lost, run `{command}`", name_of(it))
+    });
     let name = |node: &&Node| match node.status.reachability {
         Reachability::Reachable => format!("{} (ready)", name_of(node)),
         Reachability::Unreachable | Reachability::Unknown => format!("{} (down)", name_of(node)),
@@ -425,10 +449,9 @@ fn rotation(state: &State) -> Option<Alarm> {
     let text = format!(
         "the root certificate rotation waits until these nodes trust the new root: {}; start \
          the nodes that are down; on a node that is ready, look for `certificate not renewed` in \
-         the daemon's log, or upgrade its release; if a node is permanently lost, run `swarm \
-         node rm --force {}` (for a manager, `swarm node demote` first)",
+         the daemon's log, or upgrade its release{}",
         names.join(", "),
-        first.id
+        removal.unwrap_or_default()
     );
     Some(Alarm { name: AlarmName::RotationStuck, subject: String::new(), text })
 }

@@ -104,6 +104,8 @@ pub struct LocalNodeStatus {
     pub degraded: String,
     /// Why the node's reverse proxy serves no requests although there are routes.
     pub proxy_error: Option<String>,
+    /// Whether the node's engine is in Docker's own swarm mode.
+    pub is_engine_in_swarm_mode: bool,
     /// Free space for a manager's Raft log.
     pub log_disk: Option<RaftLogDiskSpace>,
     /// Free space for containers and volumes, once it is measured.

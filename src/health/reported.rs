@@ -8,7 +8,8 @@ use super::facts::{HealthInputs, name_of};
 
 /// The alarms that a node reports to the managers: they endanger data, routes or the node's membership, and cannot be
 /// derived from the replicated state.
-const REPORTED: [AlarmName; 8] = [
+const REPORTED: [AlarmName; 9] = [
+    AlarmName::EngineSwarmMode,
     AlarmName::ProxyDown,
     AlarmName::NodeBroken,
     AlarmName::DiskFull,

@@ -102,6 +102,7 @@ fn every_local_problem_raises_its_alarm() {
     one("manager-unfit", &|it| it.unfit_reasons.push("the disk does not answer".into()));
     one("clock-stepped", &|it| it.has_clock_stepped = true);
     one("state-outdated", &|it| it.nodes_ahead = [node_id(2)].into());
+    one("engine-swarm-mode", &|it| it.is_engine_in_swarm_mode = true);
     one("log-large", &|it| it.large_logs = [("web".to_owned(), 200 << 20)].into());
     for (name, free) in [("disk-low", 5000), ("disk-full", 3)] {
         one(name, &|it| {
@@ -473,7 +474,7 @@ fn update_outcome_is_reported_although_enough_tasks_run() {
         };
         let mut wanted = ServiceSpec::default();
         wanted.task_template.container_spec.image = "b".into();
-        let service = Service { update: Some(update), ..service(1, 2) };
+        let service = Service { update: Some(update), previous: Some(1), ..service(1, 2) };
         let waits = Task { spec: 2, ..task(2, 1) };
         let changes =
             vec![put(version(1, 2, wanted), Precondition::Any), put(service, Precondition::Any)];

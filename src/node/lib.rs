@@ -13,6 +13,7 @@ mod backup_verification;
 mod backups;
 pub mod bootstrap;
 pub mod container_api;
+pub mod engine_swarm_mode;
 mod group;
 mod join;
 mod keyring;
@@ -35,7 +36,7 @@ mod worker;
 
 pub use backup_verification::{VerifiedBackup, verify_backup};
 pub use container_api::relay;
-pub use membership::start;
+pub use membership::{NodeHandle, start};
 pub use settings::BackupSchedule;
 pub use settings::{NODE_PORT, NodeSettings};
 pub use swarm_agent::lease_watchdog::run as run_lease_watchdog;

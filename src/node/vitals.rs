@@ -22,6 +22,7 @@ pub(super) struct NodeHealthSources {
     pub(super) raft: Option<swarm_raft::RaftMemberHandle>,
     pub(super) leases: Option<LeaseTable>,
     pub(super) disks: DiskMeasurements,
+    pub(super) is_engine_in_swarm_mode: bool,
 }
 
 impl NodeHandle {
@@ -65,6 +66,7 @@ impl NodeHandle {
                 .and_then(|it| it.describe().degradation_message())
                 .unwrap_or_default(),
             proxy_error: parts.agent.as_ref().and_then(swarm_agent::AgentHandle::proxy_error),
+            is_engine_in_swarm_mode: parts.is_engine_in_swarm_mode,
             log_disk,
             data_disk: parts.disks.least_space,
             data_inodes: parts.disks.fewest_inodes,

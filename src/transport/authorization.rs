@@ -88,6 +88,12 @@ impl AuthorizationLayer {
         path: &str,
         peer_identity: Option<&PeerIdentity>,
     ) -> Result<(), Status> {
+        if path.starts_with("/docker.swarmkit.") {
+            return Err(Status::permission_denied(
+                "this cluster is run by swarm, which the Docker Engine's own swarm mode cannot join: add this host \
+                 with `swarm node add ssh://USER@HOST` on a manager",
+            ));
+        }
         let Some(requirement) = permitted(path) else {
             return Err(Status::permission_denied(format!("unknown method {path}")));
         };

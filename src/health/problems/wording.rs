@@ -4,6 +4,7 @@ use swarm_domain::node::Reachability;
 use swarm_domain::service::progress::ReplicaCounts;
 use swarm_domain::{Node, TaskState};
 use swarm_state::State;
+use swarm_state::references::removal_command;
 
 use super::{Cause, NodeFault, Remedy, Risk};
 use crate::alarm::{Alarm, AlarmName};
@@ -46,6 +47,7 @@ fn title_of_alarm(name: AlarmName, subject: &str) -> String {
         AlarmName::Alert => format!("the alert {subject} is firing"),
         AlarmName::EvenManagers => "the number of managers is even".to_owned(),
         AlarmName::DiskLow => format!("{subject} is running out of disk space"),
+        AlarmName::EngineSwarmMode => format!("the engine of {subject} is in a Docker Swarm"),
         AlarmName::LogLarge => format!("{subject} has large logs"),
         AlarmName::ClockStepped => format!("the clock of {subject} differs from the swarm's time"),
         AlarmName::BackupOverdue => format!("the cluster backup on {subject} is overdue"),
@@ -62,8 +64,8 @@ fn title_of_alarm(name: AlarmName, subject: &str) -> String {
     }
 }
 
-/// Returns the remedy that removes the cause itself.
-pub(super) fn first_remedy(cause: &Cause) -> Option<Remedy> {
+/// Returns the remedy that removes the cause itself. `reference` selects the node that is the cause.
+pub(super) fn first_remedy(cause: &Cause, reference: Option<&str>) -> Option<Remedy> {
     let Cause::Node(fault, node) = cause else { return None };
     let text = match fault {
         NodeFault::Down => format!(
@@ -76,14 +78,14 @@ pub(super) fn first_remedy(cause: &Cause) -> Option<Remedy> {
                 "fix that on {node}; it then takes its share of tasks again, without a restart of its daemon"
             )
         }
-        NodeFault::Drained | NodeFault::Paused => activate(node),
+        NodeFault::Drained | NodeFault::Paused => activate(node, reference.unwrap_or(node)),
         NodeFault::Removed | NodeFault::Unresponsive => return None,
     };
     Some(Remedy::safe(text))
 }
 
-pub(crate) fn activate(node: &str) -> String {
-    format!("let {node} take tasks again: `swarm node update --availability active {node}`")
+pub(crate) fn activate(node: &str, reference: &str) -> String {
+    format!("let {node} take tasks again: `swarm node update --availability active {reference}`")
 }
 
 /// Returns the finding and the remedies of an alarm. For most alarms, the message has both. `managers` is `None` if the counts
@@ -124,10 +126,10 @@ fn of_unreachable_node(node: &Node, managers: Option<&ClusterSummary>) -> (Strin
     let check = (!is_down).then(|| {
         Remedy::safe(format!("check the daemon of {name} (`swarm status` there) and TCP port 2377"))
     });
-    let command = if is_voter(node) { "replace" } else { "rm --force" };
+    let command = removal_command(node, &id.to_string());
     let removal = Remedy {
         risk: Risk::RemovesNode,
-        text: format!("if {name} is permanently lost, remove it: `swarm node {command} {id}`"),
+        text: format!("if {name} is permanently lost, remove it: `{command}`"),
     };
     (text, check.into_iter().chain([removal]).collect())
 }
