@@ -24,6 +24,7 @@ mod logs;
 mod monitoring;
 mod outbound;
 mod protocol;
+mod relay;
 mod rest;
 mod server;
 
@@ -34,6 +35,7 @@ use swarm_app::{lookup, node_control};
 
 pub use crate::extensions::stack_job_runner::{StackJobCaller, StackJobRunner};
 pub use crate::outbound::oidc_client::NodeControlWithHttp;
+pub use crate::relay::{ChangeLock, DaemonConnector, RelayProxy};
 pub use crate::server::listeners::{ApiListenError, ApiServerHandle, LocalApi, RemoteApi, serve};
 pub use node_control::{
     AdvertiseRequest, BackupStatus, ClientCertificate, ExecuteOrDryRun, InitRequest, JoinRequest,
@@ -41,6 +43,7 @@ pub use node_control::{
     NodeControlError, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
 };
 pub use swarm_app::attachments::NetworkChange;
+pub use swarm_app::audit::NodeSocketClient;
 
 use std::net::SocketAddr;
 use std::path::PathBuf;

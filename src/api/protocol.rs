@@ -5,6 +5,8 @@ pub(crate) mod filter;
 pub(crate) mod json_response;
 pub(crate) mod member_names;
 pub(crate) mod raw_stream;
+pub(crate) mod relay;
+pub(crate) mod resumable_stream;
 pub(crate) mod schemas;
 pub(crate) mod stream_body;
 pub(crate) mod version;

@@ -36,6 +36,9 @@ const LOCK_FILE: &str = "lock";
 /// How long all async tasks may take to stop after a signal. Containers keep running in any case.
 const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(5);
 
+/// How long a stopping daemon waits for the changes in flight: first for those of containers, then for all.
+const DRAIN_TIMEOUT: Duration = Duration::from_secs(4);
+
 /// The time after which systemd restarts a daemon that hangs, unless the unit sets `WatchdogSec`.
 const HANG_TIMEOUT: Duration = Duration::from_secs(60);
 
@@ -118,6 +121,24 @@ fn start_stack_jobs(
     runner
 }
 
+fn api_dependencies(
+    node: &swarm_node::NodeHandle,
+    settings: &Settings,
+    env: &Env,
+    scope: &AsyncTaskScope,
+) -> swarm_api::ApiDependencies {
+    swarm_api::ApiDependencies {
+        env: env.clone(),
+        control: Arc::new(node.clone()),
+        store: node.store(),
+        logs: logs::DispatcherLogSource::new(node.dispatcher(), scope),
+        usage: Arc::new(node.dispatcher()),
+        dispatcher: node.dispatcher(),
+        engine: settings.engine.clone(),
+        guarded: settings.guarded.clone(),
+    }
+}
+
 /// Runs a node process from its start until a signal ends it.
 async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
     let scope = AsyncTaskScope::root("node");
@@ -129,16 +150,7 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
         .with_context(|| format!("cannot use the run directory {}", settings.run_dir.display()))?;
     watch_time_zones(&env, &scope).await;
     let node = swarm_node::start(settings.for_node(), env.clone(), &scope);
-    let deps = swarm_api::ApiDependencies {
-        env: env.clone(),
-        control: Arc::new(node.clone()),
-        store: node.store(),
-        logs: logs::DispatcherLogSource::new(node.dispatcher(), &scope),
-        usage: Arc::new(node.dispatcher()),
-        dispatcher: node.dispatcher(),
-        engine: settings.engine.clone(),
-        guarded: settings.guarded.clone(),
-    };
+    let deps = api_dependencies(&node, &settings, &env, &scope);
     let listen = swarm_api::ApiSettings {
         socket: settings.socket.clone(),
         group: settings.group.clone(),
@@ -152,7 +164,7 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
         api: server.remote(),
         scope: scope.clone(),
     };
-    scope.spawn("container-sockets", sockets.run());
+    scope.spawn("container-sockets", sockets.clone().run());
     if settings.api_port != 0 {
         let port = remote_api::RemoteApiPort {
             port: settings.api_port,
@@ -172,12 +184,18 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
     scope.spawn("systemd watchdog", notify_alive(env.clone()));
     scope.spawn("alarm reports", alarm_reports::report(node.clone()));
     scope.spawn("resource measurements", swarm_node::resources::measure(node.clone()));
+    scope.spawn("engine swarm mode", swarm_node::engine_swarm_mode::watch(node.clone()));
     node.resume().await;
     let host = shutdown::wait(&env).await?;
     match host {
-        ShutdownKind::DaemonOnly => tracing::info!("stopping; containers keep running"),
+        ShutdownKind::DaemonOnly => {
+            tracing::info!("stopping; containers keep running");
+            sockets.drain(DRAIN_TIMEOUT).await;
+            server.drain(DRAIN_TIMEOUT).await;
+        }
         ShutdownKind::WholeHost => {
-            tracing::info!("stopping because the host is shutting down")
+            tracing::info!("stopping because the host is shutting down");
+            scope.spawn("systemd stop timeout", shutdown::extend_stop_timeout(env.clone()));
         }
     }
     node.stop(host).await;

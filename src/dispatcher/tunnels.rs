@@ -5,6 +5,7 @@
 //! connects back separately. Small requests that older agents support (logs, usage) go through the session itself.
 
 mod api_clients;
+mod worker_audit;
 
 pub use api_clients::ForwardedApiClient;
 
@@ -15,10 +16,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures::stream::{FuturesUnordered, StreamExt as _};
-use swarm_domain::access::AccessRole;
 use swarm_domain::node::{Membership, Reachability};
 use swarm_domain::{Format, NodeId, SessionId, TaskId};
-use swarm_env::{AsyncTaskScope, Env};
+use swarm_env::{AsyncTaskScope, Env, TokenBucket};
 use swarm_leader::DialManager;
 use swarm_raft::Store;
 use swarm_transport::{
@@ -94,6 +94,8 @@ struct TunnelRegistry {
     agents: BTreeMap<NodeId, ConnectedAgent>,
     /// Tunnel requests that wait for the agent to connect back.
     pending: BTreeMap<TunnelId, (NodeId, oneshot::Sender<Tunnel>)>,
+    /// The rate limits of the nodes that have recently sent audit events.
+    audit_limits: BTreeMap<NodeId, TokenBucket>,
 }
 
 /// Opens tunnels from this manager to any node. Cheap to clone.
@@ -153,27 +155,6 @@ impl NodeTunnels {
         drop(self.api.set(Box::new(serve)));
     }
 
-    /// Returns the RBAC role for an API connection that a node forwards to this manager. A role that the node requests is
-    /// granted only if one of the node's tasks has that role. If the node requests no role, it gets the viewer role,
-    /// provided that the cluster permits workers to read the API.
-    fn role_of(&self, node: NodeId, claimed: &str) -> Result<AccessRole, Status> {
-        let view = self.store.view();
-        if claimed.is_empty() {
-            let may = view.cluster.as_ref().is_some_and(|it| it.spec.worker_reads == Some(true));
-            let text = "workers may not read the swarm's state";
-            return if may { Ok(AccessRole::Viewer) } else { Err(Status::permission_denied(text)) };
-        }
-        let tasks = view.tasks_on(node).filter(|task| !task.status.state.is_terminal());
-        let specs = tasks.filter_map(|task| view.spec(task.service, task.spec));
-        let mut roles = specs.filter_map(|version| version.spec.api_role());
-        let found = roles.find(|role| role.as_str() == claimed);
-        found.ok_or_else(|| {
-            Status::permission_denied(
-                "no service with a task on this node has the requested API role",
-            )
-        })
-    }
-
     /// Adds the session of an agent. Returns whether it replaces another session of the node.
     pub(super) fn attach(&self, node: NodeId, agent: ConnectedAgent) -> bool {
         self.registry().agents.insert(node, agent).is_some()
@@ -187,7 +168,8 @@ impl NodeTunnels {
     }
 
     /// Returns the nodes whose agents are connected to this manager and support the given data format version.
-    pub(super) fn connected(&self, feature: Format) -> Vec<NodeId> {
+    #[must_use]
+    pub fn connected(&self, feature: Format) -> Vec<NodeId> {
         let registry = self.registry();
         let able = registry.agents.iter().filter(|(_, agent)| agent.format.has(feature));
         able.map(|(node, _)| *node).collect()
@@ -466,6 +448,10 @@ impl lines_server::Lines for NodeTunnels {
         let node = peer(&request)?.node;
         let mut frames = request.into_inner();
         let head = self.head(&mut frames).await?;
+        if !head.audit_event.is_empty() {
+            self.record_for_worker(node, &head).await?;
+            return Ok(Response::new(Box::pin(futures::stream::empty())));
+        }
         let closed = CancellationToken::new();
         let client = self.api_client(node, &head, closed.clone())?;
         let serve =

@@ -9,7 +9,9 @@
 //! keeps running while the daemon restarts. If the socket is replaced nevertheless, the new one is mounted in the running
 //! containers.
 
+mod connections;
 mod relay;
+mod relay_caller;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::os::unix::fs::{MetadataExt as _, PermissionsExt as _};
@@ -28,6 +30,7 @@ use swarm_raft::Store;
 use swarm_state::spec_index::SpecFeature;
 use tokio::net::{UnixListener, UnixStream};
 
+use self::connections::ContainerConnections;
 pub use self::relay::relay;
 use self::relay::{copy_permissions, daemon_socket_path};
 use super::membership::NodeHandle;
@@ -65,8 +68,12 @@ impl NodeHandle {
     /// Returns the socket that a new standalone container gets in place of the engine's, once it accepts connections; `None` if
     /// the cluster has another setting.
     pub(super) async fn open_node_socket(&self) -> Option<PathBuf> {
-        let set = self.current_assignments()?;
-        set.peer(self.local().node?).filter(|it| it.mounts_node_socket)?;
+        let set = self.current_assignments();
+        let own = set.as_ref().and_then(|it| it.peer(self.local().node?));
+        // Outside a cluster there is no setting, and the container may be an installer that creates one.
+        if own.is_some_and(|it| !it.mounts_node_socket) {
+            return None;
+        }
         self.inner.is_node_socket_requested.send_replace(true);
         let (path, clock) = (node_socket(&self.inner.settings.state_dir), &self.inner.env.clock);
         let until = clock.instant().after(OPEN_TIMEOUT);
@@ -94,7 +101,9 @@ impl ContainerApiSockets {
             if let Some(dispatcher) = &*dispatchers.borrow_and_update() {
                 let api = self.api.clone();
                 let serve = move |stream, client| match client {
-                    ForwardedApiClient::Role(role) => api.serve_container(stream, role),
+                    ForwardedApiClient::Role(role, container) => {
+                        api.serve_container(stream, role, container)
+                    }
                     ForwardedApiClient::Dashboard { addr, closed } => {
                         api.serve_dashboard(stream, addr, closed);
                     }
@@ -136,6 +145,20 @@ impl ContainerApiSockets {
         }
     }
 
+    /// Makes the relay processes keep new requests for the next daemon, and waits for the changes that they have sent.
+    pub async fn drain(&self, timeout: Duration) {
+        let clock = &self.node.inner.env.clock;
+        let drained = self.paths().map(|path| async move {
+            files::remove(&daemon_socket_path(&path)).ok();
+            swarm_api::ChangeLock::of(&path).wait_until_free(&**clock).await;
+        });
+        clock.timeout(timeout, futures::future::join_all(drained)).await.ok();
+    }
+
+    fn paths(&self) -> impl Iterator<Item = PathBuf> {
+        ROLES.map(SocketKind::Role).into_iter().chain([SocketKind::Node]).map(|it| self.path(it))
+    }
+
     /// Makes sure that this daemon and a relay process serve a socket. `open` has the sockets for which the daemon listens.
     async fn ensure_served(
         &self,
@@ -143,7 +166,8 @@ impl ContainerApiSockets {
         open: &mut BTreeSet<SocketKind>,
     ) -> std::io::Result<()> {
         let (path, engine) = (self.path(kind), &self.node.inner.settings.engine);
-        if !open.contains(&kind) {
+        let is_first = !open.contains(&kind);
+        if is_first {
             self.listen(kind)?;
             open.insert(kind);
         }
@@ -153,7 +177,8 @@ impl ContainerApiSockets {
                 copy_permissions(engine, own).ok();
             }
         }
-        if UnixStream::connect(&path).await.is_err() {
+        // The new process exits at once, unless the one that holds the socket is of a release that names no containers.
+        if is_first || UnixStream::connect(&path).await.is_err() {
             relay::spawn(&path)?;
             // Give the process a moment to start listening.
             self.node.inner.env.clock.sleep(Duration::from_millis(200)).await;
@@ -171,22 +196,18 @@ impl ContainerApiSockets {
         let mode = if kind == SocketKind::Node { 0o660 } else { 0o666 };
         std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode))?;
         let Self { node, api, scope } = self.clone();
+        let connections = Arc::new(ContainerConnections::new(node.clone(), api, &scope));
         self.scope.spawn("containers", async move {
             loop {
-                match (listener.accept().await, kind) {
-                    (Ok((stream, _)), SocketKind::Node) => api.serve_node_socket(stream),
-                    (Ok((stream, _)), SocketKind::Role(role))
-                        if node.store().borrow().is_some() =>
-                    {
-                        api.serve_container(stream, role);
-                    }
-                    (Ok((stream, _)), SocketKind::Role(role)) => {
+                match listener.accept().await {
+                    Ok((stream, _)) => {
+                        let connections = Arc::clone(&connections);
                         scope.spawn(
                             "container",
-                            forward_to_manager(node.clone(), api.clone(), stream, role),
+                            async move { connections.serve(stream, kind).await },
                         );
                     }
-                    (Err(error), _) => {
+                    Err(error) => {
                         tracing::debug!(%error, "cannot accept an API connection from a container");
                         node.inner.env.clock.sleep(POLL_INTERVAL).await;
                     }
@@ -206,9 +227,8 @@ impl ContainerApiSockets {
 
     /// Mounts each new file of these sockets, and of the daemon's own, in the containers that have an earlier one.
     async fn renew_mounts(self) {
-        let kinds = ROLES.map(SocketKind::Role).into_iter().chain([SocketKind::Node]);
         let own = self.node.inner.settings.socket.clone();
-        let paths: Vec<PathBuf> = kinds.map(|it| self.path(it)).chain([own]).collect();
+        let paths: Vec<PathBuf> = self.paths().chain([own]).collect();
         let engine = self.node.engine(NodeId::default(), &self.scope);
         // The inode of each socket, and how often it was mounted. A second round finds the containers that were just starting.
         let mut renewed: BTreeMap<&PathBuf, (u64, u8)> = BTreeMap::new();
@@ -221,25 +241,6 @@ impl ContainerApiSockets {
                 }
             }
             self.node.inner.env.clock.tick(REPLACEMENT_CHECK_INTERVAL).await;
-        }
-    }
-}
-
-/// Forwards a container's API connection from a worker to a manager.
-async fn forward_to_manager(
-    node: NodeHandle,
-    api: RemoteApi,
-    mut stream: UnixStream,
-    role: AccessRole,
-) {
-    match node.connect_to_manager_api(Some(role)).await {
-        Ok(mut manager) => {
-            tokio::io::copy_bidirectional(&mut stream, &mut manager).await.ok();
-        }
-        Err(error) => {
-            tracing::debug!(error, "cannot forward a container's API connection to any manager");
-            // The local API responds that this node is not a manager.
-            api.serve_container(stream, role);
         }
     }
 }

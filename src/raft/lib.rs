@@ -63,5 +63,5 @@ pub use peer::{HeartbeatSender, PeerError, PeerTransport, RaftPeer};
 pub use salvage::{SalvagedState, epoch, salvage, seed_new_group};
 pub use server::RaftRpc;
 pub use start::start;
-pub use store::{Leadership, ProposalOrigin, ProposeError, ReadError, Store};
+pub use store::{EventBacklog, Leadership, ProposalOrigin, ProposeError, ReadError, Store};
 pub use watcher::RaftMembershipStatus;

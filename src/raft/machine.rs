@@ -21,7 +21,7 @@ use tokio::sync::{broadcast, watch};
 use super::Error;
 use super::codec::{self, position};
 use super::snapshots::SnapshotStore;
-use super::store::EVENT_BUFFER_SIZE;
+use super::store::{EVENT_BUFFER_SIZE, EventBacklog};
 use super::types::{
     CommandOutcomes, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
@@ -40,6 +40,7 @@ struct StateMachineInner {
     applied: Mutex<AppliedState>,
     views: watch::Sender<View>,
     events: broadcast::Sender<Arc<Vec<Event>>>,
+    backlog: Mutex<Option<EventBacklog>>,
 }
 
 #[derive(Clone, Debug, Default)]
@@ -66,9 +67,21 @@ impl StateMachine {
         };
         let views = watch::Sender::new(View::new(applied.state.clone()));
         let events = broadcast::Sender::new(EVENT_BUFFER_SIZE);
+        let backlog = Mutex::new(Some(EventBacklog {
+            after: applied.state.clock,
+            events: events.subscribe(),
+        }));
         let applied = Mutex::new(applied);
         Ok(Self {
-            inner: Arc::new(StateMachineInner { snapshots, scope, env, applied, views, events }),
+            inner: Arc::new(StateMachineInner {
+                snapshots,
+                scope,
+                env,
+                applied,
+                views,
+                events,
+                backlog,
+            }),
         })
     }
 
@@ -78,6 +91,10 @@ impl StateMachine {
 
     pub(super) fn events(&self) -> broadcast::Receiver<Arc<Vec<Event>>> {
         self.inner.events.subscribe()
+    }
+
+    pub(super) fn take_event_backlog(&self) -> Option<EventBacklog> {
+        self.inner.backlog.lock().unwrap_or_else(PoisonError::into_inner).take()
     }
 
     /// Returns the leader-assigned timestamp of the last applied Raft log entry that contained state machine commands.

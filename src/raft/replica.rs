@@ -17,7 +17,9 @@ use tokio::sync::{broadcast, mpsc, oneshot, watch};
 use super::machine::StateMachine;
 use super::peer::{PeerError, PeerTransport, RaftPeer};
 use super::proposer::{Proposal, measure};
-use super::store::{Leadership, ProposalForwarding, ProposeError, RaftReplica, ReadError};
+use super::store::{
+    EventBacklog, Leadership, ProposalForwarding, ProposeError, RaftReplica, ReadError,
+};
 use super::types::Raft;
 use crate::object::{Protobuf as _, decode_rejection};
 
@@ -199,6 +201,10 @@ impl RaftReplica for LocalReplica {
 
     fn events(&self) -> broadcast::Receiver<Arc<Vec<Event>>> {
         self.machine.events()
+    }
+
+    fn take_event_backlog(&self) -> Option<EventBacklog> {
+        self.machine.take_event_backlog()
     }
 
     async fn propose(

@@ -68,12 +68,23 @@ pub enum ReadError {
 /// older events.
 pub(super) const EVENT_BUFFER_SIZE: usize = 4_096;
 
+/// A subscription to events that began before the log was replayed.
+#[derive(Debug)]
+pub struct EventBacklog {
+    /// The cluster's time in the snapshot that the events follow.
+    pub after: Timestamp,
+    pub events: broadcast::Receiver<Arc<Vec<Event>>>,
+}
+
 /// The replica behind a [`Store`]: `LocalReplica` in production, an in-memory state machine in tests.
 #[async_trait]
 pub(super) trait RaftReplica: Send + Sync + Debug {
     fn views(&self) -> watch::Receiver<View>;
     fn leadership(&self) -> watch::Receiver<Leadership>;
     fn events(&self) -> broadcast::Receiver<Arc<Vec<Event>>>;
+    fn take_event_backlog(&self) -> Option<EventBacklog> {
+        None
+    }
     fn clock_lag(&self) -> Duration {
         Duration::ZERO
     }
@@ -150,6 +161,13 @@ impl Store {
     #[must_use]
     pub fn events(&self) -> broadcast::Receiver<Arc<Vec<Event>>> {
         self.replica.events()
+    }
+
+    /// Like [`Self::events`], but the first caller also gets the events since the store was opened.
+    #[must_use]
+    pub fn events_with_backlog(&self) -> EventBacklog {
+        let from_now = || EventBacklog { events: self.events(), after: self.view().clock };
+        self.replica.take_event_backlog().unwrap_or_else(from_now)
     }
 
     /// Returns a watch channel with the current leader.

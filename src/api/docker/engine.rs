@@ -32,7 +32,8 @@ use super::exec_sessions::ExecStart;
 use crate::error::Error;
 use crate::protocol::extract::caller_of;
 use crate::protocol::raw_stream;
-use crate::protocol::version::{ApiVersion, MAX_VERSION};
+use crate::protocol::relay::ENGINE_REDIRECT;
+use crate::protocol::version::{ApiVersion, BASE_VERSION};
 
 /// The label of an engine's network that only holds a name. `swarm migrate` creates one for standalone containers whose network
 /// mode names an overlay network, since engines from 25 on connect and start a container only if they find that name.
@@ -58,9 +59,20 @@ const VERSION_RANGE_TTL: Duration = Duration::from_secs(30);
 /// The largest engine response that the API reads into memory (`/info`, lists of networks).
 pub(crate) const MAX_RESPONSE_BYTES: usize = 16 << 20;
 
-/// Headers that belong to a connection and not to a message (RFC 9110 §7.6.1).
-const HOP_BY_HOP: [HeaderName; 4] =
-    [header::CONNECTION, header::TRANSFER_ENCODING, header::UPGRADE, header::TE];
+/// Headers that belong to a connection and not to a message (RFC 9110 §7.6.1), and those between this daemon and its relay.
+const HOP_BY_HOP: [HeaderName; 6] = [
+    header::CONNECTION,
+    header::TRANSFER_ENCODING,
+    header::UPGRADE,
+    header::TE,
+    header::EXPECT,
+    ENGINE_REDIRECT,
+];
+
+/// A request extension: the relay sends the request to the local engine itself, so that it outlasts this daemon. Only for
+/// requests whose body and response the daemon does not change.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct EngineRedirect;
 
 /// The range of API versions that an engine supports.
 #[derive(Clone, Copy, Debug)]
@@ -109,6 +121,9 @@ impl LocalEngineClient {
         if from == to {
             return self.forward_verbatim(request, version).await;
         }
+        if from > to.max(BASE_VERSION) {
+            return Err(Error::bad_request(from.too_new_for(self.announced_version())));
+        }
         version_translation::forward(self, request, VersionTranslation { from, to }).await
     }
 
@@ -118,7 +133,17 @@ impl LocalEngineClient {
         request: Request<Body>,
         version: Option<ApiVersion>,
     ) -> Result<Response, Error> {
-        self.forward_over(self.connect().await?, request, version).await
+        let engine = self.connect().await?;
+        if request.extensions().get::<EngineRedirect>().is_none() {
+            return self.forward_over(engine, request, version).await;
+        }
+        let socket = std::path::absolute(&*self.socket).map_err(|it| Error::bad_gateway(&it))?;
+        let target = serde_json::json!([
+            socket.to_string_lossy(),
+            rewritten(request.uri(), version)?.to_string()
+        ]);
+        let redirect = Response::builder().header(ENGINE_REDIRECT, target.to_string());
+        redirect.body(Body::empty()).map_err(|_| Error::no_route())
     }
 
     /// Forwards a request over a connection to any engine.
@@ -145,7 +170,7 @@ impl LocalEngineClient {
             parts.headers.insert(header::UPGRADE, protocol);
         }
         let mut response =
-            self.exchange(Box::new(engine), Request::from_parts(parts, body)).await?;
+            exchange(&self.scope, Box::new(engine), Request::from_parts(parts, body)).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             strip_hop_by_hop(response.headers_mut());
             return Ok(response.map(Body::new));
@@ -219,7 +244,7 @@ impl LocalEngineClient {
             .header(header::CONTENT_TYPE, "application/json")
             .body(body.map_or_else(Body::empty, |json| json.to_string().into()))
             .map_err(|error| Error::internal(error.to_string()))?;
-        let response = self.exchange(Box::new(engine), request).await?;
+        let response = exchange(&self.scope, Box::new(engine), request).await?;
         if response.status() != StatusCode::SWITCHING_PROTOCOLS {
             return Err(engine_error(response.map(Body::new)).await);
         }
@@ -234,23 +259,7 @@ impl LocalEngineClient {
 
     async fn send(&self, request: Request<Body>) -> Result<Response<hyper::body::Incoming>, Error> {
         let engine = self.connect().await?;
-        self.exchange(Box::new(engine), request).await
-    }
-
-    async fn exchange(
-        &self,
-        stream: Box<dyn ByteStream>,
-        request: Request<Body>,
-    ) -> Result<Response<hyper::body::Incoming>, Error> {
-        let broken = |error: hyper::Error| Error::bad_gateway(&error);
-        let (mut sender, connection) =
-            http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
-        self.scope.spawn("engine connection", async move {
-            if let Err(error) = connection.with_upgrades().await {
-                tracing::debug!(%error, "a connection to the engine ended");
-            }
-        });
-        sender.send_request(request).await.map_err(broken)
+        exchange(&self.scope, Box::new(engine), request).await
     }
 
     pub(crate) async fn connect(&self) -> Result<UnixStream, Error> {
@@ -287,6 +296,11 @@ impl LocalEngineClient {
         range.unwrap_or_else(|_| self.cached_range()).map(|range| range.max)
     }
 
+    /// Returns the API version to which clients negotiate, by the engine's latest response.
+    pub(crate) fn announced_version(&self) -> ApiVersion {
+        self.cached_range().map_or(BASE_VERSION, |range| range.max.max(BASE_VERSION))
+    }
+
     fn cached_range(&self) -> Option<VersionRange> {
         *self.range.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -308,13 +322,13 @@ impl LocalEngineClient {
 
     /// Prefixes a path with an API version: of the versions that the Docker Engine supports, the one nearest to the
     /// client's. Used for requests whose responses differ between versions only in format. If the client named no
-    /// version, the one nearest to [`MAX_VERSION`] is used, because newer responses may have another format.
+    /// version, the one nearest to [`BASE_VERSION`] is used, because newer responses may have another format.
     pub(crate) async fn versioned_path(
         &self,
         path_and_query: &str,
         wanted: Option<ApiVersion>,
     ) -> String {
-        let version = self.nearest_version(wanted.unwrap_or(MAX_VERSION)).await;
+        let version = self.nearest_version(wanted.unwrap_or(BASE_VERSION)).await;
         format!("/v{version}{path_and_query}")
     }
 }
@@ -341,6 +355,22 @@ impl LocalEngine for LocalEngineClient {
             Some(declared_volumes(&found["Config"]))
         })
     }
+}
+
+/// Sends the only request of a connection.
+pub(crate) async fn exchange(
+    scope: &AsyncTaskScope,
+    stream: Box<dyn ByteStream>,
+    request: Request<Body>,
+) -> Result<Response<hyper::body::Incoming>, Error> {
+    let broken = |error: hyper::Error| Error::bad_gateway(&error);
+    let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
+    scope.spawn("engine connection", async move {
+        if let Err(error) = connection.with_upgrades().await {
+            tracing::debug!(%error, "a connection to the engine ended");
+        }
+    });
+    sender.send_request(request).await.map_err(broken)
 }
 
 /// Returns a request's URI with the given API version as its prefix, for forwarding to the engine. `uri` must not have a

@@ -2,11 +2,13 @@
 
 use std::collections::VecDeque;
 use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
 
 use swarm_domain::Timestamp;
 use swarm_domain::collections::DynSort as _;
 use swarm_env::{AsyncTaskScope, InjectedBug, InjectedFaults};
-use swarm_raft::Store;
+use swarm_raft::{EventBacklog, Store};
+use swarm_state::{Event, View};
 use tokio::sync::{broadcast, watch};
 
 use super::convert::event::{self, ApiEventMessage};
@@ -16,17 +18,64 @@ use crate::ApiDependencies;
 /// loss of a node causes one event for each service on it, so the number is higher than dockerd's 256.
 const HISTORY_SIZE: usize = 4_096;
 
+/// The age, at the end of the replayed log, up to which its events are kept. No relay waits that long.
+const MAX_REPLAYED_AGE: Duration = Duration::from_secs(300);
+
+/// Past events, and a receiver for all later ones.
+pub(crate) type EventSubscription =
+    (Vec<Arc<ApiEventMessage>>, broadcast::Receiver<Arc<ApiEventMessage>>);
+
+/// The events that the store applied while it opened. They continue the streams that an earlier daemon began.
+#[derive(Debug)]
+struct ReplayedEvents {
+    /// Events up to this time may be missing.
+    after: Timestamp,
+    messages: Vec<Arc<ApiEventMessage>>,
+}
+
+impl ReplayedEvents {
+    fn read(backlog: &mut EventBacklog, view: &View) -> Self {
+        let (mut after, mut kept, mut has_gap) = (backlog.after, Vec::new(), false);
+        loop {
+            match backlog.events.try_recv() {
+                Ok(batch) => {
+                    let at = batch.last().map_or(after, |it| it.at);
+                    if std::mem::take(&mut has_gap) || view.clock.since(at) > MAX_REPLAYED_AGE {
+                        after = at;
+                    } else {
+                        kept.extend(messages(&batch, view, view).into_iter().map(Arc::new));
+                    }
+                }
+                Err(broadcast::error::TryRecvError::Lagged(_)) => has_gap = true,
+                Err(_) => return Self { after, messages: kept },
+            }
+        }
+    }
+}
+
+fn messages(batch: &[Event], view: &View, earlier: &View) -> Vec<ApiEventMessage> {
+    let changes = batch.iter().filter_map(|it| event::docker_event(it, view, earlier));
+    let mut messages: Vec<_> = changes.chain(event::eviction_events(batch, view)).collect();
+    messages.dyn_sort_by_key(|message| message.at);
+    messages
+}
+
 /// The hub that keeps recent cluster events and sends new ones to all readers.
 #[derive(Clone, Debug)]
 pub(crate) struct EventHub {
     sender: broadcast::Sender<Arc<ApiEventMessage>>,
     history: Arc<Mutex<VecDeque<Arc<ApiEventMessage>>>>,
+    replayed: watch::Sender<Option<ReplayedEvents>>,
 }
 
 impl EventHub {
     /// Starts the async task that publishes changes of the replicated store as events whenever this node is a manager.
     pub(crate) fn start(deps: &ApiDependencies, scope: &AsyncTaskScope) -> Self {
-        let hub = Self { sender: broadcast::Sender::new(HISTORY_SIZE), history: Arc::default() };
+        let hub = Self {
+            sender: broadcast::Sender::new(HISTORY_SIZE),
+            history: Arc::default(),
+            replayed: watch::Sender::default(),
+        };
         scope.spawn("events", hub.clone().follow(deps.store.clone(), deps.env.faults));
         hub
     }
@@ -52,21 +101,18 @@ impl EventHub {
     }
 
     async fn follow_one(&self, store: &Store, faults: InjectedFaults) {
-        let mut events = store.events();
+        let mut backlog = store.events_with_backlog();
         let mut earlier = store.view();
+        self.replayed.send_replace(Some(ReplayedEvents::read(&mut backlog, &earlier)));
         loop {
-            match events.recv().await {
+            match backlog.events.recv().await {
                 Ok(batch) => {
                     let view = store.view();
                     let is_lost = view.position.index.is_multiple_of(32);
                     if is_lost && faults.has(InjectedBug::ApiEventLost) {
                         continue;
                     }
-                    let changes =
-                        batch.iter().filter_map(|it| event::docker_event(it, &view, &earlier));
-                    let mut messages: Vec<_> =
-                        changes.chain(event::eviction_events(&batch, &view)).collect();
-                    messages.dyn_sort_by_key(|message| message.at);
+                    let messages = messages(&batch, &view, &earlier);
                     messages.into_iter().for_each(|message| self.publish(Arc::new(message)));
                     earlier = view;
                 }
@@ -92,12 +138,31 @@ impl EventHub {
         drop(self.sender.send(message));
     }
 
+    /// Like [`Self::subscribe`], on a manager, for a stream that another daemon has served until `interrupted`. Returns `None`
+    /// if some of the events since then are no longer known.
+    pub(crate) async fn resume(
+        &self,
+        since: Timestamp,
+        interrupted: Timestamp,
+    ) -> Option<EventSubscription> {
+        let mut replayed = self.replayed.subscribe();
+        let (after, mut past) = replayed
+            .wait_for(Option::is_some)
+            .await
+            .ok()?
+            .as_ref()
+            .map(|it| (it.after, it.messages.clone()))?;
+        let (recent, receiver) = self.subscribe(Some(Timestamp(0)));
+        let after =
+            recent.first().filter(|_| recent.len() == HISTORY_SIZE).map_or(after, |it| it.at);
+        past.extend(recent);
+        past.retain(|it| it.at >= since);
+        (after < interrupted).then_some((past, receiver))
+    }
+
     /// Returns the buffered events since a given time and a receiver for all later events. No event is lost between the
     /// two.
-    pub(crate) fn subscribe(
-        &self,
-        since: Option<Timestamp>,
-    ) -> (Vec<Arc<ApiEventMessage>>, broadcast::Receiver<Arc<ApiEventMessage>>) {
+    pub(crate) fn subscribe(&self, since: Option<Timestamp>) -> EventSubscription {
         let history = self.history.lock().unwrap_or_else(PoisonError::into_inner);
         let receiver = self.sender.subscribe();
         let past = since.map_or_else(Vec::new, |since| {

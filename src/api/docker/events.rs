@@ -19,12 +19,14 @@ use swarm_domain::text::url;
 use tokio::sync::{broadcast, mpsc};
 
 use super::convert::event::ApiEventMessage;
+use super::event_hub::EventSubscription;
 use super::translation::EngineTranslation;
 use crate::context::HandlerContext;
 use crate::error::Error;
 use crate::protocol::extract::{ApiRequest, QueryParams};
 use crate::protocol::filter::FilterMap;
-use crate::protocol::stream_body::{self, IncompleteStreamError};
+use crate::protocol::resumable_stream::{StreamItem, StreamPositions};
+use crate::protocol::stream_body::IncompleteStreamError;
 use crate::protocol::version::{ApiVersion, RequestedVersion};
 
 /// The number of the local engine's events that are queued for a slow client. Reading from the engine pauses while the
@@ -44,6 +46,14 @@ const EVENTS_MISSED: IncompleteStreamError = IncompleteStreamError("the client h
 /// The event types that only the cluster produces, never the engine. An event stream that is filtered to these types does
 /// not depend on the engine.
 const CLUSTER_ONLY_TYPES: [&str; 5] = ["alarm", "config", "node", "secret", "service"];
+
+/// The sources of a resumable stream. A heartbeat has no data, and shows that the client had all events up to its time.
+const CLUSTER_SOURCE: &str = "cluster";
+const ENGINE_SOURCE: &str = "engine";
+const HEARTBEAT_SOURCE: &str = "heartbeat";
+const HEARTBEAT_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of past events that the engine keeps.
+const ENGINE_HISTORY_SIZE: usize = 256;
 
 /// The filters of a client's event stream.
 struct EventFilter {
@@ -79,42 +89,96 @@ pub(crate) async fn stream(
     State(ctx): State<HandlerContext>,
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,
     req: ApiRequest,
+    headers: http::HeaderMap,
 ) -> Result<Response, Error> {
     let time = |name| req.params.get(name).filter(|text| !text.is_empty()).map(timestamp);
     let (since, until) = (time("since").transpose()?, time("until").transpose()?);
     let filters = FilterMap::parse(&req.params)?;
     // The engine's events concern containers and images that are not swarm objects.
     let is_for_engine = filters.any("type", |kind| !CLUSTER_ONLY_TYPES.contains(&kind));
+    let (mut positions, now) = (StreamPositions::of_request(&headers), ctx.deps.env.clock.now());
+    let interrupted = [CLUSTER_SOURCE, ENGINE_SOURCE, HEARTBEAT_SOURCE]
+        .into_iter()
+        .filter_map(|it| positions.resume_time(it))
+        .max();
     let engine = if is_for_engine && req.by.caller.is_admin() {
-        engine_lines(&ctx, version, &req.params).await?
+        engine_lines(&ctx, version, &req.params, positions.resume_time(ENGINE_SOURCE)).await?
     } else {
         None
     };
-    let (past, receiver) = ctx.events.subscribe(since);
+    let next_change = ctx.store().map_or(now, |it| Timestamp(it.view().clock.0 + 1));
+    let (past, receiver) = match positions.resume_time(CLUSTER_SOURCE).zip(interrupted) {
+        Some((_, interrupted)) if engine.is_some() && has_engine_gap(&ctx, interrupted).await => {
+            None
+        }
+        Some((since, interrupted)) => resume_cluster_events(&ctx, since, interrupted).await,
+        None => Some(ctx.events.subscribe(since)),
+    }
+    .ok_or_else(|| Error::unavailable(EVENTS_MISSED.0))?;
+    positions.start_at(CLUSTER_SOURCE, since.unwrap_or(next_change));
+    positions.start_at(ENGINE_SOURCE, since.unwrap_or(now));
+    positions.start_at(HEARTBEAT_SOURCE, now);
     let wanted = EventFilter { filters, until, caller: req.by.caller.clone() };
-    let now = ctx.deps.env.clock.now();
-    let left = until.map(|until| until.since(now));
-    let past: Vec<Bytes> = past
-        .iter()
-        .filter(|message| wanted.matches(message))
-        .map(|message| message.line())
-        .collect();
-    let merged = MergedEventStream { ctx, wanted, receiver, engine, left };
+    let left = until.map(|until| until.since(ctx.deps.env.clock.now()));
+    let past: Vec<_> =
+        past.iter().filter(|it| wanted.matches(it)).map(|it| cluster_item(it)).collect();
+    let has_heartbeats = positions.is_resumable;
+    let merged = MergedEventStream { ctx, wanted, receiver, engine, left, has_heartbeats };
     let live = futures::stream::try_unfold(merged, MergedEventStream::next);
-    let body = stream_body::body(futures::stream::iter(past).map(Ok).chain(live));
-    Ok(([(header::CONTENT_TYPE, "application/json")], body).into_response())
+    let response = positions.respond(futures::stream::iter(past).map(Ok).chain(live));
+    Ok(([(header::CONTENT_TYPE, "application/json")], response).into_response())
+}
+
+async fn resume_cluster_events(
+    ctx: &HandlerContext,
+    since: Timestamp,
+    interrupted: Timestamp,
+) -> Option<EventSubscription> {
+    if ctx.store().is_ok() {
+        return ctx.events.resume(since, interrupted).await;
+    }
+    // A manager that is locked or broken cannot tell what has happened.
+    (!ctx.deps.control.state().is_manager).then(|| ctx.events.subscribe(None))
+}
+
+/// Whether the engine may have forgotten some of its events since this time.
+async fn has_engine_gap(ctx: &HandlerContext, since: Timestamp) -> bool {
+    let clock = &ctx.deps.env.clock;
+    let path = format!("/events?since={}&until={}", unix_text(since), unix_text(clock.now()));
+    let count = async {
+        let body = ctx.engine.stream(&path).await.ok()?.into_body();
+        let lines = axum::body::to_bytes(body, super::engine::MAX_RESPONSE_BYTES).await.ok()?;
+        Some(lines.split_inclusive(|it| *it == b'\n').count())
+    };
+    clock
+        .timeout(ENGINE_TIMEOUT, count)
+        .await
+        .ok()
+        .flatten()
+        .is_none_or(|it| it >= ENGINE_HISTORY_SIZE)
+}
+
+fn unix_text(at: Timestamp) -> String {
+    format!("{}.{:09}", at.0 / 1_000_000_000, at.0 % 1_000_000_000)
+}
+
+fn cluster_item(message: &ApiEventMessage) -> StreamItem {
+    // Each daemon raises its alarms anew, by its own clock.
+    let origin = (message.kind != "alarm").then(|| (CLUSTER_SOURCE.to_owned(), message.at));
+    StreamItem { origin, data: message.line() }
 }
 
 struct MergedEventStream {
     ctx: HandlerContext,
     wanted: EventFilter,
     receiver: broadcast::Receiver<Arc<ApiEventMessage>>,
-    engine: Option<mpsc::Receiver<Bytes>>,
+    engine: Option<mpsc::Receiver<StreamItem>>,
     left: Option<Duration>,
+    has_heartbeats: bool,
 }
 
 impl MergedEventStream {
-    async fn next(mut self) -> Result<Option<(Bytes, Self)>, IncompleteStreamError> {
+    async fn next(mut self) -> Result<Option<(StreamItem, Self)>, IncompleteStreamError> {
         let clock = Arc::clone(&self.ctx.deps.env.clock);
         let started = clock.instant();
         let limit = self.left;
@@ -125,6 +189,7 @@ impl MergedEventStream {
             }
         };
         tokio::pin!(end);
+        let mut heartbeat = clock.tick(HEARTBEAT_INTERVAL);
         let is_early =
             || limit.is_none_or(|left| left > clock.instant().since(started) + UNTIL_TOLERANCE);
         loop {
@@ -146,10 +211,14 @@ impl MergedEventStream {
                     None => { self.engine = None; None }
                 },
                 message = self.receiver.recv() => match message {
-                    Ok(message) => self.wanted.matches(&message).then(|| message.line()),
+                    Ok(message) => self.wanted.matches(&message).then(|| cluster_item(&message)),
                     Err(_) => return Err(EVENTS_MISSED),
                 },
                 () = &mut end, if is_engine_done => return Ok(None),
+                () = &mut heartbeat, if self.has_heartbeats => {
+                    let origin = Some((HEARTBEAT_SOURCE.to_owned(), clock.now()));
+                    Some(StreamItem { origin, data: Bytes::new() })
+                }
             };
             if let Some(line) = line {
                 let passed = clock.instant().since(started);
@@ -173,14 +242,17 @@ async fn engine_lines(
     ctx: &HandlerContext,
     version: Option<ApiVersion>,
     params: &QueryParams,
-) -> Result<Option<mpsc::Receiver<Bytes>>, Error> {
+    resume_time: Option<Timestamp>,
+) -> Result<Option<mpsc::Receiver<StreamItem>>, Error> {
     let mut query = Vec::new();
     let filters = EngineTranslation::of(ctx).filters(FilterMap::parse(params)?);
     if filters != FilterMap::default() {
         query.push(format!("filters={}", url::escape(&filters.to_json().to_string())));
     }
-    for name in ["since", "until"] {
-        if let Some(value) = params.get(name) {
+    let resumed = resume_time.map(unix_text);
+    let since = resumed.as_deref().or_else(|| params.get("since"));
+    for (name, value) in [("since", since), ("until", params.get("until"))] {
+        if let Some(value) = value {
             query.push(format!("{name}={}", url::escape(value)));
         }
     }
@@ -215,7 +287,7 @@ async fn engine_lines(
             while let Some(end) = rest.iter().position(|byte| *byte == b'\n') {
                 let line: Vec<u8> = rest.drain(..=end).collect();
                 let Some(line) = translated(&own, line) else { continue };
-                if sender.send(line.into()).await.is_err() {
+                if sender.send(line).await.is_err() {
                     return;
                 }
             }
@@ -225,7 +297,7 @@ async fn engine_lines(
 }
 
 /// Keeps an empty event stream open until the local Docker Engine becomes available or the client disconnects.
-async fn await_engine(ctx: HandlerContext, events: mpsc::Sender<Bytes>) {
+async fn await_engine(ctx: HandlerContext, events: mpsc::Sender<StreamItem>) {
     let polling = async {
         loop {
             ctx.deps.env.clock.sleep(ENGINE_TIMEOUT).await;
@@ -243,10 +315,13 @@ async fn await_engine(ctx: HandlerContext, events: mpsc::Sender<Bytes>) {
 
 /// Translates a line of the Docker Engine's event stream; `None` if it is about an object of the engine's built-in swarm mode,
 /// which is separate from this cluster.
-fn translated(ctx: &HandlerContext, line: Vec<u8>) -> Option<Vec<u8>> {
-    let Ok(mut event) = serde_json::from_slice::<Value>(&line) else { return Some(line) };
+fn translated(ctx: &HandlerContext, line: Vec<u8>) -> Option<StreamItem> {
+    let Ok(mut event) = serde_json::from_slice::<Value>(&line) else {
+        return Some(StreamItem { origin: None, data: line.into() });
+    };
     EngineTranslation::of(ctx).event(&mut event);
-    (event["scope"] != "swarm").then(|| format!("{event}\n").into_bytes())
+    let origin = event["timeNano"].as_u64().map(|at| (ENGINE_SOURCE.to_owned(), Timestamp(at)));
+    (event["scope"] != "swarm").then(|| StreamItem { origin, data: format!("{event}\n").into() })
 }
 
 /// Parses a time in the format that Docker clients send: Unix seconds with an optional fraction.

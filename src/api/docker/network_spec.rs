@@ -23,6 +23,8 @@ struct NetworkCreateBody {
     attachable: bool,
     ingress: bool,
     config_only: bool,
+    #[serde(rename = "EnableIPv4")]
+    enable_ipv4: Option<bool>,
     #[serde(rename = "EnableIPv6")]
     enable_ipv6: bool,
     first_offset: u32,
@@ -82,6 +84,11 @@ impl NetworkCreateBody {
             return Some(
                 "this swarm has no ingress network: published ports are routed through the \
                  networks of their services; remove --ingress",
+            );
+        }
+        if self.enable_ipv4 == Some(false) {
+            return Some(
+                "EnableIPv4: an overlay network always has IPv4 addresses: remove --ipv4=false",
             );
         }
         if self.config_only {

@@ -31,7 +31,8 @@ use crate::logs::selection as log_selection;
 use crate::logs::source::{LogItem, LogStream, ServiceLogOptions};
 use crate::lookup;
 use crate::protocol::extract::{ApiRequest, QueryParams};
-use crate::protocol::stream_body::{self, IncompleteStreamError};
+use crate::protocol::resumable_stream::{StreamItem, StreamPositions};
+use crate::protocol::stream_body::IncompleteStreamError;
 use crate::protocol::version::{ApiVersion, RequestedVersion};
 
 /// The Docker API version from which the content type of a log response says whether stdout and stderr are multiplexed in
@@ -55,6 +56,9 @@ const MANAGER_STOPPED: IncompleteStreamError = IncompleteStreamError(
     "the logs are incomplete: this manager has stopped; retry here or on another manager",
 );
 
+/// The source of a resumable stream whose position is the time of the first request. The others begin with a task's ID.
+const REQUEST_SOURCE: &str = "request";
+
 /// The format in which log output is sent to the client.
 #[derive(Clone, Copy, Debug)]
 struct LogEncoding {
@@ -69,6 +73,7 @@ pub(crate) async fn of_service(
     Path(text): Path<String>,
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,
     req: ApiRequest,
+    headers: http::HeaderMap,
 ) -> Result<Response, Error> {
     let mut options = options(&req.params)?;
     let read = ctx.read(&req).await?;
@@ -82,7 +87,7 @@ pub(crate) async fn of_service(
         started(&read.view, service.id)
     };
     let follow = (options.follow && !is_previous).then(|| (service.id, read.store.watch()));
-    stream(ctx, LogResponseStream::new(tasks, follow, options, format), version).await
+    stream(ctx, LogResponseStream::new(tasks, follow, options, format), version, &headers).await
 }
 
 /// `GET /tasks/{id}/logs`: streams the logs of one task, or the latest logs of a replica such as `web.1`.
@@ -91,6 +96,7 @@ pub(crate) async fn of_task(
     Path(text): Path<String>,
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,
     req: ApiRequest,
+    headers: http::HeaderMap,
 ) -> Result<Response, Error> {
     let mut options = options(&req.params)?;
     let read = ctx.read(&req).await?;
@@ -102,7 +108,7 @@ pub(crate) async fn of_task(
         });
     set_filter(&ctx, &mut options, log_selection::filter(&req.params, &read.view, task.service)?);
     let tasks = log_selection::referenced_tasks(&read.view, task, &text, &req.params)?;
-    stream(ctx, LogResponseStream::new(tasks, None, options, format), version).await
+    stream(ctx, LogResponseStream::new(tasks, None, options, format), version, &headers).await
 }
 
 /// Sets the filter of a log request. Following the logs is turned off if the filter's end time has already passed.
@@ -176,6 +182,31 @@ impl LogResponseStream {
         let (subscribed, incomplete) = (BTreeSet::new(), BTreeSet::new());
         let logs = LogMerger::default();
         Self { logs, pending, subscribed, incomplete, follow, options, format }
+    }
+
+    /// Subscribes to each task of which the client has lines, from the last of them.
+    async fn resume(
+        &mut self,
+        ctx: &HandlerContext,
+        positions: &StreamPositions,
+    ) -> Result<(), Error> {
+        let Some(requested) = positions.resume_time(REQUEST_SOURCE) else { return Ok(()) };
+        for task in self.pending.clone() {
+            let Some(since) = positions.resume_time(&task.to_string()) else { continue };
+            let options =
+                ServiceLogOptions { since: Some(since), tail: None, ..self.options.clone() };
+            if options.follow {
+                self.logs.add(ctx, vec![task], &options).await?;
+            } else {
+                self.logs.add_sorted(ctx, task, &options).await?;
+            }
+            self.subscribed.extend(self.pending.take(&task));
+        }
+        // The other tasks may have written more than the tail since.
+        if self.options.follow && self.options.tail.take().is_some() {
+            self.options.since = self.options.since.max(Some(requested));
+        }
+        Ok(())
     }
 
     async fn subscribe(&mut self, ctx: &HandlerContext) -> Result<(), Error> {
@@ -266,23 +297,42 @@ async fn stream(
     ctx: HandlerContext,
     mut output: LogResponseStream,
     version: Option<ApiVersion>,
+    headers: &http::HeaderMap,
 ) -> Result<Response, Error> {
+    let mut positions = StreamPositions::of_request(headers);
+    positions.start_at(REQUEST_SOURCE, ctx.deps.env.clock.now());
+    let is_resumable = positions.is_resumable;
+    output.resume(&ctx, &positions).await?;
     output.subscribe(&ctx).await?;
     let format = output.format;
     let chunks = futures::stream::unfold(Some((ctx, output)), move |open| async move {
         let (ctx, mut output) = open?;
         match output.next(&ctx).await.transpose()? {
             Ok(item) => {
-                let chunk = encode_item(&item, service_of(&ctx, item.task), format);
-                Some((Ok(chunk), Some((ctx, output))))
+                let data = encode_item(&item, service_of(&ctx, item.task), format);
+                let has_origin =
+                    is_resumable && item.stream != LogStream::Warning && item.at > Timestamp(0);
+                let source = || {
+                    format!(
+                        "{}/{}/{}",
+                        item.task,
+                        item.container,
+                        u8::from(item.stream == LogStream::Stderr)
+                    )
+                };
+                let origin = has_origin.then(|| (source(), item.at));
+                Some((Ok(StreamItem { origin, data }), Some((ctx, output))))
             }
             Err(error) if format.terminal => Some((Err(error), None)),
-            Err(error) => Some((Ok(frame(ERROR_STREAM, error.0.as_bytes())), None)),
+            Err(error) => Some((
+                Ok(StreamItem { origin: None, data: frame(ERROR_STREAM, error.0.as_bytes()) }),
+                None,
+            )),
         }
     });
     let applied = HeaderName::from_static(FILTER_APPLIED_HEADER);
     let headers = [(header::CONTENT_TYPE, content_type(format, version)), (applied, "1")];
-    Ok((StatusCode::OK, headers, stream_body::body(chunks)).into_response())
+    Ok((StatusCode::OK, headers, positions.respond(chunks)).into_response())
 }
 
 /// Returns the content type of a log response. Clients of older API versions always get Docker's raw stream type, as they

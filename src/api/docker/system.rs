@@ -18,8 +18,8 @@ use crate::context::{HandlerContext, json};
 use crate::error::Error;
 use crate::extensions::cluster_images;
 use crate::node_control::{LocalNodeInfo, LocalNodeState};
-use crate::protocol::extract::caller_of;
-use crate::protocol::version::{ApiVersion, MAX_VERSION, RequestedVersion, VERSION_MIN};
+use crate::protocol::extract::{AtNodeSocket, caller_of};
+use crate::protocol::version::{ApiVersion, RequestedVersion, VERSION_MIN};
 
 /// How long to wait for a registry to resolve an image's digest. After a timeout, the Docker client warns and continues
 /// with the image name without a digest. If the service's image had a digest before, that change replaces all of its
@@ -56,7 +56,7 @@ pub(crate) async fn ping(State(ctx): State<HandlerContext>) -> Response {
 pub(crate) async fn version(State(ctx): State<HandlerContext>) -> Response {
     let arch = if cfg!(target_arch = "aarch64") { "arm64" } else { "amd64" };
     let response = ctx.engine.version().await;
-    let (api, min) = (MAX_VERSION.to_string(), VERSION_MIN.to_string());
+    let (api, min) = (ctx.engine.announced_version().to_string(), VERSION_MIN.to_string());
     let own = json!({
         "Name": "Swarm",
         "Version": RELEASE,
@@ -97,6 +97,7 @@ pub(crate) async fn version(State(ctx): State<HandlerContext>) -> Response {
 /// `GET /info`: returns the Docker Engine's response, with the `Swarm` field replaced by information about this cluster.
 pub(crate) async fn info(
     State(ctx): State<HandlerContext>,
+    at_node_socket: Option<Extension<AtNodeSocket>>,
     Extension(RequestedVersion(version)): Extension<RequestedVersion>,
 ) -> Response {
     let state = ctx.deps.control.state();
@@ -104,7 +105,11 @@ pub(crate) async fn info(
         Some(Value::Object(members)) => members,
         Some(_) | None => without_engine(&ctx, &state),
     };
-    shown.insert("Swarm".to_owned(), swarm(&ctx, &state));
+    let mut swarm = swarm(&ctx, &state);
+    if let Some(cluster) = swarm.get_mut("Cluster").filter(|_| at_node_socket.is_some()) {
+        super::cluster_settings::keep_docker_fields(cluster);
+    }
+    shown.insert("Swarm".to_owned(), swarm);
     let idle = ineffective_settings(&ctx);
     if !idle.is_empty() {
         let engine_warnings = shown.remove("Warnings").and_then(|it| it.as_array().cloned());

@@ -88,6 +88,10 @@ pub(crate) fn caller_of(extensions: &http::Extensions) -> Caller {
     extensions.get::<Caller>().cloned().unwrap_or_default()
 }
 
+/// A request extension: the caller has this API in place of its engine's, and gets no more than in Docker Swarm.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct AtNodeSocket;
+
 /// An extractor for what most handlers need from a request: the query, common headers and the requester.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct ApiRequest {
@@ -120,8 +124,9 @@ impl<S: Sync> FromRequestParts<S> for ApiRequest {
         let registry_auth = header("x-registry-auth").map(RegistryAuth::new);
         let caller = caller_of(&parts.extensions);
         let actor = parts.extensions.get::<AuditActor>().cloned();
-        let is_own_client = header("user-agent").is_some_and(|it| it.starts_with("swarm/"));
-        let by = ChangeOrigin { caller, actor, key };
+        let is_own_client = is_own_client(&parts.headers);
+        let import_id = params.get("importId").map(str::to_owned);
+        let by = ChangeOrigin { caller, actor, key, import_id };
         Ok(Self { params, freshness, registry_auth, is_own_client, by })
     }
 }
@@ -161,6 +166,11 @@ pub(crate) fn decode_named<T: DeserializeOwned>(body: &[u8], what: &str) -> Resu
 /// Parses a JSON request body, with Go's messages for syntax errors.
 pub(crate) fn parsed(body: &[u8]) -> Result<Value, Error> {
     serde_json::from_slice(body).map_err(|error| Error::bad_request(go_json_error(body, &error)))
+}
+
+/// Whether a request comes from this project's own client.
+pub(crate) fn is_own_client(headers: &http::HeaderMap) -> bool {
+    headers.get(http::header::USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"swarm/"))
 }
 
 /// Deserializes a JSON value whose field names have already been corrected to Docker's spelling.

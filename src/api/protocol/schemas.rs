@@ -375,6 +375,8 @@ pub(crate) const INIT: Schema = &[
     ("DefaultAddrPool", Leaf),
     ("SubnetSize", Leaf),
     ("FirstVni", Leaf),
+    ("ClusterID", Leaf),
+    ("NodeID", Leaf),
 ];
 
 /// Body of `POST /swarm/join`.
@@ -401,6 +403,7 @@ pub(crate) const NETWORK: Schema = &[
     ("Ingress", Leaf),
     ("ConfigOnly", Leaf),
     ("FirstOffset", Leaf),
+    ("EnableIPv4", Leaf),
     ("EnableIPv6", Leaf),
     (
         "IPAM",

@@ -10,15 +10,23 @@ pub(crate) struct ApiVersion {
     minor: u32,
 }
 
-/// The newest Docker API version that this daemon supports and announces to clients. Newer clients negotiate down to this
-/// version. Clients of Docker 29.0 to 29.2 reject any version older than this one.
-pub(crate) const MAX_VERSION: ApiVersion = ApiVersion::new(1, 44);
+/// The Docker API version that this daemon announces unless its engine has a newer one. Clients of Docker 29.0 to 29.2 reject
+/// any older version.
+pub(crate) const BASE_VERSION: ApiVersion = ApiVersion::new(1, 44);
+/// The newest version that the cluster's routes accept with any engine. A client keeps the version that it has negotiated,
+/// also when the engine is down or its requests reach another manager.
+pub(crate) const CLUSTER_VERSION: ApiVersion = ApiVersion::new(1, 56);
 /// The oldest Docker API version that this daemon accepts as the version prefix of a request path.
 pub(crate) const VERSION_MIN: ApiVersion = ApiVersion::new(1, 24);
 
 impl ApiVersion {
     pub(crate) const fn new(major: u32, minor: u32) -> Self {
         Self { major, minor }
+    }
+
+    /// Returns Docker's message for a client of this version at a server whose newest one is older.
+    pub(crate) fn too_new_for(self, newest: Self) -> String {
+        format!("client version {self} is too new. Maximum supported API version is {newest}")
     }
 
     pub(crate) fn parse(text: &str) -> Option<Self> {

@@ -1,5 +1,8 @@
 //! The sockets of the API, with one task per connection. `router` handles the requests.
 
+#[cfg(any(test, feature = "test-util"))]
+mod fixtures;
+
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::unix::fs::{FileTypeExt, PermissionsExt, chown};
@@ -13,8 +16,10 @@ use hyper::body::Incoming;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use swarm_app::UseCases;
+use swarm_app::audit::NodeSocketClient;
 use swarm_app::git_sources::job::GitDeployJob;
 use swarm_domain::access::AccessRole;
+use swarm_domain::access::audit::CallingContainer;
 use swarm_env::{AsyncTaskScope, ByteStream, Clock, LogThrottle};
 use tokio::net::{TcpListener, UnixListener, UnixStream};
 use tokio::sync::{Semaphore, oneshot};
@@ -117,21 +122,28 @@ pub struct RemoteApi {
 impl RemoteApi {
     /// Serves an API connection from a container whose service was granted an API role, or from a worker node that has
     /// read access.
-    pub fn serve_container(&self, stream: impl ByteStream, role: AccessRole) {
+    pub fn serve_container(
+        &self,
+        stream: impl ByteStream,
+        role: AccessRole,
+        container: CallingContainer,
+    ) {
         let (api, scope) = (self.api.clone(), self.scope.clone());
-        self.scope.spawn(
-            "container",
-            connection(Box::new(stream), api, scope, RequestSource::Container(role)),
-        );
+        let source = RequestSource::Container(role, Arc::new(container));
+        self.scope.spawn("container", connection(Box::new(stream), api, scope, source));
     }
 
     /// Serves an API connection from a container that has the node's socket in place of the engine's.
-    pub fn serve_node_socket(&self, stream: UnixStream) {
+    pub fn serve_node_socket(&self, stream: UnixStream, client: NodeSocketClient) {
         let (api, scope) = (self.api.clone(), self.scope.clone());
-        self.scope.spawn(
-            "container",
-            connection(Box::new(stream), api, scope, RequestSource::NodeSocket),
-        );
+        let source = RequestSource::NodeSocket(Arc::new(client));
+        self.scope.spawn("container", connection(Box::new(stream), api, scope, source));
+    }
+
+    /// Asks the local engine for the name of the container with this ID.
+    pub async fn container_name(&self, id: &str) -> Option<String> {
+        let found = self.ctx.engine.query(&format!("/containers/{id}/json"), None).await?;
+        Some(found["Name"].as_str()?.trim_start_matches('/').to_owned())
     }
 
     /// Serves an API connection from the process that deploys a commit. It has a deployer's rights for the job's stack.
@@ -145,7 +157,8 @@ impl RemoteApi {
     pub fn serve_stack_job(&self, stream: UnixStream, caller: &StackJobCaller) {
         let source = match caller.clone() {
             StackJobCaller::Socket(user) => RequestSource::Socket(user),
-            StackJobCaller::Container(role) => RequestSource::Container(role),
+            StackJobCaller::Container(role, container) => RequestSource::Container(role, container),
+            StackJobCaller::NodeSocket(client) => RequestSource::NodeSocket(client),
             StackJobCaller::Remote { credential, actor } => {
                 RequestSource::StackJob { credential, actor }
             }
@@ -213,6 +226,11 @@ impl ApiServerHandle {
     /// Sets the runner of the stack jobs that requests start.
     pub fn set_stack_job_runner(&self, runner: Weak<dyn StackJobRunner>) {
         self.remote.ctx.stack_jobs.set_runner(runner);
+    }
+
+    /// Prepares the daemon's stop: finishes the changes of local clients, refuses new ones, and disconnects containers.
+    pub async fn drain(&self, timeout: Duration) {
+        self.remote.api.lifecycle.drain(timeout).await;
     }
 
     /// Stops accepting, ends open connections and removes the socket file.
@@ -405,6 +423,7 @@ async fn connection(
     scope: AsyncTaskScope,
     source: RequestSource,
 ) {
+    let disconnection = api.lifecycle.disconnection(&source);
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         let (api, scope) = (api.clone(), scope.clone());
         request.extensions_mut().insert(source.clone());
@@ -412,8 +431,12 @@ async fn connection(
     });
     let served = hyper::server::conn::http1::Builder::new()
         .serve_connection(TokioIo::new(stream), service)
-        .with_upgrades()
-        .await;
+        .with_upgrades();
+    let served = tokio::select! {
+        biased;
+        () = disconnection.cancelled() => return,
+        served = served => served,
+    };
     if let Err(error) = served {
         tracing::debug!(%error, "a connection of the API ended");
     }
@@ -427,7 +450,12 @@ async fn handle_request(
     scope: &AsyncTaskScope,
     request: http::Request<Incoming>,
 ) -> http::Response<Body> {
-    let request = request.map(Body::new);
+    let (head, body) = request.into_parts();
+    let _change = match api.lifecycle.admit(&head).await {
+        Ok(change) => change,
+        Err(refusal) => return refusal,
+    };
+    let request = http::Request::from_parts(head, Body::new(body));
     if !api.is_write(&request) {
         return api.handle(request).await;
     }

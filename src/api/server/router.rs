@@ -14,19 +14,21 @@ use http::{HeaderValue, Method, Request, StatusCode, Uri};
 use swarm_env::{ApiRequestClass, Env, StatusClass};
 use tower::ServiceExt;
 
+use super::lifecycle::ServerLifecycle;
 use super::route_entry::ApiRoute;
 use super::{access, table};
 use crate::context::HandlerContext;
 use crate::docker::account_exec::{self, ExecSessionRequest};
 use crate::docker::container_list::TaskContainerQuery;
-use crate::docker::engine::LocalEngineClient;
+use crate::docker::engine::{EngineRedirect, LocalEngineClient};
 use crate::docker::task_containers;
 use crate::docker::translation::{ContainerKind, EngineTranslation, shows_containers};
 use crate::error::Error;
 use crate::extensions::cluster_volumes;
 use crate::protocol::extract::{MAX_BODY_BYTES, caller_of};
+use crate::protocol::relay::ENGINE_REDIRECT;
 use crate::protocol::version::{
-    ApiVersion, MAX_VERSION, RequestedVersion, VERSION_MIN, split_prefix,
+    ApiVersion, CLUSTER_VERSION, RequestedVersion, VERSION_MIN, split_prefix,
 };
 use crate::protocol::websocket;
 
@@ -38,11 +40,13 @@ pub(crate) struct ApiHttpService {
     paths: Arc<[&'static str]>,
     env: Env,
     engine: LocalEngineClient,
+    pub(crate) lifecycle: ServerLifecycle,
 }
 
 impl ApiHttpService {
     pub(crate) fn new(ctx: HandlerContext) -> Self {
         let (env, engine) = (ctx.deps.env.clone(), ctx.engine.clone());
+        let lifecycle = ServerLifecycle::new(Arc::clone(&ctx.deps));
         let routes = LocallyHandledRoutes::all();
         let paths = routes.paths();
         let others = with_auth(&ctx, "", any(pass_through)).with_state(ctx.clone());
@@ -53,18 +57,19 @@ impl ApiHttpService {
             .layer(axum::Extension(table::all()))
             .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
             .with_state(ctx);
-        Self { router, paths, env, engine }
+        Self { router, paths, env, engine, lifecycle }
     }
 
     /// Creates an API with only the metrics and health routes, for unauthenticated listeners.
     pub(crate) fn monitoring(ctx: HandlerContext) -> Self {
         let (env, engine) = (ctx.deps.env.clone(), ctx.engine.clone());
+        let lifecycle = ServerLifecycle::new(Arc::clone(&ctx.deps));
         let nothing = async || Error::no_route();
         let routes = LocallyHandledRoutes::monitored();
         let paths = routes.paths();
         let router =
             routes.into_router(&ctx).method_not_allowed_fallback(nothing).fallback(nothing);
-        Self { router: router.with_state(ctx), paths, env, engine }
+        Self { router: router.with_state(ctx), paths, env, engine, lifecycle }
     }
 
     /// Handles a request and records its metrics.
@@ -86,18 +91,19 @@ impl ApiHttpService {
     async fn route(&self, mut request: Request<Body>) -> Response {
         // A program that is fixed to its engine's version must keep working when this API takes the engine's place.
         let wanted = split_prefix(request.uri().path()).map(|(version, _)| version);
-        let newer = if wanted > Some(MAX_VERSION) { self.engine.newest().await } else { None };
-        let response =
-            match unprefixed(request.uri(), newer.unwrap_or(MAX_VERSION).max(MAX_VERSION)) {
-                Err(error) => error.into_response(),
-                Ok((version, uri)) => {
-                    *request.uri_mut() = uri;
-                    request.extensions_mut().insert(RequestedVersion(version));
-                    let Ok(response) = self.router.clone().oneshot(request).await;
-                    response
-                }
-            };
-        with_headers(response)
+        if wanted > Some(CLUSTER_VERSION) {
+            self.engine.newest().await;
+        }
+        let response = match unprefixed(request.uri(), self.engine.announced_version()) {
+            Err(error) => error.into_response(),
+            Ok((version, uri)) => {
+                *request.uri_mut() = uri;
+                request.extensions_mut().insert(RequestedVersion(version));
+                let Ok(response) = self.router.clone().oneshot(request).await;
+                response
+            }
+        };
+        with_headers(response, self.engine.announced_version())
     }
 }
 
@@ -185,6 +191,9 @@ async fn pass_through(
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,
     mut request: Request<Body>,
 ) -> Result<Response, Error> {
+    if is_swarm_mode_path(request.uri().path()) {
+        return Err(Error::no_route());
+    }
     let caller = caller_of(request.extensions());
     task_containers::refuse_inspect_by_task_id(&ctx, &request)?;
     if let Some(step) =
@@ -196,6 +205,11 @@ async fn pass_through(
         return Box::pin(cluster_volumes::docker::serve(ctx, request, version)).await;
     }
     if !shows_containers(&request) {
+        let is_at_node_socket =
+            matches!(request.extensions().get(), Some(access::RequestSource::NodeSocket { .. }));
+        if is_at_node_socket && request.headers().contains_key(ENGINE_REDIRECT) {
+            request.extensions_mut().insert(EngineRedirect);
+        }
         return forward(&ctx, request, version).await;
     }
     let translation = EngineTranslation::of(&ctx);
@@ -217,7 +231,20 @@ async fn forward(
         Ok(response) => response,
         Err(request) => ctx.engine.forward(request, version).await,
     }?;
+    if response.headers().contains_key(ENGINE_REDIRECT) {
+        return Ok(response);
+    }
     ctx.execs.after(exec, response).await
+}
+
+/// Whether the engine would take a path for one of its own swarm mode. It accepts more spellings than the route table: escaped
+/// letters, and any version of digits and dots.
+fn is_swarm_mode_path(path: &str) -> bool {
+    let is_version =
+        |it: &str| it.trim_start_matches('v').bytes().all(|it| it == b'.' || it.is_ascii_digit());
+    let path = swarm_domain::text::url::unescape(path);
+    let resource = path.split('/').find(|it| !is_version(it));
+    matches!(resource, Some("swarm" | "nodes" | "services" | "tasks" | "secrets" | "configs"))
 }
 
 /// Removes the version prefix from a path and checks the version.
@@ -226,10 +253,8 @@ fn unprefixed(uri: &Uri, newest: ApiVersion) -> Result<(Option<ApiVersion>, Uri)
     let Some((version, rest)) = split_prefix(whole) else {
         return Ok((None, whole.parse().map_err(|_| Error::no_route())?));
     };
-    if version > newest {
-        return Err(Error::bad_request(format!(
-            "client version {version} is too new. Maximum supported API version is {newest}"
-        )));
+    if version > newest.max(CLUSTER_VERSION) {
+        return Err(Error::bad_request(version.too_new_for(newest)));
     }
     if version < VERSION_MIN {
         return Err(Error::bad_request(format!(
@@ -240,9 +265,9 @@ fn unprefixed(uri: &Uri, newest: ApiVersion) -> Result<(Option<ApiVersion>, Uri)
 }
 
 /// Adds the headers that describe the server to a response.
-fn with_headers(mut response: Response) -> Response {
+fn with_headers(mut response: Response, version: ApiVersion) -> Response {
     let headers = response.headers_mut();
-    if let Ok(announced) = HeaderValue::from_str(&MAX_VERSION.to_string()) {
+    if let Ok(announced) = HeaderValue::from_str(&version.to_string()) {
         headers.insert("api-version", announced);
     }
     headers.insert("docker-experimental", HeaderValue::from_static("false"));
@@ -257,8 +282,9 @@ mod tests {
     use super::*;
 
     fn split(path: &str) -> Result<(Option<String>, String), String> {
-        let (version, uri) = unprefixed(&path.parse().unwrap(), MAX_VERSION)
-            .map_err(|error| error.message.clone())?;
+        let (version, uri) =
+            unprefixed(&path.parse().unwrap(), crate::protocol::version::BASE_VERSION)
+                .map_err(|error| error.message.clone())?;
         Ok((version.map(|version| version.to_string()), uri.to_string()))
     }
 

@@ -87,7 +87,7 @@ async fn send_event(stream: &mut UnixStream, path: &str) {
     }
 }
 
-async fn with_engine() -> (TestApi, Arc<Mutex<Vec<String>>>) {
+pub(super) async fn with_engine() -> (TestApi, Arc<Mutex<Vec<String>>>) {
     with_engine_of(("1.44", "1.50")).await
 }
 
@@ -105,7 +105,7 @@ async fn other_paths_are_forwarded_in_a_version_that_the_engine_supports() {
     let (api, seen) = with_engine().await;
     let response = api.get("/v1.41/containers/json?all=1").await;
     assert_eq!(response.json(), json!({ "path": "/v1.44/containers/json" }));
-    assert_eq!(response.headers.get("api-version").unwrap(), "1.44");
+    assert_eq!(response.headers.get("api-version").unwrap(), "1.50");
     assert_eq!(api.get("/images/json").await.json(), json!({ "path": "/images/json" }));
     let asked = seen.lock().unwrap().clone();
     assert_eq!(asked[1], "GET /v1.44/containers/json?all=1 HTTP/1.1", "{asked:?}");
@@ -114,7 +114,7 @@ async fn other_paths_are_forwarded_in_a_version_that_the_engine_supports() {
 }
 
 #[tokio::test]
-async fn one_version_is_announced_and_every_engine_gets_its_own() {
+async fn the_newer_version_is_announced_and_every_engine_gets_its_own() {
     for (range, builder, asked) in [
         (("1.12", "1.41"), "1", "1.41"),
         (("1.24", "1.43"), "2", "1.43"),
@@ -122,12 +122,13 @@ async fn one_version_is_announced_and_every_engine_gets_its_own() {
     ] {
         let (api, seen) = with_engine_of(range).await;
         let ping = api.get("/_ping").await;
-        assert_eq!(ping.headers.get("api-version").unwrap(), "1.44", "{range:?}");
+        let announced = range.1.max("1.44");
+        assert_eq!(ping.headers.get("api-version").unwrap(), announced, "{range:?}");
         assert_eq!(ping.headers.get("builder-version").unwrap(), builder, "{range:?}");
         let version = api.get("/version").await.json();
         assert_eq!(
             (&version["ApiVersion"], &version["MinAPIVersion"]),
-            (&json!("1.44"), &json!("1.24"))
+            (&json!(announced), &json!("1.24"))
         );
         let path = format!("/v{asked}/containers/json");
         assert_eq!(api.get("/v1.44/containers/json").await.json(), json!({ "path": path }));
@@ -146,6 +147,59 @@ async fn one_version_is_announced_and_every_engine_gets_its_own() {
             assert_eq!(spared.json()["SpaceReclaimed"], 5);
         }
     }
+}
+
+#[tokio::test]
+async fn settings_of_newer_versions_are_not_dropped() {
+    let (api, _) = with_engine_of(("1.12", "1.41")).await;
+    assert_eq!(api.get("/v1.51/services").await.status, StatusCode::OK);
+    let refused = api.post("/v1.51/containers/create", &json!({"Image": "a"})).await;
+    assert!(refused.message().ends_with("Maximum supported API version is 1.44"), "{refused:?}");
+    let network =
+        |has_ipv4: bool| json!({"Name": "n", "Driver": "overlay", "EnableIPv4": has_ipv4});
+    assert!(
+        api.post("/v1.48/networks/create", &network(false)).await.message().contains("EnableIPv4")
+    );
+    assert_eq!(
+        api.post("/v1.48/networks/create", &network(true)).await.status,
+        StatusCode::CREATED
+    );
+}
+
+#[tokio::test]
+async fn no_spelling_of_a_path_reaches_the_swarm_mode_of_the_engine() {
+    let (api, seen) = with_engine().await;
+    for prefix in ["", "/v1.44", "/v1.44.0", "/v1.44/v1.44", "/v1.44/", "/%761.44"] {
+        for path in [
+            "swarm/%69nit",
+            "%73warm/join",
+            "swarm%2Fleave",
+            "swarm/unlock/",
+            "services/create",
+            "nodes/a/update",
+        ] {
+            let response = api.post(&format!("{prefix}/{path}"), &json!({})).await;
+            assert!(!response.status.is_success(), "{prefix}/{path}");
+        }
+    }
+    let seen = seen.lock().unwrap().clone();
+    assert!(!seen.iter().any(|it| it.starts_with("POST")), "{seen:?}");
+}
+
+#[tokio::test]
+async fn a_stopping_daemon_finishes_a_change_and_refuses_the_next() {
+    let api = TestApi::manager().await;
+    let engine = UnixListener::bind(api.folder.path().join("engine.sock")).unwrap();
+    let stop = async {
+        let (mut stream, _) = engine.accept().await.unwrap();
+        stream.read_u8().await.unwrap();
+        let mut drain = Box::pin(api.handle.as_ref().unwrap().drain(Duration::from_secs(600)));
+        assert!(Env::system().clock.timeout(Duration::from_millis(300), &mut drain).await.is_err());
+        assert!(api.delete("/images/b").await.message().contains("has changed nothing"));
+        stream.write_all(b"HTTP/1.1 204 No Content\r\n\r\n").await.unwrap();
+        drain.await;
+    };
+    assert_eq!(tokio::join!(api.delete("/images/a"), stop).0.status, StatusCode::NO_CONTENT);
 }
 
 #[tokio::test]
@@ -204,8 +258,8 @@ async fn merged_responses_include_engine_and_cluster() {
     let info = api.get("/info").await.json();
     assert_eq!((&info["NCPU"], &info["Swarm"]["LocalNodeState"]), (&json!(2), &json!("active")));
     let version = api.get("/version").await.json();
-    assert_eq!((&version["Version"], &version["ApiVersion"]), (&json!("28"), &json!("1.44")));
-    assert_eq!(version["Components"][0]["Details"]["ApiVersion"], "1.44");
+    assert_eq!((&version["Version"], &version["ApiVersion"]), (&json!("28"), &json!("1.50")));
+    assert_eq!(version["Components"][0]["Details"]["ApiVersion"], "1.50");
     let networks = api.get("/networks").await.json();
     let names: Vec<_> = networks.as_array().unwrap().iter().map(|it| &it["Name"]).collect();
     assert_eq!(names, ["bridge", "default"], "the engine's own swarm is none of ours");

@@ -1,4 +1,4 @@
-//! `swarm relay SOCKET`: the process that holds a socket which is mounted into containers. It forwards each connection to the
+//! `swarm relay SOCKET`: the process that holds a socket which is mounted into containers. It forwards each request to the
 //! daemon that is running at that time, so the socket survives restarts of the daemon.
 
 use std::ffi::OsString;
@@ -9,13 +9,16 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use nix::fcntl::{Flock, FlockArg};
-use swarm_env::{AsyncTaskScope, Clock, Env, files, helper_process};
-use tokio::net::{UnixListener, UnixStream};
+use swarm_api::{DaemonConnector, RelayProxy};
+use swarm_env::{AsyncTaskScope, Env, files, helper_process};
+use tokio::net::UnixListener;
 
-/// The delay after a failure to accept a connection, or to reach the daemon.
+use super::relay_caller::RelayCaller;
+
+/// The delay after a failure to accept a connection.
 const RETRY_DELAY: Duration = Duration::from_millis(100);
-/// How long a connection waits for a daemon that is restarting.
-const DAEMON_TIMEOUT: Duration = Duration::from_secs(30);
+/// The interval between checks whether the socket's file still exists.
+const REMOVAL_CHECK_INTERVAL: Duration = Duration::from_secs(30);
 
 /// Returns the path of the daemon's own socket, to which the relay process of a socket forwards connections.
 pub(super) fn daemon_socket_path(socket: &Path) -> PathBuf {
@@ -48,7 +51,8 @@ pub fn relay(path: &OsString) -> ExitCode {
 
 async fn run(path: &Path) -> io::Result<()> {
     // A busy host may take so long to start this process that the daemon starts another one.
-    let lock = std::fs::File::create(path.with_extension("lock"))?;
+    // Release 0.7 locks another file, so that this process takes the socket over from it.
+    let lock = std::fs::File::create(path.with_extension("lock2"))?;
     let Ok(_lock) = Flock::lock(lock, FlockArg::LockExclusiveNonblock) else { return Ok(()) };
     let (to, new) = (daemon_socket_path(path), path.with_extension("new"));
     files::remove(&new)?;
@@ -60,10 +64,21 @@ async fn run(path: &Path) -> io::Result<()> {
     let (scope, clock) = (AsyncTaskScope::root("relay"), Env::system().clock);
     // Once the socket file is removed, this process is unreachable.
     while path.exists() {
-        match clock.timeout(DAEMON_TIMEOUT, listener.accept()).await {
+        match clock.timeout(REMOVAL_CHECK_INTERVAL, listener.accept()).await {
             Ok(Ok((stream, _))) => {
-                let (to, clock) = (to.clone(), clock.clone());
-                scope.spawn("connection", async move { forward(stream, &to, &*clock).await });
+                let Ok(caller) = RelayCaller::of(&stream) else { continue };
+                let to = to.clone();
+                let connect: DaemonConnector = Box::new(move || {
+                    let (caller, to) = (caller.clone(), to.clone());
+                    Box::pin(async move { caller.connect(&to).await })
+                });
+                let proxy = RelayProxy {
+                    socket: path.to_owned(),
+                    connect,
+                    clock: clock.clone(),
+                    scope: scope.clone(),
+                };
+                scope.spawn("connection", proxy.serve(stream));
             }
             // Containers keep this socket's inode, so the listener must outlast errors such as too many open files.
             Ok(Err(_)) => clock.sleep(RETRY_DELAY).await,
@@ -71,15 +86,4 @@ async fn run(path: &Path) -> io::Result<()> {
         }
     }
     Ok(())
-}
-
-async fn forward(mut stream: UnixStream, to: &Path, clock: &dyn Clock) {
-    let until = clock.instant().after(DAEMON_TIMEOUT);
-    while clock.instant() < until {
-        if let Ok(mut daemon) = UnixStream::connect(to).await {
-            tokio::io::copy_bidirectional(&mut stream, &mut daemon).await.ok();
-            return;
-        }
-        clock.sleep(RETRY_DELAY).await;
-    }
 }

@@ -1,7 +1,7 @@
 //! Translates requests whose meaning differs between the client's and the engine's API version. All other requests only
 //! get a different version in their path.
 //!
-//! Clients use the version that this API announces, whatever the engine's version, since some reject every older one.
+//! This API announces at least 1.44, whatever the engine's version, since some clients reject every older one.
 //! Features that an older engine lacks are rejected with the Docker CLI's error message.
 
 use std::collections::BTreeMap;
@@ -61,7 +61,7 @@ impl VersionTranslation {
 /// meaning is preserved.
 pub(super) async fn forward(
     engine: &LocalEngineClient,
-    request: Request<Body>,
+    mut request: Request<Body>,
     translation: VersionTranslation,
 ) -> Result<Response, Error> {
     let (method, path) = (request.method().clone(), request.uri().path().to_owned());
@@ -92,6 +92,7 @@ pub(super) async fn forward(
         }
         (&Method::POST, ["volumes", "prune"]) => prune(engine, request, translation).await,
         (&Method::GET, ["images", .., "json"] | ["system", "df"]) if translation.gains(V44) => {
+            request.extensions_mut().remove::<super::EngineRedirect>();
             let response = engine.forward_verbatim(request, Some(translation.to)).await?;
             let (mut parts, body) = response.into_parts();
             parts.headers.remove(header::CONTENT_LENGTH);
