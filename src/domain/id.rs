@@ -1,7 +1,7 @@
 //! Typed identifiers: 25 base-36 characters as text, like Docker's.
 //!
-//! A new ID has 128 bits, and is stored as 16 bytes. Docker Swarm uses all 25 characters, which need 130 bits. The kinds of object
-//! that a migration imports can therefore have a *wide* ID, which is stored as 17 bytes.
+//! A new ID has 128 bits, and is stored as 16 bytes. Docker Swarm uses all 25 characters, which need 130 bits. The kinds of
+//! object that a migration imports can therefore have a *wide* ID, which is stored as 17 bytes.
 
 use std::fmt;
 use std::str::FromStr;

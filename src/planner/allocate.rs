@@ -71,7 +71,7 @@ pub(super) fn waiting(pass: &PlanningPass<'_>, plans: &[ServicePlan]) -> Waiting
 fn allocate_default_gateways(pass: &mut PlanningPass<'_>) {
     let Some(network) = pass.default_network() else { return };
     // The keys name the nodes, so that the gateway objects need not be read.
-    let [first, last] = [0, u8::MAX].map(|byte| (network, NodeId::from_bytes([byte; 16])));
+    let [first, last] = [(network, NodeId::MIN), (network, NodeId::MAX)];
     let mut parts = pass.view.network_nodes.range(first..=last).peekable();
     let (mut lacking, mut gone) = (Vec::new(), Vec::new());
     for node in pass.nodes.ids() {
@@ -112,7 +112,7 @@ fn has_room(
     if left > waiting {
         return true;
     }
-    let [first, last] = [0, u8::MAX].map(|byte| (id, NodeId::from_bytes([byte; 16])));
+    let [first, last] = [(id, NodeId::MIN), (id, NodeId::MAX)];
     let found = pass.new_gateways.range(first..=last).count();
     let parts = pass.view.nodes_in(id).count() + found;
     let lacking = u64::try_from(pass.nodes.len().saturating_sub(parts)).unwrap_or(u64::MAX);

@@ -130,7 +130,7 @@ impl PublishedPorts {
     }
 
     fn has(&self, protocol: Protocol, number: u16) -> bool {
-        let ends = [0, 0xff].map(|byte| ServiceId::from_bytes([byte; 16]));
+        let ends = [ServiceId::MIN, ServiceId::MAX];
         let [first, last] = ends.map(|id| (protocol, number, id));
         self.0.range(first..=last).next().is_some()
     }

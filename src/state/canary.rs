@@ -148,8 +148,10 @@ impl State {
 
     /// The canaries of the service with this name, including those that are being removed.
     pub fn canaries_of(&self, primary: &str) -> Vec<&Arc<Service>> {
-        let key = |id, number| (primary.to_owned(), ServiceId::from_bytes([id; 16]), number);
-        let versions = self.canary_versions.range(key(0, 0)..=key(0xff, VersionNumber::MAX));
+        let key = |id, number| (primary.to_owned(), id, number);
+        let versions = self
+            .canary_versions
+            .range(key(ServiceId::MIN, 0)..=key(ServiceId::MAX, VersionNumber::MAX));
         let accepted = versions.filter(|(_, version)| self.primary_of(&version.spec).is_some());
         accepted.filter_map(|(_, version)| self.service_at(version)).collect()
     }

@@ -28,7 +28,7 @@ pub(crate) fn step(world: &mut World, words: &[&str]) -> Vec<String> {
 pub(crate) fn create(world: &mut World, name: &str, options: &[&str]) -> Result<(), Rejection> {
     let subnet = options.iter().find_map(|it| it.strip_prefix("subnet="));
     let subnet = subnet.map_or_else(|| world.state.free_subnet(), |it| it.parse().ok()).unwrap();
-    let id = NetworkId::from_bytes(world.fresh());
+    let id = world.fresh::<NetworkId>();
     let mut network = Network::new(id, name, world.state.free_vni(), subnet);
     network.internal = options.contains(&"internal");
     let object = Object::Network(Arc::new(network));
@@ -63,7 +63,7 @@ pub(crate) fn toggle_rule(world: &mut World, name: &str) -> Result<(), Rejection
 
 /// Attaches a standalone container on a node.
 fn attach(world: &mut World, host: &str, name: &str) -> Result<(), Rejection> {
-    let (node, id) = (world.node(host).id, ServiceId::from_bytes(world.fresh()));
+    let (node, id) = (world.node(host).id, world.fresh::<ServiceId>());
     let joins = NetworkAttachmentSpec { target: name.to_owned(), ..Default::default() };
     let spec = ServiceSpec::attachment(id, node, "container", joins);
     world.try_create_service(ServiceSpec { name: format!("tool-on-{host}"), ..spec })

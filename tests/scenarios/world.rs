@@ -144,9 +144,11 @@ impl World {
         View::new(self.state.clone())
     }
 
-    pub(crate) fn fresh(&mut self) -> [u8; 16] {
+    /// Returns a new ID. It is wide, as after a migration, so that a range of keys that ends at 128 bits misses it.
+    pub(crate) fn fresh<T: std::str::FromStr<Err = swarm_domain::id::InvalidId>>(&mut self) -> T {
         self.objects += 1;
-        u128::from(self.objects).to_be_bytes()
+        let number = NodeId::from_bytes(u128::from(self.objects).to_be_bytes());
+        number.to_string().replacen('0', "z", 1).parse().unwrap()
     }
 
     /// Applies changes as the next entry of the log.
@@ -170,11 +172,11 @@ impl World {
 
     /// Adds a node; `last` is the last byte of its address, by default a number of its own.
     pub(crate) fn add_node(&mut self, description: Description, spec: NodeSpec, last: Option<u8>) {
-        let bytes = self.fresh();
+        let id = self.fresh();
         let last = last.unwrap_or_else(|| u8::try_from(self.objects % 250).unwrap());
         let addr = IpAddr::V4(Ipv4Addr::new(192, 0, 2, last));
         let node = Node {
-            id: NodeId::from_bytes(bytes),
+            id,
             meta: Meta::default(),
             certified: spec.role,
             // The CA records the same value.
@@ -281,7 +283,7 @@ impl World {
 
     pub(crate) fn try_create_service(&mut self, mut spec: ServiceSpec) -> Result<(), Rejection> {
         self.name_networks(&mut spec);
-        let id = ServiceId::from_bytes(self.fresh());
+        let id = self.fresh::<ServiceId>();
         let (service, version) = Service::create(id, spec, self.state.format());
         let changes = vec![
             put(Object::SpecVersion(Arc::new(version)), Precondition::Absent),
@@ -557,6 +559,17 @@ impl World {
     pub(crate) fn agents(&mut self) -> bool {
         let tasks: Vec<Arc<Task>> = self.state.tasks.values().cloned().collect();
         let mut reported = false;
+        let nodes: Vec<_> = self
+            .state
+            .nodes
+            .values()
+            .map(|it| it.id)
+            .filter(|it| !self.silent.contains_key(it))
+            .collect();
+        for node in nodes {
+            let exempt = super::exemptions::assigned(self, node);
+            reported |= super::exemptions::report(self, node, exempt);
+        }
         for task in tasks {
             let Some(node) = task.node.filter(|_| !task.status.state.is_terminal()) else {
                 continue;

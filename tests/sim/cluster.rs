@@ -239,9 +239,8 @@ impl World {
     fn next_node(&mut self) -> NodeId {
         self.nodes += 1;
         let [high, low] = self.nodes.to_be_bytes();
-        let mut id = [0xd0; 16];
-        id[14..].copy_from_slice(&[high, low]);
-        NodeId::from_bytes(id)
+        // The IDs are wide, as after a migration.
+        NodeId::from_slice(&[[1].as_slice(), &[0xd0; 14], &[high, low]].concat()).unwrap()
     }
 
     /// Lets time pass until a condition is true; after `limit` the run fails with `problem`.

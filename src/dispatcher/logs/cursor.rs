@@ -147,7 +147,6 @@ impl LogCursor {
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
 
     use super::*;
 

@@ -1,6 +1,5 @@
 //! Handles an agent's heartbeats, and acknowledges them.
 
-use bytes::Bytes;
 use swarm_wire::node::{Echo, Heard, Heartbeat, Welcome};
 use tonic::Status;
 

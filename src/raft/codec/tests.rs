@@ -164,3 +164,16 @@ fn append_request_round_trips() {
     assert_eq!(decoded.entries, request.entries);
     assert_eq!(decoded.leader_commit, None);
 }
+
+#[test]
+fn member_with_a_wide_id_round_trips_in_a_format_that_earlier_releases_refuse() {
+    let member = RaftNode { node: NodeId::MAX, addr: "[fd00::1]:2377".parse().unwrap() };
+    let members =
+        Membership::new(vec![BTreeSet::from([1])], BTreeMap::from([(1, member)])).unwrap();
+    let bytes =
+        encode_entry(&Entry::new(id(1, 1, 1), EntryPayload::Membership(members.clone()))).unwrap();
+    assert_eq!(bytes[0], 8);
+    assert!(
+        matches!(decode_entry(&bytes).unwrap().payload, EntryPayload::Membership(it) if it == members)
+    );
+}
