@@ -6,6 +6,7 @@ mod browser;
 mod canaries;
 mod cli;
 mod cluster_images;
+mod cluster_settings;
 mod confinement;
 mod dashboard_route;
 mod engine;
@@ -14,12 +15,14 @@ mod evictions;
 mod git_sources;
 mod golden;
 mod images;
+mod imported_ids;
 mod instances;
 mod labels;
 mod log_selection;
 mod log_stream;
 mod logins;
 mod monitoring;
+mod mounted_socket;
 mod network_rules;
 mod networks;
 mod node_updates;
@@ -315,6 +318,10 @@ impl NodeControl for MockControl {
         })
     }
 
+    fn node_join_token(&self, _: &Cluster, node: &Node) -> Result<String, NodeControlError> {
+        Ok(format!("SWMTKN-1-digest-secret-{}", node.id))
+    }
+
     fn join_tokens(&self, cluster: &Cluster) -> Result<JoinTokens, NodeControlError> {
         let token = |role, generation| format!("SWMTKN-1-digest-{role}{generation}");
         Ok(JoinTokens {
@@ -514,6 +521,7 @@ pub(super) fn running(service: &Service, number: u8) -> Task {
         eviction: None,
         devices: Vec::new(),
         cluster_volumes: Vec::new(),
+        is_fencing_exempt: false,
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),
@@ -600,7 +608,14 @@ impl TestApi {
     }
 
     async fn send(&self, request: Request<Body>) -> http::Response<hyper::body::Incoming> {
-        let stream = UnixStream::connect(self.socket()).await.unwrap();
+        self.send_over(UnixStream::connect(self.socket()).await.unwrap(), request).await
+    }
+
+    async fn send_over(
+        &self,
+        stream: UnixStream,
+        request: Request<Body>,
+    ) -> http::Response<hyper::body::Incoming> {
         let (mut sender, connection) =
             hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.unwrap();
         self.scope.spawn("client", async move {

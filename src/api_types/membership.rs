@@ -1,7 +1,8 @@
-//! The bodies of Docker's `POST /swarm/init` and `POST /swarm/join`, which have members of our own.
+//! The bodies of Docker's `POST /swarm/init` and `POST /swarm/join`, which have members of our own, and of a node's import.
 
 use serde::{Deserialize, Serialize};
 use swarm_domain::cluster::ClusterSpec;
+use swarm_domain::{ClusterId, NodeId};
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
@@ -19,6 +20,12 @@ pub struct SwarmInitBody {
     pub subnet_size: u8,
     /// The lowest VXLAN identifier that networks get; 0 for the default. Not part of Docker's API.
     pub first_vni: u32,
+    /// The ID that the cluster gets instead of a new one. Not part of Docker's API.
+    #[serde(rename = "ClusterID", skip_serializing_if = "Option::is_none")]
+    pub cluster_id: Option<ClusterId>,
+    /// The ID that the first manager gets instead of a new one. Not part of Docker's API.
+    #[serde(rename = "NodeID", skip_serializing_if = "Option::is_none")]
+    pub node_id: Option<NodeId>,
 }
 
 #[derive(Debug, Default, Serialize, Deserialize)]
@@ -33,4 +40,12 @@ pub struct SwarmJoinBody {
     pub availability: String,
     /// Not part of Docker's API.
     pub behind_nat: bool,
+}
+
+/// The response to `POST /x/v1/nodes/{id}/import`.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct NodeImportResponse {
+    /// The token with which a host joins as the node.
+    pub join_token: String,
 }

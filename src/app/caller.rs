@@ -121,6 +121,13 @@ impl Caller {
         }
     }
 
+    pub(super) fn account(&self) -> Option<&Account> {
+        match self {
+            Self::Anonymous | Self::Root => None,
+            Self::Account(account) => Some(account),
+        }
+    }
+
     /// Returns the name of the caller's account; "" for root.
     pub fn name(&self) -> &str {
         match self {
@@ -139,6 +146,8 @@ pub struct ChangeOrigin {
     pub actor: Option<AuditActor>,
     /// The client's idempotency key, which makes it safe to retry the request.
     pub key: Option<String>,
+    /// The ID that the client asks for the object that it creates (`imported_ids`).
+    pub import_id: Option<String>,
 }
 
 impl ChangeOrigin {

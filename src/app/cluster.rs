@@ -28,6 +28,7 @@ pub async fn init(app: &App, mut request: InitRequest) -> Result<NodeId, Error> 
     request.spec.storage_classes.clear();
     request.spec.fencing_csi_plugins = None;
     check_data_path(request.data_path_port)?;
+    super::imported_ids::check_init(&request)?;
     let availability = request.availability;
     let overrides = request.force_new_cluster.then(|| (request.spec.clone(), availability));
     request.spec.validate().map_err(invalid_argument)?;
@@ -104,6 +105,8 @@ fn merge_specs(existing: &ClusterSpec, given: &ClusterSpec) -> ClusterSpec {
     spec.ingress_constraints = given.ingress_constraints.clone().or(spec.ingress_constraints);
     spec.worker_reads = given.worker_reads.or(spec.worker_reads);
     spec.node_socket = given.node_socket.or(spec.node_socket);
+    spec.labels.extend(given.labels.clone());
+    spec.clean_above = given.clean_above.or(spec.clean_above);
     spec.raft.extend(given.raft.clone());
     spec.encryption_config.auto_lock_managers |= given.encryption_config.auto_lock_managers;
     // A policy with exceptions is not replaced by one without.
@@ -183,7 +186,8 @@ pub async fn update(
     }
     let read = app.read_to_change().await?;
     let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
-    preserve_omitted_settings(&mut spec, &cluster.spec);
+    keep_read_only_settings(&mut spec, &cluster.spec);
+    super::cluster_volumes::normalize_fencing_plugins(&mut spec);
     check_name(&spec)?;
     "default".clone_into(&mut spec.name);
     let (period, nodes) = (spec.dispatcher.heartbeat_period, read.view.nodes.len());
@@ -233,30 +237,13 @@ pub async fn update(
     Ok(app.control.apply_autolock().await?)
 }
 
-/// Preserves the cluster settings that Docker clients do not support. Such clients omit these settings when they send an
-/// updated cluster spec, which must not remove them.
-fn preserve_omitted_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
-    spec.policy = spec.policy.take().or_else(|| known.policy.clone());
-    spec.ca.renewal_grace = spec.ca.renewal_grace.or(known.ca.renewal_grace);
-    spec.alerts = spec.alerts.take().or_else(|| known.alerts.clone());
-    spec.stacks = spec.stacks.take().or_else(|| known.stacks.clone());
-    spec.acme = spec.acme.take().or_else(|| known.acme.clone());
-    spec.front = spec.front.take().or_else(|| known.front.clone());
-    spec.clean_above = spec.clean_above.or(known.clean_above);
-    spec.encrypt_networks = spec.encrypt_networks.or(known.encrypt_networks);
-    spec.guard_hosts = spec.guard_hosts.or(known.guard_hosts);
-    spec.guard_own_host = spec.guard_own_host.or(known.guard_own_host);
-    spec.ingress_constraints =
-        spec.ingress_constraints.take().or_else(|| known.ingress_constraints.clone());
-    spec.worker_reads = spec.worker_reads.or(known.worker_reads);
-    spec.node_socket = spec.node_socket.or(known.node_socket);
+/// Keeps the settings that have use cases of their own, or that the cluster records itself.
+fn keep_read_only_settings(spec: &mut ClusterSpec, known: &ClusterSpec) {
     spec.former_managers.clone_from(&known.former_managers);
     spec.last_restore.clone_from(&known.last_restore);
     spec.access.clone_from(&known.access);
     spec.admission_webhooks.clone_from(&known.admission_webhooks);
     spec.storage_classes.clone_from(&known.storage_classes);
-    spec.fencing_csi_plugins =
-        spec.fencing_csi_plugins.take().or_else(|| known.fencing_csi_plugins.clone());
     spec.dashboard_host.clone_from(&known.dashboard_host);
 }
 
@@ -268,7 +255,7 @@ fn check_ingress_nodes(view: &View, spec: &ClusterSpec) -> Result<(), Error> {
         return Ok(());
     }
     let text = "no node meets the ingress constraints, so that no published port or route would work: \
-         label the nodes first (`swarm node update --label-add`)";
+         label the nodes first (`swarm node update --label-add KEY=VALUE NODE`)";
     Err(Error::control(GrpcStatusCode::FailedPrecondition, text))
 }
 

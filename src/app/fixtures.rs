@@ -43,7 +43,7 @@ pub fn app_without_engine(
     node: NodeId,
     scope: &AsyncTaskScope,
 ) -> App {
-    let control = FixedManager { node, store: watch::Sender::new(Some(store.clone())) };
+    let control = FixedManager::new(node, store);
     App {
         env: env.clone(),
         store: control.store.subscribe(),
@@ -152,10 +152,17 @@ impl AdmissionWebhookClient for Offline {
 
 /// A manager whose membership never changes.
 #[derive(Debug)]
-struct FixedManager {
+pub struct FixedManager {
     node: NodeId,
     /// Controllers end when this sender is dropped.
     store: watch::Sender<Option<Store>>,
+}
+
+impl FixedManager {
+    #[must_use]
+    pub fn new(node: NodeId, store: &Store) -> Self {
+        Self { node, store: watch::Sender::new(Some(store.clone())) }
+    }
 }
 
 fn no_network() -> NodeControlError {
@@ -177,7 +184,9 @@ impl NodeControl for FixedManager {
     }
 
     fn diagnostics(&self) -> NodeDiagnostics {
-        NodeDiagnostics::default()
+        let mut diagnostics = NodeDiagnostics::default();
+        diagnostics.local.phase = self.state().part();
+        diagnostics
     }
 
     fn init(&self, _: InitRequest) -> BoxFuture<'_, Result<NodeId, NodeControlError>> {
@@ -271,7 +280,15 @@ impl NodeControl for FixedManager {
         offline()
     }
 
-    fn join_tokens(&self, _: &Cluster) -> Result<JoinTokens, NodeControlError> {
+    fn node_join_token(
+        &self,
+        _: &Cluster,
+        _: &swarm_domain::Node,
+    ) -> Result<String, NodeControlError> {
         Err(no_network())
+    }
+
+    fn join_tokens(&self, _: &Cluster) -> Result<JoinTokens, NodeControlError> {
+        Ok(JoinTokens { worker: "worker".to_owned(), manager: "manager".to_owned() })
     }
 }

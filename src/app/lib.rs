@@ -30,6 +30,7 @@ mod freshness;
 pub mod git_sources;
 mod image_volumes;
 pub mod images;
+pub mod imported_ids;
 pub mod instances;
 pub mod local_images;
 pub mod logins;
@@ -49,6 +50,7 @@ pub mod service_actions;
 mod service_import;
 pub mod services;
 pub mod slots;
+pub mod socket_mounts;
 mod spec_resolution;
 pub mod stack_history;
 mod time_zones;
@@ -266,6 +268,7 @@ impl App {
         view.record_authorship(by.caller.author(), &mut changes).map_err(Error::conflict)?;
         view.record_restricted_images(by.caller.image_access(), &mut changes);
         view.record_route_claims(&mut changes, |spec| by.caller.route_author(spec));
+        view.record_denied_rollbacks(by.caller.account(), &mut changes);
         view.record_unmounted_data(&mut changes);
         time_zones::check_time_zones(&view, &changes, &self.env.time_zones.database())?;
         view.check_one_off_conflicts(&changes)

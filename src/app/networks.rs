@@ -5,12 +5,12 @@ use std::time::Duration;
 
 use swarm_domain::{Network, NetworkId, Service};
 use swarm_env::ExponentialBackoff;
-use swarm_state::{Change, IpAddressOwner, Object, Precondition, State};
+use swarm_state::{Change, IpAddressOwner, Object, ObjectKey, Precondition, State};
 
 use super::error::{Error, ErrorKind, GrpcStatusCode};
 use super::network_request::{CreateNetworkRequest, VNI};
 use super::services::{self, REMOVAL_TIMEOUT};
-use super::{App, ChangeOrigin, RequestStateSnapshot, formats};
+use super::{App, ChangeOrigin, RequestStateSnapshot, formats, imported_ids};
 
 /// The delay before a network is allocated again. Concurrent requests find the same free subnet, and only one of them gets it.
 const ALLOCATION_BACK_OFF: ExponentialBackoff =
@@ -27,6 +27,7 @@ pub async fn create(
 ) -> Result<NetworkId, Error> {
     let store = app.store()?;
     let id = NetworkId::from_bytes(app.generate_id("network", by, &store));
+    let id = imported_ids::chosen_or(app, by, ObjectKey::Network, id).await?;
     let name = request.name.clone();
     let draft = request.draft(id)?;
     // The identifier may be in use on the hosts. A stored network does not tell whether it was chosen or allocated.

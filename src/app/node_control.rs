@@ -18,7 +18,7 @@ use swarm_domain::node::Availability;
 use swarm_domain::node::usage::{ProxyTraffic, Usage};
 use swarm_domain::secret::Sensitive;
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
-use swarm_domain::{Cluster, NodeId, Position, TaskState, Timestamp};
+use swarm_domain::{Cluster, ClusterId, Node, NodeId, Position, TaskState, Timestamp};
 use tokio::io::DuplexStream;
 
 /// This node's cluster membership state (Docker: `Info.Swarm.LocalNodeState`).
@@ -140,6 +140,10 @@ pub struct InitRequest {
     pub subnet_size: u8,
     /// The lowest VXLAN identifier that the cluster chooses; 0 for the default.
     pub first_vni: u32,
+    /// The ID that the cluster gets instead of a new one.
+    pub cluster_id: Option<ClusterId>,
+    /// The ID that this node gets instead of a new one.
+    pub node_id: Option<NodeId>,
 }
 
 /// The parameters of `POST /swarm/join`. Addresses are as in [`InitRequest`].
@@ -476,4 +480,7 @@ pub trait NodeControl: Send + Sync + Debug {
     /// Computes a cluster's worker and manager join tokens from the cluster's keys and from the counters that record each
     /// token's rotations.
     fn join_tokens(&self, cluster: &Cluster) -> Result<JoinTokens, NodeControlError>;
+
+    /// Returns the token with which a host joins as an imported node.
+    fn node_join_token(&self, cluster: &Cluster, node: &Node) -> Result<String, NodeControlError>;
 }

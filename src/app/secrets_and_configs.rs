@@ -12,7 +12,7 @@ use swarm_raft::Store;
 use swarm_state::{Change, Object, ObjectKey, Precondition, SecretOrConfigConsumer, State};
 
 use super::error::{Error, GrpcStatusCode};
-use super::{App, Caller, ChangeOrigin, formats, lookup};
+use super::{App, Caller, ChangeOrigin, formats, imported_ids, lookup};
 
 /// A request to create or update a secret or config. In an update, `data` may be absent.
 #[derive(Debug)]
@@ -79,6 +79,7 @@ pub async fn create_secret(
         checked.map_err(|error| Error::invalid(format!("label {CERTIFICATE}: {error}")))?;
     }
     let id = SecretId::from_bytes(app.generate_id("secret", by, &store));
+    let id = imported_ids::chosen_or(app, by, ObjectKey::Secret, id).await?;
     let secret = Secret { id, meta: Meta::default(), spec, data: Sensitive::new(&data) };
     let object = Object::Secret(Arc::new(secret));
     app.propose(&store, by, put(object, Precondition::Absent)).await?;
@@ -165,7 +166,7 @@ impl SecretOrConfigRemovalMode {
             Some(required) if required == Self::IfUnused || self == Self::Forced => return Ok(()),
             Some(_) => {
                 format!(
-                    "replace it there first, or remove it anyway with `swarm {kind} rm --force`"
+                    "replace it there first, or remove it anyway with `swarm {kind} rm --force {name}`"
                 )
             }
         };
@@ -201,6 +202,7 @@ pub async fn create_config(
     let store = app.store()?;
     let (spec, data) = request.checked(&store, SecretOrConfigSpec::validate_config_size)?;
     let id = ConfigId::from_bytes(app.generate_id("config", by, &store));
+    let id = imported_ids::chosen_or(app, by, ObjectKey::Config, id).await?;
     let config = Config { id, meta: Meta::default(), spec, data: data.into() };
     let object = Object::Config(Arc::new(config));
     app.propose(&store, by, put(object, Precondition::Absent)).await?;

@@ -12,15 +12,16 @@ use swarm_domain::{Revision, ServiceId, SpecVersion};
 use swarm_health::{LocalImageIndex, RouteConflictWarnings, mount_change_warnings};
 use swarm_raft::Store;
 use swarm_state::scheduling::fit::ServiceCapacity;
-use swarm_state::{Change, Object, Precondition, State};
+use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
 use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
 pub use super::service_import::ServiceImport;
 use super::service_import::import_service;
 use super::{
-    App, Caller, ChangeOrigin, RequestStateSnapshot, admit, canaries, image_volumes, instances,
-    lookup, names, network_rules, one_off, retry_write_conflicts, spec_resolution, volumes,
+    App, Caller, ChangeOrigin, RequestStateSnapshot, admit, canaries, image_volumes, imported_ids,
+    instances, lookup, names, network_rules, one_off, retry_write_conflicts, socket_mounts,
+    spec_resolution, volumes,
 };
 
 /// How long to wait for removed tasks to disappear, in addition to their stop grace period.
@@ -61,6 +62,7 @@ pub struct CreatedService {
 pub async fn draft(app: &App, by: &ChangeOrigin) -> Result<ServiceSpecInput, Error> {
     let read = app.read_to_change().await?;
     let id = ServiceId::from_bytes(app.generate_id("service", by, &read.store));
+    let id = imported_ids::chosen_or(app, by, ObjectKey::Service, id).await?;
     Ok(ServiceSpecInput { read, id, import: ServiceImport::default() })
 }
 
@@ -97,6 +99,7 @@ async fn admit_and_create(
     wait_for_name(app, store, &spec.name).await?;
     Box::pin(volumes::deleted::forget_before_use(app, &spec)).await;
     let mut warnings = spec.without_effect();
+    warnings.extend(socket_mounts::warning(view, &spec));
     warnings.extend(ServiceCapacity::capacity_warning(view, id, &spec));
     let (mut service, version) = Service::create(id, spec, view.format());
     let spec = Arc::clone(&version.spec);
@@ -329,6 +332,7 @@ async fn commit_update(
     let ServiceBeforeUpdate { read, service, current } = target;
     let spec = Arc::clone(&version.spec);
     warnings.extend(spec.without_effect());
+    warnings.extend(socket_mounts::warning(&read.view, &spec));
     if spec.replicas() != current.spec.replicas() {
         warnings.extend(ServiceCapacity::capacity_warning(&read.view, service.id, &spec));
     }
@@ -426,6 +430,7 @@ async fn rolled_back(
         network_rules::keep_admin_rules_in_rollback(&read.view, service, &current.spec, &mut spec);
     }
     admission.mutate_stored(app, &read.view, &mut spec, &current.spec).await?;
+    socket_mounts::apply_role(&read.view, &mut spec);
     let mount_scope = admit::admit(&read.view, &spec, Some(current))?;
     // Objects that only the previous spec used may have been removed meanwhile.
     spec_resolution::resolve(&read.view, &mut spec.clone())?;

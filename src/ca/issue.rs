@@ -7,10 +7,10 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use swarm_domain::cluster::MAX_MANAGERS;
 use swarm_domain::node::{Availability, Membership, Role};
-use swarm_domain::{Cluster, Node, NodeId, Timestamp};
+use swarm_domain::{Cluster, Format, Node, NodeId, Timestamp};
 use swarm_env::{Env, Failpoint};
 use swarm_identity::authority::{self, IssuedCertificate};
-use swarm_identity::{Certificate, IdentityError, NodeIdentity, token};
+use swarm_identity::{Certificate, IdentityError, NodeIdentity, TokenError, token};
 use swarm_raft::{ProposeError, STATE_OUTDATED, StateFreshness, Store};
 use swarm_state::{Change, Object, Precondition, Rejection, State, View};
 use swarm_transport::PeerIdentity;
@@ -70,14 +70,16 @@ impl CertificateIssuer {
             )));
         }
         let (view, cluster) = self.read_latest().await?;
-        let role = token::verify(&cluster, &request.token).map_err(|error| {
+        let (role, imported) = verify_token(&view, &cluster, &request.token).map_err(|error| {
             self.limiter.failed(ip, now);
             tracing::warn!(%ip, %error, "refused a join request");
             Status::permission_denied(error.to_string())
         })?;
         let (csr, availability) = parse_request(request)?;
-        let id = csr.node_id();
-        let is_known = check_known(&view, id, role)?;
+        view.check_ids_readable(Format::reported(request.format))
+            .map_err(Status::failed_precondition)?;
+        let id = imported.map_or_else(|| csr.node_id(), |node| node.id);
+        let is_known = imported.is_none() && check_known(&view, id, role)?;
         let identity = NodeIdentity { cluster: cluster.id, node: id, role };
         if !is_known {
             if self.store.freshness().get() == StateFreshness::Outdated {
@@ -86,10 +88,15 @@ impl CertificateIssuer {
             check_address(&view, ip)?;
             self.check_clock(&cluster, request, identity)?;
             let trust = cluster.trust.generation;
-            let mut node = Node { trust, ..Node::new(id, role) };
+            let (mut node, expect) = match imported {
+                Some(node) => {
+                    (Node { trust, ..node.clone() }, Precondition::At(node.meta.revision))
+                }
+                None => (Node { trust, ..Node::new(id, role) }, Precondition::Absent),
+            };
             node.spec.availability = availability;
             let object = Object::Node(Arc::new(node));
-            self.propose(Change::Put { object, expect: Precondition::Absent })
+            self.propose(Change::Put { object, expect })
                 .await
                 .map_err(|error| propose_error_status(&error))?;
             tracing::info!(node = %id, %ip, role = role.as_str(), "node joined");
@@ -253,6 +260,19 @@ pub(super) fn invalid(error: &IdentityError) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
+/// Returns the role that a join token grants, and the imported node if the token is for one.
+fn verify_token<'a>(
+    state: &'a State,
+    cluster: &Cluster,
+    text: &str,
+) -> Result<(Role, Option<&'a Node>), TokenError> {
+    let parts = token::parse(text)?;
+    let Some(id) = parts.node else { return Ok((token::verify(cluster, text)?, None)) };
+    let node: &Node = state.node(id).ok_or(TokenError::NodeUnavailable)?;
+    token::verify_for_node(cluster, &parts, node)?;
+    Ok((Role::Worker, Some(node)))
+}
+
 fn parse_request(
     request: &IssueRequest,
 ) -> Result<(authority::SigningRequest, Availability), Status> {
@@ -313,7 +333,7 @@ fn check_address(state: &State, ip: IpAddr) -> Result<(), Status> {
     Err(Status::failed_precondition(format!(
         "this host's address {addr} is in {subnet}, from which the swarm allocates task \
          addresses: give the host another address, or recreate the swarm with `swarm init \
-         --default-addr-pool` and a range without hosts"
+         --default-addr-pool CIDR` and a range without hosts"
     )))
 }
 

@@ -1,6 +1,7 @@
 //! Joining, renewing, promoting, demoting, leaving and removing over real TLS, with a store in
 //! memory.
 
+mod imported_nodes;
 mod late;
 
 use std::net::SocketAddr;

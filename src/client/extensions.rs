@@ -11,6 +11,7 @@ mod images;
 mod local_node;
 mod map;
 mod network_rules;
+mod nodes;
 mod routes;
 pub mod services;
 mod stack_history;

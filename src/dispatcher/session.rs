@@ -150,6 +150,9 @@ impl AgentSession {
         let slot = self.shared.handshakes.enter(node);
         let handshake = async {
             let hello = self.receive_hello(inbox).await?;
+            let readable =
+                frames.borrow().index.view().check_ids_readable(Format::reported(hello.format));
+            readable.map_err(Status::unavailable)?;
             self.refuse_clone(&hello).await?;
             if self.check_if_ahead(&hello) {
                 return Ok((hello, true));

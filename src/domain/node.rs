@@ -64,6 +64,12 @@ impl Node {
         !is_silent && self.status.reachability != Reachability::Unreachable
     }
 
+    /// Whether the node is a worker as which no host has connected yet.
+    #[must_use]
+    pub fn awaits_host(&self) -> bool {
+        self.description.is_none() && [self.spec.role, self.certified] == [Role::Worker; 2]
+    }
+
     /// The node's display name: the name in its spec, or else its host name, or else its ID.
     #[must_use]
     pub fn title(&self) -> String {

@@ -90,17 +90,18 @@ impl Credentials {
     }
 }
 
-/// Creates the CA of a new cluster and the credentials of its first manager.
+/// Creates the CA of a new cluster and the credentials of its first manager, which gets a new ID unless `node` is given.
 ///
 /// # Errors
 /// When there is no randomness for the keys.
 pub fn bootstrap_cluster(
     cluster: ClusterId,
+    node: Option<NodeId>,
     now: Timestamp,
     validity: Duration,
 ) -> Result<(CertificateAuthority, NodeIdentity, Credentials), IdentityError> {
     let authority = authority::create(cluster, now)?;
-    let (identity, credentials) = manager(cluster, None, |request, identity| {
+    let (identity, credentials) = manager(cluster, node, |request, identity| {
         let certificate_pem = authority::sign(&authority, request, identity, now, validity)?;
         Ok(IssuedCertificate { certificate_pem, root_pem: authority.root_pem.clone() })
     })?;

@@ -303,7 +303,7 @@ fn foreign_and_malformed_tokens_have_distinct_errors() {
 #[test]
 fn first_node_is_a_manager_of_its_own_cluster() {
     let id = ClusterId::from_bytes([3; 16]);
-    let (authority, identity, credentials) = bootstrap_cluster(id, NOW, 90 * DAY).unwrap();
+    let (authority, identity, credentials) = bootstrap_cluster(id, None, NOW, 90 * DAY).unwrap();
     assert_eq!((identity.cluster, identity.role), (id, Role::Manager));
     assert_eq!(credentials.certificate().unwrap().identity, identity);
     assert_eq!(credentials.root_pem, authority.root_pem);

@@ -3,9 +3,11 @@
 //! By the digest a joining node recognises the cluster before it sends the secret to anybody. The
 //! secret is an HMAC of role and generation under the cluster's token key, so tokens can be shown
 //! again, and a new generation replaces them (docs/contributing/decisions.md#node-ids).
+//!
+//! The token of an imported node ends with `-<node ID>`, and its secret is valid only for that node's record.
 
-use swarm_domain::Cluster;
 use swarm_domain::node::Role;
+use swarm_domain::{Cluster, Node, NodeId};
 use swarm_env::crypto;
 
 use super::authority;
@@ -22,6 +24,8 @@ pub struct JoinTokenParts {
     /// The SHA-256 digest of the root certificate.
     pub digest: [u8; 32],
     secret: [u8; 16],
+    /// The imported node as which the token's holder joins.
+    pub node: Option<NodeId>,
 }
 
 impl std::fmt::Debug for JoinTokenParts {
@@ -66,6 +70,11 @@ pub enum TokenError {
         "invalid join token: it was rotated or mistyped; ask a manager for the current one with `swarm join-token worker` or `swarm join-token manager`"
     )]
     Unknown,
+    /// The token is for an imported node, which it no longer admits.
+    #[error(
+        "invalid join token: it was rotated or mistyped, or its node has joined already or was removed; import the node again"
+    )]
+    NodeUnavailable,
     /// The cluster's root CA certificate cannot be parsed, so the join token cannot be checked.
     #[error("the swarm cannot check join tokens: {0}")]
     Authority(String),
@@ -76,8 +85,19 @@ pub enum TokenError {
 /// # Errors
 /// When the cluster's root certificate is damaged.
 pub fn make(cluster: &Cluster, role: Role) -> Result<String, TokenError> {
+    with_secret(cluster, secret(cluster, role))
+}
+
+/// Returns the token with which a host joins as an imported node.
+///
+/// # Errors
+/// When the cluster's root certificate is damaged.
+pub fn make_for_node(cluster: &Cluster, node: &Node) -> Result<String, TokenError> {
+    Ok(format!("{}-{}", with_secret(cluster, node_secret(cluster, node))?, node.id))
+}
+
+fn with_secret(cluster: &Cluster, secret: [u8; 16]) -> Result<String, TokenError> {
     let digest = digest_of(&cluster.authority.root_pem)?;
-    let secret = secret(cluster, role);
     Ok(format!("{PREFIX}{}-{}", encode(&digest, DIGEST_LEN), encode(&secret, SECRET_LEN)))
 }
 
@@ -91,9 +111,13 @@ pub fn parse(text: &str) -> Result<JoinTokenParts, TokenError> {
         .strip_prefix(PREFIX)
         .and_then(|rest| rest.split_once('-'))
         .ok_or(TokenError::Malformed)?;
+    let (secret, node) = match secret.split_once('-') {
+        Some((secret, node)) => (secret, Some(node.parse().map_err(|_| TokenError::Malformed)?)),
+        None => (secret, None),
+    };
     let digest = decode::<32>(digest, DIGEST_LEN).ok_or(TokenError::Malformed)?;
     let secret = decode::<16>(secret, SECRET_LEN).ok_or(TokenError::Malformed)?;
-    Ok(JoinTokenParts { digest, secret })
+    Ok(JoinTokenParts { digest, secret, node })
 }
 
 /// Verifies a join token, and returns the role (manager or worker) that it grants.
@@ -110,6 +134,20 @@ pub fn verify(cluster: &Cluster, text: &str) -> Result<Role, TokenError> {
         (false, true) => Ok(Role::Worker),
         (false, false) => Err(TokenError::Unknown),
     }
+}
+
+/// Verifies the token of an imported node.
+///
+/// # Errors
+/// When the token was not made for this record of the node, or a host has connected as the node.
+pub fn verify_for_node(
+    cluster: &Cluster,
+    token: &JoinTokenParts,
+    node: &Node,
+) -> Result<(), TokenError> {
+    check_digest(token, &cluster.authority.root_pem)?;
+    let is_valid = crypto::constant_time_eq(&node_secret(cluster, node), &token.secret);
+    if is_valid && node.awaits_host() { Ok(()) } else { Err(TokenError::NodeUnavailable) }
 }
 
 /// Checks that a PEM text holds only the root certificate whose digest is in the join token. Further certificates are
@@ -135,7 +173,16 @@ fn secret(cluster: &Cluster, role: Role) -> [u8; 16] {
         Role::Worker => cluster.worker_token,
         Role::Manager => cluster.manager_token,
     };
-    let message = format!("join token\0{}\0{generation}", role.as_str());
+    derive_secret(cluster, &format!("join token\0{}\0{generation}", role.as_str()))
+}
+
+/// The time of creation keeps a removed node's token from becoming valid again if its ID is imported once more.
+fn node_secret(cluster: &Cluster, node: &Node) -> [u8; 16] {
+    let (generation, created) = (cluster.worker_token, node.meta.created_at.0);
+    derive_secret(cluster, &format!("node token\0{}\0{generation}\0{created}", node.id))
+}
+
+fn derive_secret(cluster: &Cluster, message: &str) -> [u8; 16] {
     let whole = crypto::hmac(cluster.token_key.expose(), message.as_bytes());
     let mut secret = [0; 16];
     secret.copy_from_slice(&whole[..16]);

@@ -1,7 +1,7 @@
 //! The API's requests to this node: init, join, leave, unlock, backup and recovery, tokens.
 
 use std::collections::BTreeSet;
-use std::net::Ipv4Addr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 
 use bytes::Bytes;
@@ -67,10 +67,11 @@ impl NodeControl for NodeHandle {
                 bootstrap::pools(&request.address_pools, request.subnet_size).map_err(invalid)?;
             let env = &self.inner.env;
             let now = env.clock.now();
-            let cluster = ClusterId::from_bytes(env.entropy.id());
+            let cluster =
+                request.cluster_id.unwrap_or_else(|| ClusterId::from_bytes(env.entropy.id()));
             let validity = request.spec.ca.node_cert_expiry.duration();
             let (authority, identity, credentials) =
-                bootstrap_cluster(cluster, now, validity).map_err(internal)?;
+                bootstrap_cluster(cluster, request.node_id, now, validity).map_err(internal)?;
             let node = identity.node;
             let fresh = UnlockKey::new(env.entropy.key());
             let autolock = Autolock::default().with_spec(
@@ -93,13 +94,7 @@ impl NodeControl for NodeHandle {
                     0 => DATA_PATH_PORT,
                     port => port,
                 },
-                host: host
-                    .iter()
-                    .map(|address| address.addr)
-                    .chain([advertise.addr.ip()])
-                    .chain(swarm_dns::host_servers())
-                    .chain(address::routes())
-                    .collect(),
+                host: used_addresses(host.iter().map(|it| it.addr), advertise.addr.ip()),
             };
             let changes = bootstrap::changes(bootstrap, &pools).map_err(invalid)?;
             let mut record = MembershipRecord::new(cluster, node, advertise, listen);
@@ -318,6 +313,14 @@ impl NodeControl for NodeHandle {
         Box::pin(self.connect_to_manager_api(None))
     }
 
+    fn node_join_token(
+        &self,
+        cluster: &Cluster,
+        node: &swarm_domain::Node,
+    ) -> Result<String, NodeControlError> {
+        token::make_for_node(cluster, node).map_err(internal)
+    }
+
     fn join_tokens(&self, cluster: &Cluster) -> Result<JoinTokens, NodeControlError> {
         let make = |role| token::make(cluster, role).map_err(internal);
         Ok(JoinTokens { worker: make(Role::Worker)?, manager: make(Role::Manager)? })
@@ -377,6 +380,11 @@ impl NodeHandle {
         }
         Ok(admission)
     }
+}
+
+/// Returns the addresses that this host has or must reach.
+fn used_addresses(own: impl Iterator<Item = IpAddr>, advertised: IpAddr) -> Vec<IpAddr> {
+    own.chain([advertised]).chain(swarm_dns::host_servers()).chain(address::routes()).collect()
 }
 
 /// Returns an error if the state directory already contains a Raft log. Creating or joining a swarm could overwrite that

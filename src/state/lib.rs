@@ -24,6 +24,7 @@ pub mod network;
 mod object;
 mod one_off;
 mod quota;
+pub mod references;
 mod rows;
 mod rules;
 pub mod scheduling;
@@ -34,6 +35,7 @@ mod stack_history;
 mod timing;
 mod view;
 pub mod volumes;
+mod wide_ids;
 
 pub use crate::images::records::ClusterImagePlatforms;
 pub use crate::network::addresses::IpAddressOwner;

@@ -238,6 +238,7 @@ impl EnrollAttempt<'_> {
             },
             node: self.key.node_id().encode(),
             clock: self.env.clock.now().0,
+            format: swarm_domain::Format::NEWEST.0,
             ..IssueRequest::default()
         };
         let mut client = CertificateAuthorityClient::new(channel);

@@ -1,13 +1,14 @@
 //! `/swarm`: the cluster's settings and this node's membership.
 
 use axum::body::Bytes;
-use axum::extract::State;
+use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use swarm_api_types::membership::{SwarmInitBody, SwarmJoinBody};
+use swarm_api_types::membership::{NodeImportResponse, SwarmInitBody, SwarmJoinBody};
 use swarm_app::cluster::{self, RotatableCredential};
+use swarm_app::imported_ids;
 use swarm_domain::cluster::{ClusterSpec, DispatcherSpec, Orchestration};
 use swarm_domain::node::Availability;
 
@@ -62,6 +63,8 @@ pub(crate) async fn init(
         address_pools: body.default_addr_pool,
         subnet_size: body.subnet_size,
         first_vni: body.first_vni,
+        cluster_id: body.cluster_id,
+        node_id: body.node_id,
     };
     let node = cluster::init(&ctx.app, request).await?;
     Ok(json(StatusCode::OK, &Value::String(node.to_string())))
@@ -114,6 +117,16 @@ pub(crate) async fn join(
     Ok(StatusCode::OK.into_response())
 }
 
+/// `POST /x/v1/nodes/{id}/import`: creates a node with a given ID, and returns its join token.
+pub(crate) async fn import_node(
+    State(ctx): State<HandlerContext>,
+    Path(id): Path<String>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    let join_token = imported_ids::import_node(&ctx.app, &req.by, &id).await?;
+    Ok(json(StatusCode::OK, &json!(NodeImportResponse { join_token })))
+}
+
 /// `POST /swarm/leave`: makes this node leave its cluster.
 pub(crate) async fn leave(
     State(ctx): State<HandlerContext>,
@@ -147,6 +160,9 @@ pub(crate) async fn update(
     if let Some(members) = value.as_object_mut() {
         members.remove("version");
     }
+    let view = ctx.read_to_change().await?.view;
+    let current = view.cluster.as_ref().ok_or_else(Error::no_leader)?;
+    super::cluster_settings::merge_into_update(&mut value, &current.spec, view.nodes.len());
     let spec: ClusterSpec = extract::typed(value)?;
     cluster::update(&ctx.app, &req.by, spec, version, &replaced).await?;
     Ok(StatusCode::OK.into_response())

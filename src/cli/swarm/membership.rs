@@ -179,7 +179,7 @@ impl InitArgs {
             auto_lock_managers: self.autolock,
             availability: self.address.availability.as_str().to_owned(),
             spec: self.cluster_spec(),
-            first_vni: 0,
+            ..SwarmInitBody::default()
         };
         ctx.client.init_swarm(&body).await
     }

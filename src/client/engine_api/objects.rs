@@ -75,8 +75,18 @@ impl Client {
 
     /// Creates an object and returns its ID.
     pub async fn create_object(&self, kind: ObjectKind, spec: &Value) -> anyhow::Result<String> {
-        let created: Value =
-            self.post_for(&ApiPath::new([kind.plural(), "create"]), spec, None).await?;
+        self.import_object(kind, spec, None).await
+    }
+
+    /// Creates an object and returns its ID, which is `id` if that is given.
+    pub async fn import_object(
+        &self,
+        kind: ObjectKind,
+        spec: &Value,
+        id: Option<&str>,
+    ) -> anyhow::Result<String> {
+        let route = ApiPath::new([kind.plural(), "create"]).optional_query("importId", id);
+        let created: Value = self.post_for(&route, spec, None).await?;
         let id = created.get("ID").or_else(|| created.get("Id")).and_then(Value::as_str);
         Ok(id.context("the daemon's response contains no ID")?.to_owned())
     }

@@ -27,10 +27,11 @@ impl Client {
     pub async fn import_service(
         &self,
         request: &ServiceImportRequest,
+        id: Option<&str>,
         registry_auth: Option<&str>,
     ) -> anyhow::Result<reply::CreateResponse> {
-        self.post_for(&ApiPath::new(["x", "v1", "services", "import"]), request, registry_auth)
-            .await
+        let route = ApiPath::new(["x", "v1", "services", "import"]).optional_query("importId", id);
+        self.post_for(&route, request, registry_auth).await
     }
 
     /// Returns the number of a service's tasks that the cluster has capacity for.

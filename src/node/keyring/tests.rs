@@ -18,6 +18,7 @@ fn credentials() -> Credentials {
     let hour = std::time::Duration::from_secs(3600);
     let (_, identity, credentials) = bootstrap_cluster(
         ClusterId::from_bytes([1; 16]),
+        None,
         Timestamp(1_800_000_000_000_000_000),
         hour,
     )

@@ -25,6 +25,9 @@ pub struct IssueRequest {
     /// renewal without client identity: the certificate that has run out; its key signs the request
     #[prost(string, tag = "6")]
     pub expired_pem: ::prost::alloc::string::String,
+    /// enrolment: the newest data format that the node supports; 0 before format 8
+    #[prost(uint32, tag = "7")]
+    pub format: u32,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct IssueReply {
@@ -593,6 +596,15 @@ pub struct LineHead {
     /// Ask: the IP address of a client of the node's reverse proxy, at the dashboard's host name
     #[prost(string, tag = "190")]
     pub dashboard_client: ::prost::alloc::string::String,
+    /// Ask: of the calling container, if it is known
+    #[prost(string, tag = "191")]
+    pub container_id: ::prost::alloc::string::String,
+    /// Ask: likewise
+    #[prost(string, tag = "192")]
+    pub container_name: ::prost::alloc::string::String,
+    /// Ask: what that container has asked of its own node, as JSON; no connection follows
+    #[prost(string, tag = "193")]
+    pub audit_event: ::prost::alloc::string::String,
 }
 /// The node gives a volume away, in passes. The messages of the line are VolumeFrames.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -166,6 +166,14 @@ impl NodeControl for Control {
         Box::pin(std::future::ready(Ok(())))
     }
 
+    fn node_join_token(
+        &self,
+        _: &Cluster,
+        _: &swarm_domain::Node,
+    ) -> Result<String, NodeControlError> {
+        unsupported()
+    }
+
     fn join_tokens(&self, _: &Cluster) -> Result<JoinTokens, NodeControlError> {
         unsupported()
     }
