@@ -12,15 +12,20 @@
 mod addresses;
 mod changes;
 mod cluster_hosts;
+mod cluster_volumes;
 mod credentials;
 mod departure;
 mod differences;
+mod docker_clients;
 mod docker_swarm;
 mod either_cluster;
 mod expectations;
 mod firewall_rules;
 mod host_state;
 mod installation;
+mod kept_ids;
+mod known_fields;
+mod omissions;
 mod plan;
 mod prepare;
 mod record;
@@ -35,11 +40,13 @@ mod tests;
 mod undo;
 mod unsupported;
 mod verify;
+mod volume_handover;
 
 use anyhow::{Context as _, bail};
 use swarm_client::address::{Address, SshTarget};
 use swarm_console::command_context::{CommandContext, OutputStreams};
 use swarm_console::os;
+use swarm_domain::text::shell::quote;
 use swarm_values::UsageError;
 
 use self::cluster_hosts::ClusterHosts;
@@ -107,7 +114,7 @@ impl MigrateRequest {
         match hosts.record.phase {
             _ if self.undo => undo::undo(&self, hosts, ctx).await,
             _ if self.finish => self.finish(&hosts, ctx).await,
-            MigrationPhase::Undoing => bail!("the return to Docker Swarm is incomplete: continue it with `swarm migrate --undo {target}`"),
+            MigrationPhase::Undoing => bail!("the return to Docker Swarm is incomplete: continue it with `{} --undo`", hosts.command()),
             MigrationPhase::Pausing | MigrationPhase::Switching if self.is_dry_run() => {
                 Ok(ctx.out.line("A migration was interrupted. Repeat the command without --dry-run, or with --undo.")?)
             }
@@ -131,13 +138,17 @@ impl MigrateRequest {
     async fn finish(&self, hosts: &ClusterHosts, ctx: &mut CommandContext) -> anyhow::Result<()> {
         if hosts.record.phase != MigrationPhase::Migrated {
             bail!(
-                "the migration is incomplete: repeat it or `--undo` it, with `swarm migrate {}`",
-                hosts.record.nodes[0].ssh
+                "the migration is incomplete: continue it with `{}{}`",
+                hosts.command(),
+                if hosts.record.phase == MigrationPhase::Undoing { " --undo" } else { "" }
             );
         }
         for (node, reason) in &hosts.unreachable {
             let step = if node.is_left_out {
-                "when it is back, run `docker swarm leave` there, and `swarm node add`".to_owned()
+                format!(
+                    "when it is back, run `docker swarm leave` there, and `swarm node add {}` here",
+                    quote(&node.ssh)
+                )
             } else {
                 format!(
                     "remove {}/swarm-before-migration and /var/lib/swarm-migration there",
@@ -148,9 +159,9 @@ impl MigrateRequest {
         }
         if let Some((node, _)) = hosts.reached().find(|(node, _)| node.is_left_out) {
             bail!(
-                "{} is back, and still belongs to Docker Swarm: run `swarm migrate {}` first",
+                "{} is back, and still belongs to Docker Swarm: run `{}` first",
                 node.hostname,
-                hosts.record.nodes[0].ssh
+                hosts.command()
             );
         }
         if self.is_dry_run() {

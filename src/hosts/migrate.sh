@@ -8,8 +8,12 @@ migration_definition=/run/swarm-migration/definition
 interrupted_containers=/var/lib/swarm-migration/interrupted
 # The Docker context that leads to the daemon.
 docker_context=swarm-node
+# The address of the context `default`.
+default_endpoint=unix:///var/run/docker.sock
 # The label of the engine's networks that only hold the name of an overlay network.
 placeholder_label=com.docker.swarm.network.placeholder
+# The filter for the containers of tasks. Standalone containers that were created before an undo have the node's label too.
+is_task=label=com.docker.swarm.task.id
 # The firewall mark and the IPsec request ID of Docker's encrypted networks.
 ipsec_mark=0xd0c4e3
 
@@ -17,8 +21,12 @@ engine() { docker -H "unix://$engine_socket" "$@"; }
 engine_swarm_state() { engine info --format '{{.Swarm.LocalNodeState}}' </dev/null; }
 serve_engine() { exec docker -H "unix://$engine_socket" system dial-stdio; }
 
-serve_docker_control() { # program
-    exec "$1" --socket "$(awk '$8 ~ /swarm\/control\.sock$/ { print $8; exit }' /proc/net/unix)" system dial-stdio
+serve_socket() { exec "$1" --socket "$2" system dial-stdio; } # program socket
+serve_docker_control() { serve_socket "$1" "$(awk '$8 ~ /swarm\/control\.sock$/ { print $8; exit }' /proc/net/unix)"; } # program
+
+# Prints Docker Swarm's IDs of the cluster volumes that are staged or published, be it only in a plugin's mount namespace.
+list_csi_mounts() {
+    printf '%s\n' /proc/[0-9]*/mountinfo | xargs grep -hsoE '/(staged|published)/[a-z0-9]{25}' | sed 's|.*/||' | sort -u
 }
 
 observe_docker_swarm() { # engine-root
@@ -28,18 +36,39 @@ observe_docker_swarm() { # engine-root
     can_restart_engine || fact no_restart yes
 }
 
-# Prints the host's routes, name servers and firewall rules.
+# Prints the host's routes, name servers and firewall rules, the engine's settings, and what the new context affects.
 observe_surroundings() {
     ip -4 route show table all 2>/dev/null | sed 's/^/route=/'
     cat /etc/resolv.conf /run/systemd/resolve/resolv.conf 2>/dev/null | awk '$1 == "nameserver" { print "name_server=" $2 }'
     ! has iptables || iptables -w -S | sed 's/^/rule=/'
+    observe_engine_settings
+    for user in $(docker_users); do
+        [ "$(context_of "$user")" != default ] || fact docker_config "$(home_of "$user")/.docker/config.json"
+    done
+    ! has_systemd || observe_early_units
 }
+
+observe_engine_settings() {
+    arguments=$({ tr '\0' '\n' <"/proc/$(cat /var/run/docker.pid || pidof -s dockerd || echo 0)/cmdline"; } 2>/dev/null) || true
+    printf '%s\n' "$arguments" | sed 's/^/engine_argument=/'
+    file=$(printf '%s\n' "$arguments" | sed -n -e 's/^--config-file=//p' -e '/^--config-file$/{n;p;}')
+    fact engine_config "$(tr -d '\r\n' 2>/dev/null <"${file:-/etc/docker/daemon.json}")"
+}
+
+# Prints the services of systemd that start after the engine but not after the daemon, and that name no engine themselves.
+observe_early_units() {
+    systemctl show --all --property Id,After,Environment '*.service' | awk -v RS= -F '\n' '
+        /[= ]docker\.(service|socket)/ && !/[= ]swarm\.service|Id=docker\.service|DOCKER_(HOST|CONTEXT)=/ {
+            for (i = 1; i <= NF; i++) if (sub(/^Id=/, "early_unit=", $i)) print $i
+        }'
+} </dev/null
 
 # Prints all containers, and the addresses that users have chosen. Only the engine's files tell these from allocated ones.
 observe_containers() { # engine-root
     template='container={"Id":{{json .Id}},"Name":{{json .Name}},"IsRunning":{{.State.Running}},"StartedAt":{{json .State.StartedAt}}'
     template=$template',"Hostname":{{json .Config.Hostname}},"Labels":{{json .Config.Labels}},"Mounts":{{json .Mounts}}'
     template=$template',"ExitCode":{{.State.ExitCode}},"AutoRemove":{{.HostConfig.AutoRemove}},"Ports":{{json .NetworkSettings.Ports}}'
+    template=$template',"Variables":[{{range .Config.Env}}{{json (index (split . "=") 0)}},{{end}}""]'
     template=$template',"Networks":{{json .NetworkSettings.Networks}}}'
     all=$(engine ps --all --quiet)
     # A container may be gone by now.
@@ -132,13 +161,14 @@ begin_engine_change() {
 prepare_departure() { # engine-root node-id
     [ "$(engine_swarm_state)" = active ] || fail "the engine has left Docker Swarm: check that no other migration runs"
     remove_saved_state "$1"
-    remove_containers --filter "label=com.docker.swarm.node.id=$2" --filter status=exited
+    remove_containers --filter $is_task --filter "label=com.docker.swarm.node.id=$2" --filter status=exited
 }
 
 # Stops the node's tasks. Their containers do not know their grace periods, so each argument is SERVICE-ID=SECONDS, or
 # SERVICE-ID=later for tasks that keep running.
 stop_tasks() { # node-id default-seconds period…
-    tasks=$(engine ps --filter "label=com.docker.swarm.node.id=$1" --format '{{.ID}}={{.Label "com.docker.swarm.service.id"}}')
+    tasks=$(engine ps --filter $is_task --filter "label=com.docker.swarm.node.id=$1" \
+        --format '{{.ID}}={{.Label "com.docker.swarm.service.id"}}')
     periods=" $* "
     # One client would stop only 50 containers at a time.
     for task in $tasks; do
@@ -222,8 +252,9 @@ leave_docker_swarm() { # engine-root node-id data-path-port
     fi
     errors=$(engine swarm leave --force 2>&1) || [ "$(engine_swarm_state)" = inactive ] || fail "$errors"
     # An interrupted departure leaves these behind, and the engine would return to Docker Swarm at its next start.
-    remove_containers --filter "label=com.docker.swarm.node.id=$2"
-    [ -z "$(engine ps --quiet --filter "label=com.docker.swarm.node.id=$2")" ] || fail "containers of Docker Swarm still run"
+    remove_containers --filter $is_task --filter "label=com.docker.swarm.node.id=$2"
+    [ -z "$(engine ps --quiet --filter $is_task --filter "label=com.docker.swarm.node.id=$2")" ] ||
+        fail "containers of Docker Swarm still run"
     rm -rf "${1:?}"/swarm/*
     remove_ipsec "$3"
     remove_overlay_networks
@@ -307,15 +338,23 @@ members_of() { # group
     getent passwd | awk -F: -v gid="$(echo "$entry" | cut -d: -f3)" '$4 == gid { print $1 }'
 }
 
+home_of() { getent passwd "$1" | cut -d: -f6; } # user
+
 # Prints root and the members of the engine's group, as far as they have a home directory.
 docker_users() {
     for user in $({ echo root; members_of "$(stat -L -c %G "$engine_socket")"; } | sort -u); do
-        [ ! -d "$(getent passwd "$user" | cut -d: -f6)" ] || echo "$user"
+        [ ! -d "$(home_of "$user")" ] || echo "$user"
     done
 }
 
 as_user() { su -s /bin/sh -c "PATH=$PATH; unset DOCKER_HOST DOCKER_CONTEXT DOCKER_CONFIG; $2" "$1" 2>&1 </dev/null; } # user command
 context_of() { as_user "$1" 'docker context inspect --format {{.Name}}' | sed -n '$p'; } # user
+
+# Keeps the builder that a user has chosen. buildx stores that choice under the context's name, or the default context's address.
+move_builder_choice() { # user old-key new-key
+    old=defaults/$(printf %s "$2" | sha256sum | cut -c1-20) new=defaults/$(printf %s "$3" | sha256sum | cut -c1-20)
+    as_user "$1" "cd ~/.docker/buildx && { sed -i 's|\"Key\":\"$2\"|\"Key\":\"$3\"|' current; cp $old $new; }" >/dev/null || true
+}
 
 # Makes the program docker talk to the daemon, for each user who has chosen no other context. Prints those for whom that fails.
 add_docker_contexts() {
@@ -324,12 +363,16 @@ add_docker_contexts() {
         refusal=$(as_user "$user" "docker -H unix://$socket version >/dev/null &&
             { docker context inspect $docker_context || docker context create $docker_context --docker host=unix://$socket; } >/dev/null &&
             docker context use $docker_context") || fact failed "$user $(echo "$refusal" | sed -n '$p')"
+        [ "$(context_of "$user")" = default ] || move_builder_choice "$user" $default_endpoint $docker_context
     done
 }
 
 remove_docker_contexts() {
     for user in $(docker_users); do
-        if [ "$(context_of "$user")" = $docker_context ]; then as_user "$user" 'docker context use default' >/dev/null || true; fi
+        if [ "$(context_of "$user")" = $docker_context ]; then
+            move_builder_choice "$user" $docker_context $default_endpoint
+            as_user "$user" 'docker context use default' >/dev/null || true
+        fi
         as_user "$user" "docker context rm $docker_context" >/dev/null || true
     done
 }
@@ -338,7 +381,7 @@ remove_docker_contexts() {
 remove_swarm_remains() {
     [ "$(engine_swarm_state 2>/dev/null)" = inactive ] || return 0
     # A standalone container has the label too if its image was committed from a task, but not the task's ID in its name.
-    engine ps --all --filter label=com.docker.swarm.task.id --format '{{.ID}} {{.Names}} {{.Label "com.docker.swarm.task.id"}}' |
+    engine ps --all --filter $is_task --format '{{.ID}} {{.Names}} {{.Label "com.docker.swarm.task.id"}}' |
         awk '$3 != "" && index($2, $3) { print $1 }' | xargs -r docker -H "unix://$engine_socket" rm --force >/dev/null
     for network in $(engine network ls --filter label=com.docker.swarm.network.id --format '{{.Name}}'); do
         for id in $(engine ps --all --quiet --filter "network=$network"); do disconnect_from_docker_swarm "$id" "$network"; done

@@ -37,7 +37,6 @@ use compose::ProjectInputs;
 pub(crate) use compose::VariableLookup;
 #[cfg(any(test, feature = "test-util"))]
 pub use compose::fuzz;
-pub use compose::spec_patch::from_json as read_spec_without_ids;
 pub use compose::{ProjectVariables, StackSecretOrConfig, VariableScope};
 pub use decode::text_of_any_size;
 pub use deploy_hook::{DeployHook, DeployHookPhase};

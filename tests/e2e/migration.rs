@@ -3,8 +3,11 @@
 //! The tests run on kernels without IPVS too, on which Docker Swarm has neither virtual IPs nor a routing mesh: services are
 //! found by `dnsrr` and published with `mode: host`.
 
+mod advice;
 mod behaviour;
+mod cluster_volumes;
 mod full;
+mod ids;
 
 use serde_json::{Value, json};
 
@@ -20,9 +23,9 @@ const SECRET: &str = "correct-horse-battery";
 /// Notes each start and each orderly stop in the volume.
 const DATABASE: &str =
     "trap 'echo stopped >>/data/log; exit' TERM; echo started >>/data/log; sleep 9999 & wait";
-/// Lists each running task with its node. The tasks of global services have the node's ID in their names, which changes.
+/// Lists each running task with its node. The tasks of global services have the node's ID in their names.
 const PLACEMENT: &str = "service ps --filter desired-state=running --format '{{.Name}} {{.Node}}' shop_db shop_shard shop_web \
-    shop_agent | sed -E 's/[.][a-z0-9]{25}//' | sort";
+    shop_agent | sort";
 
 /// Starts bare hosts that form a Docker Swarm, of which the first are managers. `variables` are for `lab.sh`.
 fn docker_swarm(hosts: usize, managers: usize, variables: &[(&str, &str)]) -> Option<Lab> {
@@ -94,14 +97,14 @@ fn deploy_shop(lab: &Lab, hosts: usize) -> Vec<registry::Registry> {
             })),
             "web": idle(json!({"configs": [{"source": "page", "target": "/www/index.html"}], "networks": ["back", "default"], "ports": ["80"]})),
             "shard": idle(json!({"volumes": ["shard:/data"], "networks": ["back"], "deploy": {"replicas": 3}})),
-            "agent": idle(json!({"networks": ["back"], "deploy": {"mode": "global"}})),
+            "agent": idle(json!({"volumes": ["own:/data"], "networks": ["back"], "deploy": {"mode": "global"}})),
             "once": idle(json!({
                 "command": "sh -c 'echo ran >>/lab/runs'", "volumes": [format!("{}:/lab", state().display())], "networks": ["back"],
                 "deploy": {"restart_policy": {"condition": "none"}},
             })),
         },
         "networks": {"back": {"internal": true, "attachable": true, "ipam": {"config": [{"subnet": "10.0.77.0/24"}]}}},
-        "volumes": {"data": {}, "shard": {"name": "shard-{{.Task.Slot}}"}},
+        "volumes": {"data": {}, "shard": {"name": "shard-{{.Task.Slot}}"}, "own": {"name": "own-{{.Node.ID}}-{{.Service.ID}}"}},
         "secrets": {"key": {"file": "/run/key"}},
         "configs": {"page": {"file": "/run/page"}},
     });
@@ -146,6 +149,24 @@ fn docker_state(lab: &Lab) -> String {
     )
 }
 
+fn assert_secret_is_on_no_disk(lab: &Lab) {
+    for host in [1, 2] {
+        // The second text is the first in base 64.
+        let places = format!(
+            "/var/lib/swarm* /run/swarm-migration /var/lib/docker/containers {}/*/*.log",
+            state().display()
+        );
+        assert_eq!(
+            on_host(
+                lab,
+                host,
+                &format!("grep -rls -e {SECRET} -e Y29ycmVjdC1ob3JzZS1iYXR0ZXJ5 {places}; :")
+            ),
+            ""
+        );
+    }
+}
+
 #[test]
 fn docker_swarm_is_taken_over_and_comes_back() {
     let Some(lab) = docker_swarm(2, 1, &[]) else { return };
@@ -169,8 +190,10 @@ fn docker_swarm_is_taken_over_and_comes_back() {
             "shop_web",
         ],
     );
+    let (stored, app) = (ids::list(&lab), ids::stored_spec(&lab));
 
     lab.laptop(MIGRATE);
+    ids::assert_kept(&lab, &stored, &app);
     assert_eq!(lab.laptop(&format!("swarm {PLACEMENT}")), placement);
     assert_database_ran_once_at_a_time(&lab, 2);
     assert!(
@@ -185,21 +208,7 @@ fn docker_swarm_is_taken_over_and_comes_back() {
     lab.until("the port stays", || {
         lab.outside(&["curl", "-sm2", "10.99.0.2:30000"]).out == "hello\n$world"
     });
-    for host in [1, 2] {
-        // The second text is the first in base 64.
-        let places = format!(
-            "/var/lib/swarm* /run/swarm-migration /var/lib/docker/containers {}/*/*.log",
-            state().display()
-        );
-        assert_eq!(
-            on_host(
-                &lab,
-                host,
-                &format!("grep -rls -e {SECRET} -e Y29ycmVjdC1ob3JzZS1iYXR0ZXJ5 {places}; :")
-            ),
-            ""
-        );
-    }
+    assert_secret_is_on_no_disk(&lab);
     let plan = lab.laptop("swarm stack export shop >exported.yml; swarm stack plan -c exported.yml; ! grep -e x-spec -e horse exported.yml");
     assert_eq!(plan, "nothing to do");
 
@@ -214,4 +223,8 @@ fn docker_swarm_is_taken_over_and_comes_back() {
     );
     assert_database_ran_once_at_a_time(&lab, 2);
     assert_refused(&lab, "swarm migrate --finish", &["there is no migration to finish or undo"]);
+    assert_eq!(ids::list(&lab), stored);
+
+    lab.laptop(MIGRATE);
+    ids::assert_kept(&lab, &stored, &app);
 }

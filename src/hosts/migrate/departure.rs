@@ -1,16 +1,21 @@
 //! Stops the tasks of Docker Swarm within their grace periods, and makes the hosts leave it.
+//!
+//! The containers of both clusters have the same node and service IDs in their labels, so a repeated command skips the hosts that
+//! have joined the new one.
 
 use std::time::Duration;
 
-use anyhow::Context as _;
+use anyhow::{Context as _, bail};
 use swarm_client::observer::note_if_slow;
 use swarm_console::command_context::OutputStreams;
 
 use super::cluster_hosts::{ClusterHosts, on_each};
 use super::record::{MigrationRecord, RecordedNode, RecordedService, default_grace_period};
 use super::standalone::{self, AttachmentStep};
+use super::volume_handover;
 use crate::facts::FactLines;
 use crate::survey::SurveyedHost;
+use crate::{READY_TIMEOUT, retry_until};
 
 /// The services whose tasks a step stops.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -29,11 +34,10 @@ impl MigrationRecord {
     /// Returns the arguments of `stop_tasks` after the node. A task of a removed service gets the longest period.
     pub(super) fn stop_arguments(&self, stage: StopStage) -> Vec<String> {
         let seconds = |period: Duration| period.as_nanos().div_ceil(1_000_000_000).to_string();
-        let period =
-            |it: &RecordedService| match stage == StopStage::Clients && !it.volumes.is_empty() {
-                true => format!("{}=later", it.id),
-                false => format!("{}={}", it.id, seconds(it.grace_period)),
-            };
+        let period = |it: &RecordedService| match stage == StopStage::Clients && it.has_data() {
+            true => format!("{}=later", it.id),
+            false => format!("{}={}", it.id, seconds(it.grace_period)),
+        };
         [seconds(self.longest_grace_period())]
             .into_iter()
             .chain(self.services.iter().map(period))
@@ -72,6 +76,7 @@ pub(super) async fn stop_docker_swarm(
         Ok(())
     };
     with_grace_note(record.longest_grace_period(), out, stop).await?;
+    volume_handover::wait_for_docker_swarm(hosts).await?;
     // The managers must still be there, or the saved state would keep the containers' addresses.
     let disconnect = async |node: &RecordedNode, host: &SurveyedHost| {
         standalone::run_step(record, node, host, AttachmentStep::LeaveOld).await
@@ -91,6 +96,9 @@ pub(super) async fn stop_tasks(
     host: &SurveyedHost,
     stage: StopStage,
 ) -> anyhow::Result<()> {
+    if !is_outside(host).await? {
+        return Ok(());
+    }
     let periods = record.stop_arguments(stage);
     let words: Vec<_> =
         ["stop_tasks", &node.id].into_iter().chain(periods.iter().map(String::as_str)).collect();
@@ -103,6 +111,9 @@ pub(super) async fn leave(
     node: &RecordedNode,
     host: &SurveyedHost,
 ) -> anyhow::Result<Option<String>> {
+    if !is_outside(host).await? {
+        return Ok(None);
+    }
     let words =
         ["leave_docker_swarm", &node.engine_root, &node.id, &record.data_path_port.to_string()];
     let output = host.session.call(&words).await.context("cannot leave Docker Swarm")?;
@@ -114,4 +125,14 @@ pub(super) async fn leave(
         let networks = FactLines(&output).all(key).next()?;
         Some(format!("{}: the engine has kept the network {networks}, {outcome}", node.hostname))
     }))
+}
+
+/// Whether a host's daemon belongs to no cluster. Waits for the end of an earlier command's attempt to join.
+pub(super) async fn is_outside(host: &SurveyedHost) -> anyhow::Result<bool> {
+    let state = async || match host.client.system_info().await?.swarm.local_node_state.as_str() {
+        "inactive" => Ok(true),
+        "active" => Ok(false),
+        other => bail!("the daemon is {other}: see `swarm info` there"),
+    };
+    retry_until(READY_TIMEOUT, state).await
 }

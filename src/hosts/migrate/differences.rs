@@ -10,6 +10,7 @@ use swarm_domain::route::TraefikLabelOwner;
 use swarm_domain::service::PublishMode;
 use swarm_domain::service::policy::UpdateOrder;
 use swarm_domain::task::Slot;
+use swarm_domain::validate::ENGINE_NETWORKS;
 
 use self::Impact::{High, Low};
 use super::addresses::{hidden_network, subnets};
@@ -56,7 +57,6 @@ impl Differences {
         located: &RecordedService,
         spec: &mut ServiceSpec,
     ) {
-        self.adapt_constraints(docker, spec);
         self.adapt_ports(service, spec);
         let (name, container) = (spec.name.as_str(), &spec.task_template.container_spec);
         let starts_first =
@@ -82,6 +82,13 @@ impl Differences {
             (
                 spec.ingress_ports().next().is_some(),
                 "tasks see their clients' addresses, not those of the ingress network",
+            ),
+            (
+                spec.task_template
+                    .networks
+                    .iter()
+                    .any(|it| ENGINE_NETWORKS.contains(&it.target.as_str())),
+                "the spec names the network host or bridge, whose ID in Docker Swarm no longer works",
             ),
             (!container.image.contains('@'), "the image has no digest, so each node uses its tag"),
             (
@@ -114,22 +121,6 @@ impl Differences {
                     &subject,
                     "the anonymous volume starts empty, as after every restart",
                 );
-            }
-        }
-    }
-
-    /// Makes constraints name nodes by host name, since their IDs change.
-    fn adapt_constraints(&mut self, docker: &DockerSwarm, spec: &mut ServiceSpec) {
-        for constraint in spec.task_template.placement.iter_mut().flat_map(|it| &mut it.constraints)
-        {
-            let parts =
-                ["==", "!="].into_iter().find_map(|it| Some((it, constraint.split_once(it)?)));
-            if let Some((operator, (key, id))) = parts
-                && key.trim().eq_ignore_ascii_case("node.id")
-            {
-                *constraint = format!("node.hostname{operator}{}", docker.hostname(id.trim()));
-                let text = "node IDs change, so the constraint names a host: change it in your files before you deploy them";
-                self.add(High, &format!("{} ({constraint})", spec.name), text);
             }
         }
     }
@@ -176,7 +167,6 @@ impl Differences {
         self.add_for_networks(docker, definition);
         self.add_for_containers(docker);
         let old = &docker.info.spec;
-        old.without_effect().into_iter().for_each(|text| self.add(Low, "the cluster", text));
         if old.ca.extra.get("ExternalCAs").is_some_and(|it| !it.is_null()) {
             self.add(
                 High,

@@ -175,8 +175,9 @@ fn names_by_network<'a>(
     for spec in running_services(plan) {
         let owner = Workload::Service(spec.name.clone());
         let template = &spec.task_template.container_spec.hostname;
-        let is_stable =
-            !template.is_empty() && !template.contains(".ID") && !template.contains(".Task.Name");
+        let is_stable = !template.is_empty()
+            && !template.contains(".Task.ID")
+            && !template.contains(".Task.Name");
         let tasks = docker
             .containers()
             .filter(|(_, it)| is_stable && it.is_running && it.service() == Some(&spec.name));

@@ -14,8 +14,10 @@ use swarm_domain::validate::ENGINE_NETWORKS;
 use swarm_domain::{Extra, ServiceSpec};
 
 use super::addresses::{self, subnets};
+use super::cluster_volumes::MigratedVolume;
 use super::differences::{Differences, Impact, writes_volume};
 use super::docker_swarm::{DockerService, DockerSwarm};
+use super::kept_ids::KeptIds;
 use super::record::RecordedService;
 use super::replicas::locate;
 use super::standalone::{self, StandaloneContainer};
@@ -36,10 +38,14 @@ pub(super) struct ClusterDefinition {
     pub(super) subnet_size: u32,
     #[serde(default)]
     pub(super) first_vni: u32,
+    #[serde(default)]
+    pub(super) ids: KeptIds,
     /// The bodies of the requests that create the networks.
     pub(super) networks: Vec<Value>,
     pub(super) secrets: Vec<SecretOrConfigSpec>,
     pub(super) configs: Vec<SecretOrConfigSpec>,
+    #[serde(default)]
+    pub(super) cluster_volumes: Vec<MigratedVolume>,
     /// The specs, with networks, secrets and configs by name. Services that write to volumes come before their readers.
     pub(super) services: Vec<ServiceSpec>,
     /// The registry credentials, by service name.
@@ -77,6 +83,10 @@ impl MigrationPlan {
         let containers = |host| standalone::in_networks(host, |key| docker.overlay_name(key));
         plan.containers = docker.hosts.iter().flat_map(containers).collect();
         plan.plan_networks(docker);
+        plan.obstacles.extend(unsupported::of_containers(docker));
+        plan.plan_cluster_volumes(docker);
+        plan.differences.add_omissions(docker);
+        plan.differences.add_for_docker_clients(docker, &plan.definition.services);
         plan.differences.add_for_cluster(docker, &plan.definition);
         let rules = firewall_rules::review(&docker.hosts, &plan.definition);
         plan.obstacles.extend(rules.obstacles);
@@ -95,7 +105,9 @@ impl MigrationPlan {
             intervals.map(|it| it.map_or(DEFAULT_HEALTH_INTERVAL, |it| it.duration())).max();
         let creation = TIME_PER_OBJECT.saturating_mul(objects.try_into().unwrap_or(u32::MAX));
         // Services that write to volumes stop after the others.
-        let (writers, others): (Vec<_>, Vec<_>) = services.iter().partition(|it| writes_volume(it));
+        let (writers, others): (Vec<_>, Vec<_>) = services.iter().partition(|it| {
+            writes_volume(it) || it.task_template.cluster_volume_mounts().next().is_some()
+        });
         let stop = [writers, others]
             .into_iter()
             .filter_map(|all| all.into_iter().map(ServiceSpec::stop_time).max());
@@ -133,6 +145,7 @@ impl MigrationPlan {
         let (old, definition) = (&docker.info.spec, &mut self.definition);
         definition.spec = ClusterSpec {
             labels: old.labels.clone(),
+            dispatcher: old.dispatcher.clone(),
             orchestration: old.orchestration.clone(),
             encryption_config: old.encryption_config.clone(),
             guard_hosts: Some(false),
@@ -141,10 +154,11 @@ impl MigrationPlan {
         };
         definition.spec.ca.node_cert_expiry = old.ca.node_cert_expiry;
         definition.subnet_size = docker.info.subnet_size;
+        definition.ids = KeptIds::of(docker);
         definition.first_vni = addresses::first_vni(docker);
         definition.pools = addresses::pools(docker).iter().map(ToString::to_string).collect();
         if definition.pools.is_empty() {
-            self.obstacles.push("the address pools have no free /24 for the default network: run `docker network prune`".to_owned());
+            self.obstacles.push("the address pools have no free /24 for the default network: remove a network that lies in them".to_owned());
         }
         self.obstacles.extend(
             self.definition
@@ -161,7 +175,8 @@ impl MigrationPlan {
         service: &DockerService,
         tasks: &[&ApiTask],
     ) -> Result<(), String> {
-        let read = swarm_manifest::read_spec_without_ids(service.spec.clone());
+        unsupported::check_runtime(service)?;
+        let read = swarm_domain::from_json::service_spec_value(service.spec.clone());
         let mut spec = read.map_err(unsupported::change_or_remove)?;
         spec.fill_in();
         name_networks(docker, &mut spec)?;

@@ -20,7 +20,7 @@ use super::installation::Installation;
 use super::plan::{ClusterDefinition, MigrationPlan};
 use super::record::{MigrationPhase, MigrationRecord, RecordedNode};
 use super::report::{self, Detail};
-use super::{MigrateRequest, addresses, confirm, switch, undo};
+use super::{MigrateRequest, addresses, confirm, kept_ids, switch, undo};
 use crate::existing::manager_address;
 use crate::node_address::NODE_PORT;
 use crate::refuse_obstacles;
@@ -63,6 +63,7 @@ pub(super) async fn migrate(
         installation.require_encryption();
     }
     hosts.hosts = installation.run(&args.setup, out).await?;
+    on_each(hosts.members(), async |_, host| kept_ids::check_program(host).await).await?;
     out.line("Reading the secrets and the registry credentials")?;
     let credentials = Credentials::read(&hosts, &docker).await?;
     let expected = Expectations::record(&hosts, &docker, &plan).await?;
@@ -109,46 +110,52 @@ async fn connect(
         let key = manager.session.engine_client().swarm_unlock_key().await?.unlock_key;
         unlock_key_digest = Some(ContentDigest::of(key.as_bytes()).hex());
     }
-    let record = MigrationRecord {
-        phase: MigrationPhase::Pausing,
-        nodes,
-        data_path_port: docker
-            .info
-            .data_path_port
-            .try_into()
-            .ok()
-            .filter(|it| *it != 0)
-            .unwrap_or(DEFAULT_DATA_PATH_PORT),
-        unlock_key_digest,
-        ..MigrationRecord::default()
-    };
+    let record = MigrationRecord { nodes, unlock_key_digest, ..MigrationRecord::of(docker)? };
     let mut hosts = ClusterHosts::connect(record, given, out).await?;
     hosts.record.nodes.extend(left_out);
     Ok(hosts)
 }
 
+impl MigrationRecord {
+    /// Returns a new record, as yet without nodes and services.
+    pub(super) fn of(docker: &DockerSwarm) -> anyhow::Result<Self> {
+        let port = docker.info.data_path_port.try_into().ok().filter(|it| *it != 0);
+        Ok(Self {
+            phase: MigrationPhase::Pausing,
+            cluster_id: Some(docker.info.id.parse().context("the ID of Docker Swarm")?),
+            data_path_port: port.unwrap_or(DEFAULT_DATA_PATH_PORT),
+            ..Self::default()
+        })
+    }
+}
+
+impl RecordedNode {
+    /// Returns what Docker Swarm knows of a node.
+    pub(super) fn of(node: &ApiNode) -> Self {
+        Self {
+            id: node.id.clone(),
+            hostname: node.description.machine.hostname.clone(),
+            spec: node.spec.clone(),
+            is_left_out: !is_ready(node),
+            // The leader may have no address in its status.
+            advertise_addr: manager_address(node)
+                .map_or_else(|| node.status.addr.clone(), |it| it.ip().to_string()),
+            listen_addr: format!("0.0.0.0:{NODE_PORT}"),
+            ..Self::default()
+        }
+    }
+}
+
 /// Describes a node, which ssh is expected to reach as it reaches `manager`: by its name, or else by its address.
 fn record_node(node: &ApiNode, manager: &SurveyedHost) -> RecordedNode {
-    let hostname = node.description.machine.hostname.clone();
-    // The leader may have no address in its status.
-    let address =
-        manager_address(node).map_or_else(|| node.status.addr.clone(), |it| it.ip().to_string());
+    let node = RecordedNode::of(node);
     let host = match manager.name().strip_prefix(&manager.facts.hostname) {
         Some(domain) if domain.is_empty() || domain.starts_with('.') => {
-            format!("{hostname}{domain}")
+            format!("{}{domain}", node.hostname)
         }
-        Some(_) | None => address.clone(),
+        Some(_) | None => node.advertise_addr.clone(),
     };
-    RecordedNode {
-        id: node.id.clone(),
-        ssh: manager.session.target.with_host(host).to_string(),
-        spec: node.spec.clone(),
-        is_left_out: !is_ready(node),
-        advertise_addr: address,
-        listen_addr: format!("0.0.0.0:{NODE_PORT}"),
-        hostname,
-        ..RecordedNode::default()
-    }
+    RecordedNode { ssh: manager.session.target.with_host(host).to_string(), ..node }
 }
 
 /// Pauses all nodes, so that Docker Swarm places no more tasks, and plans again from the placement that is now final.
@@ -178,6 +185,9 @@ async fn pause(
     refuse_obstacles(&obstacles)?;
     credentials.add_to(&docker, &mut definition)?;
     (hosts.record.services, hosts.record.containers) = (services, containers);
+    let volumes = definition.cluster_volumes.iter();
+    hosts.record.cluster_volumes =
+        volumes.map(|it| (it.id.clone(), it.spec.options.availability)).collect_map();
     let subnets =
         |it: &Value| Some((it["Name"].as_str()?.to_owned(), addresses::subnets(it).collect()));
     hosts.record.subnets = docker

@@ -7,8 +7,9 @@ use std::time::Duration;
 use anyhow::Context as _;
 use ipnet::Ipv4Net;
 use serde::{Deserialize, Serialize};
-use swarm_domain::ServiceSpec;
+use swarm_domain::cluster_volume::spec::VolumeAvailability;
 use swarm_domain::node::{NodeSpec, Role};
+use swarm_domain::{ClusterId, ServiceSpec};
 
 use super::expectations::Expectations;
 use super::replicas::PlacedReplica;
@@ -33,6 +34,9 @@ pub(super) enum MigrationPhase {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct MigrationRecord {
     pub(super) phase: MigrationPhase,
+    /// The ID of both clusters; `None` if version 0.7 has begun the migration, which gives everything new IDs.
+    #[serde(default)]
+    pub(super) cluster_id: Option<ClusterId>,
     /// The nodes, beginning with the manager that creates the new cluster.
     pub(super) nodes: Vec<RecordedNode>,
     pub(super) services: Vec<RecordedService>,
@@ -55,6 +59,12 @@ pub(super) struct MigrationRecord {
     /// Whether the new cluster has yet to answer as expected.
     #[serde(default)]
     pub(super) needs_check: bool,
+    /// The availability of Docker Swarm's cluster volumes, by their IDs there.
+    #[serde(default)]
+    pub(super) cluster_volumes: BTreeMap<String, VolumeAvailability>,
+    /// Whether the new cluster has yet to detach its cluster volumes for the return to Docker Swarm.
+    #[serde(default)]
+    pub(super) needs_volume_drain: bool,
 }
 
 /// A node of Docker Swarm.
@@ -107,6 +117,10 @@ pub(super) fn default_grace_period() -> Duration {
 }
 
 impl MigrationRecord {
+    pub(super) const fn keeps_ids(&self) -> bool {
+        self.cluster_id.is_some()
+    }
+
     /// Reads a host's record; `None` if it has none.
     pub(super) async fn read(host: &SurveyedHost) -> anyhow::Result<Option<Self>> {
         let text = host.session.call(&["read_migration"]).await?;
@@ -125,6 +139,13 @@ impl MigrationRecord {
 }
 
 impl RecordedNode {
+    /// Gives a node of the new cluster the recorded name, role and labels.
+    pub(super) fn restore(&self, spec: &mut NodeSpec) {
+        spec.name.clone_from(&self.spec.name);
+        spec.role = self.spec.role;
+        spec.labels.extend(self.spec.labels.clone());
+    }
+
     pub(super) fn is_manager(&self) -> bool {
         self.spec.role == Role::Manager
     }

@@ -14,6 +14,7 @@ use swarm_domain::task::Slot;
 use swarm_domain::text::units::parse_time;
 use swarm_domain::{NodeId, ServiceSpec, TaskState, Timestamp};
 
+use super::cluster_volumes::of_task;
 use super::docker_swarm::{DockerService, DockerSwarm, is_ready};
 use super::record::RecordedService;
 
@@ -31,6 +32,9 @@ pub(super) struct PlacedReplica {
     /// The end of the restart delay for which the replica waits.
     #[serde(default)]
     pub(super) not_before: Option<Timestamp>,
+    /// The names of the replica's cluster volumes, by the source of their mounts.
+    #[serde(default)]
+    pub(super) cluster_volumes: BTreeMap<String, String>,
 }
 
 /// Describes where a service runs. `tasks` are its tasks, and `spec` is its spec in the new cluster.
@@ -69,13 +73,14 @@ pub(super) fn locate(
             .or_else(|| is_up(task).then_some(ImportedReplicaState::Running))?;
         let not_before =
             restart_time(spec, task).filter(|_| state == ImportedReplicaState::Running);
-        Some(PlacedReplica { slot: slot(task), node: task.node_id.clone(), state, not_before })
+        let (node, cluster_volumes) = (task.node_id.clone(), of_task(docker, task));
+        Some(PlacedReplica { slot: slot(task), node, state, not_before, cluster_volumes })
     };
     let mut replicas: Vec<_> = last.iter().filter_map(replica).collect();
     replicas.dyn_sort_by_key(|it| it.slot);
     let volumes = replicas.iter().flat_map(|replica| {
-        let volumes = spec
-            .tied_volumes(replica.slot.map_or_else(|| Slot::Node(NodeId::default()), Slot::Number));
+        let node: NodeId = replica.node.parse().unwrap_or_default();
+        let volumes = spec.tied_volumes(replica.slot.map_or(Slot::Node(node), Slot::Number));
         volumes
             .into_iter()
             .filter(|it| it.tie.is_writer())
@@ -146,6 +151,16 @@ fn final_state(spec: &ServiceSpec, task: &ApiTask) -> Option<ImportedReplicaStat
 }
 
 impl RecordedService {
+    /// Returns the names of the local volumes to which the service writes, and of its cluster volumes.
+    pub(super) fn volume_names(&self) -> impl Iterator<Item = &str> {
+        let of_cluster = self.replicas.iter().flat_map(|it| it.cluster_volumes.values());
+        self.volumes.iter().map(|(_, name)| name).chain(of_cluster).map(String::as_str)
+    }
+
+    pub(super) fn has_data(&self) -> bool {
+        self.volume_names().next().is_some()
+    }
+
     /// Returns the replicas that start again.
     pub(super) fn live_replicas(&self) -> impl Iterator<Item = &PlacedReplica> {
         self.replicas.iter().filter(|it| it.state == ImportedReplicaState::Running)

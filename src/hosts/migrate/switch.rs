@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, anyhow, bail};
+use anyhow::{Context as _, anyhow};
 use serde_json::{Value, json};
 use swarm_api_types::membership::SwarmInitBody;
 use swarm_api_types::services::ServiceImportRequest;
@@ -13,19 +13,20 @@ use swarm_console::command_context::{CommandContext, OutputStreams};
 use swarm_console::os::MonotonicInstant;
 use swarm_console::unlock_key::print_unlock_command;
 use swarm_domain::collections::CollectMap as _;
-use swarm_domain::node::{Availability, NodeSpec};
+use swarm_domain::node::Availability;
 use swarm_domain::service::import::ImportedReplica;
 use swarm_domain::{NodeId, ServiceSpec};
 
 use super::cluster_hosts::{ClusterHosts, on_each};
-use super::departure::{self, StopStage};
+use super::departure::{self, StopStage, is_outside};
 use super::either_cluster::{TaskCensus, object_ids, set_availability, wait_until_running};
 use super::host_state::HostState;
 use super::installation::Installation;
+use super::kept_ids::{self, KeptIds};
 use super::plan::ClusterDefinition;
 use super::record::{MigrationPhase, MigrationRecord, RecordedNode};
 use super::standalone::{self, AttachmentStep, ContainerProblems};
-use super::{MigrateRequest, changes, verify};
+use super::{MigrateRequest, changes, verify, volume_handover};
 use crate::existing::ExistingCluster;
 use crate::facts::FactLines;
 use crate::node_address::NodeAddressOptions;
@@ -34,7 +35,7 @@ use crate::{
     READY_TIMEOUT, check_node_ready, contexts, record_address, refuse_obstacles, retry_until,
 };
 
-/// The IDs of the new cluster's nodes, by their IDs in Docker Swarm.
+/// The IDs of the new cluster's nodes, by their IDs in Docker Swarm. They differ only if version 0.7 has begun the migration.
 type NodeIds = BTreeMap<String, NodeId>;
 
 /// Switches from Docker Swarm to the new cluster, or continues that.
@@ -43,8 +44,7 @@ pub(super) async fn switch(
     definition: &ClusterDefinition,
     ctx: &mut CommandContext,
 ) -> anyhow::Result<()> {
-    let (first, manager) = hosts.first_manager()?;
-    let (cluster, ssh) = (manager.client.clone(), first.ssh.clone());
+    let (cluster, command) = (hosts.first_manager()?.1.client.clone(), hosts.command());
     let managers: Vec<_> = hosts.managers().map(|(_, it)| it.session.target.clone()).collect();
     let mut context = String::new();
     ContextStore::for_current_user().change(|known| {
@@ -53,7 +53,7 @@ pub(super) async fn switch(
     })?;
     let began = MonotonicInstant::now();
     let (ids, mut problems) = replace_cluster(hosts, definition, ctx).await.map_err(|error| {
-        anyhow!("{error:#}\nServices may be down. Solve this and repeat `swarm migrate {ssh}`, or go back with `swarm migrate --undo`.")
+        anyhow!("{error:#}\nServices may be down. Solve this and repeat `{command}`, or go back with `{command} --undo`.")
     })?;
     ctx.out.line("Waiting for the tasks")?;
     let earlier = verify::imported_completions(&hosts.record);
@@ -78,7 +78,7 @@ pub(super) async fn switch(
          swarm status               check the swarm\n  swarm stack export NAME    print a stack as a Compose file\n  \
          swarm migrate --undo       return to Docker Swarm\n  swarm migrate --finish     delete Docker Swarm's state\n\n\
          As in Docker Swarm, tasks reach their own host and the cloud's metadata service. To block that later, allow what they need with\n\
-         `swarm network allow`, and run `swarm update --guard-hosts --guard-own-host`."
+         network rules, and run `swarm update --guard-hosts --guard-own-host`."
     ))?)
 }
 
@@ -92,7 +92,7 @@ async fn check_result(
 ) -> anyhow::Result<String> {
     let earlier = verify::imported_completions(&hosts.record);
     problems.extend(verify::compare(cluster, hosts, census, &earlier, out).await?);
-    verify::refuse_regressions(&hosts.record, &problems)?;
+    verify::refuse_regressions(hosts, &problems)?;
     hosts.record.needs_check = false;
     hosts.save().await.map(|()| hosts.record.expected.summary())
 }
@@ -106,7 +106,7 @@ async fn add_docker_contexts(
     let warning = |line: &str| {
         let (user, reason) = line.split_once(' ').unwrap_or((line, ""));
         format!(
-            "{}: `docker service` and `docker stack` do not work for {user}: {reason}",
+            "{}: the program docker does not reach the swarm for {user}: {reason}",
             node.hostname
         )
     };
@@ -131,6 +131,7 @@ async fn replace_cluster(
     let (first, manager) = hosts.first_manager()?;
     let cluster = &manager.client;
     if is_outside(manager).await? {
+        volume_handover::release(hosts, definition, &mut ctx.out).await?;
         let request = SwarmInitBody {
             listen_addr: first.listen_addr.clone(),
             advertise_addr: first.advertise_addr.clone(),
@@ -143,48 +144,40 @@ async fn replace_cluster(
             availability: first_availability(first).as_str().to_owned(),
             spec: definition.spec.clone(),
             first_vni: definition.first_vni,
+            cluster_id: hosts.record.cluster_id,
+            node_id: hosts.record.keeps_ids().then(|| first.id.parse()).transpose()?,
         };
         cluster.init_swarm(&request).await?;
     }
     let existing =
         retry_until(READY_TIMEOUT, async || ExistingCluster::read(cluster).await).await?;
     let joined = on_each(hosts.members(), async |node, host| {
-        Ok((node.id.clone(), join(cluster, &existing, node, host).await?))
+        Ok((node.id.clone(), join(cluster, &existing, &hosts.record, node, host).await?))
     });
     let ids: NodeIds = joined.await?.into_iter().collect_map();
     ctx.out.line("Creating the networks, secrets, configs and services")?;
-    create_missing(cluster, ObjectKind::Network, definition.networks.iter().cloned()).await?;
-    let secrets =
-        create_missing(cluster, ObjectKind::Secret, definition.secrets.iter().map(|it| json!(it)))
-            .await?;
-    let configs =
-        create_missing(cluster, ObjectKind::Config, definition.configs.iter().map(|it| json!(it)))
-            .await?;
+    let kept = &definition.ids;
+    create_missing(cluster, kept, ObjectKind::Network, definition.networks.iter().cloned()).await?;
+    let secrets = definition.secrets.iter().map(|it| json!(it));
+    let secrets = create_missing(cluster, kept, ObjectKind::Secret, secrets).await?;
+    let configs = definition.configs.iter().map(|it| json!(it));
+    let configs = create_missing(cluster, kept, ObjectKind::Config, configs).await?;
+    volume_handover::adopt(cluster, hosts, &definition.cluster_volumes).await?;
     // A standalone proxy gets its ports back before the routes of a service could take them.
     let problems = standalone::connect(hosts, AttachmentStep::JoinNew).await?;
     let (known, mut failures) = (object_ids(cluster, ObjectKind::Service).await?, Vec::new());
     for spec in definition.services.iter().filter(|it| !known.contains_key(&it.name)) {
         let request = import_request(spec, &hosts.record, &ids, &secrets, &configs);
-        let imported = cluster
-            .import_service(&request, definition.logins.get(&spec.name).map(String::as_str))
-            .await;
+        let (id, login) =
+            (kept.get(ObjectKind::Service, &spec.name), definition.logins.get(&spec.name));
+        let imported = cluster.import_service(&request, id, login.map(String::as_str)).await;
         failures.extend(imported.err().map(|error| format!("service {}: {error:#}", spec.name)));
     }
     combine_failures(&failures).map(|()| (ids, problems))
 }
 
-/// Whether a host's daemon belongs to no cluster. Waits for the end of an earlier command's attempt to join.
-async fn is_outside(host: &SurveyedHost) -> anyhow::Result<bool> {
-    let state = async || match host.client.system_info().await?.swarm.local_node_state.as_str() {
-        "inactive" => Ok(true),
-        "active" => Ok(false),
-        other => bail!("the daemon is {other}: see `swarm info` there"),
-    };
-    retry_until(READY_TIMEOUT, state).await
-}
-
 /// Returns the availability with which a node joins. A node that was paused must first get its tasks back.
-fn first_availability(node: &RecordedNode) -> Availability {
+pub(super) fn first_availability(node: &RecordedNode) -> Availability {
     if node.spec.availability == Availability::Drain {
         Availability::Drain
     } else {
@@ -196,6 +189,7 @@ fn first_availability(node: &RecordedNode) -> Availability {
 async fn join(
     cluster: &Client,
     existing: &ExistingCluster,
+    record: &MigrationRecord,
     node: &RecordedNode,
     host: &SurveyedHost,
 ) -> anyhow::Result<NodeId> {
@@ -207,17 +201,16 @@ async fn join(
             availability: first_availability(node),
         };
         let managers: Vec<_> = existing.managers.iter().map(ToString::to_string).collect();
-        host.client
-            .join_swarm(&options.join_request(&managers, &existing.cluster.join_tokens.worker))
-            .await?;
+        let token = if record.keeps_ids() {
+            cluster.import_node(&node.id).await?.join_token
+        } else {
+            existing.cluster.join_tokens.worker.clone()
+        };
+        host.client.join_swarm(&options.join_request(&managers, &token)).await?;
     }
     let id = host.client.system_info().await?.swarm.node_id;
     retry_until(READY_TIMEOUT, async || check_node_ready(cluster, &id).await).await?;
-    let restore = |spec: &mut NodeSpec| {
-        spec.role = node.spec.role;
-        spec.labels.extend(node.spec.labels.clone());
-    };
-    record_address(cluster, &id, &host.session.target, restore).await?;
+    record_address(cluster, &id, &host.session.target, |spec| node.restore(spec)).await?;
     Ok(id.parse()?)
 }
 
@@ -233,6 +226,7 @@ async fn settle_node(cluster: &Client, node: &RecordedNode, id: NodeId) -> anyho
 /// Creates the objects that an earlier command has not created, and returns the IDs of all, by name.
 async fn create_missing(
     cluster: &Client,
+    kept: &KeptIds,
     kind: ObjectKind,
     specs: impl Iterator<Item = Value>,
 ) -> anyhow::Result<BTreeMap<String, String>> {
@@ -241,7 +235,7 @@ async fn create_missing(
         let name = spec["Name"].as_str().unwrap_or_default();
         if !ids.contains_key(name) {
             let id = cluster
-                .create_object(kind, &spec)
+                .import_object(kind, &spec, kept.get(kind, name))
                 .await
                 .with_context(|| format!("{} {name}", kind.as_str()))?;
             ids.insert(name.to_owned(), id);
@@ -277,6 +271,7 @@ fn import_request(
             node: *node,
             state: it.state,
             not_before: it.not_before,
+            cluster_volumes: it.cluster_volumes.clone(),
         })
     });
     let virtual_ips = recorded.map(|it| it.virtual_ips.clone()).unwrap_or_default();
@@ -314,22 +309,7 @@ pub(super) async fn add_returned_nodes(
         hosts.hosts.extend(installation.run(&args.setup, &mut ctx.out).await?);
         hosts.save().await?;
         let add = async |node: &RecordedNode, host: &SurveyedHost| {
-            departure::stop_tasks(&hosts.record, node, host, StopStage::All).await?;
-            let state = HostState::read_containers(node, host).await?;
-            let overlay = |key| hosts.record.subnets.contains_key(key).then_some(key);
-            let record = MigrationRecord {
-                containers: standalone::in_networks(&state, overlay),
-                ..hosts.record.clone()
-            };
-            standalone::run_step(&record, node, host, AttachmentStep::LeaveOld).await?;
-            let left = departure::leave(&record, node, host).await?;
-            settle_node(&cluster, node, join(&cluster, &existing, node, host).await?).await?;
-            let mut problems =
-                standalone::connect_on(&record, node, host, AttachmentStep::JoinNew).await?;
-            problems
-                .warnings
-                .extend(left.into_iter().chain(add_docker_contexts(node, host).await?));
-            Ok([problems.failures, problems.warnings].concat())
+            add_returned_node(&cluster, &existing, &hosts.record, node, host).await
         };
         let warnings = on_each(hosts.reached().filter(|(it, _)| it.is_left_out), add).await?;
         warnings.concat().iter().try_for_each(|it| ctx.out.note(format_args!("WARNING: {it}")))?;
@@ -349,5 +329,31 @@ pub(super) async fn add_returned_nodes(
                 .await?;
         }
     }
-    Ok(ctx.out.line("The swarm is migrated. Go back with `swarm migrate --undo`, or end the migration with `swarm migrate --finish`.")?)
+    Ok(ctx.out.line(format_args!("The swarm is migrated. Go back with `{0} --undo`, or end the migration with `{0} --finish`.", hosts.command()))?)
+}
+
+/// Moves a host that is back from Docker Swarm to the new cluster, and returns warnings.
+async fn add_returned_node(
+    cluster: &Client,
+    existing: &ExistingCluster,
+    migration: &MigrationRecord,
+    node: &RecordedNode,
+    host: &SurveyedHost,
+) -> anyhow::Result<Vec<String>> {
+    if migration.keeps_ids() {
+        kept_ids::check_program(host).await?;
+    }
+    departure::stop_tasks(migration, node, host, StopStage::All).await?;
+    let state = HostState::read_containers(node, host).await?;
+    let overlay = |key| migration.subnets.contains_key(key).then_some(key);
+    let record = MigrationRecord {
+        containers: standalone::in_networks(&state, overlay),
+        ..migration.clone()
+    };
+    standalone::run_step(&record, node, host, AttachmentStep::LeaveOld).await?;
+    let left = departure::leave(&record, node, host).await?;
+    settle_node(cluster, node, join(cluster, existing, migration, node, host).await?).await?;
+    let mut problems = standalone::connect_on(&record, node, host, AttachmentStep::JoinNew).await?;
+    problems.warnings.extend(left.into_iter().chain(add_docker_contexts(node, host).await?));
+    Ok([problems.failures, problems.warnings].concat())
 }

@@ -1,6 +1,7 @@
 //! Tests of the pure parts of a migration: its plan, and the plan of the way back.
 
 mod hosts;
+mod inventory;
 
 use serde_json::{Value, json};
 use swarm_domain::service::import::ImportedReplicaState::{Complete, Failed, Running};
@@ -150,11 +151,7 @@ fn what_is_not_supported_is_an_obstacle() {
         ),
         (
             json!({MOUNTS: [{"Type": "cluster", "Source": "data", "Target": "/data"}]}),
-            "the cluster volume or image at /data",
-        ),
-        (
-            json!({MOUNTS: [{"Type": "volume", "Source": "data-{{.Node.ID}}", "Target": "/data"}]}),
-            ".Node.ID changes",
+            "the cluster volume data does not exist",
         ),
         (json!({MOUNTS: [{"Type": "future", "Target": "/data"}]}), "unknown variant `future`"),
         (
@@ -240,17 +237,13 @@ fn plan_names_what_differs_and_adapts_what_would_not_work() {
         (spec.labels.get("swarm.api"), spec.ingress_ports().next().unwrap().published_port),
         (None, 30001)
     );
-    assert_eq!(
-        spec.task_template.placement.as_ref().unwrap().constraints,
-        ["node.hostname!=host-b"]
-    );
+    assert_eq!(spec.task_template.placement.as_ref().unwrap().constraints, ["node.id != b"]);
     expect_test::expect![[r#"
         What may break, or needs you:
           container panel on host-a: its mounted socket will show no services or nodes: if it needs them, create it again
               afterwards
-          db (node.hostname!=host-b): node IDs change, so the constraint names a host: change it in your files before you deploy
-              them
           db at /acme: the anonymous volume starts empty, as after every restart
+          lan: the network has the driver macvlan, and is not taken over
           host-c: the node is down and is left out, with its volumes: repeat this command when it is back
 
 
@@ -264,9 +257,12 @@ fn plan_names_what_differs_and_adapts_what_would_not_work() {
           new networks: subnets come from 10.4.0.0/14, 10.8.0.0/13, 10.16.0.0/12, 10.32.0.0/11
           db: tasks see their clients' addresses, not those of the ingress network
           panel: the container stays as it is, and is connected to its overlay networks again
+          the cluster: the history and the logs of tasks, and the versions and creation times of objects, are not kept
           all hosts: the hosts' own programs see tasks with their overlay addresses, not with those of docker_gwbridge
+          ingress: the ingress network is not taken over, nor is its ID: published ports use the services' own networks
           db (30001): the port that Docker Swarm chose stays until a file without it is deployed
           all hosts: the program docker talks to swarm, for root and the members of the engine's group (the context swarm-node)
+          the cluster: the root certificate, the join tokens and the networks' VXLAN identifiers are new
 
         All tasks restart. Expected downtime: 5 s plus the programs' own start.
         Tasks that need their whole grace periods to stop add up to 10 s.
@@ -278,7 +274,7 @@ fn plan_names_what_differs_and_adapts_what_would_not_work() {
 #[test]
 fn plan_of_a_large_cluster_is_short_and_narrow() {
     let mut old = docker(
-        &json!({"TaskTemplate/Networks": [], "TaskTemplate/Placement/Constraints": ["node.id==a"]}),
+        &json!({"TaskTemplate/Networks": [], "EndpointSpec/Ports": [{"TargetPort": 80, "PublishMode": "host"}]}),
         &[],
     );
     let service = |number| {

@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::fmt::Display;
 
+use ipnet::IpNet;
 use serde_json::{Value, json};
 use swarm_domain::ServiceSpec;
 use swarm_domain::cluster::MAX_MANAGERS;
@@ -10,24 +11,24 @@ use swarm_domain::container::{Mount, MountKind};
 use swarm_domain::network::DEFAULT_NETWORK;
 use swarm_domain::route::check_route_labels;
 use swarm_domain::task::Slot;
+use swarm_domain::text::shell::{join, quote};
 use swarm_domain::volume::is_valid_name;
 
 use super::addresses::{collision, overlapping_network, subnets};
+use super::cluster_volumes::mount_problem;
 use super::docker_swarm::{DockerService, DockerSwarm, is_ready};
 use super::plan::ClusterDefinition;
 use super::record::RecordedService;
-
-/// The templates whose values change with the migration.
-const CHANGING_TEMPLATES: [&str; 2] = [".Node.ID", ".Service.ID"];
 
 pub(super) fn of_nodes(docker: &DockerSwarm) -> Vec<String> {
     let (mut names, mut found) = (BTreeSet::new(), Vec::new());
     for node in &docker.nodes {
         let machine = &node.description.machine;
         let reason = match &node.manager_status {
-            Some(status) if !is_ready(node) || status.reachability != "reachable" => {
-                "the manager is down: start it, or run `docker node demote` for it"
-            }
+            Some(status) if !is_ready(node) || status.reachability != "reachable" => &format!(
+                "the manager is down: start it, or run `docker node demote {}` on another",
+                quote(&node.id)
+            ),
             _ if !is_ready(node) => continue,
             _ if machine.platform.os != "linux" => {
                 "only Linux is supported: remove the node from Docker Swarm"
@@ -39,10 +40,11 @@ pub(super) fn of_nodes(docker: &DockerSwarm) -> Vec<String> {
         };
         found.push(format!("{}: {reason}", machine.hostname));
     }
-    if docker.nodes.iter().filter(|it| it.manager_status.is_some()).count() > MAX_MANAGERS {
-        found.push(format!(
-            "a swarm has at most {MAX_MANAGERS} managers: run `docker node demote` for the others"
-        ));
+    let followers =
+        docker.nodes.iter().filter(|it| it.manager_status.as_ref().is_some_and(|it| !it.leader));
+    let surplus = join(followers.skip(MAX_MANAGERS - 1).map(|it| &it.id));
+    if !surplus.is_empty() {
+        found.push(format!("a swarm has at most {MAX_MANAGERS} managers: run `docker node demote {surplus}` on the leader"));
     }
     found
 }
@@ -59,7 +61,14 @@ pub(super) fn of_network(
         "the default network has this name".to_owned()
     } else if !matches!(network["IPAM"]["Driver"].as_str(), None | Some("" | "default")) {
         "IPAM drivers are not supported".to_owned()
-    } else if own.len() > 1 || own.iter().any(|it| !(8..=29).contains(&it.prefix_len())) {
+    } else if network["ConfigFrom"]["Network"].as_str().is_some_and(|it| !it.is_empty()) {
+        "--config-from is not supported".to_owned()
+    } else if let Some(reason) = range_problem(network) {
+        reason.to_owned()
+    } else if network["EnableIPv4"] == false
+        || own.len() > 1
+        || own.iter().any(|it| !(8..=29).contains(&it.prefix_len()))
+    {
         "a network needs one IPv4 subnet, from /8 to /29".to_owned()
     } else if let Some(reason) = docker.hosts.iter().find_map(collides) {
         reason
@@ -67,6 +76,45 @@ pub(super) fn of_network(
         format!("its subnet overlaps that of {}", overlapping_network(earlier, *own.first()?)?)
     };
     Some(format!("{reason}: move its services to another network, and remove it"))
+}
+
+fn range_problem(network: &Value) -> Option<&'static str> {
+    let ranges = network["IPAM"]["Config"].as_array()?;
+    let part = |it: &Value| it["IPRange"].as_str()?.parse::<IpNet>().ok();
+    let (ipv6, ipv4): (Vec<_>, Vec<_>) =
+        ranges.iter().partition(|it| it["Subnet"].as_str().is_some_and(|it| it.contains(':')));
+    let is_divided = |it: &&Value| part(it).is_some() || it["AuxiliaryAddresses"].is_object();
+    if network["EnableIPv6"] == true && (ipv6.len() > 1 || ipv6.iter().any(is_divided)) {
+        return Some("a network can have one IPv6 subnet, without --ip-range and --aux-address");
+    }
+    ipv4.into_iter()
+        .filter_map(part)
+        .any(|it| it.prefix_len() > 29)
+        .then_some("--ip-range needs at least 8 addresses")
+}
+
+/// Returns an obstacle for each standalone container that would lose a network.
+pub(super) fn of_containers(docker: &DockerSwarm) -> impl Iterator<Item = String> {
+    docker.containers().filter(|(_, it)| it.service().is_none()).filter_map(|(host, container)| {
+        let mut lost = docker.networks_of_other_drivers();
+        let (name, driver) = lost.find(|it| container.networks().any(|(key, _)| key == it.0))?;
+        Some(format!(
+            "container {} on {}: the network {name} has the driver {driver}, which is not supported: use a local network",
+            container.name(),
+            host.name
+        ))
+    })
+}
+
+pub(super) fn check_runtime(service: &DockerService) -> Result<(), String> {
+    if service.spec["TaskTemplate"]["Runtime"] != "plugin" {
+        return Ok(());
+    }
+    Err(format!(
+        "it installs a plugin, which services cannot do here: run `docker service rm {}` on a manager, which also removes \
+         the plugin, and install that on each node",
+        quote(&service.id)
+    ))
 }
 
 pub(super) fn of_secrets_and_configs(definition: &ClusterDefinition) -> Vec<String> {
@@ -95,11 +143,8 @@ pub(super) fn check_service(
     located: &RecordedService,
     spec: &ServiceSpec,
 ) -> Result<(), String> {
-    spec.task_template
-        .container_spec
-        .mounts
-        .iter()
-        .try_for_each(|mount| check_mount(docker, mount))?;
+    let mounts = &spec.task_template.container_spec.mounts;
+    mounts.iter().try_for_each(|mount| check_mount(docker, mount, mounts))?;
     spec.validate().map_err(change_or_remove)?;
     check_route_labels(&spec.labels, None).map_err(change_or_remove)?;
     if let Some(volume) = spec
@@ -140,18 +185,10 @@ pub(super) fn check_service(
     Ok(())
 }
 
-fn check_mount(docker: &DockerSwarm, mount: &Mount) -> Result<(), String> {
+fn check_mount(docker: &DockerSwarm, mount: &Mount, all: &[Mount]) -> Result<(), String> {
     let source = &mount.source;
     if mount.kind == MountKind::Cluster {
-        return Err(change_or_remove(format_args!(
-            "the cluster volume or image at {} cannot be taken over",
-            mount.target
-        )));
-    }
-    if let Some(template) = CHANGING_TEMPLATES.iter().find(|it| source.contains(*it)) {
-        return Err(format!(
-            "{template} changes, so that tasks would not find {source}: mount the data by its name"
-        ));
+        return mount_problem(docker, mount, all).map(change_or_remove).map_or(Ok(()), Err);
     }
     let wanted =
         mount.extra.get("VolumeOptions").and_then(|it| it.pointer("/DriverConfig/Options"));
@@ -167,7 +204,7 @@ fn check_mount(docker: &DockerSwarm, mount: &Mount) -> Result<(), String> {
         let host = &host.name;
         Err(format!(
             "the volume {source} on {host} has other options than the mount: give the mount those of `docker volume inspect \
-             {source}`, or remove the volume there"
+             {source}` there, or remove the volume"
         ))
     })
 }

@@ -9,10 +9,11 @@ use std::time::Duration;
 
 use serde_json::json;
 
+use super::advice::{advised, output};
 use super::behaviour::{assert_ops_work, deploy_ops, load_busybox, redeploy_ops};
 use super::{
     MIGRATE, PLACEMENT, assert_database_ran_once_at_a_time, deploy, deploy_shop, docker_state,
-    docker_swarm,
+    docker_swarm, ids,
 };
 use crate::chaos::rng::SeededRng;
 use crate::lab::{Lab, script, state, tool};
@@ -235,7 +236,7 @@ fn port_that_no_longer_answers_fails_the_command_and_a_moved_volume_the_way_back
     deploy(&lab, &file, &["shop_web 1/1"]);
     lab.docker(1, &["node", "update", "--availability", "active", "host-1"]);
     let lost = "service shop_web: the port 8080 on host-2 no longer answers";
-    assert_refused(&lab, MIGRATE, &[lost, "swarm migrate --undo"]);
+    assert_refused(&lab, MIGRATE, &[lost, &format!("`{MIGRATE} --undo`"), &format!("`{MIGRATE}`")]);
     lab.laptop("swarm exec shop_web.1 httpd -p 80 -h /etc");
     assert!(lab.laptop(MIGRATE).contains("The swarm is migrated"));
 
@@ -279,6 +280,7 @@ fn command_continues_after_the_client_was_killed_at_each_step() {
         std::env::var("SWARM_MIGRATION_SEED").map_or(1, |it| it.parse().unwrap()),
         0,
     );
+    let stored = ids::list(&lab);
     let undo = "swarm migrate --undo ssh://root@host-2";
     let assert_is_back = || {
         assert_eq!(
@@ -299,21 +301,25 @@ fn command_continues_after_the_client_was_killed_at_each_step() {
     ] {
         kill_laptop_at(&lab, MIGRATE, step, rng);
     }
+    let agent = || lab.docker(2, &["ps", "-qf", "name=shop_agent"]);
+    lab.until("the new cluster runs a task", || !agent().is_empty());
+    let running = agent();
     lab.laptop("swarm migrate ssh://root@host-3");
+    assert_eq!((ids::list(&lab), agent()), (stored, running));
     assert_eq!(lab.laptop(&format!("swarm {PLACEMENT}")), placement);
     assert_database_ran_once_at_a_time(&lab, 3);
     for step in ["Stopping", "Restarting", "Starting"] {
         kill_laptop_at(&lab, undo, step, rng);
     }
     assert_refused(&lab, MIGRATE, &["--undo"]);
-    lab.laptop(undo);
+    lab.laptop(advised(&output(&lab, MIGRATE), "--undo"));
     assert_is_back();
 
     // The managers lose the secrets with their memory, so that only the way back is left.
     kill_laptop_at(&lab, MIGRATE, "Creating the swarm", rng);
     (1..=3).for_each(|host| drop(on_host(&lab, host, "rm -r /run/swarm-migration")));
     assert_refused(&lab, MIGRATE, &["the managers have restarted"]);
-    lab.laptop(undo);
+    lab.laptop(advised(&output(&lab, MIGRATE), "--undo"));
     assert_is_back();
 }
 
@@ -321,10 +327,9 @@ fn command_continues_after_the_client_was_killed_at_each_step() {
 fn worker_that_is_down_is_left_out_until_it_is_back() {
     let Some(lab) = docker_swarm(3, 1, &[]) else { return };
     let registries = deploy_shop(&lab, 3);
-    lab.docker(
-        1,
-        &["service", "update", "-d", "--constraint-add", "node.labels.zone==b", "shop_db"],
-    );
+    let stored = ids::list(&lab);
+    let constraint = lab.docker(3, &["info", "--format", "node.id=={{.Swarm.NodeID}}"]);
+    lab.docker(1, &["service", "update", "-d", "--constraint-add", &constraint, "shop_db"]);
     lab.docker(1, &["service", "rm", "shop_shard"]);
     lab.act(&["kill", "3"]);
     assert_refused(&lab, MIGRATE, &["host-3"]);
@@ -340,7 +345,9 @@ fn worker_that_is_down_is_left_out_until_it_is_back() {
 
     lab.act(&["start", "3"]);
     assert_refused(&lab, "swarm migrate --finish", &["host-3 is back"]);
-    assert!(lab.laptop(MIGRATE).contains("Added host-3"));
+    let refusal = output(&lab, "swarm migrate --finish");
+    assert!(lab.laptop(advised(&refusal, "swarm migrate")).contains("Added host-3"));
+    assert_eq!(ids::list(&lab), stored);
     let log = || on_host(&lab, 3, "cat /var/lib/docker/volumes/shop_data/_data/log");
     lab.until("the database finds its data", || log() == "started\nstarted");
     lab.laptop("swarm migrate --undo");
