@@ -7,27 +7,14 @@ use std::process::{Output, Stdio};
 use std::time::Duration;
 
 use swarm_domain::container::RegistryAuth;
-use swarm_domain::container::registry::{
-    CredentialHelperOutput, DockerConfig, is_auth_error, registry_of,
-};
+use swarm_domain::container::registry::{CredentialHelperOutput, DockerConfig, registry_of};
 use swarm_env::{Env, ProgramError, SubprocessLimits, run_program};
 use tokio::process::Command;
-
-use super::rate_limit::is_rate_limit_error;
 
 /// Timeout for a credential helper: some call a cloud service.
 const HELPER_TIMEOUT: Duration = Duration::from_secs(30);
 /// Root's home directory, which is needed because systemd does not set `HOME` for services.
 const ROOT_HOME: &str = "/root";
-
-/// Whether an image pull that failed with this error may succeed with other credentials. This includes "access denied",
-/// which Docker Hub reports for both private and missing images, and a rate limit, which is higher after a login.
-pub(super) fn may_need_login(error: &str) -> bool {
-    is_auth_error(error)
-        || is_rate_limit_error(error)
-        || error.contains("access denied")
-        || error.contains("denied: ")
-}
 
 /// The path of root's Docker config.
 pub(super) fn config_path() -> PathBuf {
@@ -100,12 +87,5 @@ mod tests {
         // A helper that is not installed is no reason to fail: the image may be public.
         std::fs::write(&config, r#"{"credHelpers": {"r.io": "that-is-nowhere"}}"#).unwrap();
         assert_eq!(for_image(&env, &config, "r.io/app:1").await, None);
-    }
-
-    #[test]
-    fn private_images_of_docker_hub_look_absent() {
-        let hub = "pull access denied for me/app, repository does not exist or may require 'docker login': denied: requested access to the resource is denied";
-        assert!(may_need_login(hub));
-        assert!(!may_need_login("manifest unknown"));
     }
 }

@@ -87,6 +87,38 @@ fn images_are_pulled_with_user_credentials_for_the_node_platform() {
     new_builds_need_no_registry(&lab);
 }
 
+#[test]
+fn a_node_tries_its_own_login_whatever_the_words_of_the_refusal() {
+    let Some(_engine) = crate::lab::tool("dockerd") else { return };
+    let root = crate::lab::state().join("root");
+    let settings = [("DOCKER_CONFIG", root.to_str().unwrap()), ("LAB_ENGINE_HOSTS", "2")];
+    let lab = Lab::cluster_with(2, 1, &settings);
+    for (directory, login) in [(root, LOGIN), (crate::lab::state(), "Y2k6ZXhwaXJlZA==")] {
+        std::fs::create_dir_all(&directory).unwrap();
+        let config = json!({"auths": {ADDRESS: {"auth": login}}}).to_string();
+        std::fs::write(directory.join("config.json"), config).unwrap();
+    }
+    let architecture = lab.docker(1, &["version", "--format", "{{.Server.Arch}}"]);
+    let refusals = [
+        ("403 Forbidden", ""),
+        ("403 Forbidden", r#"{"errors": [{"code": "DENIED", "message": "denied"}]}"#),
+        ("403 Forbidden", r#"{"errors": [{"code": "DENIED", "message": "Log in again."}]}"#),
+        ("404 Not Found", r#"{"errors": [{"code": "NAME_UNKNOWN", "message": "unknown"}]}"#),
+    ];
+    for (index, refusal) in refusals.into_iter().enumerate() {
+        let name = format!("app-{index}");
+        let registry = || RegistryBuilder::default().image(&name, &architecture).refusal(refusal);
+        let _registries = [1, 2].map(|host| registry().open(&lab, host));
+        let flags = ["--with-registry-auth", "--no-resolve-image", "--mode=global"];
+        assert!(create(&lab, &name, &name, &flags).ok);
+        lab.until(&format!("both engines pull despite {refusal:?}"), || {
+            let tasks = lab.swarm(1, &["service", "ps", "--no-trunc", &name]);
+            assert!(!tasks.contains("Rejected"), "{refusal:?}: {tasks}");
+            lab.replicas(1, &name) == "2/2"
+        });
+    }
+}
+
 /// Checks that `status` names the registry that rejects a service's credentials, and that one command updates them for
 /// all services.
 fn credentials_are_renewed(lab: &Lab) {

@@ -32,7 +32,10 @@ pub(crate) struct Registry {
 
 /// A builder for a registry's content and login.
 #[derive(Default)]
-pub(crate) struct RegistryBuilder(Content, Option<String>);
+pub(crate) struct RegistryBuilder(Content, Option<String>, Option<Refusal>);
+
+/// The status and the body of the response to wrong credentials.
+pub(crate) type Refusal = (&'static str, &'static str);
 
 impl RegistryBuilder {
     /// Adds an image with the tests' root file system, labelled for an architecture.
@@ -83,6 +86,12 @@ impl RegistryBuilder {
         self
     }
 
+    /// Responds to wrong credentials with something other than a challenge.
+    pub(crate) fn refusal(mut self, refusal: Refusal) -> Self {
+        self.2 = Some(refusal);
+        self
+    }
+
     /// Starts the registry inside a host.
     pub(crate) fn open(self, lab: &Lab, host: usize) -> Registry {
         let listener = lab.in_network_namespace(host, || TcpListener::bind(ADDRESS).unwrap());
@@ -127,7 +136,12 @@ impl RegistryBuilder {
         let login = self.1.as_deref().unwrap_or(LOGIN).to_lowercase();
         let login = if login.is_empty() { login } else { format!("authorization: basic {login}") };
         let (status, kind, body) = if !asked.to_lowercase().contains(&login) {
-            ("401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"test\"", "", &b""[..])
+            match self.2.filter(|_| asked.to_lowercase().contains("authorization:")) {
+                Some((status, body)) => (status, "application/json", body.as_bytes()),
+                None => {
+                    ("401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"test\"", "", &b""[..])
+                }
+            }
         } else if path == "/v2/" {
             ("200 OK", "application/json", &b"{}"[..])
         } else {

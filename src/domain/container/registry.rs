@@ -64,6 +64,10 @@ pub fn is_auth_error(error: &str) -> bool {
         "no basic auth credentials",
         "incorrect username or password",
         "authorization failed",
+        "authorization token has expired",
+        "from registry: denied",
+        "denied: denied",
+        "403 forbidden",
     ]
     .iter()
     .any(|words| error.contains(words))
@@ -357,6 +361,8 @@ mod tests {
         for error in [
             "Head \"https://r.io/v2/a/manifests/1\": unauthorized: authentication required",
             "no basic auth credentials",
+            "error from registry: denied\ndenied",
+            "unexpected status from HEAD request to https://r.io/v2/a/manifests/1: 403 Forbidden",
             "unexpected status from HEAD request: 401 Unauthorized",
         ] {
             assert!(is_auth_error(error), "{error}");

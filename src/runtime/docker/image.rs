@@ -21,6 +21,15 @@ use crate::{
     spec,
 };
 
+/// Returns the error of a pull that has failed with the service's credentials and with the node's. Either may be the one
+/// that names the cause.
+fn both_errors(first: &Error, second: Error) -> Error {
+    if matches!(second, Error::Unreachable(_)) || second == *first {
+        return second;
+    }
+    Error::Permanent(format!("{first}; with the node's own login: {second}"))
+}
+
 impl DockerRuntime {
     /// Pulls an absent image from its registry. If the given credentials are refused, those of this node are tried.
     pub(super) async fn pull_from_registry(
@@ -38,13 +47,18 @@ impl DockerRuntime {
         };
         let own = || credentials::for_image(&self.env, &self.docker_config, image);
         let pulled = match self.fetch(image, auth, idle_timeout).await {
-            // The service's credentials may be missing, expired or over a rate limit.
-            Err(Error::Permanent(reason) | Error::Transient(reason))
-                if credentials::may_need_login(&reason) =>
+            // The service's credentials may be missing, expired or over a rate limit. The error does not tell: engines pass on
+            // the registry's own words, and some registries report a private image as absent.
+            Err(error)
+                if !matches!(error, Error::Unreachable(_))
+                    && error != pull::stalled(idle_timeout) =>
             {
                 match own().await {
-                    Some(own) => self.fetch(image, Some(&own), idle_timeout).await,
-                    None => Err(Error::Permanent(reason)),
+                    Some(own) => self
+                        .fetch(image, Some(&own), idle_timeout)
+                        .await
+                        .map_err(|second| both_errors(&error, second)),
+                    None => Err(error),
                 }
             }
             outcome => outcome,
