@@ -25,9 +25,8 @@ use super::{AgentHandle, JOURNAL_FILE, JOURNAL_KEY_FILE, MAX_CONCURRENT_OPERATIO
 /// How long the agent's async tasks may take to end when the node leaves the cluster. The managers wait equally long
 /// before they reschedule the node's service tasks, or longer if one of these has a longer stop grace period.
 const LEAVE_GRACE_PERIOD: Duration = Duration::from_secs(10);
-/// Timeout for stopping containers when the host shuts down: systemd kills the daemon after 90 s. The engine stops the
-/// containers that are still running.
-const HOST_SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(60);
+/// The time that the engine gets to stop all containers when the host shuts down, beyond their own grace periods.
+const HOST_SHUTDOWN_MARGIN: Duration = Duration::from_secs(45);
 /// Stop grace period of containers when the node leaves the cluster by force. Docker kills them at once in that case;
 /// this short time is enough for programs that handle the stop signal.
 const FORCED_GRACE_PERIOD: Duration = Duration::from_secs(1);
@@ -121,7 +120,8 @@ impl AgentHandle {
     }
 
     /// Notifies a manager that this host is shutting down, so that the tasks are replaced at once and get no more
-    /// requests, and stops the containers in dependency order. The engine would stop them all at once.
+    /// requests, and stops the containers in dependency order. The engine would stop them all at once, or with
+    /// `live-restore` not at all.
     pub async fn prepare_host_shutdown(&self) {
         if self.has_remote_managers() {
             self.hand_over_volumes().await;
@@ -132,10 +132,9 @@ impl AgentHandle {
         self.unpause_containers().await;
         let order = self.stop_order();
         let stopped = stop_in_order(&self.deps.env, &*self.deps.runtime, &order);
-        if self.deps.env.clock.timeout(HOST_SHUTDOWN_TIMEOUT, stopped).await.is_err() {
-            tracing::warn!(
-                "timed out stopping containers: the engine will stop the remaining ones"
-            );
+        let limit = order.total_timeout().saturating_add(HOST_SHUTDOWN_MARGIN);
+        if self.deps.env.clock.timeout(limit, stopped).await.is_err() {
+            tracing::warn!("timed out stopping containers: the remaining ones end with the host");
         }
     }
 

@@ -1,8 +1,9 @@
-//! Waits for the signals that stop the daemon, and detects whether the whole host is shutting down.
+//! Waits for the signals that stop the daemon, detects whether the whole host is shutting down, and makes systemd wait then.
 
 use std::path::Path;
 use std::time::Duration;
 
+use sd_notify::NotifyState;
 use swarm_env::Env;
 use swarm_node::ShutdownKind;
 use tokio::process::Command;
@@ -12,6 +13,8 @@ use tokio::signal::unix::{SignalKind, signal};
 const SYSTEMD: &str = "/run/systemd/system";
 /// How long systemd may take to tell whether the host is shutting down. It is then busy stopping all other units.
 const SYSTEMCTL_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long systemd waits for the daemon after each request for more time.
+const STOP_EXTENSION: Duration = Duration::from_secs(60);
 
 /// Waits for the signal that stops the daemon.
 ///
@@ -25,6 +28,18 @@ pub(super) async fn wait(env: &Env) -> anyhow::Result<ShutdownKind> {
         _ = interrupt.recv() => {}
     }
     Ok(query_systemd(env).await)
+}
+
+/// Keeps systemd from killing the daemon at the unit's `TimeoutStopSec`, because no fixed limit covers every grace period.
+/// A daemon that hangs asks no more.
+pub(super) async fn extend_stop_timeout(env: Env) {
+    let micros = STOP_EXTENSION.as_micros().try_into().unwrap_or(u32::MAX);
+    loop {
+        if let Err(error) = sd_notify::notify(&[NotifyState::ExtendTimeoutUsec(micros)]) {
+            tracing::warn!(%error, "cannot ask systemd for the time to stop the tasks");
+        }
+        env.clock.tick(STOP_EXTENSION / 4).await;
+    }
 }
 
 /// Queries systemd, which alone can distinguish stopping a service from shutting down the host. Without systemd, the host

@@ -81,6 +81,30 @@ pub(crate) fn package(program: &Path) -> PathBuf {
 }
 
 #[test]
+fn a_host_that_shuts_down_waits_for_a_long_grace_period() {
+    if !Path::new("/lib/systemd/systemd").exists() {
+        return crate::skip::skip("there is no systemd on this machine: apt-get install systemd");
+    }
+    let lab = host_with_systemd();
+    let package = package(Path::new(crate::lab::program()));
+    // The task outlasts the unit's limit, and the first extension of it.
+    let script = format!(
+        r#"set -e
+        printf '[Service]\nTimeoutStopSec=20\n' >/run/systemd/system/swarm.service.d/stop.conf
+        dpkg --no-triggers --install {}
+        swarm init --advertise-addr 10.99.0.1
+        swarm service create --quiet --name db --once --stop-grace-period 3m {IMAGE} \
+            sh -c 'trap "sleep 70; exit 0" TERM; sleep inf & wait'
+        systemctl start shutdown.target
+        systemctl show --property Result --value swarm
+        docker inspect --format '{{{{.State.Status}}}} {{{{.State.ExitCode}}}}' $(docker ps --all --quiet)"#,
+        package.display()
+    );
+    let said = run_in_systemd_namespaces(&lab, &script);
+    assert!(said.out.ends_with("success\nexited 0"), "{said:?}");
+}
+
+#[test]
 fn package_install_upgrade_and_removal_do_not_disturb_containers() {
     if !Path::new("/lib/systemd/systemd").exists() {
         crate::skip::skip("there is no systemd on this machine: apt-get install systemd");

@@ -10,8 +10,9 @@ use swarm_domain::volume::lease::VolumeLease;
 
 use crate::AgentHandle;
 use crate::shared_state::{ClusterLeaveProgress, DaemonStopProgress};
+use crate::stop_order::TaskStopOrdering;
 
-/// The time for stopping the writers and copying their last writes. Systemd gives the whole shutdown 90 s.
+/// The time for copying the last writes, beyond that which the writers may take to stop.
 const HANDOVER_TIMEOUT: Duration = Duration::from_secs(45);
 /// How long the agent may take to find a manager on another node.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
@@ -75,6 +76,11 @@ impl AgentHandle {
                 .flat_map(|it| &it.volumes)
                 .any(|it| config.held.contains_key(it))
         };
+        let limit = {
+            let set = shared.assignments.borrow();
+            let writers = TaskStopOrdering::of(&set, |task| !task.volumes.is_empty());
+            writers.total_timeout().saturating_add(HANDOVER_TIMEOUT)
+        };
         let handover = async {
             while has_writers() && changes.changed().await.is_ok() {}
             self.edit_volume_leases(|it| it.stopped_at = Some(clock.now()));
@@ -83,7 +89,7 @@ impl AgentHandle {
                     .await,
             );
         };
-        match clock.timeout(HANDOVER_TIMEOUT, handover).await {
+        match clock.timeout(limit, handover).await {
             Ok(()) => tracing::info!("the standby copies of volumes have their last writes"),
             Err(_) => tracing::warn!(
                 "timed out copying the last writes of volumes to their standby nodes"
