@@ -189,8 +189,12 @@ impl LeaseWatchdog {
                 _ => None,
             };
             let timer = containers.set_kill_timer(*task, &writer.containers, deadline);
-            writer.record(enforced.map_err(|error| error.to_string()));
-            writer.timer_error = timer.err().map(|it| it.to_string());
+            writer.record(enforced.map_err(|it| format!("cannot limit its packets: {it}")));
+            if let Err(error) = timer {
+                writer
+                    .error
+                    .get_or_insert_with(|| format!("cannot start its timer with /bin/sh: {error}"));
+            }
         }
         if !table.due_renewals(now).is_empty() {
             self.renewal_due.notify_one();

@@ -51,10 +51,8 @@ pub(crate) struct Writer {
     pub(crate) containers: BTreeSet<String>,
     /// Whether one of the containers has a process; `None` until the first one has been seen.
     pub(crate) has_process: Option<bool>,
-    /// Why the kernel has refused the deadline for the task's packets.
+    /// Why the task's deadline would not hold without the watchdog.
     pub(crate) error: Option<String>,
-    /// Why the task has no kill timer, although it should.
-    pub(super) timer_error: Option<String>,
 }
 
 impl Writer {
@@ -90,7 +88,6 @@ impl LeaseTable {
                 containers: BTreeSet::new(),
                 has_process: None,
                 error: None,
-                timer_error: None,
             });
             writer.containers.extend(config.containers.iter().cloned());
             let was_leased = before.writers.get(task).is_some_and(|it| it.mode != config.mode);
@@ -187,16 +184,10 @@ impl LeaseTable {
     pub(crate) fn error(&self) -> Option<String> {
         let listener = self.listener_error.iter().filter(|_| self.config.listener.is_some());
         let listener = listener.map(|it| format!("cannot renew the leases of volumes at {it}"));
-        let writers =
-            self.writers.iter().filter_map(|(task, it)| match (&it.error, &it.timer_error) {
-                (Some(error), _) => {
-                    Some(format!("cannot limit the packets of task {task}: {error}"))
-                }
-                (None, Some(error)) => {
-                    Some(format!("cannot start the timer of task {task} with /bin/sh: {error}"))
-                }
-                (None, None) => None,
-            });
+        let writers = self
+            .writers
+            .iter()
+            .filter_map(|(task, it)| Some(format!("task {task}: {}", it.error.as_ref()?)));
         listener.chain(writers).next()
     }
 

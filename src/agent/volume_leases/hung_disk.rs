@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::time::Duration;
 
+use nix::errno::Errno;
 use nix::fcntl::OFlag;
 use swarm_domain::node::usage::DataDirectoryKind;
 
@@ -38,15 +39,22 @@ async fn volumes_accept_writes(agent: &AgentHandle) -> bool {
     else {
         return false;
     };
-    let written = agent.scope.blocking(move || write_unnamed_file(&volumes.path));
+    let written = agent.scope.blocking(move || probe_write(&volumes.path));
     matches!(agent.deps.env.clock.timeout(PROBE_TIMEOUT, written).await, Ok(Some(Ok(()))))
 }
 
-fn write_unnamed_file(directory: &str) -> io::Result<()> {
-    let mut file = std::fs::File::options()
-        .write(true)
-        .custom_flags(OFlag::O_TMPFILE.bits())
-        .open(directory)?;
+fn probe_write(directory: &str) -> io::Result<()> {
+    let opened =
+        std::fs::File::options().write(true).custom_flags(OFlag::O_TMPFILE.bits()).open(directory);
+    let mut file = match opened {
+        // The file system has no unnamed files, so the directory's inode is written instead.
+        Err(error) if error.raw_os_error() == Some(Errno::EOPNOTSUPP as i32) => {
+            let directory = std::fs::File::open(directory)?;
+            directory.set_permissions(directory.metadata()?.permissions())?;
+            return directory.sync_all();
+        }
+        opened => opened?,
+    };
     file.write_all(b"\n")?;
     file.sync_all()
 }
