@@ -8,9 +8,10 @@ use std::process::{Command, Stdio};
 
 use swarm_domain::git_source::{GitCommit, GitTransport};
 use swarm_domain::text::base64;
+use swarm_env::helper_process::NOBODY;
 
 use super::protocol::GitJobRequest;
-use super::sandbox::{CHECKOUT, GIT_HOME, NOBODY};
+use super::sandbox::{CHECKOUT, GIT_HOME};
 
 /// The number of bytes of git's output that are kept. The server controls how much there is.
 const MAX_OUTPUT_BYTES: u64 = 16 << 10;

@@ -15,9 +15,8 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::stat::{Mode, umask};
 use nix::sys::statvfs::statvfs;
 use nix::unistd::{Gid, Uid, getpgrp, setgid, setgroups, setuid};
+use swarm_env::helper_process::NOBODY;
 
-/// The user ID and group ID of `nobody`, as which git and the deployment run.
-pub(super) const NOBODY: u32 = 65_534;
 /// The size of the job's file system in MiB. It holds the fetched objects and the checkout.
 pub(super) const WORKSPACE_MIB: u64 = 256;
 /// The maximum number of files and directories in the job's file system.

@@ -18,10 +18,10 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 use swarm_domain::NodeId;
-use swarm_env::{AsyncTaskScope, Env, files};
+use swarm_env::{AsyncTaskScope, Env, files, helper_process};
 use tokio::io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
-use tokio::process::{Child, Command};
+use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
 use super::{Act, DockerRuntime, DockerRuntimeSettings, FAST_REQUEST_TIMEOUT};
@@ -153,15 +153,11 @@ impl DockerRuntime {
 
     fn start_watchdog(&self, pause: &TemporaryPause) -> io::Result<(Child, UnixStream)> {
         let (own, other) = StdUnixStream::pair()?;
-        let process = Command::new("/proc/self/exe")
-            .arg("pause-watchdog")
-            .arg(&self.settings.socket)
+        let process = helper_process::command("pause-watchdog")
+            .arg(std::path::absolute(&self.settings.socket)?)
             .arg(&pause.container)
-            .arg(&pause.record)
+            .arg(std::path::absolute(&pause.record)?)
             .stdin(Stdio::from(OwnedFd::from(other)))
-            .stdout(Stdio::null())
-            .stderr(Stdio::null())
-            .process_group(0)
             .spawn()?;
         Ok((process, registered(own)?))
     }
