@@ -165,6 +165,7 @@ mod tests {
             eviction: None,
             devices: Vec::new(),
             cluster_volumes: Vec::new(),
+            is_fencing_exempt: false,
             run: 0,
             volumes: Vec::new(),
             status: TaskStatus::default(),

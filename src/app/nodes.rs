@@ -47,8 +47,9 @@ impl NodeSpecPatch {
         for key in &self.remove_labels {
             if spec.labels.remove(key).is_none() {
                 return Err(Error::invalid(format!(
-                    "node {} has no label {key:?}: `swarm node inspect` lists its labels",
-                    node.title()
+                    "node {} has no label {key:?}: `swarm node inspect {}` lists its labels",
+                    node.title(),
+                    state.node_reference(node)
                 )));
             }
         }
@@ -168,12 +169,25 @@ pub async fn remove(
         check_removal(node, removal)?;
         if removal == NodeRemovalMode::IfDown {
             super::cluster_volumes::check_node_removal(&read.view, node)?;
+            check_unfenced_tasks(&read.view, node)?;
         }
         let key = ObjectKey::Node(node.id);
         // The node may come back or be promoted in between: the check must hold at the removal.
         Ok(vec![Change::Delete { key, expect: Precondition::At(node.meta.revision) }])
     };
     app.change(by, remove).await
+}
+
+/// Refuses to remove a silent node without force if it does not stop a task that must never run twice.
+fn check_unfenced_tasks(state: &State, node: &Node) -> Result<(), Error> {
+    let mut tasks = state.tasks_on(node.id).filter(|_| node.is_silent());
+    let task = tasks.find(|it| it.may_run() && node.may_exempt(it));
+    let Some(service) = task.and_then(|it| state.service(it.service)) else { return Ok(()) };
+    Err(Error::conflict(format!(
+        "service {} must never run twice, and may still run on {}: make sure that this host is off, and add --force",
+        service.name,
+        node.title()
+    )))
 }
 
 /// Returns the change that ends the wait for the volumes of a manager that a restore has removed, if the host is one.

@@ -153,13 +153,7 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     if !format.has(Format::CLUSTER_IMAGES) {
         known.image_prefetches = None;
     }
-    if !format.has(Format::LEASE_WATCHDOG) {
-        known.volume_leases.has_watchdog = false;
-        known.volume_leases.suspended_at = None;
-    }
-    if !format.has(Format::VOLUME_LEASES) {
-        known.volume_leases = VolumeLeaseReport::default();
-    }
+    omit_newer_fencing_fields(&mut known, format);
     if !format.has(Format::DEVICE_ASSIGNMENTS) {
         known.devices.clear();
     }
@@ -177,6 +171,20 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
         known.local_addr = None;
     }
     known
+}
+
+fn omit_newer_fencing_fields(known: &mut Description, format: Format) {
+    if !format.has(Format::LEASE_WATCHDOG) {
+        known.volume_leases.has_watchdog = false;
+        known.volume_leases.suspended_at = None;
+    }
+    if !format.has(Format::FENCING_EXEMPTIONS) {
+        known.volume_leases.exempt.clear();
+        known.csi_plugins.iter_mut().for_each(|it| it.cannot_detach = false);
+    }
+    if !format.has(Format::VOLUME_LEASES) {
+        known.volume_leases = VolumeLeaseReport::default();
+    }
 }
 
 /// Decodes and sanitizes the node description that an agent has sent.

@@ -59,6 +59,7 @@ pub fn task(number: u8, service: u8) -> Task {
         eviction: None,
         devices: Vec::new(),
         cluster_volumes: Vec::new(),
+        is_fencing_exempt: false,
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

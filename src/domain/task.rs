@@ -92,6 +92,8 @@ pub struct Task {
     pub devices: Vec<AssignedDevice>,
     /// The cluster volumes that the task mounts; set once, together with the node.
     pub cluster_volumes: Vec<AssignedClusterVolume>,
+    /// Whether the task's node need not stop it when it reaches no leader, because no successor could start elsewhere.
+    pub is_fencing_exempt: bool,
 }
 
 impl Task {
@@ -116,6 +118,7 @@ impl Task {
             volumes: Vec::new(),
             devices: Vec::new(),
             cluster_volumes: Vec::new(),
+            is_fencing_exempt: false,
         }
     }
 

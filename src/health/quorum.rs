@@ -41,7 +41,9 @@ impl SelfFencingTasks {
                 found.add(
                     &version.spec.name,
                     task,
-                    FencingMode::of_task(task, &version.spec, lease),
+                    FencingMode::of_task(task, &version.spec, lease).map(|it| {
+                        if task.is_fencing_exempt { FencingMode::NoSuccessor } else { it }
+                    }),
                 );
             }
         }

@@ -15,7 +15,7 @@ use swarm_domain::cluster_volume::{
 };
 use swarm_domain::node::Reachability;
 use swarm_domain::task::eviction::EvictionReason;
-use swarm_domain::{ClusterVolumeId, NodeId, Task, TaskId, TaskState};
+use swarm_domain::{ClusterVolumeId, Node, NodeId, Task, TaskId, TaskState};
 use swarm_state::ObjectKey;
 use swarm_state::cluster_volumes::placement::ClusterVolumeCandidates;
 
@@ -85,7 +85,9 @@ pub(super) fn evict_tasks(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
                     && attachment.is_some_and(|it| it.users.contains_key(&task.id))
             })
         };
-        if plan.members[index].is_live() && !task.cluster_volumes.iter().all(is_usable) {
+        // An imported task names its former volumes before it has a node.
+        let is_placed = plan.members[index].is_live() && task.node.is_some();
+        if is_placed && !task.cluster_volumes.iter().all(is_usable) {
             plan.evict(pass, index, EvictionReason::VolumeUnavailable);
         }
     }
@@ -172,6 +174,21 @@ pub(super) fn reserve(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, membe
         pass.cluster_volumes.insert(id, Arc::new(volume));
     }
     plan.edit(pass, member, |task| task.cluster_volumes = assigned);
+}
+
+/// Records with a task's volumes whether its node would stop it, since they outlive the task's own record. A plan commits
+/// volumes before tasks, so no node learns of an exemption while a volume still relies on the fencing.
+pub(super) fn record_fencing(pass: &mut PlanningPass<'_>, task: &Task, node: &Node) {
+    let is_self_fencing = !node.may_exempt(task);
+    for assigned in task.cluster_volumes.iter().filter(|it| it.is_self_fencing) {
+        let volume = pass.cluster_volumes.get(&assigned.volume);
+        let user = volume.and_then(|it| it.status.attachments.get(&node.id)?.users.get(&task.id));
+        if user.is_some_and(|it| it.is_self_fencing != is_self_fencing) {
+            edit_attachment(pass, assigned.volume, node.id, |it| {
+                it.users.entry(task.id).and_modify(|it| it.is_self_fencing = is_self_fencing);
+            });
+        }
+    }
 }
 
 /// Releases the attachments that no task uses. This follows the scheduler, so that a successor on the same node keeps one.

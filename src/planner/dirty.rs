@@ -237,6 +237,8 @@ fn services(pass: &PlanningPass<'_>, set: &DirtySet) -> BTreeSet<ServiceId> {
     if !nodes.is_empty() {
         // A node that appears or disappears concerns every service that runs one task on each node.
         services.extend(pass.cache.services.per_node());
+        // It may also be the only node on which the successor of a fenced task could start.
+        services.extend(pass.cache.services.fenced());
         // A task on a degraded node may wait for another node to become suitable.
         for node in pass.nodes.matching(|it| it.degradation.is_some()) {
             services.extend(view.tasks_on(node.id).map(|task| task.service));

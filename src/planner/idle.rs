@@ -68,6 +68,7 @@ impl<'a> IdleServiceDetector<'a> {
             && spec.replicas() == Some(count)
             && versions == 1 + usize::from(service.previous.is_some())
             && !is_constrained(spec)
+            && !super::fencing_exemptions::concerns(spec)
             && !has_volumes(pass, service, spec)
             && is_update_over(service)
             && has_addresses(pass, service, spec)

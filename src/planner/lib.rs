@@ -31,6 +31,7 @@ mod drain;
 mod facts;
 mod fallback;
 mod fence;
+mod fencing_exemptions;
 mod format;
 mod gateways;
 mod global;
@@ -274,11 +275,12 @@ const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 22] = [
 ];
 
 /// The planning steps that handle all tasks that wait for an address or a node, or have ended.
-const TASK_STEPS: [fn(&mut PlanningPass<'_>, &mut [ServicePlan]); 5] = [
+const TASK_STEPS: [fn(&mut PlanningPass<'_>, &mut [ServicePlan]); 6] = [
     publish::decide,
     allocate_and_schedule,
     moves::cancel_unschedulable,
     cluster_volumes::release_unused,
+    fencing_exemptions::decide,
     reap::decide,
 ];
 

@@ -61,7 +61,9 @@ fn is_overdue(pass: &mut PlanningPass<'_>, plan: &ServicePlan, node: &Node) -> b
 
 fn succession(pass: &PlanningPass<'_>, plan: &mut ServicePlan, task: &Task) -> Succession {
     let spec = Arc::clone(&plan.facts(pass, task.spec).demand.spec);
-    if data::stays_with_data(pass, plan, task) || spec.is_attachment() {
+    let is_exempt =
+        task.node.and_then(|id| pass.nodes.get(id)).is_some_and(|it| it.may_exempt(task));
+    if is_exempt || data::stays_with_data(pass, plan, task) || spec.is_attachment() {
         Succession::Never
     } else if task.status.state < TaskState::Running {
         Succession::Immediate

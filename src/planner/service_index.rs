@@ -15,6 +15,8 @@ pub(super) struct ServiceIndex {
     view: Option<View>,
     /// The global services, which run a task on each node.
     per_node: BTreeSet<ServiceId>,
+    /// The services whose tasks may have to be fenced.
+    fenced: BTreeSet<ServiceId>,
     /// Services that run a Traefik.
     traefiks: BTreeSet<ServiceId>,
     /// The networks through which published ports and routes reach each service that has any.
@@ -59,6 +61,7 @@ impl ServiceIndex {
 
     fn remove(&mut self, id: ServiceId) {
         self.per_node.remove(&id);
+        self.fenced.remove(&id);
         self.traefiks.remove(&id);
         for network in self.ingress_networks.remove(&id).unwrap_or_default() {
             if let Some(count) = self.ingress_counts.get_mut(&network) {
@@ -71,6 +74,9 @@ impl ServiceIndex {
         let Some(spec) = view.current_spec(service) else { return };
         if spec.mode.is_per_node() {
             self.per_node.insert(service.id);
+        }
+        if super::fencing_exemptions::concerns(spec) {
+            self.fenced.insert(service.id);
         }
         if view.runs_traefik(service) {
             self.traefiks.insert(service.id);
@@ -120,6 +126,10 @@ impl ServiceIndex {
         } else {
             TraefikLabelOwner::TraefikService
         }
+    }
+
+    pub(super) fn fenced(&self) -> impl Iterator<Item = ServiceId> + '_ {
+        self.fenced.iter().copied()
     }
 
     /// Returns the global services, which run a task on each node.

@@ -429,6 +429,7 @@ impl ServicePlan {
             eviction: None,
             devices: Vec::new(),
             cluster_volumes: Vec::new(),
+            is_fencing_exempt: false,
             run: self.run,
             volumes: Vec::new(),
         };

@@ -35,7 +35,8 @@ impl State {
     pub fn fencing_of(&self, task: &Task) -> Option<FencingMode> {
         let node = self.node(task.node?)?;
         let version = self.spec(task.service, task.spec)?;
-        FencingMode::of_task(task, &version.spec, |volume| node.fencing_of(volume))
+        let mode = FencingMode::of_task(task, &version.spec, |volume| node.fencing_of(volume))?;
+        Some(if node.may_exempt(task) { FencingMode::NoSuccessor } else { mode })
     }
 
     /// Returns what an admin must do before a volume can be given another current copy, if a task may write to the copy on
@@ -57,15 +58,8 @@ impl State {
             })
         };
         self.tasks_on(node.id).find(writes)?;
-        let host = node.title();
-        let demote = if node.manager.is_some() {
-            format!("`swarm node demote {host}` and ")
-        } else {
-            String::new()
-        };
-        Some(format!(
-            "make sure that {host} is switched off, and run {demote}`swarm node rm --force {host}`"
-        ))
+        let (host, removal) = (node.title(), self.node_removal_command(node));
+        Some(format!("make sure that {host} is switched off, and run `{removal}`"))
     }
 
     /// Whether a task is on an unreachable node, so that its status may be out of date.

@@ -78,6 +78,7 @@ impl Case {
             eviction: None,
             devices: Vec::new(),
             cluster_volumes: Vec::new(),
+            is_fencing_exempt: false,
             run: 0,
             volumes: Vec::new(),
             restarts: CrashLoopState::default(),

@@ -133,24 +133,26 @@ impl Host {
     }
 
     /// When the agent of a host that is cut off stops a container that runs at most once.
-    fn fencing_time(&self, container: &Container) -> Option<Timestamp> {
+    fn fencing_time(&self, task: &TaskId, container: &Container) -> Option<Timestamp> {
         let (spec, slot) =
             container.once.as_ref().filter(|_| matches!(container.phase, Phase::Running(_)))?;
         let mode = FencingMode::of_slot(spec, *slot, |volume| {
             self.leases.report.held.get(volume).copied()
         })?;
+        let mode =
+            if self.leases.report.exempt.contains(task) { FencingMode::NoSuccessor } else { mode };
         self.lease_end(mode, &spec.written_volumes(*slot).next().unwrap_or_default())
     }
 
     fn fences_at(&self) -> Option<Timestamp> {
-        self.containers.values().filter_map(|it| self.fencing_time(it)).min()
+        self.containers.iter().filter_map(|(task, it)| self.fencing_time(task, it)).min()
     }
 
     fn fence(&mut self, now: Timestamp) {
         let due = self
             .containers
             .iter()
-            .filter(|(_, it)| self.fencing_time(it).is_some_and(|at| at <= now));
+            .filter(|(task, it)| self.fencing_time(task, it).is_some_and(|at| at <= now));
         for task in due.map(|(task, _)| *task).collect::<Vec<_>>() {
             self.containers.entry(task).and_modify(|it| it.phase = Phase::Killed);
         }
@@ -236,6 +238,7 @@ impl World {
         self.renew_leases(now);
         self.hosts.iter_mut().for_each(|host| host.fence(now));
         self.judge_failovers(view, now);
+        self.follow_exemptions(view);
         if self.has_leases {
             self.follow_leases(view);
         }
@@ -335,6 +338,12 @@ impl World {
             }
             _ if self.open_choices > 0 || !has_cluster_volumes => None,
             Some(Phase::Created) if task.desired == TaskState::Ready => None,
+            Some(Phase::Created)
+                if spec.task_template.container_spec.image.starts_with("crash") =>
+            {
+                exited(TaskState::Failed, 1)
+                    .map(|it| TaskStatus { error: "task: non-zero exit (1)".to_owned(), ..it })
+            }
             Some(Phase::Created) => {
                 let time = if spec.is_one_off() { ONE_OFF_TIME } else { JOB_TIME };
                 self.use_cluster_volumes(host, task, spec, now);

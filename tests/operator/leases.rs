@@ -57,6 +57,17 @@ impl World {
         }
     }
 
+    /// Lets the connected agents follow the exemptions of their tasks from fencing.
+    pub(super) fn follow_exemptions(&mut self, view: &View) {
+        for (index, host) in self.hosts.iter_mut().enumerate().filter(|it| it.1.off_since.is_none())
+        {
+            let tasks = view.tasks_on(host_id(index)).filter(|it| it.is_fencing_exempt);
+            let exempt = tasks.map(|it| it.id).collect();
+            host.is_report_due |= host.leases.report.exempt != exempt;
+            host.leases.report.exempt = exempt;
+        }
+    }
+
     /// Lets the connected agents follow the leases that they are assigned.
     pub(super) fn follow_leases(&mut self, view: &View) {
         let index = AssignmentIndex::new(view);
@@ -86,6 +97,7 @@ impl World {
             }
             report.has_watchdog = !report.held.is_empty();
             let host = &mut self.hosts[host];
+            report.exempt.clone_from(&host.leases.report.exempt);
             host.is_report_due |= host.leases.report != report;
             host.leases = HostLeases { report, granted, ..HostLeases::default() };
         }

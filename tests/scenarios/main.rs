@@ -8,6 +8,7 @@
 
 mod clock;
 mod devices;
+mod exemptions;
 mod invariants;
 mod large_plans;
 mod limits;

@@ -81,5 +81,5 @@ fn limit(state: &State, task: &Task) -> Option<Duration> {
     let spec = &state.spec(task.service, task.spec).unwrap().spec;
     let timing = Timing::DEFAULT;
     let limit = timing.fence_timeout + spec.stop_grace().duration() + timing.kill_timeout;
-    spec.is_once().then_some(limit * 7 / 6)
+    (spec.is_once() && !task.is_fencing_exempt).then_some(limit * 7 / 6)
 }

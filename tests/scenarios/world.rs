@@ -107,7 +107,7 @@ impl World {
             passes: 0,
             objects: 0,
         };
-        let id = NetworkId::from_bytes([9; 16]);
+        let id = NetworkId::MAX;
         let mut spec = ClusterSpec::default();
         spec.orchestration.task_history_retention_limit = history;
         let cluster = Cluster {

@@ -46,6 +46,7 @@ fn task(number: u8) -> Task {
         eviction: None,
         devices: Vec::new(),
         cluster_volumes: Vec::new(),
+        is_fencing_exempt: false,
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -56,6 +56,8 @@ pub(crate) struct VolumeLeases {
     pub(crate) expired: BTreeMap<String, ExpiredLease>,
     /// The at-most-once tasks that the watchdog knows. No other may start.
     pub(crate) watched: BTreeSet<TaskId>,
+    /// The tasks whose exemption from fencing is in force.
+    pub(crate) exempt: BTreeSet<TaskId>,
     pub(crate) has_watchdog: bool,
     /// The suspension of fencing that the node reports.
     pub(crate) suspension_request: Option<Timestamp>,
@@ -71,6 +73,7 @@ impl VolumeLeases {
         VolumeLeaseReport {
             held,
             expired: self.expired.clone(),
+            exempt: self.exempt.clone(),
             stopped_at: self.stopped_at,
             has_watchdog: self.has_watchdog,
             suspended_at: self.suspension_request,

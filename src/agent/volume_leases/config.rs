@@ -64,7 +64,7 @@ impl AgentHandle {
         }
         let others = self.shared.auxiliary_containers().remove(&task.id).unwrap_or_default();
         Some(WriterConfig {
-            mode,
+            mode: if task.is_fencing_exempt { FencingMode::NoSuccessor } else { mode },
             volumes: spec.written_volumes(task.slot).collect(),
             containers: status.container.map(|it| it.id).into_iter().chain(others).collect(),
             timeout: self.settings.timing.fence_timeout.saturating_add(spec.stop_time()),

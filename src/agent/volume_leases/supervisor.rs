@@ -237,6 +237,7 @@ impl WatchdogSupervisor {
             it.held = held.collect_map();
             it.promised = table.promised(self.agent.deps.watchdog.now());
             it.expired.clone_from(&table.expired);
+            it.exempt = set.tasks().filter(|it| it.is_fencing_exempt).map(|it| it.id).collect();
             it.watched = watched.collect();
             it.has_watchdog =
                 self.is_running && sees_all && table.writers.values().all(|it| it.error.is_none());

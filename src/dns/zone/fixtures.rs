@@ -55,6 +55,7 @@ pub(crate) fn local_task(set: &mut AssignmentSet, number: u8, addresses: &[(Netw
         eviction: None,
         devices: Vec::new(),
         cluster_volumes: Vec::new(),
+        is_fencing_exempt: false,
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -5,13 +5,13 @@
 //! runs while the leader *or the standby node* renews its lease, and the standby node promises to start no task on its copy
 //! until that lease has expired. The managers rely only on what the nodes report that they enforce.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
 use crate::node::UnreachableReason;
 use crate::task::Slot;
-use crate::{ClaimId, NetworkId, Node, NodeId, ServiceSpec, Task, Timestamp};
+use crate::{ClaimId, NetworkId, Node, NodeId, ServiceSpec, Task, TaskId, Timestamp};
 
 /// The TCP port on its gateway address at which a standby node renews leases.
 pub const LEASE_PORT: u16 = 2378;
@@ -23,12 +23,12 @@ pub enum FencingMode {
     Leader,
     /// The node pauses the task after `Timing::volume_lease`, unless this standby node renews the lease.
     Standby(NodeId),
-    /// The task keeps running: only its node has its data.
+    /// The task keeps running: only its node has its data, or can run it.
     NoSuccessor,
 }
 
 impl FencingMode {
-    /// Returns the mode of a task, given that of each of its node's volumes; `None` if the task may run twice.
+    /// Returns the mode of a task without an exemption, given that of each of its node's volumes; `None` if it may run twice.
     pub fn of_task(
         task: &Task,
         spec: &ServiceSpec,
@@ -113,6 +113,9 @@ pub struct VolumeLeaseReport {
     /// When the node gave notice that it does not fence the tasks that depend on the leader, as before its daemon stops.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspended_at: Option<Timestamp>,
+    /// The tasks that the node does not fence, because the managers have exempted them.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub exempt: BTreeSet<TaskId>,
 }
 
 impl VolumeLeaseReport {
@@ -164,6 +167,18 @@ impl Node {
             }
             FencingMode::NoSuccessor => has_exited,
         }
+    }
+
+    /// Whether the node says that it follows a task's exemption from fencing.
+    #[must_use]
+    pub fn confirms_exemption(&self, task: TaskId) -> bool {
+        self.volume_leases().is_some_and(|it| it.exempt.contains(&task))
+    }
+
+    /// Whether the node may leave a task unfenced: from the grant of an exemption until the node has confirmed its end.
+    #[must_use]
+    pub fn may_exempt(&self, task: &Task) -> bool {
+        task.is_fencing_exempt || self.confirms_exemption(task.id)
     }
 
     /// How the node says that it fences the writers of a volume, if they do not depend on the leader.

@@ -396,6 +396,7 @@ fn incremental_state_equals_a_full_rebuild() {
         eviction: None,
         devices: Vec::new(),
         cluster_volumes: Vec::new(),
+        is_fencing_exempt: false,
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

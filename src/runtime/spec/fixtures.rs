@@ -32,6 +32,7 @@ pub(crate) fn plan_of(spec: swarm_domain::ServiceSpec) -> ContainerCreationInput
         eviction: None,
         devices: Vec::new(),
         cluster_volumes: Vec::new(),
+        is_fencing_exempt: false,
         run: 0,
         volumes: Vec::new(),
         restarts: CrashLoopState::default(),

@@ -7,16 +7,22 @@
 
 use swarm_domain::cluster_volume::spec::{VolumeAvailability, VolumeUsage};
 use swarm_domain::cluster_volume::{AttachmentState, ClusterVolume, VolumeAttachment};
-use swarm_domain::node::{Reachability, Role};
+use swarm_domain::node::Reachability;
 use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{Format, Node};
 
 use crate::{Change, State};
 
 impl State {
-    fn csi_plugin_fences(&self, name: &str) -> bool {
+    /// Whether a plugin is known to have no call that detaches a volume. A declaration that it fences is then void.
+    #[must_use]
+    pub fn csi_plugin_cannot_detach(&self, name: &str) -> bool {
+        self.nodes.values().filter_map(|it| it.csi_controller(name)).any(|it| it.cannot_detach)
+    }
+
+    pub(super) fn csi_plugin_fences(&self, name: &str) -> bool {
         let declared = self.cluster.as_ref().and_then(|it| it.spec.fencing_csi_plugins.as_ref());
-        declared.is_some_and(|it| it.contains(name))
+        declared.is_some_and(|it| it.contains(name)) && !self.csi_plugin_cannot_detach(name)
     }
 
     /// Whether an attachment may end without its node's confirmation, once the node has had the time to stop its tasks.
@@ -46,16 +52,15 @@ impl State {
             "a task may still run there".to_owned()
         } else if self.csi_plugin_fences(driver) {
             return None;
+        } else if self.csi_plugin_cannot_detach(driver) {
+            format!("it may still write, and the plugin {driver} cannot detach volumes")
         } else {
             format!("it may still write, and the plugin {driver} is not declared to fence")
         };
-        let demote = match node.spec.role {
-            Role::Manager => format!("`swarm node demote {host}` and "),
-            Role::Worker => String::new(),
-        };
+        let removal = self.node_removal_command(node);
         Some(format!(
             "{host}, which is down ({reason}): start or reconnect that node; if it is lost for good, make sure that it is \
-             off and run {demote}`swarm node rm --force {host}`"
+             off and run `{removal}`"
         ))
     }
 

@@ -184,6 +184,9 @@ pub struct Service {
     /// the rules, also those in labels, that no admin set
     #[prost(string, repeated, tag = "91")]
     pub deployer_rules: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// the version that a failed update must not restore; 0: none
+    #[prost(uint64, tag = "92")]
+    pub denied_rollback: u64,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobLog {
@@ -402,6 +405,8 @@ pub struct Task {
     pub devices: ::prost::alloc::vec::Vec<TaskDevice>,
     #[prost(message, repeated, tag = "255")]
     pub cluster_volumes: ::prost::alloc::vec::Vec<TaskClusterVolume>,
+    #[prost(bool, tag = "62")]
+    pub fencing_exempt: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct TaskClusterVolume {

@@ -39,3 +39,27 @@ fn a_lease_report_stores_its_watchdog_and_its_suspension() {
     let suspended = VolumeLeaseReport { suspended_at: Some(Timestamp(9)), ..report };
     assert_eq!(serde_json::from_str(&stored(suspended.clone())).ok(), Some(suspended));
 }
+
+#[test]
+fn exemptions_from_fencing_and_controllers_without_a_detach_are_stored_only_if_there_are_any() {
+    use swarm_domain::TaskId;
+    use swarm_domain::cluster_volume::csi::CsiPluginInfo;
+
+    let report = VolumeLeaseReport { exempt: [TaskId::default()].into(), ..Default::default() };
+    assert_eq!(
+        serde_json::to_string(&report).unwrap(),
+        r#"{"Exempt":["0000000000000000000000000"]}"#
+    );
+    for cannot_detach in [false, true] {
+        let plugin = CsiPluginInfo { cannot_detach, ..CsiPluginInfo::default() };
+        assert_eq!(serde_json::to_string(&plugin).unwrap().contains("CannotDetach"), cannot_detach);
+    }
+}
+
+#[test]
+fn a_service_stores_its_denied_rollback() {
+    let mut service =
+        swarm_domain::Service::new(swarm_domain::ServiceId::from_bytes([2; 16]), "web", 4);
+    service.denied_rollback = Some(3);
+    super::format_7::assert_encoding_ends_with(Object::Service(Arc::new(service)), &[0xe0, 5, 3]);
+}

@@ -161,6 +161,7 @@ fn service() -> Service {
         cron_history: CronJobHistory::default(),
         rules: Vec::new(),
         deployer_rules: Vec::new(),
+        denied_rollback: None,
     }
 }
 
@@ -226,6 +227,7 @@ fn task() -> Task {
         eviction: None,
         devices: Vec::new(),
         cluster_volumes: Vec::new(),
+        is_fencing_exempt: false,
         run: 0,
         volumes: Vec::new(),
     }

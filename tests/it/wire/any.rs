@@ -352,6 +352,7 @@ fn service() -> impl Strategy<Value = Service> {
             slot_commands,
             cron_history,
             rules: vec!["allow web --to db:5432".parse().unwrap()],
+            denied_rollback: Some(3),
             deployer_rules: vec!["allow web --to db:5432".parse().unwrap()],
         },
     )

@@ -84,14 +84,19 @@ impl<'a> FailoverGroup<'a> {
             return Ok(longest);
         }
         if source.has_stopped_fencing(FencingMode::Standby(standby)) {
-            return Err(FailoverObstacle::DaemonExited(source.title()));
+            return Err(FailoverObstacle::DaemonExited {
+                host: source.title(),
+                removal: self.state.node_removal_command(source),
+            });
         }
         for (task, spec) in self.writing_tasks() {
             let unfenced = || FailoverObstacle::UnfencedTask {
                 service: spec.name.clone(),
                 host: source.title(),
+                removal: self.state.node_removal_command(source),
             };
             let mode = FencingMode::of_task(task, spec, of_volume)
+                .map(|it| if source.may_exempt(task) { FencingMode::NoSuccessor } else { it })
                 .filter(|it| spec.is_once() && !source.has_stopped_fencing(*it));
             longest = longest.max(delay(mode, spec).ok_or_else(unfenced)?);
         }
