@@ -2,6 +2,7 @@
 
 pub(crate) mod account_exec;
 pub(crate) mod attachments;
+mod cluster_settings;
 pub(crate) mod container_list;
 pub(crate) mod convert;
 pub(crate) mod engine;

@@ -43,6 +43,10 @@ fn spec(cluster: &Cluster, nodes: usize) -> Value {
         members.remove("Access");
         members.remove("AdmissionWebhooks");
         members.remove("StorageClasses");
+        // The label overrides this member, which a client would send back as if it had chosen it.
+        if cluster.spec.labels.contains_key(swarm_domain::labels::API) {
+            members.remove("NodeSocket");
+        }
         let period = cluster.spec.dispatcher.shown_period(nodes);
         put(members, "Dispatcher", json!({"HeartbeatPeriod": period}));
     }
