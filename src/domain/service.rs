@@ -261,6 +261,8 @@ pub struct Service {
     /// The service's network policy rules that a deployer or operator set, through labels or the API. All other rules
     /// count as set by an admin.
     pub deployer_rules: Vec<NetworkRule>,
+    /// The previous version, if the author of the current one may not deploy it. A failed update does not restore it.
+    pub denied_rollback: Option<VersionNumber>,
 }
 
 /// One run of a job. It includes all tasks whose spec version is at least the one with which the run began.
@@ -310,6 +312,7 @@ impl Service {
             cron_history: CronJobHistory::default(),
             rules: Vec::new(),
             deployer_rules: Vec::new(),
+            denied_rollback: None,
         }
     }
 

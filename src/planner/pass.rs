@@ -292,8 +292,10 @@ impl<'a> PlanningPass<'a> {
             let expect = Precondition::At(cluster.meta.revision);
             batches.put(Object::Cluster(cluster), expect);
         }
-        for version in std::mem::take(&mut self.versions) {
-            batches.put(Object::SpecVersion(Arc::new(version)), Precondition::Absent);
+        let restored: Vec<_> =
+            std::mem::take(&mut self.versions).into_iter().map(Arc::new).collect();
+        for version in &restored {
+            batches.put(Object::SpecVersion(Arc::clone(version)), Precondition::Absent);
         }
         for node in self.nodes.edited() {
             batches.put(Object::Node(Arc::clone(node)), Precondition::At(node.meta.revision));
@@ -307,6 +309,8 @@ impl<'a> PlanningPass<'a> {
         for plan in plans.iter().filter(|plan| plan.service_touched && !goes(plan.service.id)) {
             let expect = Precondition::At(plan.service.meta.revision);
             batches.put(Object::Service(Arc::clone(&plan.service)), expect);
+            let version = restored.iter().find(|it| it.service == plan.service.id);
+            batches.audit(version.and_then(|it| self.view.rollback_record(&plan.service, it)));
         }
         // Deletions come first, because a slot may get a new volume claim that replaces a deleted one.
         for claim in self.claims.deleted(self.view) {
@@ -365,6 +369,13 @@ impl ChangeBatches {
 
     fn delete(&mut self, key: ObjectKey, expect: Precondition) {
         self.push(Change::Delete { key, expect }, 48);
+    }
+
+    /// Adds an audit record to the batch of the last change, so that both are committed together.
+    fn audit(&mut self, record: Option<Change>) {
+        if let Some(batch) = self.done.last_mut() {
+            batch.extend(record);
+        }
     }
 
     fn push(&mut self, change: Change, bytes: usize) {

@@ -238,7 +238,7 @@ fn apply_failure_action(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, cau
     }
 }
 
-/// The previous spec, if everything that it refers to still exists.
+/// The previous spec, if it may be restored and everything that it refers to still exists.
 fn previous(pass: &PlanningPass<'_>, plan: &ServicePlan) -> Result<Arc<ServiceSpec>, String> {
     if is_restart(pass, plan) {
         return Err(
@@ -247,6 +247,13 @@ fn previous(pass: &PlanningPass<'_>, plan: &ServicePlan) -> Result<Arc<ServiceSp
     }
     let version = plan.service.previous.and_then(|it| pass.view.spec(plan.service.id, it));
     let spec = &version.ok_or("there is no previous spec")?.spec;
+    if plan.service.denied_rollback == plan.service.previous {
+        return Err(format!(
+            "the update's author may not deploy the previous version: deploy a working one, or ask an admin to run \
+             `swarm service rollback {}`",
+            plan.service.name
+        ));
+    }
     check_references_exist(pass, spec)?;
     let without_ports = Service { ports: Vec::new(), ..(*plan.service).clone() };
     pass.view.ports_of_are_free(&without_ports, spec)?;

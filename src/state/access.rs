@@ -8,6 +8,7 @@ mod exec;
 mod git_sources;
 mod network_rules;
 mod revocation;
+mod rollback;
 mod routes;
 mod subnets;
 mod system_secrets;

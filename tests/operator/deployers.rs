@@ -6,6 +6,8 @@
 //!
 //! The other stack's tasks must be unchanged too. A feature by which a service names another object adds a case to `add_setting`.
 
+mod rollbacks;
+
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
