@@ -2,11 +2,12 @@
 
 use swarm_domain::admission::{AllowedMountPaths, SpecPolicy};
 use swarm_domain::container::{PullOptions, RegistryAuth};
+use swarm_domain::text::shell;
 use swarm_domain::{Format, ServiceSpec, SpecVersion};
 use swarm_state::State;
 
 use super::error::{Error, GrpcStatusCode};
-use super::{cluster_volumes, volumes};
+use super::{cluster_volumes, socket_mounts, volumes};
 
 /// Returns the cluster's security policy, which limits the host access that services may request.
 pub(super) fn policy(state: &State) -> SpecPolicy {
@@ -33,6 +34,7 @@ pub(super) fn admit(
     {
         return Ok(current.mount_scope);
     }
+    socket_mounts::check(state, spec)?;
     if let Some(text) = state.volume_options_conflict(spec) {
         return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
     }
@@ -50,7 +52,7 @@ pub(super) fn admit(
     let mut text = format!("{what} by the policy of this swarm");
     if never.is_empty() {
         let grants = policy.lacks([spec]).iter().map(ToString::to_string).collect::<Vec<_>>();
-        let command = format!("swarm policy allow {}", grants.join(" "));
+        let command = format!("swarm policy allow {}", shell::join(grants));
         text = format!("{text}; an administrator can allow it: {command}");
         // The Docker CLI sends the services of a stack one by one and stops at the first rejection.
         if let Some(stack) = spec.labels.get("com.docker.stack.namespace") {
@@ -102,10 +104,15 @@ fn has_same_containers_and_networks(one: &ServiceSpec, other: &ServiceSpec) -> b
         container.pull_options = None;
         container
     };
+    // The role decides what a mount with a socket gives.
+    let socket_role = |spec: &ServiceSpec| {
+        spec.api_role().filter(|_| spec.mounts_role_socket() || spec.path_with_socket().is_some())
+    };
     one.task_template.networks == other.task_template.networks
         && one.task_template.companions == other.task_template.companions
         && one.task_template.device_requests().eq(other.task_template.device_requests())
         && container(one) == container(other)
+        && socket_role(one) == socket_role(other)
 }
 
 /// Adds registry credentials to a spec, for the nodes that pull the image; the API never returns

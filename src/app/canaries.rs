@@ -1,5 +1,6 @@
 //! Applies the changes of a service to its managed canary in the same commit.
 
+use swarm_domain::access::swarm_api::binds_socket;
 use swarm_domain::labels::{API, PRIORITY, TOLERATE};
 use swarm_domain::{Service, ServiceSpec};
 use swarm_state::{Change, State};
@@ -45,9 +46,14 @@ pub(super) fn privilege_changes(
         return Ok(Vec::new());
     };
     let mut spec = ServiceSpec::clone(&services::current_version(read, canary)?.spec);
+    let had_role = spec.api_role().is_some();
     for key in changed {
         spec.labels.remove(key);
         spec.labels.extend(after.labels.get(key).map(|value| (key.to_owned(), value.clone())));
+    }
+    // A mount of the socket that only the role has made harmless goes with the role.
+    if after.api_role().is_none() && !after.mounts_socket() && had_role {
+        spec.task_template.containers_mut().for_each(|it| it.mounts.retain(|it| !binds_socket(it)));
     }
     let (next, version) = services::with_new_spec(read, canary, spec)?;
     Ok(services::with_precondition(next, version, canary.meta.spec_revision))

@@ -112,7 +112,8 @@ fn build(
     let choice = view.one_off_node(original, &current.spec, slot).map_err(refused)?;
     let spec = current.spec.with_one_off_command(slot, &request.command, choice);
     spec.validate().map_err(|error| Error::invalid(error.to_string()))?;
-    let spec = spec.into_one_off(slot, id, manager);
+    let mut spec = spec.into_one_off(slot, id, manager);
+    super::socket_mounts::apply_role(view, &mut spec);
     admit::admit(view, &spec, None)?;
     let template = OneOffTemplate { service: name.clone(), slot };
     let (service, version) = Service::create(id, spec, view.format());

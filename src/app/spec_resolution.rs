@@ -44,9 +44,7 @@ pub(super) async fn resolve_engine_network_names(
 /// # Errors
 /// Docker's error messages for missing secrets, configs and networks.
 pub(super) fn resolve(state: &State, spec: &mut ServiceSpec) -> Result<(), Error> {
-    if let Some(cluster) = &state.cluster {
-        spec.exchange_socket(&cluster.spec);
-    }
+    super::socket_mounts::apply_role(state, spec);
     if !spec.task_template.cluster_images().is_empty() {
         require_format(state, Format::CLUSTER_IMAGES, "cluster images")?;
     }

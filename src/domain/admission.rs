@@ -190,14 +190,14 @@ impl SpecPolicy {
     #[must_use]
     pub fn violations(&self, spec: &ServiceSpec) -> Vec<Violation> {
         let template = &spec.task_template;
-        let mut found = self.container_violations(&template.container_spec);
+        let mut found = self.container_violations(spec, &template.container_spec);
         for auxiliary in &template.companions {
             let named = |it: Violation| Violation {
                 what: format!("{}: {}", auxiliary.name, it.what),
                 ..it
             };
             found.extend(
-                self.container_violations(&auxiliary.container_spec).into_iter().map(named),
+                self.container_violations(spec, &auxiliary.container_spec).into_iter().map(named),
             );
         }
         found.extend(self.device_requests(template));
@@ -212,9 +212,13 @@ impl SpecPolicy {
         found
     }
 
-    fn container_violations(&self, container: &ContainerSpec) -> Vec<Violation> {
-        let mut found: Vec<_> =
-            container.mounts.iter().filter_map(|mount| self.mount(mount)).collect();
+    fn container_violations(
+        &self,
+        spec: &ServiceSpec,
+        container: &ContainerSpec,
+    ) -> Vec<Violation> {
+        let mounts = container.mounts.iter().filter(|mount| !spec.is_role_mount(mount));
+        let mut found: Vec<_> = mounts.filter_map(|mount| self.mount(mount)).collect();
         found.extend(self.capabilities(container));
         found.extend(self.sysctls(container));
         found.extend(self.devices(container));

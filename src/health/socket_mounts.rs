@@ -1,6 +1,6 @@
-//! The hint for clusters of earlier releases, in which a mount of the engine's socket does not show the cluster.
+//! The hints for mounts of the engine's socket that get something else than an admin would expect.
 
-use swarm_domain::access::swarm_api::LABEL_API;
+use swarm_domain::access::swarm_api::{LABEL_API, SocketAccess};
 use swarm_state::State;
 
 use super::report::HealthRecommendation;
@@ -17,6 +17,20 @@ pub(super) fn hint(state: &State) -> Option<HealthRecommendation> {
         "its mount of the engine's socket shows no services or nodes, unlike in Docker Swarm: to \
          change that, run `swarm update --socket-mounts node` and `swarm service update --force \
          {service}`; to keep it, run `swarm update --socket-mounts engine`"
+    );
+    Some(HealthRecommendation { service, text })
+}
+
+/// Returns the hint for the first service that has the engine, because it was deployed before the cluster got a default role.
+pub(super) fn pending_role_hint(state: &State) -> Option<HealthRecommendation> {
+    let SocketAccess::Role(role) = state.cluster.as_ref()?.spec.socket_access() else {
+        return None;
+    };
+    let mut specs = state.user_services().filter_map(|it| state.current_spec(it));
+    let (service, role) = (specs.find(|it| it.accepts_node_socket())?.name.clone(), role.as_str());
+    let text = format!(
+        "its mount of the engine's socket gets the role {role} only at its next update: run `swarm service update \
+         --label-add {LABEL_API}={role} {service}`"
     );
     Some(HealthRecommendation { service, text })
 }
@@ -43,11 +57,12 @@ mod tests {
         ];
         commit(&mut state, changes).0.unwrap();
         assert!(hint(&state).unwrap().text.contains("--socket-mounts node"));
-        for setting in ["engine", "node"] {
+        for setting in ["engine", "node", "viewer"] {
             let mut chosen = cluster();
             chosen.spec.set_socket_mounts(setting);
             commit(&mut state, vec![put(chosen, Precondition::Any)]).0.unwrap();
             assert!(hint(&state).is_none(), "{setting}");
+            assert_eq!(pending_role_hint(&state).is_some(), setting == "viewer");
         }
     }
 }

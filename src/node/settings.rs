@@ -61,5 +61,6 @@ impl NodeSettings {
     pub(super) fn guard(&self) -> NodeAdmissionPolicyEnforcer {
         let private = [self.state_dir.clone(), self.run_dir.clone(), csi_directory(&self.run_dir)];
         NodeAdmissionPolicyEnforcer::new(self.policy.clone(), &private, &self.socket)
+            .with_engine(self.engine.clone())
     }
 }

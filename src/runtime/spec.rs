@@ -19,7 +19,7 @@ use bollard::models::{
     NetworkingConfig, PortBinding, ResourcesUlimits,
 };
 use serde::de::DeserializeOwned;
-use swarm_domain::access::swarm_api::{SOCKET, socket};
+use swarm_domain::access::swarm_api::{SOCKET, is_socket, socket};
 use swarm_domain::cluster_image::reference::engine_image_name;
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::{
@@ -370,11 +370,11 @@ fn port_bindings(plan: &ContainerCreationInput) -> Option<bollard::models::PortM
     (all.len() > 0).then(|| all.collect())
 }
 
-/// The host path of the API socket that is mounted into a container, if its service has API access.
+/// The host path of the API socket that a task gets in place of the engine's: that of its role, or else of its node.
 #[must_use]
 pub fn api_socket(plan: &ContainerCreationInput) -> Option<PathBuf> {
-    let role = plan.spec.api_role().filter(|_| plan.part.is_empty())?;
-    Some(socket(plan.files_dir.ancestors().nth(2)?, role))
+    let of_role = plan.spec.api_role().map(|role| socket(subpaths::run_directory(plan), role));
+    of_role.or_else(|| plan.node_socket.clone())
 }
 
 fn mounts(plan: &ContainerCreationInput) -> Result<Vec<Mount>, Error> {
@@ -383,7 +383,10 @@ fn mounts(plan: &ContainerCreationInput) -> Result<Vec<Mount>, Error> {
     if !plan.networks.is_empty() {
         mounts.push(file_mount(&plan.files_dir.join("resolv.conf"), "/etc/resolv.conf".to_owned()));
     }
-    mounts.extend(api_socket(plan).map(|path| file_mount(&path, SOCKET.to_owned())));
+    let is_default_path_free = !spec.mounts.iter().any(|it| is_socket(&it.target));
+    if plan.part.is_empty() && plan.spec.api_role().is_some() && is_default_path_free {
+        mounts.extend(api_socket(plan).map(|path| file_mount(&path, SOCKET.to_owned())));
+    }
     for (secret, name) in secret_files(spec) {
         let target = target_path(secret.file.as_ref(), "/run/secrets/", &secret.secret_name)?;
         mounts.push(file_mount(&plan.files_dir.join("secrets").join(name), target));

@@ -33,7 +33,7 @@ pub(super) async fn await_socket_setting(context: &TaskRunnerContext, spec: &Ser
 
 /// Waits until the task's API socket, if it has one, accepts connections. Its file may be left from before a reboot.
 pub(super) async fn await_socket(env: &Env, plan: &ContainerCreationInput) {
-    let Some(path) = spec::api_socket(plan).or_else(|| plan.node_socket.clone()) else { return };
+    let Some(path) = spec::api_socket(plan) else { return };
     let until = env.clock.instant().after(SOCKET_TIMEOUT);
     while UnixStream::connect(&path).await.is_err() && env.clock.instant() < until {
         env.clock.sleep(POLL_INTERVAL).await;

@@ -24,7 +24,9 @@ use swarm_domain::task::{LABEL_NODE, LABEL_SERVICE_NAME};
 use swarm_domain::text::url::escape;
 
 use self::shared_address::{release_unused, share_address};
-use super::translation::{EngineTranslation, STATIC_ADDRESS_OPTION, mounts_engine_socket};
+use super::translation::{
+    EngineTranslation, STATIC_ADDRESS_OPTION, mounts_engine_socket, refuse_api_role,
+};
 use crate::context::HandlerContext;
 use crate::error::Error;
 use crate::protocol::extract::{ApiRequest, MAX_BODY_BYTES};
@@ -38,6 +40,7 @@ pub(crate) async fn create(
     request: Request<Body>,
 ) -> Result<Response, Error> {
     let (parts, mut body, mut wanted) = read(request).await?;
+    refuse_api_role(&wanted)?;
     if mounts_engine_socket(&wanted)
         && let Some(socket) = ctx.deps.control.node_socket().await
     {

@@ -9,6 +9,7 @@ use swarm_api_types::services::ServiceImportRequest;
 use swarm_app::admit::set_registry_auth;
 use swarm_app::network_rules::keep_stack_file_rules;
 use swarm_app::services::{self, PullCredentials, ServiceUpdate};
+use swarm_app::socket_mounts::keep_api_label;
 use swarm_domain::access::STACK;
 use swarm_domain::labels::ONE_OFF;
 use swarm_domain::service::{Service, ServiceSpec};
@@ -159,6 +160,8 @@ pub(crate) async fn update(
             let mut warnings = Vec::new();
             if !req.is_own_client {
                 warnings.extend(keep_stack_file_rules(service.spec(), &mut update.spec));
+                let view = ctx.store()?.view();
+                warnings.extend(keep_api_label(&view, service.spec(), &mut update.spec));
             }
             warnings.extend(services::update(&ctx.app, &req.by, &service, update).await?);
             warnings

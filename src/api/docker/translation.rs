@@ -20,7 +20,7 @@ pub(crate) use swarm_domain::task::attachment::STATIC_ADDRESS_OPTION;
 use swarm_domain::{AssignmentSet, Network, NodeId};
 use swarm_state::View;
 
-pub(crate) use self::requests::mounts_engine_socket;
+pub(crate) use self::requests::{mounts_engine_socket, refuse_api_role};
 pub(crate) use self::responses::{ContainerKind, shows_containers};
 use crate::context::HandlerContext;
 use crate::lookup;

@@ -6,12 +6,13 @@
 //! | a role | the cluster's API with that role, and no engine |
 //! | `engine` | the engine itself |
 //!
-//! A role replaces the mount in the spec. The node's socket leaves the spec alone: the node exchanges the mount's source when it
-//! creates the container.
+//! A role gives the main container a socket at the default path, so such a mount is removed from the spec. All other mounts of
+//! the socket stay, and the node exchanges their source when it creates the container.
 
 use std::path::{Path, PathBuf};
 
 use super::AccessRole;
+use crate::admission::{HostPathSensitivity, mounted_path, normalise};
 use crate::cluster::ClusterSpec;
 use crate::container::{Mount, MountKind};
 use crate::{Labels, ServiceSpec};
@@ -52,15 +53,56 @@ pub fn is_node_socket(path: &str) -> bool {
     Path::new(path).ends_with(NODE_SOCKET)
 }
 
-/// Whether a path is Docker's default socket path.
+/// Whether a path is Docker's default socket path, in any spelling that the engine reduces to it.
 #[must_use]
 pub fn is_socket(path: &str) -> bool {
-    matches!(path, SOCKET | "/run/docker.sock")
+    let mut parts = Vec::new();
+    for part in path.split('/') {
+        match part {
+            "" | "." => {}
+            ".." => parts.truncate(parts.len().saturating_sub(1)),
+            name => parts.push(name),
+        }
+    }
+    path.starts_with('/')
+        && matches!(parts[..], ["run", "docker.sock"] | ["var", "run", "docker.sock"])
+}
+
+/// Whether a mount binds the engine's socket, at any path in the container.
+#[must_use]
+pub fn binds_socket(mount: &Mount) -> bool {
+    mount.kind == MountKind::Bind && is_socket(&mount.source)
+}
+
+/// Whether a host path is the socket of an engine or of the daemon, or a directory that contains one.
+#[must_use]
+pub fn exposes_socket(path: &str) -> bool {
+    let sensitivity = normalise(path).map(|it| HostPathSensitivity::of(&it));
+    matches!(sensitivity, Some(HostPathSensitivity::Socket | HostPathSensitivity::AboveSocket))
 }
 
 /// Whether a mount binds the engine's socket to its default path in the container.
 fn is_engine(mount: &Mount) -> bool {
-    mount.kind == MountKind::Bind && is_socket(&mount.source) && is_socket(&mount.target)
+    binds_socket(mount) && is_socket(&mount.target)
+}
+
+/// What a container gets at the socket, from the least access to the most.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum SocketAccess {
+    /// The cluster's API with a role.
+    Role(AccessRole),
+    /// The engine itself.
+    Engine,
+    /// The node's own API.
+    Node,
+}
+
+impl SocketAccess {
+    /// The access that the label `swarm.api` chooses, if there is such a label.
+    #[must_use]
+    pub fn of(labels: &Labels) -> Option<Self> {
+        labels.contains_key(LABEL_API).then(|| role_of(labels).map_or(Self::Engine, Self::Role))
+    }
 }
 
 fn role_of(labels: &Labels) -> Option<AccessRole> {
@@ -87,6 +129,14 @@ impl ClusterSpec {
         self.node_socket == Some(true) && !self.labels.contains_key(LABEL_API)
     }
 
+    /// What a mount of the engine's socket gets in a service without the label `swarm.api`.
+    #[must_use]
+    pub fn socket_access(&self) -> SocketAccess {
+        let unlabelled =
+            if self.mounts_node_socket() { SocketAccess::Node } else { SocketAccess::Engine };
+        SocketAccess::of(&self.labels).unwrap_or(unlabelled)
+    }
+
     /// Sets what a mount of the engine's socket gets: [`NODE`], [`ENGINE`] or a role.
     pub fn set_socket_mounts(&mut self, setting: &str) {
         if setting == NODE {
@@ -103,19 +153,46 @@ impl ServiceSpec {
     /// Whether a container mounts the engine's socket, at any path, and no label says what it gets there.
     #[must_use]
     pub fn accepts_node_socket(&self) -> bool {
-        let mut mounts = self.task_template.containers().flat_map(|it| &it.mounts);
-        !self.labels.contains_key(LABEL_API)
-            && mounts.any(|it| it.kind == MountKind::Bind && is_socket(&it.source))
+        !self.labels.contains_key(LABEL_API) && self.mounts_socket()
     }
 
-    /// Replaces a mount of the engine's socket with the swarm API socket, if the service's label, or else the cluster's,
-    /// names a role.
+    /// Whether a container mounts the engine's socket, and gets the socket of the service's role there.
+    #[must_use]
+    pub fn mounts_role_socket(&self) -> bool {
+        self.api_role().is_some() && self.mounts_socket()
+    }
+
+    /// Whether a container mounts the engine's socket, at any path.
+    #[must_use]
+    pub fn mounts_socket(&self) -> bool {
+        self.task_template.containers().flat_map(|it| &it.mounts).any(binds_socket)
+    }
+
+    /// Whether one of the service's mounts gets the socket of its role, and so nothing of the host.
+    #[must_use]
+    pub fn is_role_mount(&self, mount: &Mount) -> bool {
+        binds_socket(mount) && self.api_role().is_some()
+    }
+
+    /// The first mounted host path with the socket of an engine or daemon that a role cannot replace, such as `/var/run`.
+    #[must_use]
+    pub fn path_with_socket(&self) -> Option<&str> {
+        let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
+        let mut paths = mounts.filter(|it| !binds_socket(it)).filter_map(|it| match it.kind {
+            MountKind::Bind => Some(it.source.as_str()),
+            MountKind::Volume => mounted_path(it),
+            MountKind::Tmpfs | MountKind::Npipe | MountKind::Cluster => None,
+        });
+        paths.find(|it| exposes_socket(it))
+    }
+
+    /// Gives a service that mounts the engine's socket the role that its label, or else the cluster's, names.
     pub fn exchange_socket(&mut self, cluster: &ClusterSpec) {
-        let mounts = &mut self.task_template.container_spec.mounts;
-        let labels =
-            if self.labels.contains_key(LABEL_API) { &self.labels } else { &cluster.labels };
-        if let Some(role) = role_of(labels).filter(|_| mounts.iter().any(is_engine)) {
-            mounts.retain(|mount| !is_engine(mount));
+        let access = SocketAccess::of(&self.labels).unwrap_or_else(|| cluster.socket_access());
+        if let SocketAccess::Role(role) = access
+            && self.mounts_socket()
+        {
+            self.task_template.container_spec.mounts.retain(|mount| !is_engine(mount));
             self.labels.insert(LABEL_API.to_owned(), role.as_str().to_owned());
         }
     }
@@ -199,6 +276,6 @@ mod tests {
         assert_eq!(exchanged("deployer", "viewer", SOCKET), (Some(AccessRole::Deployer), 0));
         assert_eq!(exchanged("viewer", "", "/run/docker.sock"), (Some(AccessRole::Viewer), 0));
         assert_eq!(exchanged(ENGINE, "viewer", SOCKET), (None, 1));
-        assert_eq!(exchanged("", "viewer", "/engine.sock"), (None, 1));
+        assert_eq!(exchanged("", "viewer", "/engine.sock"), (Some(AccessRole::Viewer), 1));
     }
 }

@@ -32,6 +32,7 @@ pub fn bind_sources(plan: &ContainerCreationInput) -> Result<Vec<BindSource>, Er
     for mount in plan.spec.task_template.containers().flat_map(|it| &it.mounts) {
         let made = user_mount(mount, plan)?;
         let (path, written, access) = match mount.kind {
+            MountKind::Bind if plan.spec.is_role_mount(mount) => continue,
             MountKind::Bind => (made.source, mount.source.as_str(), MountAccess::of(mount)),
             MountKind::Volume => {
                 let path = made.volume_options.as_ref().and_then(device);

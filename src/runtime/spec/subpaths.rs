@@ -4,12 +4,14 @@
 use std::path::{Path, PathBuf};
 
 use bollard::models::{Mount as EngineMount, MountType};
-use swarm_domain::access::swarm_api::is_socket;
-use swarm_domain::container::{Mount, MountKind};
+use swarm_domain::access::swarm_api::binds_socket;
+use swarm_domain::container::Mount;
 use swarm_domain::service::TaskTemplate;
 use swarm_domain::volume::subpath::{self, MissingSubpathPolicy};
 
-use super::{ContainerCreationInput, Error, cluster_volumes, expand, permanent, user_mount};
+use super::{
+    ContainerCreationInput, Error, api_socket, cluster_volumes, expand, permanent, user_mount,
+};
 
 /// A mount of a file or directory inside a volume, with its templates expanded.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -68,7 +70,7 @@ pub(super) fn mount_point(plan: &ContainerCreationInput, index: usize) -> PathBu
 }
 
 /// The engine's mounts for the mounts in a container's spec. A subpath or an image becomes a bind mount of its mount point,
-/// and the engine's socket may become the node's.
+/// and the engine's socket may become that of a role or of the node.
 pub(super) fn engine_mounts(plan: &ContainerCreationInput) -> Result<Vec<EngineMount>, Error> {
     let convert = |(index, mount): (usize, &Mount)| {
         let whole = user_mount(mount, plan)?;
@@ -76,9 +78,8 @@ pub(super) fn engine_mounts(plan: &ContainerCreationInput) -> Result<Vec<EngineM
             let source = Some(cluster_volumes::host_path(plan, mount)?.display().to_string());
             return Ok(EngineMount { typ: Some(MountType::BIND), source, ..whole });
         }
-        if let Some(socket) = &plan.node_socket
-            && mount.kind == MountKind::Bind
-            && is_socket(&mount.source)
+        if binds_socket(mount)
+            && let Some(socket) = api_socket(plan)
         {
             return Ok(EngineMount { source: Some(socket.display().to_string()), ..whole });
         }
@@ -141,6 +142,43 @@ mod tests {
         assert!(subpath.mount_point.starts_with("/run/swarm-subpaths"));
         assert_eq!(main.source.as_deref(), subpath.mount_point.to_str());
         assert_eq!((main.typ, main.read_only), (Some(MountType::BIND), Some(true)));
+    }
+
+    #[test]
+    fn a_role_replaces_the_engine_at_every_target_and_in_every_container() {
+        let sources = [
+            "/var/run/docker.sock",
+            "/run/docker.sock/",
+            "//var/./run//docker.sock",
+            "/run/a/../docker.sock",
+        ];
+        for source in sources {
+            for target in ["/var/run/docker.sock", "/run//docker.sock", "/tmp/docker.sock"] {
+                let container = json!({"Image": "app", "Mounts": [{"Type": "bind", "Source": source, "Target": target}]});
+                let companions = json!([
+                    {"Name": "with", "ContainerSpec": container},
+                    {"Name": "without", "ContainerSpec": {"Image": "app"}},
+                ]);
+                let template = json!({"ContainerSpec": container, "Companions": companions});
+                let spec = json!({"Labels": {"swarm.api": "viewer"}, "TaskTemplate": template});
+                for part in plan_of(serde_json::from_value(spec).unwrap()).parts() {
+                    let mounts = create_body(&part).unwrap().host_config.unwrap().mounts;
+                    let mut sockets: Vec<_> =
+                        mounts.into_iter().flatten().filter_map(|it| it.source).collect();
+                    sockets.retain(|it| it.contains(".sock"));
+                    let count = match part.part.as_str() {
+                        "" if target.starts_with("/tmp") => 2,
+                        "" | "with" => 1,
+                        _ => 0,
+                    };
+                    assert_eq!(
+                        sockets,
+                        vec!["/run/swarm/api/viewer.sock"; count],
+                        "{source} at {target}"
+                    );
+                }
+            }
+        }
     }
 
     #[test]

@@ -367,6 +367,7 @@ impl NodeRequirements {
                         .next()
                         .map(|_| Format::CLUSTER_VOLUMES),
                 )
+                .max(spec.mounts_role_socket().then_some(Format::ROLE_MOUNTS))
                 .max(spec.is_one_off().then_some(Format::ONE_OFF_TASKS)),
             image_platforms: state.cluster_image_platforms(&spec.task_template),
             constraints,

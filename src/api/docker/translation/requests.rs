@@ -4,21 +4,36 @@ use axum::body::Body;
 use http::Request;
 use serde_json::Value;
 use swarm_app::attachments::bridge;
-use swarm_domain::access::swarm_api::{LABEL_API, is_socket};
+use swarm_domain::access::swarm_api::{ENGINE, LABEL_API, is_socket};
 use swarm_domain::network::{BRIDGE_PREFIX, mac_text};
 use swarm_domain::task::attachment::LABEL;
 use swarm_domain::text::url;
 
 use super::responses::{ContainerKind, replace_mount_sources};
 use super::{EngineTranslation, keep_static_address};
+use crate::error::Error;
 use crate::protocol::extract::QueryParams;
 use crate::protocol::filter::FilterMap;
 
 /// Whether a new container mounts the engine's socket, and has no label that keeps it.
 pub(crate) fn mounts_engine_socket(wanted: &Value) -> bool {
+    has_socket_mount(wanted) && wanted["Labels"].get(LABEL_API).is_none()
+}
+
+/// Refuses a new container that asks for a role at the engine's socket, since it would get the engine.
+pub(crate) fn refuse_api_role(wanted: &Value) -> Result<(), Error> {
+    if wanted["Labels"].get(LABEL_API).is_some_and(|it| it != ENGINE) && has_socket_mount(wanted) {
+        return Err(Error::bad_request(format!(
+            "Labels: only services can have an API role: run this container as a service, or set {LABEL_API}={ENGINE}"
+        )));
+    }
+    Ok(())
+}
+
+fn has_socket_mount(wanted: &Value) -> bool {
     let mut host = wanted["HostConfig"].clone();
     replace_mount_sources(&mut host, is_socket, "");
-    host != wanted["HostConfig"] && wanted["Labels"].get(LABEL_API).is_none()
+    host != wanted["HostConfig"]
 }
 
 impl EngineTranslation {
