@@ -9,9 +9,10 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use swarm_domain::Format;
-use swarm_domain::access::audit::AuditEvent;
+use swarm_domain::access::audit::{AuditEvent, CallingContainer};
 use swarm_env::Instant;
 use swarm_state::{Change, View};
+use tokio::sync::mpsc;
 
 use super::{App, Error, lookup};
 
@@ -26,6 +27,14 @@ const MAX_RECENT_DENIALS: usize = 500;
 /// The maximum number of recent logins and sensitive reads kept for deduplication. Beyond it, duplicates are recorded.
 const MAX_RECENT_ACCESSES: usize = 10_000;
 
+/// A container that has the node's socket in place of the engine's.
+#[derive(Debug)]
+pub struct NodeSocketClient {
+    pub container: CallingContainer,
+    /// The queue from which a worker sends audit events to a manager.
+    pub audit_queue: mpsc::Sender<(CallingContainer, AuditEvent)>,
+}
+
 /// The originator of a request, as recorded in the audit log. Cheap to clone.
 #[derive(Clone, Debug, Default)]
 pub struct AuditActor {
@@ -35,13 +44,14 @@ pub struct AuditActor {
     pub key: String,
     /// The client address of the audited request, or `socket` if it arrived on the Unix socket.
     pub from: String,
+    node_socket: Option<Arc<NodeSocketClient>>,
     /// Whether the request already has an audit record.
     written: Arc<AtomicBool>,
 }
 
 impl AuditActor {
     pub fn new(who: String, key: String, from: String) -> Self {
-        Self { who, key, from, written: Arc::default() }
+        Self { who, key, from, ..Self::default() }
     }
 
     /// Returns the actor for a local user on the Unix socket.
@@ -51,8 +61,11 @@ impl AuditActor {
     }
 
     /// Returns the actor for a container that has the node's socket in place of the engine's.
-    pub fn at_node_socket() -> Self {
-        Self { who: "container".to_owned(), ..Self::at_socket(0) }
+    pub fn at_node_socket(view: Option<&View>, client: Arc<NodeSocketClient>) -> Self {
+        // A worker needs the name only to suppress duplicates.
+        let on_worker = || (client.container.id.clone(), String::new());
+        let (who, from) = view.map_or_else(on_worker, |view| view.audit_names(&client.container));
+        Self { who, from, node_socket: Some(client), ..Self::default() }
     }
 
     /// Returns the same originator for another request, which has no audit record yet.
@@ -61,12 +74,25 @@ impl AuditActor {
     }
 
     pub fn is_at_socket(&self) -> bool {
-        self.from == "socket"
+        self.from == "socket" || self.node_socket.is_some()
     }
 
     /// Whether the request already has an audit record.
     pub fn is_recorded(&self) -> bool {
         self.written.load(Ordering::Relaxed)
+    }
+
+    /// Queues the event of a container on a worker.
+    fn send_to_manager(&self, event: AuditEvent) {
+        let Some(client) = &self.node_socket else { return };
+        if let Err(error) = client.audit_queue.try_send((client.container.clone(), event)) {
+            let (container, event) = error.into_inner();
+            tracing::warn!(
+                container = container.name,
+                record = event.to_text(),
+                "cannot send an audit record to a manager"
+            );
+        }
     }
 
     fn mark_recorded(&self) {
@@ -190,7 +216,9 @@ impl App {
         event: AuditEvent,
         result: &str,
     ) {
-        let Ok(store) = self.store() else { return };
+        let Ok(store) = self.store() else {
+            return actor.send_to_manager(AuditEvent { result: result.to_owned(), ..event });
+        };
         let view = store.view();
         if !view.format().has(Format::AUDIT) {
             return;

@@ -7,6 +7,7 @@ use swarm_domain::cluster::FormerManager;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::{Availability, Membership, Node, Reachability};
 use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::text::shell;
 use swarm_domain::{Format, NodeId, RaftId, ServiceId, Timestamp};
 use swarm_state::State;
 
@@ -124,6 +125,7 @@ pub fn report(facts: &HealthInputs<'_>, raised: &[RaisedAlarm]) -> HealthReport 
         summary.hints.extend(former_managers.map(former_manager_hint));
         summary.hints.extend(super::lineage::hints(state));
         summary.hints.extend(super::socket_mounts::hint(state));
+        summary.hints.extend(super::socket_mounts::pending_role_hint(state));
         let expiring_keys = super::accounts::expiry_warnings(state, facts.now);
         summary
             .hints
@@ -286,15 +288,18 @@ fn former_manager_hint(former: &FormerManager) -> HealthRecommendation {
         (true, Availability::Active) => format!("its name {}", spec.name),
         (true, availability) => format!("its availability {}", availability.as_str()),
     };
-    let flags: Vec<_> = labels.iter().map(|label| format!("--label-add {label} ")).collect();
-    let command = match labels.is_empty() {
-        true => "`swarm node update`".to_owned(),
-        false => format!("`swarm node update {}NODE`", flags.concat()),
-    };
-    let text = format!(
-        "{set} from before the restore will be reapplied when this host joins as a manager; for \
-         another node: {command}"
+    let mut flags: Vec<&str> =
+        labels.iter().flat_map(|label| ["--label-add", label.as_str()]).collect();
+    if spec.availability != Availability::Active {
+        flags.extend(["--availability", spec.availability.as_str()]);
+    }
+    let mut text = format!(
+        "{set} from before the restore will be reapplied when this host joins as a manager"
     );
+    if !flags.is_empty() {
+        let flags = shell::join(flags);
+        text.push_str(&format!("; for another node: `swarm node update {flags} NODE`"));
+    }
     HealthRecommendation { service: hostname.clone(), text }
 }
 

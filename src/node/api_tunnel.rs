@@ -6,6 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::access::AccessRole;
+use swarm_domain::access::audit::{AuditEvent, CallingContainer};
 use swarm_env::AsyncTaskScope;
 use swarm_reverse_proxy::DashboardConnection;
 use swarm_transport::{
@@ -30,8 +31,41 @@ const BUFFER_BYTES: usize = 64 << 10;
 const MAX_DASHBOARD_CONNECTIONS: (usize, usize) = (192, 160);
 /// The role that a tunnel for the dashboard requests. It is no RBAC role, so a manager of an earlier release refuses it.
 const DASHBOARD_ROLE: &str = "dashboard";
+/// The role that a tunnel with an audit event requests, for the same reason.
+const AUDIT_ROLE: &str = "audit";
+/// The maximum number of audit events that wait for a manager, and the delay before the first is sent again.
+const MAX_QUEUED_AUDIT_EVENTS: usize = 1_000;
+const AUDIT_RETRY_DELAY: Duration = Duration::from_secs(2);
+
+fn head_of(role: &str, container: &CallingContainer) -> LineHead {
+    let (container_id, container_name) = (container.id.clone(), container.name.clone());
+    LineHead { role: role.to_owned(), container_id, container_name, ..LineHead::default() }
+}
 
 impl NodeHandle {
+    /// Starts sending the audit events of this node's containers to managers, in order. Returns the queue for these events.
+    pub(super) fn forward_audit_events(
+        &self,
+        scope: &AsyncTaskScope,
+    ) -> mpsc::Sender<(CallingContainer, AuditEvent)> {
+        let (queue, mut events) =
+            mpsc::channel::<(CallingContainer, AuditEvent)>(MAX_QUEUED_AUDIT_EVENTS);
+        let node = self.clone();
+        scope.spawn("audit events", async move {
+            while let Some((container, event)) = events.recv().await {
+                let head =
+                    LineHead { audit_event: event.to_text(), ..head_of(AUDIT_ROLE, &container) };
+                while node.local().node.is_some()
+                    && let Err(error) = node.open_api_tunnel(&head).await
+                {
+                    tracing::debug!(error, "cannot send an audit record to a manager; retrying");
+                    node.inner.env.clock.sleep(AUDIT_RETRY_DELAY).await;
+                }
+            }
+        });
+        queue
+    }
+
     /// Starts forwarding the reverse proxy's dashboard connections to managers. Returns the queue for these connections.
     pub(super) fn forward_dashboard_connections(
         &self,
@@ -80,14 +114,14 @@ impl NodeHandle {
         Ok(())
     }
 
-    /// Opens a connection from this node to a manager's API. Requests on it are authorized with `role`, the RBAC role of
-    /// a service that runs on this node. If `role` is `None`, they are authorized as the node itself.
+    /// Opens a connection from this node to a manager's API, for a container with the RBAC role of its service, or else for
+    /// the node itself.
     pub(super) async fn connect_to_manager_api(
         &self,
-        role: Option<AccessRole>,
+        client: Option<(AccessRole, &CallingContainer)>,
     ) -> Result<DuplexStream, String> {
-        let role = role.map(|role| role.as_str().to_owned()).unwrap_or_default();
-        self.open_api_tunnel(&LineHead { role, ..LineHead::default() }).await
+        let head = client.map(|(role, container)| head_of(role.as_str(), container));
+        self.open_api_tunnel(&head.unwrap_or_default()).await
     }
 
     /// Opens a tunnel to the API of the first manager that accepts it, beginning with the manager of the agent's session.

@@ -246,6 +246,7 @@ impl From<&Service> for types::Service {
             log: (it.cron_history != CronJobHistory::default())
                 .then(|| types::JobLog::from(&it.cron_history)),
             rules: it.rules.iter().map(ToString::to_string).collect(),
+            denied_rollback: it.denied_rollback.unwrap_or_default(),
             deployer_rules: it.deployer_rules.iter().map(ToString::to_string).collect(),
         }
     }
@@ -275,6 +276,7 @@ impl TryFrom<types::Service> for Service {
             slot_commands: places.collect::<Result<_, _>>()?,
             cron_history: it.log.map(CronJobHistory::from).unwrap_or_default(),
             rules: parse_all("rules", &it.rules)?,
+            denied_rollback: (it.denied_rollback != 0).then_some(it.denied_rollback),
             deployer_rules: parse_all("deployer_rules", &it.deployer_rules)?,
         })
     }

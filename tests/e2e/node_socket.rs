@@ -1,5 +1,7 @@
 //! A mount of the engine's socket, as control panels and proxies use it.
 
+mod access;
+
 use std::path::Path;
 
 use serde_json::{Value, json};

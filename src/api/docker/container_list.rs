@@ -18,9 +18,8 @@ use swarm_state::View;
 
 use crate::context::HandlerContext;
 use crate::error::Error;
-use crate::protocol::extract::{QueryParams, caller_of};
+use crate::protocol::extract::{AtNodeSocket, QueryParams, caller_of};
 use crate::protocol::filter::FilterMap;
-use crate::server::access::RequestSource;
 
 /// The maximum number of engines that are queried concurrently.
 const MAX_CONCURRENT_QUERIES: usize = 32;
@@ -44,7 +43,7 @@ impl TaskContainerQuery {
         if request.method() != Method::GET || request.uri().path() != "/containers/json" {
             return None;
         }
-        if matches!(request.extensions().get(), Some(RequestSource::NodeSocket)) {
+        if request.extensions().get::<AtNodeSocket>().is_some() {
             return None;
         }
         let params = QueryParams::parse(request.uri().query().unwrap_or_default());

@@ -1,7 +1,7 @@
 //! Routes container requests (exec, attach, cp, logs and others) to the node of a task: `docker exec -it web.2 sh` on a
 //! manager reaches the container wherever it runs. A container is named by its task, as `SERVICE.SLOT`, or by its own ID.
 //!
-//! Requests for standalone containers go to this node's engine.
+//! Requests for standalone containers go to this node's engine, as do all requests from a mount of the engine's socket.
 
 use axum::body::Body;
 use axum::response::Response;
@@ -15,7 +15,7 @@ use swarm_state::View;
 use super::exec_sessions::RemoteTaskNode;
 use crate::context::HandlerContext;
 use crate::error::Error;
-use crate::protocol::extract::caller_of;
+use crate::protocol::extract::{AtNodeSocket, caller_of};
 use crate::protocol::version::ApiVersion;
 
 /// The container actions that are forwarded to other nodes, by the last segment of the path.
@@ -95,6 +95,10 @@ pub(crate) async fn try_forward(
     version: Option<ApiVersion>,
 ) -> Result<Result<Response, Error>, Request<Body>> {
     let Some(target) = find(ctx, request.uri()) else { return Err(request) };
+    let is_confined = request.extensions().get::<AtNodeSocket>().is_some();
+    if is_confined && ctx.deps.control.state().node != Some(target.node) {
+        return Err(request);
+    }
     Ok(forward(ctx, target, request, version).await)
 }
 

@@ -26,7 +26,7 @@ pub(crate) enum AuditRecordState {
 }
 
 impl HandlerContext {
-    fn local_view(&self) -> Option<View> {
+    pub(crate) fn local_view(&self) -> Option<View> {
         self.deps.store.borrow().as_ref().map(swarm_raft::Store::view)
     }
 
@@ -39,7 +39,7 @@ impl HandlerContext {
         actor: &AuditActor,
         call: &AuditedRequest,
     ) -> Result<AuditRecordState, Error> {
-        let Some(event) = call.event_before_handling(self.local_view().as_ref(), actor) else {
+        let Some(event) = call.event_before_handling(self.local_view().as_ref()) else {
             return Ok(AuditRecordState::Unrecorded);
         };
         self.app.audit_started(actor, event).await?;
@@ -58,7 +58,7 @@ impl HandlerContext {
             return;
         }
         if status == StatusCode::FORBIDDEN && !actor.is_at_socket() {
-            let event = call.event_before_handling(self.local_view().as_ref(), actor);
+            let event = call.event_before_handling(self.local_view().as_ref());
             return self.app.audit_denied(actor, event.unwrap_or_else(|| call.to_event()));
         }
         if !status.is_success() || progress == AuditRecordState::Begun {

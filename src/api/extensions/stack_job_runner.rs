@@ -6,7 +6,8 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak};
 use futures::future::BoxFuture;
 use http::StatusCode;
 use swarm_api_types::stack_jobs::{StackJob, StackJobEvent, StackJobOperation};
-use swarm_app::audit::AuditActor;
+use swarm_app::audit::{AuditActor, NodeSocketClient};
+use swarm_domain::access::audit::CallingContainer;
 use swarm_domain::access::{AccessRole, Credential};
 use tokio_util::sync::CancellationToken;
 
@@ -35,7 +36,9 @@ pub enum StackJobCaller {
     /// A local user on the Unix socket, by user ID.
     Socket(u32),
     /// A container whose service has this API role.
-    Container(AccessRole),
+    Container(AccessRole, Arc<CallingContainer>),
+    /// A container that has the node's socket.
+    NodeSocket(Arc<NodeSocketClient>),
     /// A remote caller. The credential is checked again for each request, so a revocation also stops the job.
     Remote {
         /// The credential with which the caller has authenticated.

@@ -7,6 +7,7 @@
 pub(crate) mod code_flow;
 mod connection;
 pub(crate) mod login;
+mod node_socket;
 pub(crate) mod providers;
 mod redaction;
 mod relayed;
@@ -27,10 +28,11 @@ pub(crate) use connection::RemoteConnection;
 pub(crate) use redaction::redacted;
 use swarm_api_types::browser::is_dashboard_route;
 use swarm_app::accounts::digest;
-use swarm_app::audit::AuditActor;
+use swarm_app::audit::{AuditActor, NodeSocketClient};
 use swarm_app::git_sources::job::GitDeployJob;
 use swarm_app::logins::{exchange, key_id};
 use swarm_app::{Caller, ReadConsistency};
+use swarm_domain::access::audit::CallingContainer;
 use swarm_domain::access::swarm_api::LABEL_API;
 use swarm_domain::access::{
     AccessRole, AccessSpec, Account, AccountOrigin, AuthenticationError, Credential, KeyKind,
@@ -53,13 +55,13 @@ use relayed::ForwardedReadRequest;
 pub(crate) enum RequestSource {
     /// The Unix socket, with the peer's user ID. The socket's file permissions decide who has full access.
     Socket(u32),
-    /// The socket that containers get in place of the engine's, with the same full access.
-    NodeSocket,
+    /// The socket that containers get in place of the engine's: the cluster as an admin, and only this node's engine.
+    NodeSocket(Arc<NodeSocketClient>),
     /// The monitoring listener, which serves only the monitoring routes.
     Monitor,
     /// The API request comes from a container on this host. Holds the API access role that the container's service was
     /// granted.
-    Container(AccessRole),
+    Container(AccessRole, Arc<CallingContainer>),
     /// The connection of the process that deploys a commit of a followed git repository.
     GitJob(Arc<GitDeployJob>),
     /// The connection of a stack job that a remote caller has started, with that caller's credential and audit identity.
@@ -87,16 +89,23 @@ pub(crate) async fn auth_middleware(
             return handle_as_root(&ctx, path, rule, AuditActor::at_socket(user), request, next)
                 .await;
         }
-        Some(RequestSource::NodeSocket) => {
-            request.extensions_mut().insert(StackJobCaller::Socket(0));
-            return handle_as_root(&ctx, path, rule, AuditActor::at_node_socket(), request, next)
-                .await;
+        Some(RequestSource::NodeSocket(client)) => {
+            let client = Arc::clone(client);
+            return node_socket::handle(&ctx, path, client, request, next).await;
         }
         Some(RequestSource::Monitor) => return next.run(request).await,
-        Some(RequestSource::Container(role)) => {
-            let role = *role;
-            request.extensions_mut().insert(StackJobCaller::Container(role));
-            let identify = |_: &View| Ok(with_actor(container_account(role), "container"));
+        Some(RequestSource::Container(role, container)) => {
+            let (role, container) = (*role, Arc::clone(container));
+            request
+                .extensions_mut()
+                .insert(StackJobCaller::Container(role, Arc::clone(&container)));
+            let identify = |view: &View| {
+                let (account, mut actor) = with_actor(container_account(role), "container");
+                if !container.id.is_empty() {
+                    (actor.who, actor.from) = view.audit_names(&container);
+                }
+                Ok((account, actor))
+            };
             return handle_local_request(&ctx, path, rule, identify, request, next).await;
         }
         Some(RequestSource::GitJob(job)) => {

@@ -51,7 +51,7 @@ spec:
 ";
 
 /// The service specs of the stack `shop` in a file, on the default network.
-fn stack_specs(text: &str) -> Vec<Value> {
+pub(super) fn stack_specs(text: &str) -> Vec<Value> {
     let read = |path: &Path, _: usize| -> std::io::Result<Vec<u8>> {
         let content = (path == Path::new("-")).then(|| text.as_bytes().to_vec());
         content.ok_or_else(|| std::io::ErrorKind::NotFound.into())

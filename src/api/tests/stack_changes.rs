@@ -300,3 +300,13 @@ async fn a_deployment_that_waits_for_its_services_can_be_stopped() {
     let again = api.post("/x/v1/stacks/site/cancel", &Value::Null).await;
     assert_eq!(again.status, StatusCode::CONFLICT);
 }
+
+#[tokio::test]
+async fn a_stack_job_is_audited_under_the_container_that_started_it() {
+    let editor = StackEditor::new().await;
+    let change = deploy("services: {web: {image: 'web:1', deploy: {replicas: 0}}}", &json!({}));
+    let body = json!({"Change": change, "Fingerprint": editor.plan(&change).await["Fingerprint"], "Detach": true});
+    let _running = editor.api.at_node_socket("POST /x/v1/stacks/site/apply", &body).await;
+    let event = editor.api.audit_event("create", "site_web").await;
+    assert_eq!(event.who, "container panel");
+}

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 
 use swarm_domain::NodeId;
 use swarm_domain::access::AccessRole;
+use swarm_domain::access::audit::CallingContainer;
 use swarm_wire::node::LineHead;
 use tokio_util::sync::CancellationToken;
 use tonic::Status;
@@ -14,7 +15,7 @@ use super::NodeTunnels;
 #[derive(Clone, Debug)]
 pub enum ForwardedApiClient {
     /// A container or a worker's own socket, which has this role without authenticating.
-    Role(AccessRole),
+    Role(AccessRole, CallingContainer),
     /// A client of the node's reverse proxy at the dashboard's host name, which must authenticate.
     Dashboard {
         /// The client's address, as the reverse proxy has seen it.
@@ -24,7 +25,39 @@ pub enum ForwardedApiClient {
     },
 }
 
+/// Returns the container that a node names in the first frame of a tunnel. A node can name only containers of its own.
+pub(super) fn calling_container(node: NodeId, head: &LineHead) -> CallingContainer {
+    let (id, name) = (printable(&head.container_id), printable(&head.container_name));
+    CallingContainer { node: Some(node), id, name }
+}
+
+/// Reduces a node's text to what may stand in the audit log.
+pub(super) fn printable(text: &str) -> String {
+    text.chars().filter(char::is_ascii_graphic).take(200).collect()
+}
+
 impl NodeTunnels {
+    /// Returns the RBAC role for an API connection that a node forwards to this manager. A role that the node requests is
+    /// granted only if one of the node's tasks has that role. If the node requests no role, it gets the viewer role,
+    /// provided that the cluster permits workers to read the API.
+    fn role_of(&self, node: NodeId, claimed: &str) -> Result<AccessRole, Status> {
+        let view = self.store.view();
+        if claimed.is_empty() {
+            let may = view.cluster.as_ref().is_some_and(|it| it.spec.worker_reads == Some(true));
+            let text = "workers may not read the swarm's state";
+            return if may { Ok(AccessRole::Viewer) } else { Err(Status::permission_denied(text)) };
+        }
+        let tasks = view.tasks_on(node).filter(|task| !task.status.state.is_terminal());
+        let specs = tasks.filter_map(|task| view.spec(task.service, task.spec));
+        let mut roles = specs.filter_map(|version| version.spec.api_role());
+        let found = roles.find(|role| role.as_str() == claimed);
+        found.ok_or_else(|| {
+            Status::permission_denied(
+                "no service with a task on this node has the requested API role",
+            )
+        })
+    }
+
     /// Returns the client that the first frame of a node's tunnel names, if the node may forward such a client.
     pub(super) fn api_client(
         &self,
@@ -33,7 +66,8 @@ impl NodeTunnels {
         closed: CancellationToken,
     ) -> Result<ForwardedApiClient, Status> {
         if head.dashboard_client.is_empty() {
-            return self.role_of(node, &head.role).map(ForwardedApiClient::Role);
+            let role = self.role_of(node, &head.role)?;
+            return Ok(ForwardedApiClient::Role(role, calling_container(node, head)));
         }
         if self.store.view().dashboard_host().is_none() {
             return Err(Status::failed_precondition("the dashboard is not published"));

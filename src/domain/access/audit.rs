@@ -6,7 +6,7 @@ use std::collections::BTreeMap;
 use ring::digest::{Context, SHA256};
 use serde::{Deserialize, Serialize};
 
-use crate::Timestamp;
+use crate::{NodeId, Timestamp};
 
 /// The maximum length of a record's text, in bytes.
 const MAX_AUDIT_TEXT_BYTES: usize = 4_000;
@@ -44,12 +44,12 @@ impl AuditRecord {
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default, rename_all = "PascalCase")]
 pub struct AuditEvent {
-    /// The account that performed the audited action, or the host user for calls on a manager's Unix socket.
+    /// The account that performed the audited action; on a socket, the host user, `service NAME` or `container NAME`.
     pub who: String,
     /// The ID of the key with which the caller authenticated.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub key: String,
-    /// The address from which the call came, or `socket`.
+    /// The address from which the call came, `socket`, or `container ID on NODE`.
     pub from: String,
     /// The host name of the manager that handled the audited API call.
     pub manager: String,
@@ -71,6 +71,25 @@ pub struct AuditEvent {
     pub values: BTreeMap<String, String>,
     /// The outcome of the action: `done`, `refused`, or `begun` if the outcome is unknown. `lost` reports lost records.
     pub result: String,
+}
+
+/// The container at the other end of a mounted socket, as the kernel and the engine of its node know it.
+#[derive(Clone, Debug, PartialEq, Eq, Default)]
+pub struct CallingContainer {
+    /// The container's node; `None` outside a cluster.
+    pub node: Option<NodeId>,
+    /// The container's ID; empty if the calling process is in no container, or the relay process has not named it.
+    pub id: String,
+    /// The container's name; empty if the engine has not responded.
+    pub name: String,
+}
+
+impl CallingContainer {
+    /// The ID as `docker ps` shows it.
+    #[must_use]
+    pub fn short_id(&self) -> &str {
+        self.id.get(..12).unwrap_or(&self.id)
+    }
 }
 
 /// The `result` value of an audit event which reports that other audit records were lost.

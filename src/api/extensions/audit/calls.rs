@@ -2,7 +2,6 @@
 //! of volumes, requests to engines, and reads of logs, join tokens and the unlock key.
 
 use http::{Method, Uri};
-use swarm_app::audit::AuditActor;
 use swarm_app::{lookup, slots};
 use swarm_domain::access::audit::AuditEvent;
 use swarm_domain::text::url;
@@ -23,6 +22,9 @@ const CONTAINER_ACCESS_ACTIONS: [(&str, &str); 5] = [
 /// audited action. `AUXILIARY_CONTAINER_ACTIONS` lists the last path segments of such requests for a container.
 const AUXILIARY_ENGINE_RESOURCES: [&str; 3] = ["exec", "auth", "session"];
 const AUXILIARY_CONTAINER_ACTIONS: [&str; 2] = ["resize", "wait"];
+/// The changes of a container that are recorded under their own names.
+const CONTAINER_CHANGES: [&str; 8] =
+    ["start", "stop", "restart", "kill", "pause", "unpause", "update", "remove"];
 const PORT_FORWARD_ROUTE: &str = "/x/v1/ports/{id}/{port}";
 const TERMINAL_ROUTE: &str = "/x/v1/tasks/{id}/terminal";
 const ONE_OFF_ROUTE: &str = "/x/v1/services/{id}/run";
@@ -95,17 +97,19 @@ impl AuditedRequest {
         segments.find(|(pattern, _)| *pattern == name).map_or("", |(_, segment)| segment)
     }
 
-    /// Returns the path of a request to an engine, without a leading slash and an API version.
-    fn engine_path(&self) -> &str {
-        let path = self.uri.path().trim_start_matches('/');
-        if self.route.is_empty() {
-            return path;
+    /// Returns the path of a request as the engine reads it: decoded, without a leading slash and an API version.
+    fn engine_path(&self) -> String {
+        let mut path = self.uri.path().trim_start_matches('/');
+        if !self.route.is_empty() {
+            // The path is x/v1/nodes/{id}/engine/….
+            path = path.splitn(6, '/').nth(5).unwrap_or_default();
         }
-        // The path is x/v1/nodes/{id}/engine/…, possibly with a version before the rest.
-        let path = path.splitn(6, '/').nth(5).unwrap_or_default();
-        path.split_once('/')
-            .filter(|(first, _)| first.starts_with("v1."))
-            .map_or(path, |(_, rest)| rest)
+        let path = url::unescape(path);
+        let is_number = |it: char| it.is_ascii_digit() || it == '.';
+        let rest = path
+            .strip_prefix('v')
+            .and_then(|it| it.trim_start_matches(is_number).strip_prefix('/'));
+        rest.unwrap_or(&path).to_owned()
     }
 
     /// Returns the audit event for a request that reads credentials or logs. Such requests are often repeated, so their
@@ -137,7 +141,8 @@ impl AuditedRequest {
                 Some(new_event("logs", "service", &service.name))
             }
             _ if self.is_engine_request() => {
-                let name = self.engine_path().strip_prefix("containers/")?.strip_suffix("/logs")?;
+                let path = self.engine_path();
+                let name = path.strip_prefix("containers/")?.strip_suffix("/logs")?;
                 Some(container_event(view, "logs", name))
             }
             _ => None,
@@ -160,6 +165,10 @@ impl AuditedRequest {
         }
         if self.route == TERMINAL_ROUTE {
             return new_event("exec", "container", self.parameter("{id}"));
+        }
+        if self.route == "/containers/create" {
+            let params = QueryParams::parse(self.uri.query().unwrap_or_default());
+            return new_event("create", "container", params.get("name").unwrap_or_default());
         }
         let route: Vec<_> =
             self.route.split('/').filter(|it| !matches!(*it, "" | "x" | "v1" | "api")).collect();
@@ -184,14 +193,8 @@ impl AuditedRequest {
         AuditEvent { stack, ..event }
     }
 
-    /// Returns the audit event to record before the request is handled, if any. Of a local user's Docker Engine requests,
-    /// only exec, attach and cp are recorded, because that user could send requests directly to the engine's socket
-    /// anyway.
-    pub(super) fn event_before_handling(
-        &self,
-        view: Option<&View>,
-        actor: &AuditActor,
-    ) -> Option<AuditEvent> {
+    /// Returns the audit event to record before the request is handled, if any.
+    pub(super) fn event_before_handling(&self, view: Option<&View>) -> Option<AuditEvent> {
         if self.route == "/x/v1/backup" {
             return Some(new_event("backup", "swarm", ""));
         }
@@ -232,9 +235,16 @@ impl AuditedRequest {
         let saves = kind == "images" && path.ends_with("/get");
         let is_step = AUXILIARY_ENGINE_RESOURCES.contains(&kind)
             || kind == "containers" && AUXILIARY_CONTAINER_ACTIONS.contains(&act);
-        let is_silent = actor.is_at_socket() && self.route.is_empty();
-        if is_silent || is_step || self.is_read() && !saves {
+        if is_step || self.is_read() && !saves {
             return None;
+        }
+        let action = if self.method == Method::DELETE {
+            "remove"
+        } else {
+            act.rsplit('/').next().unwrap_or_default()
+        };
+        if kind == "containers" && CONTAINER_CHANGES.contains(&action) {
+            return Some(container_event(view, action, name));
         }
         let operation = format!("{}:{kind}/{name}", self.method);
         let name = if node.is_empty() { operation } else { format!("{node}:{operation}") };
@@ -246,18 +256,17 @@ impl AuditedRequest {
 mod tests {
     use super::*;
 
-    fn audited(method: Method, route: &'static str, path: &str, from: &str) -> String {
+    fn audited(method: Method, route: &'static str, path: &str) -> String {
         let call = AuditedRequest::new(method, route, path.parse().unwrap());
-        let actor = AuditActor::new(String::new(), String::new(), from.to_owned());
         let of =
             |it: AuditEvent| format!("{} {} {}", it.action, it.what, it.name).trim_end().to_owned();
-        let event = call.event_before_handling(None, &actor);
+        let event = call.event_before_handling(None);
         event.or_else(|| call.sensitive_read_event(None)).map(of).unwrap_or_default()
     }
 
     #[test]
     fn exec_and_engine_requests_are_audited_without_their_content() {
-        let engine = |method, path| audited(method, "", path, "10.0.0.9");
+        let engine = |method, path| audited(method, "", path);
         assert_eq!(engine(Method::POST, "/containers/web.1/exec"), "exec container web.1");
         assert_eq!(engine(Method::GET, "/containers/ab/archive?path=/k"), "copy container ab");
         assert_eq!(engine(Method::GET, "/containers/ab/attach/ws"), "attach container ab");
@@ -268,20 +277,15 @@ mod tests {
         assert_eq!(engine(Method::GET, "/images/a/b/get"), "ask engine GET:images/a");
         assert_eq!(engine(Method::DELETE, "/images/a/wait"), "ask engine DELETE:images/a");
         assert_eq!(engine(Method::DELETE, "/images/a"), "ask engine DELETE:images/a");
-        assert_eq!(audited(Method::DELETE, "", "/images/a", "socket"), "");
-        assert_eq!(audited(Method::POST, "", "/containers/ab/exec", "socket"), "exec container ab");
+        assert_eq!(engine(Method::POST, "/containers/ab/kill?signal=9"), "kill container ab");
+        assert_eq!(engine(Method::DELETE, "/containers/ab"), "remove container ab");
+        assert_eq!(engine(Method::GET, "/v1.41.0/containers/ab/%61rchive"), "copy container ab");
         let route = "/x/v1/nodes/{id}/engine/{*path}";
         let path = "/x/v1/nodes/host-2/engine/v1.41/containers/ab/exec";
-        assert_eq!(audited(Method::POST, route, path, "socket"), "exec container ab");
+        assert_eq!(audited(Method::POST, route, path), "exec container ab");
         let path = "/x/v1/nodes/host-2/engine/images/prune";
-        assert_eq!(
-            audited(Method::POST, route, path, "socket"),
-            "ask engine host-2:POST:images/prune"
-        );
-        assert_eq!(
-            audited(Method::GET, "/swarm/unlockkey", "/swarm/unlockkey", "socket"),
-            "see unlock key"
-        );
+        assert_eq!(audited(Method::POST, route, path), "ask engine host-2:POST:images/prune");
+        assert_eq!(audited(Method::GET, "/swarm/unlockkey", "/swarm/unlockkey"), "see unlock key");
     }
 
     #[test]
@@ -299,9 +303,9 @@ mod tests {
 
     #[test]
     fn port_forwards_and_volume_data_are_audited_before_they_start() {
-        let port = |method| audited(method, PORT_FORWARD_ROUTE, "/x/v1/ports/db.1/5432", "socket");
+        let port = |method| audited(method, PORT_FORWARD_ROUTE, "/x/v1/ports/db.1/5432");
         assert_eq!([port(Method::POST), port(Method::GET)], ["port-forward container db.1", ""]);
         let (route, path) = ("/x/v1/volumes/{name}/download", "/x/v1/volumes/data/download");
-        assert_eq!(audited(Method::POST, route, path, "10.0.0.9"), "download volume data");
+        assert_eq!(audited(Method::POST, route, path), "download volume data");
     }
 }

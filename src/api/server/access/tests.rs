@@ -14,6 +14,8 @@ use swarm_state::fixtures::{
     commit, config, create, network, secret, service, small, task, task_id, version,
 };
 
+use super::container_account;
+use crate::server::route_entry::RouteAccessRule;
 use crate::server::table;
 use crate::tests::TestApi;
 
@@ -80,8 +82,26 @@ fn shop() -> State {
     state
 }
 
-#[test]
-fn who_may_make_which_call() {
+/// Makes a call at the socket of a node, and returns its cell of the matrix.
+async fn at_node_socket(api: &TestApi, row: RouteAccessRule) -> &'static str {
+    let (method, path) = (row.method.replace("ANY", "GET"), row.path.replace(['{', '}', '*'], ""));
+    let response =
+        api.at_node_socket(&format!("{method} {path}?version=1&stdout=1"), &json!({})).await;
+    match response.status().as_u16() {
+        403 => "- ",
+        400 => "b ",
+        503 => {
+            let body = axum::body::to_bytes(response.into_body(), usize::MAX).await.unwrap();
+            if String::from_utf8_lossy(&body).contains("not a swarm manager") { "- " } else { "y " }
+        }
+        _ => "y ",
+    }
+}
+
+/// A worker forwards a role's connections to a manager, and the mode `engine` does not reach this API. `tests/e2e/node_socket`
+/// has the table of all modes on both kinds of node.
+#[tokio::test]
+async fn who_may_make_which_call() {
     let callers = [
         ("nobody, ended or disabled", None),
         ("viewer", Some(of(AccessRole::Viewer, None))),
@@ -91,13 +111,24 @@ fn who_may_make_which_call() {
         ("deployer", Some(of(AccessRole::Deployer, None))),
         ("operator", Some(of(AccessRole::Operator, None))),
         ("admin", Some(of(AccessRole::Admin, None))),
+        ("mounted socket: viewer", Some(container_account(AccessRole::Viewer))),
+        ("mounted socket: deployer", Some(container_account(AccessRole::Deployer))),
+        ("mounted socket: operator", Some(container_account(AccessRole::Operator))),
     ];
     let state = shop();
     let mut text = String::new();
-    for (place, (name, _)) in callers.iter().enumerate() {
+    let nodes = [
+        "mounted socket: node, on a manager",
+        "mounted socket: node, on a worker (b: refuses the test's input first)",
+    ];
+    for (place, name) in callers.iter().map(|it| it.0).chain(nodes).enumerate() {
         writeln!(text, "{}{place} {name}", "  ".repeat(place)).unwrap();
     }
-    for row in table::all().iter().map(|route| route.access) {
+    let (manager, mut worker) = (TestApi::manager().await, TestApi::worker().await);
+    let of_engine = RouteAccessRule { path: "/images/json", ..table::all().access_rule("GET", "") };
+    for row in
+        table::all().iter().map(|route| route.access).chain([RouteAccessRule::EXEC, of_engine])
+    {
         let id = match row.scope {
             PermissionScope::One(ResourceKind::Task) => task_id(7).to_string(),
             PermissionScope::One(ResourceKind::Secret) => "secret1".to_owned(),
@@ -113,6 +144,11 @@ fn who_may_make_which_call() {
                 Some(account) => row.authorize(&state, account, &id).is_ok(),
             };
             text.push_str(if may { "y " } else { "- " });
+        }
+        text.push_str(&at_node_socket(&manager, row).await.replace('b', "y"));
+        text.push_str(at_node_socket(&worker, row).await);
+        if row.path == "/swarm/leave" {
+            worker = TestApi::worker().await;
         }
         writeln!(text, "{} {}", row.method, row.path).unwrap();
     }
