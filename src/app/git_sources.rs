@@ -148,7 +148,7 @@ pub async fn check(
 fn require_owner(state: &State, source: &GitSource) -> Result<(), Error> {
     state.authorize_git_source_owner(source).map_err(|reason| {
         Error::conflict(format!(
-            "the owner of the git source of stack {} has lost the right to it ({reason}): run `swarm stack follow` with another account",
+            "the owner of the git source of stack {0} has lost the right to it ({reason}): run `swarm stack follow {0} URL` with another account and the same options",
             source.stack
         ))
     })

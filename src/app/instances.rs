@@ -172,7 +172,7 @@ fn registration_changes(
     if wanted?.iter().any(|id| !has.contains(id)) {
         let text = format!(
             "invalid Networks: {name} is not attached to all of these networks: add them with \
-             `swarm service update --network-add`"
+             `swarm service update --network-add NETWORK {name}`"
         );
         return Err(Error::invalid(text));
     }

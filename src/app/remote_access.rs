@@ -92,7 +92,8 @@ fn running_task<'a>(view: &'a View, name: &str) -> Result<&'a Arc<Task>, Error> 
     let of_service =
         || view.tasks_of(lookup::service(view, name).ok()?.id).filter(runs).min_by_key(rank);
     task(view, name).filter(runs).or_else(of_service).ok_or_else(|| {
-        let text = format!("no task of {name} is running: `swarm service ps` lists the tasks");
+        let text =
+            format!("no task of {name} is running: `swarm service ps SERVICE` lists the tasks");
         Error::missing(text)
     })
 }

@@ -56,7 +56,7 @@ impl CertificateIssuer {
         if today.since(ended) > grace {
             return Err(Status::permission_denied(format!(
                 "the certificate expired at {}, and can be renewed only within {} h of its \
-                 expiry (`swarm update --cert-grace`)",
+                 expiry (`swarm update --cert-grace DURATION`)",
                 ended.brief(),
                 grace.as_secs() / 3600
             )));

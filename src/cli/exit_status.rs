@@ -8,15 +8,15 @@ use super::usage_error::is_usage_error;
 use super::{stack, status};
 
 /// Returns the exit status for the outcome of a client command, after printing its error if it has not done so itself.
-pub(super) fn of_command(outcome: anyhow::Result<()>) -> u8 {
+pub(super) fn of_command(outcome: anyhow::Result<()>, out: OutputStreams) -> u8 {
     match outcome {
         Ok(()) => 0,
         Err(error) if is_closed_pipe(&error) => 0,
         Err(error) if error.is::<status::UnhealthyClusterError>() => 1,
         Err(error) if error.is::<stack::PlanHasChangesError>() => 3,
-        Err(error) => {
-            error.downcast_ref().map_or_else(|| report_error(&error), |RemoteExitStatus(it)| *it)
-        }
+        Err(error) => error
+            .downcast_ref()
+            .map_or_else(|| print_error(&error, out), |RemoteExitStatus(it)| *it),
     }
 }
 
@@ -32,8 +32,12 @@ pub fn report(outcome: anyhow::Result<String>) -> u8 {
 
 /// Prints an error that ends the program, and returns the exit code.
 pub fn report_error(error: &anyhow::Error) -> u8 {
+    print_error(error, OutputStreams::system())
+}
+
+fn print_error(error: &anyhow::Error, mut out: OutputStreams) -> u8 {
     // Standard error may be closed, too; then the error cannot be shown.
-    drop(OutputStreams::system().note(error_message(error)));
+    drop(out.note(error_message(error)));
     if is_usage_error(error) { 2 } else { 1 }
 }
 

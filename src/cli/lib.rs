@@ -20,6 +20,8 @@ mod describe;
 mod drain;
 mod events;
 mod exit_status;
+#[cfg(any(test, feature = "test-util"))]
+pub mod fixtures;
 mod flag_syntax;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
@@ -70,6 +72,7 @@ use swarm_client::engine_api::secrets_and_configs::SecretOrConfigKind;
 use swarm_client::{Client, combine_failures};
 use swarm_console::command_context::{CommandContext, DaemonPaths, OutputStreams};
 use swarm_console::{command_context, os};
+use swarm_domain::text::shell;
 use swarm_values::UsageError;
 
 use crate::secrets_and_configs::SecretOrConfigCommand;
@@ -179,12 +182,14 @@ fn matches(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
 /// Runs a command and returns the exit code of the program.
 #[must_use]
 pub fn run(command: ParsedCommand) -> u8 {
+    let [out, errors] =
+        [(); 2].map(|()| OutputStreams::system().with_daemon_flags(command.0.daemon_flags.clone()));
     let outcome = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .context("cannot start the async runtime")
-        .and_then(|executor| executor.block_on(command.0.run(OutputStreams::system())));
-    exit_status::of_command(outcome)
+        .and_then(|executor| executor.block_on(command.0.run(out)));
+    exit_status::of_command(outcome, errors)
 }
 
 /// Simple, fast and robust container orchestration, compatible with Docker Swarm
@@ -216,6 +221,9 @@ struct Cli {
     places: DaemonPaths,
     #[command(subcommand)]
     action: CliAction,
+    /// The flag that selects the daemon, with its value, for the commands that messages advise.
+    #[arg(skip)]
+    daemon_flags: Option<String>,
 }
 
 #[derive(Debug, Subcommand)]
@@ -352,12 +360,18 @@ impl Cli {
             self.endpoint.take_if(|_| !host);
             self.places.socket.take_if(|_| !socket);
             self.context.take_if(|_| !context);
+            let socket = self.places.socket.as_ref().map(|it| it.display().to_string());
+            let flags =
+                [("--host", &self.endpoint), ("--socket", &socket), ("--context", &self.context)];
+            self.daemon_flags = flags
+                .into_iter()
+                .find_map(|(flag, value)| Some(shell::join([flag, value.as_deref()?])));
         }
         Ok(())
     }
 
     async fn run(self, mut out: OutputStreams) -> anyhow::Result<()> {
-        let Self { endpoint, context, places: mut paths, action } = self;
+        let Self { endpoint, context, places: mut paths, action, .. } = self;
         // An empty variable counts as unset, as in Docker.
         let said = |text: &String| !text.is_empty();
         let (host, context) = (endpoint.filter(said), context.filter(said));

@@ -64,7 +64,7 @@ impl LoginArgs {
         let renewed = ctx.client.renew_registry_auth(&RegistryAuth::of(&credentials)).await?;
         if renewed.services.is_empty() {
             let text = "no service uses an image from this registry; to send the credentials with a \
-                 new service, use `swarm service create --with-registry-auth`";
+                 new service, use `swarm service create --with-registry-auth IMAGE`";
             return Ok(ctx.out.line(format_args!("{name}: {text}"))?);
         }
         for service in renewed.services {

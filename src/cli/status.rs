@@ -40,7 +40,7 @@ impl StatusArgs {
         if let Some(format) = self.report.format() {
             ctx.out.line(inspect::format_one(format, &text)?)?;
         } else {
-            ctx.out.text(pretty(&reply, os::now()))?;
+            ctx.out.text(ctx.out.advice(&pretty(&reply, os::now())))?;
         }
         if reply.well { Ok(()) } else { Err(UnhealthyClusterError.into()) }
     }

@@ -7,6 +7,7 @@ use std::str::FromStr;
 use super::docker_config::{DockerConfig, TCP_SCHEME};
 use super::ssh_endpoint::SshEndpoint;
 use super::tls::{ManagerAddress, TlsEndpoint};
+use swarm_domain::text::shell;
 
 /// The default path of the daemon's socket.
 pub const DEFAULT_SOCKET: &str = "/run/swarm/swarm.sock";
@@ -195,8 +196,7 @@ impl SshTarget {
         arguments.push("swarm".to_owned());
         if let Some(socket) = &self.socket {
             // The remote shell reads this argument, so the path is quoted.
-            arguments
-                .extend(["--socket".to_owned(), format!("'{}'", socket.replace('\'', r"'\''"))]);
+            arguments.extend(["--socket".to_owned(), shell::quote(socket)]);
         }
         arguments.extend(["system".to_owned(), "dial-stdio".to_owned()]);
         arguments

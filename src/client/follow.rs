@@ -350,6 +350,11 @@ impl ServiceConvergenceTracker {
             status.map_or(("", ""), |status| (status.state.as_str(), status.message.as_str()));
         match state {
             "updating" => self.rolled_back = None,
+            "paused" if snapshot.service.previous_spec.is_none() => bail!(
+                "service update paused: {message}{}; see `swarm service ps {name}`, then fix it \
+                 with `swarm service update`",
+                snapshot.error_suffix(message)
+            ),
             "paused" => bail!(
                 "service update paused: {message}{}; see `swarm service ps {name}`, then fix it \
                  with `swarm service update` or revert it with `swarm service rollback {name}`",

@@ -6,9 +6,10 @@
 use std::future::Future;
 use std::io::{self, Read as _};
 use std::path::Path;
-use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use swarm_domain::Timestamp;
+use tokio::time::Instant;
 
 /// Whether a daemon can run on this operating system.
 pub const SUPPORTS_DAEMON: bool = cfg!(target_os = "linux");

@@ -26,6 +26,7 @@ pub mod job;
 mod jobs;
 mod mount_notes;
 mod mutations;
+mod next_step;
 pub mod plan;
 mod preserve;
 pub mod relative_paths;

@@ -92,6 +92,8 @@ pub struct OutputStreams {
     warned: BTreeSet<String>,
     /// The start and the display of the transfer whose progress is being shown on standard error.
     transfer: Option<(MonotonicInstant, TransferProgressDisplay)>,
+    /// The flags by which the user has selected the daemon, as shell words.
+    daemon_flags: Option<String>,
 }
 
 impl Debug for OutputStreams {
@@ -116,13 +118,34 @@ impl OutputStreams {
             screen,
             warned: BTreeSet::new(),
             transfer: None,
+            daemon_flags: None,
         }
     }
 
     /// Returns an `OutputStreams` that writes to the given streams, for tests.
     #[cfg(any(test, feature = "test-util"))]
     pub fn to(stdout: Box<dyn Write + Send>, stderr: Box<dyn Write + Send>) -> Self {
-        Self { stdout, stderr, screen: StdoutKind::Plain, warned: BTreeSet::new(), transfer: None }
+        Self {
+            stdout,
+            stderr,
+            screen: StdoutKind::Plain,
+            warned: BTreeSet::new(),
+            transfer: None,
+            daemon_flags: None,
+        }
+    }
+
+    /// Sets the flags that the commands in messages need to reach the same daemon.
+    #[must_use]
+    pub fn with_daemon_flags(self, daemon_flags: Option<String>) -> Self {
+        Self { daemon_flags, ..self }
+    }
+
+    /// Returns a message whose commands reach the daemon that this command has reached.
+    pub fn advice(&self, message: &str) -> String {
+        self.daemon_flags
+            .as_ref()
+            .map_or_else(|| message.to_owned(), |flags| crate::daemon_flags::insert(message, flags))
     }
 
     /// Returns whether standard output is a terminal, and its width.
@@ -160,6 +183,7 @@ impl OutputStreams {
 
     /// Writes an informational line to standard error.
     pub fn note(&mut self, line: impl fmt::Display) -> io::Result<()> {
+        let line = self.advice(&line.to_string());
         writeln!(self.stderr, "{line}")
     }
 }

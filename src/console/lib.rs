@@ -3,6 +3,7 @@
 //! All output passes through [`command_context::OutputStreams`]. What differs between operating systems is below [`os`].
 
 pub mod command_context;
+mod daemon_flags;
 pub mod os;
 pub mod transfer_progress;
 pub mod unlock_key;

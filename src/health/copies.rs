@@ -26,9 +26,9 @@ pub(super) fn alarms(state: &State, now: Timestamp, zones: &TimeZoneDatabase) ->
         let text = match state.node(copy.node) {
             None => format!(
                 "the node with its standby copy is not in the swarm any more: `swarm volume \
-                 copy --every {} {}/{volume} NODE` chooses another node",
+                 copy --every {} {} NODE` chooses another node",
                 short_duration(Duration::from_secs(copy.every)),
-                claim.host
+                state.volume_reference(claim.node, volume)
             ),
             Some(node) if copy.is_stale(now) => {
                 let why =

@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use swarm_domain::service::progress::has_slot_on;
 use swarm_domain::task::Slot;
+use swarm_domain::text::shell;
 use swarm_domain::volume::claim::VolumeExistenceCertainty;
 use swarm_domain::volume::copy::InactiveVolumeCopyKind;
 use swarm_domain::volume::{VolumeNodeUnavailableReason, volume_name};
@@ -93,8 +94,9 @@ fn problem(
     placement: &VolumePlacement,
 ) -> Option<VolumeProblem> {
     // If only the host with the data is absent, the alarm about that host has the better remedies.
-    let is_elsewhere =
-        |it: &ClaimUncertainty, copy| !it.newer.is_empty() || it.awaited != [data.host(copy)];
+    let is_elsewhere = |it: &ClaimUncertainty, copy| {
+        !it.newer.is_empty() || it.awaited != [data.node_reference(copy)]
+    };
     match (placement.away(data), &placement.obstacle) {
         (Some((copy, _)), Some(VolumePlacementError::Uncertain(it))) if is_elsewhere(it, copy) => {}
         (Some((copy, away)), _) => return Some(node_away(data, spec, copy, away)),
@@ -117,7 +119,7 @@ fn problem(
             lineage::advice_to_move(data.state, volume, *holder, *other),
         )),
         (Some(VolumePlacementError::OtherCopy(volume, copy)), _) => {
-            let name = format!("{}/{volume}", host(data, copy.node));
+            let name = data.state.volume_reference(copy.node, volume);
             // Do not suggest `volume use` if it would replace the data of another replica.
             let is_current_data =
                 |it: &CurrentVolumeCopy| it.data_set().is_some() && it.data_set() == copy.data_set;
@@ -205,7 +207,9 @@ fn node_away(
         ),
         VolumeNodeUnavailableReason::Drained | VolumeNodeUnavailableReason::Paused => {
             let ways = format!(
-                "`swarm node update --availability active {host}`; or `swarm volume move {host}/{volume} NODE`"
+                "`swarm node update --availability active {}`; or `swarm volume move {} NODE`",
+                data.node_reference(copy),
+                data.title(copy)
             );
             (AlarmName::DataDrained, "takes no tasks", ways)
         }
@@ -291,7 +295,11 @@ fn split(
         let refusal =
             data.state.node(to.node()).and_then(|node| refusal_to_run(data.state, node, &members));
         let refusal = refusal.map(|it| format!("({it}) ")).unwrap_or_default();
-        Some(format!("{refusal}`swarm volume move {} {}`", data.title(from), data.host(to)))
+        Some(format!(
+            "{refusal}`swarm volume move {} {}`",
+            data.title(from),
+            data.node_reference(to)
+        ))
     };
     let moves: Vec<_> =
         [move_command(other, one), move_command(one, other)].into_iter().flatten().collect();
@@ -326,7 +334,7 @@ fn unmount_command(spec: &ServiceSpec, copy: &CurrentVolumeCopy) -> Option<Strin
             .any(|slot| volume_name(source, &spec.name, slot).is_some_and(|it| it == copy.volume()))
     };
     let mount = spec.task_template.container_spec.mounts.iter().find(|it| is_meant(&it.source))?;
-    Some(format!("`swarm service update --mount-rm {} {}`", mount.target, spec.name))
+    Some(format!("`swarm service update --mount-rm {} {}`", shell::quote(&mount.target), spec.name))
 }
 
 /// The alarm for a task whose data is on a node that is up but cannot run the task.
@@ -364,7 +372,7 @@ fn excluded(
             format!(
                 "; or move the data to another node: `swarm volume move {} {}`",
                 data.title(copy),
-                it.title()
+                state.node_reference(it)
             )
         });
         first.get_or_insert_with(|| {

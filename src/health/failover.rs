@@ -30,7 +30,11 @@ fn unready(state: &State, group: &FailoverGroup<'_>, now: Timestamp) -> Option<A
     let obstacle = group.plan(now).err().filter(|it| *it != FailoverObstacle::NotRequested)?;
     let first = group.copies().iter().min_by_key(|it| it.volume())?;
     let text = format!("the volume would not fail over now: {obstacle}{}", last_error(group));
-    Some(Alarm { name: AlarmName::FailoverUnready, subject: state.data().title(first), text })
+    Some(Alarm {
+        name: AlarmName::FailoverUnready,
+        subject: format!("{}/{}", state.data().host(first), first.volume()),
+        text,
+    })
 }
 
 fn failed_over(claim: &VolumeClaim, now: Timestamp) -> Option<Alarm> {

@@ -63,8 +63,12 @@ fn stopped_slots(service: &Service) -> Option<String> {
     let slots: Vec<_> =
         service.stopped_slots().map(|it| format!("{}.{it}", service.name)).collect();
     let verb = if slots.len() == 1 { "was" } else { "were" };
-    let first = slots.first()?;
-    Some(format!("{} {verb} stopped manually: `swarm service start {first}`", slots.join(", ")))
+    slots.first()?;
+    Some(format!(
+        "{} {verb} stopped manually: `swarm service start {}`",
+        slots.join(", "),
+        slots.join(" ")
+    ))
 }
 
 #[cfg(test)]

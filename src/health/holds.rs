@@ -18,7 +18,7 @@ pub(super) fn alarm(state: &State, now: Timestamp) -> Option<Alarm> {
         state.nodes.values().filter_map(|it| Some((it, active_hold(it, now)?))).collect();
     let ends = || held.iter().map(|(_, hold)| hold.until);
     let (first, last) = (ends().min()?, ends().max()?);
-    let mut names: Vec<String> = held.iter().map(|(node, _)| node.title()).collect();
+    let mut names: Vec<String> = held.iter().map(|(node, _)| state.node_reference(node)).collect();
     names.dyn_sort();
     let nodes = if names.len() > MAX_LISTED_NODES { "NODE...".to_owned() } else { names.join(" ") };
     let cause = match (held.iter().any(|(_, hold)| hold.is_widespread), held.len()) {

@@ -33,7 +33,7 @@ pub fn advice(data: VolumeOwnershipLookup<'_>, uncertainty: &ClaimUncertainty) -
         let hosts = uncertainty.awaited_names();
         facts.push(format!("{hosts} may have newer data of volume {volume} than {recorded}"));
         ways.push(format!("start {hosts} (a former manager must join again)"));
-        ways.push(format!("if a host is lost for good, `swarm node rm --force {first}`"));
+        ways.push(format!("if a host is lost for good, `{}`", give_up_command(data.state, first)));
     }
     if let Some(newest) = newer.first().filter(|it| !has_stale_claim(data, it.node, volume)) {
         let is_there = |copy: &&CurrentVolumeCopy| {
@@ -87,11 +87,20 @@ fn is_choosable(data: VolumeOwnershipLookup<'_>, copy: &CurrentVolumeCopy) -> bo
 }
 
 fn host(state: &State, node: NodeId) -> String {
-    state.node(node).map(|it| it.title()).unwrap_or_default()
+    state.node(node).map(|it| state.node_reference(it)).unwrap_or_default()
+}
+
+/// Returns the command that ends the wait for a host. A former manager has no node.
+fn give_up_command(state: &State, host: &str) -> String {
+    let node = state.nodes.values().find(|it| it.title() == host || it.id.to_string() == host);
+    node.map_or_else(
+        || format!("swarm node rm --force {host}"),
+        |it| state.node_removal_command(it),
+    )
 }
 
 fn use_command<'a>(state: &State, node: NodeId, volumes: impl Iterator<Item = &'a str>) -> String {
-    let copies: Vec<_> = volumes.map(|volume| format!("{}/{volume}", host(state, node))).collect();
+    let copies: Vec<_> = volumes.map(|volume| state.volume_reference(node, volume)).collect();
     format!("`swarm volume use {}`", copies.join(" "))
 }
 
@@ -123,7 +132,8 @@ pub(super) fn hints(state: &State) -> Vec<HealthRecommendation> {
         let text = format!(
             "it has not reported its volumes since the cluster was restored, so new tasks with \
              volumes wait: start it (a former manager must join again); or, if it is lost for \
-             good, `swarm node rm --force {host}`"
+             good, `{}`",
+            give_up_command(state, &host)
         );
         HealthRecommendation { service: host, text }
     };

@@ -6,6 +6,7 @@ use std::time::Duration;
 use swarm_domain::Timestamp;
 use swarm_domain::cluster::alert::AlertSubject;
 use swarm_domain::node::{Membership, Node, Reachability};
+use swarm_state::references::removal_command;
 
 use super::alarm::{Alarm, AlarmName, local_alarms};
 use super::facts::{HealthInputs, name_of};
@@ -71,9 +72,9 @@ fn node_status_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
     if is_voter(node) && !node.is_heard_as_manager() {
         let text = format!(
             "this manager is unreachable{}: check its machine, its daemon (`swarm status` \
-             there) and TCP port 2377; if it is permanently lost, run `swarm node replace {}`",
+             there) and TCP port 2377; if it is permanently lost, run `{}`",
             in_parentheses(&node.status.message),
-            node.id
+            removal_command(node, &node.id.to_string())
         );
         return Some(Alarm { name: AlarmName::ManagerUnreachable, subject, text });
     }
@@ -84,9 +85,9 @@ fn node_status_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
         };
         let text = format!(
             "this node is unreachable{}: {tasks}; check its \
-             machine and its daemon; if it is permanently lost, run `swarm node rm --force {}`",
+             machine and its daemon; if it is permanently lost, run `{}`",
             in_parentheses(&node.status.message),
-            node.id
+            removal_command(node, &node.id.to_string())
         );
         return Some(Alarm { name: AlarmName::NodeDown, subject, text });
     }
@@ -94,9 +95,9 @@ fn node_status_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
         let text = format!(
             "this node is unreachable{}, and its tasks are not rescheduled: run `swarm recover \
              --manager ADDRESS` on it with this manager's address; if it is permanently lost, \
-             run `swarm node rm --force {}`",
+             run `{}`",
             in_parentheses(&node.status.message),
-            node.id
+            removal_command(node, &node.id.to_string())
         );
         return Some(Alarm { name: AlarmName::NodeDown, subject, text });
     }
@@ -151,9 +152,9 @@ fn node_returned_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
         subject: name_of(node),
         text: format!(
             "this node was offline for longer than its certificate was valid, and was issued a \
-             new one at {}: if you did not expect this, run `swarm node rm --force {}`",
+             new one at {}: if you did not expect this, run `{}`",
             node.returned.brief(),
-            node.id
+            removal_command(node, &node.id.to_string())
         ),
     })
 }

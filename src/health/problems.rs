@@ -139,7 +139,12 @@ impl Grouping<'_> {
                 since: node.filter(|_| is_down).map(|node| node.status.since).filter(|it| it.0 > 0),
                 findings: Vec::new(),
                 omitted_services: 0,
-                remedies: wording::first_remedy(cause).into_iter().collect(),
+                remedies: wording::first_remedy(
+                    cause,
+                    state.zip(node).map(|(state, it)| state.node_reference(it)).as_deref(),
+                )
+                .into_iter()
+                .collect(),
             }
         });
         problem.severity = problem.severity.into_iter().chain(severity).min();

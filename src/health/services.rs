@@ -12,6 +12,7 @@ use swarm_domain::service::progress::{ReplicaCounts, ReplicaState};
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::{Service, Task, TaskState, Timestamp};
 use swarm_state::State;
+use swarm_state::volumes::group::{VolumeGroupMember, refusal_to_run};
 
 use super::progress::progress_with_slots;
 
@@ -49,9 +50,25 @@ impl ServiceHealth {
 #[must_use]
 pub fn lost_task_note(state: &State, task: &Task) -> Option<String> {
     let node = state.node(task.node.filter(|_| task.is_live())?).filter(|it| it.is_silent())?;
+    let mut volumes = task
+        .cluster_volumes
+        .iter()
+        .filter(|it| it.is_self_fencing)
+        .filter_map(|it| state.cluster_volumes.get(&it.volume));
+    if let Some((volume, wait)) =
+        volumes.find_map(|it| Some((it, state.wait_for_lost_node(it, node)?)))
+    {
+        return Some(format!(
+            "has the cluster volume {}, which waits for {wait}",
+            volume.spec.name
+        ));
+    }
     let host = node.title();
     Some(match waits_for_admin(state, task) {
-        true => format!("may still run on {host}: start that, or swarm node rm --force {host}"),
+        true => format!(
+            "may still run on {host}: start that, or run `{}`",
+            state.node_removal_command(node)
+        ),
         false => format!("may still run on {host}, which is down"),
     })
 }
@@ -149,11 +166,11 @@ pub(super) fn stuck_update(state: &State, service: &Service, now: Timestamp) -> 
     let update = service.update.as_ref().filter(|it| it.target == service.current);
     let is_outdated = |task: &Task| state.is_outdated(service, task);
     match update.map(|it| (it.state, &it.message)) {
-        Some((UpdateState::Paused, message)) => Some(format!(
+        Some((UpdateState::Paused, message)) if service.previous.is_some() => Some(format!(
             "{message}: fix it with `swarm service update`, or roll back with `swarm service \
              rollback {name}`"
         )),
-        Some((UpdateState::RollbackPaused, message)) => {
+        Some((UpdateState::Paused | UpdateState::RollbackPaused, message)) => {
             Some(format!("{message}: fix it with `swarm service update`"))
         }
         Some((UpdateState::Updating | UpdateState::RollbackStarted, _)) => {
@@ -222,12 +239,24 @@ fn hanging_update(state: &State, service: &Service, now: Timestamp) -> Option<St
     let reason = if status.error.is_empty() { &status.message } else { &status.error };
     let advice = match held_up.node {
         Some(_) => format!("see `swarm service ps {name}`"),
-        None => format!(
+        None if fits_in_place_of_old_task(state, service, held_up) => format!(
             "add capacity, or let old tasks stop first: `swarm service update --update-order \
              stop-first {name}`"
         ),
+        None => format!("see `swarm service explain {name}`"),
     };
     Some(format!("its update hangs ({reason}): {advice}"))
+}
+
+/// Whether a task could start if the one that it replaces were stopped. Otherwise stopping that one only causes an outage.
+fn fits_in_place_of_old_task(state: &State, service: &Service, new: &Task) -> bool {
+    let Some((service, spec)) = state.service(service.id).zip(state.current_spec(service)) else {
+        return false;
+    };
+    let member = [VolumeGroupMember::new(service, spec, new.slot)];
+    let old = state.tasks_of(service.id).filter(|it| it.is_live() && it.slot == new.slot);
+    old.filter_map(|it| state.node(it.node?))
+        .any(|node| refusal_to_run(state, node, &member).is_none())
 }
 
 /// Returns the message for new tasks that fail repeatedly while the old task keeps running.

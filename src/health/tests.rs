@@ -206,7 +206,7 @@ fn stuck_rotation_lists_the_blocking_nodes() {
     let (subject, text) = waiting(&state).unwrap();
     assert_eq!(subject, "", "it is the swarm's");
     assert!(text.contains("the new root: n2 (ready), n3 (down); start the nodes"), "{text}");
-    assert!(text.contains(&format!("swarm node rm --force {}", node_id(2))), "{text}");
+    assert!(text.contains(&format!("swarm node replace {}", node_id(3))), "{text}");
     for number in 4..=9 {
         change(&mut state, node(number));
     }

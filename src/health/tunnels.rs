@@ -39,7 +39,10 @@ pub(super) fn connectivity_alarm(node: &Node) -> Option<Alarm> {
     let described = node.description.as_ref()?;
     let is_alone = node.manager.is_some_and(|part| part.membership != Membership::Voter);
     let text = if is_alone && described.nat_addr.is_some() {
-        "is behind NAT, where the other managers cannot reach it: `swarm node demote` makes it a worker".to_owned()
+        format!(
+            "is behind NAT, where the other managers cannot reach it: `swarm node demote {}` makes it a worker",
+            node.id
+        )
     } else {
         described.tunnel.as_ref()?.problem.clone()
     };

@@ -1,6 +1,7 @@
 //! The warning and the alarm for a service that no longer mounts its data (`state/volumes/unmounted`).
 
 use swarm_domain::labels::DATA_UNMOUNTED;
+use swarm_domain::text::shell;
 use swarm_domain::volume::unmounted::UnmountedData;
 use swarm_domain::{Service, ServiceSpec};
 use swarm_state::State;
@@ -52,12 +53,14 @@ fn describe(state: &State, service: &Service, all: &[&UnmountedData]) -> Option<
     } else {
         "mount it again".to_owned()
     };
-    let entries: Vec<_> = all.iter().map(|data| data.label_entry()).collect();
+    // The new value of the label must still confirm what the present one does.
+    let confirmed = spec.labels.get(DATA_UNMOUNTED).cloned().into_iter();
+    let entries: Vec<_> = confirmed.chain(all.iter().map(|data| data.label_entry())).collect();
     Some(format!(
         "{name} no longer mounts {}: the data is still there; to return to it, {way_back}; if the \
-         change is intended, run `swarm service update --label-add '{DATA_UNMOUNTED}={}' {name}`",
+         change is intended, run `swarm service update --label-add {} {name}`",
         facts.join(", nor "),
-        entries.join(",").replace('\'', r"'\''")
+        shell::quote(&format!("{DATA_UNMOUNTED}={}", entries.join(",")))
     ))
 }
 

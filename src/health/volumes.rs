@@ -289,8 +289,12 @@ pub fn find<'a>(rows: &'a [VolumeRow], text: &str) -> Result<&'a VolumeRow, Stri
         [] => Err(format!("no such volume: {text}; `swarm volume ls` lists those of all nodes")),
         [one] => Ok(one),
         several => {
-            let names: Vec<String> =
-                several.iter().map(|row| format!("{}/{name}", row.host)).collect();
+            let is_unique = |host: &str| several.iter().filter(|it| it.host == host).count() == 1;
+            let reference = |row: &&VolumeRow| match is_unique(&row.host) {
+                true => format!("{}/{name}", row.host),
+                false => format!("{}/{name}", row.node),
+            };
+            let names: Vec<String> = several.iter().map(reference).collect();
             Err(format!("volume {text} is on several nodes: name one of {}", names.join(", ")))
         }
     }

@@ -8,9 +8,9 @@ use swarm_domain::volume::VolumeNodeUnavailableReason;
 use swarm_domain::{Node, Service, ServiceSpec, Task, Timestamp};
 use swarm_state::State;
 use swarm_state::cluster_volumes::placement::ClusterVolumeCandidates;
-use swarm_state::scheduling::explain::remedy;
 use swarm_state::scheduling::filter::NodeRejectionReason;
 use swarm_state::scheduling::fit::CapacityEstimator;
+use swarm_state::scheduling::remedy::RejectedNode;
 use swarm_state::volumes::placement::VolumePlacementError;
 use swarm_state::volumes::placer::VolumePlacementResolver;
 
@@ -136,18 +136,17 @@ impl<'a> WaitingService<'a> {
             ClusterVolumeCandidates::new(state, &state.cluster_volumes, node_of, &requests, &[]);
         let candidates =
             state.nodes.values().filter(|it| task.target_node().is_none_or(|id| id == it.id));
-        let mut best: Option<(Outlook, Vec<String>)> = None;
+        // A global service's own task is about to be replaced.
+        let is_own = |reason: &NodeRejectionReason<'_>| {
+            matches!((task.slot, reason), (Slot::Node(_), NodeRejectionReason::Replicas(_)))
+        };
+        let mut best: Option<(Outlook, usize, &Node)> = None;
         for node in candidates {
-            let (mut outlook, mut remedies) = (Outlook::Resolves, Vec::new());
+            let (mut outlook, mut reasons) = (Outlook::Resolves, 0);
             estimator.evaluate(node, &mut |reason| {
-                // A global service's own task is about to be replaced.
-                let is_own = matches!(
-                    (task.slot, &reason),
-                    (Slot::Node(_), NodeRejectionReason::Replicas(_))
-                );
-                if !is_own {
+                if !is_own(&reason) {
                     outlook = outlook.min(self.of_rejection(node, &reason));
-                    remedies.extend(remedy(&reason, name, &node.title()));
+                    reasons += 1;
                 }
             });
             if volumes.choose(node).is_err_and(|it| it.is_permanent()) {
@@ -157,15 +156,21 @@ impl<'a> WaitingService<'a> {
                 return Obstacle { message: error.clone(), outlook };
             }
             // The node that needs the fewest changes has the most useful remedies.
-            if best.as_ref().is_none_or(|it| (outlook, it.1.len()) > (it.0, remedies.len())) {
-                best = Some((outlook, remedies));
+            if best.is_none_or(|it| (outlook, it.1) > (it.0, reasons)) {
+                best = Some((outlook, reasons, node));
             }
         }
-        let (outlook, remedies) = best.unwrap_or((Outlook::MayRecover, Vec::new()));
-        let steps = remedies
-            .iter()
-            .map(|it| if it.starts_with("swarm ") { format!("`{it}`") } else { it.clone() });
-        let steps = Vec::from_iter(steps).join(" and ");
+        let (outlook, steps) = match best {
+            None => (Outlook::MayRecover, String::new()),
+            Some((outlook, _, node)) => {
+                let rejected = RejectedNode { state, service: self.service, spec: self.spec, node };
+                let mut remedies = Vec::new();
+                estimator.evaluate(node, &mut |reason| {
+                    remedies.extend(rejected.remedy(&reason).filter(|_| !is_own(&reason)));
+                });
+                (outlook, rejected.steps(&remedies))
+            }
+        };
         let steps = if steps.is_empty() { steps } else { format!("{steps}, or ") };
         Obstacle { message: format!("{error}: {steps}see `swarm service explain {name}`"), outlook }
     }
@@ -225,7 +230,7 @@ impl<'a> WaitingService<'a> {
         let hold = is_held.then(|| holds::alarm(state, self.now)).flatten();
         Some(Obstacle {
             message: hold.map_or_else(|| format!("a task {note}"), |alarm| alarm.text),
-            outlook: if waits_for_admin(state, task) {
+            outlook: if task.is_fencing_exempt || waits_for_admin(state, task) {
                 Outlook::MayRecover
             } else {
                 Outlook::Resolves

@@ -124,7 +124,7 @@ async fn engine_warning(env: &Env, desired: &DesiredNetworkState) -> Option<Stri
         format!(
             "the Docker Engine drops client traffic to {}: it created these networks before it \
              switched to nftables, and recreates them once no container uses them: run `swarm \
-             node update --availability drain` for this node, then `--availability active`",
+             node update --availability drain NODE` for this node, then the same with `--availability active`",
             names.join(", ")
         )
     })

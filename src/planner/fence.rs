@@ -170,7 +170,8 @@ pub(super) fn explain(pass: &PlanningPass<'_>, plan: &ServicePlan, task: &Task) 
             format!("waits until cut-off {host} has surely stopped it")
         }
         LostTaskFencingState::Indefinite(_) => {
-            format!("may still run on {host}: start that, or swarm node rm --force {host}")
+            let removal = pass.view.node(*id).map(|it| pass.view.node_removal_command(it));
+            format!("may still run on {host}: start that, or run `{}`", removal.unwrap_or_default())
         }
     })
 }

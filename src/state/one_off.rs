@@ -79,7 +79,7 @@ impl State {
         {
             return Err(format!(
                 "cluster volume {volume} is in use and cannot be shared with a one-off task: use `swarm exec \
-                 {name}.{slot}`, or run `swarm service stop {name}.{slot}` first"
+                 {name}.{slot} COMMAND`, or run `swarm service stop {name}.{slot}` first"
             ));
         }
         if !spec.is_once() {
@@ -88,7 +88,7 @@ impl State {
         if may_start_exclusive_replica(service, spec, slot) {
             return Err(format!(
                 "service {name} runs at most once (swarm.once), so no one-off task may run beside it: use `swarm exec \
-                 {name}.{slot}`, or run `swarm service stop {name}.{slot}` first"
+                 {name}.{slot} COMMAND`, or run `swarm service stop {name}.{slot}` first"
             ));
         }
         if self.tasks_of(service.id).any(|task| task.slot == slot && task.may_run()) {

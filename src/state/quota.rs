@@ -180,17 +180,21 @@ fn check_limits(
     let cpus: fn(u64) -> String = |nano| format!("{} CPUs", nano as f64 / 1e9);
     let memory: fn(u64) -> String = |bytes| format!("{} MiB of memory", bytes.div_ceil(1 << 20));
     let tasks: fn(u64) -> String = |count| format!("{count} tasks");
-    for (flag, limit, before, after, text) in [
-        ("cpus", limits.nano_cpus, before.nano_cpus, after.nano_cpus, cpus),
-        ("memory", limits.memory_bytes, before.memory_bytes, after.memory_bytes, memory),
-        ("tasks", limits.tasks, before.tasks, after.tasks, tasks),
+    let cores: fn(u64) -> String = |nano| (nano as f64 / 1e9).to_string();
+    let size: fn(u64) -> String = |bytes| format!("{}M", bytes.div_ceil(1 << 20));
+    let count: fn(u64) -> String = |count| count.to_string();
+    for (flag, limit, before, after, text, value) in [
+        ("cpus", limits.nano_cpus, before.nano_cpus, after.nano_cpus, cpus, cores),
+        ("memory", limits.memory_bytes, before.memory_bytes, after.memory_bytes, memory, size),
+        ("tasks", limits.tasks, before.tasks, after.tasks, tasks, count),
     ] {
         let Some(limit) = limit.filter(|limit| after > *limit && after > before) else { continue };
+        let flags = format!("--{flag} {}", value(after));
         let (stack, after, limit) = (&limits.name, text(after), text(limit));
         return Err(format!(
             "with service {service}, stack {stack} would take up to {after}, which exceeds its \
              quota of {limit}: lower the replicas, reservations or autoscaling maximum, or ask an \
-             admin to run `swarm stack limit {stack} --{flag} …`"
+             admin to run `swarm stack limit {stack} {flags}`"
         ));
     }
     Ok(())
@@ -210,7 +214,7 @@ fn check_device_limits(
             return Err(format!(
                 "with service {service}, stack {stack} would take up to {after} devices of the kind {kind}, which \
                  exceeds its quota of {limit}: lower the replicas or the number of devices, or ask an admin to run \
-                 `swarm stack limit {stack} --device {kind}=…`"
+                 `swarm stack limit {stack} --device {kind}={after}`"
             ));
         }
     }

@@ -9,4 +9,5 @@ pub mod explain;
 pub mod filter;
 pub mod fit;
 pub mod rebalance;
+pub mod remedy;
 pub mod topology;

@@ -81,29 +81,34 @@ impl fmt::Display for SecretOrConfigConsumer {
                 write!(f, "the error page of service {service} (label swarm.route.page)")
             }
             Self::DefaultErrorPage => {
-                f.write_str("the default error page of routes (`swarm update --front-page`)")
+                f.write_str("the default error page of routes (`swarm update --front-page CONFIG`)")
             }
             Self::Certificate(host) => {
                 write!(f, "the route for {host} (it has no other valid certificate)")
             }
             Self::AcmeDns => {
-                f.write_str("ACME certificate orders (`swarm update --acme-dns-secret`)")
+                f.write_str("ACME certificate orders (`swarm update --acme-dns-secret SECRET`)")
             }
             Self::AcmeBinding => {
-                f.write_str("ACME certificate orders (`swarm update --acme-eab-secret`)")
+                f.write_str("ACME certificate orders (`swarm update --acme-eab-secret SECRET`)")
             }
             Self::GitSource(stack) => {
-                write!(f, "the git repository of stack {stack} (`swarm stack unfollow`)")
+                write!(f, "the git repository of stack {stack} (`swarm stack unfollow {stack}`)")
             }
-            Self::ClusterVolume(name) => write!(f, "cluster volume {name} (`swarm volume rm`)"),
+            Self::ClusterVolume(name) => {
+                write!(f, "cluster volume {name} (`swarm volume rm {name}`)")
+            }
             Self::RedundantCertificate(host) => {
                 write!(f, "the route for {host} (it has another valid certificate)")
             }
             Self::PreviousVersion(service) => {
-                write!(f, "the previous version of service {service} (`swarm service rollback`)")
+                write!(
+                    f,
+                    "the previous version of service {service} (`swarm service rollback {service}`)"
+                )
             }
             Self::StackHistory(stack) => {
-                write!(f, "the history of stack {stack} (`swarm stack rollback --to`)")
+                write!(f, "the history of stack {stack} (`swarm stack rollback --to N {stack}`)")
             }
             Self::AcmeAccount => {
                 f.write_str("the renewal of certificates (it holds the ACME account)")

@@ -69,7 +69,7 @@ fn volumes_move_together_and_no_task_returns_to_an_old_copy() {
     let running = lab.containers(2, "shop_db");
     let refused = lab.try_swarm(1, &["volume", "move", "shop_data", "host-3"]);
     assert!(
-        !refused.ok && refused.err.contains("--constraint-rm 'node.hostname==host-2' shop_db"),
+        !refused.ok && refused.err.contains("--constraint-rm node.hostname==host-2 shop_db"),
         "{}",
         refused.err
     );

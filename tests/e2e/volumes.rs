@@ -119,7 +119,7 @@ fn volume_is_backed_up_to_an_object_store_and_copied_to_a_second_host() {
     lab.act(&["stop", "2"]);
     lab.until("its host is lost", || lab.ready() == 1);
     let refused = lab.try_swarm(1, &["volume", "use", "host-1/db-data"]);
-    assert!(refused.err.contains("--constraint-rm 'node.hostname==host-2' db"), "{}", refused.err);
+    assert!(refused.err.contains("--constraint-rm node.hostname==host-2 db"), "{}", refused.err);
     lab.swarm(
         1,
         &["service", "update", "--detach", "--constraint-rm", "node.hostname==host-2", "db"],

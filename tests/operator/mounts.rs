@@ -81,8 +81,9 @@ impl Operator {
     /// Gives the command by which the alarm says that the change is confirmed.
     async fn confirm_unmounted_data(&self) {
         let (alarm, mut spec) = (self.unmounted_alarm(), self.spec("db").unwrap());
-        let Some((_, label)) = alarm.split_once("--label-add '") else { return };
-        let (key, value) = label.strip_suffix("' db`").unwrap().split_once('=').unwrap();
+        let Some((_, label)) = alarm.split_once("--label-add ") else { return };
+        let (key, value) =
+            label.strip_suffix(" db`").unwrap().trim_matches('\'').split_once('=').unwrap();
         spec.labels.insert(key.to_owned(), value.to_owned());
         let running = self.running();
         assert_eq!(self.deploy_and_settle(spec).await, "");
@@ -175,7 +176,7 @@ async fn the_alarm_names_the_volume_until_the_service_returns_to_it() {
         "db no longer mounts the volume data of {host} at /d, where it now has the host path \
          /srv/data: the data is still there; to return to it, run `swarm service rollback db`; if \
          the change is intended, run `swarm service update --label-add \
-         'swarm.data.unmounted=data:/d' db`"
+         swarm.data.unmounted=data:/d db`"
     );
     for _ in 0..2 {
         assert_eq!(operator.deploy_and_settle(on_host.clone()).await, expected);

@@ -221,7 +221,7 @@ fn after_a_restore_a_task_waits_for_an_absent_host_until_a_user_chooses() {
         operator.give([Command::RestoreCluster, Command::HostOn(old), Command::Wait]).await;
         assert!(operator.running().is_empty());
         let alarm = operator.data_alarm();
-        assert!(alarm.contains(&format!("swarm node rm --force {}", host_name(new))), "{alarm}");
+        assert!(alarm.contains(&format!("swarm node replace {}", host_name(new))), "{alarm}");
         assert!(operator.step(Action::Use(vec![format!("{}/aa", host_name(old))])).await.unwrap());
         assert_eq!(operator.running().len(), 1);
     });

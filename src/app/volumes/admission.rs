@@ -50,11 +50,12 @@ fn second_writer(state: &State, spec: &ServiceSpec) -> Option<String> {
     // The service may not exist yet, so the canaries are found by their labels.
     let specs = state.user_services().filter_map(|it| state.current_spec(it));
     let mut canaries = specs.filter(|it| it.canary().is_some_and(|canary| canary.of == spec.name));
-    let text = canaries.find_map(|canary| write_conflict(spec, canary))?;
-    Some(format!(
-        "{text}; end the canary first: `swarm service update --canary back {}`",
-        spec.name
-    ))
+    let (canary, text) = canaries.find_map(|it| Some((it, write_conflict(spec, it)?)))?;
+    let command = match canary.managed_canary_of() {
+        Some(primary) => format!("swarm service update --canary back {primary}"),
+        None => format!("swarm service rm {}", canary.name),
+    };
+    Some(format!("{text}; end the canary first: `{command}`"))
 }
 
 fn write_conflict(original: &ServiceSpec, canary: &ServiceSpec) -> Option<String> {

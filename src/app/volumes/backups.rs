@@ -7,6 +7,7 @@ use swarm_domain::admission::MountAccess;
 use swarm_domain::backup::name::BackupKind;
 use swarm_domain::backup::plan::is_bucket;
 use swarm_domain::backup::retention::RetentionPolicy;
+use swarm_domain::text::shell;
 use swarm_domain::volume::data_set::VolumeDataSetId;
 use swarm_domain::volume::is_valid_name;
 use swarm_state::{View, VolumeOperation};
@@ -251,8 +252,9 @@ pub fn restore(
 /// that path.
 pub(super) fn check_host_path(view: &View, path: &str, access: MountAccess) -> Result<(), Error> {
     policy(view).bind(path, access).map_err(|violation| {
-        let way =
-            violation.grant.as_ref().map(|it| format!("; to permit it: swarm policy allow {it}"));
+        let way = violation.grant.as_ref().map(|it| {
+            format!("; to permit it: swarm policy allow {}", shell::quote(&it.to_string()))
+        });
         let text = format!("{violation} by the policy of this swarm{}", way.unwrap_or_default());
         Error::forbidden(text)
     })

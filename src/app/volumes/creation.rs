@@ -182,7 +182,13 @@ fn plan(
             let has_data = |it: &&NodeId| data.reported(**it, name).is_some_and(|it| !it.empty);
             let claim = data.claims.on_volume(name).find(|it| !it.detached);
             let holder = holders.iter().find(has_data).map(|it| node_name(state, *it));
-            let elsewhere = claim.map(|it| it.host.clone()).or(holder);
+            let elsewhere = claim
+                .map(|it| {
+                    state
+                        .node(it.node)
+                        .map_or_else(|| it.host.clone(), |it| state.node_reference(it))
+                })
+                .or(holder);
             if let Some(other) = elsewhere.as_ref().filter(|_| !holders.contains(&node)) {
                 let host = node_name(state, node);
                 return Err(Error::conflict(format!(
@@ -216,8 +222,8 @@ fn claimed_nodes(state: &State, name: &str, chosen: Option<NodeId>) -> Result<Ve
     let mut copies = nodes.iter().filter_map(|node| data.claimed_copy(*node, name));
     match copies.find(|copy| data.is_missing(copy) || state.node(copy.node()).is_none()) {
         Some(copy) => Err(Error::conflict(format!(
-            "the data of volume {0} is missing: restore it with `swarm volume restore`, or give \
-             it up with `swarm volume detach {0}`",
+            "the data of volume {0} is missing: restore it with `swarm volume restore NODE/{name} --from BACKUP`, \
+             or give it up with `swarm volume detach {0}`",
             data.title(&copy)
         ))),
         None => Ok(nodes),
@@ -351,5 +357,5 @@ fn placement_warning(
 }
 
 fn node_name(state: &State, node: NodeId) -> String {
-    state.node(node).map_or_else(|| node.to_string(), |it| it.title())
+    state.node(node).map_or_else(|| node.to_string(), |it| state.node_reference(it))
 }

@@ -3,6 +3,7 @@
 
 use swarm_dispatcher::DatabaseRestoreCommand;
 use swarm_domain::backup::name::BackupKind;
+use swarm_domain::text::shell;
 use swarm_state::{View, VolumeOperation};
 
 use super::backups::{RestoreVolumeRequest, command_service};
@@ -33,7 +34,7 @@ pub fn restore(
             ));
         }
         caller.authorize_volume_commands(view, &request.volume)?;
-        flags = format!(" --exec '{}'", load.command.replace('\'', r"'\''"));
+        flags = format!(" --exec {}", shell::quote(&load.command));
         if !load.service.is_empty() {
             flags += &format!(" --service {}", load.service);
         }

@@ -83,9 +83,13 @@ pub(super) fn check_users(state: &State, node: NodeId, volume: &str) -> Result<(
     stays.map_or(Ok(()), |(_, spec)| {
         let (service, host) =
             (&spec.name, state.node(node).map(|it| it.title()).unwrap_or_default());
+        let stop = match spec.replicas() {
+            Some(_) => format!("`swarm service scale {service}=0`"),
+            None => format!("`swarm service update --constraint-add 'node.id!={node}' {service}`"),
+        };
         Err(Error::conflict(format!(
             "{service} uses the volume {volume} on {host} but is not stopped automatically for \
-             this operation: stop it first, for example with `swarm service scale {service}=0`"
+             this operation: stop it first, for example with {stop}"
         )))
     })
 }
@@ -153,7 +157,7 @@ pub(super) async fn await_stop(app: &App, node: NodeId, volumes: &[String]) -> R
             Err(Error::conflict("another command has changed which copy of the volume is current"))
         }
         None => Err(Error::unavailable(
-            "timed out waiting for the tasks that use the volume to stop: see `swarm service ps`",
+            "timed out waiting for the tasks that use the volume to stop: see `swarm service ps SERVICE`",
         )),
     }
 }

@@ -3,6 +3,7 @@
 
 use swarm_dispatcher::BackupOptions;
 use swarm_domain::backup::name::BackupName;
+use swarm_domain::cluster::stack_limits::flags_to_add;
 use swarm_state::{State, View, VolumeOperation};
 
 use super::stored_backups::backup_labels;
@@ -119,8 +120,9 @@ fn unknown_location(location: &str, volume: &str, locations: &[String]) -> Error
         [] => String::new(),
         all => format!("use {}, or ", all.join(" or ")),
     };
+    let flags = flags_to_add("--backup-location", locations, location);
     Error::forbidden(format!(
         "{location:?} is not a backup location of volume {volume}: {choices}ask an admin to add it \
-         with `swarm stack limit STACK --backup-location PLACE`"
+         with `swarm stack limit STACK {flags}`"
     ))
 }

@@ -17,7 +17,6 @@ use swarm_state::volumes::group::{VolumeGroup, VolumeGroupMember, refusal_to_run
 use swarm_state::volumes::placement::{VolumePlacement, VolumePlacementError};
 use swarm_state::volumes::placer::VolumePlacementResolver;
 
-use super::users::qualified_name;
 use crate::Error;
 
 /// A predicate that selects volume claims (the records of which node holds a service's data).
@@ -129,7 +128,7 @@ fn explain(
     member: &VolumeGroupMember,
     placement: &VolumePlacement,
 ) -> Option<String> {
-    let (service, host) = (&member.service.name, node.title());
+    let (service, host) = (&member.service.name, data.state.node_reference(node));
     let other = match &placement.obstacle {
         None | Some(VolumePlacementError::Maintenance(_) | VolumePlacementError::Stopping(_)) => {
             let follows = |it: &NodeBoundVolume| {
@@ -144,7 +143,7 @@ fn explain(
             return None;
         }
         Some(VolumePlacementError::OtherCopy(volume, copy)) => {
-            let (name, kind) = (qualified_name(node, volume), copy.kind.as_str());
+            let (name, kind) = (data.state.volume_reference(node.id, volume), copy.kind.as_str());
             return Some(format!(
                 "{service} also needs a volume {volume}, whose copy on {host} is {kind}: use \
                  that copy as well, or first remove it with `swarm volume rm {name}`"
@@ -164,13 +163,16 @@ fn explain(
             }
         }
     };
-    let (name, there) = (data.title(other), qualified_name(node, other.volume()));
+    let (name, there) = (data.title(other), data.state.volume_reference(node.id, other.volume()));
     let has_copy = data
         .other_copy(node.id, other.volume())
         .is_some_and(|it| it.kind != InactiveVolumeCopyKind::Incomplete);
     Some(if has_copy {
-        let all: Vec<_> =
-            volumes.iter().map(|it| qualified_name(node, it)).chain([there]).collect();
+        let all: Vec<_> = volumes
+            .iter()
+            .map(|it| data.state.volume_reference(node.id, it))
+            .chain([there])
+            .collect();
         format!(
             "{service} also needs {name}; to use its copy on {host} as well, run `swarm volume \
              use {}`",

@@ -293,15 +293,17 @@ fn check(view: &View, node: NodeId, name: &str) -> Result<(), Error> {
         return refused(format!(
             "volume {name} of {host} has the data of {service}, which still needs it: first run \
              `swarm service rm {service}`; or, to start the service with an empty volume \
-             elsewhere, run `swarm volume detach {host}/{name}`"
+             elsewhere, run `swarm volume detach {}`",
+            view.volume_reference(node, name)
         ));
     }
     if let Some(claim) = original(view, node, name) {
         super::failover::check_not_labelled(view, claim.node, name)?;
         return refused(format!(
-            "volume {name} of {host} is the standby copy of {0}/{name}: first stop updating it \
-             with `swarm volume copy --every 0 {0}/{name} {host}`",
-            claim.host
+            "volume {name} of {host} is the standby copy of {0}: first stop updating it \
+             with `swarm volume copy --every 0 {0} {1}`",
+            view.volume_reference(claim.node, name),
+            view.node(node).map(|it| view.node_reference(it)).unwrap_or_default()
         ));
     }
     Ok(())

@@ -85,8 +85,8 @@ pub(super) fn node_with_volume(
             "no node has a current copy of a volume {name}: `swarm volume ls` lists the volumes; name one as NODE/{name}"
         ))),
         several => {
-            let names = several.iter().filter_map(|id| state.node(*id));
-            let names: Vec<_> = names.map(|node| qualified_name(node, name)).collect();
+            let names: Vec<_> =
+                several.iter().map(|id| state.volume_reference(*id, name)).collect();
             let text =
                 format!("several nodes have a volume {name}: specify one of {}", names.join(", "));
             Err(Error::invalid(text))

@@ -22,7 +22,8 @@ pub(crate) struct ExplainSchedulingArgs {
 impl ExplainSchedulingArgs {
     pub(super) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         let response = ctx.client.explain_service(&self.service).await?;
-        self.report.print(&mut ctx.out, &response, || render(&response))
+        let text = ctx.out.advice(&render(&response));
+        self.report.print(&mut ctx.out, &response, || text)
     }
 }
 

@@ -21,6 +21,7 @@ use swarm_client::progress::{self, ServiceProgress};
 use swarm_client::{auth, task_output};
 use swarm_console::transfer_progress::ERASE_LINE;
 use swarm_domain::service::Mode;
+use swarm_domain::service::versions::is_one_version;
 use swarm_domain::text::duration;
 use swarm_domain::{Nanos, ServiceSpec};
 
@@ -145,14 +146,19 @@ fn with_next_step(
     } else {
         return error;
     };
-    let service = &snapshot.service;
-    let can_revert = change == AwaitedServiceChange::Update && service.previous_spec.is_some();
-    let (verb, command) = if can_revert { ("revert", "rollback") } else { ("remove", "rm") };
-    anyhow!(
-        "{error}\n{state} fix the service with `swarm service \
-         update`, or {verb} it with `swarm service {command} {}`",
-        service.spec.name
-    )
+    let (service, name) = (&snapshot.service, &snapshot.service.spec.name);
+    let other = match &service.previous_spec {
+        _ if change != AwaitedServiceChange::Update => String::new(),
+        None => format!(", or remove it with `swarm service rm {name}`"),
+        // Scaling starts no rolling update. A rollback would keep the count, and undo an earlier change instead.
+        Some(previous)
+            if service.update_status.is_some() && !is_one_version(previous, &service.spec) =>
+        {
+            format!(", or revert it with `swarm service rollback {name}`")
+        }
+        Some(_) => String::new(),
+    };
+    anyhow!("{error}\n{state} fix the service with `swarm service update`{other}")
 }
 
 /// Returns the lines that show a service's progress while a command waits for the service to converge. Each line has
@@ -261,7 +267,9 @@ impl ProgressDisplay {
         for (_, line) in lines {
             let line = match line {
                 // A wrapped line would make the number of lines above the cursor wrong.
-                ProgressLine::Text(text) => units::ellipsis(text, columns.saturating_sub(1)),
+                ProgressLine::Text(text) => {
+                    units::ellipsis(&out.advice(text), columns.saturating_sub(1))
+                }
                 ProgressLine::Slot(slot) => progress::bar(slot, columns),
             };
             text.push_str(&format!("\r\x1b[2K{line}\n"));
@@ -287,7 +295,7 @@ impl ProgressDisplay {
                 }
             };
             if self.printed.get(key) != Some(&gist) {
-                out.line(&text)?;
+                out.line(out.advice(&text))?;
                 self.printed.insert(key.clone(), gist);
             }
         }

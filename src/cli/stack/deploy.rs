@@ -136,7 +136,7 @@ impl StackPlanArgs {
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         let plan = self.target.plan(ctx).await?;
         match self.report.format() {
-            None | Some("text") => ctx.out.line(show::text(&plan))?,
+            None | Some("text") => ctx.out.line(ctx.out.advice(&show::text(&plan)))?,
             Some(_) => self.report.print(&mut ctx.out, &show::json(&plan), String::new)?,
         }
         if self.exit_code && plan.changing_steps().next().is_some() {
@@ -152,7 +152,7 @@ impl StackDeployArgs {
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         if self.dry_run {
             let plan = self.target.plan(ctx).await?;
-            return Ok(ctx.out.line(show::text(&plan))?);
+            return Ok(ctx.out.line(ctx.out.advice(&show::text(&plan)))?);
         }
         let request = self.target.request(ctx)?;
         let Self { detach, atomic, with_registry_auth, .. } = self;

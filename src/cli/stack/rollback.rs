@@ -71,7 +71,7 @@ impl StackRollbackArgs {
             let (number, outcome) = (target.number, target.outcome.as_str());
             ctx.out.note(format_args!("deployment {number} of stack {stack} has not succeeded: its outcome is \"{outcome}\""))?;
         }
-        ctx.out.line(show::text(&planned.plan))?;
+        ctx.out.line(ctx.out.advice(&show::text(&planned.plan)))?;
         if self.dry_run {
             return Ok(());
         }

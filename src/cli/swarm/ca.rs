@@ -74,7 +74,7 @@ impl CaArgs {
         if !self.rotate {
             if self.cert_expiry.is_some() {
                 let text = "`--cert-expiry` flag requires the `--rotate` flag to update the CA; to \
-                     change only the expiry, use `swarm update --cert-expiry`";
+                     change only the expiry, use `swarm update --cert-expiry DURATION`";
                 bail!(UsageError(text.to_owned()));
             }
             return show(ctx, &self.report).await;
@@ -133,7 +133,7 @@ async fn follow(ctx: &mut CommandContext, screen: Option<StdoutKind>) -> anyhow:
                 } else if last_chance.elapsed() >= DOWN_NODE_TIMEOUT {
                     bail!(
                         "the rotation waits for nodes that are down: start them, or remove them with \
-                         `swarm node rm --force NODE`; it then continues by itself"
+                         `swarm node rm --force NODE` (a manager: `swarm node replace NODE`); it then continues by itself"
                     );
                 }
             }

@@ -4,6 +4,7 @@ use anyhow::{Context as _, bail};
 use swarm_api_types::volumes::ApiVolume;
 use swarm_client::extensions::volumes::VolumeOnNode;
 use swarm_client::filters::FilterArgs;
+use swarm_domain::text::shell;
 
 use super::transfer::{plan_move, relocate};
 use crate::command_context::{CommandContext, StdoutKind};
@@ -32,7 +33,8 @@ pub(crate) async fn confirm_stop(ctx: &mut CommandContext, node: &str) -> anyhow
         ))?;
     }
     ctx.out.note(format!(
-        "to move the data to other nodes first: swarm node drain --move-volumes {host}"
+        "to move the data to other nodes first: `swarm node drain --move-volumes {}`",
+        shell::quote(node)
     ))?;
     if matches!(ctx.out.screen(), StdoutKind::Terminal(_)) && os::is_interactive() {
         ctx.out.text(format!("Drain {host} and stop these services? [y/N] "))?;

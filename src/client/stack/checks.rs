@@ -2,7 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use swarm_domain::labels::SHARED;
 use swarm_domain::route::check_route_labels;
+use swarm_domain::text::shell;
 use swarm_domain::{ServiceSpec, SpecPolicy};
 use swarm_manifest::Stack;
 
@@ -49,7 +51,12 @@ pub(super) fn check_external_objects(
             ));
         }
     }
-    if missing.is_empty() { Ok(()) } else { anyhow::bail!("{}", missing.join("\n")) }
+    anyhow::ensure!(
+        missing.is_empty(),
+        "{}\nfor an account that is limited to stacks, an admin creates them with `--label {SHARED}`",
+        missing.join("\n")
+    );
+    Ok(())
 }
 
 fn external<T>(objects: &BTreeMap<String, Option<T>>) -> Box<dyn Iterator<Item = &str> + '_> {
@@ -95,7 +102,7 @@ pub(crate) fn check_policy(plan: &StackPlan, policy: &SpecPolicy) -> anyhow::Res
         return Ok(());
     }
     let grants = policy.lacks(asking.into_iter().map(|(_, spec)| spec));
-    let way = match grants.iter().map(ToString::to_string).collect::<Vec<_>>().join(" ") {
+    let way = match shell::join(grants.iter().map(ToString::to_string)) {
         none if none.is_empty() => String::new(),
         grants => {
             format!("\nan administrator can allow this with: swarm policy allow {grants}")

@@ -12,13 +12,12 @@ use swarm_manifest::{DependencyCondition, DeployHookPhase, Stack};
 
 use super::follow::{self, WaitCondition};
 use super::history::{DeployRecorder, HistoryHead};
+use super::next_step::with_next_step;
 use super::plan::{
     DesiredStackObject, LABEL_LAST_DEPLOY, ObjectKind, PlanAction, PlanStep, StackPlan,
 };
 use super::timeout::DeployTimeout;
 use super::{diff, relative_paths, rollback, scaling, stack_filter};
-use crate::blocked::BlockedError;
-use crate::crash_loop::CrashLoopError;
 use crate::engine_api::services::ServiceUpdateOptions;
 use crate::observer::{ClientWithOutputObserver, note_if_slow};
 use crate::push::DirectoryImage;
@@ -138,36 +137,11 @@ impl PlannedDeploy {
                     DeployProgress::Finished
                 };
                 recorder.finish(&outcome, success).await;
-                outcome.map_err(|error| with_next_step(error, name, plan, source))
+                let Err(error) = outcome else { return Ok(()) };
+                Err(Box::pin(with_next_step(session, error, name, plan, source)).await)
             }
         }
     }
-}
-
-/// Adds to the error about a crash loop or a blocked service in which state the deployment leaves the stack, and what to do next.
-fn with_next_step(
-    error: anyhow::Error,
-    stack: &str,
-    plan: &StackPlan,
-    source: &DeploySource,
-) -> anyhow::Error {
-    // A failed deployment from git is always undone.
-    let next = match source {
-        DeploySource::Git { .. } => return error,
-        _ if error.is::<CrashLoopError>() => {
-            ", and the swarm keeps restarting the tasks: deploy a fix"
-        }
-        _ if error.is::<BlockedError>() => ": remove the cause and deploy again",
-        _ => return error,
-    };
-    let other = if matches!(source, DeploySource::Rollback { .. }) {
-        format!("choose another deployment from `swarm stack history {stack}`")
-    } else if plan.deploy > 1 {
-        format!("go back with `swarm stack rollback {stack}`")
-    } else {
-        format!("remove the stack with `swarm stack rm {stack}`")
-    };
-    anyhow!("{error:#}\nthe changes so far stay in place{next}, or {other}")
 }
 
 /// The state of a deployment in progress.

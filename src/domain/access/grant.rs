@@ -8,6 +8,7 @@ use super::{
     AccessRole, Account, AccountOrigin, Permission, PermissionDenied, STACK, check_name, stack_of,
 };
 use crate::Labels;
+use crate::text::shell;
 
 /// The maximum length of a grant's label, in bytes.
 const MAX_LABEL: usize = 256;
@@ -139,7 +140,7 @@ impl fmt::Display for RoleGrant {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(self.role.as_str())?;
         self.stack.iter().try_for_each(|stack| write!(f, " --stack {stack}"))?;
-        self.label.iter().try_for_each(|label| write!(f, " --label {label}"))?;
+        self.label.iter().try_for_each(|label| write!(f, " --label {}", shell::quote(label)))?;
         if self.exec { f.write_str(" --exec") } else { Ok(()) }
     }
 }

@@ -12,6 +12,7 @@ use super::{AllowedMountPaths, MountAccess, SpecPolicy, mounted_path};
 use crate::access::ChangeAuthorRole;
 use crate::collections::DynSort as _;
 use crate::container::{Mount, MountKind};
+use crate::text::shell;
 use crate::{ServiceSpec, SpecVersion};
 
 /// The host paths that each named volume of a service may expose, keyed by the volume's name in the spec. Volumes that
@@ -49,6 +50,7 @@ impl VolumeHostPathLimit {
         let policy = SpecPolicy { bind_mounts, docker_socket, ..SpecPolicy::nothing() };
         policy.bind(path, access).map_err(|violation| {
             let next_step = violation.grant.map(|grant| {
+                let grant = shell::quote(&grant.to_string());
                 format!("; an admin can run `swarm policy allow {grant}` and update the service")
             });
             format!(

@@ -3,6 +3,7 @@
 
 use super::name::{BackupKind, BackupName};
 use crate::collections::DynSort as _;
+use crate::text::shell;
 use crate::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 
 /// The error when no backup can be selected automatically, with the candidates that the user can choose from.
@@ -121,9 +122,9 @@ impl BackupSelectionError {
         let mut text = format!("choose one of the backups of {target} in {location}: {reason}");
         let directory = location.trim_end_matches('/');
         for backup in &self.candidates {
-            let flags = flags(backup.kind);
-            text +=
-                &format!("\n  swarm volume restore {target} --from {directory}/{backup}{flags}");
+            let (flags, from) =
+                (flags(backup.kind), shell::quote(&format!("{directory}/{backup}")));
+            text += &format!("\n  swarm volume restore {target} --from {from}{flags}");
         }
         text
     }

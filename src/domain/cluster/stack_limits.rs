@@ -10,6 +10,7 @@ use crate::ServiceSpec;
 use crate::access::stack_of;
 use crate::container::device_request::DeviceKind;
 use crate::git_source::GitUrl;
+use crate::text::shell;
 
 /// The limits of one stack. An absent quota or an empty list of domains means no limit.
 #[derive(Clone, Debug, PartialEq, Eq, Default, Serialize, Deserialize)]
@@ -38,6 +39,14 @@ pub struct StackLimits {
     /// The git repositories, or servers and directories of repositories, that the stack's deployers may follow.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub git_repositories: Vec<GitUrl>,
+}
+
+/// Returns the flags of `swarm stack limit` that add an entry to a list. They repeat the list, which the command replaces.
+#[doc(hidden)]
+#[must_use]
+pub fn flags_to_add(flag: &str, present: &[impl ToString], new: &str) -> String {
+    let entries = present.iter().map(ToString::to_string).chain([new.to_owned()]);
+    shell::join(entries.flat_map(|entry| [flag.to_owned(), entry]))
 }
 
 impl StackLimits {

@@ -6,6 +6,7 @@ use super::native::{self, ROUTE};
 use super::services::{RoutedService, RoutedServices};
 use super::{Route, RouteConflict, RouteConflictKind, RouteRule, RouteTable, rule, traefik};
 use crate::Labels;
+use crate::cluster::stack_limits::flags_to_add;
 use crate::collections::{CollectMap as _, DynSort as _};
 use crate::labels::ROUTE_SHARE;
 
@@ -144,10 +145,11 @@ impl<'a> HostNameOwners<'a> {
         }
         if !origin.permits_host(host) {
             let (stack, domains) = (&origin.stack, origin.domains.join(", "));
+            let flags = flags_to_add("--domain", &origin.domains, host.trim_start_matches("*."));
             let text = format!(
                 "the host name {host} is outside the domains of the stack {stack} ({domains}): use \
                  a name in these domains, or ask an admin to change them with `swarm stack limit \
-                 {stack} --domain`"
+                 {stack} {flags}`"
             );
             return Some((RouteConflictKind::OutsideDomains, text));
         }

@@ -145,7 +145,8 @@ impl UnmountedData {
     pub fn is_confirmed_by(&self, spec: &ServiceSpec) -> bool {
         let Some(label) = spec.labels.get(DATA_UNMOUNTED) else { return false };
         // The label is not split, because a path may contain commas.
-        let (label, entry) = (format!(",{},", label.replace(", ", ",")), self.label_entry());
+        let (label, entry) =
+            (format!(",{},", label.replace(", ", ",")), self.label_entry().replace(", ", ","));
         let ends: &[&str] = if self.target.is_empty() { &[",", ":", "/"] } else { &[","] };
         ends.iter().any(|end| label.contains(&format!(",{entry}{end}")))
     }

@@ -1,6 +1,7 @@
 //! How a service can continue without the current copy of its volume: with another copy, a backup, or an empty volume.
 
 use swarm_domain::backup::plan::BackupPlan;
+use swarm_domain::text::shell;
 use swarm_domain::volume::copy::InactiveVolumeCopyKind;
 use swarm_domain::volume::{VolumeNodeUnavailableReason, volume_name};
 use swarm_domain::{Node, NodeId, ServiceSpec, Timestamp};
@@ -81,7 +82,8 @@ fn with_copy(data: VolumeOwnershipLookup<'_>, copy: &CurrentVolumeCopy) -> Optio
         .max_by_key(|(_, other)| other.map_or(Some(Timestamp(u64::MAX)), |it| it.as_of))?;
     let volumes =
         group.copies.iter().map(CurrentVolumeCopy::volume).filter(|it| usable(node, it).is_some());
-    let names: Vec<_> = volumes.map(|volume| format!("{}/{volume}", node.title())).collect();
+    let names: Vec<_> =
+        volumes.map(|volume| data.state.volume_reference(node.id, volume)).collect();
     let what = other.map_or_else(|| "copy".to_owned(), |it| described(it.kind, it.as_of));
     let loss = if other.is_some() { ", without later writes" } else { "" };
     let refusal = refusal_to_run(data.state, node, &group.members)
@@ -112,11 +114,17 @@ fn with_backup(
     let last = held.map(|it| it.backup.last).filter(|at| at.0 > 0);
     let which =
         last.map_or_else(|| "a backup".to_owned(), |at| format!("the backup of {}", at.brief()));
-    let node =
-        if data.unavailability(copy).is_some() { "NODE".to_owned() } else { data.host(copy) };
+    let node = if data.unavailability(copy).is_some() {
+        "NODE".to_owned()
+    } else {
+        data.node_reference(copy)
+    };
     Some(Remedy::losing_writes(match plan.dump.is_empty() {
         true => {
-            format!("restore {which}: `swarm volume restore {node}/{volume} --from {}`", plan.to)
+            format!(
+                "restore {which}: `swarm volume restore {node}/{volume} --from {}`",
+                shell::quote(&plan.to)
+            )
         }
         false => {
             format!("start with an empty volume and restore {which}, a dump in {}", plan.to)

@@ -70,6 +70,6 @@ fn a_constraint_that_an_earlier_move_has_written_is_named_before_the_copy() {
     lose_first_node_beside_a_standby(&mut state);
     let [alarm] = &alarms(&state)[..] else { panic!("one alarm") };
     let commands: Vec<_> = alarm.text.split('`').skip(1).step_by(2).take(2).collect();
-    let first = "swarm service update --constraint-rm 'node.hostname==n1' web1";
+    let first = "swarm service update --constraint-rm node.hostname==n1 web1";
     assert_eq!(commands, [first, "swarm volume use n2/db"]);
 }

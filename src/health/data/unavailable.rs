@@ -80,8 +80,14 @@ fn describe(
             (vec![format!("let {host} join again")], true)
         }
         Some(VolumeNodeUnavailableReason::Drained | VolumeNodeUnavailableReason::Paused) => {
-            let command = format!("`swarm volume move {host}/{name} NODE`");
-            (vec![activate(&host), format!("move the volume of {service}: {command}")], false)
+            let command = format!("`swarm volume move {} NODE`", data.title(copy));
+            (
+                vec![
+                    activate(&host, &data.node_reference(copy)),
+                    format!("move the volume of {service}: {command}"),
+                ],
+                false,
+            )
         }
         None => (vec![format!("mount the disk of {name} on {host}, or put the volume back")], true),
     };

@@ -236,8 +236,9 @@ impl<'a> Causes<'a> {
                 node.status.reachability == Reachability::Unknown
                     || is_voter(node) && !node.is_heard_as_manager()
             }
-            NodeFault::DiskFull | NodeFault::Degraded | NodeFault::Drained | NodeFault::Paused => {
-                !is_down(node)
+            NodeFault::DiskFull | NodeFault::Degraded => !is_down(node),
+            NodeFault::Drained | NodeFault::Paused => {
+                !is_down(node) && node.spec.availability != Availability::Active
             }
         })
     }

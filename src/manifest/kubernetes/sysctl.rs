@@ -1,14 +1,17 @@
 //! Init containers that set host kernel parameters with `sysctl`, as those of Elasticsearch do. Containers may not do so,
 //! so the settings are left to the operator of the nodes.
 
-/// Removes the `sysctl` calls from a container's command. Returns their settings, and whether the command does anything
-/// else.
+use swarm_domain::text::shell;
+use swarm_values::words;
+
+/// Removes the `sysctl` calls from a container's command. Returns their settings as shell words, and whether the command
+/// does anything else.
 pub(super) fn extract(command: &mut [String], args: &mut [String]) -> (Vec<String>, bool) {
     let mut settings = Vec::new();
     let first = command.iter().chain(args.iter()).next().map(String::as_str).unwrap_or_default();
     if first.rsplit('/').next() == Some("sysctl") {
         let arguments = command.iter().chain(args.iter());
-        settings.extend(arguments.filter(|word| word.contains('=')).cloned());
+        settings.extend(arguments.filter(|word| word.contains('=')).map(|it| shell::quote(it)));
         return (settings, false);
     }
     let mut remains = false;
@@ -16,9 +19,11 @@ pub(super) fn extract(command: &mut [String], args: &mut [String]) -> (Vec<Strin
         let mut rest = String::new();
         for part in script.split_inclusive([';', '\n', '&', '|']) {
             let bare = part.trim_end_matches([';', '\n', '&', '|']);
-            let mut arguments = bare.split_whitespace();
-            if arguments.next() == Some("sysctl") {
-                settings.extend(arguments.filter(|word| word.contains('=')).map(str::to_owned));
+            let mut arguments = words::split(bare).unwrap_or_default().into_iter();
+            if arguments.next().as_deref() == Some("sysctl") {
+                settings.extend(
+                    arguments.filter(|word| word.contains('=')).map(|it| shell::quote(&it)),
+                );
                 rest.push_str(&format!("true {}", &part[bare.len()..]));
             } else {
                 remains |= !matches!(bare.trim(), "" | "true");

@@ -7,6 +7,7 @@ use std::sync::Arc;
 
 use swarm_domain::GitSourceId;
 use swarm_domain::access::{Account, AccountOrigin, Permission, stack_of};
+use swarm_domain::cluster::stack_limits::flags_to_add;
 use swarm_domain::git_source::GitSource;
 
 use super::{AuthorizationResult, Authorizer};
@@ -62,10 +63,11 @@ impl Authorizer<'_> {
         let GitSource { stack, spec, .. } = source;
         controls_git_source(self.account, source)?;
         let limits = self.state.cluster.as_ref().and_then(|it| it.spec.limits_of_stack(stack));
-        let mut allowed = limits.into_iter().flat_map(|it| &it.git_repositories);
-        if !allowed.any(|parent| spec.url.is_within(parent)) {
+        let allowed = limits.map_or(&[][..], |it| &it.git_repositories);
+        if !allowed.iter().any(|parent| spec.url.is_within(parent)) {
+            let flags = flags_to_add("--git-repository", allowed, &spec.url.to_string());
             return Err(format!(
-                "deployers of stack {stack} may not follow {0}: an admin can allow it with `swarm stack limit {stack} --git-repository {0}`",
+                "deployers of stack {stack} may not follow {0}: an admin can allow it with `swarm stack limit {stack} {flags}`",
                 spec.url
             ));
         }

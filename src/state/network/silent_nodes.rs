@@ -189,7 +189,7 @@ impl State {
     /// Says why an update or a drain waits for a silent node, as the rest of a sentence about it.
     #[must_use]
     pub fn silent_node_wait_message(&self, node: NodeId) -> String {
-        let name = self.node(node).map_or_else(|| node.to_string(), |it| it.title());
+        let name = self.node(node).map_or_else(|| node.to_string(), |it| self.node_reference(it));
         format!(
             "waits for node {name}, whose tasks still serve but cannot learn of new ones; restore its daemon's \
              connection to the managers, or give its tasks up with `swarm node drain {name}`"

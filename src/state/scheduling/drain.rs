@@ -164,9 +164,10 @@ impl State {
         match self.data_away(replacement) {
             Some((claim, _)) => {
                 let (volume, host) = (&claim.volume, &claim.host);
+                let copy = self.volume_reference(claim.node, volume);
                 let reason = format!(
                     "the volume {volume} is on {host}, so the replica stays down until that node \
-                     is active; to move the data: `swarm volume move {host}/{volume} NODE`"
+                     is active; to move the data: `swarm volume move {copy} NODE`"
                 );
                 (TaskRelocationOutcome::WaitsForVolume, reason)
             }

@@ -2,17 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_domain::labels::{SPREAD, STATEFUL};
+use swarm_domain::labels::STATEFUL;
 use swarm_domain::service::Protocol;
-use swarm_domain::service::placement::labels::{SKEW, TOLERATE};
-use swarm_domain::service::placement::{SpreadLabelKey, spread_key};
 use swarm_domain::service::stateful::{ReplicaOrderingPolicy, unready_predecessor};
 use swarm_domain::task::Slot;
 use swarm_domain::task::eviction::EvictionReason;
 use swarm_domain::{Labels, Node, Service, ServiceSpec, Task, TaskState, Timestamp};
 
 use super::filter::NodeRejectionReason;
-use super::fit::{CapacityEstimator, ResourceKind, ResourceRequests};
+use super::fit::{CapacityEstimator, ResourceRequests};
+use super::remedy::RejectedNode;
 use crate::State;
 
 /// The scheduler's assessment of every node for the tasks of a service.
@@ -65,7 +64,7 @@ impl PlacementExplanation {
             Slot::Number(number) => format!("{}.{number}", service.name),
             Slot::Node(_) => service.name.clone(),
         };
-        let is_per_node = state.current_spec(service).is_some_and(|it| it.mode.is_per_node());
+        let Some(spec) = state.current_spec(service) else { return Self::default() };
         let live = || state.tasks_of(service.id).filter(|task| task.is_live());
         let waiting = live().filter(|task| task.node.is_none());
         let waiting = waiting.map(|task| (title(task.slot), task.status.error.clone()));
@@ -94,11 +93,12 @@ impl PlacementExplanation {
                     NodeRejectionReason::Insufficient(lack) => format!("{:?}", lack.kind),
                     _ => text.clone(),
                 };
-                let is_global = is_per_node && matches!(reason, NodeRejectionReason::Replicas(_));
-                if let Some(suggestion) = remedy(&reason, &service.name, &node.title())
-                    && !is_global
-                {
-                    remedies.entry(subject).or_insert(suggestion);
+                let is_global =
+                    spec.mode.is_per_node() && matches!(reason, NodeRejectionReason::Replicas(_));
+                if !is_global && !remedies.contains_key(&subject) {
+                    let rejected = RejectedNode { state, service, spec, node };
+                    remedies
+                        .extend(rejected.remedy(&reason).map(|it| (subject, rejected.line(&it))));
                 }
                 reasons.push(text);
             });
@@ -120,6 +120,7 @@ impl PlacementExplanation {
         }
         explanation.nodes.sort_by(|a, b| a.node.cmp(&b.node));
         explanation.remedies = remedies.into_values().collect();
+        explanation.remedies.dedup();
         explanation
     }
 }
@@ -178,84 +179,4 @@ fn port_holder<'a>(state: &'a State, node: &Node, port: (Protocol, u16)) -> Opti
     let mut tasks = state.tasks_on(node.id).filter(|task| !task.status.state.is_terminal());
     let task = tasks.find(|it| state.spec(it.service, it.spec).is_some_and(|it| holds(&it.spec)));
     task.and_then(|task| state.service(task.service)).map(AsRef::as_ref)
-}
-
-const MISSING_DEVICES_REMEDY: &str =
-    "describe the device in a CDI spec file, on a node whose Docker Engine has CDI enabled";
-
-fn devices_in_use_remedy(node: &str) -> String {
-    format!("stop a task that holds a device; `swarm node inspect --pretty {node}` lists them")
-}
-
-/// Suggests how to remove a reason for which a node is ineligible.
-#[must_use]
-pub fn remedy(reason: &NodeRejectionReason<'_>, service: &str, node: &str) -> Option<String> {
-    Some(match reason {
-        NodeRejectionReason::Unknown
-        | NodeRejectionReason::Down
-        | NodeRejectionReason::Disconnected => {
-            format!("start {node} and its swarm daemon, or: swarm node rm --force {node}")
-        }
-        NodeRejectionReason::Unavailable(_) => {
-            format!("swarm node update --availability active {node}")
-        }
-        NodeRejectionReason::Insufficient(lack) => match lack.kind {
-            ResourceKind::Cpus => format!("swarm service update --reserve-cpu CPUS {service}"),
-            ResourceKind::Memory => format!("swarm service update --reserve-memory SIZE {service}"),
-            ResourceKind::Generic(_) => return None,
-        },
-        NodeRejectionReason::Constraint(constraint) => match constraint.wanted_label() {
-            Some((name, value)) => {
-                format!("swarm node update --label-add {name}={value} {node}")
-            }
-            None => format!("swarm service update --constraint-rm '{constraint}' {service}"),
-        },
-        NodeRejectionReason::InvalidConstraint(text) => {
-            format!("swarm service update --constraint-rm '{text}' {service}")
-        }
-        NodeRejectionReason::AffinityUnmet(name, true) => {
-            format!("swarm service scale {name}=N, or allow {name} to run on the rejected nodes")
-        }
-        NodeRejectionReason::AffinityUnmet(name, false) => {
-            format!("create the service {name}, or correct its name")
-        }
-        NodeRejectionReason::AntiAffinityUnmet(other) => {
-            format!("swarm service update --constraint-rm 'service!={other}' {service}")
-        }
-        NodeRejectionReason::Taint(taint) => {
-            format!("swarm service update --label-add {TOLERATE}={taint} {service}")
-        }
-        NodeRejectionReason::Skew(skew) => {
-            format!("swarm service update --label-add {SKEW}={} {service}", skew + 1)
-        }
-        NodeRejectionReason::MissingSpreadLabel(constraint) => match spread_key(&constraint.key)? {
-            SpreadLabelKey::Node(name) => {
-                format!("swarm node update --label-add {name}=VALUE {node}")
-            }
-            SpreadLabelKey::Engine(name) => format!("give the engine of {node} the label {name}"),
-        },
-        NodeRejectionReason::Spread(constraint) => format!(
-            "add capacity on nodes with another value of {}, or relax {constraint} in the label \
-             {SPREAD}",
-            constraint.key
-        ),
-        NodeRejectionReason::Replicas(most) => {
-            format!("swarm service update --replicas-max-per-node {} {service}", most + 1)
-        }
-        NodeRejectionReason::Port(_, port) => {
-            format!("publish a port other than {port}, or change the other service's port")
-        }
-        NodeRejectionReason::DevicesMissing(_) => MISSING_DEVICES_REMEDY.to_owned(),
-        NodeRejectionReason::DevicesInUse(_) => devices_in_use_remedy(node),
-        NodeRejectionReason::Platform(_) => {
-            "build the image for these nodes' platform, too".to_owned()
-        }
-        NodeRejectionReason::Release => format!("upgrade swarm on {node}"),
-        NodeRejectionReason::NetworkTaskLimit | NodeRejectionReason::TaskLimit => {
-            "add a node".to_owned()
-        }
-        NodeRejectionReason::Degraded(_) | NodeRejectionReason::AntiAffinityOfOther(_) => {
-            return None;
-        }
-    })
 }

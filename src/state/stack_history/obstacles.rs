@@ -99,7 +99,8 @@ impl State {
                 (spec.mode.slots().is_some() && !placement.allows(self.node(claim.node)?)).then(|| {
                     format!(
                         "the earlier placement constraints exclude {host}, which holds the data of \
-                         volume {volume}: move the data first with `swarm volume move`"
+                         volume {volume}: move the data first with `swarm volume move {} NODE`",
+                        self.volume_reference(claim.node, volume)
                     )
                 })
             })

@@ -227,7 +227,15 @@ impl<'a> VolumeOwnershipLookup<'a> {
     /// Returns the name of a node's copy of a volume as users write it: `NODE/VOLUME`.
     #[must_use]
     pub fn title(self, copy: &CurrentVolumeCopy) -> String {
-        format!("{}/{}", self.host(copy), copy.volume())
+        self.state.volume_reference(copy.node(), copy.volume())
+    }
+
+    /// Returns the word that selects the node of a copy in a command line.
+    #[must_use]
+    pub fn node_reference(self, copy: &CurrentVolumeCopy) -> String {
+        self.state
+            .node(copy.node())
+            .map_or_else(|| self.host(copy), |it| self.state.node_reference(it))
     }
 
     /// The reason why the node that holds a copy of a volume accepts no tasks, if any.

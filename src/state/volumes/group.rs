@@ -12,9 +12,9 @@ use super::placement::SlotPlacementRequest;
 use super::placer::VolumePlacementResolver;
 use crate::State;
 use crate::scheduling::affinity::ServiceAffinity;
-use crate::scheduling::explain::remedy;
 use crate::scheduling::filter::{CandidateNode, NodeRequirements};
 use crate::scheduling::fit::{NodeAllocation, ResourceRequests};
+use crate::scheduling::remedy::RejectedNode;
 
 /// The maximum number of a service's replicas (slots) without a task or recorded volume data that are examined to find
 /// out which volumes they would need.
@@ -218,12 +218,11 @@ pub fn refusal_to_run(state: &State, node: &Node, members: &[VolumeGroupMember])
         };
         let mut refusal = None;
         demand.reasons(&spot, &mut |reason| {
-            let (name, host) = (&service.name, node.title());
-            let remedy = remedy(&reason, name, &host).map(|it| match it.starts_with("swarm ") {
-                true => format!("; first `{it}`"),
-                false => format!("; first {it}"),
-            });
             refusal.get_or_insert_with(|| {
+                let (name, host) = (&service.name, node.title());
+                let rejected = RejectedNode { state, service, spec, node };
+                let remedy =
+                    rejected.remedy(&reason).map(|it| format!("; first {}", rejected.steps(&[it])));
                 format!("{host} cannot run {name}: {reason}{}", remedy.unwrap_or_default())
             });
         });

@@ -114,7 +114,7 @@ impl State {
                 && !has_reported(node, restore)
         };
         let mut hosts = self.awaited_managers();
-        hosts.extend(self.nodes.values().filter(is_awaited).map(|it| it.title()));
+        hosts.extend(self.nodes.values().filter(is_awaited).map(|it| self.node_reference(it)));
         hosts.into_iter().collect()
     }
 

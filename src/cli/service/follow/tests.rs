@@ -179,7 +179,9 @@ fn convergence_progress_matches_docker() {
 #[test]
 fn a_paused_update_fails_and_names_the_next_step() {
     let paused = json!({"State": "paused", "Message": "update paused due to failure"});
-    let services = vec![service(&Value::Null), service(&paused)];
+    let mut paused = service(&paused);
+    paused["PreviousSpec"] = paused["Spec"].clone();
+    let services = vec![service(&Value::Null), paused];
     let play =
         run_command("scale web=2", services, vec![tasks("running", "rejected", "No such image")]);
     let error = play.outcome.unwrap_err().to_string();

@@ -98,7 +98,7 @@ async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow:
         StackFiles { request: load, variables: spec.variables, ..StackFiles::default() };
     ensure!(
         !spec.files.is_empty() || files.select_default_files()?,
-        "the repository has no compose.yaml, so nothing was changed: add the file, or name another with `swarm stack follow -c FILE`"
+        "the repository has no compose.yaml, so nothing was changed: add the file, or name another with `swarm stack follow -c FILE STACK URL`"
     );
     let stack = files.stack(out, Some(&stack))?;
     // With --prune, a file that was emptied by accident would remove the whole stack.

@@ -22,9 +22,16 @@ pub enum FailoverObstacle {
         service: String,
         /// The name of the lost node.
         host: String,
+        /// The command that removes that node.
+        removal: String,
     },
-    /// The daemon of the named node has exited, so that nothing stops its containers.
-    DaemonExited(String),
+    /// The daemon of a node has exited, so that nothing stops its containers.
+    DaemonExited {
+        /// The name of the node.
+        host: String,
+        /// The command that removes it.
+        removal: String,
+    },
     /// The standby node has renewed the lease of the lost node, or still gets responses from its host.
     SourceResponds {
         /// The name of the node with the current copies.
@@ -56,7 +63,7 @@ pub enum FailoverObstacle {
 impl fmt::Display for FailoverObstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let remove =
-            |host: &str| format!("once {host} is switched off, run `swarm node rm --force {host}`");
+            |host: &str, removal: &str| format!("once {host} is switched off, run `{removal}`");
         match self {
             Self::NotRequested => write!(f, "failover is not enabled"),
             Self::Uncertain(place) => write!(f, "the cluster was restored ({place})"),
@@ -71,13 +78,17 @@ impl fmt::Display for FailoverObstacle {
                  `swarm service update --once {service}`, or give it the label swarm.once=true in \
                  its stack file"
             ),
-            Self::UnfencedTask { service, host } => {
-                write!(f, "a task of {service} may still write on {host}: {}", remove(host))
+            Self::UnfencedTask { service, host, removal } => {
+                write!(
+                    f,
+                    "a task of {service} may still write on {host}: {}",
+                    remove(host, removal)
+                )
             }
-            Self::DaemonExited(host) => write!(
+            Self::DaemonExited { host, removal } => write!(
                 f,
                 "the daemon of {host} has exited, so its containers may still run: {}",
-                remove(host)
+                remove(host, removal)
             ),
             Self::SourceResponds { source, standby } => write!(
                 f,

@@ -219,7 +219,8 @@ fn a_node_whose_daemon_has_exited_may_still_write() {
     let mut fixture = Fixture::with_standby(&failover_labels());
     fixture.lose(1, at(120));
     fixture.edit_node(1, |node| node.status.set_reason(Some(UnreachableReason::DaemonClosed)));
-    assert_eq!(fixture.obstacle(), FailoverObstacle::DaemonExited("n1".to_owned()));
+    let (host, removal) = ("n1".to_owned(), "swarm node rm --force n1".to_owned());
+    assert_eq!(fixture.obstacle(), FailoverObstacle::DaemonExited { host, removal });
     fixture.report_leases(|it| it.has_watchdog = true);
     assert!(matches!(fixture.step(159), FailoverStep::FailOver(_)), "time alone ends its writers");
     fixture.report_leases(|it| it.suspended_at = Some(at(110)));
@@ -251,5 +252,6 @@ fn both_the_service_and_its_task_must_run_at_most_once() {
     assert_eq!(fixture.obstacle(), FailoverObstacle::NotAtMostOnce("web1".to_owned()));
     fixture.deploy(3, &json!({"swarm.once": "true"}));
     let (service, host) = ("web1".to_owned(), "n1".to_owned());
-    assert_eq!(fixture.obstacle(), FailoverObstacle::UnfencedTask { service, host });
+    let removal = "swarm node rm --force n1".to_owned();
+    assert_eq!(fixture.obstacle(), FailoverObstacle::UnfencedTask { service, host, removal });
 }
