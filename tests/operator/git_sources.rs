@@ -29,15 +29,15 @@ const STUCK_DEPLOY_DURATION: Duration = Duration::from_secs(1800);
 
 /// The state of the git server, and the deployments that have run to their end.
 #[derive(Debug, Default)]
-struct GitHistory {
-    tip: u64,
-    is_down: bool,
+pub(super) struct GitHistory {
+    pub(super) tip: u64,
+    pub(super) is_down: bool,
     deployed: Vec<u64>,
 }
 
-struct SimulatedGit {
-    env: Env,
-    history: Mutex<GitHistory>,
+pub(super) struct SimulatedGit {
+    pub(super) env: Env,
+    pub(super) history: Mutex<GitHistory>,
 }
 
 fn commit(number: u64) -> GitCommit {

@@ -37,6 +37,7 @@ mod mounts;
 mod network_size;
 mod one_offs;
 mod oracle;
+mod pasted_advice;
 mod player;
 mod pruning;
 mod restores;
@@ -126,10 +127,13 @@ fn chosen_seeds() -> Option<Range<u64>> {
     Some(first.parse().unwrap()..end.parse().unwrap())
 }
 
+fn is_short_tier() -> bool {
+    std::env::var("SWARM_TEST_TIER").as_deref() == Ok("short")
+}
+
 /// The seeds that the user has chosen, or else a test's own, of which the short tier plays the first quarter.
 fn select_seeds(all: Range<u64>) -> Range<u64> {
-    let is_short_tier = std::env::var("SWARM_TEST_TIER").as_deref() == Ok("short");
-    let end = if is_short_tier { all.start + (all.end - all.start).div_ceil(4) } else { all.end };
+    let end = if is_short_tier() { all.start + (all.end - all.start).div_ceil(4) } else { all.end };
     chosen_seeds().unwrap_or(all.start..end)
 }
 

@@ -1,0 +1,197 @@
+//! A shell in front of the simulated cluster, whose manager is `n1` and whose workers are `n2` and `n3`.
+
+use std::ffi::OsString;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use serde_json::{Value, from_value, json};
+use swarm_api::RemoteApi;
+use swarm_app::fixtures::FixedManager;
+use swarm_cli::ProgramMode;
+use swarm_client::Client;
+use swarm_client::address::Address;
+use swarm_domain::node::{ManagerStatus, Membership, Role};
+use swarm_domain::{Node, RaftId};
+use swarm_state::fixtures::put;
+use swarm_state::{Precondition, State};
+use tokio::net::UnixListener;
+use tokio::runtime::Runtime;
+
+use super::advice_cases::Terminal;
+use crate::Operator;
+use crate::commands::Command;
+use crate::git_sources::SimulatedGit;
+use crate::hosts::{HOSTS, host_id, host_name};
+
+/// The paused clock jumps to the next timer whenever a socket is awaited, so a short timer keeps requests from timing out.
+const TICK: Duration = Duration::from_millis(40);
+const COMMAND_TIMEOUT: Duration = Duration::from_secs(400);
+
+/// The arguments that a shell passes to `swarm` for a command line.
+pub(super) fn shell_words(line: &str, folder: &Path) -> Vec<OsString> {
+    let script = format!("swarm() {{ printf '%s\\0' swarm \"$@\"; }}; {line}");
+    let output = std::process::Command::new("sh")
+        .args(["-c", &script])
+        .current_dir(folder)
+        .output()
+        .unwrap();
+    String::from_utf8(output.stdout).unwrap().split_terminator('\0').map(OsString::from).collect()
+}
+
+pub(super) struct SimulatedTerminal {
+    operator: Operator,
+    git: Arc<SimulatedGit>,
+    api: Option<RemoteApi>,
+    folder: tempfile::TempDir,
+    runtime: Runtime,
+}
+
+impl SimulatedTerminal {
+    pub(super) fn start() -> Self {
+        let runtime = tokio::runtime::Builder::new_current_thread()
+            .enable_all()
+            .start_paused(true)
+            .build()
+            .unwrap();
+        let operator = runtime.block_on(async {
+            let operator = Operator::with_csi_plugin(0).await;
+            let mut state = State::clone(&operator.cluster.view());
+            for host in 0..HOSTS {
+                let mut node = Node::clone(state.node(host_id(host)).unwrap());
+                if host == 0 {
+                    let addr = (node.status.addr.unwrap(), 2377).into();
+                    node.manager = Some(ManagerStatus {
+                        raft_id: RaftId(1),
+                        addr,
+                        membership: Membership::Voter,
+                        silent: false,
+                    });
+                } else {
+                    node.spec.role = Role::Worker;
+                }
+                state.nodes.insert(node.id, Arc::new(node));
+            }
+            operator.cluster.replace_state(state);
+            operator
+        });
+        let git = Arc::new(SimulatedGit {
+            env: operator.cluster.env.clone(),
+            history: Default::default(),
+        });
+        let mut terminal =
+            Self { operator, git, api: None, folder: tempfile::tempdir().unwrap(), runtime };
+        terminal.serve();
+        terminal
+    }
+
+    fn socket(&self, user: &str) -> PathBuf {
+        self.folder.path().join(format!("{}.sock", if user.is_empty() { "root" } else { user }))
+    }
+
+    /// Starts the API of the current leader.
+    fn serve(&mut self) {
+        let (_runtime, cluster) = (self.runtime.enter(), &self.operator.cluster);
+        if cluster.view().stacks.is_empty() {
+            swarm_controllers::start_stack_history(&cluster.app());
+        }
+        swarm_controllers::start_git_polling(&cluster.app(), Arc::<SimulatedGit>::clone(&self.git));
+        std::fs::remove_file(self.socket("root")).ok();
+        let socket = UnixListener::bind(self.socket("root")).unwrap();
+        self.api = Some(RemoteApi::for_app(
+            cluster.app(),
+            FixedManager::new(host_id(0), &cluster.store()),
+            socket,
+        ));
+    }
+
+    /// Returns `None` if the work does not end.
+    fn complete<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        let ticks = async {
+            for _ in 0..COMMAND_TIMEOUT.as_millis() / TICK.as_millis() {
+                self.operator.cluster.env.clock.sleep(TICK).await;
+            }
+        };
+        self.runtime.block_on(async {
+            tokio::select! { biased; done = work => Some(done), () = ticks => None }
+        })
+    }
+
+    /// Creates an account, and a socket whose clients have its certificate.
+    async fn add_account(&self, name: &str) {
+        let client = Client::new(Address::Socket(self.socket("root")));
+        client.create_account(&from_value(json!({"Name": name})).unwrap()).await.unwrap();
+        client.issue_key(name, &from_value(json!({"Kind": "certificate"})).unwrap()).await.unwrap();
+        let (socket, api) =
+            (UnixListener::bind(self.socket(name)).unwrap(), self.api.clone().unwrap());
+        let certificate = name.as_bytes().to_vec();
+        self.operator.cluster.app().scope.spawn("account", async move {
+            while let Ok((stream, _)) = socket.accept().await {
+                api.serve(
+                    stream,
+                    ([127, 0, 0, 1], 1).into(),
+                    Some(&certificate),
+                    Default::default(),
+                );
+            }
+        });
+    }
+
+    /// Replaces fields of what a host reports about itself.
+    async fn report(&self, host: usize, fields: &str) {
+        let mut node = Node::clone(self.operator.cluster.view().node(host_id(host)).unwrap());
+        let mut description = json!(node.description);
+        let fields: serde_json::Map<String, Value> = serde_json::from_str(fields).unwrap();
+        description.as_object_mut().unwrap().extend(fields);
+        node.description = from_value(description).unwrap();
+        self.operator.cluster.commit(vec![put(node, Precondition::Any)]).await;
+    }
+}
+
+impl Terminal for SimulatedTerminal {
+    fn run(&mut self, user: &str, line: &str) -> (bool, String) {
+        let command = match swarm_cli::parse(shell_words(line, self.folder.path())) {
+            Ok(ProgramMode::Command(command)) => command,
+            Ok(other) => panic!("{other:?} needs a host"),
+            Err(error) => return (error.exit_code() == 0, error.to_string()),
+        };
+        let (output, socket) = (tempfile::NamedTempFile::new().unwrap(), self.socket(user));
+        let status = self.complete(swarm_cli::fixtures::run(*command, &socket, output.as_file()));
+        (matches!(status, Some(Ok(0))), std::fs::read_to_string(output.path()).unwrap())
+    }
+
+    fn act(&mut self, verb: &str, arguments: &str) {
+        let (first, rest) = arguments.split_once(' ').unwrap_or((arguments, ""));
+        let host = || (0..HOSTS).find(|it| host_name(*it) == first).unwrap();
+        let cluster = &self.operator.cluster;
+        let command = match verb {
+            "wait" => {
+                let time = Duration::from_secs(first.parse().unwrap());
+                return self.runtime.block_on(async { cluster.env.clock.sleep(time).await });
+            }
+            "file" => {
+                return std::fs::write(self.folder.path().join(first), rest.replace("\\n", "\n"))
+                    .unwrap();
+            }
+            "account" => return self.complete(self.add_account(first)).unwrap(),
+            "report" => return self.runtime.block_on(self.report(host(), rest)),
+            "git" => {
+                let mut history = self.git.history.lock().unwrap();
+                (history.tip, history.is_down) = (first.parse().unwrap(), rest == "down");
+                return;
+            }
+            "off" => Command::HostOff(host()),
+            "on" => Command::HostOn(host()),
+            "prune" => Command::EnginePrune(host()),
+            "settle" => Command::Wait,
+            "leases" => Command::EnableLeases,
+            "backup" => Command::BackUpCluster,
+            "restore" => Command::RestoreCluster,
+            _ => panic!("unknown line: {verb} {arguments}"),
+        };
+        self.runtime.block_on(self.operator.call_plain(&command)).unwrap();
+        if verb == "restore" {
+            self.serve();
+        }
+    }
+}
