@@ -7,6 +7,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
 use std::sync::Arc;
 
+use swarm_domain::cluster_volume::AttachmentGeneration;
+use swarm_domain::cluster_volume::mount::AssignedClusterVolume;
 use swarm_domain::service::EndpointMode;
 use swarm_domain::service::import::{ImportedReplica, ImportedReplicaState};
 use swarm_domain::task::{Slot, TaskAddress};
@@ -55,16 +57,19 @@ pub(super) fn import_service(
         let node = state.node(replica.node);
         let node = node.ok_or_else(|| Error::not_found("node", &replica.node.to_string()))?;
         let is_running = replica.state == ImportedReplicaState::Running;
+        let cluster_volumes = former_cluster_volumes(state, spec, replica)?;
+        let needs_record = replica.not_before.is_some() || !cluster_volumes.is_empty();
         match replica.task_slot() {
             // The planner starts a task on each eligible node, with that node's volumes.
-            Slot::Node(_) if is_running && replica.not_before.is_none() => continue,
+            Slot::Node(_) if is_running && !needs_record => continue,
             slot @ Slot::Number(_) if is_running => {
                 *service = service.clone().with_move(slot, node.id)
             }
             Slot::Node(_) | Slot::Number(_) => {}
         }
         let id = TaskId::from_bytes(app.env.entropy.id());
-        objects.push(Object::Task(Arc::new(task(id, service, *replica, now))));
+        let task = Task { cluster_volumes, ..task(id, service, replica, now) };
+        objects.push(Object::Task(Arc::new(task)));
         for claim in claims(app, state, spec, replica.task_slot(), node) {
             // Replicas on one node share its copy of a volume.
             let data_set =
@@ -82,7 +87,7 @@ fn check_slots(spec: &ServiceSpec, replicas: &[ImportedReplica]) -> Result<(), E
         Some(number) => number > 0 && !spec.mode.is_per_node(),
         None => spec.mode.is_per_node(),
     };
-    let slots: BTreeSet<_> = replicas.iter().map(|it| it.task_slot()).collect();
+    let slots: BTreeSet<_> = replicas.iter().map(ImportedReplica::task_slot).collect();
     if !replicas.iter().all(fits) || slots.len() < replicas.len() {
         return Err(Error::invalid(
             "Replicas.Slot: give each replica its own number from 1, or none in a global service",
@@ -94,7 +99,27 @@ fn check_slots(spec: &ServiceSpec, replicas: &[ImportedReplica]) -> Result<(), E
     Ok(())
 }
 
-fn task(id: TaskId, service: &Service, replica: ImportedReplica, now: Timestamp) -> Task {
+/// Returns the cluster volumes that the scheduler prefers for a replica's first task. None of them is attached yet.
+fn former_cluster_volumes(
+    state: &State,
+    spec: &ServiceSpec,
+    replica: &ImportedReplica,
+) -> Result<Vec<AssignedClusterVolume>, Error> {
+    let requests = spec.cluster_volume_requests(replica.task_slot()).into_iter();
+    let named = requests.filter_map(|it| Some((replica.cluster_volumes.get(&it.source)?, it)));
+    let volumes = named.map(|(name, request)| {
+        let volume = state.cluster_volume_named(name);
+        Ok(AssignedClusterVolume {
+            source: request.source,
+            volume: volume.ok_or_else(|| Error::not_found("cluster volume", name))?.id,
+            generation: AttachmentGeneration(0),
+            is_self_fencing: false,
+        })
+    });
+    volumes.collect()
+}
+
+fn task(id: TaskId, service: &Service, replica: &ImportedReplica, now: Timestamp) -> Task {
     let state = replica.state.task_state();
     let desired = match (state.is_terminal(), service.job) {
         (_, Some(_)) => TaskState::Complete,

@@ -28,6 +28,16 @@ fn replicas(state: &State, name: &str) -> Vec<ImportedReplica> {
             node: task.node?,
             state: ImportedReplicaState::Running,
             not_before: None,
+            cluster_volumes: task
+                .cluster_volumes
+                .iter()
+                .map(|it| {
+                    (
+                        it.source.clone(),
+                        state.cluster_volumes.get(&it.volume).unwrap().spec.name.clone(),
+                    )
+                })
+                .collect(),
         })
     };
     let mut all: Vec<_> = state
@@ -36,7 +46,7 @@ fn replicas(state: &State, name: &str) -> Vec<ImportedReplica> {
         .filter(|it| it.service == id && it.is_live())
         .filter_map(|it| replica(it))
         .collect();
-    all.sort_by_key(|it| it.task_slot());
+    all.sort_by_key(ImportedReplica::task_slot);
     all
 }
 

@@ -1,12 +1,14 @@
 //! The replicas of a service that the cluster takes over from another orchestrator on the same hosts.
 
+use std::collections::BTreeMap;
+
 use serde::{Deserialize, Serialize};
 
 use crate::task::Slot;
 use crate::{NodeId, TaskState, Timestamp};
 
 /// A replica that has run on a node before the service is created.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase", deny_unknown_fields)]
 pub struct ImportedReplica {
     /// The replica's number, counted from 1; absent in a global service.
@@ -19,6 +21,9 @@ pub struct ImportedReplica {
     /// The end of the restart delay for which the replica is waiting, if any.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub not_before: Option<Timestamp>,
+    /// The names of the cluster volumes that the replica has had, by the source of their mounts. It prefers them within a group.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub cluster_volumes: BTreeMap<String, String>,
 }
 
 /// The state in which a replica is taken over.
@@ -35,7 +40,7 @@ pub enum ImportedReplicaState {
 
 impl ImportedReplica {
     #[must_use]
-    pub fn task_slot(self) -> Slot {
+    pub fn task_slot(&self) -> Slot {
         self.slot.map_or(Slot::Node(self.node), Slot::Number)
     }
 }
