@@ -1,25 +1,25 @@
 //! The requests that `swarm migrate` sends and no other command does.
 
+pub mod csi;
+mod grpc;
+
 use std::collections::BTreeMap;
 
-use anyhow::{Context as _, ensure};
-use bytes::Bytes;
-use http::Request;
-use http_body_util::{BodyExt as _, Full};
-use hyper_util::rt::TokioIo;
+use anyhow::Context as _;
+use http::Method;
 use prost::Message;
 use serde::de::DeserializeOwned;
-use serde_json::Value;
+use serde_json::{Value, json};
+use swarm_domain::cluster_volume::spec::VolumeAvailability;
 use swarm_domain::collections::CollectMap as _;
 use tokio::io::{AsyncRead, AsyncWrite};
 
+use self::grpc::GrpcConnection;
 use crate::address::Address;
 use crate::{ApiPath, Client, REQUEST_TIMEOUT, os, tls};
 
 /// The name in the certificates of all managers of Docker Swarm.
 const MANAGER_NAME: &str = "swarm-manager";
-/// The length of the header of a gRPC message: a compression flag and the message's length.
-const GRPC_HEADER_BYTES: usize = 5;
 
 #[doc(hidden)]
 impl Client {
@@ -32,6 +32,33 @@ impl Client {
     pub async fn list_engine_volumes(&self) -> anyhow::Result<Vec<Value>> {
         let mut response: Value = self.get(&ApiPath::new(["volumes"])).await?;
         Ok(serde_json::from_value::<Option<_>>(response["Volumes"].take())?.unwrap_or_default())
+    }
+
+    /// Returns a Docker Engine's responses about itself, its nodes and its volumes, with all their fields.
+    pub async fn describe_engine(&self) -> anyhow::Result<(Value, Value, Value)> {
+        let [info, nodes, volumes] = ["info", "nodes", "volumes"].map(|it| ApiPath::new([it]));
+        Ok((self.get(&info).await?, self.get(&nodes).await?, self.get(&volumes).await?))
+    }
+
+    /// Lists the managed plugins of a Docker Engine.
+    pub async fn list_engine_plugins(&self) -> anyhow::Result<Vec<Value>> {
+        self.get(&ApiPath::new(["plugins"])).await
+    }
+
+    /// Sets the availability of a cluster volume of Docker Swarm. Fails if the volume has changed since it was listed.
+    pub async fn set_engine_volume_availability(
+        &self,
+        volume: &Value,
+        availability: VolumeAvailability,
+    ) -> anyhow::Result<()> {
+        let details = &volume["ClusterVolume"];
+        if details["Spec"]["Availability"] == availability.as_str() {
+            return Ok(());
+        }
+        let route = ApiPath::new(["volumes", details["ID"].as_str().unwrap_or_default()])
+            .query("version", &details["Version"]["Index"].to_string());
+        let body = json!({"Spec": {"Availability": availability}}).to_string().into_bytes();
+        self.call(Method::PUT, &route, Some(body), REQUEST_TIMEOUT).await.map(drop)
     }
 
     /// Makes the daemon's node leave its cluster in any case, after its tasks have stopped within their grace periods.
@@ -93,16 +120,6 @@ impl std::fmt::Debug for PullOptions {
     }
 }
 
-/// Runs the tasks of an HTTP/2 connection.
-#[derive(Clone, Copy)]
-struct ConnectionExecutor;
-
-impl<F: Future<Output = ()> + Send + 'static> hyper::rt::Executor<F> for ConnectionExecutor {
-    fn execute(&self, task: F) {
-        os::spawn(task);
-    }
-}
-
 /// Returns the registry credentials of Docker Swarm's services by service ID, as values of `X-Registry-Auth`. The Engine API
 /// never returns them. `control` is connected to a manager's control socket, and `root` is the cluster's root certificate.
 pub async fn read_registry_logins(
@@ -110,27 +127,12 @@ pub async fn read_registry_logins(
     root: &str,
 ) -> anyhow::Result<BTreeMap<String, String>> {
     let exchange = async {
-        let stream = TokioIo::new(tls::connect_grpc(control, MANAGER_NAME, root).await?);
-        let (mut sender, connection) =
-            hyper::client::conn::http2::handshake(ConnectionExecutor, stream).await?;
-        // The response reports a failure of the connection.
-        os::spawn(async move { drop(connection.await) });
-        let request = Request::post(format!(
-            "https://{MANAGER_NAME}/docker.swarmkit.v1.Control/ListServices"
-        ))
-        .header(http::header::CONTENT_TYPE, "application/grpc")
-        .header(http::header::TE, "trailers")
-        .body(Full::new(Bytes::from_static(&[0; GRPC_HEADER_BYTES])))?;
-        let (head, body) = sender.send_request(request).await?.into_parts();
-        let body = body.collect().await?;
-        let status = body.trailers().unwrap_or(&head.headers);
-        let text = |name| status.get(name).and_then(|it| it.to_str().ok()).unwrap_or_default();
-        ensure!(text("grpc-status") == "0", "the manager refused: {}", text("grpc-message"));
-        Ok(body.to_bytes())
+        let stream = tls::connect_grpc(control, MANAGER_NAME, root).await?;
+        let url = format!("https://{MANAGER_NAME}/docker.swarmkit.v1.Control/ListServices");
+        GrpcConnection::open(stream).await?.call(&url, &()).await
     };
-    let body =
+    let list: ServiceList =
         os::timeout(REQUEST_TIMEOUT, exchange).await.context("the manager does not respond")??;
-    let list = ServiceList::decode(body.get(GRPC_HEADER_BYTES..).unwrap_or_default())?;
     let login = |it: Service| Some((it.id, it.spec?.task?.container?.pull_options?.registry_auth));
     Ok(list
         .services

@@ -329,6 +329,16 @@ pub struct ApiTask {
     pub node_id: String,
     pub status: ApiTaskStatus,
     pub desired_state: String,
+    pub volumes: Option<Vec<TaskVolume>>,
+}
+
+/// A cluster volume of a task of Docker Swarm, with the source of its mount.
+#[derive(Clone, Debug, Default, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct TaskVolume {
+    #[serde(rename = "ID")]
+    pub id: String,
+    pub source: String,
 }
 
 impl ApiTask {
