@@ -27,6 +27,7 @@ mod kept_ids;
 mod known_fields;
 mod omissions;
 mod plan;
+mod plugin_warmup;
 mod prepare;
 mod record;
 mod replicas;

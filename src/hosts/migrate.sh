@@ -29,6 +29,8 @@ list_csi_mounts() {
     printf '%s\n' /proc/[0-9]*/mountinfo | xargs grep -hsoE '/(staged|published)/[a-z0-9]{25}' | sed 's|.*/||' | sort -u
 }
 
+request_impossible_volume() { engine volume create --driver "$1" --type mount --required-bytes 2 --limit-bytes 1 "$2"; } # driver name
+
 observe_docker_swarm() { # engine-root
     fact state "$(tr -d '\n' <"$1/swarm/docker-state.json")"
     [ "$(stat -f -c %T /run)" = tmpfs ] || fact run_on_disk yes
@@ -289,12 +291,15 @@ can_restart_engine() { has_systemd || has service; }
 restart_engine() {
     mkdir -p "$(dirname "$interrupted_containers")"
     engine ps --quiet --no-trunc >>"$interrupted_containers" 2>/dev/null || true
+    plugins=$(engine plugin ls --quiet --filter enabled=true 2>/dev/null) || true
     if has_systemd; then systemctl restart docker.service; else service docker restart; fi >/dev/null 9>&-
     deadline=$(($(date +%s) + 120))
     until engine_swarm_state >/dev/null 2>&1; do
         [ "$(date +%s)" -le $deadline ] || fail "the engine did not start within 120 s: see its log"
         sleep 0.1 2>/dev/null || sleep 1
     done
+    # The engine disables a plugin that is slow to start.
+    for plugin in $plugins; do engine plugin enable "$plugin" >/dev/null 2>&1 || true; done
 }
 
 # Starts the containers that the engine's restart has stopped, except some, and prints those that fail.

@@ -46,10 +46,10 @@ pub(super) async fn extensions(cluster: &Client) -> anyhow::Result<BTreeSet<Stri
         "cluster image",
         cluster.list_cluster_images().await?.iter().map(|it| it.repository.to_string()).collect(),
     );
-    add(
-        "cluster volume",
-        cluster.list_cluster_volumes().await?.into_iter().map(|it| it.name).collect(),
-    );
+    for volume in cluster.list_cluster_volumes().await? {
+        let snapshots = volume.cluster_volume.snapshots.iter();
+        add("snapshot", snapshots.map(|it| format!("{}@{}", volume.name, it.name)).collect());
+    }
     add(
         "storage class",
         cluster.list_storage_classes().await?.into_iter().map(|it| it.name).collect(),
@@ -70,6 +70,14 @@ pub(super) async fn fingerprints(cluster: &Client) -> anyhow::Result<BTreeMap<St
                 .await?
                 .into_iter()
                 .map(|(name, id)| (format!("{} {name}", kind.as_str()), id)),
+        );
+    }
+    for volume in cluster.list_cluster_volumes().await? {
+        let (name, details) = (volume.name, volume.cluster_volume);
+        let id = details.info.map(|it| format!(" ({} in its storage system)", it.volume_id));
+        found.insert(
+            format!("cluster volume {name}{}", id.unwrap_or_default()),
+            digest(&json!(details.spec)),
         );
     }
     for node in cluster.list_nodes(&all).await? {

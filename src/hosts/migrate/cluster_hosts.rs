@@ -5,7 +5,7 @@ use futures::{StreamExt as _, stream};
 use swarm_client::address::SshTarget;
 use swarm_client::combine_failures;
 use swarm_console::command_context::OutputStreams;
-use swarm_domain::text::base64;
+use swarm_domain::text::{base64, shell};
 
 use super::plan::ClusterDefinition;
 use super::record::{MigrationRecord, RecordedNode};
@@ -22,6 +22,8 @@ pub(super) struct ClusterHosts {
     pub(super) hosts: Vec<SurveyedHost>,
     /// The nodes without a host, each with the reason.
     pub(super) unreachable: Vec<(RecordedNode, String)>,
+    /// The addresses that the user has named, which the record on the managers may lack.
+    given: Vec<String>,
 }
 
 impl ClusterHosts {
@@ -63,7 +65,24 @@ impl ClusterHosts {
                 Err(error) => unreachable.push((node.clone(), format!("{error:#}"))),
             }
         }
-        Ok(Self { record, hosts, unreachable })
+        Ok(Self {
+            record,
+            hosts,
+            unreachable,
+            given: given.iter().map(ToString::to_string).collect(),
+        })
+    }
+
+    /// Returns the command that continues the migration, whichever context is current.
+    pub(super) fn command(&self) -> String {
+        let recorded = self
+            .given
+            .is_empty()
+            .then(|| self.managers().next().map_or(&self.record.nodes[0], |it| it.0));
+        format!(
+            "swarm migrate {}",
+            shell::join(self.given.iter().chain(recorded.map(|it| &it.ssh)))
+        )
     }
 
     /// Fails unless the command is logged in to all nodes but those that were left out.
@@ -119,8 +138,8 @@ impl ClusterHosts {
         }
         bail!(
             "the managers have restarted, and the secrets that were read from Docker Swarm were only in their memory: run \
-             `swarm migrate --undo {}`, and migrate again",
-            self.record.nodes[0].ssh
+             `{} --undo`, and migrate again",
+            self.command()
         )
     }
 

@@ -35,6 +35,12 @@ pub(super) struct HostState {
     pub(super) servers: Vec<Ipv4Addr>,
     /// The table `filter`, as `iptables -S` prints it.
     pub(super) firewall: Vec<String>,
+    /// The names and values of the engine's flags, and of the keys of its `daemon.json`.
+    pub(super) engine_settings: Vec<(String, String)>,
+    /// The paths of `config.json` of the users who get the context `swarm-node`.
+    pub(super) docker_configs: Vec<String>,
+    /// The units of systemd that wait for the engine, but not for the daemon.
+    pub(super) early_units: Vec<String>,
 }
 
 /// A running or stopped container.
@@ -48,6 +54,8 @@ pub(super) struct Container {
     pub(super) started_at: String,
     pub(super) hostname: String,
     pub(super) labels: Option<Labels>,
+    /// The names of the environment variables.
+    pub(super) variables: Vec<String>,
     pub(super) auto_remove: bool,
     pub(super) mounts: Option<Vec<ContainerMount>>,
     /// The published ports, by the container's port and protocol.
@@ -151,6 +159,25 @@ impl HostState {
                 .extend(to.filter(|it| it.prefix_len() > 1 && !route.contains("proto kernel")));
         }
         self.firewall = lines.all("rule").map(str::to_owned).collect();
+        self.engine_settings = engine_settings(lines);
+        self.docker_configs = lines.all("docker_config").map(str::to_owned).collect();
+        self.early_units = lines.all("early_unit").map(str::to_owned).collect();
         self
     }
+}
+
+fn engine_settings(lines: FactLines<'_>) -> Vec<(String, String)> {
+    let file: Value =
+        serde_json::from_slice(lines.text("engine_config").as_bytes()).unwrap_or_default();
+    let keys =
+        file.as_object().into_iter().flatten().map(|(name, it)| (name.clone(), it.to_string()));
+    let next = lines.all("engine_argument").skip(1).chain([""]);
+    let flags = lines.all("engine_argument").zip(next).filter_map(|(word, next)| {
+        let (name, value) = match word.strip_prefix("--") {
+            Some(long) => long.split_once('=').unwrap_or((long, "")),
+            None => ("host", word.strip_prefix("-H")?),
+        };
+        Some((name.to_owned(), if value.is_empty() { next } else { value }.to_owned()))
+    });
+    keys.chain(flags).collect()
 }

@@ -43,10 +43,15 @@ pub(super) fn fold(names: impl IntoIterator<Item = impl Borrow<str>>) -> String 
     }
 }
 
-/// Returns an item of a list, indented and wrapped.
+/// Returns an item of a list, indented and wrapped. A command in backticks stays on one line, so that it can be pasted.
 fn item(text: &str) -> String {
     let (mut wrapped, mut column) = (" ".to_owned(), 1);
-    for word in printable(text).split(' ') {
+    let mut is_command = false;
+    let is_break = |it| {
+        is_command ^= it == '`';
+        it == ' ' && !is_command
+    };
+    for word in printable(text).split(is_break) {
         let length = word.chars().count() + 1;
         if column + length > WIDTH {
             wrapped.push_str("\n     ");
@@ -76,7 +81,8 @@ pub(super) fn risks(plan: &MigrationPlan) -> String {
 
 /// Describes what is taken over, what differs without harm, and the downtime.
 pub(super) fn overview(docker: &DockerSwarm, plan: &MigrationPlan, detail: Detail) -> String {
-    let ClusterDefinition { networks, secrets, configs, services, .. } = &plan.definition;
+    let ClusterDefinition { networks, secrets, configs, cluster_volumes, services, .. } =
+        &plan.definition;
     let stacks: BTreeSet<_> =
         services.iter().map(|it| stack_of(&it.labels)).filter(|it| !it.is_empty()).collect();
     let mut text = "\nTaken over:\n".to_owned();
@@ -85,19 +91,20 @@ pub(super) fn overview(docker: &DockerSwarm, plan: &MigrationPlan, detail: Detai
         ("networks", networks.iter().filter_map(|it| it["Name"].as_str()).collect()),
         ("secrets", secrets.iter().map(|it| it.name.as_str()).collect()),
         ("configs", configs.iter().map(|it| it.name.as_str()).collect()),
+        ("cluster volumes", cluster_volumes.iter().map(|it| it.spec.name.as_str()).collect()),
     ] {
         if !names.is_empty() {
             text += &item(&format!("{kind}: {}", detail.list(names)));
         }
     }
     let mut services: Vec<_> = plan.services.iter().collect();
-    services.dyn_sort_by_key(|it| it.volumes.is_empty());
+    services.dyn_sort_by_key(|it| !it.has_data());
     let shown =
         if detail == Detail::Folded { FOLDED_SERVICES.min(services.len()) } else { services.len() };
     for service in &services[..shown] {
         let hosts: BTreeSet<_> =
             service.live_replicas().map(|it| docker.hostname(&it.node)).collect();
-        let volumes: BTreeSet<_> = service.volumes.iter().map(|(_, name)| name.as_str()).collect();
+        let volumes: BTreeSet<_> = service.volume_names().collect();
         let part = |words: &str, names: BTreeSet<&str>| {
             if names.is_empty() { String::new() } else { format!("{words}{}", detail.list(names)) }
         };

@@ -15,6 +15,7 @@ use swarm_domain::node::Availability;
 
 use super::either_cluster::{CompletedTasks, TaskCensus, UPDATE_TIMEOUT, set_availability};
 use super::record::{MigrationRecord, RecordedService};
+use super::volume_handover;
 use crate::{READY_TIMEOUT, retry_until};
 
 /// A step in which only one node is active, and services grow by the slots that belong there.
@@ -71,6 +72,7 @@ pub(super) async fn start_services(
     for service in services.iter().filter(|it| it.scale.is_some()) {
         wait_for_tasks(engine, service, 0, is_left).await?;
     }
+    volume_handover::reset_attachments(engine, record).await?;
     let completed = TaskCensus::read(engine, record, &CompletedTasks::new()).await?.completed;
     for SlotRound { node, scales } in slot_rounds(&services) {
         set_availability(engine, node, Availability::Active).await?;
@@ -170,7 +172,7 @@ async fn wait_for_tasks(
         match tasks.iter().filter(|it| it.service_id == service.id && is_counted(it)).count() {
             found if found == count => Ok(()),
             found => bail!(
-                "the service {0} has {found} tasks instead of {count}: see `docker service ps {0}`",
+                "the service {0} has {found} tasks instead of {count}: see `docker service ps {0}` on a manager",
                 service.name
             ),
         }

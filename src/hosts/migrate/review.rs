@@ -1,17 +1,19 @@
 //! Decides, before anything stops, whether the hosts can return to Docker Swarm, and what that discards.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::bail;
 use swarm_api_types::volumes::ApiVolume;
 use swarm_client::Client;
 use swarm_client::filters::FilterArgs;
-use swarm_client::reply::ApiTask;
+use swarm_client::reply::{ApiNode, ApiTask};
 use swarm_console::os;
 use swarm_domain::ServiceSpec;
 use swarm_domain::network::{BRIDGE_LABEL, BRIDGE_PREFIX};
+use swarm_domain::node::Role;
 use swarm_domain::task::attachment;
+use swarm_domain::text::shell::quote;
 use swarm_domain::text::units::parse_time;
 
 use super::addresses::overlapping_network;
@@ -26,6 +28,9 @@ use crate::survey::SurveyedHost;
 
 /// How long the new cluster may take to describe itself.
 const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The advice for a new cluster that does not respond.
+const RECOVERY: &str =
+    "make the swarm respond: start its managers, or see `swarm recover` on one of them";
 
 /// What a return to Docker Swarm would do.
 #[derive(Debug, Default)]
@@ -39,6 +44,8 @@ pub(super) struct UndoReview {
     pub(super) idle: BTreeSet<String>,
     /// The longest time that a task may take to stop.
     pub(super) stop_time: Duration,
+    /// Whether the new cluster responds, and has cluster volumes to detach.
+    pub(super) has_cluster_volumes: bool,
 }
 
 /// The copies of the recorded volumes that one host has.
@@ -72,6 +79,16 @@ impl UndoReview {
             };
         }
         let has_formed = record.phase == MigrationPhase::Migrated;
+        match &reason {
+            _ if record.cluster_volumes.is_empty() => {}
+            Some(_) => review
+                .obstacles
+                .push(format!("only the swarm can detach its cluster volumes: {RECOVERY}")),
+            None => review.changes.extend(has_formed.then(|| {
+                "the attachments of cluster volumes: first detach them in the storage system"
+                    .to_owned()
+            })),
+        }
         if let Some(reason) = reason.or_else(|| has_formed.then(|| "no manager runs".to_owned())) {
             review.changes.push(format!("unknown changes, accounts, policies and added nodes, because the swarm cannot be read: {reason}"));
         }
@@ -145,7 +162,8 @@ impl UndoReview {
             (fingerprints(cluster).await?, cluster.list_volumes(&all, false).await?);
         let (services, tasks) =
             (cluster.list_services(&all).await?, cluster.list_tasks(&all).await?);
-        let extensions = extensions(cluster).await?;
+        let (extensions, nodes) = (extensions(cluster).await?, cluster.list_nodes(&all).await?);
+        self.has_cluster_volumes = !cluster.list_cluster_volumes().await?.is_empty();
         if record.phase == MigrationPhase::Migrated {
             self.changes.extend(changes_between(&record.baseline, &now));
         } else {
@@ -155,7 +173,7 @@ impl UndoReview {
             self.changes.extend(added.map(|it| format!("service {} was added", it.spec.name)));
         }
         self.changes.extend(extensions.iter().map(|it| format!("{it} was added")));
-        self.obstacles.extend(added_nodes(record, &now).chain(moved_volumes(record, &volumes)));
+        self.obstacles.extend(added_nodes(record, &nodes).chain(moved_volumes(record, &volumes)));
         for service in services {
             self.stop_time = self.stop_time.max(service.spec.stop_time());
             let own: Vec<_> = tasks.iter().filter(|it| it.service_id == service.id).collect();
@@ -214,8 +232,8 @@ pub(super) fn volumes_used_elsewhere(
         let is_replaced = |other: &&HostState| !own.current.contains(name) || !is_in_use && last_use(other) > last_use(home);
         let to = other.filter(is_replaced).map(|it| it.name.as_str()).or_else(|| own.outdated.contains(name).then_some("another node"))?;
         Some(format!(
-            "the volume {name} has moved from {0} to {to}: make the swarm respond (`swarm recover`), and move it back with `swarm volume \
-             move`. Or replace the files on {0} by that copy, without .swarm-copy, and remove it there",
+            "the volume {name} has moved from {0} to {to}: {RECOVERY}. This command then says how to move it \
+             back. Or replace the files on {0} by that copy, without .swarm-copy, and remove it there",
             home.name
         ))
     });
@@ -223,14 +241,19 @@ pub(super) fn volumes_used_elsewhere(
 }
 
 /// Returns an obstacle for each node that Docker Swarm does not have, and whose tasks would therefore keep running.
-fn added_nodes(
-    record: &MigrationRecord,
-    now: &BTreeMap<String, String>,
-) -> impl Iterator<Item = String> {
-    let names = now.keys().filter_map(|it| it.strip_prefix("node "));
-    let added =
-        names.filter(|name| !record.nodes.iter().any(|it| it.hostname == *name && !it.is_left_out));
-    added.map(|name| format!("{name} has joined since the migration: drain it, run `swarm leave` there, and `swarm node rm {name}`"))
+fn added_nodes(record: &MigrationRecord, nodes: &[ApiNode]) -> impl Iterator<Item = String> {
+    nodes.iter().filter_map(|node| {
+        let (name, id) = (&node.description.machine.hostname, &node.id);
+        let is_known = record.nodes.iter().any(|it| it.hostname == *name && !it.is_left_out);
+        let demote = (node.spec.role == Role::Manager).then(|| format!("`swarm node demote {id}`, "));
+        (!is_known).then(|| {
+            format!(
+                "{name} has joined since the migration: run {}`swarm node update --availability drain {id}`, then \
+                 `swarm leave` on that node, and `swarm node rm --force {id}`",
+                demote.unwrap_or_default()
+            )
+        })
+    })
 }
 
 /// Returns an obstacle for each volume whose current data is no longer on the node on which Docker Swarm would use it.
@@ -241,7 +264,8 @@ pub(super) fn moved_volumes(record: &MigrationRecord, volumes: &[ApiVolume]) -> 
         let home = &record.nodes.iter().find(|it| it.id == *node && !it.is_left_out)?.hostname;
         let copies: Vec<_> = current.iter().filter(|it| it.name == *name).map(|it| &it.hostname).collect();
         let other = copies.first().filter(|_| !copies.contains(&home))?;
-        Some(format!("the volume {name} has moved from {home} to {other}: run `swarm volume move {other}/{name} {home}`"))
+        let (from, to) = (quote(&format!("{other}/{name}")), quote(home));
+        Some(format!("the volume {name} has moved from {home} to {other}: run `swarm volume move {from} {to}`"))
     });
     moved.collect()
 }

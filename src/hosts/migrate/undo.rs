@@ -15,7 +15,7 @@ use super::host_state::HostState;
 use super::record::{MigrationPhase, MigrationRecord, RecordedNode};
 use super::review::UndoReview;
 use super::standalone::{self, AttachmentStep, ContainerProblems};
-use super::{MigrateRequest, confirm, restart, verify};
+use super::{MigrateRequest, confirm, plugin_warmup, restart, verify, volume_handover};
 use crate::facts::FactLines;
 use crate::session::printable;
 use crate::survey::SurveyedHost;
@@ -49,7 +49,8 @@ pub(super) async fn undo(
     if review.as_ref().is_some_and(|it| !it.changes.is_empty()) && !args.yes {
         if !os::is_interactive() {
             bail!(
-                "there is no terminal to prompt for confirmation: run `swarm migrate --undo --yes`"
+                "there is no terminal to prompt for confirmation: run `{} --undo --yes`",
+                hosts.command()
             );
         }
         confirm("Discard these changes?", &mut ctx.out)?;
@@ -63,17 +64,15 @@ pub(super) async fn undo(
             );
         }
     }
-    if let Some(UndoReview { containers, idle, stop_time, .. }) = review {
+    if let Some(UndoReview { containers, idle, stop_time, has_cluster_volumes, .. }) = review {
+        hosts.record.needs_volume_drain = has_cluster_volumes;
         hosts.record.services.iter_mut().for_each(|it| it.is_idle = idle.contains(&it.name));
         (hosts.record.containers, hosts.record.stop_time) = (containers, stop_time);
     }
     hosts.record.phase = MigrationPhase::Undoing;
     hosts.save().await?;
-    let failures = restore(&hosts, &key, &mut ctx.out).await.map_err(|error| {
-        anyhow!(
-            "{error:#}\nSolve this and repeat `swarm migrate --undo {}`.",
-            hosts.record.nodes[0].ssh
-        )
+    let failures = restore(&mut hosts, &key, &mut ctx.out).await.map_err(|error| {
+        anyhow!("{error:#}\nSolve this and repeat `{} --undo`.", hosts.command())
     })?;
     if !failures.is_empty() {
         bail!(
@@ -108,11 +107,12 @@ pub(super) async fn resume_docker_swarm(hosts: &ClusterHosts) -> anyhow::Result<
 
 /// Brings Docker Swarm back, and returns a message for each service that does not run there.
 async fn restore(
-    hosts: &ClusterHosts,
+    hosts: &mut ClusterHosts,
     unlock_key: &str,
     out: &mut OutputStreams,
 ) -> anyhow::Result<Vec<String>> {
     out.line("Stopping the tasks of the swarm")?;
+    volume_handover::drain(hosts, out).await?;
     let record = &hosts.record;
     let leave = on_each(hosts.members(), async |node, host| leave_swarm(record, node, host).await);
     with_grace_note(record.stop_time, out, leave).await?;
@@ -130,6 +130,7 @@ async fn restore(
     };
     retry_until(READY_TIMEOUT, all_ready).await?;
     out.line("Starting the tasks on their former nodes")?;
+    plugin_warmup::begin(hosts).await?;
     let completed = restart::start_services(&engine, record).await?;
     // Docker Swarm gives no address to a container on a paused node.
     let problems = standalone::connect(hosts, AttachmentStep::JoinOld).await?;
@@ -152,6 +153,9 @@ async fn restore(
     started.await?;
     failures.extend(problems.failures);
     failures.extend(verify::compare(&engine, hosts, &census, &completed, out).await?);
+    if let Err(error) = plugin_warmup::end(hosts).await {
+        out.note(format_args!("WARNING: {error:#}"))?;
+    }
     let constrained = |name| {
         format!(
             "service {name}: constraints on node.id hold it with its data: remove them once it runs"

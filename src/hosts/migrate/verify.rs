@@ -53,17 +53,14 @@ pub(super) async fn compare(
 }
 
 /// Fails with what does not work as it did, if there is anything.
-pub(super) fn refuse_regressions(
-    record: &MigrationRecord,
-    problems: &[String],
-) -> anyhow::Result<()> {
+pub(super) fn refuse_regressions(hosts: &ClusterHosts, problems: &[String]) -> anyhow::Result<()> {
     if problems.is_empty() {
         return Ok(());
     }
     bail!(
-        "the hosts have left Docker Swarm, but not everything works as before:\n  {}\nGo back with `swarm migrate --undo`. Or find the \
-         cause with `swarm status`, and check again with `swarm migrate {}`.",
+        "the hosts have left Docker Swarm, but not everything works as before:\n  {}\nGo back with `{command} --undo`. Or find the \
+         cause with `swarm status`, and check again with `{command}`.",
         problems.join("\n  "),
-        record.nodes[0].ssh
+        command = hosts.command()
     )
 }
