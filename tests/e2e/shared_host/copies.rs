@@ -82,6 +82,8 @@ mod full {
         swarm("service update --constraint-rm node.hostname==host-2 db");
         restart(&|| copy(&state, &snapshot));
         lab.web(1, "later", 1, &[&on(2), no_grace, "--once", "--publish=8080:80"]);
+        // A task that no other node could run would be exempt from fencing.
+        swarm("service update --constraint-rm node.hostname==host-2 later");
         lab.web(1, "local", 1, &[&on(1), no_grace]);
         swarm("volume move data host-3");
         lab.until("the database has moved", || lab.writers(3, "db") == 1);
