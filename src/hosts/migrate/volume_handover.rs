@@ -30,33 +30,47 @@ use crate::retry_until;
 use crate::survey::SurveyedHost;
 
 /// How long Docker Swarm gets to detach the volumes of stopped tasks, before the migration does so.
-const DOCKER_DETACH_TIMEOUT: Duration = Duration::from_secs(10);
+const DOCKER_DETACH_TIMEOUT: Duration = Duration::from_secs(30);
 /// How long the nodes of the new cluster may take to report their plugins.
 const PLUGIN_TIMEOUT: Duration = Duration::from_secs(30);
 /// The maximum number of volumes that are detached at a time. Each takes one of the ten sessions that sshd allows by default.
 const MAX_CONCURRENT_DETACHES: usize = 4;
 
-/// Returns the volumes that Docker Swarm regards as attached, although no running task uses them.
-async fn unused_attached(engine: &Client) -> anyhow::Result<Vec<Value>> {
+/// Drains the volumes that Docker Swarm regards as attached, although no running task uses them. Only that takes a volume from a
+/// task that waits for its restart delay. Fails while there are any.
+async fn drain_unused(engine: &Client, record: &MigrationRecord) -> anyhow::Result<()> {
     let mut volumes = engine.list_engine_volumes().await?;
-    volumes.retain(|it| attached_nodes(it).next().is_some());
+    volumes.retain(|it| {
+        record.cluster_volumes.contains_key(id_of(it)) && attached_nodes(it).next().is_some()
+    });
+    // An engine that has left lists no cluster volumes, and refuses to list tasks.
+    if volumes.is_empty() {
+        return Ok(());
+    }
     let tasks = engine.list_tasks(&FilterArgs::default()).await?;
     volumes.retain(|it| !has_running_task(it, &tasks));
-    Ok(volumes)
+    for volume in &volumes {
+        engine.set_engine_volume_availability(volume, VolumeAvailability::Drain).await?;
+    }
+    ensure!(volumes.is_empty());
+    Ok(())
 }
 
-/// Gives Docker Swarm time to detach the volumes of its stopped tasks, so that its saved state has no attachments.
+/// Lets Docker Swarm detach the volumes of its stopped tasks. With an attachment in its saved state, it would later mount
+/// a volume that is not attached.
 pub(super) async fn wait_for_docker_swarm(hosts: &ClusterHosts) -> anyhow::Result<()> {
     if hosts.record.cluster_volumes.is_empty() {
         return Ok(());
     }
     let engine = hosts.first_manager()?.1.session.engine_client();
     let check = async || {
+        drain_unused(&engine, &hosts.record).await?;
         ensure!(engine.list_engine_volumes().await?.iter().flat_map(attached_nodes).count() == 0);
         Ok(())
     };
     retry_until(DOCKER_DETACH_TIMEOUT, check).await.ok();
-    Ok(())
+    // A scheduler keeps the availability that it finds at its start.
+    restore_availability(&engine, &hosts.record).await
 }
 
 /// Unmounts and detaches what Docker Swarm has left. This must not run once the new cluster exists, whose tasks would lose their
@@ -204,8 +218,7 @@ pub(super) async fn drain(hosts: &mut ClusterHosts, out: &mut OutputStreams) -> 
     hosts.save().await
 }
 
-/// Makes a restored Docker Swarm drop the attachments in its saved state, or it would mount volumes without attaching them.
-/// Only a drain takes a volume from a task that waits for its restart delay.
+/// Makes a restored Docker Swarm drop the attachments that it had not released in time before the migration.
 pub(super) async fn reset_attachments(
     engine: &Client,
     record: &MigrationRecord,
@@ -213,17 +226,12 @@ pub(super) async fn reset_attachments(
     if record.cluster_volumes.is_empty() {
         return Ok(());
     }
-    let drain = async || {
-        let mut volumes = unused_attached(engine).await?;
-        volumes.retain(|it| record.cluster_volumes.contains_key(id_of(it)));
-        for volume in &volumes {
-            engine.set_engine_volume_availability(volume, VolumeAvailability::Drain).await?;
-        }
-        ensure!(volumes.is_empty());
-        Ok(())
-    };
     // One volume must not keep all services down. The final check names those that do not start.
-    retry_until(CSI_REQUEST_TIMEOUT, drain).await.ok();
+    retry_until(CSI_REQUEST_TIMEOUT, async || drain_unused(engine, record).await).await.ok();
+    restore_availability(engine, record).await
+}
+
+async fn restore_availability(engine: &Client, record: &MigrationRecord) -> anyhow::Result<()> {
     let restore = async || {
         for volume in engine.list_engine_volumes().await? {
             if let Some(availability) = record.cluster_volumes.get(id_of(&volume)) {
