@@ -63,8 +63,7 @@ fn create_problems(lab: &Lab) {
     });
 }
 
-#[test]
-fn advice_of_a_migration_works_when_it_is_pasted() {
+pub(super) fn assert_advice_works() {
     let Some(lab) = docker_swarm(3, 3, &[("LAB_DOCKERD", "--experimental")]) else { return };
     import_image(&lab);
     create_problems(&lab);

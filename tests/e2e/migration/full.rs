@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::advice::{advised, output};
+use super::advice::{advised, assert_advice_works, output};
 use super::behaviour::{assert_ops_work, deploy_ops, load_busybox, redeploy_ops};
 use super::{
     MIGRATE, PLACEMENT, assert_database_ran_once_at_a_time, deploy, deploy_shop, docker_state,
@@ -356,4 +356,9 @@ fn worker_that_is_down_is_left_out_until_it_is_back() {
     });
     assert!(!lab.docker(1, &["node", "ls"]).contains("Down"));
     drop(registries);
+}
+
+#[test]
+fn advice_of_a_migration_works_when_it_is_pasted() {
+    assert_advice_works();
 }
