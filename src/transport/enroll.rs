@@ -236,8 +236,9 @@ impl EnrollAttempt<'_> {
                 Availability::Pause => 1,
                 Availability::Drain => 2,
             },
-            node: self.key.node_id().to_bytes().to_vec().into(),
+            node: self.key.node_id().encode(),
             clock: self.env.clock.now().0,
+            format: swarm_domain::Format::NEWEST.0,
             ..IssueRequest::default()
         };
         let mut client = CertificateAuthorityClient::new(channel);

@@ -19,8 +19,8 @@ use swarm_domain::{
 };
 
 use super::parts::{
-    ProtobufEnum, encode_id, encode_json, id, id_opt, in_field, json, meta, numbered, parse_all,
-    socket_v4, time_opt,
+    ProtobufEnum, encode_json, id, id_opt, in_field, json, meta, numbered, parse_all, socket_v4,
+    time_opt,
 };
 use super::task::{addresses, encode_slot, ports, slot};
 use super::{DecodeError, types};
@@ -209,7 +209,7 @@ numbered!(ReplicaCommandKind { Stopped = 0, Start = 1, Restart = 2, Remove = 3, 
 impl From<&ReplicaStopStartCommand> for types::PlaceOrder {
     fn from(it: &ReplicaStopStartCommand) -> Self {
         let (slot, slot_node) = encode_slot(it.slot);
-        let to = it.to.map(|node| encode_id(node.to_bytes())).unwrap_or_default();
+        let to = it.to.map(NodeId::encode).unwrap_or_default();
         Self { slot, slot_node, wish: it.action.number(), to }
     }
 }
@@ -227,7 +227,7 @@ impl TryFrom<types::PlaceOrder> for ReplicaStopStartCommand {
 impl From<&Service> for types::Service {
     fn from(it: &Service) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             name: it.name.clone(),
             current: it.current,
@@ -246,6 +246,7 @@ impl From<&Service> for types::Service {
             log: (it.cron_history != CronJobHistory::default())
                 .then(|| types::JobLog::from(&it.cron_history)),
             rules: it.rules.iter().map(ToString::to_string).collect(),
+            denied_rollback: it.denied_rollback.unwrap_or_default(),
             deployer_rules: it.deployer_rules.iter().map(ToString::to_string).collect(),
         }
     }
@@ -275,6 +276,7 @@ impl TryFrom<types::Service> for Service {
             slot_commands: places.collect::<Result<_, _>>()?,
             cron_history: it.log.map(CronJobHistory::from).unwrap_or_default(),
             rules: parse_all("rules", &it.rules)?,
+            denied_rollback: (it.denied_rollback != 0).then_some(it.denied_rollback),
             deployer_rules: parse_all("deployer_rules", &it.deployer_rules)?,
         })
     }
@@ -283,7 +285,7 @@ impl TryFrom<types::Service> for Service {
 impl From<&SpecVersion> for types::SpecVersion {
     fn from(it: &SpecVersion) -> Self {
         Self {
-            service: encode_id(it.service.to_bytes()),
+            service: it.service.encode(),
             number: it.number,
             spec_json: encode_json(&*it.spec),
             leads_anywhere: it.mount_scope == AllowedMountPaths::Anywhere,
@@ -343,7 +345,7 @@ impl TryFrom<types::SpecVersion> for SpecVersion {
 impl From<&Secret> for types::SecretOrConfig {
     fn from(it: &Secret) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             spec_json: encode_json(&it.spec),
             data: Bytes::copy_from_slice(it.data.expose()),
@@ -367,7 +369,7 @@ impl TryFrom<types::SecretOrConfig> for Secret {
 impl From<&Config> for types::SecretOrConfig {
     fn from(it: &Config) -> Self {
         Self {
-            id: encode_id(it.id.to_bytes()),
+            id: it.id.encode(),
             meta: Some(it.meta.into()),
             spec_json: encode_json(&it.spec),
             data: Bytes::copy_from_slice(&it.data),
