@@ -54,13 +54,9 @@ impl TaskAssignment {
     /// How the task is kept from running at the same time as its replacement; `None` if it may.
     pub(super) fn fencing(&self) -> Option<FencingMode> {
         let inputs = self.inputs.as_ref()?;
-        let mode = FencingMode::of_task(&inputs.task, &inputs.spec, |volume| {
-            self.leases.held.get(volume).map(|it| it.0)
-        })?;
-        Some(if self.leases.exempt.contains(&inputs.task.id) {
-            FencingMode::NoSuccessor
-        } else {
-            mode
+        let of_volume = |volume: &str| self.leases.held.get(volume).map(|it| it.0);
+        FencingMode::of_task(&inputs.task, &inputs.spec, of_volume, |it| {
+            self.leases.exempt.contains(&it.id)
         })
     }
 

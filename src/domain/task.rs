@@ -90,7 +90,8 @@ pub struct Task {
     pub volumes: Vec<TaskVolume>,
     /// The devices that the task holds on its node until it has ended; set once, together with the node.
     pub devices: Vec<AssignedDevice>,
-    /// The cluster volumes that the task mounts; set once, together with the node.
+    /// The cluster volumes that the task mounts; set together with the node. Before that, an imported task lists the volumes
+    /// of its predecessor, which the scheduler prefers.
     pub cluster_volumes: Vec<AssignedClusterVolume>,
     /// Whether the task's node need not stop it when it reaches no leader, because no successor could start elsewhere.
     pub is_fencing_exempt: bool,

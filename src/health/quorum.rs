@@ -41,9 +41,7 @@ impl SelfFencingTasks {
                 found.add(
                     &version.spec.name,
                     task,
-                    FencingMode::of_task(task, &version.spec, lease).map(|it| {
-                        if task.is_fencing_exempt { FencingMode::NoSuccessor } else { it }
-                    }),
+                    FencingMode::of_task(task, &version.spec, lease, |it| it.is_fencing_exempt),
                 );
             }
         }

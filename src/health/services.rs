@@ -73,10 +73,14 @@ pub fn lost_task_note(state: &State, task: &Task) -> Option<String> {
     })
 }
 
-/// Whether a task is not replaced because only the daemon of its node has stopped, so that its container may still run.
+/// Whether a task is not replaced because its container may still run: only the daemon of its node has stopped, or the node
+/// has not confirmed that it fences the task.
 pub(super) fn waits_for_admin(state: &State, task: &Task) -> bool {
     let node = task.node.and_then(|id| state.node(id));
-    node.zip(state.fencing_of(task)).is_some_and(|(node, mode)| node.has_stopped_fencing(mode))
+    node.zip(state.fencing_of(task)).is_some_and(|(node, mode)| {
+        node.has_stopped_fencing(mode)
+            || node.confirms_exemption(task.id) && !task.is_fencing_exempt
+    })
 }
 
 /// Returns a service's progress, with the reason why tasks are missing.

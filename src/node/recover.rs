@@ -34,9 +34,8 @@ use super::record::MembershipRecord;
 use super::resume::is_transient;
 use super::worker::RunningWorker;
 
-/// The error message for a recovery on a worker.
-const NOT_A_MANAGER: &str = "this node is not a manager: run the recovery on the manager that was up last, \
-     or restore a backup with `swarm backup restore`";
+/// The advice for a node from which nothing can be recovered.
+const RESTORE_BACKUP: &str = "restore a backup with `swarm backup restore --passphrase-file KEY FILE` on a host that is in no swarm";
 
 /// How long a recovery waits to find out whether the managers still have a quorum.
 const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
@@ -44,7 +43,7 @@ const QUORUM_CHECK_TIMEOUT: Duration = Duration::from_secs(3);
 const FRESHNESS_TIMEOUT: Duration = Duration::from_secs(10);
 /// The error message for a recovery while the managers have a quorum.
 const HAS_QUORUM: &str = "the managers have a quorum: nothing needs to be recovered; remove the managers that are gone with \
-                          `swarm node demote` and `swarm node rm`";
+                          `swarm node replace NODE`";
 
 impl NodeHandle {
     /// Restores the cluster from a backup, with this host as its only manager.
@@ -76,7 +75,8 @@ impl NodeHandle {
         let renewed = Cluster { worker_token: epoch.0, manager_token: epoch.0, ..known };
         let object = Object::Cluster(Arc::new(with_recovered_access(renewed, access)));
         changes.push(Change::Put { object, expect: Precondition::Any });
-        changes.extend(paused_git_sources(&state));
+        changes
+            .extend(paused_git_sources(&state).chain(presumed_exemptions(&state, identity.node)));
         let mut record = MembershipRecord::new(cluster.id, identity.node, advertise, listen);
         record.managers = vec![advertise.addr];
         tracing::info!(cluster = %cluster.id, index = summary.index, "restoring a backup");
@@ -102,7 +102,9 @@ impl NodeHandle {
             });
         };
         let Some(raft_id) = running.record.raft else {
-            return Err(NodeControlError::Unavailable(NOT_A_MANAGER.to_owned()));
+            return Err(NodeControlError::Unavailable(format!(
+                "this node is not a manager: run the recovery on the manager that was up last, or {RESTORE_BACKUP}"
+            )));
         };
         let (listen, advertise) = resolve_addresses(&request.addresses, Some(&running.record))?;
         let freshness = self.freshness(running).await;
@@ -122,7 +124,7 @@ impl NodeHandle {
                     Err(error) => error.to_string(),
                 };
                 return Err(NodeControlError::Unavailable(format!(
-                    "nothing can be recovered from this manager: {reason}; try another manager, or restore a backup with `swarm backup restore`"
+                    "nothing can be recovered from this manager: {reason}; try another manager, or {RESTORE_BACKUP}"
                 )));
             }
         };
@@ -139,6 +141,7 @@ impl NodeHandle {
             let object = Object::Cluster(Arc::new(with_recovered_access(known, request.access)));
             changes.push(Change::Put { object, expect: Precondition::Any });
             changes.extend(paused_git_sources(&salvaged.view));
+            changes.extend(presumed_exemptions(&salvaged.view, running.record.node));
         }
         if request.run == ExecuteOrDryRun::Dry {
             self.restart_manager(running).await;
@@ -363,6 +366,13 @@ fn paused_git_sources(state: &State) -> impl Iterator<Item = Change> {
         Arc::make_mut(&mut source).status.pause(GitPauseReason::Restore);
         Change::Put { object: Object::GitSource(source), expect: Precondition::Any }
     })
+}
+
+/// Returns the changes by which the managers rely on no worker's fencing until that worker has reported again.
+fn presumed_exemptions(state: &State, me: NodeId) -> impl Iterator<Item = Change> {
+    let workers = state.nodes.values().filter(move |it| it.id != me && !is_manager(it));
+    let changed = workers.filter_map(|it| state.with_presumed_exemptions(it));
+    changed.map(|it| Change::Put { object: Object::Node(Arc::new(it)), expect: Precondition::Any })
 }
 
 fn report(

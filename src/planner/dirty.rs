@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use swarm_domain::node::Availability;
-use swarm_domain::{Network, NodeId, ServiceId, SpecVersion, Timestamp};
+use swarm_domain::{Network, Node, NodeId, ServiceId, SpecVersion, Timestamp};
 use swarm_state::{Event, EventKind, Object, ObjectKey, View};
 
+use super::fencing_exemptions::changes_eligibility;
 use super::idle::IdleServiceDetector;
 use super::pass::{NodeSummary, PlanningPass};
 use super::service_plan::ServicePlan;
@@ -29,6 +30,8 @@ pub struct DirtySet {
     pub services: BTreeSet<ServiceId>,
     /// Nodes that changed.
     pub nodes: BTreeSet<NodeId>,
+    /// Whether one of these nodes may have gained or lost the ability to run the successor of a fenced task.
+    has_eligibility_changed: bool,
 }
 
 impl ObjectsToReplan {
@@ -45,7 +48,8 @@ impl ObjectsToReplan {
         if view.changes_ingress_members(events) || events.iter().any(changes_probe_results) {
             return Self::All;
         }
-        let mut dirty = Self::none();
+        let has_eligibility_changed = events.iter().any(is_eligibility_change);
+        let mut dirty = Self::Some(DirtySet { has_eligibility_changed, ..DirtySet::default() });
         readers_of_changed_volumes(view, events).for_each(|id| dirty.mark(ObjectKey::Service(id)));
         let default = view.cluster.as_ref().map(|cluster| cluster.default_network);
         for event in events.iter().filter(|event| !is_cursor_move(event)) {
@@ -112,6 +116,7 @@ impl ObjectsToReplan {
             (Self::Some(mine), Self::Some(theirs)) => {
                 mine.services.extend(theirs.services);
                 mine.nodes.extend(theirs.nodes);
+                mine.has_eligibility_changed |= theirs.has_eligibility_changed;
             }
         }
     }
@@ -154,6 +159,15 @@ fn volumes_with_changed_lineage(event: &Event) -> Vec<&str> {
     };
     let changed = node.volumes().iter().filter(|it| !it.lineage.is_empty() && !before.contains(it));
     changed.map(|it| it.name.as_str()).collect()
+}
+
+fn is_eligibility_change(event: &Event) -> bool {
+    match (&event.before, &event.object) {
+        (Some(Object::Node(before)), Object::Node(now)) if event.kind == EventKind::Updated => {
+            changes_eligibility(before, now)
+        }
+        (_, object) => matches!(object, Object::Node(_)),
+    }
 }
 
 /// Whether an event changes which silent nodes are known to respond.
@@ -234,11 +248,16 @@ fn services(pass: &PlanningPass<'_>, set: &DirtySet) -> BTreeSet<ServiceId> {
     for node in &nodes {
         services.extend(view.tasks_on(*node).map(|task| task.service));
     }
+    let is_changed = |now: &Node| view.node(now.id).is_none_or(|it| changes_eligibility(it, now));
+    if set.has_eligibility_changed
+        || !pass.deleted_nodes.is_empty()
+        || pass.nodes.edited().any(|it| is_changed(it))
+    {
+        services.extend(pass.cache.services.fenced());
+    }
     if !nodes.is_empty() {
         // A node that appears or disappears concerns every service that runs one task on each node.
         services.extend(pass.cache.services.per_node());
-        // It may also be the only node on which the successor of a fenced task could start.
-        services.extend(pass.cache.services.fenced());
         // A task on a degraded node may wait for another node to become suitable.
         for node in pass.nodes.matching(|it| it.degradation.is_some()) {
             services.extend(view.tasks_on(node.id).map(|task| task.service));

@@ -45,7 +45,13 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
         let may_run = waits_there
             || plan.fences.contains(task.id)
             || pass.reached_silent_nodes().contains(id);
-        if task.node.is_some() && liveness::is_permanently_lost(pass, id) && !may_run {
+        let is_exempt =
+            || pass.nodes.get(id).is_some_and(|it| it.is_silent() && it.may_exempt(&task));
+        if task.node.is_some()
+            && liveness::is_permanently_lost(pass, id)
+            && !may_run
+            && !is_exempt()
+        {
             let now = pass.now;
             let reason = node_eviction_reason(pass, id);
             plan.evict(pass, index, reason);

@@ -21,6 +21,17 @@ pub(super) fn concerns(spec: &ServiceSpec) -> bool {
     spec.is_once() || spec.task_template.cluster_volume_mounts().next().is_some()
 }
 
+/// Whether a node has changed in a way that may decide whether it could run a successor.
+pub(super) fn changes_eligibility(before: &Node, now: &Node) -> bool {
+    let [before, now] = [before, now].map(|node| {
+        let described = node.description.as_ref();
+        let host =
+            described.map(|it| (&it.hostname, &it.platform, &it.engine.labels, &it.csi_plugins));
+        (&node.spec, node.status.addr, host)
+    });
+    before != now
+}
+
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &mut [ServicePlan]) {
     if !pass.format().has(Format::FENCING_EXEMPTIONS) {
         return;

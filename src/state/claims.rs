@@ -6,7 +6,7 @@ use swarm_domain::container::Mount;
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::volume::{ReportedVolume, options_digest};
-use swarm_domain::{Labels, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
+use swarm_domain::{Format, Labels, Node, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
 
 use super::State;
 
@@ -35,8 +35,27 @@ impl State {
     pub fn fencing_of(&self, task: &Task) -> Option<FencingMode> {
         let node = self.node(task.node?)?;
         let version = self.spec(task.service, task.spec)?;
-        let mode = FencingMode::of_task(task, &version.spec, |volume| node.fencing_of(volume))?;
-        Some(if node.may_exempt(task) { FencingMode::NoSuccessor } else { mode })
+        FencingMode::of_task(
+            task,
+            &version.spec,
+            |it| node.fencing_of(it),
+            |it| node.may_exempt(it),
+        )
+    }
+
+    /// Returns a node as a restore of this state must store it, if that differs. The lost changes may have exempted any of its
+    /// tasks from fencing, so all count as exempt until it reports again.
+    #[must_use]
+    pub fn with_presumed_exemptions(&self, node: &Node) -> Option<Node> {
+        let is_fenced =
+            |it: &&Arc<Task>| it.is_live() && self.fencing_of(it) == Some(FencingMode::Leader);
+        let tasks: Vec<_> = self.tasks_on(node.id).filter(is_fenced).map(|it| it.id).collect();
+        if tasks.is_empty() || !self.format().has(Format::FENCING_EXEMPTIONS) {
+            return None;
+        }
+        let mut node = node.clone();
+        node.description.as_mut()?.volume_leases.exempt.extend(tasks);
+        Some(node)
     }
 
     /// Returns what an admin must do before a volume can be given another current copy, if a task may write to the copy on
@@ -94,6 +113,8 @@ impl State {
             let found = nodes.filter_map(|node| Some((node, node.volumes().iter().find(other)?)));
             let found: Vec<_> = found.collect();
             let hosts: Vec<String> = found.iter().map(|(node, _)| node.title()).collect();
+            let copies: Vec<_> =
+                found.iter().map(|(node, it)| self.volume_reference(node.id, &it.name)).collect();
             let is_share = found.iter().all(|(_, volume)| volume.share);
             let consequence = match is_share {
                 true => "the data on its server is kept",
@@ -102,10 +123,11 @@ impl State {
             (!found.is_empty()).then(|| {
                 format!(
                     "volume {0} was created with other options on {1}, and options cannot be \
-                     changed: give it another name, or remove it there first (`docker volume rm \
-                     {0}`; {consequence})",
+                     changed: give it another name, or remove the services that mount it and run \
+                     `swarm volume rm {2}` ({consequence})",
                     mount.source,
-                    hosts.join(", ")
+                    hosts.join(", "),
+                    copies.join(" ")
                 )
             })
         })
@@ -141,7 +163,7 @@ mod tests {
         let told = state.volume_options_conflict(&share("addr=10.0.0.9")).unwrap();
         assert!(told.starts_with("volume data was created with other options on n4, "), "{told}");
         assert!(
-            told.ends_with("(`docker volume rm data`; the data on its server is kept)"),
+            told.ends_with("`swarm volume rm n4/data` (the data on its server is kept)"),
             "{told}"
         );
     }

@@ -37,6 +37,11 @@ fn shell(lab: &Lab, host: usize, service: &str, command: &str) -> String {
     lab.docker(host, &["exec", &lab.containers(host, service)[0].0, "sh", "-c", command])
 }
 
+fn has_fenced_task(lab: &Lab) -> bool {
+    let status = lab.try_swarm(1, &["status", "--format", "json"]).out;
+    !serde_json::from_str::<serde_json::Value>(&status).unwrap()["Cluster"]["SelfFencing"].is_null()
+}
+
 const STACK: &str = "
 services:
   db:
@@ -60,8 +65,9 @@ fn data_follows_its_task_off_a_host_that_is_cut_off() {
     swarm(&lab, "node update --availability active host-1");
 
     // The declaration reaches a task that runs already.
+    lab.until("the task is exempt from fencing", || !has_fenced_task(&lab));
     swarm(&lab, "update --fencing-csi-plugins test");
-    std::thread::sleep(Duration::from_secs(5));
+    lab.until("the node fences the task", || has_fenced_task(&lab));
     plugin.storage().lost_nodes.insert("host-2".to_owned());
     lab.act(&["isolate", "2"]);
     lab.until("the task runs on the other host", || !lab.containers(1, "shop_db").is_empty());
@@ -96,7 +102,14 @@ fn tasks_that_could_have_no_successor_outlive_the_only_manager_and_a_partition()
     );
     let containers = || ["shop_db", "blog_db", "pinned"].map(|it| lab.all_containers(&[1, 2], it));
     let before = containers();
-    std::thread::sleep(Duration::from_secs(3));
+    lab.until("the tasks are exempt from fencing", || !has_fenced_task(&lab));
+    // Assignments arrive in order, so a node that runs a later task knows of the exemptions.
+    swarm(
+        &lab,
+        &format!(
+            "service create --no-resolve-image --mode global-job --name later {IMAGE} sh -c :"
+        ),
+    );
 
     lab.act(&["kill", "1", "daemon"]);
     std::thread::sleep(Duration::from_secs(25));

@@ -10,8 +10,9 @@ use std::sync::Arc;
 
 use swarm_app::ChangeOrigin;
 use swarm_app::nodes::{self, NodeRemovalMode};
+use swarm_domain::cluster::FormerManager;
 use swarm_domain::{NodeId, VolumeClaim};
-use swarm_state::{State, View};
+use swarm_state::{Change, Object, State, View};
 
 use super::action::Action;
 use super::advice::named_in;
@@ -43,13 +44,32 @@ impl TestCluster {
     }
 
     /// Restores the last backup, and removes some hosts, as a restore does with the other managers.
-    fn restore_without(&self, managers: &[usize]) {
+    pub(super) fn restore_without(&self, managers: &[usize]) {
         let Some(backup) = self.world().cluster_backup.clone() else { return };
         let mut state = State::clone(&backup);
+        for change in backup
+            .pause_cluster_volumes_of(|it| managers.iter().any(|host| host_id(*host) == it.id))
+        {
+            if let Change::Put { object: Object::ClusterVolume(volume), .. } = change {
+                state.cluster_volumes.insert(volume.id, volume);
+            }
+        }
         let removed: Vec<_> =
             managers.iter().filter_map(|it| state.nodes.remove(&host_id(*it))).collect();
         let record = state.restore_record(self.env.clock.now(), removed.iter());
-        Arc::make_mut(state.cluster.as_mut().unwrap()).spec.last_restore = record;
+        let spec = &mut Arc::make_mut(state.cluster.as_mut().unwrap()).spec;
+        spec.last_restore = record;
+        let labelled = removed.iter().filter(|it| !it.spec.labels.is_empty());
+        spec.former_managers.extend(labelled.map(|it| FormerManager {
+            hostname: it.title(),
+            spec: it.spec.clone(),
+            removed_at: self.env.clock.now().0 / 1_000_000_000,
+        }));
+        for node in
+            state.nodes.clone().values().filter_map(|it| backup.with_presumed_exemptions(it))
+        {
+            state.nodes.insert(node.id, Arc::new(node));
+        }
         {
             let world = &mut *self.world();
             world.survivors =

@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, VecDeque};
 use proptest::prelude::*;
 use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{Format, NodeId, TaskId};
-use swarm_state::Change;
+use swarm_state::{Change, Object, Precondition};
 
 use super::script;
 use super::world::World;
@@ -30,6 +30,32 @@ pub(crate) fn report(world: &mut World, node: NodeId, exempt: BTreeSet<TaskId>) 
 
 fn run(world: &mut World, line: &str) {
     script::step(world, &line.split(' ').collect::<Vec<_>>());
+}
+
+#[test]
+fn a_restored_state_relies_on_the_fencing_of_a_node_only_after_its_report() {
+    let world = &mut World::new(5, 16, Format::NEWEST);
+    let hosts_after = |world: &mut World, lines: &[&str]| {
+        lines.iter().for_each(|line| run(world, line));
+        Vec::from_iter(
+            world.state.tasks.values().filter(|it| it.is_live()).filter_map(|it| it.node),
+        )
+    };
+    let start = [
+        "node add n1 n2 format=8",
+        "service create db image=a once=true",
+        "settle",
+        "node silent n1",
+    ];
+    let original = hosts_after(world, &start);
+    let node =
+        world.state.with_presumed_exemptions(world.state.node(original[0]).unwrap()).unwrap();
+    world
+        .commit(vec![Change::Put { object: Object::Node(node.into()), expect: Precondition::Any }])
+        .unwrap();
+    assert_eq!(hosts_after(world, &["advance 300s"]), original);
+    assert_eq!(hosts_after(world, &["node back n1", "settle"]), original);
+    assert_eq!(hosts_after(world, &["node silent n1", "advance 42s"]), [world.node("n2").id]);
 }
 
 proptest! {

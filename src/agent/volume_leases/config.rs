@@ -57,14 +57,15 @@ impl AgentHandle {
         task: &Task,
     ) -> Option<WriterConfig> {
         let spec = &set.spec(task.service, task.spec)?.spec;
-        let mode = FencingMode::of_task(task, spec, |volume| modes.get(volume).copied())?;
+        let of_volume = |volume: &str| modes.get(volume).copied();
+        let mode = FencingMode::of_task(task, spec, of_volume, |it| it.is_fencing_exempt)?;
         let status = self.shared.status(task.id)?;
         if !(TaskState::Starting..=TaskState::Running).contains(&status.state) {
             return None;
         }
         let others = self.shared.auxiliary_containers().remove(&task.id).unwrap_or_default();
         Some(WriterConfig {
-            mode: if task.is_fencing_exempt { FencingMode::NoSuccessor } else { mode },
+            mode,
             volumes: spec.written_volumes(task.slot).collect(),
             containers: status.container.map(|it| it.id).into_iter().chain(others).collect(),
             timeout: self.settings.timing.fence_timeout.saturating_add(spec.stop_time()),

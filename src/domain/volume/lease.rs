@@ -28,16 +28,18 @@ pub enum FencingMode {
 }
 
 impl FencingMode {
-    /// Returns the mode of a task without an exemption, given that of each of its node's volumes; `None` if it may run twice.
+    /// Returns the mode of a task, given what the caller knows of its node's volumes and exemptions; `None` if it may run twice.
     pub fn of_task(
         task: &Task,
         spec: &ServiceSpec,
         of_volume: impl Fn(&str) -> Option<Self>,
+        is_exempt: impl FnOnce(&Task) -> bool,
     ) -> Option<Self> {
-        if task.has_self_fencing_volume() {
-            return Some(Self::Leader);
-        }
-        Self::of_slot(spec, task.slot, of_volume)
+        let mode = match task.has_self_fencing_volume() {
+            true => Self::Leader,
+            false => Self::of_slot(spec, task.slot, of_volume)?,
+        };
+        Some(if is_exempt(task) { Self::NoSuccessor } else { mode })
     }
 
     /// Returns the mode of a slot's tasks, if they mount no cluster volume.
@@ -113,7 +115,8 @@ pub struct VolumeLeaseReport {
     /// When the node gave notice that it does not fence the tasks that depend on the leader, as before its daemon stops.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suspended_at: Option<Timestamp>,
-    /// The tasks that the node does not fence, because the managers have exempted them.
+    /// The tasks that the node does not fence, because the managers have exempted them. After a restore, and until the
+    /// node reports again, these are all that may have been exempted since the backup.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub exempt: BTreeSet<TaskId>,
 }

@@ -13,12 +13,14 @@ use crate::State;
 pub struct SuccessorVolumes<'a> {
     state: &'a State,
     fences: BTreeMap<&'a str, bool>,
+    /// The volumes under their names and under those of their groups; filled at the first use.
+    by_name: BTreeMap<&'a str, Vec<&'a ClusterVolume>>,
 }
 
 impl<'a> SuccessorVolumes<'a> {
     #[must_use]
     pub const fn new(state: &'a State) -> Self {
-        Self { state, fences: BTreeMap::new() }
+        Self { state, fences: BTreeMap::new(), by_name: BTreeMap::new() }
     }
 
     /// Returns a test for the nodes on which all requests could be met without the node `lost`; `None` if one of them could
@@ -30,8 +32,8 @@ impl<'a> SuccessorVolumes<'a> {
     ) -> Option<impl Fn(&Node) -> bool + use<'a>> {
         let mut choices: Vec<Vec<&ClusterVolume>> = Vec::new();
         for request in requests {
-            let all = self.state.cluster_volumes.values().map(|it| &**it);
-            let matching = all.filter(|it| request.selector.matches(&it.spec));
+            let named = self.named(request.selector.name()).into_iter();
+            let matching = named.filter(|it| request.selector.matches(&it.spec));
             let free: Vec<_> =
                 matching.filter(|it| self.would_be_free(it, request, lost)).collect();
             choices.push(Some(free).filter(|it| !it.is_empty())?);
@@ -39,6 +41,17 @@ impl<'a> SuccessorVolumes<'a> {
         Some(move |node: &Node| {
             choices.iter().all(|volumes| volumes.iter().any(|it| is_accessible(it, node)))
         })
+    }
+
+    fn named(&mut self, name: &str) -> Vec<&'a ClusterVolume> {
+        if self.by_name.is_empty() {
+            for volume in self.state.cluster_volumes.values() {
+                for key in [&volume.spec.name, &volume.spec.options.group] {
+                    self.by_name.entry(key).or_default().push(volume);
+                }
+            }
+        }
+        self.by_name.get(name).cloned().unwrap_or_default()
     }
 
     fn would_be_free(

@@ -41,9 +41,9 @@ fn without_fencing_a_volume_waits_until_its_host_returns() {
             "waits for {name}, which is down (a task may still run there): start or \
              reconnect that node; if it is lost for good, make sure that it is off and run `swarm node replace {name}`"
         );
-        for (seconds, task) in [(60, name), (25 * 3600, format!("cluster volume v1 {wait}"))] {
+        for seconds in [60, 25 * 3600] {
             operator.pause(seconds).await;
-            assert_eq!(operator.task_summary("db"), [task]);
+            assert_eq!(operator.task_summary("db"), [name.as_str()]);
             assert_eq!(operator.volume_problems(), [format!("the volume {wait}")]);
         }
         operator.cluster.switch_on(host);

@@ -95,8 +95,7 @@ impl<'a> FailoverGroup<'a> {
                 host: source.title(),
                 removal: self.state.node_removal_command(source),
             };
-            let mode = FencingMode::of_task(task, spec, of_volume)
-                .map(|it| if source.may_exempt(task) { FencingMode::NoSuccessor } else { it })
+            let mode = FencingMode::of_task(task, spec, of_volume, |it| source.may_exempt(it))
                 .filter(|it| spec.is_once() && !source.has_stopped_fencing(*it));
             longest = longest.max(delay(mode, spec).ok_or_else(unfenced)?);
         }
