@@ -89,7 +89,8 @@ pub(super) fn slot_need(
         let is_added = is_added || task.status.state == TaskState::Running;
         return SlotRestartDecision::Vacant(if is_added { ADDED } else { Timestamp::default() });
     }
-    if ended_before_start(pass, &task) && !is_outdated {
+    // An outdated task is left to the rolling update, which monitors its successor. A job has no such update.
+    if ended_before_start(pass, &task) && !(is_outdated && plan.spec.mode.is_job()) {
         return SlotRestartDecision::Held;
     }
     let earlier: Vec<&Task> = plan.members[slot]

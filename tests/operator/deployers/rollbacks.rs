@@ -43,7 +43,7 @@ impl Deployer<'_> {
         self.operator.cluster.env.clock.sleep(std::time::Duration::from_secs(30)).await;
     }
 
-    /// Starts an update whose tasks are rejected. The old tasks keep running, so that the next update has tasks to replace.
+    /// Starts an update whose tasks are rejected. The old tasks keep running.
     async fn break_app(&self, action: &str, random: &mut Random) {
         let mut spec = self.service(NAME);
         spec["TaskTemplate"]["ContainerSpec"] =
