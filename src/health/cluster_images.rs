@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_domain::cluster_image::ClusterImage;
 use swarm_domain::cluster_image::reference::CLUSTER_REGISTRY;
+use swarm_domain::cluster_image::{ClusterImage, ClusterImageReference};
 use swarm_domain::labels::IMAGE_STORE;
 use swarm_state::State;
 use swarm_state::images::replication::ImageHolderPolicy;
@@ -32,18 +32,24 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
             ClusterImageUser::EarlierVersion(_) | ClusterImageUser::StackHistory(_) => None,
         });
         let services: Vec<_> = services.collect();
-        let tag =
-            image.tags.first().map(|tag| format!("{CLUSTER_REGISTRY}/{}:{tag}", image.repository));
+        let names =
+            image.tags.iter().map(|tag| format!("{CLUSTER_REGISTRY}/{}:{tag}", image.repository));
+        let names: Vec<_> = names.collect();
         if copies(image) > 0 {
             single.extend(
-                (tag.is_some() || !services.is_empty()).then_some(image.repository.as_str()),
+                (!names.is_empty() || !services.is_empty()).then_some(image.repository.as_str()),
             );
-        } else if let Some(name) = tag.filter(|_| services.is_empty()) {
-            let text = format!(
-                "no reachable node has the image {name}: {}push the image again, or remove it with `swarm image rm {name}`",
-                start_holders_advice(state, image)
+        } else if let Some(name) = names.first().filter(|_| services.is_empty()) {
+            let mut text = format!(
+                "no reachable node has the image {name}: {}push the image again with `{}`",
+                start_holders_advice(state, image),
+                push_command(image)
             );
-            found.push(Alarm { name: AlarmName::ImageMissing, subject: name, text });
+            // An image that a rollback needs cannot be removed.
+            if !users.contains_key(&image.id()) {
+                text.push_str(&format!(", or remove it with `swarm image rm {}`", names.join(" ")));
+            }
+            found.push(Alarm { name: AlarmName::ImageMissing, subject: name.clone(), text });
         } else {
             found.extend(
                 services.into_iter().map(|service| missing_for_service(state, image, service)),
@@ -56,11 +62,16 @@ pub(super) fn alarms(state: &State) -> Vec<Alarm> {
 
 fn missing_for_service(state: &State, image: &ClusterImage, service: String) -> Alarm {
     let text = format!(
-        "no reachable node has the image {} of service {service}, so new tasks may fail to start: {}deploy the stack again, or push the image again with `swarm image push`",
+        "no reachable node has the image {} of service {service}, so new tasks may fail to start: {}deploy the stack again, or push the same image again with `{}`",
         image.reference(),
-        start_holders_advice(state, image)
+        start_holders_advice(state, image),
+        push_command(image)
     );
     Alarm { name: AlarmName::ImageMissing, subject: service, text }
+}
+
+fn push_command(image: &ClusterImage) -> String {
+    ClusterImageReference { tag: image.tags.first().cloned(), ..image.reference() }.push_command()
 }
 
 /// Returns the advice to start the holders that are down, as the first of several remedies; empty if there are none.

@@ -26,7 +26,11 @@ use super::lineage;
 
 /// Returns one alarm for each service that cannot start because its volume is unavailable or missing.
 pub(super) fn alarms(state: &State) -> Vec<Alarm> {
-    if state.claims.is_empty() && state.nodes.values().all(|node| node.volumes().is_empty()) {
+    // After a restore, a task may wait for a volume of which the state knows nothing.
+    if state.claims.is_empty()
+        && state.last_restore().is_none()
+        && state.nodes.values().all(|node| node.volumes().is_empty())
+    {
         return Vec::new();
     }
     let placer = VolumePlacementResolver::default();

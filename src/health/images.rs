@@ -86,8 +86,9 @@ impl<'a> LocalImageIndex<'a> {
         let image = &self.state.current_spec(service)?.task_template.container_spec.image;
         Some(format!(
             "nodes have different images named {image}, and each runs its own ({}): push the image to a registry, or store it in the \
-             cluster with `swarm image push`",
-            all.join("; ")
+             cluster with `swarm image push {image}` and give the name that it prints to `swarm service update --image NAME {}`",
+            all.join("; "),
+            service.name
         ))
     }
 }

@@ -59,8 +59,8 @@ fn loopback_registries(state: &State) -> Vec<Alarm> {
         let users = users.into_iter().collect::<Vec<_>>().join(", ");
         let text = format!(
             "only ingress nodes can pull the images of {users} from this address, because the others close the \
-             published port of {server}: store the images with `swarm image push`, or run {server} as a global \
-             service with `mode=host` on shared storage"
+             published port of {server}: store the images with `swarm image push IMAGE` and deploy the names that it \
+             prints, or run {server} as a global service with `mode=host` on shared storage"
         );
         Some(Alarm { name: AlarmName::RegistryClosed, subject: registry.to_owned(), text })
     };

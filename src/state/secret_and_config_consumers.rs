@@ -96,19 +96,19 @@ impl fmt::Display for SecretOrConfigConsumer {
                 write!(f, "the git repository of stack {stack} (`swarm stack unfollow {stack}`)")
             }
             Self::ClusterVolume(name) => {
-                write!(f, "cluster volume {name} (`swarm volume rm {name}`)")
+                write!(
+                    f,
+                    "cluster volume {name} (`swarm volume rm {name}` deletes it with its data)"
+                )
             }
             Self::RedundantCertificate(host) => {
                 write!(f, "the route for {host} (it has another valid certificate)")
             }
             Self::PreviousVersion(service) => {
-                write!(
-                    f,
-                    "the previous version of service {service} (`swarm service rollback {service}`)"
-                )
+                write!(f, "the previous version of service {service} (a rollback needs it)")
             }
             Self::StackHistory(stack) => {
-                write!(f, "the history of stack {stack} (`swarm stack rollback --to N {stack}`)")
+                write!(f, "the history of stack {stack} (a rollback may need it)")
             }
             Self::AcmeAccount => {
                 f.write_str("the renewal of certificates (it holds the ACME account)")

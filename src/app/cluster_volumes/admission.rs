@@ -36,8 +36,8 @@ fn unsatisfiable(
     let ClusterVolumeSelector::Name(name) = &request.selector else { return None };
     let Some(volume) = state.cluster_volume_named(name).filter(|it| !it.status.removing) else {
         return Some(format!(
-            "cluster volume {name} not found: create it with `swarm volume create`; an image can be mounted only after \
-             `swarm image push`"
+            "cluster volume {name} not found: create it with `swarm volume create --driver PLUGIN {name}`; an image can be \
+             mounted only after `swarm image push`"
         ));
     };
     let has_one_user = match (volume.spec.options.access_mode.sharing, request.usage) {

@@ -238,16 +238,22 @@ fn check_options(state: &State, request: &CreateVolumeRequest) -> Result<(), Err
         let reported = state.data().reported(*node, name);
         reported.is_some_and(|it| !it.options.is_empty() && it.options != wanted)
     };
-    match state.nodes.values().map(|node| node.id).find(differs) {
-        Some(node) if !settings.is_default() => Err(other_options(name, &node_name(state, node))),
-        Some(_) | None => Ok(()),
+    let nodes = state.nodes.values().map(|node| node.id).filter(differs);
+    let hosts: Vec<_> = nodes.map(|node| node_name(state, node)).collect();
+    if hosts.is_empty() || settings.is_default() {
+        Ok(())
+    } else {
+        Err(other_options(name, &hosts))
     }
 }
 
-fn other_options(name: &str, host: &str) -> Error {
+fn other_options(name: &str, hosts: &[String]) -> Error {
+    let copies: Vec<_> = hosts.iter().map(|host| format!("{host}/{name}")).collect();
     Error::conflict(format!(
-        "volume {name} exists on {host} with another driver or other options, which cannot be \
-         changed: choose another name, or first run `swarm volume rm {host}/{name}`"
+        "volume {name} exists on {} with another driver or other options, which cannot be \
+         changed: choose another name, or first run `swarm volume rm {}`",
+        hosts.join(", "),
+        copies.join(" ")
     ))
 }
 
@@ -293,7 +299,7 @@ async fn create_on_node(
     })?;
     // A node's report of its volumes may be a minute old.
     if !settings.is_default() && actual.options != settings.options {
-        return Err(other_options(name, &host));
+        return Err(other_options(name, &[host]));
     }
     let lacks_label = settings.labels.iter().any(|(key, it)| actual.labels.get(key) != Some(it));
     Ok(lacks_label.then(|| unchanged_labels(name, &host)))

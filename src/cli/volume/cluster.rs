@@ -49,7 +49,7 @@ async fn wait_for_plugin(
     subject: &str,
     progress: impl Fn(ClusterVolumeDetails) -> Progress,
 ) -> anyhow::Result<Option<CsiError>> {
-    let (started, mut reported, mut is_announced) = (os::now(), None, false);
+    let (started, mut reported, mut is_announced) = (os::MonotonicInstant::now(), None, false);
     loop {
         let volume = ctx.client.find_cluster_volume(name).await?;
         let volume = volume.with_context(|| format!("cluster volume {name} was removed"))?;
@@ -60,13 +60,13 @@ async fn wait_for_plugin(
                 ctx.out.note(format_args!("{error}: retrying"))?;
                 reported = Some(error);
             }
-            Progress::Pending(None) if !is_announced && os::now().since(started) > SLOW_STEP => {
+            Progress::Pending(None) if !is_announced && started.elapsed() > SLOW_STEP => {
                 ctx.out.note("Waiting for the CSI plugin...")?;
                 is_announced = true;
             }
             Progress::Pending(_) => {}
         }
-        if os::now().since(started) > PLUGIN_TIMEOUT {
+        if started.elapsed() > PLUGIN_TIMEOUT {
             bail!(
                 "the plugin has not finished, and the cluster keeps trying: see `swarm volume ls --cluster`, or \
                  cancel with `swarm volume rm {subject}`"

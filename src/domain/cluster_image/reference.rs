@@ -160,11 +160,18 @@ impl ClusterImageReference {
         self.tag.as_deref().unwrap_or("latest")
     }
 
+    /// Returns the command that stores a local image under this name.
+    #[must_use]
+    pub fn push_command(&self) -> String {
+        format!("swarm image push IMAGE {}:{}", self.repository, self.tag_or_default())
+    }
+
     /// Returns the error message for a reference that names no image of the cluster.
     #[must_use]
     pub fn not_found_message(&self) -> String {
         format!(
-            "the cluster has no image {self}: push the image with `swarm image push`, or choose one from `swarm image ls --cluster`"
+            "the cluster has no image {self}: push the image with `{}`, or choose one from `swarm image ls --cluster`",
+            self.push_command()
         )
     }
 

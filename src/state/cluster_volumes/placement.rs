@@ -54,6 +54,12 @@ impl ClusterVolumeObstacle {
 impl fmt::Display for ClusterVolumeObstacle {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match (&self.selector, &self.cause) {
+            (ClusterVolumeSelector::Name(name), Cause::Missing) => {
+                return write!(
+                    f,
+                    "cluster volume {name} does not exist: run `swarm volume create --driver PLUGIN {name}`"
+                );
+            }
             (ClusterVolumeSelector::Name(name), _) => write!(f, "cluster volume {name} ")?,
             (ClusterVolumeSelector::Group(name), Cause::Missing) => {
                 return write!(f, "group {name} has no cluster volume for this task");
@@ -63,7 +69,7 @@ impl fmt::Display for ClusterVolumeObstacle {
             }
         }
         match &self.cause {
-            Cause::Missing => f.write_str("does not exist: run `swarm volume create`"),
+            Cause::Missing => f.write_str("does not exist"),
             Cause::NoPlugin(name) => write!(f, "needs a node with the CSI plugin {name}"),
             Cause::OutsideTopology => f.write_str("is not accessible from any suitable node"),
             Cause::PluginDown(name) => write!(f, "needs the CSI plugin {name}, which is down"),

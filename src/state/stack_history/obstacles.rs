@@ -67,7 +67,10 @@ impl State {
             .filter(|it| self.resolve_cluster_image(it).is_none_or(|it| it.holders.is_empty()));
         missing
             .map(|it| {
-                format!("the cluster no longer has image {it}: push it with `swarm image push`")
+                format!(
+                    "the cluster no longer has image {it}: push it with `{}`",
+                    it.push_command()
+                )
             })
             .collect()
     }

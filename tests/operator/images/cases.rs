@@ -101,7 +101,10 @@ async fn a_service_needs_a_known_image_and_a_node_of_its_platform() {
     let operator = Operator::new(0).await;
     for name in ["web:1".to_owned(), format!("web@{}", ContentDigest::of(b""))] {
         let error = operator.put(service_spec("web", &reference(&name))).await.unwrap_err();
-        assert!(error.message.contains("push the image with `swarm image push`"), "{error}");
+        assert!(
+            error.message.contains("push the image with `swarm image push IMAGE web:"),
+            "{error}"
+        );
     }
     operator.push("web:1", &TestImage::with_config(&["base"], &["base"], "arm64")).await.unwrap();
     operator.put(service_spec("web", &reference("web:1"))).await.unwrap();
