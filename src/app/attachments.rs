@@ -6,6 +6,7 @@ use std::net::Ipv4Addr;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::network::BRIDGE_PREFIX;
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+use swarm_domain::text::advice::CommandHost::AnyManager;
 
 use super::node_control::{LocalNodeState, NodeControlError};
 use super::{App, Caller, Error};
@@ -51,7 +52,7 @@ impl ExistingContainer<'_> {
     fn refuse_task(&self, flag: &str) -> Result<(), Error> {
         let Some(service) = self.service else { return Ok(()) };
         Err(Error::forbidden(format!(
-            "this container is a task of service {service}: use `docker service update {flag} {service}`"
+            "this container is a task of service {service}: run `swarm service update {flag} {service}` {AnyManager}"
         )))
     }
 }

@@ -10,6 +10,7 @@ use swarm_domain::access::Permission;
 use swarm_domain::node::Reachability;
 use swarm_domain::node::pulled_images::PulledImages;
 use swarm_domain::node::stored_image::{ImageKeepReason, StoredImage};
+use swarm_domain::text::shell;
 use swarm_state::View;
 
 use super::{App, Caller, Error, lookup};
@@ -120,9 +121,10 @@ pub async fn remove(
             ImageKeepReason::Built => {
                 "it was built or loaded on that node, and no registry is known to have it"
             }
-            ImageKeepReason::UnknownOrigin => {
-                "the swarm has no record of pulling it: run `docker image rm` on that node"
-            }
+            ImageKeepReason::UnknownOrigin => &format!(
+                "the swarm has no record of pulling it: run `docker image rm {}` on that node",
+                shell::join(row.image.tags())
+            ),
         };
         let text = format!("cannot remove image {image}: {why}");
         return Err(Error::conflict(text));

@@ -148,8 +148,8 @@ fn attached_error(state: &State, network: &Network, attachment: &Service) -> Err
     let node = state.current_spec(attachment).and_then(|it| state.node(it.attached_on()?));
     let (name, host) = (&network.name, node.map(|it| it.title()).unwrap_or_default());
     let text = format!(
-        "network {name} has active endpoints: stop the containers that `docker ps --filter \
-         network={name}` lists on {host}"
+        "network {name} has active endpoints: stop the containers that \
+         `docker -H unix:///run/swarm/swarm.sock ps --filter network={name}` lists on {host}"
     );
     Error::control(GrpcStatusCode::FailedPrecondition, text)
 }

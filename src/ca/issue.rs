@@ -6,6 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use swarm_domain::cluster::MAX_MANAGERS;
+use swarm_domain::node::advice::NODE_REMOVED;
 use swarm_domain::node::{Availability, Membership, Role};
 use swarm_domain::{Cluster, Format, Node, NodeId, Timestamp};
 use swarm_env::{Env, Failpoint};
@@ -168,11 +169,7 @@ impl CertificateIssuer {
     ) -> Result<T, Status> {
         for _ in 0..MAX_ATTEMPTS {
             let (view, cluster) = self.read_latest().await?;
-            let node = view.node(node).ok_or_else(|| {
-                Status::not_found(
-                    "this node was removed from the swarm; run `swarm leave --force` on it, then join again",
-                )
-            })?;
+            let node = view.node(node).ok_or_else(|| Status::not_found(NODE_REMOVED))?;
             let role = node.spec.role;
             if role == Role::Worker && is_member(node) {
                 return Err(Status::unavailable(
@@ -296,7 +293,7 @@ fn parse_request(
 }
 
 const OLD_DISK: &str = "this node is one of the managers, but has a worker's certificate: its disk is older than its promotion. \
-     Demote it (`swarm node demote`), then promote it again";
+     Demote it (`swarm node demote NODE` on another manager), then promote it again";
 
 /// Returns whether a joining node was already admitted. This happens if the response to its join request was lost and it
 /// retries with the same key.

@@ -33,6 +33,9 @@ const RESTART_BACKOFF: ExponentialBackoff =
 const BACKOFF_RESET_UPTIME: Duration = Duration::from_secs(60);
 /// How long `--background` waits for a running daemon to stop before it refuses to start a new one.
 const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long `--background` waits for the new daemon's socket, which the user's next command needs. The supervisor keeps trying
+/// after that.
+const LISTEN_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a supervisor waits for another supervisor or daemon to exit.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -67,6 +70,12 @@ pub(super) async fn detach(settings: &Settings, env: &Env) -> anyhow::Result<()>
     command.args(args_with_flag_replaced("--background", Some("--supervise")));
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     command.current_dir("/").spawn().context("cannot start the daemon")?;
+    let spawned = env.clock.instant();
+    while UnixStream::connect(&settings.socket).is_err()
+        && env.clock.instant().since(spawned) < LISTEN_TIMEOUT
+    {
+        env.clock.sleep(POLL_INTERVAL).await;
+    }
     Ok(())
 }
 

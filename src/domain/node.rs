@@ -1,5 +1,6 @@
 //! A node: a machine enrolled in the cluster.
 
+pub mod advice;
 pub mod assignment;
 pub mod builder;
 pub mod connectivity;

@@ -4,8 +4,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::collections::DynSort as _;
+use swarm_domain::node::advice::{LEAVE_DOCKER_SWARM, MIGRATE_DOCKER_SWARM};
 use swarm_domain::node::connectivity::abbreviated_list;
 use swarm_domain::node::{Node, Reachability, Role};
+use swarm_domain::text::advice::CommandHost::ThisNode;
 use swarm_domain::{NodeId, Timestamp};
 use swarm_state::State;
 use swarm_state::references::removal_command;
@@ -251,14 +253,12 @@ fn outdated_state_text(facts: &HealthInputs<'_>) -> String {
 
 fn engine_swarm_mode_text(local: &LocalNodeStatus) -> String {
     let alternative = match local.phase {
-        NodeLifecyclePhase::Outside => {
-            "; or take that cluster over with `swarm migrate ssh://USER@MANAGER`"
-        }
+        NodeLifecyclePhase::Outside => &format!("; or {MIGRATE_DOCKER_SWARM}"),
         _ => "",
     };
     format!(
         "this node's engine is in Docker's own swarm mode, whose services swarm does not manage. To end that mode and its \
-         tasks, run `docker -H unix:///var/run/docker.sock swarm leave --force` on the node{alternative}"
+         tasks, run {LEAVE_DOCKER_SWARM} on the node{alternative}"
     )
 }
 
@@ -277,7 +277,7 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         NodeLifecyclePhase::Locked => {
             alarm(
                 AlarmName::ManagerLocked,
-                "run `swarm unlock` here with the unlock key".to_owned(),
+                format!("run `swarm unlock` {ThisNode} with the unlock key"),
             );
         }
         NodeLifecyclePhase::Outside

@@ -29,7 +29,7 @@ pub(super) fn condition(local: &LocalNodeStatus) -> Option<(AlarmName, String)> 
             local.data_disk.as_ref().filter(|it| it.free < below)?;
         Some(format!(
             "{} MiB are free on the file system of {path}, so {consequence}: free up space \
-             there (`swarm image prune`)",
+             there (on a manager, `swarm image prune` removes unused images)",
             free >> 20
         ))
     };

@@ -4,6 +4,7 @@ use std::fmt;
 
 use swarm_client::reply::SwarmInfo;
 use swarm_domain::node::Role;
+use swarm_domain::node::advice::{LEAVE_DOCKER_SWARM, MIGRATE_DOCKER_SWARM};
 
 use super::facts::{
     DaemonSupervisor, EngineFacts, HostFacts, LoginPrivilege, ProgramOrigin, version_numbers,
@@ -67,6 +68,9 @@ impl HostMembership {
             "inactive" => return Self::Outside,
             "active" if is_own(report) => return Self::Member(report.node_id.clone()),
             "locked" => "the host is a locked manager: run `swarm unlock` there".to_owned(),
+            "error" => format!("the host is a node that cannot start: {}", report.error),
+            _ if report.control_available => "the host belongs to another swarm, or was removed from this one: run \
+                `swarm leave --force` there, which deletes this manager's copy of the state".to_owned(),
             _ => "the host belongs to another swarm, or was removed from this one: run `swarm leave` there".to_owned(),
         })
     }
@@ -248,7 +252,7 @@ impl InstallPlan {
                 }
                 if *is_in_swarm_mode {
                     self.obstacles.push(
-                        "Docker Engine is in its own swarm mode: take that cluster over with `swarm migrate`, or end its tasks there with `docker swarm leave --force`".to_owned(),
+                        format!("Docker Engine is in its own swarm mode: {MIGRATE_DOCKER_SWARM}, or end its tasks there with {LEAVE_DOCKER_SWARM}"),
                     );
                 }
                 if *uses_selinux {

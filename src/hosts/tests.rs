@@ -67,7 +67,7 @@ fn all_obstacles_of_a_host_are_named_at_once() {
     }
     let swarm_mode = plan(&facts("engine_swarm=active\ntcp_port=0949")).obstacles;
     assert!(
-        matches!(&swarm_mode[..], [only] if only.contains("docker swarm leave")),
+        matches!(&swarm_mode[..], [only] if only.contains("docker.sock swarm leave")),
         "{swarm_mode:?}"
     );
     assert_eq!(

@@ -34,6 +34,7 @@ pub use token::{JoinTokenParts, TokenError};
 use std::fmt;
 
 use swarm_domain::node::Role;
+use swarm_domain::node::advice::REPLACE_NODE;
 use swarm_domain::{ClusterId, NodeId, Timestamp};
 
 /// The cluster, node ID and role that a node certificate identifies.
@@ -85,9 +86,7 @@ pub enum IdentityError {
          that right? Compare `date` with another machine's; once a wrong clock is corrected, the \
          node recovers by itself. If the clock is right, this node was offline or could not \
          reach a manager for too long. It requests a new certificate from the managers (this one \
-         is valid from {}); if they refuse (`certificate not renewed` in the daemon's log), run \
-         `swarm leave --force` here, then join again with a current token (`swarm join-token \
-         worker` on a manager shows it)",
+         is valid from {}); if they refuse (`certificate not renewed` in the daemon's log), {REPLACE_NODE}",
         until.brief(), now.brief(), from.brief()
     )]
     Expired {
@@ -103,8 +102,7 @@ pub enum IdentityError {
         "the certificate of this node is not valid before {}, and the clock of this machine \
          says {}: is that right? Compare `date` with another machine's; once a wrong clock is \
          corrected, the node recovers by itself. If the clock is right, the certificate (valid \
-         until {}) was signed by a clock that ran ahead: run `swarm leave --force` here, then \
-         join again with a current token (`swarm join-token worker` on a manager shows it)",
+         until {}) was signed by a clock that ran ahead: {REPLACE_NODE}",
         from.brief(), now.brief(), until.brief()
     )]
     NotYetValid {

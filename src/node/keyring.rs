@@ -21,6 +21,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use anyhow::Context as _;
+use swarm_domain::node::advice::REPLACE_NODE;
 use swarm_domain::{Autolock, UnlockKey};
 use swarm_env::crypto::{self, EncryptionKey};
 use swarm_env::{Env, files};
@@ -265,7 +266,7 @@ impl Keyring {
     fn damaged(&self) -> anyhow::Error {
         anyhow::anyhow!(
             "the manager's data key {} is damaged: restore the state directory from a backup, \
-             or run `swarm leave --force` and join again",
+             or {REPLACE_NODE}",
             self.path.display()
         )
     }

@@ -15,6 +15,7 @@ pub(super) use self::leave::leave_result;
 use swarm_api::{LeaveMode, LocalNodeInfo, LocalNodeState, NodeControlError};
 use swarm_dispatcher::Dispatcher;
 use swarm_domain::node::Role;
+use swarm_domain::node::advice::REPLACE_NODE;
 use swarm_domain::{Autolock, NodeId};
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_identity::{Credentials, TlsIdentityHandle};
@@ -164,8 +165,7 @@ impl NodeHandle {
         let loaded = self.inner.keyring.certificates().load()?;
         let credentials = loaded.ok_or_else(|| {
             anyhow::anyhow!(
-                "the node's certificate is missing from {}; restore it from a backup, or run \
-                 `swarm leave --force` and join again",
+                "the node's certificate is missing from {}; restore it from a backup, or {REPLACE_NODE}",
                 state_dir.display()
             )
         })?;

@@ -16,6 +16,7 @@ use swarm_domain::access::AccountSuspensionAfterRestore;
 use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
 use swarm_domain::cluster::unlock::UnlockKeyRotation;
 use swarm_domain::cluster::{CertificateAuthority, Cluster, DATA_PATH_PORT, RootRotation};
+use swarm_domain::node::advice::{LEAVE_DOCKER_SWARM, MIGRATE_DOCKER_SWARM, NODE_REMOVED};
 use swarm_domain::node::{Membership, Reachability, Role};
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 use swarm_domain::{Autolock, ClusterId, NetworkId, NodeId, Timestamp, UnlockKey};
@@ -142,7 +143,15 @@ impl NodeControl for NodeHandle {
                 return Err(cannot_leave_error(&self.local()));
             };
             let node = running.record.node;
+            let is_removed =
+                self.inner.parts.borrow().agent.as_ref().is_some_and(|it| *it.removed().borrow());
             match (leave, &running.manager) {
+                // Its own state may still list it as a manager, but nobody can demote it any more.
+                (LeaveMode::Gracefully, Some(manager)) if is_removed => {
+                    may_leave(&manager.store(), node).map_err(|_outdated| {
+                        NodeControlError::Unavailable(NODE_REMOVED.to_owned())
+                    })?;
+                }
                 (LeaveMode::Gracefully, Some(manager)) => may_leave(&manager.store(), node)?,
                 // This manager's data may be the swarm's last copy, so it leaves only by force.
                 (LeaveMode::Gracefully, None) if running.is_manager() => {
@@ -371,12 +380,10 @@ impl NodeHandle {
         let scope = self.inner.scope.child("admission");
         let engine = self.engine(NodeId::default(), &scope);
         if engine.swarm_mode().await == Ok(SwarmMode::Active) {
-            return Err(NodeControlError::Unavailable(
+            return Err(NodeControlError::Unavailable(format!(
                 "the Docker Engine of this host is in swarm mode itself; two orchestrators \
-                 cannot share its networks: run `docker -H unix:///var/run/docker.sock swarm \
-                 leave --force` first, or take that cluster over with `swarm migrate`"
-                    .to_owned(),
-            ));
+                 cannot share its networks: run {LEAVE_DOCKER_SWARM} first, or {MIGRATE_DOCKER_SWARM}"
+            )));
         }
         Ok(admission)
     }

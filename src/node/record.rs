@@ -5,6 +5,7 @@ use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::node::advice::REPLACE_NODE;
 use swarm_domain::{ClusterId, NodeId, RaftId};
 use swarm_env::files;
 
@@ -71,7 +72,7 @@ pub(super) enum MembershipRecordError {
     },
     /// The content of `node.json` is not a valid membership record.
     #[error(
-        "{} is damaged: {reason}; restore it from a backup, or run `swarm leave --force` and join again",
+        "{} is damaged: {reason}; restore it from a backup, or {REPLACE_NODE}",
         path.display()
     )]
     Damaged {

@@ -2,6 +2,8 @@
 
 use std::net::IpAddr;
 
+use swarm_domain::node::advice::LEAVE_DOCKER_SWARM;
+
 /// The reason why the node's network cannot be set up.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
@@ -45,7 +47,7 @@ pub enum Error {
     /// Another program uses the VXLAN network identifier.
     #[error(
         "another VXLAN interface uses VNI {vni}: is the engine's own swarm mode active? If so, \
-         leave it: `docker -H unix:///var/run/docker.sock swarm leave --force`"
+         leave it: {LEAVE_DOCKER_SWARM}"
     )]
     VniInUse {
         /// The VXLAN network identifier.

@@ -3,6 +3,8 @@
 use std::io;
 use std::path::PathBuf;
 
+use swarm_domain::node::advice::REPLACE_NODE;
+
 use super::store::ProposeError;
 
 /// An error in starting a Raft member, or in changing the Raft group.
@@ -12,8 +14,7 @@ pub enum Error {
     /// in a way that loses entries that it acknowledged before.
     #[error(
         "the raft data in {} is damaged: {what}; to protect the swarm this manager takes no part in \
-         it any more. On another manager run `swarm node replace` for this node, then here \
-         `swarm leave --force`, and join again",
+         it any more. To replace it, {REPLACE_NODE}",
         dir.display()
     )]
     Corrupt {
@@ -26,8 +27,7 @@ pub enum Error {
     #[error(
         "the raft data in {} was written by a newer release: {what}. Nothing is lost: install \
          that release again and start the daemon; until then this manager does not participate. \
-         (Without that release: `swarm node replace` for this node on another manager, then here \
-         `swarm leave --force`, and join again)",
+         Without that release, {REPLACE_NODE}",
         dir.display()
     )]
     Newer {
@@ -39,13 +39,13 @@ pub enum Error {
     /// The Raft data on disk was encrypted with a different key than the one given.
     #[error(
         "the raft data cannot be read with this key; restore the key file that belongs to it, or \
-         run `swarm leave --force` and join again"
+         {REPLACE_NODE}"
     )]
     WrongKey,
     /// The Raft data on disk belongs to a different Raft member.
     #[error(
         "the raft data belongs to member {found}, not {expected}; restore the state directory \
-         as a whole, or run `swarm leave --force` and join again"
+         as a whole, or {REPLACE_NODE}"
     )]
     WrongMember {
         /// The raft id of this member.
@@ -63,7 +63,7 @@ pub enum Error {
     #[error("could not open {what}: {source}")]
     Io {
         /// A description of the Raft file or directory that could not be opened.
-        what: &'static str,
+        what: String,
         /// The error of the file system.
         #[source]
         source: io::Error,
@@ -92,7 +92,7 @@ pub enum Error {
 }
 
 impl Error {
-    pub(super) fn io(what: &'static str, source: io::Error) -> Self {
-        Self::Io { what, source }
+    pub(super) fn io(what: &str, source: io::Error) -> Self {
+        Self::Io { what: what.to_owned(), source }
     }
 }

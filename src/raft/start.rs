@@ -7,6 +7,7 @@ use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use openraft::{Config, SnapshotPolicy};
 use swarm_domain::RaftId;
+use swarm_domain::node::advice::REPLACE_NODE;
 use swarm_env::disk::{OpenError, RaftLogStorageBackend};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -213,18 +214,23 @@ pub(super) async fn open_log(
         let (world, writers) = (env.clone(), scope.clone());
         let opened = scope
             .blocking(move || {
-                let is_intact = |copy: &dyn RaftLogStorageBackend| log_writer::is_intact(&world, copy, &dir);
+                let is_intact =
+                    |copy: &dyn RaftLogStorageBackend| log_writer::is_intact(&world, copy, &dir);
                 let opened = crate::storage::open(&*world.device, &dir.join("log"), &is_intact);
                 let disk = opened.map_err(|error| match error {
                     OpenError::Locked => Error::Locked { dir: dir.clone() },
                     OpenError::Damaged(what) => Error::Corrupt { dir: dir.clone(), what },
                     OpenError::Io(error) => Error::io(
-                        "the raft log (if its disk does not recover: `swarm node replace` for this node on another \
-                         manager, then here `swarm leave --force`, and join again)",
+                        &format!("the raft log (if its disk does not recover, {REPLACE_NODE})"),
                         error,
                     ),
                 })?;
-                RaftLog::open(&world, &writers, disk, &RaftLogOpenOptions { dir: &dir, key: &key, raft_id })
+                RaftLog::open(
+                    &world,
+                    &writers,
+                    disk,
+                    &RaftLogOpenOptions { dir: &dir, key: &key, raft_id },
+                )
             })
             .await;
         match opened {

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::task::{Context, Poll};
 
 use async_trait::async_trait;
+use swarm_domain::node::advice::NODE_REMOVED;
 use swarm_env::{Clock, Instant};
 use swarm_identity::{NodeIdentity, RpcCallerRequirement, TlsIdentityHandle, permitted};
 use tonic::Status;
@@ -114,9 +115,7 @@ impl AuthorizationLayer {
             MembershipStatus::Demoted => Err(Status::permission_denied(
                 "this node is no longer a manager: its certificate must be renewed",
             )),
-            MembershipStatus::Removed => Err(Status::not_found(
-                "this node was removed from the swarm; run `swarm leave --force` on it, then join again",
-            )),
+            MembershipStatus::Removed => Err(Status::not_found(NODE_REMOVED)),
             MembershipStatus::Unknown => Err(Status::unavailable(
                 "this manager does not know the node and cannot ask the others: the swarm has no leader",
             )),

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use std::net::SocketAddr;
 
 use async_trait::async_trait;
+use swarm_domain::node::advice::NODE_REMOVED;
 use swarm_wire::node::{AgentMessage, LineFrame, LogMessage, ManagerMessage};
 use tokio::sync::mpsc;
 
@@ -91,9 +92,7 @@ pub enum LinkError {
     },
     /// This node is not in the cluster, or no longer. The manager's state is current, so every manager would respond the
     /// same.
-    #[error(
-        "this node was removed from the swarm; run `swarm leave --force` and join again to use it"
-    )]
+    #[error("{NODE_REMOVED}")]
     Removed,
     /// Another host is connected with this node's identity.
     #[error(

@@ -77,7 +77,8 @@ impl CopyArgs {
             }
             (CopyEndpoint::Container(..), CopyEndpoint::Container(..)) => {
                 return usage(
-                    "cannot copy between containers: use `swarm cp A:PATH - | swarm cp - B:DIR`",
+                    "cannot copy between containers: use `swarm cp A:PATH - | swarm cp - B:DIR`; within one container that \
+                     pipe would block, so copy through a local file",
                 );
             }
         };

@@ -10,6 +10,7 @@ use swarm_client::address::SshTarget;
 use swarm_client::extensions::cluster_backups::ManagerAddresses;
 use swarm_domain::access::AccountSuspensionAfterRestore;
 use swarm_domain::node::Availability;
+use swarm_domain::text::shell;
 use swarm_hosts::{AddressRequest, ClusterBackup, RestoreHost};
 use swarm_values::UsageError;
 
@@ -275,8 +276,11 @@ impl BackupCreateArgs {
         let file = ctx.client.back_up_cluster(&secret, self.stale).await?;
         write(&self.file, &file)?;
         let kilobytes = file.len().div_ceil(1024);
+        let key = self.secret.passphrase_file.as_deref().filter(|it| *it != "-");
+        let flags = key.into_iter().flat_map(|it| ["--passphrase-file", it]);
+        let arguments = shell::join(flags.chain([&*self.file.to_string_lossy()]));
         ctx.out.line(format_args!(
-            "Wrote {} ({kilobytes} KiB). Check it with `swarm backup verify`. It cannot be \
+            "Wrote {} ({kilobytes} KiB). Check it with `swarm backup verify {arguments}`. It cannot be \
              restored without the passphrase.",
             self.file.display()
         ))?;
@@ -339,8 +343,8 @@ impl BackupRestoreArgs {
             .await?;
         ctx.out.text(format_args!(
             "Swarm restored: current node ({id}) is its only manager.\n\n\
-             The old managers are no longer members: run `swarm leave --force` on each, then join it \
-             again.\n\n"
+             The old managers are no longer members: run `swarm leave --force` on each but this host, \
+             then join it again.\n\n"
         ))?;
         admin::print_join_command(ctx, &id, JoinRole::Manager).await?;
         print_access_review(ctx).await?;
