@@ -5,11 +5,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::Duration;
 
-use swarm_app::App;
+use futures::future::BoxFuture;
 use swarm_app::fixtures::app_without_engine;
+use swarm_app::volumes::creation::{NodeVolumeCreator, VolumeSettings};
+use swarm_app::{App, Error};
 use swarm_dispatcher::{Dispatcher, SimulatedSession};
 use swarm_domain::node::{Platform, Role};
-use swarm_domain::{Cluster, Format, Timestamp, VolumeClaim};
+use swarm_domain::{Cluster, Format, NodeId, Timestamp, VolumeClaim};
 use swarm_env::{AsyncTaskScope, Clock, Entropy, Env, Instant};
 use swarm_planner::{LeaderObservations, NodeLivenessLease, ObjectsToReplan, Planner};
 use swarm_raft::Store;
@@ -56,6 +58,30 @@ impl Entropy for SeededEntropy {
         for chunk in buffer.chunks_mut(8) {
             chunk.copy_from_slice(&random.next().to_le_bytes()[..chunk.len()]);
         }
+    }
+}
+
+/// The hosts' engines, as far as `swarm volume create` needs them.
+#[derive(Debug)]
+struct SimulatedEngines {
+    world: Arc<Mutex<World>>,
+    changed: Arc<Notify>,
+}
+
+impl NodeVolumeCreator for SimulatedEngines {
+    fn create<'a>(
+        &'a self,
+        node: NodeId,
+        name: &'a str,
+        settings: &'a VolumeSettings,
+    ) -> BoxFuture<'a, Result<VolumeSettings, Error>> {
+        let host = (0..HOSTS).find(|it| host_id(*it) == node).unwrap();
+        let world = &mut *self.world.lock().unwrap();
+        world.create_volume(host, name);
+        let options = world.hosts[host].volume_options.entry(name.to_owned());
+        let options = options.or_insert_with(|| settings.options.clone()).clone();
+        self.changed.notify_one();
+        Box::pin(std::future::ready(Ok(VolumeSettings { options, ..settings.clone() })))
     }
 }
 
@@ -177,7 +203,9 @@ impl TestCluster {
         let store = self.store();
         let dispatcher = Dispatcher::simulated(&self.env, &store, &scope);
         let app = app_without_engine(&self.env, &store, dispatcher, host_id(host), &scope);
-        let app = App { admission_client: Arc::new(SimulatedWebhooks), ..app };
+        let (world, changed) = (Arc::clone(&self.world), Arc::clone(&self.changed));
+        let volumes = Arc::new(SimulatedEngines { world, changed });
+        let app = App { volumes, admission_client: Arc::new(SimulatedWebhooks), ..app };
         swarm_controllers::start_volumes(&app);
         swarm_controllers::start_one_off_cleanup(&app);
         if !self.view().stacks.is_empty() {

@@ -9,8 +9,8 @@ use swarm_domain::task::{ContainerStatus, Slot};
 use swarm_domain::volume::copy::NonCurrentCopyMarker;
 use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::volume::lineage::VolumeLineage;
-use swarm_domain::volume::{ReportedVolume, volume_name};
-use swarm_domain::{NodeId, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp};
+use swarm_domain::volume::{ReportedVolume, options_digest, volume_name};
+use swarm_domain::{Labels, NodeId, ServiceSpec, Task, TaskId, TaskState, TaskStatus, Timestamp};
 use swarm_state::fixtures::node_id;
 use swarm_state::{Change, View};
 
@@ -61,6 +61,8 @@ pub(super) struct Host {
     pub(super) off_since: Option<Timestamp>,
     pub(super) leases: HostLeases,
     pub(super) volumes: BTreeMap<String, Volume>,
+    /// The options of the volumes that a command has created.
+    pub(super) volume_options: BTreeMap<String, Labels>,
     /// The lineage files of the volumes.
     pub(super) lineages: BTreeMap<String, VolumeLineage>,
     /// The staging directories of standby copies.
@@ -202,6 +204,7 @@ impl World {
         if hosts[host].pruned.remove(name).is_some() {
             hosts[host].staged.remove(name);
             hosts[host].lineages.remove(name);
+            hosts[host].volume_options.remove(name);
         }
         hosts[host].volumes.entry(name.to_owned()).or_insert_with(|| Volume {
             content: oracle.begin(name, 0, Standing::Current),
@@ -279,6 +282,11 @@ impl World {
             name: name.clone(),
             empty: volume.content.writes == 0 && volume.marker.is_none(),
             marker: volume.marker,
+            options: self.hosts[host]
+                .volume_options
+                .get(name)
+                .map(|it| options_digest("", it))
+                .unwrap_or_default(),
             lineage: self.hosts[host].lineages.get(name).cloned().unwrap_or_default(),
             ..ReportedVolume::default()
         };
@@ -351,7 +359,9 @@ impl World {
                 self.start(host, task.id, spec.mode.is_job().then(|| now.after(time)));
                 status(TaskState::Running, "")
             }
-            None if spec.task_template.container_spec.image == "missing" => {
+            None if spec.task_template.container_spec.image.trim_end_matches(":latest")
+                == "missing" =>
+            {
                 status(TaskState::Rejected, "No such image: missing")
             }
             None => match self.create(host, task, spec) {
