@@ -6,6 +6,10 @@ use std::collections::BTreeSet;
 use serde::{Deserialize, Serialize};
 use swarm_domain::access::RoleGrant;
 
+/// The response header with the highest role that the caller's account has in any scope. It is empty if the account has no
+/// role, and may be absent for root and admins.
+pub const ROLE_HEADER: &str = "x-swarm-role";
+
 /// An identity provider in the response to `GET /x/v1/login`.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -70,6 +70,7 @@ use swarm_client::address::Address;
 use swarm_client::context::{ContextStore, DaemonSelection};
 use swarm_client::engine_api::secrets_and_configs::SecretOrConfigKind;
 use swarm_client::{Client, combine_failures};
+use swarm_console::advice::MessageReader;
 use swarm_console::command_context::{CommandContext, DaemonPaths, OutputStreams};
 use swarm_console::{command_context, os};
 use swarm_domain::text::shell;
@@ -183,7 +184,7 @@ fn matches(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
 #[must_use]
 pub fn run(command: ParsedCommand) -> u8 {
     let [out, errors] =
-        [(); 2].map(|()| OutputStreams::system().with_daemon_flags(command.0.daemon_flags.clone()));
+        [(); 2].map(|()| OutputStreams::system().with_reader(command.0.reader.clone()));
     let outcome = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
@@ -221,9 +222,8 @@ struct Cli {
     places: DaemonPaths,
     #[command(subcommand)]
     action: CliAction,
-    /// The flag that selects the daemon, with its value, for the commands that messages advise.
     #[arg(skip)]
-    daemon_flags: Option<String>,
+    reader: MessageReader,
 }
 
 #[derive(Debug, Subcommand)]
@@ -363,7 +363,7 @@ impl Cli {
             let socket = self.places.socket.as_ref().map(|it| it.display().to_string());
             let flags =
                 [("--host", &self.endpoint), ("--socket", &socket), ("--context", &self.context)];
-            self.daemon_flags = flags
+            self.reader.daemon_flags = flags
                 .into_iter()
                 .find_map(|(flag, value)| Some(shell::join([flag, value.as_deref()?])));
         }
@@ -371,7 +371,7 @@ impl Cli {
     }
 
     async fn run(self, mut out: OutputStreams) -> anyhow::Result<()> {
-        let Self { endpoint, context, places: mut paths, action, .. } = self;
+        let Self { endpoint, context, places: mut paths, action, reader } = self;
         // An empty variable counts as unset, as in Docker.
         let said = |text: &String| !text.is_empty();
         let (host, context) = (endpoint.filter(said), context.filter(said));
@@ -393,8 +393,8 @@ impl Cli {
         if let Some(Address::Socket(path)) = &address {
             paths.socket = Some(path.clone());
         }
-        let mut ctx =
-            CommandContext { client: Client::new(address.unwrap_or_default()), out, paths };
+        let client = Client::new(address.unwrap_or_default()).with_caller_role(reader.role);
+        let mut ctx = CommandContext { client, out, paths };
         action.run(&mut ctx).await
     }
 }

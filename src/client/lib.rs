@@ -8,6 +8,7 @@ pub mod address;
 mod api_path;
 pub mod auth;
 pub mod blocked;
+pub mod caller_role;
 #[warn(missing_docs, reason = "these are the methods and types of `swarm::client`")]
 mod calls;
 pub mod connection;
@@ -51,6 +52,7 @@ use serde::de::DeserializeOwned;
 
 use address::Address;
 use api_path::ApiPath;
+use caller_role::CallerRole;
 use connection::{ConnectError, ConnectionPool, HttpConnection};
 use tls::TlsEndpoint;
 
@@ -74,6 +76,7 @@ pub struct Client {
     pool: ConnectionPool,
     /// The prefix of all paths, with the version of the Engine API.
     version_prefix: &'static str,
+    role: CallerRole,
 }
 
 /// An error response from the daemon, displayed in Docker's wording.
@@ -101,7 +104,17 @@ struct RequestTimeout {
 impl Client {
     /// Creates a client for the daemon at an address. It connects on the first request.
     pub fn new(address: Address) -> Self {
-        Self { pool: ConnectionPool::new(address), version_prefix: API_VERSION_PREFIX }
+        Self {
+            pool: ConnectionPool::new(address),
+            version_prefix: API_VERSION_PREFIX,
+            role: CallerRole::default(),
+        }
+    }
+
+    /// Makes the client record its account's role in a value that others read.
+    #[must_use]
+    pub fn with_caller_role(self, role: CallerRole) -> Self {
+        Self { role, ..self }
     }
 
     fn versioned(&self, route: &ApiPath) -> String {
@@ -332,7 +345,7 @@ impl Client {
         let request = request
             .body(Full::new(Bytes::from(body.unwrap_or_default())))
             .context("cannot build the request")?;
-        self.pool.send(request).await
+        self.pool.send(request).await.inspect(|(response, _)| self.role.record(response))
     }
 
     /// Begins a request with the headers that every request has.

@@ -13,6 +13,7 @@ use clap::Args;
 use swarm_client::Client;
 use swarm_client::observer::{ByteProgress, ClientWithOutputObserver, Observer};
 
+use crate::advice::{self, MessageReader};
 use crate::os::{self, MonotonicInstant};
 use crate::transfer_progress::TransferProgressDisplay;
 
@@ -92,8 +93,7 @@ pub struct OutputStreams {
     warned: BTreeSet<String>,
     /// The start and the display of the transfer whose progress is being shown on standard error.
     transfer: Option<(MonotonicInstant, TransferProgressDisplay)>,
-    /// The flags by which the user has selected the daemon, as shell words.
-    daemon_flags: Option<String>,
+    reader: MessageReader,
 }
 
 impl Debug for OutputStreams {
@@ -118,7 +118,7 @@ impl OutputStreams {
             screen,
             warned: BTreeSet::new(),
             transfer: None,
-            daemon_flags: None,
+            reader: MessageReader::default(),
         }
     }
 
@@ -131,21 +131,19 @@ impl OutputStreams {
             screen: StdoutKind::Plain,
             warned: BTreeSet::new(),
             transfer: None,
-            daemon_flags: None,
+            reader: MessageReader::default(),
         }
     }
 
-    /// Sets the flags that the commands in messages need to reach the same daemon.
+    /// Sets the user to whom the commands in messages are adapted.
     #[must_use]
-    pub fn with_daemon_flags(self, daemon_flags: Option<String>) -> Self {
-        Self { daemon_flags, ..self }
+    pub fn with_reader(self, reader: MessageReader) -> Self {
+        Self { reader, ..self }
     }
 
-    /// Returns a message whose commands reach the daemon that this command has reached.
+    /// Returns a message whose commands are [adapted](advice) to its reader.
     pub fn advice(&self, message: &str) -> String {
-        self.daemon_flags
-            .as_ref()
-            .map_or_else(|| message.to_owned(), |flags| crate::daemon_flags::insert(message, flags))
+        advice::adapt(message, self.reader.daemon_flags.as_deref(), self.reader.role.get())
     }
 
     /// Returns whether standard output is a terminal, and its width.

@@ -2,8 +2,8 @@
 //!
 //! All output passes through [`command_context::OutputStreams`]. What differs between operating systems is below [`os`].
 
+pub mod advice;
 pub mod command_context;
-mod daemon_flags;
 pub mod os;
 pub mod transfer_progress;
 pub mod unlock_key;

@@ -1,6 +1,7 @@
 //! Text formats that several subjects share: durations, sizes, URLs, Base64, hex, media types, search patterns, shell
-//! words and spelling suggestions.
+//! words, the hosts of advised commands and spelling suggestions.
 
+pub mod advice;
 pub mod base64;
 pub mod duration;
 pub mod hex;

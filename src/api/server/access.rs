@@ -27,6 +27,7 @@ use http::{HeaderMap, HeaderValue, Method, Request, StatusCode, header};
 pub(crate) use connection::RemoteConnection;
 pub(crate) use redaction::redacted;
 use swarm_api_types::browser::is_dashboard_route;
+use swarm_api_types::login::ROLE_HEADER;
 use swarm_app::accounts::digest;
 use swarm_app::audit::{AuditActor, NodeSocketClient};
 use swarm_app::git_sources::job::GitDeployJob;
@@ -191,7 +192,14 @@ async fn handle_remote_request(
     if account.is_admin() || method == Method::HEAD {
         return response;
     }
-    redaction::redact_response(&account, &view, rule, &id, response).await
+    with_role(&account, redaction::redact_response(&account, &view, rule, &id, response).await)
+}
+
+/// Tells the client its role, so that it can mark the commands in messages that need a higher one.
+fn with_role(account: &Account, mut response: Response) -> Response {
+    let role = account.grants.iter().map(|it| it.role).max().map_or("", AccessRole::as_str);
+    response.headers_mut().insert(ROLE_HEADER, HeaderValue::from_static(role));
+    response
 }
 
 /// Returns the account of the containers that have an API role.
@@ -244,7 +252,7 @@ async fn handle_local_request(
     let id = object_reference(&mut parts).await;
     if let Err(error) = rule.authorize(&view, &account, &id) {
         ctx.app.audit_denied(&actor, AuditedRequest::new(parts.method, path, parts.uri).to_event());
-        return error.into_response();
+        return with_role(&account, error.into_response());
     }
     if let Err(busy) = ctx.rate_limiters.throttle_account(&account.name).await {
         return busy;
@@ -255,7 +263,7 @@ async fn handle_local_request(
     if account.is_admin() && account.origin != AccountOrigin::Containers {
         return response;
     }
-    redaction::redact_response(&account, &view, rule, &id, response).await
+    with_role(&account, redaction::redact_response(&account, &view, rule, &id, response).await)
 }
 
 /// Passes the authenticated caller to the request's handler. Also lets the handler of a read request skip its own quorum
@@ -370,7 +378,7 @@ async fn authenticate_and_authorize(
     connection.remember(credential, &account);
     let id = object_reference(parts).await;
     if let Err(error) = rule.authorize(&view, &account, &id) {
-        return Err((error.into_response(), actor));
+        return Err((with_role(&account, error.into_response()), actor));
     }
     connection.watch_request(&account, &view, rule, &id);
     if let Err(busy) = ctx.rate_limiters.throttle_account(&account.name).await {
