@@ -53,7 +53,7 @@ pub(super) fn admit(
     if never.is_empty() {
         let grants = policy.lacks([spec]).iter().map(ToString::to_string).collect::<Vec<_>>();
         let command = format!("swarm policy allow {}", shell::join(grants));
-        text = format!("{text}; an administrator can allow it: {command}");
+        text = format!("{text}; an administrator can allow it: `{command}`");
         // The Docker CLI sends the services of a stack one by one and stops at the first rejection.
         if let Some(stack) = spec.labels.get("com.docker.stack.namespace") {
             text = format!(

@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use swarm_domain::access::{Account, NO_LABELS, Permission, SHARED};
+use swarm_domain::access::{Account, AccountOrigin, NO_LABELS, Permission, SHARED};
 use swarm_domain::task::Slot;
 use swarm_domain::{Labels, ServiceId};
 use swarm_state::{Change, Object, Precondition, State, VolumeOperation};
@@ -58,7 +58,16 @@ pub fn authorize(
     id: &str,
 ) -> Result<(), Error> {
     let require = |labels| account.may(permission, labels, None).map_err(|it| it.to_string());
-    let require_somewhere = || account.may_somewhere(permission).map_err(|it| it.to_string());
+    let require_somewhere = || {
+        let is_granted =
+            matches!(account.origin, AccountOrigin::Stored | AccountOrigin::Provider(_));
+        let hint = if is_granted && permission == Permission::Deploy {
+            "; add `--stack STACK` to limit the role to one stack"
+        } else {
+            ""
+        };
+        account.may_somewhere(permission).map_err(|denied| format!("{denied}{hint}"))
+    };
     let result = match scope {
         PermissionScope::Swarm => require(None),
         PermissionScope::Each(_) | PermissionScope::Filtered => require_somewhere(),

@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 use swarm_domain::access::{AccountOrigin, check_name};
 use swarm_domain::git_source::{
-    GitPauseReason, GitSource, GitSourceSpec, GitSourceStatus, MAX_GIT_SOURCES,
+    GitPauseReason, GitSource, GitSourceSpec, GitSourceStatus, MAX_GIT_SOURCES, follow_arguments,
 };
 use swarm_domain::{Format, GitSourceId, Meta};
 use swarm_env::crypto;
@@ -59,7 +59,7 @@ pub async fn follow(
         let old = view.git_source(stack);
         if old.is_none() && view.git_sources.len() >= MAX_GIT_SOURCES {
             return Err(Error::invalid(format!(
-                "{MAX_GIT_SOURCES} stacks already follow a repository, which is the limit: run `swarm stack unfollow` for one of them"
+                "{MAX_GIT_SOURCES} stacks already follow a repository, which is the limit: run `swarm stack unfollow STACK` for one of them"
             )));
         }
         let mut status = old.map_or_else(GitSourceStatus::default, |it| it.status.clone());
@@ -148,8 +148,8 @@ pub async fn check(
 fn require_owner(state: &State, source: &GitSource) -> Result<(), Error> {
     state.authorize_git_source_owner(source).map_err(|reason| {
         Error::conflict(format!(
-            "the owner of the git source of stack {0} has lost the right to it ({reason}): run `swarm stack follow {0} URL` with another account and the same options",
-            source.stack
+            "the owner of the git source of stack {0} has lost the right to it ({reason}): run `swarm stack follow {1}` with another account",
+ source.stack, follow_arguments(&source.stack, &source.spec)
         ))
     })
 }

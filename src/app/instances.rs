@@ -93,7 +93,7 @@ fn admit(
     let is_command = check.is_some_and(|check| matches!(check.test, CheckAction::Command(_)));
     if is_command && policy.leads() != AllowedMountPaths::Anywhere {
         let text = "Healthcheck.Test: a command on the managers is not permitted by the policy of this \
-             swarm; an administrator can allow it: swarm policy allow docker-socket bind-mount=/";
+             swarm; an administrator can allow it: `swarm policy allow docker-socket bind-mount=/`";
         return Err(Error::control(GrpcStatusCode::PermissionDenied, text));
     }
     Ok(())

@@ -143,8 +143,9 @@ pub fn keep_stack_file_rules(current: &ServiceSpec, spec: &mut ServiceSpec) -> O
     copy_rules_label(&mut spec.labels, &current.labels);
     Some(format!(
         "service {} keeps its network rules ({rules}), because this client does not send x-allow \
-         and x-deny: change them with `swarm stack deploy`, or set the label {LABEL_RULES} to \"\"",
-        spec.name
+         and x-deny: change them with `swarm stack deploy -c FILE {}`, or set the label {LABEL_RULES} to \"\"",
+        spec.name,
+        stack_of(&current.labels)
     ))
 }
 

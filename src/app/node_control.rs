@@ -18,6 +18,7 @@ use swarm_domain::node::Availability;
 use swarm_domain::node::usage::{ProxyTraffic, Usage};
 use swarm_domain::secret::Sensitive;
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
+use swarm_domain::text::advice::CommandHost::OtherManager;
 use swarm_domain::{Cluster, ClusterId, Node, NodeId, Position, TaskState, Timestamp};
 use tokio::io::DuplexStream;
 
@@ -316,7 +317,7 @@ pub enum NodeControlError {
     /// A manager that is still the Raft leader or a voter must be demoted before it leaves, unless it leaves with
     /// `--force`.
     #[error(
-        "You are attempting to leave the swarm on a node that is participating as a manager. Demote it first with `swarm node demote` on another manager; it may leave as soon as it is a worker. Use `--force` to suppress this message."
+        "You are attempting to leave the swarm on a node that is participating as a manager. Demote it first with `swarm node demote` {OtherManager}; it may leave as soon as it is a worker. Use `--force` to suppress this message."
     )]
     ManagerLeave,
     /// The manager's data is encrypted (autolock) and must be unlocked with the unlock key first.

@@ -18,7 +18,7 @@ pub fn authorize_engine(view: &View, caller: &Caller, node: &str) -> Result<Node
     let node = lookup::node(view, node)?.id;
     if !policy(view).docker_socket {
         let text = "the policy of the swarm forbids access to the engines of other nodes; to allow it: \
-             swarm policy allow docker-socket";
+             `swarm policy allow docker-socket`";
         return Err(Error::forbidden(text));
     }
     Ok(node)
@@ -27,7 +27,7 @@ pub fn authorize_engine(view: &View, caller: &Caller, node: &str) -> Result<Node
 /// Checks that the cluster's security policy allows privileged exec commands in containers on other nodes.
 pub fn check_privileged_exec(view: &View) -> Result<(), Error> {
     if !policy(view).docker_socket {
-        let text = "the policy of the swarm permits no privileged commands on other nodes; to permit them: swarm policy allow docker-socket";
+        let text = "the policy of the swarm permits no privileged commands on other nodes; to permit them: `swarm policy allow docker-socket`";
         return Err(Error::forbidden(text));
     }
     Ok(())

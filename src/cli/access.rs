@@ -21,6 +21,7 @@ use swarm_api_types::accounts::{
 };
 use swarm_domain::access::{AccessRole, Entitlement, KeyKind, RoleGrant};
 use swarm_domain::text::duration::DurationSyntax;
+use swarm_domain::text::shell;
 
 use self::list::{ListAccountCredentialsArgs, ListUsersArgs};
 use super::command_context::CommandContext;
@@ -217,7 +218,7 @@ impl UserCommand {
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
         match self {
             Self::Add(add) => add.run(ctx).await,
-            Self::Renew(renew) => renew.bundle.write(ctx, &renew.name).await,
+            Self::Renew(renew) => renew.bundle.write(ctx, &renew.name, ExistingFile::Replace).await,
             Self::Ls(list) => list.run(ctx).await,
             Self::Disable(names) => names.set_disabled(ctx, true).await,
             Self::Enable(names) => names.set_disabled(ctx, false).await,
@@ -252,11 +253,12 @@ impl AddUserArgs {
         ctx.client.create_account(&CreateAccountRequest { name: name.clone(), program }).await?;
         if program {
             ctx.out.line(&name)?;
-            ctx.out
-                .note(format_args!("Next: swarm grant {name} viewer; swarm token create {name}"))?;
+            ctx.out.note(format_args!(
+                "Next: `swarm grant {name} viewer`, then `swarm token create {name}`"
+            ))?;
             return Ok(());
         }
-        bundle.write(ctx, &name).await?;
+        bundle.write(ctx, &name, ExistingFile::Keep).await?;
         ctx.out.note(format_args!(
             "{name} has no permissions yet. Grant a role, such as `swarm grant {name} viewer`; \
              see `swarm grant --help`."
@@ -265,9 +267,27 @@ impl AddUserArgs {
     }
 }
 
+/// What happens to a context file of the same name.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum ExistingFile {
+    Keep,
+    Replace,
+}
+
 impl ContextFileArgs {
+    /// Returns these options as shell words, each after a space.
+    fn flags(&self) -> String {
+        let address = self.address.iter().map(|it| format!(" --address {}", shell::quote(it)));
+        address.chain(self.expires.map(|it| format!(" --expires {it}s"))).collect()
+    }
+
     /// Issues a client certificate and writes it to files for `docker context import`.
-    async fn write(&self, ctx: &mut CommandContext, name: &str) -> anyhow::Result<()> {
+    async fn write(
+        &self,
+        ctx: &mut CommandContext,
+        name: &str,
+        existing: ExistingFile,
+    ) -> anyhow::Result<()> {
         let request = IssueKeyRequest {
             kind: KeyKind::Certificate,
             seconds: self.expires,
@@ -284,16 +304,23 @@ impl ContextFileArgs {
                 if index == 0 { name.to_owned() } else { format!("{name}-{}", index + 1) };
             let file = format!("{context}.dockercontext");
             let bytes = bundle::context_archive(&context, host, &hosts, &made)?;
+            if existing == ExistingFile::Replace {
+                // If the file stays, the write reports that.
+                std::fs::remove_file(&file).ok();
+            }
             os::write_private(Path::new(&file), &bytes).with_context(|| {
-                format!("cannot write {file}; run `swarm user renew {name}` to try again")
+                format!(
+                    "cannot write {file}; run `swarm user renew {name}{}` to write or replace it",
+                    self.flags()
+                )
             })?;
             ctx.out.line(&file)?;
         }
         let until = made.until.split('T').next().unwrap_or_default();
         ctx.out.note(format_args!(
             "The file contains a private key; send it to {name} securely (valid until {until}). \
-             To use it: docker context import {name} {name}.dockercontext && docker context use \
-             {name}; or the same with `swarm` instead of `docker`"
+             To use it: `docker context import {name} {name}.dockercontext && docker context use \
+             {name}`; or the same with `swarm` instead of `docker`"
         ))?;
         if let Some(page) = dashboard_url(&made.connection, self.address.as_deref()) {
             ctx.out.note(format_args!(

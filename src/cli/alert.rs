@@ -147,8 +147,8 @@ impl AlertCommand {
 fn unknown_alert_message(name: &str) -> String {
     if Alert::defaults().iter().any(|it| it.name == *name) {
         return format!(
-            "cannot remove the built-in alert {name}: override it with `swarm alert set {name} \
-             …`; a threshold of 100 percent disables it"
+            "cannot remove the built-in alert {name}: disable it with `swarm alert set {name} \
+             --{name} 100`, or set another threshold"
         );
     }
     format!("no such alert: {name}; see `swarm alert ls`")

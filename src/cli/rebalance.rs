@@ -56,8 +56,9 @@ impl RebalanceArgs {
         }
         let begun = ctx.client.start_rebalance().await?;
         let count = begun.moves.len();
-        ctx.out
-            .line(format_args!("moving {count} tasks: use `swarm service ps` to check progress"))?;
+        ctx.out.line(ctx.out.advice(&format!(
+            "moving {count} tasks: use `swarm service ps SERVICE` to check progress"
+        )))?;
         Ok(())
     }
 }

@@ -5,6 +5,7 @@ use swarm_api_types::status::{
     ClusterStatus, FormatUpgradeStatus, ManagerBlockingUpgrade, ManagerCounts, StatusAlarm,
     StatusAlarmKey, StatusProblem, StatusResponse, UnconvergedService,
 };
+use swarm_domain::text::advice::CommandHost::LeadingManager;
 use swarm_domain::{Format, Timestamp};
 
 use super::command_context::CommandContext;
@@ -159,7 +160,9 @@ fn format_upgrade_line(upgrade: &FormatUpgradeStatus) -> String {
     let [used, known] = [used, known].map(|it| Format(*it).version());
     let begin = format!("version:  {used} in use, upgrade to {known} pending:");
     match waits_for.as_deref() {
-        None => format!("{begin} run `swarm status` on the leader to see which managers block it"),
+        None => {
+            format!("{begin} run `swarm status` {LeadingManager} to see which managers block it")
+        }
         Some([]) => {
             format!("{begin} all managers support it, so it will be enabled within minutes")
         }

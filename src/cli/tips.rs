@@ -11,7 +11,7 @@ const DOCKER_EQUIVALENTS: [(&str, &str); 5] = [
     ("start", "swarm service scale SERVICE=1"),
     ("stop", "swarm service scale SERVICE=0"),
     ("restart", "swarm service update --force SERVICE"),
-    ("compose", "swarm stack"),
+    ("compose", "swarm stack deploy -c FILE STACK"),
     ("up", "swarm stack deploy -c FILE STACK"),
 ];
 

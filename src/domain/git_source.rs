@@ -1,11 +1,13 @@
 //! Git sources: the branch of a git repository that a stack follows, and the state of its deployment.
 
+mod advice;
 mod names;
 mod spec;
 mod unfinished;
 
 use serde::{Deserialize, Serialize};
 
+pub use advice::follow_arguments;
 pub use names::{GitBranch, GitCommit, GitTransport, GitUrl};
 pub use spec::{DEFAULT_POLL_INTERVAL, GitSourceSpec};
 pub use unfinished::UnfinishedDeploys;

@@ -1,6 +1,6 @@
 //! The alarms for stacks that follow a git repository.
 
-use swarm_domain::git_source::{GitPauseReason, GitSource};
+use swarm_domain::git_source::{GitPauseReason, GitSource, follow_arguments};
 use swarm_state::State;
 
 use super::alarm::{Alarm, AlarmName};
@@ -28,7 +28,8 @@ fn condition(state: &State, source: &GitSource) -> Option<(AlarmName, String)> {
     }
     if let Err(reason) = state.authorize_git_source_owner(source) {
         let text = format!(
-            "this stack no longer follows {url}, because its owner has lost the right to it ({reason}): run `swarm stack follow {stack} URL` with another account and the same options, or `swarm stack unfollow {stack}`"
+            "this stack no longer follows {url}, because its owner has lost the right to it ({reason}): run `swarm stack follow {}` with another account, or `swarm stack unfollow {stack}`",
+            follow_arguments(stack, spec)
         );
         return Some((AlarmName::GitSuspended, text));
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use swarm_domain::Timestamp;
 use swarm_domain::cluster::alert::AlertSubject;
 use swarm_domain::node::{Membership, Node, Reachability};
+use swarm_domain::text::advice::CommandHost::ThatNode;
 use swarm_state::references::removal_command;
 
 use super::alarm::{Alarm, AlarmName, local_alarms};
@@ -72,7 +73,7 @@ fn node_status_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
     if is_voter(node) && !node.is_heard_as_manager() {
         let text = format!(
             "this manager is unreachable{}: check its machine, its daemon (`swarm status` \
-             there) and TCP port 2377; if it is permanently lost, run `{}`",
+             {ThatNode}) and TCP port 2377; if it is permanently lost, run `{}`",
             in_parentheses(&node.status.message),
             removal_command(node, &node.id.to_string())
         );

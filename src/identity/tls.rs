@@ -21,6 +21,7 @@ use rustls::{
 };
 use swarm_domain::Timestamp;
 use swarm_domain::secret::Sensitive;
+use swarm_domain::text::advice::CommandHost::ThatNode;
 use swarm_env::Clock;
 use tokio::sync::watch;
 
@@ -291,7 +292,7 @@ fn explain_validity_period_error(wrong: &CertificateError) -> String {
     let now = now.map(|now| format!(", and the clock of this machine says {now}"));
     format!(
         "the other side's certificate {what}{}: compare `date` on the two machines and set the \
-         clock that is wrong; if both are right, `swarm status` there says what to do",
+         clock that is wrong; if both are right, `swarm status` {ThatNode} says what to do",
         now.unwrap_or_default()
     )
 }

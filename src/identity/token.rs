@@ -7,6 +7,7 @@
 //! The token of an imported node ends with `-<node ID>`, and its secret is valid only for that node's record.
 
 use swarm_domain::node::Role;
+use swarm_domain::text::advice::CommandHost::AnyManager;
 use swarm_domain::{Cluster, Node, NodeId};
 use swarm_env::crypto;
 
@@ -47,7 +48,7 @@ impl JoinTokenParts {
 pub enum TokenError {
     /// The text is not a join token.
     #[error(
-        "invalid join token: it should look like {PREFIX}<50 characters>-<25 characters>, of 0-9 and a-z; copy it whole from `swarm join-token worker` or `swarm join-token manager` on a manager"
+        "invalid join token: it should look like {PREFIX}<50 characters>-<25 characters>, of 0-9 and a-z; copy it whole from `swarm join-token worker` or `swarm join-token manager` {AnyManager}"
     )]
     Malformed,
     /// The token belongs to another cluster.

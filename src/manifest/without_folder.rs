@@ -31,6 +31,10 @@ use super::{
     traefik_file,
 };
 
+/// The advice at the end of each refusal. Without the stack's name, the command would take one from the folder.
+pub const DEPLOY_FROM_FOLDER: &str =
+    "deploy from the stack's folder with `swarm stack deploy -c FILE STACK`";
+
 /// The directory that stands for the stack's folder. It is deep, so that paths with `..` keep their names.
 const FOLDER: &str = "/.stack-folder/-/-/-/-/-/-/-/-";
 /// The beginning of every path in or near [`FOLDER`].
@@ -210,7 +214,7 @@ fn with_files<T>(
 ) -> T {
     let read = |path: &Path, _: usize| {
         let file = files.iter().find(|it| in_folder(Path::new(&it.name)) == in_folder(path));
-        let text = "the cluster does not have this file: deploy from the stack's folder with `swarm stack deploy`";
+        let text = format!("the cluster does not have this file: {DEPLOY_FROM_FOLDER}");
         file.map(|it| it.text.clone().into_bytes())
             .ok_or_else(|| io::Error::new(io::ErrorKind::NotFound, text))
     };
@@ -229,7 +233,9 @@ fn without_folder(text: &str) -> String {
 /// Reports each value that the history has masked, because it would be deployed as it stands.
 fn refuse_masked(node: &YamlNode, log: &Diagnostics) {
     if node.text() == Some(HIDDEN) {
-        let text = "this value is secret and was not stored: write it again, or deploy from the stack's folder with `swarm stack deploy`";
+        let text = format!(
+            "this value is secret and was not stored: write it again, or {DEPLOY_FROM_FOLDER}"
+        );
         log.error(node.position, text);
     }
     node.children().into_iter().for_each(|child| refuse_masked(child, log));
@@ -243,7 +249,7 @@ fn refuse_folder_paths(stack: &Stack, log: &Diagnostics) {
             service.relative_mounts.iter().filter(|it| it.path.local.starts_with(FOLDER_ROOT));
         if spec.matches(FOLDER_ROOT).count() > relative.count() {
             let text = format!(
-                "services.{key} uses $PWD or ~, which only the machine with the stack's folder knows: write the absolute path, or deploy with `swarm stack deploy`"
+                "services.{key} uses $PWD or ~, which only the machine with the stack's folder knows: write the absolute path, or {DEPLOY_FROM_FOLDER}"
             );
             log.error(SourcePosition::default(), text);
         }

@@ -216,7 +216,7 @@ fn a_restricted_policy_refuses_gpus_until_an_admin_allows_them() {
         plain.task_template.remove_device_requests(|_| true);
         operator.put(plain).await.unwrap();
         let refused = operator.put(wanted.clone()).await.unwrap_err().message;
-        assert!(refused.ends_with("swarm policy allow device=nvidia.com/gpu"), "{refused}");
+        assert!(refused.ends_with("`swarm policy allow device=nvidia.com/gpu`"), "{refused}");
         let grant = "device=gpu".parse().unwrap();
         operator.edit_cluster(|spec| spec.policy.as_mut().unwrap().allow(&grant)).await;
         operator.put(wanted).await.unwrap();

@@ -69,7 +69,9 @@ pub(crate) async fn build(
     context: Body,
 ) -> Result<Response, Error> {
     if !matches!(&req.by.caller, Caller::Account(it) if it.origin == AccountOrigin::GitSource) {
-        let text = "only deployments from git build in the cluster: use `swarm stack follow`, or build with `swarm stack deploy`";
+        let text = format!(
+            "only deployments from git build in the cluster: use `swarm stack follow {stack} URL`, or build with `swarm stack deploy -c FILE {stack}`"
+        );
         return Err(Error::forbidden(text));
     }
     let node = match next_builder(&ctx, &ctx.read(&req).await?.view, &stack, &req.params) {

@@ -147,7 +147,7 @@ async fn check_change(
     }
     if files.is_empty() || !DeployFile::fit_in_history(files) {
         return Err(Error::bad_request(format!(
-            "Files: send at least one file and at most {} KiB, or deploy with `swarm stack deploy`",
+            "Files: send at least one file and at most {} KiB, or deploy with `swarm stack deploy -c FILE {stack}`",
             MAX_DEPLOY_FILES_BYTES >> 10
         )));
     }
@@ -184,10 +184,10 @@ impl AdmittedStackJob {
                 "a user has stopped the change of stack {stack}, and nothing was rolled back: deploy again, or roll back"
             ),
             Ok(Some(Err(error))) => format!(
-                "the job for stack {stack} has failed, perhaps at its limit of memory or CPU time ({error}): try `swarm stack` on the command line"
+                "the job for stack {stack} has failed, perhaps at its limit of memory or CPU time ({error}): try it on the command line"
             ),
             Err(_) => format!(
-                "the job for stack {stack} was stopped after {} s: try `swarm stack` on the command line",
+                "the job for stack {stack} was stopped after {} s: try it on the command line",
                 timeout.as_secs()
             ),
         };

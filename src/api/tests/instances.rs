@@ -152,7 +152,7 @@ async fn unroutable_registration_is_rejected_with_its_field() {
     assert!(network.contains("network nope not found"), "{network}");
     let command = json!({ "Test": ["CMD-SHELL", "true"] });
     let command = told(json!({ "Name": "db", "Address": at, "Healthcheck": command })).await;
-    assert!(command.ends_with("swarm policy allow docker-socket bind-mount=/"), "{command}");
+    assert!(command.ends_with("`swarm policy allow docker-socket bind-mount=/`"), "{command}");
     assert_eq!(api.get("/services").await.json().as_array().unwrap().len(), 1);
 }
 

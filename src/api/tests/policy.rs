@@ -41,8 +41,8 @@ async fn policy_errors_name_the_field_and_the_command() {
         response.message(),
         "rpc error: code = PermissionDenied desc = TaskTemplate.ContainerSpec.Mounts: a mount \
          of /var/run/docker.sock, with the socket of an engine or daemon, is not permitted by \
-         the policy of this swarm; an administrator can allow it: swarm policy allow \
-         docker-socket"
+         the policy of this swarm; an administrator can allow it: `swarm policy allow \
+         docker-socket`"
     );
     // The error names everything that a service needs in one command.
     let mut agent = socket();
@@ -54,7 +54,7 @@ async fn policy_errors_name_the_field_and_the_command() {
         text.contains("a mount of /, with sockets") && text.contains("the capability"),
         "{text}"
     );
-    let command = "swarm policy allow docker-socket bind-mount=/:ro capability=SYS_PTRACE";
+    let command = "`swarm policy allow docker-socket bind-mount=/:ro capability=SYS_PTRACE`";
     assert!(text.ends_with(command), "{text}");
     // Docker's client stops at the first service that is refused.
     let mut of_stack = spec("st_a", &agent, 1);
@@ -70,7 +70,7 @@ async fn policy_errors_name_the_field_and_the_command() {
     let mut host = spec("a", &json!({}), 1);
     host["TaskTemplate"]["Networks"] = json!([{"Target": "host"}]);
     let response = api.post("/services/create", &host).await;
-    assert!(response.message().ends_with("swarm policy allow host-network"), "{response:?}");
+    assert!(response.message().ends_with("`swarm policy allow host-network`"), "{response:?}");
     assert_eq!(api.get("/services").await.json(), json!([]));
 }
 

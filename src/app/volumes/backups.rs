@@ -169,7 +169,7 @@ fn checked_backup(
     }
     if !request.command.is_empty() && !policy(view).docker_socket {
         let text = "the policy of the swarm forbids running backup commands on its hosts; to permit \
-             them: swarm policy allow docker-socket";
+             them: `swarm policy allow docker-socket`";
         return Err(Error::forbidden(text));
     }
     if [&request.dump, &request.before, &request.after].iter().any(|it| !it.is_empty()) {
@@ -253,7 +253,7 @@ pub fn restore(
 pub(super) fn check_host_path(view: &View, path: &str, access: MountAccess) -> Result<(), Error> {
     policy(view).bind(path, access).map_err(|violation| {
         let way = violation.grant.as_ref().map(|it| {
-            format!("; to permit it: swarm policy allow {}", shell::quote(&it.to_string()))
+            format!("; to permit it: `swarm policy allow {}`", shell::quote(&it.to_string()))
         });
         let text = format!("{violation} by the policy of this swarm{}", way.unwrap_or_default());
         Error::forbidden(text)

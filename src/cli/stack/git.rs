@@ -78,9 +78,9 @@ impl StackGitCommand {
             }
             Self::Pause { stack } => {
                 ctx.client.pause_git_source(&stack, GitPauseReason::User).await?;
-                Ok(ctx.out.line(format_args!(
+                Ok(ctx.out.line(ctx.out.advice(&format!(
                     "stack {stack} deploys no new commits until `swarm stack git resume {stack}`"
-                ))?)
+                )))?)
             }
             Self::Resume { stack } => {
                 let requested = ctx.client.resume_git_source(&stack).await?;

@@ -105,7 +105,7 @@ pub(crate) fn check_policy(plan: &StackPlan, policy: &SpecPolicy) -> anyhow::Res
     let way = match shell::join(grants.iter().map(ToString::to_string)) {
         none if none.is_empty() => String::new(),
         grants => {
-            format!("\nan administrator can allow this with: swarm policy allow {grants}")
+            format!("\nan administrator can allow this with `swarm policy allow {grants}`")
         }
     };
     anyhow::bail!("the stack violates the policy of this swarm:\n{}{way}", refused.join("\n"))

@@ -6,6 +6,7 @@ use anyhow::Context as _;
 use serde_json::{Value, json};
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::text::base64;
+use swarm_manifest::without_folder::DEPLOY_FROM_FOLDER;
 use swarm_manifest::{NAMESPACE, Stack, StackSecretOrConfig};
 
 use super::plan::{self, DeployedStackState, LABEL_VERSION_OF, ObjectKind};
@@ -86,7 +87,7 @@ fn deployed_versions(stack: &Stack, present: &DeployedStackState) -> anyhow::Res
             let version = versions
                 .max_by_key(|it| (used.contains(&it.id), it.spec.name.len(), it.spec.name.clone()));
             let version = version.with_context(|| {
-                format!("{kind} {name} does not exist, and its content is not stored: deploy from the stack's folder with `swarm stack deploy`")
+                format!("{kind} {name} does not exist, and its content is not stored: {DEPLOY_FROM_FOLDER}")
             })?;
             ids.push(version.id.clone());
         }

@@ -60,7 +60,8 @@ pub async fn compare(
         DriftBaseline::Empty => None,
         DriftBaseline::Unknown => bail!(
             "the history of stack {stack} has no deployment to compare with: record one with \
-             `swarm stack deploy`, or compare the stack with its files by `swarm stack plan`"
+             `swarm stack deploy -c FILE {stack}`, or compare the stack with its files by \
+             `swarm stack plan -c FILE {stack}`"
         ),
     };
     let before = match from {

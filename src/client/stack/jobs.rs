@@ -48,7 +48,12 @@ pub(super) fn force_run(step: &mut PlanStep, existing: &ApiService, deploy: u64)
 
 /// Returns the note for a deployment plan that tells the user whether and when a job runs after it is updated.
 fn update_note(current: &ServiceSpec, next: &ServiceSpec, action: PlanAction) -> Option<String> {
-    if current.job_runs_on_update(next, Format::NEWEST) {
+    // The daemon fills in the counts that a file omits, so their absence is no change.
+    let mut stored = next.clone();
+    if next.mode.extent().is_some() && next.mode.extent() == current.mode.extent() {
+        stored.mode.clone_from(&current.mode);
+    }
+    if current.job_runs_on_update(&stored, Format::NEWEST) {
         Some(RUNS_NOW.to_owned())
     } else if next.runs_by_clock(Format::NEWEST) {
         (action == PlanAction::Restart).then(|| "the change applies from its next run".to_owned())

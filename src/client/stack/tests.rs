@@ -257,7 +257,7 @@ fn policy_error_lists_all_required_permissions() {
   b: {image: b, cap_add: [NET_ADMIN]}";
     let plan = plan_for(&stack(text), &DeployedStackState::default());
     // A directory above Docker's socket needs both permissions.
-    let grants = "swarm policy allow docker-socket bind-mount=/run capability=NET_ADMIN";
+    let grants = "`swarm policy allow docker-socket bind-mount=/run capability=NET_ADMIN`";
     let told = check_policy(&plan, &SpecPolicy::default()).unwrap_err().to_string();
     assert!(told.contains("service t_a:") && told.contains("service t_b:"), "{told}");
     assert!(told.ends_with(grants), "{told}");

@@ -198,7 +198,7 @@ impl ClusterSpec {
         all.retain(|it| it.name != webhook.name);
         if all.len() >= MAX_WEBHOOKS {
             return Err(format!(
-                "a cluster can have at most {MAX_WEBHOOKS} admission webhooks: remove one with `swarm admission rm`"
+                "a cluster can have at most {MAX_WEBHOOKS} admission webhooks: remove one with `swarm admission rm NAME`"
             ));
         }
         all.push(webhook);

@@ -5,6 +5,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::EncryptionSpec;
+use crate::text::advice::CommandHost::UnlockedManager;
 use crate::text::base64;
 
 const PREFIX: &str = "SWMKEY-1-";
@@ -16,8 +17,8 @@ pub struct UnlockKey([u8; 32]);
 /// The error for a string that is not an unlock key.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "an unlock key must have the form {PREFIX}<43 characters>: run `swarm unlock-key` on an \
-     unlocked manager to show it"
+    "an unlock key must have the form {PREFIX}<43 characters>: run `swarm unlock-key` \
+     {UnlockedManager} to show it"
 )]
 pub struct InvalidUnlockKey;
 

@@ -2,6 +2,7 @@
 
 use swarm_domain::node::Reachability;
 use swarm_domain::service::progress::ReplicaCounts;
+use swarm_domain::text::advice::CommandHost::ThatNode;
 use swarm_domain::{Node, TaskState};
 use swarm_state::State;
 use swarm_state::references::removal_command;
@@ -69,7 +70,7 @@ pub(super) fn first_remedy(cause: &Cause, reference: Option<&str>) -> Option<Rem
     let Cause::Node(fault, node) = cause else { return None };
     let text = match fault {
         NodeFault::Down => format!(
-            "start {node}; if its machine is up, check its daemon (`swarm status` there) and TCP \
+            "start {node}; if its machine is up, check its daemon (`swarm status` {ThatNode}) and TCP \
              port 2377"
         ),
         NodeFault::DiskFull => format!("free space on {node}"),
@@ -124,7 +125,9 @@ fn of_unreachable_node(node: &Node, managers: Option<&ClusterSummary>) -> (Strin
         ));
     }
     let check = (!is_down).then(|| {
-        Remedy::safe(format!("check the daemon of {name} (`swarm status` there) and TCP port 2377"))
+        Remedy::safe(format!(
+            "check the daemon of {name} (`swarm status` {ThatNode}) and TCP port 2377"
+        ))
     });
     let command = removal_command(node, &id.to_string());
     let removal = Remedy {

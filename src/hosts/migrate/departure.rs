@@ -8,6 +8,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use swarm_client::observer::note_if_slow;
 use swarm_console::command_context::OutputStreams;
+use swarm_domain::text::advice::CommandHost::ThatNode;
 
 use super::cluster_hosts::{ClusterHosts, on_each};
 use super::record::{MigrationRecord, RecordedNode, RecordedService, default_grace_period};
@@ -132,7 +133,7 @@ pub(super) async fn is_outside(host: &SurveyedHost) -> anyhow::Result<bool> {
     let state = async || match host.client.system_info().await?.swarm.local_node_state.as_str() {
         "inactive" => Ok(true),
         "active" => Ok(false),
-        other => bail!("the daemon is {other}: see `swarm info` there"),
+        other => bail!("the daemon is {other}: see `swarm info` {ThatNode}"),
     };
     retry_until(READY_TIMEOUT, state).await
 }

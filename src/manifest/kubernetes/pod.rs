@@ -93,7 +93,8 @@ impl PodContext<'_> {
     /// Returns the message for a ConfigMap that is not in the manifests.
     pub(super) fn missing_config_map(&self, name: &str) -> String {
         format!(
-            "{} needs the ConfigMap {name}: add its file with `-c`, or create each value with \
+            "{} needs the ConfigMap {name}, which is not in these files, so its values come from \
+             secrets: add its file with `-c`, or create any missing value with \
              `swarm secret create {name}.KEY -`",
             self.workload
         )

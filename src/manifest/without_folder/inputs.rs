@@ -7,12 +7,9 @@ use swarm_domain::collections::CollectMap as _;
 use swarm_domain::secret::masking::HIDDEN;
 
 use super::variables::{VariableResolver, VariableValue};
-use super::{ComposeTemplate, DeployedStack, refuse_masked};
+use super::{ComposeTemplate, DEPLOY_FROM_FOLDER, DeployedStack, refuse_masked};
 use crate::tree::{Map, MappingEntry, YamlNode, YamlValue};
 use crate::{Diagnostics, render};
-
-/// The advice at the end of each refusal.
-const DEPLOY_FROM_FOLDER: &str = "deploy from the stack's folder with `swarm stack deploy`";
 
 /// Rewrites merged Compose files, so that their conversion needs no file and no variable.
 pub(super) struct FolderInputs<'a, 'b> {

@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use swarm_api::BackupStatus;
+use swarm_domain::text::advice::CommandHost::ThatNode;
 use swarm_domain::{NodeId, Timestamp};
 use swarm_env::ExponentialBackoff;
 
@@ -89,7 +90,7 @@ pub(crate) fn overdue(backups: &BackupStatus, now: Timestamp) -> Option<String> 
         Some((at, why)) => format!("the last attempt, {}, failed: {why}", at.brief()),
         None => format!("is {} a mount that hangs? See the daemon's log", directory.display()),
     };
-    Some(format!("{missed}; {why}; run `swarm backup ls` on this node for the current status"))
+    Some(format!("{missed}; {why}; run `swarm backup ls` {ThatNode} for the current status"))
 }
 
 /// Returns the file name prefix of a manager's backups, since managers may share the directory.

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, ensure};
 use swarm_api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
+use swarm_domain::git_source::follow_arguments;
 use swarm_domain::stack::DeploySource;
 use swarm_manifest::StackLoadOptions;
 
@@ -89,6 +90,7 @@ async fn deploy_or_restore(
 async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow::Result<()> {
     let CheckoutDeployRequest { stack, spec, commit, unfinished, socket, image_bytes_max } =
         request;
+    let arguments = follow_arguments(&stack, &spec);
     let load = StackLoadOptions {
         files: spec.files.iter().map(PathBuf::from).collect(),
         profiles: spec.profiles,
@@ -98,7 +100,7 @@ async fn deploy(request: CheckoutDeployRequest, out: &mut OutputTail) -> anyhow:
         StackFiles { request: load, variables: spec.variables, ..StackFiles::default() };
     ensure!(
         !spec.files.is_empty() || files.select_default_files()?,
-        "the repository has no compose.yaml, so nothing was changed: add the file, or name another with `swarm stack follow -c FILE STACK URL`"
+        "the repository has no compose.yaml, so nothing was changed: add the file, or name another with `swarm stack follow -c FILE {arguments}`"
     );
     let stack = files.stack(out, Some(&stack))?;
     // With --prune, a file that was emptied by accident would remove the whole stack.

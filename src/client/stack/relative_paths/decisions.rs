@@ -177,7 +177,7 @@ const fn way_to_upload(options: &RelativePathOptions) -> &'static str {
             "use `--relative-paths upload` to continue without that data"
         }
         StackFilesLocation::Checkout(_) => {
-            "run `swarm stack deploy --relative-paths upload` once to continue without that data"
+            "run `swarm stack deploy --relative-paths upload -c FILE STACK` once to continue without that data"
         }
     }
 }

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use swarm_domain::admission::MountAccess;
 use swarm_domain::container::{FileTarget, MountKind};
+use swarm_manifest::without_folder::DEPLOY_FROM_FOLDER;
 use swarm_manifest::{RelativePath, Stack, volume_groups};
 
 use super::conversion::{PathContent, PathConversion, PathRefusal};
@@ -112,7 +113,7 @@ fn keep_host_path(
     });
     let source = source.ok_or_else(|| {
         format!(
-            "service {} mounts {path}, which no running service has: deploy from the stack's folder with `swarm stack deploy`",
+            "service {} mounts {path}, which no running service has: {DEPLOY_FROM_FOLDER}",
             used.service
         )
     })?;
