@@ -1,14 +1,17 @@
 //! The end of each sequence: an operator who gives the commands that the alarms name gets every service to run.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Mutex;
 
 use swarm_app::volumes::transfers::VolumeTransferMode;
+use swarm_cli::fixtures::CommandParts;
 use swarm_domain::TaskState;
 
 use super::Operator;
 use super::action::Action;
 use super::commands::{Command, ServiceChange};
 use super::hosts::{HOSTS, host_name};
+use super::pasted_advice::shell_words;
 use super::stack::SERVICES;
 
 /// More alarms than a stack of the test can have, one after the other.
@@ -23,54 +26,48 @@ fn copy(text: &str) -> Option<(usize, String)> {
     Some((host(node)?, volume.to_owned()))
 }
 
-/// The action of a command line; `None` if it has a placeholder.
+/// Reads a command line with a shell and the program's parser. Both are slow, and sequences repeat the same lines.
+fn parts(line: &str) -> Option<CommandParts> {
+    static KNOWN: Mutex<BTreeMap<String, Option<CommandParts>>> = Mutex::new(BTreeMap::new());
+    let read = || CommandParts::parse(&shell_words(line, tempfile::tempdir().unwrap().path()));
+    KNOWN.lock().unwrap().entry(line.to_owned()).or_insert_with(read).clone()
+}
+
+/// The action of a command line; `None` if it has a placeholder, or if the model lacks the command.
 fn parse(line: &str) -> Option<Action> {
-    let words: Vec<&str> = line.split(' ').collect();
-    match words[..] {
-        ["swarm", "volume", "use", ref copies @ ..] => {
-            Some(Action::Use(copies.iter().map(|it| (*it).to_owned()).collect()))
+    let parts = line.starts_with("swarm ").then(|| parts(line))??;
+    let options =
+        Vec::from_iter(parts.options.iter().map(|(name, it)| (name.as_str(), it.as_str())));
+    let operands = Vec::from_iter(parts.operands.iter().map(String::as_str));
+    let transfer = |from, to, purpose, every| {
+        let ((from, volume), to) = (copy(from)?, host(to)?);
+        Some(Action::Transfer { host: from, volume, to, purpose, every })
+    };
+    let update = |name: &str, change| {
+        let service = SERVICES.into_iter().find(|it| *it == name)?;
+        Some(Action::Plain(Command::Update(service, change)))
+    };
+    match (parts.name.as_str(), &options[..], &operands[..]) {
+        ("volume use", [], _) => Some(Action::Use(parts.operands.clone())),
+        ("volume move", [], &[from, to]) => transfer(from, to, VolumeTransferMode::Move, None),
+        ("volume copy", [("every", "0")], &[from, to]) => {
+            transfer(from, to, VolumeTransferMode::Copy, Some("0"))
         }
-        ["swarm", "volume", "move", from, to] => {
-            let ((from, volume), to) = (copy(from)?, host(to)?);
-            Some(Action::Transfer {
-                host: from,
-                volume,
-                to,
-                purpose: VolumeTransferMode::Move,
-                every: None,
-            })
-        }
-        ["swarm", "volume", "copy", "--every", "0", from, to] => {
-            let ((host, volume), to) = (copy(from)?, self::host(to)?);
-            Some(Action::Transfer {
-                host,
-                volume,
-                to,
-                purpose: VolumeTransferMode::Copy,
-                every: Some("0"),
-            })
-        }
-        ["swarm", "volume", "detach", text] => {
-            copy(text).map(|(host, name)| Action::Detach(host, name))
-        }
-        ["swarm", "volume", "rm", text] => {
-            copy(text).map(|(host, name)| Action::Remove(host, name))
-        }
-        ["swarm", "node", "update", "--availability", "active", node] => {
+        ("volume detach", [], [text]) => copy(text).map(|(host, name)| Action::Detach(host, name)),
+        ("volume rm", [], [text]) => copy(text).map(|(host, name)| Action::Remove(host, name)),
+        ("node update", [("availability", "active")], [node]) => {
             Some(Action::Plain(Command::Activate(host(node)?)))
         }
-        ["swarm", "service", "scale", wish] => {
-            let service = SERVICES.into_iter().find(|it| wish.strip_suffix("=1") == Some(*it))?;
-            Some(Action::Plain(Command::Update(service, ServiceChange::Scale(1))))
+        ("service scale", [], [count]) => {
+            update(count.strip_suffix("=1")?, ServiceChange::Scale(1))
         }
-        ["swarm", "service", "update", "--constraint-rm", text, service] => {
-            Some(Action::RemoveConstraint(service.to_owned(), text.trim_matches('\'').to_owned()))
+        ("service update", &[("constraint-rm", text)], &[service]) => {
+            Some(Action::RemoveConstraint(service.to_owned(), text.to_owned()))
         }
-        ["swarm", "service", "update", "--label-rm", "swarm.failover.every", .., service] => {
-            let service = SERVICES.into_iter().find(|it| *it == service)?;
-            Some(Action::Plain(Command::Update(service, ServiceChange::NoFailover)))
+        ("service update", [("label-rm", "swarm.failover.every"), ..], &[service]) => {
+            update(service, ServiceChange::NoFailover)
         }
-        ["swarm", "service", "update", "--mount-rm", target, service] => {
+        ("service update", &[("mount-rm", target)], &[service]) => {
             Some(Action::RemoveMount(service.to_owned(), target.to_owned()))
         }
         _ => None,

@@ -1,48 +1,51 @@
 //! Advice works when it is pasted: the [cases](advice_cases) in `pasted_advice/` run through a shell, the real command line and
-//! the real API, on the simulated cluster. Every printed command is parsed, and `not_run.txt` lists those that no case runs.
+//! the real API, on the simulated cluster. Every printed command is parsed, and is [counted](inventory) by its kind.
 
 #[path = "../support/advice_cases.rs"]
 mod advice_cases;
+mod inventory;
 #[path = "../support/printed_commands.rs"]
 mod printed_commands;
 mod terminal;
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use clap::error::ErrorKind;
+use swarm_cli::fixtures::CommandAccess;
+use swarm_domain::access::AccessRole;
+use swarm_domain::text::advice::CommandHost;
 
-use self::advice_cases::Case;
-use self::printed_commands::{PrintedCommand, constant_parts};
-use self::terminal::{SimulatedTerminal, shell_words};
+use self::advice_cases::{Case, Terminal as _};
+use self::inventory::{CommandKind, Inventory, entries};
+use self::terminal::SimulatedTerminal;
+pub(crate) use self::terminal::shell_words;
 
-/// The short tier plays one of this many cases.
-const SHORT_TIER_STRIDE: usize = 8;
+/// The most cases that the short tier plays.
+const SHORT_TIER_CASES: usize = 24;
+/// The name of every object in `populated.txt`.
+const OBJECT: &str = "shop";
 
-fn read(file: &str) -> String {
-    std::fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(file)).unwrap()
-}
-
-/// The printed commands, each with a command line in which its arguments are filled in.
-fn with_samples() -> Vec<(PrintedCommand, String)> {
-    let samples = read("operator/pasted_advice/samples.txt");
-    let sample = |command: PrintedCommand| {
-        let line = format!("{}$", command.template.rsplit(" | ").next().unwrap());
-        let line = samples
-            .lines()
-            .filter_map(|it| it.split_once(" => "))
-            .fold(line, |line, (old, new)| line.replace(old, new));
-        let line = constant_parts(line.trim_end_matches('$')).join("1");
-        (!line.starts_with("prose")).then_some((command, line))
-    };
-    PrintedCommand::all().into_iter().filter_map(sample).collect()
+fn populated_cluster() -> SimulatedTerminal {
+    let mut terminal = SimulatedTerminal::start();
+    for line in entries("populated.txt") {
+        match line.split_once(' ').unwrap() {
+            ("$", command) => {
+                let (is_ok, output) = terminal.run("", command);
+                assert!(is_ok, "{command}: {output}");
+            }
+            (verb, arguments) => terminal.act(verb, arguments),
+        }
+    }
+    terminal
 }
 
 #[test]
 fn the_parser_accepts_every_printed_command() {
     let (mut seen, mut refused, folder) =
         (BTreeSet::new(), Vec::new(), tempfile::tempdir().unwrap());
-    for (command, line) in with_samples() {
+    let inventory = Inventory::read();
+    for (command, _) in &inventory.commands {
+        let line = inventory.sample(command, "1");
         if !line.starts_with("swarm ") || !seen.insert(line.clone()) {
             continue;
         }
@@ -73,27 +76,93 @@ fn the_parser_accepts_every_printed_command() {
 fn pasted_commands_end_their_problems() {
     let (mut run, mut failures) = (BTreeSet::new(), Vec::new());
     let is_selected = advice_cases::selection().is_some();
-    let stride = if super::is_short_tier() && !is_selected { SHORT_TIER_STRIDE } else { 1 };
-    for case in Case::read("operator/pasted_advice").iter().step_by(stride) {
+    let cases = Case::read("operator/pasted_advice");
+    let stride = if super::is_short_tier() && !is_selected {
+        cases.len().div_ceil(SHORT_TIER_CASES)
+    } else {
+        1
+    };
+    for case in cases.iter().step_by(stride) {
         match case.play(&mut SimulatedTerminal::start()) {
             Ok(commands) => run.extend(commands),
             Err(transcript) => failures.push(transcript),
+        }
+    }
+    if is_selected {
+        for (command, _) in Inventory::read().commands.iter().filter(|(it, _)| it.is_among(&run)) {
+            print!("run: {}", command.line());
         }
     }
     assert!(failures.is_empty(), "{}", failures.join("\n"));
     if is_selected || stride > 1 {
         return;
     }
-    let all = with_samples();
-    let mut others: Vec<_> =
-        all.iter().filter(|(it, _)| !it.is_among(&run)).map(|(it, _)| it.line()).collect();
-    println!("{} of {} printed commands were run", all.len() - others.len(), all.len());
-    for line in read("e2e/pasted_advice/run.txt").split_inclusive('\n') {
-        if let Some(index) = others.iter().position(|it| it == line) {
-            others.remove(index);
+    let inventory = Inventory::read();
+    let not_run = inventory.remedies_not_pasted(&run);
+    let [mentions, pointers, remedies] =
+        [CommandKind::Mention, CommandKind::Pointer, CommandKind::Remedy]
+            .map(|it| inventory.of_kind(it).count());
+    println!(
+        "{mentions} mentions, {pointers} pointers, {} pasted remedies, {} remedies that no case pastes",
+        remedies - not_run.len(),
+        not_run.len()
+    );
+    expect_test::expect_file!["pasted_advice/not_run.txt"].assert_eq(&not_run.concat());
+}
+
+#[test]
+fn every_pointer_runs_on_a_populated_cluster() {
+    let (inventory, mut terminal, mut failures) =
+        (Inventory::read(), populated_cluster(), String::new());
+    let lines = BTreeSet::from_iter(
+        inventory.of_kind(CommandKind::Pointer).map(|it| inventory.sample(it, OBJECT)),
+    );
+    assert!(lines.len() > 20, "the pointers in the source are not found");
+    for line in lines {
+        let (is_ok, output) = terminal.run("", &line);
+        if !is_ok {
+            failures.push_str(&format!("$ {line}\n{output}"));
         }
     }
-    expect_test::expect_file!["pasted_advice/not_run.txt"].assert_eq(&others.concat());
+    assert!(failures.is_empty(), "{failures}");
+}
+
+/// A command fails for the role below the one with which messages mark it, and then succeeds for that role.
+#[test]
+fn commands_are_marked_with_the_role_that_the_api_requires() {
+    const ROLES: [AccessRole; 3] = [AccessRole::Viewer, AccessRole::Deployer, AccessRole::Operator];
+    let (mut terminal, mut failures) = (populated_cluster(), String::new());
+    for line in entries("roles.txt") {
+        let CommandAccess::Role(needed) = CommandAccess::of(&line) else {
+            panic!("{line} is local")
+        };
+        for role in ROLES.into_iter().rfind(|it| *it < needed).into_iter().chain([needed]) {
+            let (is_ok, output) = terminal.run(role.as_str(), &format!("swarm {line}"));
+            if is_ok != (role == needed) {
+                failures.push_str(&format!("{}$ swarm {line}\n{output}", role.as_str()));
+            }
+        }
+    }
+    assert!(failures.is_empty(), "{failures}");
+}
+
+/// Otherwise the command line would add the flags of the wrong daemon.
+#[test]
+fn the_host_after_a_cluster_command_is_a_command_host() {
+    let mut unknown = String::new();
+    for (command, _) in Inventory::read().commands {
+        let Some(arguments) = command.template.strip_prefix("swarm ") else { continue };
+        let Some((_, after)) = command.message.split_once(&format!("{arguments}`")) else {
+            continue;
+        };
+        if CommandAccess::of(arguments) != CommandAccess::Local
+            && after.starts_with(" on ")
+            && CommandHost::read(after).is_none()
+        {
+            unknown.push_str(&command.line());
+        }
+    }
+    assert!(unknown.is_empty(), "{unknown}");
 }
 
 #[test]

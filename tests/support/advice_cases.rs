@@ -12,13 +12,14 @@
 //! | `healthy` | `swarm status` finds no problem |
 //! | `as USER` | the account or host of the next commands |
 //!
-//! The [`Terminal`] takes other lines. A printed command that only reads is always run, and must succeed.
-//! `SWARM_ADVICE=TEXT` selects the cases with a text in their titles.
+//! The [`Terminal`] takes other lines. A printed command that only reads is always run and must succeed, unless the message
+//! gives it to another role or host. `SWARM_ADVICE='TEXT;TEXT'` selects the cases with a text in their titles or file names.
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context as _, Result, bail, ensure};
+use swarm_domain::text::advice::CommandHost;
 
 use super::printed_commands::{commands_in, files};
 
@@ -27,6 +28,9 @@ const ATTEMPTS: usize = 90;
 /// The subcommands that only read, without and with an object.
 const LISTINGS: [&str; 5] = ["ls", "rules", "show", "snapshots", "--help"];
 const INSPECTIONS: [&str; 5] = ["ps", "logs", "explain", "history", "inspect"];
+
+/// What the command line adds to a command that its reader may not run.
+const ROLE_MARKS: [&str; 3] = [" (deployers only)", " (operators only)", " (admins only)"];
 
 /// The shell of a user, and the cluster behind it.
 pub(crate) trait Terminal {
@@ -42,13 +46,14 @@ pub(crate) struct Case {
 }
 
 impl Case {
-    /// Reads the selected cases in a folder below `tests`.
+    /// Reads the selected cases in a file or a folder below `tests`.
     pub(crate) fn read(folder: &str) -> Vec<Self> {
         let mut cases = Vec::new();
         for path in
             files(&Path::new(env!("CARGO_MANIFEST_DIR")).join("tests").join(folder), "cases")
         {
-            let text = std::fs::read_to_string(path).unwrap();
+            let text = std::fs::read_to_string(&path).unwrap();
+            let file = path.file_name().unwrap().display();
             let shared = |name: &str| {
                 text.split("\n\n").find_map(|it| it.strip_prefix(&format!("+ {name}\n"))).unwrap()
             };
@@ -69,13 +74,15 @@ impl Case {
                             })
                     };
                     cases.push(Self {
-                        title: format!("{title} [{values}]"),
+                        title: format!("{file}: {title} [{values}]"),
                         lines: lines.iter().map(fill).collect(),
                     });
                 }
             }
         }
-        cases.retain(|case| selection().is_none_or(|it| case.title.contains(&it)));
+        cases.retain(|case| {
+            selection().is_none_or(|it| it.split(';').any(|it| case.title.contains(it)))
+        });
         cases
     }
 
@@ -169,11 +176,12 @@ impl Session {
                 terminal.act("wait", "1");
                 continue;
             }
-            for command in
-                BTreeSet::from_iter(commands_in(&output)).into_iter().filter(|it| only_reads(it))
+            for command in BTreeSet::from_iter(commands_in(&output))
+                .into_iter()
+                .filter(|it| only_reads(it) && is_for_reader(it, &output))
             {
                 ensure!(self.execute(terminal, &user, command).0, "{command} fails");
-                self.run.insert((command.to_owned(), output.clone()));
+                self.run.insert((command.to_owned(), without_marks(&output)));
             }
             self.output = output;
             return Ok(());
@@ -194,11 +202,21 @@ impl Session {
                 .unwrap(),
         });
         ensure!(self.execute(terminal, &self.user.clone(), &line).0, "the command fails");
-        self.run.insert((command.clone(), self.output.clone()));
+        self.run.insert((command.clone(), without_marks(&self.output)));
         self.pasted.push(command);
         self.is_unchecked = true;
         Ok(())
     }
+}
+
+fn without_marks(output: &str) -> String {
+    ROLE_MARKS.iter().fold(output.to_owned(), |text, mark| text.replace(mark, ""))
+}
+
+fn is_for_reader(command: &str, output: &str) -> bool {
+    let after = output.split_once(&format!("{command}`")).map_or("", |(_, after)| after);
+    CommandHost::read(after).is_none_or(|it| it == CommandHost::ThisNode)
+        && !ROLE_MARKS.iter().any(|it| after.starts_with(it))
 }
 
 fn only_reads(command: &str) -> bool {

@@ -31,7 +31,7 @@ pub(crate) fn commands_in(text: &str) -> Vec<&str> {
 pub(crate) struct PrintedCommand {
     pub(crate) file: String,
     pub(crate) template: String,
-    message: String,
+    pub(crate) message: String,
 }
 
 impl PrintedCommand {
@@ -86,8 +86,11 @@ pub(crate) fn constant_parts(template: &str) -> Vec<&str> {
     template.split('{').map(|part| part.rsplit('}').next().unwrap()).collect()
 }
 
-/// The files with an extension below a folder.
+/// The files with an extension below a folder, or the one file at that path.
 pub(crate) fn files(folder: &Path, extension: &str) -> BTreeSet<PathBuf> {
+    if folder.is_file() {
+        return [folder.to_owned()].into();
+    }
     let paths = std::fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path());
     let paths = paths.flat_map(|it| if it.is_dir() { files(&it, extension) } else { [it].into() });
     paths.filter(|path| path.extension().is_some_and(|it| it == extension)).collect()

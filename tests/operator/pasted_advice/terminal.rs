@@ -1,5 +1,8 @@
 //! A shell in front of the simulated cluster, whose manager is `n1` and whose workers are `n2` and `n3`.
 
+mod dashboard;
+mod identity_provider;
+
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -7,29 +10,35 @@ use std::time::Duration;
 
 use serde_json::{Value, from_value, json};
 use swarm_api::RemoteApi;
+use swarm_app::App;
 use swarm_app::fixtures::FixedManager;
 use swarm_cli::ProgramMode;
 use swarm_client::Client;
 use swarm_client::address::Address;
+use swarm_domain::git_source::GitPauseReason;
+use swarm_domain::node::outage::SilentNodeProbe;
 use swarm_domain::node::{ManagerStatus, Membership, Role};
+use swarm_domain::text::shell;
 use swarm_domain::{Node, RaftId};
 use swarm_state::fixtures::put;
-use swarm_state::{Precondition, State};
+use swarm_state::{Change, Object, Precondition, State};
 use tokio::net::UnixListener;
 use tokio::runtime::Runtime;
 
+use self::identity_provider::SimulatedProvider;
 use super::advice_cases::Terminal;
 use crate::Operator;
 use crate::commands::Command;
 use crate::git_sources::SimulatedGit;
 use crate::hosts::{HOSTS, host_id, host_name};
+use crate::one_offs::OneOffClient;
 
 /// The paused clock jumps to the next timer whenever a socket is awaited, so a short timer keeps requests from timing out.
 const TICK: Duration = Duration::from_millis(40);
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(400);
 
 /// The arguments that a shell passes to `swarm` for a command line.
-pub(super) fn shell_words(line: &str, folder: &Path) -> Vec<OsString> {
+pub(crate) fn shell_words(line: &str, folder: &Path) -> Vec<OsString> {
     let script = format!("swarm() {{ printf '%s\\0' swarm \"$@\"; }}; {line}");
     let output = std::process::Command::new("sh")
         .args(["-c", &script])
@@ -44,6 +53,8 @@ pub(super) struct SimulatedTerminal {
     git: Arc<SimulatedGit>,
     api: Option<RemoteApi>,
     folder: tempfile::TempDir,
+    /// Whether `swarm` runs as a process, which is slower but has its own directory, contexts and standard input.
+    is_shell: bool,
     runtime: Runtime,
 }
 
@@ -79,8 +90,14 @@ impl SimulatedTerminal {
             env: operator.cluster.env.clone(),
             history: Default::default(),
         });
-        let mut terminal =
-            Self { operator, git, api: None, folder: tempfile::tempdir().unwrap(), runtime };
+        let mut terminal = Self {
+            operator,
+            git,
+            api: None,
+            is_shell: false,
+            folder: tempfile::tempdir().unwrap(),
+            runtime,
+        };
         terminal.serve();
         terminal
     }
@@ -99,7 +116,7 @@ impl SimulatedTerminal {
         std::fs::remove_file(self.socket("root")).ok();
         let socket = UnixListener::bind(self.socket("root")).unwrap();
         self.api = Some(RemoteApi::for_app(
-            cluster.app(),
+            App { oidc_client: Arc::new(SimulatedProvider), ..cluster.app() },
             FixedManager::new(host_id(0), &cluster.store()),
             socket,
         ));
@@ -137,6 +154,69 @@ impl SimulatedTerminal {
         });
     }
 
+    /// Runs a program as a process. Both clients get the user's socket.
+    fn run_program(&self, user: &str, line: &str) -> (bool, String) {
+        let output = tempfile::NamedTempFile::new().unwrap();
+        let programs = Path::new(env!("CARGO_BIN_EXE_swarm")).parent().unwrap().display();
+        let mut child = std::process::Command::new("sh")
+            .args(["-c", &format!("exec {line} 2>&1 </dev/null")])
+            .current_dir(self.folder.path())
+            .env_clear()
+            .env("DOCKER_HOST", format!("unix://{}", self.socket(user).display()))
+            .env("DOCKER_CONFIG", self.folder.path())
+            .env("SWARM_SOCKET", self.socket(user))
+            .env("HOME", self.folder.path())
+            .env("PATH", format!("{programs}:{}", std::env::var("PATH").unwrap()))
+            .stdout(output.reopen().unwrap())
+            .spawn()
+            .unwrap();
+        self.complete(async {
+            while child.try_wait().unwrap().is_none() {
+                // The program needs real time, which the paused clock must not outrun.
+                std::thread::sleep(TICK);
+                self.operator.cluster.env.clock.sleep(TICK).await;
+            }
+        });
+        child.kill().ok();
+        (child.wait().unwrap().success(), std::fs::read_to_string(output.path()).unwrap())
+    }
+
+    /// Cuts a host off from the manager, whose probes it still answers.
+    async fn silence(&self, host: usize) {
+        let cluster = &self.operator.cluster;
+        cluster.cut_off_from_managers(host);
+        let probe = |network| SilentNodeProbe { node: host_id(host), network, responds: true };
+        let probes = cluster.view().networks.values().map(|it| probe(it.id)).collect();
+        let mut node = Node::clone(cluster.view().node(host_id(0)).unwrap());
+        node.description.as_mut().unwrap().connectivity.silent_nodes = probes;
+        cluster.commit(vec![put(node, Precondition::Any)]).await;
+    }
+
+    /// Records a promoted node as a member of Raft that has not caught up.
+    async fn add_learner(&self, host: usize) {
+        let state = self.operator.cluster.view();
+        let mut node = Node::clone(state.node(host_id(host)).unwrap());
+        let (addr, membership) = ((node.status.addr.unwrap(), 2377).into(), Membership::Learner);
+        node.manager = Some(ManagerStatus { raft_id: RaftId(2), addr, membership, silent: false });
+        self.operator.cluster.commit(vec![put(node, Precondition::Any)]).await;
+    }
+
+    /// Suspends accounts, providers and git sources, as `node/recover` does after a restore.
+    async fn suspend_access(&self) {
+        let view = self.operator.cluster.view();
+        let mut cluster = view.cluster.clone().unwrap();
+        if let Some(access) = &mut Arc::make_mut(&mut cluster).spec.access {
+            access.suspend();
+        }
+        let sources = view.git_sources.values().cloned().map(|mut source| {
+            Arc::make_mut(&mut source).status.pause(GitPauseReason::Restore);
+            Object::GitSource(source)
+        });
+        let objects = sources.chain([Object::Cluster(cluster)]);
+        let changes = objects.map(|object| Change::Put { object, expect: Precondition::Any });
+        self.operator.cluster.commit(changes.collect()).await;
+    }
+
     /// Replaces fields of what a host reports about itself.
     async fn report(&self, host: usize, fields: &str) {
         let mut node = Node::clone(self.operator.cluster.view().node(host_id(host)).unwrap());
@@ -150,6 +230,12 @@ impl SimulatedTerminal {
 
 impl Terminal for SimulatedTerminal {
     fn run(&mut self, user: &str, line: &str) -> (bool, String) {
+        if self.is_shell {
+            return self.run_program(user, &shell::join(["sh", "-c", line]));
+        }
+        if line.starts_with("docker ") || line.starts_with("sh ") {
+            return self.run_program(user, line);
+        }
         let command = match swarm_cli::parse(shell_words(line, self.folder.path())) {
             Ok(ProgramMode::Command(command)) => command,
             Ok(other) => panic!("{other:?} needs a host"),
@@ -174,12 +260,36 @@ impl Terminal for SimulatedTerminal {
                     .unwrap();
             }
             "account" => return self.complete(self.add_account(first)).unwrap(),
+            "id-token" => return self.issue_id_token(first),
+            "edit" => return self.plan_edited_file(first, rest),
+            "suspend" => return self.runtime.block_on(self.suspend_access()),
+            "bearer" => return self.serve_bearer(first),
+            "shell" => return self.is_shell = first != "off",
             "report" => return self.runtime.block_on(self.report(host(), rest)),
             "git" => {
                 let mut history = self.git.history.lock().unwrap();
                 (history.tip, history.is_down) = (first.parse().unwrap(), rest == "down");
                 return;
             }
+            "plugin" => {
+                let csi = &mut cluster.world().csi;
+                csi.failure_rate = if first == "failing" { 100 } else { 0 };
+                csi.is_over_quota = first == "over-quota";
+                return;
+            }
+            "silence" => return self.runtime.block_on(self.silence(host())),
+            "restore-without" => {
+                self.runtime.block_on(async { cluster.restore_without(&[host()]) });
+                return self.serve();
+            }
+            "one-off" => {
+                return self
+                    .runtime
+                    .block_on(self.operator.run_like(first, OneOffClient::Stays))
+                    .unwrap();
+            }
+            "wipe" => return self.operator.wipe_blobs(host()),
+            "learner" => return self.runtime.block_on(self.add_learner(host())),
             "off" => Command::HostOff(host()),
             "on" => Command::HostOn(host()),
             "prune" => Command::EnginePrune(host()),
