@@ -1,56 +1,100 @@
 //! The advice that needs real hosts works when it is pasted. `tests/operator/pasted_advice.rs` has the other cases.
+//!
+//! Each file `NAME.cases` is one test, and `NAME.run` lists the printed commands that it runs. With `SWARM_ADVICE=TITLE`, a test
+//! plays only that case, and prints each command and its output at once.
 
 #[path = "../support/advice_cases.rs"]
 mod advice_cases;
+mod alarms;
 #[path = "../support/printed_commands.rs"]
 mod printed_commands;
+mod terminal;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
+use std::path::{Path, PathBuf};
 
-use self::advice_cases::{Case, Terminal};
-use self::printed_commands::PrintedCommand;
-use crate::lab::{IMAGE, Lab, program};
+use self::advice_cases::Case;
+use self::printed_commands::{PrintedCommand, files};
+use self::terminal::LabTerminal;
 
-/// Root's shell on the hosts of a lab. A user is the number of a host.
-struct LabTerminal {
-    lab: Lab,
-    home: tempfile::TempDir,
+fn folder() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/e2e/pasted_advice")
 }
 
-impl Terminal for LabTerminal {
-    fn run(&mut self, host: &str, line: &str) -> (bool, String) {
-        let (program, home) = (program(), self.home.path().display());
-        let script = format!(
-            "swarm() {{ '{program}' \"$@\"; }}; export HOME='{home}' IMAGE={IMAGE}; unset XDG_CONFIG_HOME; cd; exec 2>&1 </dev/null; {line}"
-        );
-        let said = self.lab.exec(host.parse().unwrap(), &["sh", "-c", &script]);
-        (said.ok, said.out + "\n\n")
+/// Returns the first command of a message that has some words.
+pub(crate) fn advised<'a>(message: &'a str, words: &str) -> &'a str {
+    let found = message.split('`').skip(1).step_by(2).find(|it| it.contains(words));
+    found.unwrap_or_else(|| panic!("no command with {words:?}: {message}"))
+}
+
+/// The commands that a test has run, each with the output that it was taken from.
+#[derive(Default)]
+pub(crate) struct PastedCommands(BTreeSet<(String, String)>);
+
+impl PastedCommands {
+    /// Records and returns an [`advised`] command, which the caller runs.
+    pub(crate) fn take<'a>(&mut self, message: &'a str, words: &str) -> &'a str {
+        let command = advised(message, words);
+        self.0.insert((command.to_owned(), message.to_owned()));
+        command
     }
 
-    fn act(&mut self, verb: &str, arguments: &str) {
-        match verb {
-            "wait" => std::thread::sleep(Duration::from_secs(arguments.parse().unwrap())),
-            "lab" => self.lab.act(&Vec::from_iter(arguments.split(' '))),
-            _ => panic!("unknown line: {verb} {arguments}"),
+    /// Checks that all commands of `NAME.run` were run; `UPDATE_EXPECT=1` rewrites that file. There may be more, because
+    /// the problems that `swarm status` shows beside the provoked one depend on timing.
+    pub(crate) fn assert_listed(&self, name: &str) {
+        let all = PrintedCommand::all();
+        let run: String =
+            all.iter().filter(|it| it.is_among(&self.0)).map(PrintedCommand::line).collect();
+        let path = folder().join(format!("{name}.run"));
+        if std::env::var_os("UPDATE_EXPECT").is_some() {
+            std::fs::write(&path, &run).unwrap();
+        }
+        let mut lines = run.lines();
+        for listed in std::fs::read_to_string(path).unwrap().lines() {
+            assert!(
+                lines.any(|it| it == listed),
+                "{name}.run lists {listed:?}, but these were run:\n{run}"
+            );
         }
     }
 }
 
-#[test]
-fn pasted_commands_end_the_problems_of_hosts() {
-    let mut run = BTreeSet::new();
-    for case in Case::read("e2e/pasted_advice") {
-        let mut terminal =
-            LabTerminal { lab: Lab::hosts(3), home: tempfile::tempdir_in("/var/tmp").unwrap() };
-        run.extend(case.play(&mut terminal).unwrap_or_else(|transcript| panic!("{transcript}")));
+fn play(name: &str) {
+    if name.starts_with("ssh_") && crate::lab::tool("sshd").is_none() {
+        return;
+    }
+    let mut pasted = PastedCommands::default();
+    for case in Case::read(&format!("e2e/pasted_advice/{name}.cases")) {
+        let played = case.play(&mut LabTerminal::default());
+        pasted.0.extend(played.unwrap_or_else(|transcript| panic!("{transcript}")));
     }
     if advice_cases::selection().is_none() {
-        let lines: String = PrintedCommand::all()
-            .iter()
-            .filter(|it| it.is_among(&run))
-            .map(PrintedCommand::line)
-            .collect();
-        expect_test::expect_file!["pasted_advice/run.txt"].assert_eq(&lines);
+        pasted.assert_listed(name);
     }
 }
+
+macro_rules! case_files {
+    ($($name:ident),+) => {
+        $(#[test]
+        fn $name() {
+            play(stringify!($name));
+        })+
+
+        #[test]
+        fn every_file_of_cases_has_a_test() {
+            let played = [$(stringify!($name)),+].map(|name| folder().join(format!("{name}.cases")));
+            assert_eq!(files(&folder(), "cases"), BTreeSet::from(played));
+        }
+    };
+}
+
+case_files!(
+    certificates,
+    damaged_files,
+    engine,
+    hosts,
+    membership,
+    recovery,
+    ssh_migration,
+    ssh_setup
+);

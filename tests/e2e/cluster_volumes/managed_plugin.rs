@@ -3,6 +3,7 @@
 use super::plugin::TestPlugin;
 use super::{STACK, deploy, shell, swarm};
 use crate::lab::{IMAGE, Lab};
+use crate::pasted_advice::PastedCommands;
 
 const NAME: &str = "registry.example:5000/storage/csi";
 
@@ -48,10 +49,12 @@ fn tasks_have_their_data_whatever_happens_to_the_plugin() {
         "/data/table",
     ];
     assert_eq!(lab.docker(1, &read), "row");
-    let advice = lab.until_some("the status says how to enable the plugin", || {
-        status().split('`').find_map(|it| it.strip_prefix("docker ")).map(str::to_owned)
+    let alarm = lab.until_some("the status says how to enable the plugin", || {
+        Some(status()).filter(|it| it.contains("`docker "))
     });
-    lab.stock(1, &advice.split(' ').collect::<Vec<_>>());
+    let mut pasted = PastedCommands::default();
+    lab.stock(1, &Vec::from_iter(pasted.take(&alarm, "docker ").split(' ').skip(1)));
+    pasted.assert_listed("managed_plugin");
     lab.until("the alarm ends", || !status().contains("disabled"));
     assert_new_task_has_data(&lab);
 

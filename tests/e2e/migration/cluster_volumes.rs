@@ -2,10 +2,11 @@
 
 use serde_json::Value;
 
-use super::advice::{CREATE, IMAGE, advised, import_image, output};
+use super::advice::{CREATE, IMAGE, import_image, output};
 use super::{MIGRATE, docker_swarm};
 use crate::cluster_volumes::plugin::TestPlugin;
 use crate::lab::Lab;
+use crate::pasted_advice::PastedCommands;
 use crate::ssh_hosts::on_host;
 
 const DRIVER: &str = "example/csi:swarm";
@@ -53,15 +54,22 @@ fn spare_settings(inspected: &str) -> Vec<Value> {
 
 #[test]
 fn cluster_volumes_are_taken_over_and_come_back() {
+    take_over_and_give_back(|_| ());
+}
+
+pub(super) fn take_over_and_give_back(configure: impl FnOnce(&TestPlugin)) {
     let engines = [("LAB_BARE", "1:latest-engine 2:latest-engine"), ("LAB_ENGINE", "")];
     let Some(lab) = docker_swarm(2, 1, &engines) else { return };
     let plugin = TestPlugin::managed(&lab, 2, DRIVER);
+    configure(&plugin);
     deploy(&lab);
     let spare = spare_settings(&lab.docker(1, &["volume", "inspect", "spare"]));
     let refusal = output(&lab, MIGRATE);
+    let mut pasted = PastedCommands::default();
     for words in ["volume update", "volume rm"] {
-        on_host(&lab, 1, advised(&refusal, words));
+        on_host(&lab, 1, pasted.take(&refusal, words));
     }
+    pasted.assert_listed("migration_volumes");
 
     let said = lab.laptop(MIGRATE);
     assert!(
@@ -83,6 +91,7 @@ fn cluster_volumes_are_taken_over_and_come_back() {
     assert_eq!(on_host(&lab, 2, "docker exec $(docker ps -qf name=db.1) cat /data/log"), "1111");
     assert_eq!(spare_settings(&lab.docker(1, &["volume", "inspect", "spare"])), spare);
     assert!(lab.docker(1, &["volume", "inspect", "dumps"]).contains("\"active\""));
+    assert!(!lab.docker(1, &["volume", "ls", "--cluster"]).contains("swarm-undo"));
     let storage = plugin.storage();
     assert_eq!((storage.volumes.len(), &storage.violations), (6, &Vec::new()));
 }

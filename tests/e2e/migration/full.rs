@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use serde_json::json;
 
-use super::advice::{advised, assert_advice_works, output};
+use super::advice::{assert_advice_works, output};
 use super::behaviour::{assert_ops_work, deploy_ops, load_busybox, redeploy_ops};
 use super::{
     MIGRATE, PLACEMENT, assert_database_ran_once_at_a_time, deploy, deploy_shop, docker_state,
@@ -17,6 +17,7 @@ use super::{
 };
 use crate::chaos::rng::SeededRng;
 use crate::lab::{Lab, script, state, tool};
+use crate::pasted_advice::advised;
 use crate::ssh_hosts::{assert_refused, on_host};
 use crate::volumes::databases::{POSTGRES, load_packages};
 
@@ -361,4 +362,11 @@ fn worker_that_is_down_is_left_out_until_it_is_back() {
 #[test]
 fn advice_of_a_migration_works_when_it_is_pasted() {
     assert_advice_works();
+}
+
+#[test]
+fn undo_leaves_no_volume_behind_with_a_plugin_that_ignores_sizes() {
+    super::cluster_volumes::take_over_and_give_back(|it| {
+        it.ignores_limits.store(true, Ordering::SeqCst)
+    });
 }
