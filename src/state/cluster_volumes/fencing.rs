@@ -94,7 +94,7 @@ pub fn wait_for_removed_node(volume: &ClusterVolume) -> Option<String> {
     let host = volume.status.paused_for_host.as_ref()?;
     let name = &volume.spec.name;
     Some(format!(
-        "{host}, which a recovery has removed (it may still write): run `swarm leave --force` there or make sure that it is \
-         off; then an admin runs `swarm volume update --availability active {name}`"
+        "{host}, which a recovery has removed (it may still write): unless that machine is a node again, run \
+         `swarm leave --force` there or make sure that it is off; then an admin runs `swarm volume update --availability active {name}`"
     ))
 }

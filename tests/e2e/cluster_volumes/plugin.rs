@@ -10,6 +10,7 @@ mod storage;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::process::Command;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard};
 
 use serde_json::json;
@@ -31,6 +32,8 @@ type Reply<T> = Result<Response<T>, Status>;
 /// The plugin's instances on all hosts. They stop when this is dropped.
 pub(crate) struct TestPlugin {
     storage: Arc<Mutex<CsiStorage>>,
+    /// Whether it creates a volume that is larger than the limit in the request, as drivers without sizes do.
+    pub(crate) ignores_limits: Arc<AtomicBool>,
     _runtime: tokio::runtime::Runtime,
 }
 
@@ -40,6 +43,7 @@ struct Instance {
     /// The command that runs a program in the plugin's namespaces.
     enter: Arc<Command>,
     storage: Arc<Mutex<CsiStorage>>,
+    ignores_limits: Arc<AtomicBool>,
     failed_calls: Arc<Mutex<BTreeSet<String>>>,
 }
 
@@ -118,11 +122,17 @@ impl TestPlugin {
             .enable_all()
             .build()
             .unwrap();
-        let (storage, failed_calls) = (Arc::default(), Arc::default());
+        let (storage, failed_calls, ignores_limits) =
+            (Arc::default(), Arc::default(), Arc::default());
         for host in 1..=hosts {
             let (storage, failed_calls) = (Arc::clone(&storage), Arc::clone(&failed_calls));
-            let instance =
-                Instance { host, enter: Arc::new(lab.command(host, enter)), storage, failed_calls };
+            let instance = Instance {
+                host,
+                enter: Arc::new(lab.command(host, enter)),
+                storage,
+                ignores_limits: Arc::clone(&ignores_limits),
+                failed_calls,
+            };
             for name in ["csi", "csi-n", "csi-c"] {
                 let (path, link) = (socket(host, name), format!("/run/{name}.sock"));
                 std::fs::remove_file(&path).ok();
@@ -138,7 +148,7 @@ impl TestPlugin {
                 runtime.spawn(server.serve_with_incoming(UnixListenerStream::new(listener)));
             }
         }
-        Self { storage, _runtime: runtime }
+        Self { storage, ignores_limits, _runtime: runtime }
     }
 
     pub(crate) fn storage(&self) -> MutexGuard<'_, CsiStorage> {
@@ -222,8 +232,12 @@ impl Controller for Instance {
     ) -> Reply<CreateVolumeResponse> {
         let CreateVolumeRequest { name, capacity_range, volume_content_source, .. } =
             request.into_inner();
-        let capacity_bytes = capacity_range.unwrap_or_default().required_bytes;
-        if capacity_bytes > MAX_VOLUME_BYTES {
+        let range = capacity_range.unwrap_or_default();
+        let capacity_bytes = range.required_bytes;
+        if capacity_bytes > MAX_VOLUME_BYTES
+            || (1..capacity_bytes).contains(&range.limit_bytes)
+                && !self.ignores_limits.load(Ordering::SeqCst)
+        {
             return Err(Status::out_of_range("too large"));
         }
         // As on a new ext4 file system.
