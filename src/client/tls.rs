@@ -14,6 +14,7 @@ use futures::stream::FuturesUnordered;
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::{ClientConfig, RootCertStore};
+use swarm_domain::text::advice::CommandHost::AnyManager;
 use swarm_values::UsageError;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::TcpStream;
@@ -216,8 +217,10 @@ fn client_config(directory: &Path, with_certificate: bool) -> anyhow::Result<Cli
         let failed = || format!("cannot read the TLS file {}: {remedy}", path.display());
         std::fs::read(&path).with_context(failed)
     };
-    let remedy = "create it with `swarm token create NAME --ca ca.pem` on a manager and set \
-                  DOCKER_CERT_PATH to its directory, or use `swarm context import`";
+    let remedy = &format!(
+        "create it with `swarm token create NAME --ca ca.pem` {AnyManager} and set \
+         DOCKER_CERT_PATH to its directory, or use `swarm context import NAME FILE`"
+    );
     let mut roots = RootCertStore::empty();
     for root in CertificateDer::pem_slice_iter(&read("ca.pem", remedy)?) {
         roots.add(root.context("cannot parse ca.pem")?)?;
@@ -232,8 +235,10 @@ fn client_config(directory: &Path, with_certificate: bool) -> anyhow::Result<Cli
     if !with_certificate {
         return Ok(config.with_no_client_auth());
     }
-    let remedy = "set SWARM_TOKEN to a token from `swarm token create`, or import the file from \
-                  `swarm user add` with `swarm context import`";
+    let remedy = &format!(
+        "run `swarm token create NAME` {AnyManager} and set SWARM_TOKEN to that token, or run \
+         `swarm user add NAME` {AnyManager} and import its file with `swarm context import NAME FILE`"
+    );
     let own = read("cert.pem", remedy)?;
     let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(&own).collect();
     let key = PrivateKeyDer::from_pem_slice(&read("key.pem", remedy)?);

@@ -90,6 +90,7 @@ macro_rules! case_files {
 
 case_files!(
     certificates,
+    credentials,
     damaged_files,
     engine,
     hosts,
