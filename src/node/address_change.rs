@@ -21,6 +21,9 @@ use super::worker::RunningWorker;
 /// The interval of checks of the host's addresses.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
 
+/// How long a request for another address waits for the cluster state to record it.
+const RECORD_TIMEOUT: Duration = Duration::from_secs(10);
+
 /// An IP address that may replace the lost advertised address, and the time at which it was first seen on the host.
 type AddressCandidate = (IpAddr, Instant);
 
@@ -107,7 +110,7 @@ impl NodeHandle {
     }
 
     /// Makes this node advertise another address, given as `--advertise-addr` takes it. An address that the host lacks is
-    /// taken to be translated to the host's current one.
+    /// taken to be translated to the host's current one. On a manager, waits until the cluster state has the address.
     pub(super) async fn advertise(
         &self,
         request: &AdvertiseRequest,
@@ -139,6 +142,20 @@ impl NodeHandle {
         }
         tracing::info!(from = %running.record.advertise, to = %to.addr, "advertising another address");
         self.relocate(running, to).await;
+        let node = running.record.node;
+        let Some(mut views) = running.manager.as_ref().map(|it| it.store().watch()) else {
+            return Ok(());
+        };
+        // The report of the address needs the lock.
+        drop(slot);
+        let recorded = views.wait_for(|view| {
+            view.node(node).is_none_or(|it| {
+                it.manager.is_none_or(|it| it.addr == to.addr)
+                    && it.status.addr == Some(to.addr.ip())
+            })
+        });
+        // Without a quorum the address is recorded later, and changing it may be the way to regain one.
+        self.inner.env.clock.timeout(RECORD_TIMEOUT, recorded).await.ok();
         Ok(())
     }
 
