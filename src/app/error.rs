@@ -181,7 +181,9 @@ impl From<NodeControlError> for Error {
             | NodeControlError::Unavailable(_) => ErrorKind::Unavailable,
             NodeControlError::InvalidToken | NodeControlError::Internal(_) => ErrorKind::Internal,
             NodeControlError::NotLocked => ErrorKind::Conflict,
-            NodeControlError::InvalidKey => ErrorKind::Unauthorised,
+            NodeControlError::InvalidKey | NodeControlError::MalformedKey(_) => {
+                ErrorKind::Unauthorised
+            }
             NodeControlError::Invalid(_) => ErrorKind::Invalid,
             NodeControlError::Refused(_) => ErrorKind::Forbidden,
             NodeControlError::Unsupported(_) => ErrorKind::Unsupported,

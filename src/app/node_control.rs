@@ -331,6 +331,9 @@ pub enum NodeControlError {
     /// The unlock key is wrong.
     #[error("swarm could not be unlocked: invalid key provided")]
     InvalidKey,
+    /// The text is no unlock key at all.
+    #[error("{invalid}; {0}", invalid = Self::InvalidKey)]
+    MalformedKey(swarm_domain::cluster::unlock::InvalidUnlockKey),
     /// A value in the request is invalid.
     #[error("{0}")]
     Invalid(String),

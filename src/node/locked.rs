@@ -117,7 +117,7 @@ impl NodeHandle {
                 _ => NodeControlError::NotLocked,
             });
         }
-        let key: UnlockKey = text.parse().map_err(|_| NodeControlError::InvalidKey)?;
+        let key: UnlockKey = text.parse().map_err(NodeControlError::MalformedKey)?;
         self.inner.keyring.unlock(&key).map_err(|error| match error {
             UnlockError::WrongKey => NodeControlError::InvalidKey,
             UnlockError::Failed(error) => internal(format!("{error:#}")),
