@@ -157,6 +157,19 @@ pub struct ServiceBeforeUpdate {
 }
 
 impl ServiceBeforeUpdate {
+    async fn read(app: &App, text: &str) -> Result<Self, Error> {
+        let read = app.read_to_change().await?;
+        let service = Arc::clone(lookup::service(&read.view, text)?);
+        let current = Arc::clone(current_version(&read, &service)?);
+        if current.spec.is_one_off() {
+            return Err(Error::control(
+                GrpcStatusCode::FailedPrecondition,
+                swarm_state::one_off_change_refusal(&service.name),
+            ));
+        }
+        Ok(Self { read, service, current })
+    }
+
     /// Returns the service's current spec.
     pub fn spec(&self) -> &ServiceSpec {
         &self.current.spec
@@ -186,13 +199,11 @@ pub async fn read_for_update(
     text: &str,
     at: Revision,
 ) -> Result<ServiceBeforeUpdate, Error> {
-    let read = app.read_to_change().await?;
-    let service = Arc::clone(lookup::service(&read.view, text)?);
-    if service.meta.spec_revision != at {
+    let target = ServiceBeforeUpdate::read(app, text).await?;
+    if target.service.meta.spec_revision != at {
         return Err(Error::control(GrpcStatusCode::OutOfSequence, "update out of sequence"));
     }
-    let current = Arc::clone(current_version(&read, &service)?);
-    Ok(ServiceBeforeUpdate { read, service, current })
+    Ok(target)
 }
 
 /// Updates a service. Returns warnings for the user.
@@ -351,10 +362,7 @@ async fn commit_update(
 /// cluster manages for it.
 pub async fn roll_back(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
     retry_write_conflicts(|| async move {
-        let read = app.read_to_change().await?;
-        let service = Arc::clone(lookup::service(&read.view, text)?);
-        let current = Arc::clone(current_version(&read, &service)?);
-        let target = ServiceBeforeUpdate { read, service, current };
+        let target = ServiceBeforeUpdate::read(app, text).await?;
         roll_back_at_revision(app, by, &target).await.map(drop)
     })
     .await

@@ -40,6 +40,7 @@ mod wide_ids;
 pub use crate::images::records::ClusterImagePlatforms;
 pub use crate::network::addresses::IpAddressOwner;
 pub use crate::network::policy::NetworkPolicyCheckResult;
+pub use crate::one_off::one_off_change_refusal;
 pub use crate::scheduling::builders::BuilderNode;
 pub use crate::secret_and_config_consumers::SecretOrConfigConsumer;
 pub use access::VolumeOperation;

@@ -29,6 +29,12 @@ fn may_start_exclusive_replica(service: &Service, spec: &ServiceSpec, slot: Slot
     spec.is_once() && !service.removing && has_replicas && !service.is_stopped(slot)
 }
 
+/// Returns the error for any change of a one-off task.
+#[must_use]
+pub fn one_off_change_refusal(name: &str) -> String {
+    format!("{name} is a one-off task and cannot be changed: `swarm service rm {name}` ends it")
+}
+
 impl State {
     /// Returns the internal services that represent one-off tasks, with their specs, including those that are being
     /// removed.
@@ -173,9 +179,7 @@ impl State {
             let (name, Some(template)) = (&one_off.name, own.one_off_template()) else { continue };
             for (service, spec) in self.changed_services(changes) {
                 if service.id == one_off.id && !service.removing {
-                    return Err(format!(
-                        "{name} is a one-off task and cannot be changed: `swarm service rm {name}` ends it"
-                    ));
+                    return Err(one_off_change_refusal(name));
                 }
                 if service.name == template.service
                     && may_start_exclusive_replica(service, spec, template.slot)
