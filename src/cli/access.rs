@@ -304,11 +304,11 @@ impl ContextFileArgs {
                 if index == 0 { name.to_owned() } else { format!("{name}-{}", index + 1) };
             let file = format!("{context}.dockercontext");
             let bytes = bundle::context_archive(&context, host, &hosts, &made)?;
-            if existing == ExistingFile::Replace {
-                // If the file stays, the write reports that.
-                std::fs::remove_file(&file).ok();
-            }
-            os::write_private(Path::new(&file), &bytes).with_context(|| {
+            let write = match existing {
+                ExistingFile::Keep => os::write_private,
+                ExistingFile::Replace => os::replace_private,
+            };
+            write(Path::new(&file), &bytes).with_context(|| {
                 format!(
                     "cannot write {file}; run `swarm user renew {name}{}` to write or replace it",
                     self.flags()

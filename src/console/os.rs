@@ -144,3 +144,10 @@ pub fn write_private(path: &std::path::Path, content: &[u8]) -> io::Result<()> {
     }
     written
 }
+
+/// Writes a file as [`write_private`] does, but replaces an existing one. That one stays intact if the write fails.
+pub fn replace_private(path: &std::path::Path, content: &[u8]) -> io::Result<()> {
+    let temporary = path.with_added_extension(std::process::id().to_string());
+    write_private(&temporary, content)?;
+    std::fs::rename(&temporary, path).inspect_err(|_| drop(std::fs::remove_file(&temporary)))
+}
