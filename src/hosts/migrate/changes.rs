@@ -14,6 +14,8 @@ use super::either_cluster::object_ids;
 
 /// The start of the names of the cluster's settings.
 const SETTING: &str = "cluster setting ";
+/// The start of the name for the nodes of a service with a writable bind mount.
+const WRITER_NODES: &str = "the set of nodes on whose host paths ";
 
 fn digest(value: &Value) -> String {
     ContentDigest::of(value.to_string().as_bytes()).hex()
@@ -102,10 +104,7 @@ pub(super) async fn fingerprints(cluster: &Client) -> anyhow::Result<BTreeMap<St
                 .filter(|it| it.service_id == service.id)
                 .map(|it| &it.node_id)
                 .collect();
-            found.insert(
-                format!("the set of nodes on whose host paths {} writes", spec.name),
-                digest(&json!(nodes)),
-            );
+            found.insert(format!("{WRITER_NODES}{} writes", spec.name), digest(&json!(nodes)));
         }
     }
     Ok(found)
@@ -121,6 +120,8 @@ pub(super) fn changes_between(
         all.retain(|it| !it.starts_with(SETTING));
     }
     let change = |name: &String| match (before.get(name), now.get(name)) {
+        // The service itself was added, changed or removed then.
+        (None, _) | (_, None) if name.starts_with(WRITER_NODES) => None,
         (None, _) => Some(format!("{name} was added")),
         (_, None) => Some(format!("{name} was removed")),
         (old, new) => (old != new).then(|| format!("{name} was changed")),
