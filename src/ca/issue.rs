@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use async_trait::async_trait;
 use swarm_domain::cluster::MAX_MANAGERS;
-use swarm_domain::node::advice::NODE_REMOVED;
+use swarm_domain::node::advice::{NODE_REMOVED, REPLACE_NODE};
 use swarm_domain::node::{Availability, Membership, Role};
 use swarm_domain::{Cluster, Format, Node, NodeId, Timestamp};
 use swarm_env::{Env, Failpoint};
@@ -144,7 +144,9 @@ impl CertificateIssuer {
             if manages && peer.role == Role::Worker {
                 // The disk has lost its Raft log, too: under its Raft ID the node could vote twice
                 // in one term.
-                return Err(Status::failed_precondition(OLD_DISK));
+                return Err(Status::failed_precondition(format!(
+                    "this node is one of the managers, but has a worker's certificate, so its disk is older than its \
+                     promotion: {REPLACE_NODE}")));
             }
             let csr =
                 authority::SigningRequest::from_pem(&request.csr_pem).map_err(|e| invalid(&e))?;
@@ -291,9 +293,6 @@ fn parse_request(
     };
     Ok((csr, availability))
 }
-
-const OLD_DISK: &str = "this node is one of the managers, but has a worker's certificate: its disk is older than its promotion. \
-     Demote it (`swarm node demote NODE` on another manager), then promote it again";
 
 /// Returns whether a joining node was already admitted. This happens if the response to its join request was lost and it
 /// retries with the same key.
