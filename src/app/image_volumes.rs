@@ -1,7 +1,6 @@
 //! Warns on deployment if a service's image declares a `VOLUME` below one of the service's mounts.
 
 use swarm_domain::ServiceSpec;
-use swarm_health::reported_image_volumes;
 use swarm_state::State;
 
 use super::App;
@@ -10,7 +9,7 @@ use super::App;
 /// service's mounts. Only images that this node's Docker Engine has, or that other nodes have reported, are checked. For
 /// any other image, the node that pulls it raises an alarm instead.
 pub(super) async fn warnings(app: &App, state: &State, spec: &ServiceSpec) -> Vec<String> {
-    let mut known = reported_image_volumes(state, spec);
+    let mut known = state.reported_image_volumes(spec);
     let images: Vec<&str> = spec.images_with_persistent_mounts().collect();
     for image in images {
         let paths = app.engine.image_volumes(image).await;

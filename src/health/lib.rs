@@ -58,7 +58,7 @@ pub use facts::{
     CertificateValidity, DataDiskFreeSpace, HealthInputs, LocalNodeStatus, NodeLifecyclePhase,
     RaftLogDiskSpace, name_of,
 };
-pub use image_volumes::{image_volume_warnings, reported_image_volumes};
+pub use image_volumes::image_volume_warnings;
 pub use images::LocalImageIndex;
 pub use nodes::raised_alarms_of_node;
 pub use quorum::SelfFencingTasks;

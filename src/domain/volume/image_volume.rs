@@ -28,7 +28,7 @@ fn is_persistent(mount: &Mount) -> bool {
 }
 
 /// Returns the persistent mount below which an image declares a `VOLUME`, if any. That `VOLUME` hides part of the mount.
-fn shadowed_mount<'a>(container: &'a ContainerSpec, volume: &str) -> Option<&'a Mount> {
+pub(super) fn shadowed_mount<'a>(container: &'a ContainerSpec, volume: &str) -> Option<&'a Mount> {
     // The engine takes a relative `VOLUME` as one below the root.
     let volume = Path::new("/").join(volume);
     let above = container.mounts.iter().filter(|mount| volume.starts_with(&mount.target));

@@ -9,6 +9,7 @@ use std::path::Path;
 use serde::{Deserialize, Serialize};
 
 use super::LABEL_DATA;
+use super::image_volume::{ImageVolumes, shadowed_mount};
 use super::mount::{VolumeAffinity, is_replaceable_path};
 use crate::ServiceSpec;
 use crate::admission::mounted_path;
@@ -226,6 +227,18 @@ impl ServiceSpec {
             }
         }
         found
+    }
+
+    /// Whether a `VOLUME` of an image hides the files at a path, so that this spec's containers never see them.
+    #[must_use]
+    pub fn hides_behind_image_volume(&self, data: &UnmountedData, known: &ImageVolumes) -> bool {
+        container(self, &data.container).is_some_and(|it| {
+            let mut volumes = known.get(&it.image).into_iter().flatten();
+            volumes.any(|volume| {
+                Path::new("/").join(volume) == Path::new(&data.target)
+                    && shadowed_mount(it, volume).is_some()
+            })
+        })
     }
 }
 

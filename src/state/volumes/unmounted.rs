@@ -11,6 +11,7 @@ use swarm_domain::container::{Mount, MountKind};
 use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::VolumeClaimRole;
+use swarm_domain::volume::image_volume::ImageVolumes;
 use swarm_domain::volume::unmounted::{DataLocation, StorageKind, UnmountedData};
 use swarm_domain::volume::volume_name;
 use swarm_domain::{Format, Service, ServiceId, ServiceSpec, Task, TaskState, VolumeClaim};
@@ -88,6 +89,19 @@ impl State {
         copies.filter(|it| !data.is_missing(it)).map(|it| data.host(&it)).collect()
     }
 
+    /// Returns the `VOLUME` paths that the images of a service spec declare, as reported by the nodes.
+    #[must_use]
+    pub fn reported_image_volumes(&self, spec: &ServiceSpec) -> ImageVolumes {
+        let mut known = ImageVolumes::new();
+        for image in spec.images_with_persistent_mounts() {
+            let nodes = self.nodes.values().filter_map(|node| node.description.as_ref());
+            for paths in nodes.filter_map(|node| node.image_volumes.get(image)) {
+                known.entry(image.to_owned()).or_default().extend(paths.iter().cloned());
+            }
+        }
+        known
+    }
+
     fn compare(
         &self,
         service: &Service,
@@ -99,6 +113,9 @@ impl State {
             earlier.iter().cloned().partition(|it| it.is_mounted_by(next));
         let mut change = MountChange { unmounted, replaced: Vec::new() };
         for (mount, data) in current.unmounted_by(next) {
+            if current.hides_behind_image_volume(&data, &self.reported_image_volumes(current)) {
+                continue;
+            }
             let now = data.replacement_in(next);
             // The way back from one alarm must not raise the next.
             let is_return = returned.iter().any(|it| {
