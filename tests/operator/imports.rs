@@ -1,5 +1,5 @@
-//! Sequences that begin with a stack that `swarm migrate` has imported. Its replicas must stay with their data through all
-//! later commands, like those that the cluster has placed itself.
+//! Sequences that begin with a stack that `swarm migrate` has imported with its IDs. Its replicas must stay with their data
+//! through all later commands, like those that the cluster has placed itself.
 //!
 //! Some of the sequences also restore the cluster.
 
@@ -52,8 +52,7 @@ fn replicas(state: &State, name: &str) -> Vec<ImportedReplica> {
 
 impl Operator {
     pub(super) async fn migrate(&self) -> Result<(), Error> {
-        let (before, clock, by) =
-            (self.cluster.view(), &self.cluster.env.clock, ChangeOrigin::daemon());
+        let (before, clock) = (self.cluster.view(), &self.cluster.env.clock);
         let specs = before.user_services().filter_map(|it| before.current_spec(it));
         let mut specs: Vec<_> = specs.map(|it| ServiceSpec::clone(it)).collect();
         specs.sort_by_key(|spec| {
@@ -90,8 +89,11 @@ impl Operator {
                 replicas: waiting.collect(),
                 virtual_ips: kept.collect(),
             };
+            let id = before.service_named(&spec.name).unwrap().id;
+            let by = ChangeOrigin { import_id: Some(id.to_string()), ..ChangeOrigin::daemon() };
             let draft = services::draft(&app, &by).await?.importing(&by, import)?;
             services::create(&app, &by, &draft, spec.clone()).await?;
+            assert_eq!(self.cluster.view().service_named(&spec.name).unwrap().id, id);
         }
         clock.sleep(Duration::from_secs(30)).await;
         for spec in specs
