@@ -105,12 +105,17 @@ impl Upgrade {
     }
 }
 
+fn previous_release() -> Option<PathBuf> {
+    let path = std::env::var_os("SWARM_PREVIOUS").map(PathBuf::from);
+    if path.is_none() {
+        crate::skip::skip("SWARM_PREVIOUS names no previous release; see scripts/test.sh mixed");
+    }
+    path
+}
+
 #[test]
 fn rolling_upgrade_and_downgrade_lose_no_request_and_no_container() {
-    let Some(previous) = std::env::var_os("SWARM_PREVIOUS").map(PathBuf::from) else {
-        crate::skip::skip("SWARM_PREVIOUS names no previous release; see scripts/test.sh mixed");
-        return;
-    };
+    let Some(previous) = previous_release() else { return };
     let mut it = Upgrade::begin(previous.clone());
     under_load(1..=4, || upgrade_and_downgrade(&mut it, &previous));
 }
@@ -181,11 +186,7 @@ fn upgrade_and_downgrade(it: &mut Upgrade, previous: &Path) {
 
 #[test]
 fn moved_volume_and_its_backup_survive_an_upgrade() {
-    let Some(previous) = std::env::var_os("SWARM_PREVIOUS").map(PathBuf::from) else {
-        return crate::skip::skip(
-            "SWARM_PREVIOUS names no previous release; see scripts/test.sh mixed",
-        );
-    };
+    let Some(previous) = previous_release() else { return };
     let lab = Lab::hosts_of(3, &previous, NONE);
     lab.form(1);
     let swarm = |line: &str| lab.try_swarm(1, &line.split(' ').collect::<Vec<_>>());
@@ -234,11 +235,7 @@ fn moved_volume_and_its_backup_survive_an_upgrade() {
 
 #[test]
 fn a_volume_of_an_older_agent_fails_over_only_after_that_has_fenced_itself() {
-    let Some(previous) = std::env::var_os("SWARM_PREVIOUS").map(PathBuf::from) else {
-        return crate::skip::skip(
-            "SWARM_PREVIOUS names no previous release; see scripts/test.sh mixed",
-        );
-    };
+    let Some(previous) = previous_release() else { return };
     let lab = Lab::hosts_of(3, &previous, NONE);
     lab.form(1);
     for host in [1, 3] {
@@ -259,4 +256,28 @@ fn a_volume_of_an_older_agent_fails_over_only_after_that_has_fenced_itself() {
     lab.act(&["isolate", "2"]);
     lab.until("the service runs on the standby", || !lab.containers(3, "db").is_empty());
     assert_eq!(lab.writers(2, "db"), 0);
+}
+
+#[test]
+fn the_advised_command_ends_the_wait_of_an_upgrade_for_a_lost_manager() {
+    let Some(previous) = previous_release() else { return };
+    let lab = Lab::hosts_of(3, &previous, NONE);
+    lab.form(3);
+    for host in [2, 1] {
+        lab.replace_daemon(host, Path::new(crate::lab::program()), FREE);
+    }
+    lab.act(&["stop", "3"]);
+    let mut line = String::new();
+    lab.until("the leader waits for host 3", || {
+        let status = [1, 2].map(|host| lab.try_swarm(host, &["status"]).out).join("\n");
+        status
+            .lines()
+            .find(|it| it.contains("waiting for host-3 (unreachable"))
+            .map(|it| it.clone_into(&mut line))
+            .is_some()
+    });
+    let mut pasted = crate::pasted_advice::PastedCommands::default();
+    lab.swarm(1, &Vec::from_iter(pasted.take(&line, "node replace").split(' ').skip(1)));
+    lab.until("the format is raised", || format(&lab, 1) == Some(8));
+    pasted.assert_listed("upgrade");
 }

@@ -1,7 +1,7 @@
 //! The advice that needs real hosts works when it is pasted. `tests/operator/pasted_advice.rs` has the other cases.
 //!
-//! Each file `NAME.cases` is one test, and `NAME.run` lists the printed commands that it runs. With `SWARM_ADVICE=TITLE`, a test
-//! plays only that case, and prints each command and its output at once.
+//! Each file `NAME.cases` is one test, and `NAME.run` lists the printed commands that it pastes. With `SWARM_ADVICE=TITLE`,
+//! a test plays only that case, and prints each command and its output at once.
 
 #[path = "../support/advice_cases.rs"]
 mod advice_cases;
@@ -60,7 +60,12 @@ impl PastedCommands {
 }
 
 fn play(name: &str) {
-    if name.starts_with("ssh_") && crate::lab::tool("sshd").is_none() {
+    let text = std::fs::read_to_string(folder().join(format!("{name}.cases"))).unwrap();
+    let tools = text.lines().filter_map(|it| it.strip_prefix("tool "));
+    if tools
+        .chain(name.starts_with("ssh_").then_some("sshd"))
+        .any(|it| crate::lab::tool(it).is_none())
+    {
         return;
     }
     let mut pasted = PastedCommands::default();
@@ -74,15 +79,22 @@ fn play(name: &str) {
 }
 
 macro_rules! case_files {
-    ($($name:ident),+) => {
+    ($($name:ident),+; full: $($long:ident),+) => {
         $(#[test]
         fn $name() {
             play(stringify!($name));
         })+
 
+        mod full {
+            $(#[test]
+            fn $long() {
+                super::play(stringify!($long));
+            })+
+        }
+
         #[test]
         fn every_file_of_cases_has_a_test() {
-            let played = [$(stringify!($name)),+].map(|name| folder().join(format!("{name}.cases")));
+            let played = [$(stringify!($name),)+ $(stringify!($long)),+].map(|name| folder().join(format!("{name}.cases")));
             assert_eq!(files(&folder(), "cases"), BTreeSet::from(played));
         }
     };
@@ -94,8 +106,14 @@ case_files!(
     damaged_files,
     engine,
     hosts,
+    images,
+    locks,
     membership,
     recovery,
+    repositories,
+    ssh_first_steps,
     ssh_migration,
-    ssh_setup
+    ssh_setup,
+    volumes;
+    full: manifests, ssh_migration_obstacles
 );

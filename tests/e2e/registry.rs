@@ -32,7 +32,12 @@ pub(crate) struct Registry {
 
 /// A builder for a registry's content and login.
 #[derive(Default)]
-pub(crate) struct RegistryBuilder(Content, Option<String>, Option<Refusal>);
+pub(crate) struct RegistryBuilder {
+    content: Content,
+    login: Option<String>,
+    refusal: Option<Refusal>,
+    is_rate_limited: bool,
+}
 
 /// The status and the body of the response to wrong credentials.
 pub(crate) type Refusal = (&'static str, &'static str);
@@ -59,7 +64,7 @@ impl RegistryBuilder {
         });
         for bytes in [config, layer] {
             let path = format!("/v2/{name}/blobs/{}", digest(&bytes));
-            self.0.insert(path, ("application/octet-stream", bytes));
+            self.content.insert(path, ("application/octet-stream", bytes));
         }
         self.manifest(name, MANIFEST, &manifest)
     }
@@ -75,21 +80,53 @@ impl RegistryBuilder {
     fn manifest(mut self, name: &str, kind: &'static str, manifest: &Value) -> Self {
         let bytes = manifest.to_string().into_bytes();
         for reference in ["1".to_owned(), digest(&bytes)] {
-            self.0.insert(format!("/v2/{name}/manifests/{reference}"), (kind, bytes.clone()));
+            self.content.insert(format!("/v2/{name}/manifests/{reference}"), (kind, bytes.clone()));
         }
         self
     }
 
     /// Sets another login than [`LOGIN`], in base 64; with an empty one, clients need none.
     pub(crate) fn login(mut self, login: &str) -> Self {
-        self.1 = Some(login.to_owned());
+        self.login = Some(login.to_owned());
         self
     }
 
     /// Responds to wrong credentials with something other than a challenge.
     pub(crate) fn refusal(mut self, refusal: Refusal) -> Self {
-        self.2 = Some(refusal);
+        self.refusal = Some(refusal);
         self
+    }
+
+    /// Grants anonymous clients a token, but refuses their pulls with 429.
+    pub(crate) fn rate_limited(mut self) -> Self {
+        self.is_rate_limited = true;
+        self
+    }
+
+    /// Returns the responses in which a rate-limited registry differs. Its token for a client with the login is `member`.
+    fn rate_limit_response(
+        path: &str,
+        request: &str,
+        login: &str,
+    ) -> Option<(&'static str, &'static str)> {
+        const CHALLENGE: &str =
+            "401 Unauthorized\r\nWWW-Authenticate: Bearer realm=\"http://127.0.0.1:5000/token\"";
+        const EXCEEDED: &str =
+            r#"{"errors": [{"code": "TOOMANYREQUESTS", "message": "too many pulls"}]}"#;
+        if path.starts_with("/token") {
+            Some((
+                "200 OK",
+                if request.contains(login) {
+                    r#"{"token": "member"}"#
+                } else {
+                    r#"{"token": "anonymous"}"#
+                },
+            ))
+        } else if request.contains("bearer anonymous") {
+            Some(("429 Too Many Requests", EXCEEDED))
+        } else {
+            (!request.contains("bearer member")).then_some((CHALLENGE, ""))
+        }
     }
 
     /// Starts the registry inside a host.
@@ -133,10 +170,15 @@ impl RegistryBuilder {
         let asked = String::from_utf8_lossy(&asked);
         let mut words = asked.split(' ');
         let (method, path) = (words.next().unwrap_or_default(), words.next().unwrap_or_default());
-        let login = self.1.as_deref().unwrap_or(LOGIN).to_lowercase();
+        let login = self.login.as_deref().unwrap_or(LOGIN).to_lowercase();
         let login = if login.is_empty() { login } else { format!("authorization: basic {login}") };
-        let (status, kind, body) = if !asked.to_lowercase().contains(&login) {
-            match self.2.filter(|_| asked.to_lowercase().contains("authorization:")) {
+        let (status, kind, body) = if self.is_rate_limited
+            && let Some((status, body)) =
+                Self::rate_limit_response(path, &asked.to_lowercase(), &login)
+        {
+            (status, "application/json", body.as_bytes())
+        } else if !self.is_rate_limited && !asked.to_lowercase().contains(&login) {
+            match self.refusal.filter(|_| asked.to_lowercase().contains("authorization:")) {
                 Some((status, body)) => (status, "application/json", body.as_bytes()),
                 None => {
                     ("401 Unauthorized\r\nWWW-Authenticate: Basic realm=\"test\"", "", &b""[..])
@@ -145,7 +187,7 @@ impl RegistryBuilder {
         } else if path == "/v2/" {
             ("200 OK", "application/json", &b"{}"[..])
         } else {
-            self.0.get(path).map_or(("404 Not Found", "", &b""[..]), |(kind, bytes)| {
+            self.content.get(path).map_or(("404 Not Found", "", &b""[..]), |(kind, bytes)| {
                 ("200 OK", kind, bytes.as_slice())
             })
         };

@@ -76,8 +76,10 @@ fn the_parser_accepts_every_printed_command() {
 fn pasted_commands_end_their_problems() {
     let (mut run, mut failures) = (BTreeSet::new(), Vec::new());
     let is_selected = advice_cases::selection().is_some();
-    let cases = Case::read("operator/pasted_advice");
+    let mut cases = Case::read("operator/pasted_advice");
     let stride = if super::is_short_tier() && !is_selected {
+        // Reaching a limit takes up to a thousand commands.
+        cases.retain(|case| !case.lines.iter().any(|it| it.starts_with("times ")));
         cases.len().div_ceil(SHORT_TIER_CASES)
     } else {
         1
@@ -107,7 +109,12 @@ fn pasted_commands_end_their_problems() {
         remedies - not_run.len(),
         not_run.len()
     );
-    expect_test::expect_file!["pasted_advice/not_run.txt"].assert_eq(&not_run.concat());
+    let excused = entries("not_run.txt");
+    let excused = BTreeSet::from_iter(
+        excused.iter().filter_map(|it| Some(format!("{}\n", it.strip_prefix("- ")?))),
+    );
+    let [unlisted, outdated] = [&not_run - &excused, &excused - &not_run].map(String::from_iter);
+    assert!(not_run == excused, "add a case for:\n{unlisted}remove from not_run.txt:\n{outdated}");
 }
 
 #[test]

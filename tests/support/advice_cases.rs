@@ -8,7 +8,9 @@
 //! | `$ LINE`, `! LINE`, `? LINE` | a command that must succeed, must fail, or may do either |
 //! | `> TEXT`, `no TEXT`, `until TEXT` | its output has a text; lacks it; is read again until it has it |
 //! | `paste START \| NODE=n2 \| +WORDS` | runs the printed command that starts so, with a placeholder filled in or words added |
+//! | `paste COMMAND$` | the same for the command that also ends there |
 //! | `again`, `gone` | the first command prints the pasted ones no more; with `again` it also succeeds |
+//! | `times N LINE` | a command that must succeed with each number from 1 to N for `%n` |
 //! | `healthy` | `swarm status` finds no problem |
 //! | `as USER` | the account or host of the next commands |
 //!
@@ -42,7 +44,7 @@ pub(crate) trait Terminal {
 
 pub(crate) struct Case {
     title: String,
-    lines: Vec<String>,
+    pub(crate) lines: Vec<String>,
 }
 
 impl Case {
@@ -86,7 +88,7 @@ impl Case {
         cases
     }
 
-    /// Returns the printed commands that were run, each with the output that it was taken from; or else a transcript.
+    /// Returns the printed commands that were pasted, each with the output that it was taken from; or else a transcript.
     pub(crate) fn play(
         &self,
         terminal: &mut dyn Terminal,
@@ -145,6 +147,14 @@ impl Session {
                     (is_ok || verb == "gone") && !pasted.iter().any(|it| output.contains(it))
                 })?;
             }
+            "times" => {
+                let (count, line) = rest.split_once(' ').unwrap();
+                for number in 1..=count.parse::<usize>()? {
+                    let (is_ok, output) =
+                        terminal.run(&self.user, &line.replace("%n", &number.to_string()));
+                    ensure!(is_ok, "{number}: {output}");
+                }
+            }
             "healthy" => {
                 self.last = (self.user.clone(), "swarm status".to_owned());
                 self.repeat(terminal, ATTEMPTS, &|is_ok, _| is_ok)?;
@@ -181,7 +191,6 @@ impl Session {
                 .filter(|it| only_reads(it) && is_for_reader(it, &output))
             {
                 ensure!(self.execute(terminal, &user, command).0, "{command} fails");
-                self.run.insert((command.to_owned(), without_marks(&output)));
             }
             self.output = output;
             return Ok(());
@@ -192,7 +201,8 @@ impl Session {
     fn paste(&mut self, terminal: &mut dyn Terminal, arguments: &str) -> Result<()> {
         let mut arguments = arguments.split(" | ");
         let start = arguments.next().unwrap();
-        let command = commands_in(&self.output).into_iter().find(|it| it.starts_with(start));
+        let command =
+            commands_in(&self.output).into_iter().find(|it| format!("{it}$").starts_with(start));
         let command = command.context("the output has no such command")?.to_owned();
         let line = arguments.fold(command.clone(), |line, change| match change.strip_prefix('+') {
             Some(words) => format!("{line} {words}"),

@@ -32,6 +32,8 @@ pub(crate) struct PrintedCommand {
     pub(crate) file: String,
     pub(crate) template: String,
     pub(crate) message: String,
+    /// How many earlier messages of the file have the same command.
+    repetition: usize,
 }
 
 impl PrintedCommand {
@@ -46,14 +48,18 @@ impl PrintedCommand {
             }
             let text = std::fs::read_to_string(&path).unwrap();
             let messages = literals(text.split("mod tests {").next().unwrap());
+            let mut seen = BTreeSet::new();
             for message in
                 messages.iter().filter(|it| !it.contains("Examples:") && !it.contains("Example:"))
             {
-                all.extend(commands_in(message).into_iter().map(|template| Self {
-                    file: file.to_owned(),
-                    template: template.to_owned(),
-                    message: message.clone(),
-                }));
+                for template in commands_in(message) {
+                    let repetition = seen.iter().filter(|(it, _)| *it == template).count();
+                    if seen.insert((template, message)) {
+                        let [file, template, message] =
+                            [file, template, message].map(str::to_owned);
+                        all.insert(Self { file, template, message, repetition });
+                    }
+                }
             }
         }
         all
@@ -66,19 +72,28 @@ impl PrintedCommand {
             return false;
         }
         let template = format!("\0{}\0", self.template);
-        let (template, message) = (constant_parts(&template), constant_parts(&self.message));
+        let message = unwrapped(&self.message);
+        let (template, message) = (constant_parts(&template), constant_parts(&message));
         let has = |text: &str, parts: &[&str]| {
             parts.iter().try_fold(text, |rest, part| Some(rest.split_once(part)?.1)).is_some()
         };
         run.iter().any(|(command, output)| {
-            has(&format!("\0{command}\0"), &template) && has(output, &message)
+            has(&format!("\0{command}\0"), &template) && has(&unwrapped(output), &message)
         })
     }
 
-    /// A line for a list of commands.
+    /// A line for a list of commands, which no other one has.
     pub(crate) fn line(&self) -> String {
-        format!("{}: {}\n", self.file, self.template)
+        match self.repetition {
+            0 => format!("{}: {}\n", self.file, self.template),
+            earlier => format!("{}: {} (message {})\n", self.file, self.template, earlier + 1),
+        }
     }
+}
+
+/// Removes the white space, which changes when a message is wrapped or indented.
+fn unwrapped(text: &str) -> String {
+    text.split_whitespace().collect()
 }
 
 /// The parts of a format string between its arguments.

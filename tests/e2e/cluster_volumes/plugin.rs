@@ -62,12 +62,12 @@ fn copy(from: &str, to: &str) {
 
 impl TestPlugin {
     /// The settings with which each host finds its instance.
-    pub(super) const SETTINGS: &str = "[csi-plugins]\ntest = \"/run/csi.sock\"\n";
+    pub(crate) const SETTINGS: &str = "[csi-plugins]\ntest = \"/run/csi.sock\"\n";
     /// The same, with a socket for each of the two services.
     pub(super) const SPLIT_SETTINGS: &str =
         "[csi-plugins]\ntest = { node = \"/run/csi-n.sock\", controller = \"/run/csi-c.sock\" }\n";
 
-    pub(super) fn start(lab: &Lab, hosts: usize) -> Self {
+    pub(crate) fn start(lab: &Lab, hosts: usize) -> Self {
         Self::serve(lab, hosts, &[])
     }
 

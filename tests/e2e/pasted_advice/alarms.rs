@@ -1,9 +1,16 @@
-//! Accounts for every kind of alarm: it advises no command, a case pastes its command, or `alarms_without_case.txt` lists it.
+//! Accounts for every kind of alarm: it advises no command, a case pastes its command, or it is a listed exception.
 
 use swarm_health::AlarmName;
 
 use super::folder;
 use super::printed_commands::files;
+
+const WITHOUT_CASE: [AlarmName; 2] = [
+    // `cluster_volumes::managed_plugin` pastes its command.
+    AlarmName::CsiPluginDown,
+    // Its command needs the nftables backend of Engine 29.
+    AlarmName::VisitorsDropped,
+];
 
 /// Whether a message of an alarm can have a command that changes something.
 const fn advises_command(name: AlarmName) -> bool {
@@ -28,7 +35,6 @@ const fn advises_command(name: AlarmName) -> bool {
         | A::DataUnmounted
         | A::ClusterVolumeStuck
         | A::CsiPluginDown
-        | A::NodeDegraded
         | A::EngineSwarmMode
         | A::VisitorsDropped
         | A::NetworkClosed
@@ -47,6 +53,7 @@ const fn advises_command(name: AlarmName) -> bool {
         | A::RotationStuck => true,
         A::OverlayBlocked
         | A::ProxyDown
+        | A::NodeDegraded
         | A::RouteUnreachable
         | A::LeaderUnfit
         | A::ImageVolume
@@ -82,8 +89,6 @@ fn is_pasted(cases: &str, name: &str) -> bool {
 fn every_alarm_that_advises_a_command_has_a_case_or_is_listed() {
     let paths = files(&folder().join("../.."), "cases");
     let cases: String = paths.iter().map(|it| std::fs::read_to_string(it).unwrap()).collect();
-    let names = AlarmName::ALL.iter().filter(|it| advises_command(**it)).map(|it| it.as_str());
-    let others: String =
-        names.filter(|it| !is_pasted(&cases, it)).flat_map(|it| [it, "\n"]).collect();
-    expect_test::expect_file![folder().join("alarms_without_case.txt")].assert_eq(&others);
+    let advising = AlarmName::ALL.iter().copied().filter(|it| advises_command(*it));
+    assert_eq!(Vec::from_iter(advising.filter(|it| !is_pasted(&cases, it.as_str()))), WITHOUT_CASE);
 }

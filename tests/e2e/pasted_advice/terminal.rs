@@ -3,11 +3,16 @@
 //! | line | meaning |
 //! |---|---|
 //! | `hosts N VARIABLE=VALUE…` | starts hosts with daemons and the image `$IMAGE`; the variables are for `lab.sh` |
+//! | `csi-hosts N` | the same with the CSI plugin `test`, and with settings in `config.toml` on the disk of each |
 //! | `bare N VARIABLE=VALUE…` | starts hosts that have only sshd and an engine, and the laptop; for the files `ssh_*.cases` |
 //! | `form MANAGERS` | forms a cluster of all hosts |
 //! | `lab WORDS` | runs `lab.sh` |
 //! | `on HOST LINE` | runs a command that must succeed, and keeps the previous output to paste from |
 //! | `registry HOST LOGIN` | serves `127.0.0.1:5000/private:1` there, to this login in base 64 |
+//! | `limited-registry HOST LOGIN` | the same, but clients without a login have exceeded its rate limit |
+//! | `repository` | serves the folder `repository` at the URL `$REPOSITORY`, to the token `$TOKEN` |
+//! | `commit FILE TEXT` | writes a file there, and commits the folder |
+//! | `tool NAME` | puts a program of `tool.sh` into `PATH` |
 //! | `wait SECONDS` | sleeps |
 //!
 //! All commands run in one shared directory.
@@ -15,12 +20,16 @@
 use std::time::Duration;
 
 use super::advice_cases::{Terminal, selection};
-use crate::lab::{IMAGE, Lab, program, state};
+use crate::cluster_volumes::plugin::TestPlugin;
+use crate::git::server::{GitServer, TOKEN};
+use crate::lab::{IMAGE, Lab, program, state, tool};
 use crate::registry::{Registry, RegistryBuilder};
 
 #[derive(Default)]
 pub(super) struct LabTerminal {
     registry: Option<Registry>,
+    repository: Option<GitServer>,
+    plugin: Option<TestPlugin>,
     lab: Option<Lab>,
     /// The shell commands that run before each line.
     profile: String,
@@ -56,8 +65,14 @@ impl Terminal for LabTerminal {
         let number = || first.parse::<usize>().unwrap();
         let variables = Vec::from_iter(rest.split(' ').filter_map(|it| it.split_once('=')));
         match verb {
-            "hosts" => {
-                self.lab = Some(Lab::hosts_with(number(), &variables));
+            "hosts" | "csi-hosts" => {
+                if verb == "hosts" {
+                    self.lab = Some(Lab::hosts_with(number(), &variables));
+                } else {
+                    self.lab =
+                        Some(Lab::hosts_of(number(), program().as_ref(), TestPlugin::SETTINGS));
+                    self.plugin = Some(TestPlugin::start(self.lab(), number()));
+                }
                 // These hosts share this machine's files, including root's home.
                 self.profile =
                     format!("swarm() {{ '{}' \"$@\"; }}; export HOME=\"$PWD\"", program());
@@ -72,11 +87,26 @@ impl Terminal for LabTerminal {
                 let (is_ok, output) = self.run(first, rest);
                 assert!(is_ok, "{first}$ {rest}\n{output}");
             }
-            "registry" => {
+            "registry" | "limited-registry" => {
                 // The previous one has the port.
                 self.registry = None;
                 let builder = RegistryBuilder::default().image("private", "amd64").login(rest);
+                let builder = if verb == "registry" { builder } else { builder.rate_limited() };
                 self.registry = Some(builder.open(self.lab(), number()));
+            }
+            "repository" => {
+                let url = &self.repository.insert(GitServer::start()).url;
+                self.profile.push_str(&format!("; REPOSITORY={url} TOKEN={TOKEN}"));
+            }
+            "commit" => {
+                self.repository
+                    .as_ref()
+                    .unwrap()
+                    .commit(&[(first, &rest.replace("$IMAGE", IMAGE).replace("\\n", "\n"))]);
+            }
+            "tool" => {
+                let path = tool(first).unwrap();
+                self.profile.push_str(&format!("; PATH=$PATH:$(dirname '{path}')"));
             }
             "wait" => std::thread::sleep(Duration::from_secs(arguments.parse().unwrap())),
             _ => panic!("unknown line: {verb} {arguments}"),

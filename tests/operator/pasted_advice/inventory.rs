@@ -11,7 +11,7 @@ pub(super) enum CommandKind {
     Mention,
     /// The command only reads, so it has no problem to end. `pointers.txt` has these commands.
     Pointer,
-    /// Every other command. A case must paste it, or `not_run.txt` must list it.
+    /// Every other command. A case must paste it, or `not_run.txt` must say why none can.
     Remedy,
 }
 
@@ -66,22 +66,12 @@ impl Inventory {
     }
 
     /// The lines of the remedies that were run neither here nor, by their lists, in the end-to-end tests.
-    pub(super) fn remedies_not_pasted(&self, run: &BTreeSet<(String, String)>) -> Vec<String> {
+    pub(super) fn remedies_not_pasted(&self, run: &BTreeSet<(String, String)>) -> BTreeSet<String> {
         let lists = files(&tests().join("e2e/pasted_advice"), "run");
-        let lists = Vec::from_iter(lists.iter().map(|it| std::fs::read_to_string(it).unwrap()));
-        let mut not_run = Vec::new();
-        for line in BTreeSet::from_iter(self.of_kind(CommandKind::Remedy).map(PrintedCommand::line))
-        {
-            let messages =
-                Vec::from_iter(self.of_kind(CommandKind::Remedy).filter(|it| it.line() == line));
-            let here = messages.iter().filter(|it| it.is_among(run)).count();
-            let listed =
-                |list: &String| list.split_inclusive('\n').filter(|it| *it == line).count();
-            // Two tests with the same line may have run the same message.
-            let pasted = lists.iter().map(listed).fold(here, usize::max);
-            not_run.extend(std::iter::repeat_n(line, messages.len().saturating_sub(pasted)));
-        }
-        not_run
+        let lists: String = lists.iter().map(|it| std::fs::read_to_string(it).unwrap()).collect();
+        let listed = BTreeSet::from_iter(lists.split_inclusive('\n'));
+        let others = self.of_kind(CommandKind::Remedy).filter(|it| !it.is_among(run));
+        others.map(PrintedCommand::line).filter(|it| !listed.contains(it.as_str())).collect()
     }
 }
 

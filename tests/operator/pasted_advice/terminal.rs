@@ -15,6 +15,7 @@ use swarm_app::fixtures::FixedManager;
 use swarm_cli::ProgramMode;
 use swarm_client::Client;
 use swarm_client::address::Address;
+use swarm_domain::cluster::{RootRotation, TrustBundle};
 use swarm_domain::git_source::GitPauseReason;
 use swarm_domain::node::outage::SilentNodeProbe;
 use swarm_domain::node::{ManagerStatus, Membership, Role};
@@ -217,6 +218,23 @@ impl SimulatedTerminal {
         self.operator.cluster.commit(changes.collect()).await;
     }
 
+    /// Begins a rotation of the root certificate, which all hosts but one have followed.
+    async fn rotate_without(&self, host: usize) {
+        let view = self.operator.cluster.view();
+        let mut cluster = view.cluster.clone().unwrap();
+        let next = cluster.authority.clone();
+        let generation = cluster.trust.generation + 1;
+        Arc::make_mut(&mut cluster).trust = TrustBundle {
+            generation,
+            rotation: Some(RootRotation { next, cross_pem: String::new() }),
+        };
+        let others = view.nodes.values().filter(|it| it.id != host_id(host));
+        let others =
+            others.map(|it| put(Node { trust: generation, ..Node::clone(it) }, Precondition::Any));
+        let begin = Change::Put { object: Object::Cluster(cluster), expect: Precondition::Any };
+        self.operator.cluster.commit([begin].into_iter().chain(others).collect()).await;
+    }
+
     /// Replaces fields of what a host reports about itself.
     async fn report(&self, host: usize, fields: &str) {
         let mut node = Node::clone(self.operator.cluster.view().node(host_id(host)).unwrap());
@@ -288,6 +306,7 @@ impl Terminal for SimulatedTerminal {
                     .block_on(self.operator.run_like(first, OneOffClient::Stays))
                     .unwrap();
             }
+            "rotate-without" => return self.runtime.block_on(self.rotate_without(host())),
             "wipe" => return self.operator.wipe_blobs(host()),
             "learner" => return self.runtime.block_on(self.add_learner(host())),
             "off" => Command::HostOff(host()),

@@ -22,13 +22,14 @@ fn key() -> Ed25519KeyPair {
     Ed25519KeyPair::from_seed_unchecked(&[1; 32]).unwrap()
 }
 
-/// A provider for pipelines, which has no login for browsers.
+/// A provider for pipelines. A browser's login can begin, but not end.
 #[derive(Debug)]
 pub(super) struct SimulatedProvider;
 
 impl OidcClient for SimulatedProvider {
     fn discover<'a>(&'a self, _: &'a str) -> BoxFuture<'a, Result<DiscoveryDocument, String>> {
-        let document = json!({"issuer": ISSUER, "jwks_uri": format!("{ISSUER}/keys")});
+        let document = json!({"issuer": ISSUER, "jwks_uri": format!("{ISSUER}/keys"),
+            "authorization_endpoint": format!("{ISSUER}/authorize"), "token_endpoint": format!("{ISSUER}/token")});
         Box::pin(async { Ok(from_value(document).unwrap()) })
     }
 
@@ -45,7 +46,7 @@ impl OidcClient for SimulatedProvider {
         _: &'a PendingLogin,
         _: &'a str,
     ) -> BoxFuture<'a, Result<TokenResponse, String>> {
-        Box::pin(async { Err("no token endpoint".to_owned()) })
+        Box::pin(async { Err("no code is valid".to_owned()) })
     }
 
     fn claims<'a>(&'a self, _: &'a str, _: &'a str) -> BoxFuture<'a, Result<JwtClaims, String>> {
