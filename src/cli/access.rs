@@ -22,6 +22,7 @@ use swarm_api_types::accounts::{
 use swarm_domain::access::{AccessRole, Entitlement, KeyKind, RoleGrant};
 use swarm_domain::text::duration::DurationSyntax;
 use swarm_domain::text::shell;
+use swarm_values::UsageError;
 
 use self::list::{ListAccountCredentialsArgs, ListUsersArgs};
 use super::command_context::CommandContext;
@@ -166,10 +167,10 @@ pub(crate) struct GrantArgs {
     role: AccessRole,
     /// Limit the role to this stack
     #[arg(long, value_name = "STACK")]
-    stack: Option<String>,
+    stack: Vec<String>,
     /// Limit the role to services, secrets, configs and networks with this label
     #[arg(long, value_name = "KEY=VALUE", conflicts_with = "stack")]
-    label: Option<String>,
+    label: Vec<String>,
     /// Also allow `swarm exec` in containers that have no access to their host
     #[arg(long)]
     exec: bool,
@@ -402,6 +403,15 @@ impl CreateTokenArgs {
     }
 }
 
+/// Refuses different values of a flag. If the last one counted, as for other flags, a revocation would succeed and leave a role.
+fn only_scope(flag: &str, mut values: Vec<String>) -> Result<Option<String>, UsageError> {
+    values.dedup();
+    if values.len() > 1 {
+        return Err(UsageError(format!("{flag} takes one value: run a command for each")));
+    }
+    Ok(values.pop())
+}
+
 impl GrantArgs {
     /// Grants a role to an account or to an identity provider's logins.
     pub(crate) async fn grant(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
@@ -414,8 +424,9 @@ impl GrantArgs {
     }
 
     async fn send(self, ctx: &mut CommandContext, change: RoleGrantAction) -> anyhow::Result<()> {
-        let grant =
-            RoleGrant { role: self.role, stack: self.stack, label: self.label, exec: self.exec };
+        let (stack, label) =
+            (only_scope("--stack", self.stack)?, only_scope("--label", self.label)?);
+        let grant = RoleGrant { role: self.role, stack, label, exec: self.exec };
         if !self.claims.is_empty() {
             let to = Entitlement::Role(grant);
             return provider::update_claim_grant(ctx, change, &self.name, self.claims, to).await;

@@ -34,7 +34,6 @@ mod network;
 mod node;
 mod port_forward;
 mod rebalance;
-mod repeated_flags;
 mod route;
 mod secrets_and_configs;
 mod service;
@@ -172,15 +171,12 @@ pub fn parse(mut arguments: Vec<OsString>) -> Result<ProgramMode, clap::Error> {
 
 fn matches(arguments: &[OsString]) -> Result<ArgMatches, clap::Error> {
     let is_help = |error: &clap::Error| error.kind() == ErrorKind::DisplayHelp;
-    let declared = Cli::command();
-    let parser = repeated_flags::keep_all_values(with_docker_flag_syntax(declared.clone()));
-    let help = match parser.try_get_matches_from(arguments) {
-        Ok(read) => return repeated_flags::check(&declared, &read).map(|()| read),
+    let help = match with_docker_flag_syntax(Cli::command()).try_get_matches_from(arguments) {
         Err(error) if is_help(&error) => error,
-        Err(error) => return Err(error),
+        read => return read,
     };
     // Help is rendered without the `[=<BOOL>]` suffix on boolean flags, which only scripts need.
-    let plain = declared.try_get_matches_from(arguments).err();
+    let plain = Cli::command().try_get_matches_from(arguments).err();
     Err(plain.filter(is_help).unwrap_or(help))
 }
 
