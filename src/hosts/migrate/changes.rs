@@ -128,3 +128,22 @@ pub(super) fn changes_between(
     };
     all.into_iter().filter_map(change).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_nodes_of_a_service_are_listed_only_when_they_change() {
+        let nodes = format!("{WRITER_NODES}db writes");
+        let on = |node: &str| {
+            BTreeMap::from([
+                ("service db".to_owned(), String::new()),
+                (nodes.clone(), node.to_owned()),
+            ])
+        };
+        assert_eq!(changes_between(&BTreeMap::new(), &on("a")), ["service db was added"]);
+        assert_eq!(changes_between(&on("a"), &BTreeMap::new()), ["service db was removed"]);
+        assert_eq!(changes_between(&on("a"), &on("b")), [format!("{nodes} was changed")]);
+    }
+}
