@@ -249,7 +249,7 @@ run_tier() {
 }
 
 run_part() { # name
-    run "$1" 20 || failed=1
+    run "$1" 28 || failed=1
     [ "$1" != engine ] || run quickstart 10 || failed=1
 }
 
