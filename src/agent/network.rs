@@ -232,6 +232,7 @@ impl NetworkReconciler {
         let local = self.data_path.or_else(|| *self.shared.local_addr.borrow());
         let local = local.unwrap_or_else(|| *self.shared.addr.borrow());
         let wanted = desired_networks(set, self.node, local, self.overlay_driver.mtu(local));
+        let withdrawn = self.withdraw_unwanted(&wanted);
         let mut newest = Arc::clone(set);
         if wanted.values().any(|(_, plan)| plan.dual.is_some()) {
             self.overlay_driver.expect_ipv6();
@@ -257,9 +258,24 @@ impl NetworkReconciler {
             return Ok(()); // the bridges of a newer set are made next, at once
         }
         let report = tunnels.map_err(|error| error.to_string())?;
-        self.remove_unused_networks(&wanted, view).await;
+        // A full resync also finds the networks of a previous agent process.
+        if withdrawn > 0 || view == NetworkReconcileScope::Kernel {
+            self.remove_unused_networks(&wanted).await;
+        }
         self.publish(wanted, unusable, report, set.position);
         Ok(())
+    }
+
+    /// Makes new tasks wait for the networks that this node has left, before they are removed. Returns their number.
+    fn withdraw_unwanted(&self, wanted: &NetworkPlans) -> usize {
+        let mut withdrawn = 0;
+        self.shared.networks.send_if_modified(|networks| {
+            let before = networks.ready.len();
+            networks.ready.retain(|id, _| wanted.contains_key(id));
+            withdrawn = before - networks.ready.len();
+            withdrawn > 0
+        });
+        withdrawn
     }
 
     /// Publishes the state of the networks after the assignments up to `applied` were applied.
@@ -363,7 +379,13 @@ impl NetworkReconciler {
             if ensured.get(id) == Some(plan) {
                 continue;
             }
-            match self.runtime.ensure_network(network, plan).await {
+            let mut created = self.runtime.ensure_network(network, plan).await;
+            if matches!(created, Err(Error::Permanent(_) | Error::Transient(_))) {
+                // A network that has just been removed from the cluster may still have the subnet or the bridge's name.
+                self.remove_unused_networks(wanted).await;
+                created = self.runtime.ensure_network(network, plan).await;
+            }
+            match created {
                 Ok(()) => drop(ensured.insert(*id, plan.clone())),
                 Err(Error::Permanent(reason)) if !reason.starts_with(ENGINE_RULES_REMOVED) => {
                     unusable.insert(*id, UnusableNetwork { name: network.name.clone(), reason });
@@ -383,14 +405,9 @@ impl NetworkReconciler {
         }
     }
 
-    /// Removes networks that are no longer needed, once they have no containers. A full resync also finds the networks of
-    /// a previous agent process.
-    async fn remove_unused_networks(&self, wanted: &NetworkPlans, view: NetworkReconcileScope) {
-        let known = self.shared.networks.borrow().ready.clone();
-        let mut names: BTreeSet<_> = known.into_values().map(|plan| plan.name).collect();
-        if view == NetworkReconcileScope::Kernel {
-            names.extend(self.runtime.networks().await.unwrap_or_default());
-        }
+    /// Removes networks that are no longer needed, once they have no containers.
+    async fn remove_unused_networks(&self, wanted: &NetworkPlans) {
+        let mut names = BTreeSet::from_iter(self.runtime.networks().await.unwrap_or_default());
         for (_, plan) in wanted.values() {
             names.remove(&plan.name);
         }

@@ -9,6 +9,7 @@ mod api_socket;
 mod at_most_once;
 mod auxiliary_containers;
 mod boot;
+mod check_output;
 mod cluster_volumes;
 mod forced_stop;
 mod image_mounts;
@@ -34,9 +35,7 @@ use swarm_domain::cluster::timing::Timing;
 use swarm_domain::task::condition::TaskCondition;
 use swarm_domain::{TaskId, TaskState, TaskStatus};
 use swarm_env::{AsyncTaskScope, Env, ExponentialBackoff, InjectedBug, Instant};
-use swarm_runtime::{
-    Container, ContainerHealth, ContainerPhase, DesiredBridgeNetwork, Error, Runtime,
-};
+use swarm_runtime::{Container, DesiredBridgeNetwork, Error, Runtime};
 use tokio::sync::{Notify, Semaphore, watch};
 
 use super::drain;
@@ -57,8 +56,8 @@ const MAX_ATTEMPTS: u32 = 6;
 const BACK_OFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(100), MAX_BACKOFF);
 const MAX_BACKOFF: Duration = Duration::from_secs(3);
-/// How often to inspect a running task whose health check is back in the state `starting`. Polling is needed because the
-/// engine marks a container as unhealthy right after a pause, and sends no event when later health checks confirm that.
+/// How often to inspect a task whose health check is in the state `starting`. The engine sends no event for a check that fails
+/// in that state. It also marks a container as unhealthy right after a pause, and sends none when later checks confirm that.
 const HEALTH_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// How long the task's files (secrets, configs, `resolv.conf`) are kept after its container has exited. A manual `docker
 /// restart` starts the container again a moment later, and the engine refuses to start it without these files.
@@ -238,8 +237,10 @@ impl TaskRunner {
         &self,
         inputs: &TaskRunnerInputs,
     ) -> Result<Vec<DesiredBridgeNetwork>, NetworkNotReady> {
+        let set = Arc::clone(&self.context.shared.assignments.borrow());
         let networks = self.context.shared.networks.borrow();
-        let ready = |id| networks.ready.get(&id).cloned().ok_or(NetworkNotReady);
+        let ready =
+            |id| networks.joinable(id, &set, self.context.node).cloned().ok_or(NetworkNotReady);
         inputs.networks().map(ready).collect()
     }
 
@@ -414,9 +415,7 @@ impl TaskRunner {
     }
 
     async fn wait_for_event(&mut self) -> RunnerLoopControl {
-        let is_starting = self.seen
-            == ObservedContainer::Present(ContainerPhase::Running(ContainerHealth::Starting));
-        let in_doubt = is_starting && self.status.state == TaskState::Running;
+        let in_doubt = self.awaits_health_check();
         let wanted = self.wanted.borrow().clone();
         let left = self.time_left(&wanted);
         tokio::select! {

@@ -19,8 +19,8 @@ use super::veth::VethPorts;
 const IPV6_SUBNET_METRIC: u32 = 256;
 
 impl RouteSocket {
-    /// Repairs the bridge of a network, and returns the number of changes. A bridge without containers is left to the engine,
-    /// which may be creating or removing it.
+    /// Repairs the bridge of a network, and returns the number of changes. A bridge without containers is left to the engine
+    /// while it is down or has an earlier gateway: the engine is then creating, removing or replacing it.
     pub(super) async fn repair_bridge(
         &self,
         segment: &DesiredOverlayNetwork,
@@ -28,11 +28,15 @@ impl RouteSocket {
         veth_ports: &VethPorts,
     ) -> Result<usize, Error> {
         let name = bridge_name(segment.vni);
-        let detached = veth_ports.ports.iter().filter(|(_, vni)| **vni == segment.vni);
-        let detached = detached.filter_map(|(port, _)| observed.links.get(port));
-        let detached: Vec<_> = detached.filter(|link| link.controller.is_none()).collect();
+        let ports = veth_ports.ports.iter().filter(|(_, vni)| **vni == segment.vni);
+        let ports = ports.filter_map(|(port, _)| observed.links.get(port));
+        let (detached, attached): (Vec<_>, Vec<_>) =
+            ports.partition(|link| link.controller.is_none());
         let bridge = observed.links.get(&name);
-        if detached.is_empty() && !bridge.is_some_and(|it| it.up) {
+        let has_gateway = observed.addresses.contains_key(&segment.gateway.into());
+        let is_outdated =
+            |index| attached.is_empty() && !has_gateway && observed.addressed.contains(&index);
+        if detached.is_empty() && bridge.is_none_or(|it| !it.up || is_outdated(it.index)) {
             return Ok(0);
         }
         let mut changes = 0;
@@ -55,7 +59,10 @@ impl RouteSocket {
         if bridge.is_none() {
             count(self.handle.link().add(LinkBridge::new(&name).up().build()).execute().await)?;
         }
-        let Ok(index) = if_nametoindex(name.as_str()) else { return Ok(0) };
+        let Some(index) = bridge.map(|it| it.index).or_else(|| if_nametoindex(name.as_str()).ok())
+        else {
+            return Ok(0);
+        };
         for port in detached {
             let attached = LinkUnspec::new_with_index(port.index).controller(index).build();
             count(self.handle.link().set(attached).execute().await)?;
@@ -63,7 +70,7 @@ impl RouteSocket {
             count(self.handle.link().set_port(hairpin).execute().await)?;
         }
         let (base, prefix) = segment.subnet;
-        if !observed.addresses.contains_key(&segment.gateway.into()) {
+        if !has_gateway {
             count(self.add_gateway(index, segment.gateway.into(), prefix).await)?;
         }
         let route = RouteMessageBuilder::<Ipv4Addr>::new()

@@ -80,6 +80,9 @@ impl RouteSocket {
                     continue;
                 };
                 observed.addresses.insert(*addr, mtu);
+                if matches!(addr, IpAddr::V4(addr) if !addr.is_link_local()) {
+                    observed.addressed.insert(message.header.index);
+                }
                 let is_own = match addr {
                     IpAddr::V4(_) => matches!(attribute, AddressAttribute::Local(_)),
                     IpAddr::V6(addr) => !addr.is_unicast_link_local(),

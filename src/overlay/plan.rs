@@ -108,6 +108,8 @@ pub(super) struct KernelNetworkState {
     pub(super) links: BTreeMap<String, KernelNetworkInterface>,
     /// The addresses of interfaces, with the interface's MTU.
     pub(super) addresses: BTreeMap<IpAddr, u32>,
+    /// The indexes of the interfaces that have an IPv4 address, other than a link-local one.
+    pub(super) addressed: BTreeSet<u32>,
     /// The addresses of the host's external interfaces.
     pub(super) outer: BTreeSet<IpAddr>,
     /// The addresses of the WireGuard interface, without link-local ones.

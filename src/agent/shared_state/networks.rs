@@ -6,7 +6,7 @@ use std::net::IpAddr;
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::tunnel::TunnelEndpoint;
 use swarm_domain::node::TakenPorts;
-use swarm_domain::{NetworkId, Position};
+use swarm_domain::{AssignmentSet, NetworkId, NodeId, Position};
 use swarm_runtime::DesiredBridgeNetwork;
 
 /// State of the cluster's networks on this node.
@@ -47,6 +47,18 @@ impl UnusableNetwork {
 }
 
 impl NetworkStatus {
+    /// Returns a network that a container may join now. A node that has left a network and joined it again has another gateway,
+    /// and the bridge with the old one is about to be replaced.
+    pub(crate) fn joinable(
+        &self,
+        id: NetworkId,
+        set: &AssignmentSet,
+        node: NodeId,
+    ) -> Option<&DesiredBridgeNetwork> {
+        let gateway = set.network_node(id, node)?.gateway;
+        self.ready.get(&id).filter(|bridge| bridge.gateway == gateway)
+    }
+
     /// Why a network is not ready, as text for users; empty if nothing is wrong.
     pub(crate) fn not_ready_reason(&self) -> &str {
         let tunnel = self.tunnel.as_ref().map_or("", |tunnel| &tunnel.problem);

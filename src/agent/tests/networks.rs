@@ -4,6 +4,7 @@ use std::sync::atomic::Ordering;
 
 use swarm_domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
 use swarm_domain::network::{NetworkNode, Subnet};
+use swarm_domain::node::assignment::AssignmentItemKey;
 use swarm_domain::service::EndpointMode;
 use swarm_domain::task::TaskAddress;
 use swarm_domain::{Labels, Network, NetworkId};
@@ -57,6 +58,39 @@ async fn task_starts_once_all_its_networks_are_ready() {
         [RecordedEngineCall::Create(id), joins, RecordedEngineCall::Start(id)]
     );
     life.kill().await;
+}
+
+#[tokio::test]
+async fn task_does_not_join_a_network_that_is_being_removed_or_replaced() {
+    // Whether the reconciler sees that the node has left the network, and the gateway with which it returns.
+    for (is_left, gateway) in [(true, 1), (true, 9), (false, 9)] {
+        let world = TestNode::new();
+        let mut life = world.start().await;
+        let mut manager = life.manager().await;
+        let without_task = |index| {
+            let (id, mut set) = joined(index, &[1, 2]);
+            Arc::make_mut(&mut set.items).remove(&AssignmentItemKey::Task(id));
+            set
+        };
+        for index in [1, 2] {
+            manager.assign(without_task(index)).await;
+            world.until("applied", || world.overlay_driver.last().index == index).await;
+        }
+        let delay = world.overlay_driver.delay.lock().await;
+        manager.assign(if is_left { set(3, &[]) } else { without_task(3) }).await;
+        world.until("applying", || world.overlay_driver.last().index == 3).await;
+        let (id, mut again) = joined(4, &[1, 2]);
+        let (network, gateway) = (NetworkId::from_bytes([1; 16]), [10, 1, 0, gateway].into());
+        let part = NetworkNode { network, node: NODE, meta: Meta::default(), gateway };
+        again.insert(AssignmentItem::NetworkNode(Arc::new(part)));
+        manager.assign(again).await;
+        world.env.clock.sleep(Duration::from_millis(200)).await;
+        assert_eq!(world.engine.calls(), [], "left: {is_left}, gateway {gateway}");
+        drop(delay);
+        manager.until(&world.env, id, TaskState::Running).await;
+        assert!(manager.statuses[&id].iter().all(|it| it.error.is_empty()));
+        life.kill().await;
+    }
 }
 
 #[tokio::test]
@@ -154,6 +188,9 @@ async fn endpoints_reach_the_journal_after_a_failed_write() {
         routes: Labels::new(),
         port_mappings: std::collections::BTreeMap::new(),
         not_ready_names: Vec::new(),
+        stack: None,
+        hostname_pattern: None,
+        is_secondary: false,
         traffic: None,
         rules: Vec::new(),
     })));

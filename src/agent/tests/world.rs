@@ -118,6 +118,8 @@ pub(crate) struct FakeOverlayDriver {
     applied: Mutex<Vec<Position>>,
     /// Whether reading the kernel's state hangs.
     pub(crate) hangs: AtomicBool,
+    /// No reconciliation finishes while a test holds this lock.
+    pub(super) delay: tokio::sync::Mutex<()>,
 }
 
 impl FakeOverlayDriver {
@@ -139,6 +141,7 @@ impl OverlayDriver for FakeOverlayDriver {
             std::future::pending::<()>().await;
         }
         self.applied.lock().unwrap().push(set.position);
+        drop(self.delay.lock().await);
         Ok(NetworkApplyReport::default())
     }
 
