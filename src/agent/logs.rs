@@ -31,6 +31,8 @@ use super::shared_state::SharedState;
 pub(super) const MAX_SUBSCRIPTIONS: usize = 256;
 const TOO_MANY_SUBSCRIPTIONS: &str =
     "too many concurrent log streams from this node: try again later";
+/// Maximum number of bytes of a line that are sent in one message; the managers' limit is higher (`dispatcher::logs`).
+const MAX_CHUNK_BYTES: usize = 256 << 10;
 /// Delay before another attempt to connect to the session's manager; it doubles up to the maximum.
 const BACK_OFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(5));
@@ -237,7 +239,7 @@ impl TaskLogPublisher {
             let Some(line) = std::mem::replace(head, lines.recv().await.transpose()?) else {
                 return Ok(());
             };
-            if self.sender.send(self.line(name, line)).await.is_err() {
+            if !self.send_line(name, line).await {
                 return Ok(());
             }
         }
@@ -289,7 +291,7 @@ impl TaskLogPublisher {
                 (options.since, options.tail) =
                     (options.since.max(Some(Timestamp(at.0 + 1))), None);
             }
-            if self.sender.send(self.line(name, line)).await.is_err() {
+            if !self.send_line(name, line).await {
                 break;
             }
         }
@@ -303,12 +305,20 @@ impl TaskLogPublisher {
         assigned && !ended
     }
 
-    fn line(&self, name: &str, line: LogLine) -> LogMessage {
-        LogMessage {
-            stderr: line.stderr,
-            at: line.at.map_or(0, |at| at.0),
-            data: line.data,
-            ..self.message(name)
+    /// Sends a line, in several messages if the filter has joined a long one. Returns whether the manager still reads.
+    async fn send_line(&self, name: &str, mut line: LogLine) -> bool {
+        loop {
+            let data = line.data.split_to(MAX_CHUNK_BYTES.min(line.data.len()));
+            let message = LogMessage {
+                stderr: line.stderr,
+                at: line.at.map_or(0, |at| at.0),
+                data,
+                ..self.message(name)
+            };
+            let is_sent = self.sender.send(message).await.is_ok();
+            if !is_sent || line.data.is_empty() {
+                return is_sent;
+            }
         }
     }
 

@@ -7,6 +7,7 @@
 //! reported to the reader.
 
 mod cursor;
+mod joined_lines;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
@@ -14,6 +15,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
 use bytes::Bytes;
+use swarm_domain::task::log_lines::JOINED_LINE_QUEUE_CAPACITY;
 use swarm_domain::{Format, NodeId, SessionId, TaskId};
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_leader::DialManager;
@@ -31,6 +33,7 @@ use tonic::{Request, Response, Status, Streaming};
 
 use super::tunnels::{ConnectedAgent, NodeTunnels, SendOutcome};
 use cursor::LogCursor;
+use joined_lines::joined_lines;
 
 /// Capacity of the queue of log lines for one client that reads logs; a slow client applies backpressure to the agents
 /// that send the lines.
@@ -134,7 +137,7 @@ impl LogBroker {
     /// agent or manager disconnects and reconnects. If a task's output is incomplete, its last item has an error.
     #[must_use]
     pub fn subscribe(&self, selection: TaskLogSelection) -> mpsc::Receiver<AgentLogStreamItem> {
-        let (items, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        let (items, receiver) = mpsc::channel(JOINED_LINE_QUEUE_CAPACITY);
         self.read(LogCursor::new(selection, &self.env), items);
         receiver
     }
@@ -159,7 +162,7 @@ impl LogBroker {
         let local = self.subscribe_local(id, &selection);
         let mut parts: Vec<MessageStream> = vec![Box::pin(ReceiverStream::new(local))];
         parts.extend(self.subscribe_remote(id, &selection).await);
-        let mut lines = futures::stream::select_all(parts);
+        let mut lines = joined_lines(futures::stream::select_all(parts));
         let mut has_more = true;
         cursor.schedule_check(self.env.clock.instant());
         let passed = loop {

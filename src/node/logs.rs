@@ -6,13 +6,11 @@ use std::sync::Arc;
 use async_trait::async_trait;
 use swarm_api::{LogError, LogItem, LogSource, LogStream, ServiceLogOptions};
 use swarm_dispatcher::{Dispatcher, TaskLogSelection};
+use swarm_domain::task::log_lines::JOINED_LINE_QUEUE_CAPACITY;
 use swarm_domain::{NodeId, TaskId, Timestamp};
 use swarm_env::AsyncTaskScope;
 use swarm_wire::node as wire;
 use tokio::sync::{mpsc, watch};
-
-/// The maximum number of log lines that are queued for one client.
-const QUEUE_CAPACITY: usize = 256;
 
 /// Streams task logs from this manager's dispatcher, while the node has one.
 #[derive(Debug)]
@@ -44,7 +42,7 @@ impl LogSource for DispatcherLogSource {
         let mut open: BTreeSet<TaskId> = tasks.iter().copied().collect();
         let selection = TaskLogSelection { tasks, options: to_wire(options) };
         let mut from = dispatcher.logs().subscribe(selection);
-        let (items, receiver) = mpsc::channel(QUEUE_CAPACITY);
+        let (items, receiver) = mpsc::channel(JOINED_LINE_QUEUE_CAPACITY);
         self.scope.spawn("log-client", async move {
             loop {
                 tokio::select! {

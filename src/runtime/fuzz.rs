@@ -4,6 +4,7 @@ use std::hint::black_box;
 
 use swarm_domain::ServiceSpec;
 
+use super::docker::logs::decoder::LogDecoder;
 use super::spec::{self, bind_sources, create_body};
 use super::template::expand;
 use super::{docker_models, stream};
@@ -22,12 +23,14 @@ pub fn engine(bytes: &[u8]) {
     black_box(stream::parse_time(bytes));
 }
 
-/// Reads a line of a container's output, and checks that only the timestamp is removed.
+/// Reads a container's log, and checks that nothing is added to it.
 pub fn line(bytes: &[u8]) {
-    let message = bytes::Bytes::copy_from_slice(bytes);
-    let line = stream::line(bollard::container::LogOutput::StdOut { message });
-    assert!(bytes.ends_with(&line.data));
-    assert!(line.at.is_some() || line.data.len() == bytes.len());
+    let (mut decoder, mut length) = (LogDecoder::default(), 0);
+    decoder.add(bytes);
+    while let Ok(Some(part)) = decoder.next_part() {
+        length += part.data.len();
+    }
+    assert!(length + decoder.finish().map_or(0, |part| part.data.len()) <= bytes.len());
 }
 
 /// Expands a template of a service.

@@ -10,6 +10,7 @@ use serde_json::Value;
 use crate::lab::{Lab, disk, image_tar, socket, state};
 
 mod full;
+mod logs;
 
 /// The arguments of the client, in the format of [`steps`]; `{ip}` and `{host}` stand for the host's own values.
 const COMMANDS: &str = include_str!("parity/commands.txt");

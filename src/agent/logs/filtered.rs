@@ -3,9 +3,8 @@
 use std::time::Duration;
 
 use swarm_domain::Timestamp;
-use swarm_domain::task::log_filter::{
-    ContainerLogLine, DAEMON_RETAINED_BYTES, LogFilter, LogLineSelector,
-};
+use swarm_domain::task::log_filter::{DAEMON_RETAINED_BYTES, LogFilter, LogLineSelector};
+use swarm_domain::task::log_lines::ContainerLogLine;
 use swarm_runtime::{Error, LogLine};
 use tokio::sync::mpsc;
 

@@ -6,6 +6,8 @@
 //!
 //! Logs with missing parts end with a frame of the stream 3, which Docker's clients report as an error.
 
+mod encoder;
+
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -15,7 +17,6 @@ use axum::response::{IntoResponse, Response};
 use http::{HeaderName, StatusCode, header};
 #[cfg(any(test, feature = "test-util"))]
 use swarm_domain::NodeId;
-use swarm_domain::container::auxiliary::LABEL_CONTAINER;
 use swarm_domain::node::Reachability;
 use swarm_domain::task::log_filter::{FILTER_APPLIED_HEADER, LogFilter};
 use swarm_domain::text::media_type::{MULTIPLEXED_STREAM, RAW_STREAM};
@@ -23,6 +24,7 @@ use swarm_domain::{Service, ServiceId, TaskId, TaskState, Timestamp};
 use swarm_state::View;
 use tokio::sync::watch;
 
+use self::encoder::{LogEncoder, LogEncoding};
 use super::events::timestamp;
 use crate::context::HandlerContext;
 use crate::error::Error;
@@ -58,14 +60,6 @@ const MANAGER_STOPPED: IncompleteStreamError = IncompleteStreamError(
 
 /// The source of a resumable stream whose position is the time of the first request. The others begin with a task's ID.
 const REQUEST_SOURCE: &str = "request";
-
-/// The format in which log output is sent to the client.
-#[derive(Clone, Copy, Debug)]
-struct LogEncoding {
-    terminal: bool,
-    timestamps: bool,
-    details: bool,
-}
 
 /// `GET /services/{id}/logs`: streams the logs of a service's tasks.
 pub(crate) async fn of_service(
@@ -169,7 +163,7 @@ struct LogResponseStream {
     /// discover the service's new tasks.
     follow: Option<(ServiceId, watch::Receiver<View>)>,
     options: ServiceLogOptions,
-    format: LogEncoding,
+    encoder: LogEncoder,
 }
 
 impl LogResponseStream {
@@ -181,7 +175,15 @@ impl LogResponseStream {
     ) -> Self {
         let (subscribed, incomplete) = (BTreeSet::new(), BTreeSet::new());
         let logs = LogMerger::default();
-        Self { logs, pending, subscribed, incomplete, follow, options, format }
+        Self {
+            logs,
+            pending,
+            subscribed,
+            incomplete,
+            follow,
+            options,
+            encoder: LogEncoder::new(format),
+        }
     }
 
     /// Subscribes to each task of which the client has lines, from the last of them.
@@ -304,12 +306,12 @@ async fn stream(
     let is_resumable = positions.is_resumable;
     output.resume(&ctx, &positions).await?;
     output.subscribe(&ctx).await?;
-    let format = output.format;
+    let format = output.encoder.format;
     let chunks = futures::stream::unfold(Some((ctx, output)), move |open| async move {
         let (ctx, mut output) = open?;
         match output.next(&ctx).await.transpose()? {
             Ok(item) => {
-                let data = encode_item(&item, service_of(&ctx, item.task), format);
+                let data = output.encoder.encode(&item, service_of(&ctx, item.task));
                 let has_origin =
                     is_resumable && item.stream != LogStream::Warning && item.at > Timestamp(0);
                 let source = || {
@@ -350,43 +352,6 @@ fn service_of(ctx: &HandlerContext, task: TaskId) -> Option<ServiceId> {
     store.as_ref()?.view().task(task).map(|task| task.service)
 }
 
-/// Encodes a log item as one frame of Docker's multiplexed stream format, or as raw bytes if the container has a TTY.
-fn encode_item(item: &LogItem, service: Option<ServiceId>, format: LogEncoding) -> Bytes {
-    let mut line = Vec::with_capacity(item.data.len() + 160);
-    if format.timestamps {
-        let at = if item.at > Timestamp(0) { item.at } else { Timestamp(0) };
-        line.extend_from_slice(at.to_string().as_bytes());
-        line.push(b' ');
-    }
-    if format.details {
-        let service = service.map(|service| service.to_string()).unwrap_or_default();
-        let container = match item.container.as_str() {
-            "" => String::new(),
-            name => format!(",{LABEL_CONTAINER}={name}"),
-        };
-        let details = format!(
-            "com.docker.swarm.node.id={},com.docker.swarm.service.id={service},com.docker.swarm.task.id={}{container} ",
-            item.node, item.task
-        );
-        line.extend_from_slice(details.as_bytes());
-    }
-    if item.stream == LogStream::Warning {
-        line.extend_from_slice(b"warning: ");
-    }
-    line.extend_from_slice(&item.data);
-    if format.terminal {
-        return line.into();
-    }
-    if line.last() != Some(&b'\n') {
-        line.push(b'\n');
-    }
-    let stream = match item.stream {
-        LogStream::Stdout => 1,
-        LogStream::Stderr | LogStream::Warning => 2,
-    };
-    frame(stream, &line)
-}
-
 /// A frame of Docker's multiplexed streams.
 pub(crate) fn frame(stream: u8, payload: &[u8]) -> Bytes {
     let length = u32::try_from(payload.len()).unwrap_or(u32::MAX);
@@ -400,5 +365,6 @@ pub(crate) fn fuzz(data: &[u8]) -> Bytes {
     let (stream, data) = (LogStream::Stdout, Bytes::copy_from_slice(data));
     let format = LogEncoding { terminal: false, timestamps: true, details: true };
     let container = String::new();
-    encode_item(&LogItem { task, node, container, stream, at: Timestamp(0), data }, None, format)
+    LogEncoder::new(format)
+        .encode(&LogItem { task, node, container, stream, at: Timestamp(0), data }, None)
 }

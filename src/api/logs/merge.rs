@@ -6,9 +6,8 @@ use std::collections::BTreeMap;
 
 use futures::StreamExt as _;
 use futures::stream::SelectAll;
-use swarm_domain::task::log_filter::{
-    ContainerLogLine, DAEMON_RETAINED_BYTES, LogFilter, LogLineSelector,
-};
+use swarm_domain::task::log_filter::{DAEMON_RETAINED_BYTES, LogFilter, LogLineSelector};
+use swarm_domain::task::log_lines::{ContainerLogLine, JOINED_LINE_QUEUE_CAPACITY};
 use swarm_domain::{NodeId, TaskId, Timestamp};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
@@ -16,9 +15,6 @@ use tokio_stream::wrappers::ReceiverStream;
 use super::source::{LogItem, LogStream, ServiceLogOptions};
 use crate::context::HandlerContext;
 use crate::error::Error;
-
-/// The number of filtered log lines that are queued for a client; a slow client applies backpressure.
-const QUEUE_CAPACITY: usize = 64;
 
 /// The log subscriptions of one request.
 #[derive(Default)]
@@ -90,7 +86,7 @@ async fn subscribe(
     if options.filter == LogFilter::default() {
         return Ok(items);
     }
-    let (sender, receiver) = mpsc::channel(QUEUE_CAPACITY);
+    let (sender, receiver) = mpsc::channel(JOINED_LINE_QUEUE_CAPACITY);
     let selector = LogLineSelector::new(options.filter.clone(), DAEMON_RETAINED_BYTES);
     ctx.scope.spawn("log-filter", async move {
         tokio::select! {

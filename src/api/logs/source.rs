@@ -35,7 +35,7 @@ pub enum LogStream {
     Warning,
 }
 
-/// An item of a task's log: one line, or one chunk of output if the container has a TTY.
+/// An item of a task's log: one line, or a piece of one that is too long to be joined.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogItem {
     /// The task that wrote the output.

@@ -4,7 +4,7 @@ use http_body_util::BodyExt as _;
 use serde_json::json;
 use swarm_api_types::logs::LogEvent;
 use swarm_domain::access::STACK;
-use swarm_domain::task::log_filter::ENGINE_LINE_PART_BYTES;
+use swarm_domain::task::log_lines::ENGINE_LINE_PART_BYTES;
 
 use super::*;
 

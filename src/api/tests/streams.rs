@@ -109,8 +109,12 @@ async fn logs_are_framed_with_what_the_cli_needs() {
         item(&web, 1, LogStream::Warning, "node vm2 is down\n"),
     ]);
     let plain = api.get("/v1.41/services/web/logs?stdout=1&stderr=1&tail=7&since=5.5").await;
-    let expected =
-        [frame(1, "hello\n"), frame(2, "no newline\n"), frame(2, "warning: node vm2 is down\n")];
+    let expected = [
+        frame(1, "hello\n"),
+        frame(2, "no newline"),
+        frame(2, "\n"),
+        frame(2, "warning: node vm2 is down\n"),
+    ];
     assert_eq!(plain.bytes, [expected.concat(), frame(3, INCOMPLETE)].concat());
     let (tasks, options) = api.logs.asked.lock().unwrap().pop().unwrap();
     assert_eq!(tasks, [running(&web, 1).id]);
@@ -143,7 +147,9 @@ async fn logs_come_in_the_order_of_time_over_all_tasks() {
     let web = api.web().await;
     let tasks = (1..=3).map(|number| Object::Task(Arc::new(running(&web, number)))).collect();
     put(&api.store(), tasks).await;
-    for (number, at, text) in [(1, 1, "a"), (1, 4, "d"), (2, 2, "b"), (2, 5, "e"), (3, 3, "c")] {
+    for (number, at, text) in
+        [(1, 1, "a\n"), (1, 4, "d\n"), (2, 2, "b\n"), (2, 5, "e\n"), (3, 3, "c\n")]
+    {
         let item = item(&web, number, LogStream::Stdout, text);
         api.logs.items.lock().unwrap().push(LogItem { at: Timestamp(at), ..item });
     }

@@ -15,7 +15,7 @@ use swarm_client::log_frames::FrameDecoder;
 use swarm_client::log_frames::{LogFrame, TaskLogLine, Timestamps};
 use swarm_client::{combine_failures, is_not_found};
 use swarm_domain::container::auxiliary::LABEL_CONTAINER;
-use swarm_domain::task::log_filter::ContainerLogLine;
+use swarm_domain::task::log_lines::ContainerLogLine;
 use swarm_domain::text::pattern::SearchPattern;
 use swarm_values::UsageError;
 
@@ -185,7 +185,10 @@ impl LogFlags {
                 log.frames.next_frame()
             };
             match (next, &mut log.search) {
-                (Ok(Some(frame)), None) => self.print_frame(ctx, prefixes, &frame).await?,
+                (Ok(Some(frame)), None) if log.has_details => {
+                    self.print_frame(ctx, prefixes, &frame).await?
+                }
+                (Ok(Some(frame)), None) => write_to_stream(ctx, frame.stream, &frame.payload)?,
                 (Ok(Some(frame)), Some(search)) => {
                     let warning = search.push(&frame)?;
                     self.print_selected(ctx, prefixes, log, warning).await?;
@@ -223,18 +226,10 @@ impl LogFlags {
         prefixes: &mut LogPrefixCache,
         frame: &LogFrame,
     ) -> anyhow::Result<()> {
-        let text = if self.raw {
-            frame.payload.clone()
-        } else {
-            let times = if self.timestamps { Timestamps::Present } else { Timestamps::Absent };
-            let line = TaskLogLine::parse(&frame.payload, times)?;
-            self.format_line(ctx, Some(prefixes), &line).await?
-        };
-        match frame.stream {
-            2 => ctx.out.error_bytes(&text)?,
-            _ => ctx.out.bytes(&text)?,
-        }
-        Ok(())
+        let times = if self.timestamps { Timestamps::Present } else { Timestamps::Absent };
+        let line = TaskLogLine::parse(&frame.payload, times)?;
+        let text = self.format_line(ctx, (!self.raw).then_some(prefixes), &line).await?;
+        write_to_stream(ctx, frame.stream, &text)
     }
 
     /// Formats a log line for output. The line is prefixed with its timestamp if it has one, and with its task's name
@@ -256,6 +251,14 @@ impl LogFlags {
         }
         Ok([text.as_bytes(), line.message].concat())
     }
+}
+
+fn write_to_stream(ctx: &mut CommandContext, stream: u8, text: &[u8]) -> anyhow::Result<()> {
+    match stream {
+        2 => ctx.out.error_bytes(text)?,
+        _ => ctx.out.bytes(text)?,
+    }
+    Ok(())
 }
 
 /// Parses a log stream with timestamps and attributes in small chunks, and returns its messages. Used by the fuzz tests.

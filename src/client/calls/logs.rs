@@ -85,7 +85,10 @@ impl LineReader {
             }
             match self.stream.next().await? {
                 Some(bytes) => self.pending.add(&bytes),
-                None => return Ok(None),
+                None => match &mut self.pending {
+                    LogBuffer::Plain(rest) if !rest.is_empty() => rest.push(b'\n'),
+                    LogBuffer::Plain(_) | LogBuffer::Framed(_) => return Ok(None),
+                },
             }
         }
     }

@@ -134,3 +134,34 @@ async fn non_follower_gets_an_error_for_an_unresponsive_agent() {
     assert_eq!(end.expect("the reader waits for ever"), None);
     scope.shutdown(TIMEOUT).await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn follower_gets_a_long_line_once_and_whole_wherever_the_stream_breaks() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let broker = broker(&env, &scope).await;
+    let (outbox, mut asked) = mpsc::channel(9);
+    broker.attach(node_id(1), agent(1, outbox));
+    let options = LogOptions { follow: true, ..LogOptions::default() };
+    let mut items = broker.subscribe(TaskLogSelection { options, ..selection() });
+    let line = Bytes::from("x".repeat(40_000) + "\n");
+    for sent in 1..=4 {
+        let Some(ToAgent::Logs(request)) = asked.recv().await.unwrap().unwrap().kind else {
+            panic!("no request")
+        };
+        let empty = LogMessage {
+            subscription: request.subscription,
+            task: task_id(1).encode(),
+            ..LogMessage::default()
+        };
+        let parts = line.chunks(16 << 10).map(|it| LogMessage {
+            at: 5,
+            data: line.slice_ref(it),
+            ..empty.clone()
+        });
+        let messages = parts.chain([LogMessage { end: true, ..empty.clone() }]).take(sent).map(Ok);
+        broker.receive_published(node_id(1), tokio_stream::iter(messages)).await.unwrap();
+    }
+    assert!(items.recv().await.unwrap().message.data == line);
+    assert!(items.recv().await.unwrap().message.end);
+    scope.shutdown(TIMEOUT).await;
+}

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, VecDeque};
 
 use bytes::Bytes;
 
+use super::log_lines::{ContainerLogLine, LogLineJoiner};
 use crate::Timestamp;
 use crate::collections::DynSort as _;
 use crate::container::auxiliary::AuxiliarySpec;
@@ -14,11 +15,6 @@ use crate::text::pattern::SearchPattern;
 
 /// The response header with which a manager states that it has applied the request's [`LogFilter`].
 pub const FILTER_APPLIED_HEADER: &str = "x-swarm-log-filter";
-/// The size of the parts into which the Docker Engine splits a long line.
-pub const ENGINE_LINE_PART_BYTES: usize = 16 << 10;
-/// The size limit for reassembling a long log line from its parts. Once the joined parts reach this size, they are
-/// filtered as a line of their own.
-const MAX_LINE_BYTES: usize = 512 << 10;
 /// The maximum memory that a daemon uses to buffer log lines for one request for the last N matching lines.
 pub const DAEMON_RETAINED_BYTES: usize = 4 << 20;
 /// The memory that a retained line is assumed to take in addition to its text.
@@ -64,21 +60,6 @@ pub fn container_named(name: &str, auxiliaries: &[AuxiliarySpec]) -> Result<Stri
     Err(format!("no container is named {name:?}: expected one of {}", known.join(", ")))
 }
 
-/// A line of a container's log, or a part of a long line.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ContainerLogLine<T> {
-    /// The caller's identifier of the task that wrote the line.
-    pub task: T,
-    /// The sidecar or init container that wrote the line; empty for the main container.
-    pub container: String,
-    /// Whether the line was written to standard error.
-    pub is_stderr: bool,
-    /// When the line was written; zero if unknown.
-    pub at: Timestamp,
-    /// The bytes of the line, with its newline if it has one.
-    pub data: Bytes,
-}
-
 /// Applies a [`LogFilter`] to the lines of any number of tasks as they arrive.
 #[derive(Debug)]
 pub struct LogLineSelector<T> {
@@ -86,34 +67,28 @@ pub struct LogLineSelector<T> {
     /// The remaining memory budget, in bytes, for buffering the last N matching log lines. When it is used up, older
     /// lines are sent to the reader instead of being dropped.
     free_bytes: usize,
-    containers: BTreeMap<(T, String), LogFilterLineBuffer<T>>,
+    joiner: LogLineJoiner<T>,
+    /// Each container's most recent lines that matched the filter, buffered until it is known which are the last N.
+    last: BTreeMap<(T, String), VecDeque<ContainerLogLine<T>>>,
     selected: VecDeque<ContainerLogLine<T>>,
-}
-
-/// The buffered log lines of one container: incomplete long lines, and the candidates for the last N matching lines.
-#[derive(Debug)]
-struct LogFilterLineBuffer<T> {
-    /// The beginning of a long line on standard output, and of one on standard error.
-    partial: [Option<ContainerLogLine<T>>; 2],
-    /// The most recent log lines that matched the filter, buffered until it is known which lines are the last N.
-    last: VecDeque<ContainerLogLine<T>>,
 }
 
 impl<T: Clone + Ord> LogLineSelector<T> {
     /// Creates a log line selector that buffers at most `max_retained_bytes` to find the last N matching lines. If that
     /// is not enough, the selector returns more lines than were requested.
     #[must_use]
-    pub const fn new(filter: LogFilter, max_retained_bytes: usize) -> Self {
+    pub fn new(filter: LogFilter, max_retained_bytes: usize) -> Self {
         Self {
             filter,
             free_bytes: max_retained_bytes,
-            containers: BTreeMap::new(),
+            joiner: LogLineJoiner::default(),
+            last: BTreeMap::new(),
             selected: VecDeque::new(),
         }
     }
 
     /// Adds the next line of a container, or the next part of a long line.
-    pub fn push(&mut self, mut line: ContainerLogLine<T>) {
+    pub fn push(&mut self, line: ContainerLogLine<T>) {
         if !self.filter.includes_container(&line.container)
             || self.filter.until.is_some_and(|until| line.at > until)
         {
@@ -123,33 +98,14 @@ impl<T: Clone + Ord> LogLineSelector<T> {
             self.selected.push_back(line);
             return;
         }
-        let stream = usize::from(line.is_stderr);
-        let is_continued = line.data.len() >= ENGINE_LINE_PART_BYTES && !line.data.ends_with(b"\n");
-        match self.held(&line).partial[stream].take() {
-            // All parts of a line have the same time.
-            Some(start) if start.at == line.at => {
-                line.data = [start.data, line.data].concat().into()
-            }
-            Some(unfinished) => self.select(unfinished),
-            None => {}
-        }
-        if is_continued && line.data.len() < MAX_LINE_BYTES {
-            let held = self.held(&line);
-            held.partial[stream] = Some(line);
-        } else {
-            self.select(line);
-        }
+        self.joiner.push(line).into_iter().for_each(|line| self.select(line));
     }
 
     /// Releases the lines that were held back for the tasks whose logs have ended, in the order of time.
     pub fn finish(&mut self, has_ended: impl Fn(&T) -> bool) {
-        let ended = self.containers.iter_mut().filter(|((task, _), _)| has_ended(task));
-        let unfinished: Vec<_> =
-            ended.flat_map(|(_, held)| std::mem::take(&mut held.partial)).flatten().collect();
-        unfinished.into_iter().for_each(|line| self.select(line));
-        let ended = self.containers.iter_mut().filter(|((task, _), _)| has_ended(task));
-        let mut lines: Vec<_> =
-            ended.flat_map(|(_, held)| std::mem::take(&mut held.last)).collect();
+        self.joiner.finish(&has_ended).into_iter().for_each(|line| self.select(line));
+        let ended = self.last.iter_mut().filter(|((task, _), _)| has_ended(task));
+        let mut lines: Vec<_> = ended.flat_map(|(_, last)| std::mem::take(last)).collect();
         lines.dyn_sort_by_key(|line| line.at);
         self.free_bytes += lines.iter().map(retained_size).sum::<usize>();
         self.selected.extend(lines);
@@ -158,12 +114,6 @@ impl<T: Clone + Ord> LogLineSelector<T> {
     /// Returns the next selected line; `None` until more lines are added or the logs have ended.
     pub fn pop(&mut self) -> Option<ContainerLogLine<T>> {
         self.selected.pop_front()
-    }
-
-    fn held(&mut self, line: &ContainerLogLine<T>) -> &mut LogFilterLineBuffer<T> {
-        let entry = self.containers.entry((line.task.clone(), line.container.clone()));
-        entry
-            .or_insert_with(|| LogFilterLineBuffer { partial: [None, None], last: VecDeque::new() })
     }
 
     fn select(&mut self, line: ContainerLogLine<T>) {
@@ -175,7 +125,7 @@ impl<T: Clone + Ord> LogLineSelector<T> {
             return;
         }
         let Some(count) = self.filter.last else { return self.selected.push_back(line) };
-        let mut last = std::mem::take(&mut self.held(&line).last);
+        let last = self.last.entry((line.task.clone(), line.container.clone())).or_default();
         if u64::try_from(last.len()) == Ok(count) {
             self.free_bytes += last.pop_front().as_ref().map_or(0, retained_size);
         }
@@ -191,11 +141,7 @@ impl<T: Clone + Ord> LogLineSelector<T> {
         };
         self.free_bytes = left;
         // The copy releases the read buffer, of which the line may be a small part.
-        last.push_back(ContainerLogLine {
-            data: Bytes::copy_from_slice(&line.data),
-            ..line.clone()
-        });
-        self.held(&line).last = last;
+        last.push_back(ContainerLogLine { data: Bytes::copy_from_slice(&line.data), ..line });
     }
 }
 
@@ -206,6 +152,7 @@ fn retained_size<T>(line: &ContainerLogLine<T>) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::task::log_lines::ENGINE_LINE_PART_BYTES;
 
     fn line(container: &str, at: u64, text: &str) -> ContainerLogLine<u8> {
         let (container, data) = (container.to_owned(), text.to_owned().into());

@@ -4,7 +4,7 @@ use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 use tokio::sync::mpsc;
 
 use super::*;
-use crate::{ContainerLogOptions, Runtime as _, stream};
+use crate::{ContainerLogOptions, Runtime as _};
 
 fn classified(status: u16, message: &str, act: Act) -> Error {
     classify_response(status, message, act)
@@ -64,8 +64,7 @@ async fn requests_are_versioned_and_engine_errors_are_not_log_output() {
         Env::system(),
         &scope,
     );
-    let docker = runtime.client().await.unwrap();
-    let mut output = stream::logs(&scope, &docker, "web", ContainerLogOptions::default());
+    let mut output = runtime.read_logs("web", ContainerLogOptions::default()).await.unwrap();
     assert_eq!(&output.recv().await.unwrap().unwrap().data[..], b"hello\n");
     let error = output.recv().await.unwrap().unwrap_err().to_string();
     assert_eq!(error, "the container engine: Error grabbing logs.");

@@ -30,8 +30,7 @@ impl LogBacklog {
         Self { tail, ..Self::default() }
     }
 
-    /// Counts a log item. The engine counts each part of a long line towards `tail`, so a container that has sent more
-    /// items than that may have older lines, however few lines it has sent.
+    /// Counts a log item. A container that has sent more items than `tail` may have older lines.
     pub(super) fn count(&mut self, item: &LogItem) {
         let container = self.containers.entry((item.task, item.container.clone()));
         let (items, first) = container.or_insert((0, item.at));

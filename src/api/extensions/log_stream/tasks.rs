@@ -8,7 +8,7 @@ use swarm_app::Caller;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::Reachability;
 use swarm_domain::task::Slot;
-use swarm_domain::task::log_filter::ENGINE_LINE_PART_BYTES;
+use swarm_domain::task::log_lines::ENGINE_LINE_PART_BYTES;
 use swarm_domain::{NodeId, ServiceId, Task, TaskId, Timestamp};
 use swarm_state::State;
 

@@ -32,6 +32,8 @@ pub(super) struct OpenLogSource {
     pub(super) source: LogSource,
     pub(super) stream: ResponseStream,
     pub(super) frames: FrameDecoder,
+    /// Whether each line begins with its task's attributes.
+    pub(super) has_details: bool,
     /// The client-side filter for the lines of this log stream; `None` if the user gave no filter, such as `--grep`.
     pub(super) search: Option<LogSearch>,
     /// The second log request, which streams new lines for `--follow`. It is sent once the current stream has returned
@@ -110,6 +112,8 @@ impl LogRequest {
         for target in targets {
             let source = resolve(client, target).await?;
             let mut request = self.clone();
+            // With details, the manager ends every line, so that another service's output cannot continue it.
+            request.query.details |= targets.len() > 1;
             match self
                 .query
                 .container
@@ -167,7 +171,14 @@ impl LogRequest {
             ManagerLogFilterSupport::Ignored
         };
         let search = is_filtered.then(|| LogSearch::new(self.filter, filtering, printed));
-        Ok(OpenLogSource { source, stream, frames: FrameDecoder::default(), search, next })
+        Ok(OpenLogSource {
+            source,
+            stream,
+            frames: FrameDecoder::default(),
+            has_details: self.query.details,
+            search,
+            next,
+        })
     }
 }
 

@@ -7,9 +7,8 @@ use std::time::Duration;
 use swarm_client::log_frames::{LogFrame, TaskLogLine, Timestamps};
 use swarm_domain::Timestamp;
 use swarm_domain::container::auxiliary::LABEL_CONTAINER;
-use swarm_domain::task::log_filter::{
-    ContainerLogLine, ENGINE_LINE_PART_BYTES, LogFilter, LogLineSelector,
-};
+use swarm_domain::task::log_filter::{LogFilter, LogLineSelector};
+use swarm_domain::task::log_lines::{ContainerLogLine, ENGINE_LINE_PART_BYTES};
 
 use crate::os;
 use crate::text::units;
@@ -77,7 +76,7 @@ impl LogSearch {
             && attributes
                 .get("com.docker.swarm.task.id")
                 .is_some_and(|id| String::from_utf8_lossy(message).contains(id));
-        // A manager ends every frame with a newline, also within a line that the engine has split.
+        // An older manager ends every frame with a newline, also within a line that the engine has split.
         if self.filtering == ManagerLogFilterSupport::Ignored
             && message.len() == ENGINE_LINE_PART_BYTES + 1
         {
