@@ -2,6 +2,7 @@
 
 mod access;
 mod admission_webhooks;
+mod ambiguous_names;
 mod browser;
 mod canaries;
 mod cli;
@@ -30,6 +31,7 @@ mod objects;
 mod policy;
 mod revocation;
 mod route_owners;
+mod runnable;
 mod secret_and_config_consumers;
 mod secret_and_config_reports;
 mod service_actions;

@@ -20,8 +20,8 @@ pub use super::service_import::ServiceImport;
 use super::service_import::import_service;
 use super::{
     App, Caller, ChangeOrigin, RequestStateSnapshot, admit, canaries, image_volumes, imported_ids,
-    instances, lookup, names, network_rules, one_off, retry_write_conflicts, socket_mounts,
-    spec_resolution, volumes,
+    instances, lookup, names, network_rules, network_warnings, one_off, retry_write_conflicts,
+    runnable, socket_mounts, spec_resolution, volumes,
 };
 
 /// How long to wait for removed tasks to disappear, in addition to their stop grace period.
@@ -35,14 +35,14 @@ const MAX_NAME_RELEASE_TIMEOUT: Duration = Duration::from_secs(100);
 pub struct ServiceSpecInput {
     read: RequestStateSnapshot,
     id: ServiceId,
-    import: ServiceImport,
+    import: Option<ServiceImport>,
 }
 
 impl ServiceSpecInput {
     /// Makes the service continue with replicas that have run on the nodes before. Only admins may choose these nodes.
     pub fn importing(self, by: &ChangeOrigin, import: ServiceImport) -> Result<Self, Error> {
         by.caller.authorize(Permission::Admin)?;
-        Ok(Self { import, ..self })
+        Ok(Self { import: Some(import), ..self })
     }
 
     /// Generates a name for a service that was created without one.
@@ -55,6 +55,15 @@ impl ServiceSpecInput {
 #[derive(Debug)]
 pub struct CreatedService {
     pub id: ServiceId,
+    /// The spec as it was stored; `None` for a retried request.
+    pub spec: Option<Arc<ServiceSpec>>,
+    pub warnings: Vec<String>,
+}
+
+/// The spec that a request has stored, and warnings for the user.
+#[derive(Debug)]
+pub struct StoredSpec {
+    pub spec: Arc<ServiceSpec>,
     pub warnings: Vec<String>,
 }
 
@@ -63,7 +72,7 @@ pub async fn draft(app: &App, by: &ChangeOrigin) -> Result<ServiceSpecInput, Err
     let read = app.read_to_change().await?;
     let id = ServiceId::from_bytes(app.generate_id("service", by, &read.store));
     let id = imported_ids::chosen_or(app, by, ObjectKey::Service, id).await?;
-    Ok(ServiceSpecInput { read, id, import: ServiceImport::default() })
+    Ok(ServiceSpecInput { read, id, import: None })
 }
 
 /// Creates a service. A retried request with the same idempotency key returns the service that the first attempt created.
@@ -75,11 +84,12 @@ pub async fn create(
 ) -> Result<CreatedService, Error> {
     let id = draft.id;
     if draft.read.view.service(id).is_some() {
-        return Ok(CreatedService { id, warnings: Vec::new() });
+        return Ok(CreatedService { id, spec: None, warnings: Vec::new() });
     }
     let mut admission = SpecAdmission::new(by);
     let result = Box::pin(admit_and_create(app, &mut admission, draft, spec)).await;
-    Ok(CreatedService { id, warnings: admission.finish(result)? })
+    let StoredSpec { spec, warnings } = admission.finish(result)?;
+    Ok(CreatedService { id, spec: Some(spec), warnings })
 }
 
 async fn admit_and_create(
@@ -87,31 +97,36 @@ async fn admit_and_create(
     admission: &mut SpecAdmission<'_>,
     draft: &ServiceSpecInput,
     mut spec: ServiceSpec,
-) -> Result<Vec<String>, Error> {
+) -> Result<StoredSpec, Error> {
     let ServiceSpecInput { read: RequestStateSnapshot { store, view, .. }, id, import } = draft;
     let (id, by) = (*id, admission.by);
     admission.mutate(app, view, &mut spec, None).await?;
     spec_resolution::resolve_engine_network_names(app, view, &mut spec).await?;
     spec_resolution::resolve(view, &mut spec)?;
     spec_resolution::check_routes(&spec, None)?;
-    volumes::names::check(&spec, None)?;
     let leads = admit::admit(view, &spec, None)?;
+    // An imported service has had this spec before.
+    let mut warnings = runnable::check(view, &spec, import.as_ref().map(|_| &spec))?;
     wait_for_name(app, store, &spec.name).await?;
     Box::pin(volumes::deleted::forget_before_use(app, &spec)).await;
-    let mut warnings = spec.without_effect();
+    warnings.extend(spec.without_effect());
     warnings.extend(socket_mounts::warning(view, &spec));
     warnings.extend(ServiceCapacity::capacity_warning(view, id, &spec));
     let (mut service, version) = Service::create(id, spec, view.format());
     let spec = Arc::clone(&version.spec);
-    let imported = import_service(app, view, &mut service, &spec, import)?;
+    let imported = import
+        .as_ref()
+        .map_or(Ok(Vec::new()), |it| import_service(app, view, &mut service, &spec, it))?;
     let changes = creation(service, version, leads).into_iter().chain(imported).collect();
     app.propose_with_admission(store, by, changes, admission).await?;
     warnings.extend(image_volumes::warnings(app, view, &spec).await);
     warnings.extend(swarm_health::web_port_conflicts(&store.view(), &spec));
     warnings.extend(RouteConflictWarnings::new(&store.view()).of(&spec));
     warnings.extend(volumes::admission::warnings(&store.view(), &spec));
-    warnings.extend(mount_change_warnings(view, &app.proposal_view(store), &spec.name));
-    Ok(warnings)
+    let after = app.proposal_view(store);
+    warnings.extend(mount_change_warnings(view, &after, &spec.name));
+    warnings.extend(network_warnings::of_change(view, &after, &by.caller, &spec));
+    Ok(StoredSpec { spec, warnings })
 }
 
 fn creation(service: Service, version: SpecVersion, mount_scope: AllowedMountPaths) -> Vec<Change> {
@@ -206,13 +221,13 @@ pub async fn read_for_update(
     Ok(target)
 }
 
-/// Updates a service. Returns warnings for the user.
+/// Updates a service.
 pub async fn update(
     app: &App,
     by: &ChangeOrigin,
     target: &ServiceBeforeUpdate,
     update: ServiceUpdate,
-) -> Result<Vec<String>, Error> {
+) -> Result<StoredSpec, Error> {
     let mut admission = SpecAdmission::new(by);
     let result = Box::pin(admit_and_update(app, &mut admission, target, update)).await;
     admission.finish(result)
@@ -223,7 +238,7 @@ async fn admit_and_update(
     admission: &mut SpecAdmission<'_>,
     target: &ServiceBeforeUpdate,
     update: ServiceUpdate,
-) -> Result<Vec<String>, Error> {
+) -> Result<StoredSpec, Error> {
     let by = admission.by;
     let ServiceBeforeUpdate { read: RequestStateSnapshot { view, .. }, service, current } = target;
     let ServiceUpdate { mut spec, credentials, use_latest_build } = update;
@@ -235,7 +250,6 @@ async fn admit_and_update(
     spec_resolution::resolve_engine_network_names(app, view, &mut spec).await?;
     spec_resolution::resolve(view, &mut spec)?;
     spec_resolution::check_routes(&spec, Some(&current.spec))?;
-    volumes::names::check(&spec, Some(&current.spec))?;
     let known = |version: Option<VersionNumber>| {
         let version = version.and_then(|number| view.spec(service.id, number))?;
         version.spec.task_template.container_spec.registry_auth().cloned()
@@ -308,12 +322,12 @@ fn force_update_for_newer_build(
 }
 
 /// Rolls a service back to its previous spec, unless the service has changed since the revision at which it was read.
-/// Also removes the canary service that the cluster manages for it. Returns warnings for the user.
+/// Also removes the canary service that the cluster manages for it.
 pub async fn roll_back_at_revision(
     app: &App,
     by: &ChangeOrigin,
     target: &ServiceBeforeUpdate,
-) -> Result<Vec<String>, Error> {
+) -> Result<StoredSpec, Error> {
     let mut admission = SpecAdmission::of_rollback(by);
     let result = Box::pin(admit_and_roll_back(app, &mut admission, target)).await;
     admission.finish(result)
@@ -323,7 +337,7 @@ async fn admit_and_roll_back(
     app: &App,
     admission: &mut SpecAdmission<'_>,
     target: &ServiceBeforeUpdate,
-) -> Result<Vec<String>, Error> {
+) -> Result<StoredSpec, Error> {
     let (next, version) = rolled_back(app, admission, target).await?;
     let (view, service) = (&target.read.view, &target.service);
     let warnings = canaries::rollback_warning(view, service).into_iter().collect();
@@ -339,9 +353,10 @@ async fn commit_update(
     version: SpecVersion,
     mut warnings: Vec<String>,
     canary_changes: Vec<Change>,
-) -> Result<Vec<String>, Error> {
+) -> Result<StoredSpec, Error> {
     let ServiceBeforeUpdate { read, service, current } = target;
     let spec = Arc::clone(&version.spec);
+    warnings.extend(runnable::check(&read.view, &spec, Some(&current.spec))?);
     warnings.extend(spec.without_effect());
     warnings.extend(socket_mounts::warning(&read.view, &spec));
     if spec.replicas() != current.spec.replicas() {
@@ -354,8 +369,10 @@ async fn commit_update(
     warnings.extend(swarm_health::web_port_conflicts(&read.store.view(), &spec));
     warnings.extend(RouteConflictWarnings::new(&read.store.view()).of(&spec));
     warnings.extend(volumes::admission::warnings(&read.store.view(), &spec));
-    warnings.extend(mount_change_warnings(&read.view, &app.proposal_view(&read.store), &spec.name));
-    Ok(warnings)
+    let after = app.proposal_view(&read.store);
+    warnings.extend(mount_change_warnings(&read.view, &after, &spec.name));
+    warnings.extend(network_warnings::of_change(&read.view, &after, &admission.by.caller, &spec));
+    Ok(StoredSpec { spec, warnings })
 }
 
 /// Rolls a service back to its previous spec, whatever its current revision. Also removes the canary service that the

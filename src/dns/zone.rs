@@ -10,7 +10,7 @@
 //! | `web-0.ALIAS` | the first task, as Kubernetes names the members of a StatefulSet |
 //! | `web.1.<task id>` | that task (also the answer to PTR, with the network) |
 //! | a task's `hostname`, unless it is one of the other names | the tasks that have it |
-//! | `_8080._tcp.web`, `_<port name>._tcp.web` | SRV: target port of a published port, per task |
+//! | `_8080._tcp.web`, `_<port name>._tcp.web`, also with an alias | SRV: target port of a published port, per task |
 //!
 //! A name in `swarm.dns.publish-not-ready`, and the task names below it, resolve to all started tasks, ready or not.
 //!
@@ -19,6 +19,7 @@
 //! (NOERROR, never NXDOMAIN and never upstream). Answers are built on request: a cluster may have ten thousand tasks, and
 //! most are never looked up by name.
 
+mod lookup;
 pub(super) mod replica;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,11 +27,10 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
+use swarm_domain::access::stack_of;
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::endpoint::{Endpoint, EndpointSet};
 use swarm_domain::network::{DualStackSubnets, Subnet};
-use swarm_domain::service::PortConfig;
-use swarm_domain::task::Slot;
 use swarm_domain::{AssignmentSet, NetworkId, NodeId, ServiceId, Table, Task, TaskId, TaskState};
 
 /// All names that a node resolves, by network. Cheap to clone.
@@ -42,6 +42,8 @@ pub(super) struct Zone {
     networks: BTreeMap<NetworkId, NetworkRecords>,
     /// The networks whose DNS names each local task may resolve, by the task's address.
     clients: Arc<BTreeMap<IpAddr, BTreeSet<NetworkId>>>,
+    /// The stack of each unfinished local task, by the task's address.
+    client_stacks: Arc<BTreeMap<IpAddr, String>>,
     /// The addresses of the local tasks that have their own name servers for names outside the cluster.
     with_own_servers: Arc<BTreeSet<IpAddr>>,
     /// The node's own address.
@@ -62,13 +64,16 @@ struct NetworkRecords {
     dual: Option<DualStackSubnets>,
     /// Whether the network is internal, without a route to the outside.
     is_internal: bool,
+    /// The removed services of stacks that still have a stopping task on this node, without addresses. While a stack is removed,
+    /// its names must not lead its last tasks to another stack.
+    removed: Vec<Arc<EndpointSet>>,
     /// The endpoints of each service, by the service's name in lower case.
     #[serde(skip)]
     services: Table<String, EndpointSet>,
     /// Maps each network alias to the names of the services that have it; all in lower case.
     #[serde(skip)]
     aliases: Arc<BTreeMap<String, BTreeSet<String>>>,
-    /// Maps each host name of a task to the names of the services that have such a task.
+    /// Maps each host name of a task, and each pattern of host names, to the names of the services that have it.
     #[serde(skip)]
     hostnames: Arc<BTreeMap<Arc<str>, BTreeSet<String>>>,
 }
@@ -86,6 +91,8 @@ pub(super) struct NameRecords {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct ClientVisibleNetworks<'a> {
     networks: BTreeMap<NetworkId, &'a NetworkRecords>,
+    /// The client's stack; empty if it has none.
+    stack: &'a str,
     locally_unhealthy: &'a BTreeSet<TaskId>,
     /// Whether all networks of the client are internal: names outside of the cluster are not
     /// resolved for it.
@@ -112,7 +119,9 @@ impl Zone {
         me: NodeId,
         local: &BTreeMap<TaskId, bool>,
     ) -> Self {
-        let mut zone = self.update_endpoints(set).unwrap_or_else(|| Self::of(set, me));
+        let mut zone = self
+            .update_endpoints(set)
+            .unwrap_or_else(|| Self::of(set, me).with_removed_since(self));
         let locally_unhealthy = local.iter().filter(|(_, serves)| !**serves).map(|(task, _)| *task);
         zone.locally_unhealthy = locally_unhealthy.collect();
         zone
@@ -178,6 +187,7 @@ impl Zone {
             }
         }
         zone.clients = Arc::new(clients);
+        zone.client_stacks = Arc::new(client_stacks(set));
         let with_own_servers = set.tasks().filter(|task| has_own_servers(set, task));
         let addresses = with_own_servers.flat_map(|task| &task.addresses);
         zone.with_own_servers = Arc::new(addresses.map(|it| it.addr).collect());
@@ -185,9 +195,37 @@ impl Zone {
     }
 
     fn with_services(mut self, services: &Table<(NetworkId, ServiceId), EndpointSet>) -> Self {
-        for endpoints in services.values() {
+        let removed: Vec<_> = self.networks.values().flat_map(|it| it.removed.clone()).collect();
+        for endpoints in services.values().chain(&removed) {
             if let Some(names) = self.networks.get_mut(&endpoints.network) {
                 names.add(endpoints);
+            }
+        }
+        self
+    }
+
+    /// Fills [`NetworkRecords::removed`] from the previous zone.
+    fn with_removed_since(mut self, before: &Self) -> Self {
+        let stopping = self
+            .source
+            .tasks()
+            .filter(|it| it.desired > TaskState::Running && !it.status.state.is_terminal());
+        let stacks = stopping.filter_map(|it| self.client_stacks.get(&it.addresses.first()?.addr));
+        let stacks: BTreeSet<_> = stacks.map(String::as_str).filter(|it| !it.is_empty()).collect();
+        for (name, set) in before.networks.values().flat_map(|it| it.services.iter()) {
+            if stacks.contains(set.stack())
+                && let Some(names) = self.networks.get_mut(&set.network)
+                && names.services.get(name).is_none()
+            {
+                let (endpoints, external_addrs) = Default::default();
+                let set = Arc::new(EndpointSet {
+                    vip: None,
+                    endpoints,
+                    external_addrs,
+                    ..EndpointSet::clone(set)
+                });
+                names.add(&set);
+                names.removed.push(set);
             }
         }
         self
@@ -208,6 +246,7 @@ impl Zone {
             let is_internal_only = !is_host && networks.values().all(|names| names.is_internal);
             ClientVisibleNetworks {
                 networks,
+                stack: self.client_stacks.get(&client).map_or("", String::as_str),
                 locally_unhealthy: &self.locally_unhealthy,
                 is_internal_only,
             }
@@ -251,28 +290,6 @@ impl Zone {
     }
 }
 
-/// Adds the IPv4 records of a name in a network to those that were found, without the given unhealthy tasks.
-type LookUp = fn(&NetworkRecords, &str, &BTreeSet<TaskId>, &mut Option<NameRecords>);
-
-impl ClientVisibleNetworks<'_> {
-    /// Looks up a name (lower case, no final dot); `None` if no network of the client has it.
-    pub(super) fn entry(&self, name: &str) -> Option<NameRecords> {
-        let find = |look_up: LookUp| {
-            let mut found: Option<NameRecords> = None;
-            for names in self.networks.values() {
-                let short = name.strip_suffix(names.suffix.as_str());
-                for name in [Some(name), short].into_iter().flatten() {
-                    let mut own = None;
-                    look_up(names, name, self.locally_unhealthy, &mut own);
-                    names.add_with_ipv6(name, own, &mut found);
-                }
-            }
-            found
-        };
-        find(NetworkRecords::look_up_service).or_else(|| find(NetworkRecords::look_up_hostname))
-    }
-}
-
 impl NetworkRecords {
     fn contains(&self, addr: IpAddr) -> bool {
         let inside = |addr: Ipv4Addr| self.subnet.is_some_and(|net| net.offset(addr).is_some());
@@ -309,121 +326,6 @@ impl NetworkRecords {
             Some(names_of(service, endpoint).1)
         })
     }
-
-    /// The services that have `name` as their name or alias.
-    fn services_named<'s>(&'s self, name: &'s str) -> impl Iterator<Item = &'s Arc<EndpointSet>> {
-        let owners = self.aliases.get(name).into_iter().flatten().map(String::as_str);
-        owners.chain([name]).filter_map(|owner| self.services.get(owner))
-    }
-
-    /// Adds the IPv4 records that a name has in this network to `found`, with the IPv6 addresses that follow from them.
-    fn add_with_ipv6(&self, name: &str, own: Option<NameRecords>, found: &mut Option<NameRecords>) {
-        let Some(NameRecords { addresses, services }) = own else { return };
-        let found = found.get_or_insert_default();
-        // External endpoints have only IPv4 addresses.
-        let is_external = |addr: &Ipv4Addr| {
-            self.services_named(name)
-                .any(|set| set.vip.as_ref() == Some(addr) && !set.external_addrs.is_empty())
-        };
-        let others = addresses.iter().filter_map(|addr| match (addr, self.dual) {
-            (IpAddr::V4(addr), Some(net)) if !is_external(addr) => {
-                net.ipv6_of(*addr).map(IpAddr::V6)
-            }
-            _ => None,
-        });
-        found.addresses.extend(others);
-        found.addresses.extend(addresses);
-        found.services.extend(services);
-    }
-
-    fn look_up_hostname(
-        &self,
-        name: &str,
-        locally_unhealthy: &BTreeSet<TaskId>,
-        found: &mut Option<NameRecords>,
-    ) {
-        let sets =
-            self.hostnames.get(name).into_iter().flatten().filter_map(|it| self.services.get(it));
-        let tasks =
-            sets.flat_map(|set| &set.endpoints).filter(|it| it.hostname.as_deref() == Some(name));
-        for task in tasks {
-            let is_listed =
-                task.serving && !locally_unhealthy.contains(&task.task) || task.unconfirmed;
-            found.get_or_insert_default().addresses.extend(is_listed.then_some(task.addr));
-        }
-    }
-
-    fn look_up_service(
-        &self,
-        name: &str,
-        locally_unhealthy: &BTreeSet<TaskId>,
-        found: &mut Option<NameRecords>,
-    ) {
-        let serves = |it: &&Endpoint| it.serving && !locally_unhealthy.contains(&it.task);
-        let is_for_unready =
-            |set: &EndpointSet, name: &str| set.not_ready_names.iter().any(|it| it == name);
-        // `below` is the name or alias of the service in the name that is looked up.
-        let own_address = |set: &EndpointSet, below: &str, it: &Endpoint| {
-            let is_listed =
-                serves(&it) || it.unconfirmed || it.started && is_for_unready(set, below);
-            is_listed.then_some(it.addr)
-        };
-        let all_addresses = |set: &EndpointSet, below: &str| -> Vec<IpAddr> {
-            let outside = set.external_addrs.iter().map(|at| IpAddr::V4(*at.ip()));
-            let with_unready = is_for_unready(set, below);
-            let tasks = set.endpoints.iter().filter(|it| serves(it) || it.started && with_unready);
-            tasks.map(|endpoint| endpoint.addr).chain(outside).collect()
-        };
-        for set in self.services_named(name) {
-            let entry = found.get_or_insert_default();
-            // The virtual IP leads only to ready tasks.
-            match set.vip.filter(|_| !is_for_unready(set, name)) {
-                Some(vip) => entry.addresses.extend([IpAddr::V4(vip)]),
-                None => entry.addresses.extend(all_addresses(set, name)),
-            }
-        }
-        // Service names have no dots, so the rest applies to longer names only.
-        let Some((first, rest)) = name.split_once('.') else { return };
-        for set in self.services_named(rest).filter(|_| first == "tasks") {
-            found.get_or_insert_default().addresses.extend(all_addresses(set, rest));
-        }
-        if let Some((group, slot)) = parse_statefulset_name(first) {
-            for set in self.services_named(rest).filter(|set| is_part_of_stack(&set.name, group)) {
-                for endpoint in set.endpoints.iter().filter(|endpoint| endpoint.slot == slot) {
-                    found
-                        .get_or_insert_default()
-                        .addresses
-                        .extend(own_address(set, rest, endpoint));
-                }
-            }
-        }
-        if let Some(set) = self.services.get(first) {
-            for endpoint in &set.endpoints {
-                let (slot, task) = names_of(first, endpoint);
-                if name == slot || name == task {
-                    let addr = own_address(set, first, endpoint);
-                    found.get_or_insert_default().addresses.extend(addr);
-                }
-            }
-        }
-        if let Some((protocol, service)) = rest.split_once('.')
-            && let (Some(label), Some(protocol)) =
-                (first.strip_prefix('_'), protocol.strip_prefix('_'))
-            && let Some(set) = self.services.get(service)
-        {
-            let is_it = |port: &&PortConfig| {
-                port.protocol.as_str() == protocol
-                    && (port.target_port.to_string() == label
-                        || !port.name.is_empty() && port.name.eq_ignore_ascii_case(label))
-            };
-            for port in set.ports.iter().filter(is_it) {
-                let tasks = set.endpoints.iter().filter(serves);
-                let tasks = tasks.map(|it| (port.target_port, names_of(service, it).1));
-                let entry = found.get_or_insert_default();
-                entry.services.extend(tasks);
-            }
-        }
-    }
 }
 
 /// Returns the standalone container that a network attachment task represents (such a task reserves the container's
@@ -434,28 +336,26 @@ fn container<'s>(set: &'s AssignmentSet, task: &Task) -> Option<&'s str> {
 }
 
 fn hostnames(set: &EndpointSet) -> BTreeSet<&Arc<str>> {
-    set.endpoints.iter().filter_map(|it| it.hostname.as_ref()).collect()
+    set.endpoints
+        .iter()
+        .filter_map(|it| it.hostname.as_ref())
+        .chain(&set.hostname_pattern)
+        .collect()
+}
+
+fn client_stacks(set: &AssignmentSet) -> BTreeMap<IpAddr, String> {
+    let mut stacks = BTreeMap::new();
+    for task in set.tasks().filter(|it| !it.status.state.is_terminal()) {
+        let stack = set.spec(task.service, task.spec).map_or("", |it| stack_of(&it.spec.labels));
+        stacks.extend(task.addresses.iter().map(|it| (it.addr, stack.to_owned())));
+    }
+    stacks
 }
 
 fn has_own_servers(set: &AssignmentSet, task: &Task) -> bool {
     let version = set.spec(task.service, task.spec).filter(|_| !task.status.state.is_terminal());
     version.is_some_and(|it| {
         it.spec.task_template.container_spec.upstream_name_servers().next().is_some()
-    })
-}
-
-/// Parses a StatefulSet-style DNS name, such as `web-0`, into the name before the ordinal and the task's slot (replica
-/// number). The ordinal counts from 0.
-fn parse_statefulset_name(name: &str) -> Option<(&str, Slot)> {
-    let (group, number) = name.rsplit_once('-')?;
-    Some((group, Slot::Number(number.parse::<u32>().ok()?.checked_add(1)?)))
-}
-
-/// Whether a service has this name, with or without its stack prefix.
-fn is_part_of_stack(service: &str, name: &str) -> bool {
-    let start = service.len().checked_sub(name.len()).and_then(|at| service.split_at_checked(at));
-    start.is_some_and(|(stack, own)| {
-        own.eq_ignore_ascii_case(name) && (stack.is_empty() || stack.ends_with('_'))
     })
 }
 

@@ -1,6 +1,8 @@
 //! Overlay networks, their subnets, and each node's gateway in them.
 
+pub mod ambiguous_names;
 pub mod endpoint;
+pub mod names;
 pub mod nat;
 pub mod not_ready_names;
 pub mod rule;

@@ -299,7 +299,7 @@ impl DesiredNetworkState {
     }
 
     /// Returns the published ports of the next desired network state, except those on which other programs of the host
-    /// listen. A service in several networks is reached through one of them.
+    /// listen. A service in several networks is reached through its primary one, if this node is in it.
     fn next_published_ports(
         &self,
         next: &Self,
@@ -320,7 +320,9 @@ impl DesiredNetworkState {
         }
         let mut published = PublishedPorts::new(taken, proxied);
         let is_open = |it: &Arc<OverlayService>| !next.segments[&it.vni].is_internal;
-        for (key, local_service) in next.services.iter().filter(|(_, it)| is_open(it)) {
+        let open = next.services.iter().filter(|(_, it)| is_open(it));
+        let (secondary, primary): (Vec<_>, Vec<_>) = open.partition(|it| it.1.source.is_secondary);
+        for (key, local_service) in primary.into_iter().chain(secondary) {
             published.add(*key, local_service);
         }
         let routed = next.services.values().find(|it| is_open(it) && !it.source.routes.is_empty());

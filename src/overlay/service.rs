@@ -75,7 +75,7 @@ impl OverlayService {
 
     /// Whether a later version of the service publishes the same ports under the same name.
     pub(super) fn has_same_published_ports(&self, next: &Self) -> bool {
-        let of = |it: &Self| (it.vni, it.source.routes.is_empty());
+        let of = |it: &Self| (it.vni, it.source.routes.is_empty(), it.source.is_secondary);
         let (source, next_source) = (&self.source, &next.source);
         of(self) == of(next)
             && (&source.name, &source.ports) == (&next_source.name, &next_source.ports)

@@ -159,7 +159,8 @@ fn virtual_ips(
     outcome
 }
 
-/// Allocates an IP address for a new task in each of its networks. If one allocation fails, the task gets no addresses.
+/// Allocates an IP address for a new task in each of its networks, that of its primary network first. If one allocation fails,
+/// the task gets no addresses.
 fn allocate_task_addresses(
     pass: &mut PlanningPass<'_>,
     plan: &mut ServicePlan,
@@ -180,6 +181,12 @@ fn allocate_task_addresses(
             return;
         };
         addresses.push(TaskAddress { network: *network, addr: IpAddr::V4(addr) });
+    }
+    if addresses.len() > 1
+        && let Some(primary) = pass.view.primary_network(&facts.demand.spec)
+        && let Some(at) = addresses.iter().position(|it| it.network == primary)
+    {
+        addresses[..=at].rotate_right(1);
     }
     let default = pass.default_network();
     for network in facts.demand.networks.iter().filter(|it| Some(**it) != default) {

@@ -152,7 +152,10 @@ pub(super) fn service_ingress_networks(
     let ports = if service.ports.is_empty() { None } else { state.ingress_network(service) };
     let has_routes = !service.removing && has_routing_labels(&spec.labels);
     let routes = has_routes.then(|| state.proxy_network(spec, traefik)).flatten();
-    ports.into_iter().chain(routes)
+    // Tasks that are older than the spec may still have one of those as their primary network.
+    let primary =
+        ports.or(routes).and_then(|first| state.primary_network(spec).filter(|it| *it != first));
+    ports.into_iter().chain(routes).chain(primary)
 }
 
 /// Whether a network is unchanged in all fields that ingress depends on.

@@ -46,9 +46,11 @@ impl ProxyConfig {
         local: &BTreeMap<TaskId, bool>,
     ) -> Self {
         let mut next = Self { service_ports: service_ports::of(set, local), ..Self::default() };
-        // A service in several networks is reached through the first one that the node is in.
+        // A service in several networks is reached through its primary one, or else the first one that the node is in.
         let sets = set.endpoints.values().filter(|it| !it.routes.is_empty());
-        for it in sets.filter(|it| is_reachable(set, it.network, node)) {
+        let sets = sets.filter(|it| is_reachable(set, it.network, node));
+        let (secondary, primary): (Vec<_>, Vec<_>) = sets.partition(|it| it.is_secondary);
+        for it in primary.into_iter().chain(secondary) {
             if next.labels.contains_key(&it.name) {
                 continue;
             }

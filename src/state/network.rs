@@ -6,6 +6,7 @@ pub mod endpoints;
 pub mod ingress;
 pub(crate) mod policy;
 pub(crate) mod ports;
+pub(crate) mod primary;
 pub(crate) mod route_claims;
 pub(crate) mod service_traffic;
 pub mod silent_nodes;

@@ -153,8 +153,8 @@ impl State {
         network.is_some_and(|network| !network.removing)
     }
 
-    /// The network over which every node forwards a service's published ports to its tasks: the non-internal network with
-    /// the lowest ID in which the service has a virtual IP.
+    /// The network over which a node forwards a service's published ports, unless it is in the tasks' primary network: the
+    /// non-internal network with the lowest ID in which the service has a virtual IP.
     #[must_use]
     pub fn ingress_network(&self, service: &Service) -> Option<NetworkId> {
         service
@@ -165,8 +165,8 @@ impl State {
             .min()
     }
 
-    /// The network over which the reverse proxy reaches the tasks of a service with this spec; `None` if the service has
-    /// no routes.
+    /// The network over which the reverse proxy reaches the tasks of a service with this spec, unless its node is in their
+    /// primary network; `None` if the service has no routes.
     #[must_use]
     pub fn proxy_network(
         &self,
@@ -180,7 +180,7 @@ impl State {
     }
 
     /// Whether a network exists and is not internal.
-    fn is_externally_routed(&self, network: NetworkId) -> bool {
+    pub(crate) fn is_externally_routed(&self, network: NetworkId) -> bool {
         self.networks.get(&network).is_some_and(|it| !it.internal)
     }
 

@@ -65,6 +65,9 @@ fn set(tasks: u16) -> Arc<AssignmentSet> {
         routes: swarm_domain::Labels::new(),
         port_mappings: std::collections::BTreeMap::new(),
         not_ready_names: Vec::new(),
+        stack: None,
+        hostname_pattern: None,
+        is_secondary: false,
         traffic: None,
         rules: Vec::new(),
     })));

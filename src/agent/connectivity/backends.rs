@@ -148,7 +148,7 @@ pub(crate) async fn run(env: Env, shared: Arc<SharedState>, node: NodeId, scope:
 fn local_backends(set: &AssignmentSet, routes: &RouteTable, node: NodeId) -> Vec<Backend> {
     let ports = routes.backend_ports();
     let mut backends = Vec::new();
-    for service in set.endpoints.values().filter(|it| !it.routes.is_empty()) {
+    for service in set.endpoints.values().filter(|it| !it.routes.is_empty() && !it.is_secondary) {
         let Some(ports) = ports.get(service.name.as_str()) else { continue };
         for task in service.endpoints.iter().filter(|it| it.node == node && it.serving) {
             let ports = ports.iter().map(|it| it.or(task.port).unwrap_or(DEFAULT_BACKEND_PORT));

@@ -4,10 +4,11 @@ use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
-use serde_json::json;
+use serde_json::{Value, json};
 use swarm_api_types::services::ServiceImportRequest;
 use swarm_app::admit::set_registry_auth;
 use swarm_app::network_rules::keep_stack_file_rules;
+use swarm_app::network_warnings::AmbiguousNameWarnings;
 use swarm_app::services::{self, PullCredentials, ServiceUpdate};
 use swarm_app::socket_mounts::keep_api_label;
 use swarm_domain::access::STACK;
@@ -39,6 +40,8 @@ pub(crate) async fn list(
     let (conflicts, images) =
         (&RouteConflictWarnings::new(&read.view), &LocalImageIndex::new(&read.view));
     let zones = ctx.deps.env.time_zones.database();
+    let names =
+        selects_one_stack(&filters).then(|| AmbiguousNameWarnings::new(&read.view, &req.by.caller));
     let shown = read
         .view
         .services
@@ -49,6 +52,12 @@ pub(crate) async fn list(
             let mut shown = convert::service(&read.view, service, conflicts, images, &zones);
             if req.is_own_client && selects_one_stack(&filters) {
                 convert::show_obstacle(&mut shown, &read.view, service, ctx.deps.env.clock.now());
+            }
+            for warning in names.iter().flat_map(|it| it.of(&service.name)) {
+                match shown["Warnings"].as_array_mut() {
+                    Some(all) => all.push(warning.into()),
+                    None => shown["Warnings"] = json!([warning]),
+                }
             }
             if with_status {
                 shown["ServiceStatus"] = convert::service_status(&read.view, service);
@@ -124,7 +133,16 @@ pub(crate) async fn create(
     let mut spec = service_spec::read(extract::json(&body, schemas::SERVICE)?, Some(draft.name()))?;
     set_registry_auth(&mut spec, req.registry_auth);
     let created = services::create(&ctx.app, &req.by, &draft, spec).await?;
-    Ok(json(StatusCode::CREATED, &convert::created_service(created)))
+    let stored = created.spec.clone().filter(|_| req.is_own_client);
+    Ok(json(StatusCode::CREATED, &with_spec(convert::created_service(created), stored.as_deref())))
+}
+
+/// Adds the stored spec to a response, so that our own client can tell its version from a later one while it waits.
+fn with_spec(mut response: Value, stored: Option<&ServiceSpec>) -> Value {
+    if let Some(spec) = stored {
+        response["Spec"] = convert::spec_json(spec);
+    }
+    response
 }
 
 /// `POST /x/v1/services/import`: creates a service whose replicas continue on the nodes on which they have run.
@@ -154,17 +172,16 @@ pub(crate) async fn update(
     ctx.store()?;
     let version = req.params.version("service")?;
     let service = services::read_for_update(&ctx.app, &text, version).await?;
-    let notes = match req.params.get("rollback") {
+    let mut warnings = Vec::new();
+    let stored = match req.params.get("rollback") {
         None | Some("") => {
             let mut update = decode_update(&ctx, service.spec(), &req, &body)?;
-            let mut warnings = Vec::new();
             if !req.is_own_client {
                 warnings.extend(keep_stack_file_rules(service.spec(), &mut update.spec));
                 let view = ctx.store()?.view();
                 warnings.extend(keep_api_label(&view, service.spec(), &mut update.spec));
             }
-            warnings.extend(services::update(&ctx.app, &req.by, &service, update).await?);
-            warnings
+            services::update(&ctx.app, &req.by, &service, update).await?
         }
         Some("previous") => services::roll_back_at_revision(&ctx.app, &req.by, &service).await?,
         Some(other) => {
@@ -172,8 +189,9 @@ pub(crate) async fn update(
             return Err(Error::bad_request(text));
         }
     };
-    let warnings = Some(notes).filter(|all| !all.is_empty());
-    Ok(json(StatusCode::OK, &json!({ "Warnings": warnings })))
+    warnings.extend(stored.warnings);
+    let response = json!({ "Warnings": Some(warnings).filter(|all| !all.is_empty()) });
+    Ok(json(StatusCode::OK, &with_spec(response, req.is_own_client.then_some(&*stored.spec))))
 }
 
 /// `POST /x/v1/services/{id}/rollback`: rolls a service back to its previous spec, without requiring its current version

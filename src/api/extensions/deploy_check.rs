@@ -12,6 +12,7 @@ use swarm_api_types::stacks::{
     DeployChange, DeployCheckRequest, DeployCheckResponse, DeployStep, DeployStepRejection,
     DeployStepWarning,
 };
+use swarm_app::network_warnings::AmbiguousNameWarnings;
 use swarm_app::secrets_and_configs::{
     create_config, create_secret, update_config_labels, update_secret_labels,
 };
@@ -65,6 +66,12 @@ pub(crate) async fn check(
         if !is_service {
             break;
         }
+    }
+    let after = app.read_to_change().await?.view;
+    let ambiguous = AmbiguousNameWarnings::new(&after, &by.caller);
+    for name in names.into_iter().filter(|it| by.caller.sees_service_named(&after, it)) {
+        let warning = |message| DeployStepWarning { name: name.to_owned(), message };
+        warnings.extend(ambiguous.of(name).into_iter().map(warning));
     }
     Ok(json(StatusCode::OK, &DeployCheckResponse { rejections, warnings }))
 }

@@ -129,6 +129,9 @@ pub(crate) fn set() -> AssignmentSet {
             routes: swarm_domain::Labels::new(),
             port_mappings: std::collections::BTreeMap::new(),
             not_ready_names: Vec::new(),
+            stack: None,
+            hostname_pattern: None,
+            is_secondary: false,
             traffic: None,
             rules: Vec::new(),
         })));

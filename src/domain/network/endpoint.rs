@@ -24,6 +24,12 @@ pub struct EndpointSet {
     pub service: ServiceId,
     /// The service's name.
     pub name: String,
+    /// The service's stack, which is empty if it has none. `None` from a manager of version 0.7: see [`Self::stack`].
+    pub stack: Option<String>,
+    /// The [pattern](super::names::hostname_pattern) of the tasks' host names, which is known even while there is no task.
+    pub hostname_pattern: Option<Arc<str>>,
+    /// Whether the tasks have another network as their primary one, which traffic should use where it can.
+    pub is_secondary: bool,
     /// Additional DNS names of the service in this network.
     pub aliases: Vec<String>,
     /// The service's DNS names (its name or aliases, in lower case) that resolve to all its started tasks, whether or not
@@ -266,6 +272,17 @@ impl Endpoint {
 }
 
 impl EndpointSet {
+    /// The service's stack; empty if it has none. If the manager did not send it, it follows from the service's name: a stack
+    /// file's `web` is named `STACK_web`, and has the alias `web`.
+    #[must_use]
+    pub fn stack(&self) -> &str {
+        self.stack.as_deref().unwrap_or_else(|| {
+            let prefix = |alias: &String| self.name.strip_suffix(alias.as_str())?.strip_suffix('_');
+            let by_alias = self.aliases.iter().filter_map(prefix).min_by_key(|it| it.len());
+            by_alias.or_else(|| Some(self.name.rsplit_once('_')?.0)).unwrap_or_default()
+        })
+    }
+
     /// Computes the incremental update from this endpoint set to `next`. Returns `None` if anything other than the tasks
     /// differs, or if more than half of the tasks differ.
     #[must_use]
@@ -273,6 +290,9 @@ impl EndpointSet {
         let is_same = (self.network, self.service, self.mode, self.vip, self.balance)
             == (next.network, next.service, next.mode, next.vip, next.balance)
             && self.name == next.name
+            && self.stack == next.stack
+            && self.hostname_pattern == next.hostname_pattern
+            && self.is_secondary == next.is_secondary
             && self.aliases == next.aliases
             && self.not_ready_names == next.not_ready_names
             && self.ports == next.ports

@@ -5,7 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use swarm_domain::ServiceSpec;
 use swarm_domain::access::swarm_api::is_socket;
 use swarm_domain::container::MountKind;
-use swarm_domain::network::ENCRYPTED;
+use swarm_domain::network::ambiguous_names::SharedNames;
+use swarm_domain::network::{ENCRYPTED, NetworkAttachmentSpec};
 use swarm_domain::route::TraefikLabelOwner;
 use swarm_domain::service::PublishMode;
 use swarm_domain::service::policy::UpdateOrder;
@@ -17,6 +18,8 @@ use super::addresses::{hidden_network, subnets};
 use super::docker_swarm::{DockerService, DockerSwarm, is_ready};
 use super::plan::ClusterDefinition;
 use super::record::RecordedService;
+use super::report::fold;
+use super::standalone::StandaloneContainer;
 
 /// How much a difference matters.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -185,6 +188,42 @@ impl Differences {
             self.add(Low, "all hosts", text);
         }
         self.add(Low, "new networks", format!("subnets come from {}", definition.pools.join(", ")));
+    }
+
+    /// Notes the ambiguous DNS names. Docker Swarm answers from the first network that has a name, which can hide them.
+    pub(super) fn add_ambiguous_names(
+        &mut self,
+        services: &[ServiceSpec],
+        containers: &[StandaloneContainer],
+    ) {
+        let as_service = |container: &StandaloneContainer| {
+            let networks = container.networks.iter().map(|it| NetworkAttachmentSpec {
+                target: it.network.clone(),
+                aliases: it.aliases.iter().chain([&container.name]).cloned().collect(),
+                ..NetworkAttachmentSpec::default()
+            });
+            let name = format!("container {}", container.name);
+            ServiceSpec { name, networks: networks.collect(), ..ServiceSpec::default() }
+        };
+        let containers: Vec<_> = containers.iter().map(as_service).collect();
+        for found in SharedNames::new(services.iter().chain(&containers), &|name| name).all() {
+            let (name, targets) =
+                (found.name, fold(found.targets.iter().map(|it| it.name.as_str())));
+            let text = found.unreachable.map_or_else(
+                || {
+                    format!(
+                        "the name {name} is ambiguous, and resolves to {targets}: use a full name"
+                    )
+                },
+                |own| {
+                    format!(
+                        "the name {name} resolves to {targets}, not to {}: add a common network",
+                        own.name
+                    )
+                },
+            );
+            self.add(High, &found.client.name, text);
+        }
     }
 
     fn add_for_networks(&mut self, docker: &DockerSwarm, definition: &ClusterDefinition) {

@@ -88,6 +88,7 @@ impl MigrationPlan {
         plan.differences.add_omissions(docker);
         plan.differences.add_for_docker_clients(docker, &plan.definition.services);
         plan.differences.add_for_cluster(docker, &plan.definition);
+        plan.differences.add_ambiguous_names(&plan.definition.services, &plan.containers);
         let rules = firewall_rules::review(&docker.hosts, &plan.definition);
         plan.obstacles.extend(rules.obstacles);
         rules.doubts.iter().for_each(|(host, text)| plan.differences.add(Impact::High, host, text));

@@ -388,3 +388,22 @@ fn undo_finds_changes_and_moved_volumes() {
     assert_eq!(moved("current", "standby") + &moved("current", "current"), "");
     assert!(moved("superseded", "current").ends_with("run `swarm volume move host-b/data host-a`"));
 }
+
+#[test]
+fn plan_names_the_services_for_which_a_name_is_ambiguous() {
+    let service = |(stack, key): (&str, &str)| {
+        let spec = json!({"Name": format!("{stack}_{key}"), "Labels": {swarm_domain::access::STACK: stack},
+            "TaskTemplate/Networks": [{"Target": "n1", "Aliases": [key]}]});
+        docker(&spec, &[]).services.remove(0)
+    };
+    let mut old = docker(&json!({}), &[]);
+    old.services = [("shop", "app"), ("shop", "cache"), ("blog", "cache"), ("wiki", "web")]
+        .map(service)
+        .into();
+    let risks = report::risks(&MigrationPlan::new(&old));
+    assert!(
+        risks.contains("name cache is ambiguous, and resolves to blog_cache, shop_cache"),
+        "{risks}"
+    );
+    assert!(risks.contains("wiki_web") && !risks.contains("shop_app"), "{risks}");
+}

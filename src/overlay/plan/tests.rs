@@ -93,6 +93,9 @@ fn set() -> AssignmentSet {
         routes: Labels::new(),
         port_mappings: std::collections::BTreeMap::new(),
         not_ready_names: Vec::new(),
+        stack: None,
+        hostname_pattern: None,
+        is_secondary: false,
         traffic: None,
         rules: Vec::new(),
     })));

@@ -11,9 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
+use swarm_domain::access::stack_of;
 use swarm_domain::cluster::stack_limits::StackLimits;
 use swarm_domain::network::endpoint::{BalanceAlgorithm, Endpoint, EndpointSet, vip_port_mappings};
-use swarm_domain::network::not_ready_names;
+use swarm_domain::network::{names, not_ready_names};
 use swarm_domain::node::Reachability;
 use swarm_domain::node::assignment::OverlayPeer;
 use swarm_domain::route::{ProxySpec, TraefikLabelOwner};
@@ -233,14 +234,11 @@ fn without_volatile_fields(network: &Network) -> Network {
     Network { meta, cursor: 0, removing: false, ..network.clone() }
 }
 
-/// Returns the host name under which other containers find a task. A one-off task or a canary has that of its original.
+/// Returns the host name under which other containers find a task.
 fn hostname_of(index: &EndpointIndex, task: &Task) -> Option<Arc<str>> {
     let view = &index.view;
     let spec = &view.spec(task.service, task.spec)?.spec;
-    let is_copy = || spec.canary().is_some() || spec.one_off_template().is_some();
-    if spec.task_template.container_spec.hostname.is_empty() || is_copy() {
-        return None;
-    }
+    names::published_hostname(spec)?;
     // A task keeps its name, so its template is expanded only once.
     let set = index.sets.get(&(task.addresses.first()?.network, task.service));
     let known = set.and_then(|set| {
@@ -292,8 +290,12 @@ fn sets_of(index: &EndpointIndex, service: &Service) -> Vec<EndpointSet> {
             endpoints.entry(it.network).or_default().push(endpoint);
         }
     }
+    let serving = view.tasks_of(service.id).filter(|it| is_eligible_for_traffic(it));
+    let primary =
+        (endpoints.len() > 1).then(|| view.primary_network_in_use(spec, serving)).flatten();
     let set = |(network, endpoints): (NetworkId, Vec<Endpoint>)| {
         let mut set = endpoint_set(view, service, spec, network, endpoints);
+        set.is_secondary = primary.is_some_and(|it| it != network);
         if view.resolve_canary(spec).is_ok() && !view.is_canary_without_routes(spec) {
             set.routes = view.route_table_labels(version, traefik);
         }
@@ -355,6 +357,9 @@ fn endpoint_set(
         network,
         service: service.id,
         name: service.name.clone(),
+        stack: Some(stack_of(&spec.labels).to_owned()),
+        hostname_pattern: names::hostname_pattern(spec).map(Into::into),
+        is_secondary: false,
         aliases,
         not_ready_names: not_ready_names::read(&spec.labels),
         mode: spec.endpoint_mode(),

@@ -474,6 +474,8 @@ pub struct TaskStatus {
     pub container: ::core::option::Option<Container>,
     #[prost(message, repeated, tag = "6")]
     pub ports: ::prost::alloc::vec::Vec<Port>,
+    #[prost(string, tag = "7")]
+    pub check_output: ::prost::alloc::string::String,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Container {
@@ -790,6 +792,14 @@ pub struct EndpointSet {
     /// absent: calls from other services do not go through the reverse proxy
     #[prost(message, optional, tag = "102")]
     pub traffic: ::core::option::Option<ServiceTraffic>,
+    /// empty: none; absent from version 0.7
+    #[prost(string, optional, tag = "103")]
+    pub stack: ::core::option::Option<::prost::alloc::string::String>,
+    #[prost(string, optional, tag = "104")]
+    pub hostname_pattern: ::core::option::Option<::prost::alloc::string::String>,
+    /// the tasks have another primary network
+    #[prost(bool, tag = "105")]
+    pub is_secondary: bool,
 }
 /// How the reverse proxy on a caller's node forwards the calls to a service.
 #[derive(Clone, PartialEq, ::prost::Message)]

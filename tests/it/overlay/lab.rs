@@ -58,12 +58,8 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
         for host in 1..=hosts {
             let (node, hostname) = (node(host), format!("h{host}"));
             let (gateway, meta) = ([10, 200 + net, 255, host].into(), Meta::default());
-            set.insert(AssignmentItem::NetworkNode(Arc::new(NetworkNode {
-                network: id,
-                node,
-                meta,
-                gateway,
-            })));
+            let part = NetworkNode { network: id, node, meta, gateway };
+            set.insert(AssignmentItem::NetworkNode(Arc::new(part)));
             let addr = IpAddr::V4([10, 99, 0, host].into());
             let others = vec![[192, 0, 2, host].into()];
             let peer = OverlayPeer {
@@ -112,6 +108,9 @@ pub(super) fn assignments(hosts: u8) -> AssignmentSet {
             routes: swarm_domain::Labels::new(),
             port_mappings: std::collections::BTreeMap::new(),
             not_ready_names: Vec::new(),
+            stack: None,
+            hostname_pattern: None,
+            is_secondary: false,
             traffic: None,
             rules: Vec::new(),
         })));

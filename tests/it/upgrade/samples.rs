@@ -196,6 +196,7 @@ fn status() -> TaskStatus {
         at: Timestamp(7),
         message: "started".into(),
         error: "exit 1".into(),
+        check_output: String::new(),
         container: Some(ContainerStatus {
             id: "c0ffee".into(),
             pid: 42,
@@ -308,6 +309,9 @@ fn endpoints() -> EndpointSet {
         routes: swarm_domain::Labels::new(),
         port_mappings: std::collections::BTreeMap::new(),
         not_ready_names: Vec::new(),
+        stack: None,
+        hostname_pattern: None,
+        is_secondary: false,
         traffic: None,
         rules: Vec::new(),
     }

@@ -122,16 +122,16 @@ fn status() -> impl Strategy<Value = TaskStatus> {
     let container = container.prop_map(|(id, pid, exit_code, oom_killed, listens)| {
         ContainerStatus { id, pid, exit_code, oom_killed, listens }
     });
-    (state(), any::<u64>(), text(), text(), option::of(container), vec(port(), 0..3)).prop_map(
-        |(state, at, message, error, container, ports)| TaskStatus {
+    (state(), any::<u64>(), [text(), text(), text()], option::of(container), vec(port(), 0..3))
+        .prop_map(|(state, at, [message, error, check_output], container, ports)| TaskStatus {
+            check_output,
             state,
             at: Timestamp(at),
             message,
             error,
             container,
             ports,
-        },
-    )
+        })
 }
 
 fn slot() -> impl Strategy<Value = Slot> {
@@ -709,6 +709,9 @@ fn endpoints() -> impl Strategy<Value = EndpointSet> {
                 routes,
                 port_mappings: [((Protocol::Tcp, 80), 8080)].into(),
                 not_ready_names: vec!["peers".to_owned()],
+                stack: Some(String::new()),
+                hostname_pattern: Some("mq-#".into()),
+                is_secondary: true,
                 traffic: None,
                 rules: vec!["deny any --to db:53/udp".parse().unwrap()],
             }

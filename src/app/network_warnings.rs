@@ -1,0 +1,117 @@
+//! Warnings about ambiguous DNS names, as far as the caller may see their services, and about a change of the primary network.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use swarm_domain::ServiceSpec;
+use swarm_domain::access::stack_of;
+use swarm_domain::network::ambiguous_names::{AmbiguousName, SharedNames};
+use swarm_state::State;
+
+use super::Caller;
+
+/// The number of services that a warning lists.
+const MAX_LISTED_SERVICES: usize = 4;
+
+/// The warnings about ambiguous DNS names in one state, for one caller.
+#[derive(Debug)]
+pub struct AmbiguousNameWarnings<'a> {
+    names: SharedNames<'a>,
+    caller: &'a Caller,
+}
+
+impl<'a> AmbiguousNameWarnings<'a> {
+    /// Indexes the names of all services.
+    pub fn new(state: &'a State, caller: &'a Caller) -> Self {
+        let services = state.services.values().filter(|it| !it.removing);
+        let specs = services.filter_map(|it| state.current_spec(it)).map(|it| &**it);
+        let network_name = |target: &'a str| {
+            let network = state.network_by_target(target).and_then(|id| state.networks.get(&id));
+            network.map_or(target, |it| it.name.as_str())
+        };
+        Self { names: SharedNames::new(specs, &network_name), caller }
+    }
+
+    /// The warnings about the names that a service looks up, and about those that it has.
+    pub fn of(&self, service: &str) -> Vec<String> {
+        let mut warnings: Vec<_> =
+            self.names.for_client(service).iter().filter_map(|it| self.for_client(it)).collect();
+        let mut clients = BTreeMap::<_, Vec<_>>::new();
+        for it in self.names.for_target(service).into_iter().filter(|it| it.client.name != service)
+        {
+            clients.entry(it.name).or_default().push(it.client);
+        }
+        warnings.extend(clients.into_iter().map(|(name, clients)| {
+            format!(
+                "{service} shares the name {name} with another stack's service, so {} may connect to the wrong one: rename it, \
+                 or remove it from the shared network",
+                self.list(&clients)
+            )
+        }));
+        warnings
+    }
+
+    fn for_client(&self, found: &AmbiguousName<'_>) -> Option<String> {
+        let sees = |it: &&ServiceSpec| self.caller.sees(&it.labels);
+        let (name, client, targets) = (found.name, &found.client.name, self.list(&found.targets));
+        if let Some(own) = found.unreachable.filter(sees) {
+            return Some(format!(
+                "for {client}, the name {name} resolves to {targets}, not to {}: give the two a common network in which it has \
+                 that name",
+                own.name
+            ));
+        }
+        // Otherwise, the name itself would tell the caller something about other stacks.
+        (found.is_used || found.targets.iter().any(sees)).then(|| {
+            format!("for {client}, the name {name} is ambiguous, and resolves to {targets}: use a full name, STACK_SERVICE")
+        })
+    }
+
+    fn list(&self, services: &[&ServiceSpec]) -> String {
+        let visible = services.iter().filter(|it| self.caller.sees(&it.labels));
+        let names: BTreeSet<_> = visible
+            .clone()
+            .map(|it| if it.is_attachment() { "a standalone container" } else { &it.name })
+            .collect();
+        let has_more = names.len() > MAX_LISTED_SERVICES || visible.count() < services.len();
+        let listed = names.into_iter().take(MAX_LISTED_SERVICES);
+        let all: Vec<_> = listed.chain(has_more.then_some("services of other stacks")).collect();
+        match all.split_last() {
+            Some((last, others)) if !others.is_empty() => {
+                format!("{} and {last}", others.join(", "))
+            }
+            _ => all.concat(),
+        }
+    }
+}
+
+/// The warnings for a service that was just created or updated.
+pub(super) fn of_change(
+    before: &State,
+    after: &State,
+    caller: &Caller,
+    spec: &ServiceSpec,
+) -> Vec<String> {
+    let ambiguous = |state| AmbiguousNameWarnings::new(state, caller).of(&spec.name);
+    let Some(old) = before.service_named(&spec.name).and_then(|it| before.current_spec(it)) else {
+        // The rest of a stack may not exist yet. Its deployment gets the warnings with the stack's list of services.
+        return if stack_of(&spec.labels).is_empty() { ambiguous(after) } else { Vec::new() };
+    };
+    if old.task_template != spec.task_template {
+        let mut warnings = ambiguous(after);
+        if !warnings.is_empty() {
+            let known = ambiguous(before);
+            warnings.retain(|it| !known.contains(it));
+        }
+        return warnings;
+    }
+    let keeps_tasks = old.host_ports().eq(spec.host_ports());
+    let changed = after
+        .primary_network(spec)
+        .filter(|it| keeps_tasks && Some(*it) != after.primary_network(old));
+    Vec::from_iter(changed.and_then(|id| after.networks.get(&id)).map(|network| {
+        format!(
+            "{} is now the primary network of {}, but only for new tasks: if its server binds to its host name, force an update",
+            network.name, spec.name
+        )
+    }))
+}
