@@ -42,3 +42,12 @@ pub struct NodeInfo {
     /// The node's CPUs and memory.
     pub resources: swarm_domain::container::resources::Resources,
 }
+
+/// When a task's `/etc/hosts` is written, relative to the start of its first container.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum HostsFileStage {
+    /// The container exists, so its host name is known.
+    BeforeStart,
+    /// Only now does the engine show what `host-gateway` stands for. The file is corrected if that is not the default.
+    AfterStart,
+}

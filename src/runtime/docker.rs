@@ -16,8 +16,10 @@ mod fence;
 pub mod freezer;
 mod group;
 mod health_checks;
+mod hosts_file;
 mod image;
 mod log_rotation;
+pub(crate) mod logs;
 mod network;
 mod non_root;
 pub mod pause_watchdog;
@@ -88,7 +90,7 @@ pub struct DockerRuntime {
     /// Cached until the connection to the engine is lost.
     missing_log_options: Mutex<log_rotation::MissingLogOptions>,
     /// The results of the health checks that this process runs in place of the engine, by container ID.
-    health_results: Mutex<BTreeMap<String, health_checks::HealthResult>>,
+    health_results: Mutex<BTreeMap<String, health_checks::LastHealthCheck>>,
     /// The engine's container ids by task. An outdated id is replaced after a search by label.
     ids: Mutex<BTreeMap<TaskId, ContainerIds>>,
     /// The tasks whose containers this process has started, and whose `start` event has not arrived from the engine yet.

@@ -47,7 +47,7 @@ use self::command::{CommandEvent, StreamedCommand};
 pub use self::container::{
     AuxiliaryContainer, Container, ContainerHealth, ContainerPhase, StandaloneContainer,
 };
-pub use self::creation::{ContainerCreationInput, NodeInfo};
+pub use self::creation::{ContainerCreationInput, HostsFileStage, NodeInfo};
 use self::docker::csi_plugins::ManagedCsiPlugin;
 pub use self::error::{ENGINE_RULES_REMOVED, Error};
 pub use self::fence::{FenceAction, PauseState};
@@ -63,8 +63,8 @@ use swarm_domain::container::hook::HookCommand;
 use swarm_domain::network::{DualStackSubnets, Subnet};
 use swarm_domain::node::Description;
 use swarm_domain::node::pulled_images::PulledImages;
-use swarm_domain::service::instance::CheckResult;
 use swarm_domain::task::ContainerStatus;
+use swarm_domain::task::check_output::CheckFailure;
 use swarm_domain::{Labels, Network, Task, TaskId, Timestamp};
 
 /// The desired configuration of the Docker bridge network that implements a cluster network on this node.
@@ -90,7 +90,7 @@ pub struct DesiredBridgeNetwork {
 /// engine events may have been lost.
 pub type ContainerChangeHint = Option<TaskId>;
 
-/// A line of a container's output.
+/// A line of a container's output, or a part of a long one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLine {
     /// Whether the line comes from standard error, not from standard output.
@@ -380,7 +380,7 @@ pub trait Runtime: Send + Sync + Debug {
         _container: &'a str,
         _words: &'a [String],
         _limit: Duration,
-    ) -> BoxFuture<'a, Result<CheckResult, Error>> {
+    ) -> BoxFuture<'a, Result<Result<(), CheckFailure>, Error>> {
         Box::pin(async move { Err(Error::Missing) })
     }
 
@@ -390,7 +390,7 @@ pub trait Runtime: Send + Sync + Debug {
         container: &'a str,
         command: &'a HookCommand,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<CheckResult, Error>> {
+    ) -> BoxFuture<'a, Result<Result<(), CheckFailure>, Error>> {
         self.check(container, &command.argv, limit)
     }
 
@@ -413,6 +413,15 @@ pub trait Runtime: Send + Sync + Debug {
         task: &'a Task,
         networks: &'a [DesiredBridgeNetwork],
     ) -> BoxFuture<'a, Result<(), Error>>;
+
+    /// Writes the `/etc/hosts` of a created task, if the engine's would give its host name several addresses.
+    fn write_hosts_file<'a>(
+        &'a self,
+        _plan: &'a ContainerCreationInput,
+        _stage: HostsFileStage,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(async { Ok(()) })
+    }
 
     /// Starts the container of a task; succeeds if the container runs.
     fn start(&self, task: TaskId) -> BoxFuture<'_, Result<(), Error>>;

@@ -5,6 +5,7 @@
 
 mod cluster_volumes;
 mod devices;
+pub(super) mod hosts_file;
 mod image_mounts;
 mod sources;
 mod subpaths;
@@ -22,13 +23,13 @@ use serde::de::DeserializeOwned;
 use swarm_domain::access::swarm_api::{SOCKET, is_socket, socket};
 use swarm_domain::cluster_image::reference::engine_image_name;
 use swarm_domain::collections::CollectMap as _;
+use swarm_domain::container::security::seccomp_profile;
 use swarm_domain::container::{
     self, ContainerSpec, FileTarget, Healthcheck, MountKind, SecretReference,
 };
 use swarm_domain::labels::DEVICES;
 use swarm_domain::network::mac_text;
 use swarm_domain::task::attachment;
-use swarm_domain::text::base64;
 use swarm_domain::{Extra, Nanos, Task, TaskId};
 
 use super::template::{expand, expand_confidential};
@@ -55,6 +56,8 @@ const LABEL_SERVICE: &str = "com.docker.swarm.service.id";
 const RP_FILTER: &str = "net.ipv4.conf.all.rp_filter";
 /// The sysctl with which TCP tries smaller packets when large ones vanish (RFC 4821).
 const MTU_PROBING: &str = "net.ipv4.tcp_mtu_probing";
+
+const RESOLV_CONF: &str = "/etc/resolv.conf";
 
 /// The engine's own networks that a service may name in its spec.
 const ENGINE_NETWORKS: [&str; 3] = ["host", "none", "bridge"];
@@ -211,7 +214,7 @@ fn host_config(plan: &ContainerCreationInput) -> Result<HostConfig, Error> {
         dns: some(dns.nameservers),
         dns_options: some(dns.options),
         dns_search: some(dns.search),
-        extra_hosts: some(extra_hosts(spec)),
+        extra_hosts: some(hosts_file::extra_hosts(spec)),
         group_add: some(spec.groups.clone()),
         oom_score_adj: spec.extra.get("OomScoreAdj").and_then(serde_json::Value::as_i64),
         readonly_rootfs: spec.read_only.then_some(true),
@@ -274,11 +277,11 @@ fn security(spec: &ContainerSpec) -> Result<Vec<String>, Error> {
     if mode("AppArmor") == Some("disabled") {
         options.push("apparmor=unconfined".to_owned());
     }
-    match mode("Seccomp") {
-        Some("unconfined") => options.push("seccomp=unconfined".to_owned()),
-        Some("custom") => options.push(format!("seccomp={}", seccomp_profile(privileges)?)),
-        _ => {}
+    if mode("Seccomp") == Some("unconfined") {
+        options.push("seccomp=unconfined".to_owned());
     }
+    let profile = seccomp_profile(spec).map_err(Error::Permanent)?;
+    options.extend(profile.map(|profile| format!("seccomp={profile}")));
     if let Some(context) = privileges.get("SELinuxContext").filter(|context| context.is_object()) {
         if context.get("Disable").and_then(serde_json::Value::as_bool) == Some(true) {
             options.push("label=disable".to_owned());
@@ -294,28 +297,6 @@ fn security(spec: &ContainerSpec) -> Result<Vec<String>, Error> {
         }
     }
     Ok(options)
-}
-
-/// The seccomp profile in a spec, decoded from base 64; the engine parses it.
-fn seccomp_profile(privileges: &serde_json::Value) -> Result<String, Error> {
-    let coded = privileges.pointer("/Seccomp/Profile").and_then(serde_json::Value::as_str);
-    let wrong = |reason: &dyn std::fmt::Display| {
-        Error::Permanent(format!("invalid seccomp profile: {reason}"))
-    };
-    let profile = base64::decode(coded.unwrap_or_default()).map_err(|error| wrong(&error))?;
-    String::from_utf8(profile).map_err(|error| wrong(&error))
-}
-
-/// Translates `IP host [alias…]` of the spec to the engine's `host:IP`.
-fn extra_hosts(spec: &ContainerSpec) -> Vec<String> {
-    spec.hosts
-        .iter()
-        .flat_map(|line| {
-            let mut words = line.split_whitespace();
-            let addr = words.next().unwrap_or_default();
-            words.map(move |host| format!("{host}:{addr}")).collect::<Vec<_>>()
-        })
-        .collect()
 }
 
 fn network_mode(plan: &ContainerCreationInput) -> String {
@@ -380,8 +361,12 @@ pub fn api_socket(plan: &ContainerCreationInput) -> Option<PathBuf> {
 fn mounts(plan: &ContainerCreationInput) -> Result<Vec<Mount>, Error> {
     let spec = &plan.spec.task_template.container_spec;
     let mut mounts = subpaths::engine_mounts(plan)?;
-    if !plan.networks.is_empty() {
-        mounts.push(file_mount(&plan.files_dir.join("resolv.conf"), "/etc/resolv.conf".to_owned()));
+    // The engine refuses two mounts at one path.
+    let targets = mounts.iter().filter_map(|it| it.target.clone());
+    let has_own_resolver =
+        targets.chain(spec.file_paths()).any(|it| Path::new(&it) == Path::new(RESOLV_CONF));
+    if !plan.networks.is_empty() && !has_own_resolver {
+        mounts.push(file_mount(&plan.files_dir.join("resolv.conf"), RESOLV_CONF.to_owned()));
     }
     let is_default_path_free = !spec.mounts.iter().any(|it| is_socket(&it.target));
     if plan.part.is_empty() && plan.spec.api_role().is_some() && is_default_path_free {
@@ -396,6 +381,7 @@ fn mounts(plan: &ContainerCreationInput) -> Result<Vec<Mount>, Error> {
         let target = target_path(config.file.as_ref(), "/", &config.config_name)?;
         mounts.push(file_mount(&plan.files_dir.join("configs").join(name), target));
     }
+    hosts_file::add_mount(plan, &mut mounts);
     Ok(mounts)
 }
 

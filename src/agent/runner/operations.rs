@@ -9,7 +9,7 @@ use swarm_domain::{TaskCondition, TaskState};
 use swarm_env::{Env, Failpoint};
 use swarm_runtime::{
     Container, ContainerCreationInput, ContainerHealth, ContainerPhase, DesiredBridgeNetwork,
-    Error, NodeInfo,
+    Error, HostsFileStage, NodeInfo,
 };
 
 use super::image_mounts::mount_images;
@@ -65,6 +65,7 @@ impl TaskRunner {
                 if has_passed {
                     self.clear_error().await;
                 }
+                self.report_failing_start().await;
             }
             Err(Error::Missing) => {
                 if let Err(error) = self.remove_orphaned_auxiliaries().await {
@@ -267,6 +268,7 @@ impl TaskRunner {
                     pid: 0,
                     ports: Vec::new(),
                     listens: None,
+                    health_failure: None,
                     auxiliaries: Vec::new(),
                 });
                 self.skip_delay_after_recovery();
@@ -307,13 +309,17 @@ impl TaskRunner {
             }
             // The first container has the network, which all others join.
             let is_first = other.as_ref().map_or(!has_others, |(index, _)| *index == 0);
-            if let Some(inputs) = inputs.filter(|_| is_first && networks.len() > 1) {
-                context.runtime.join(&inputs.task, &networks).await?;
+            let start = || match &other {
+                Some((_, name)) => context.runtime.start_auxiliary(task, name),
+                None => context.runtime.start(task),
+            };
+            let Some(plan) = plan.as_ref().filter(|_| is_first) else { return start().await };
+            if networks.len() > 1 {
+                context.runtime.join(&plan.task, &networks).await?;
             }
-            match &other {
-                Some((_, name)) => context.runtime.start_auxiliary(task, name).await,
-                None => context.runtime.start(task).await,
-            }
+            context.runtime.write_hosts_file(plan, HostsFileStage::BeforeStart).await?;
+            start().await?;
+            context.runtime.write_hosts_file(plan, HostsFileStage::AfterStart).await
         };
         let Some(turn) = acquire_permit(&context.start_permits, &self.wanted).await else { return };
         let mut wanted = self.wanted.clone();

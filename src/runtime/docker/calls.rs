@@ -17,8 +17,8 @@ use swarm_domain::container::hook::HookCommand;
 use swarm_domain::node::Description;
 use swarm_domain::node::device::named_generic_resources;
 use swarm_domain::node::pulled_images::PulledImages;
-use swarm_domain::service::instance::CheckResult;
 use swarm_domain::task::ContainerStatus;
+use swarm_domain::task::check_output::CheckFailure;
 use swarm_domain::{Labels, Network, Task, TaskId};
 use tokio::net::UnixStream;
 use tokio::sync::mpsc;
@@ -34,8 +34,9 @@ use crate::platform::ImageContentAvailability;
 use crate::{
     ClusterImageSource, Container, ContainerChangeHint, ContainerCreationInput,
     ContainerLogOptions, ContainerPhase, DesiredBridgeNetwork, EngineImageIds, EngineObjectKind,
-    EngineVolume, Error, FenceAction, LogLine, NameServerChange, PauseState, RootUserMapping,
-    Runtime, StandaloneContainer, SwarmMode, TemporaryPause, docker_models, group, spec, stream,
+    EngineVolume, Error, FenceAction, HostsFileStage, LogLine, NameServerChange, PauseState,
+    RootUserMapping, Runtime, StandaloneContainer, SwarmMode, TemporaryPause, docker_models, group,
+    spec, stream,
 };
 
 impl Runtime for DockerRuntime {
@@ -331,7 +332,7 @@ impl Runtime for DockerRuntime {
         container: &'a str,
         words: &'a [String],
         limit: Duration,
-    ) -> BoxFuture<'a, Result<CheckResult, Error>> {
+    ) -> BoxFuture<'a, Result<Result<(), CheckFailure>, Error>> {
         Box::pin(self.run_check(container, command(words), limit))
     }
 
@@ -340,7 +341,7 @@ impl Runtime for DockerRuntime {
         container: &'a str,
         hook: &'a HookCommand,
         limit: Duration,
-    ) -> BoxFuture<'a, Result<CheckResult, Error>> {
+    ) -> BoxFuture<'a, Result<Result<(), CheckFailure>, Error>> {
         let said = |text: &String| Some(text.clone()).filter(|text| !text.is_empty());
         let config = ExecConfig {
             user: said(&hook.user),
@@ -378,6 +379,14 @@ impl Runtime for DockerRuntime {
             }
             Ok(())
         })
+    }
+
+    fn write_hosts_file<'a>(
+        &'a self,
+        plan: &'a ContainerCreationInput,
+        stage: HostsFileStage,
+    ) -> BoxFuture<'a, Result<(), Error>> {
+        Box::pin(self.update_hosts_file(plan, stage))
     }
 
     fn start(&self, task: TaskId) -> BoxFuture<'_, Result<(), Error>> {
@@ -441,8 +450,7 @@ impl Runtime for DockerRuntime {
             if container.phase == ContainerPhase::Created {
                 return Err(Error::Missing);
             }
-            let docker = self.client().await?;
-            Ok(stream::logs(&self.scope, &docker, &container.id, options))
+            self.read_logs(&container.id, options).await
         })
     }
 

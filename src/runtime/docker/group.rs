@@ -13,7 +13,7 @@ use tokio::sync::mpsc;
 use super::{Act, DockerRuntime, MAX_GRACE_PERIOD, SLOW_REQUEST_TIMEOUT, START_TIMEOUT, classify};
 use crate::{
     AuxiliaryContainer, Container, ContainerCreationInput, ContainerLogOptions, ContainerPhase,
-    Error, LogLine, group, pause, platform, spec, stream,
+    Error, LogLine, group, pause, platform, spec,
 };
 
 /// The engine's ids of a task's containers.
@@ -29,6 +29,7 @@ impl DockerRuntime {
     /// Creates all containers of a task, and returns the ID of its main container.
     pub(super) async fn create_all(&self, plan: &ContainerCreationInput) -> Result<String, Error> {
         self.check_devices_are_unused(&plan.task).await?;
+        self.create_hosts_placeholder(plan).await?;
         let mut id = String::new();
         for part in plan.parts() {
             id = match self.create_one(&part).await {
@@ -115,7 +116,8 @@ impl DockerRuntime {
                     if name == group::PAUSE_CONTAINER {
                         own.ports = other.ports;
                     }
-                    own.auxiliaries.push(AuxiliaryContainer { id, name, phase: other.phase });
+                    let (phase, health_failure) = (other.phase, other.health_failure);
+                    own.auxiliaries.push(AuxiliaryContainer { id, name, phase, health_failure });
                 }
                 Ok(None) | Err(Error::Missing) => {}
                 Err(error) => return Err(error),
@@ -146,7 +148,7 @@ impl DockerRuntime {
         if found.phase == ContainerPhase::Created {
             return Err(Error::Missing);
         }
-        Ok(stream::logs(&self.scope, &self.client().await?, &id, options))
+        self.read_logs(&id, options).await
     }
 
     /// Stops the sidecars of a task concurrently, then its pause container.

@@ -59,7 +59,7 @@ impl DockerRuntime {
         }
     }
 
-    async fn containers_directory(&self) -> Result<PathBuf, Error> {
+    pub(super) async fn containers_directory(&self) -> Result<PathBuf, Error> {
         let info = |docker: bollard::Docker| async move { docker.info().await };
         let info = self.call(super::Act::Query, super::FAST_REQUEST_TIMEOUT, info).await?;
         Ok(Path::new(&info.docker_root_dir.unwrap_or_default()).join("containers"))
