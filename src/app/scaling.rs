@@ -98,7 +98,7 @@ async fn edit(app: &App, by: &ChangeOrigin, text: &str, edit: SpecEdit<'_>) -> R
     retry_write_conflicts(|| async move {
         let mut admission = SpecAdmission::new(by);
         let result = admit_and_edit(app, &mut admission, text, edit).await;
-        admission.finish(result.map(|()| Vec::new())).map(drop)
+        result.map_err(|error| admission.explain(error))
     })
     .await
 }

@@ -83,7 +83,9 @@ pub async fn apply(
         ServiceAction::Start => scaling::start(app, by, &id).await?,
         ServiceAction::Remove => services::remove(app, by, &id).await?,
         ServiceAction::AbortCanary => canary::abort(app, by, &view, service).await?,
-        ServiceAction::Rollback => return services::roll_back_at_revision(app, by, &target).await,
+        ServiceAction::Rollback => {
+            return Ok(services::roll_back_at_revision(app, by, &target).await?.warnings);
+        }
         ServiceAction::Run => {
             let mut spec = target.spec().clone();
             spec.request_job_run().map_err(Error::invalid)?;
@@ -96,7 +98,7 @@ pub async fn apply(
                 credentials: PullCredentials::FromCurrentSpec,
                 use_latest_build: edit.image.is_some() && request.distribution.is_none(),
             };
-            return services::update(app, by, &target, update).await;
+            return Ok(services::update(app, by, &target, update).await?.warnings);
         }
         ServiceAction::SetCanaryShare { percent } => {
             return canary::set_share(app, by, &view, service, *percent).await;
@@ -116,8 +118,8 @@ async fn update(
     spec: ServiceSpec,
 ) -> Result<Vec<String>, Error> {
     let credentials = PullCredentials::FromCurrentSpec;
-    services::update(app, by, target, ServiceUpdate { spec, credentials, use_latest_build: false })
-        .await
+    let update = ServiceUpdate { spec, credentials, use_latest_build: false };
+    Ok(services::update(app, by, target, update).await?.warnings)
 }
 
 /// Returns a spec with another image or other environment variables.

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::ffi::{c_char, c_int};
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use swarm_client::{Error, StackDeploy, StackInfo};
+use swarm_client::{Error, StackDeploy, StackInfo, follow, service_actions};
 use swarm_domain::container::MountKind;
 
 use super::allocations::{FfiAllocationArena, count, free};
@@ -136,8 +136,8 @@ pub unsafe extern "C" fn containerv_scale_service(
         let replicas = u64::try_from(replicas).map_err(wrong)?;
         let (client, service) = (client()?, convert::full_name(&app, service));
         run(async move {
-            client.scale(&service, replicas).await?;
-            client.settled(&service).await
+            let version = service_actions::scale(&client, &service, replicas).await?;
+            Ok(follow::wait_until_converged(&client, version).await?)
         })
     })
 }
@@ -164,8 +164,8 @@ pub unsafe extern "C" fn containerv_update_service(
         let (client, service) = (client()?, convert::full_name(&app, service));
         run(async move {
             let change = |spec: &mut _| convert::change(spec, &app, members);
-            client.try_update(&service, change).await?;
-            client.settled(&service).await
+            let version = service_actions::update(&client, &service, change).await?;
+            Ok(follow::wait_until_converged(&client, version).await?)
         })
     })
 }

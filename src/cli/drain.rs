@@ -11,6 +11,7 @@ use clap::Args;
 use swarm_client::filters::FilterArgs;
 use swarm_client::reply;
 use swarm_domain::collections::DynSort as _;
+use swarm_domain::node::Availability;
 use swarm_domain::node::drain::{self, RemainingManagerCounts};
 use swarm_domain::text::duration;
 use swarm_domain::{Nanos, TaskState};
@@ -108,7 +109,7 @@ impl DrainFlags {
     /// Waits until no task runs on the node that is being drained.
     ///
     /// # Errors
-    /// Fails on timeout, or if the remaining tasks can never leave the node.
+    /// Fails on timeout, if the remaining tasks can never leave the node, or if someone ends the drain.
     pub(crate) async fn until_empty(
         &self,
         ctx: &mut CommandContext,
@@ -124,6 +125,9 @@ impl DrainFlags {
         loop {
             let found = ctx.client.inspect_node(&id).await?;
             let name = &found.description.machine.hostname;
+            if found.spec.availability != Availability::Drain {
+                bail!("superseded by another change: node {name} is no longer set to drain");
+            }
             if found.status.state == "down" {
                 return Ok(ctx.out.note(drain::down_message(name))?);
             }

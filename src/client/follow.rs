@@ -9,6 +9,7 @@ use swarm_domain::route::has_routing_labels;
 use swarm_domain::service::policy::{RestartCondition, UpdatePolicy};
 use swarm_values::units;
 
+use super::awaited_version::AwaitedVersion;
 use super::blocked::BlockedDetector;
 use super::crash_loop::{CrashLoopDetector, OtherServicesState};
 use super::filters::FilterArgs;
@@ -42,7 +43,10 @@ pub enum AwaitedServiceChange {
     /// A rollback to the previous spec was requested, so a rollback is the expected result.
     Rollback,
     /// The client waits for a run of a job that the user has started manually.
-    JobRun,
+    JobRun {
+        /// The number of the latest manual run of a cron job before the request.
+        after: Option<u64>,
+    },
 }
 
 /// The state of a service and its tasks at one moment.
@@ -52,6 +56,8 @@ pub struct ObservedServiceState {
     pub progress: ServiceProgress,
     /// The most recent error of a task; empty if no task has one.
     pub(super) last_error: String,
+    /// Whether a task has any other error than a health check that may still pass.
+    has_failure: bool,
     /// The tasks that have failed or were rejected. Evicted tasks are not among them.
     failed_tasks: Vec<reply::ApiTask>,
     /// The task that has last failed, or completed although it should keep running.
@@ -75,6 +81,7 @@ impl ObservedServiceState {
         let picture = progress::service_progress(&service, tasks, nodes);
         let failed = tasks.iter().filter(|task| !task.status.err.is_empty());
         let failed = failed.filter(|task| task.status.eviction.is_empty());
+        let has_failure = failed.clone().any(|task| task.status.err != task.status.check_output);
         let last = failed.max_by(|a, b| a.status.timestamp.cmp(&b.status.timestamp));
         let last_error = last.map(|task| task.status.err.replace('\n', " ")).unwrap_or_default();
         let is_complete = |task: &&reply::ApiTask| task.status.state == "complete";
@@ -99,6 +106,7 @@ impl ObservedServiceState {
             service,
             progress: picture,
             last_error,
+            has_failure,
             failed_tasks,
             last_ended_task,
             has_active_task,
@@ -227,7 +235,10 @@ impl ObservedServiceState {
 }
 
 /// Fetches the current state of a service and its tasks.
-pub async fn fetch_snapshot(client: &Client, id: &str) -> anyhow::Result<ObservedServiceState> {
+pub(crate) async fn fetch_snapshot(
+    client: &Client,
+    id: &str,
+) -> anyhow::Result<ObservedServiceState> {
     let service = client.inspect_service(id).await?;
     let filters = FilterArgs::default().with("service", id).with("_up-to-date", "true");
     let tasks = client.list_tasks(&filters).await?;
@@ -283,15 +294,29 @@ impl ServiceConvergenceTracker {
         (snapshot.obstacle().is_some() || is_unexplained).then(|| snapshot.unready_reason())
     }
 
+    /// Returns the run of a cron job that the command has requested, as opposed to those that others have requested since.
+    fn requested_run<'a>(
+        &self,
+        service: &'a reply::ApiService,
+    ) -> Option<&'a reply::ApiCronJobRun> {
+        let AwaitedServiceChange::JobRun { after } = self.change else { return None };
+        service
+            .schedule
+            .as_ref()?
+            .runs
+            .iter()
+            .find(|it| it.due.is_none() && Some(it.number) > after)
+    }
+
     /// Ends the wait for a cron job, which has converged as soon as it is scheduled.
     ///
     /// # Errors
     /// Fails if a run that a user has started was awaited and has failed.
     fn finish_cron_job(&mut self, service: &reply::ApiService) -> anyhow::Result<bool> {
-        let has_waited =
-            self.change == AwaitedServiceChange::JobRun || self.completed_tasks.is_some();
-        if let Some(run) = service.last_manual_run().filter(|it| has_waited && !it.error.is_empty())
-        {
+        let has_waited = matches!(self.change, AwaitedServiceChange::JobRun { .. })
+            || self.completed_tasks.is_some();
+        let run = self.requested_run(service).or_else(|| service.last_manual_run());
+        if let Some(run) = run.filter(|it| has_waited && !it.error.is_empty()) {
             let (name, number, error) = (&service.spec.name, run.number, &run.error);
             bail!("run {number} of job {name} failed: {error}; see `swarm service ps {name}`");
         }
@@ -337,7 +362,9 @@ impl ServiceConvergenceTracker {
         snapshot: &ObservedServiceState,
         others: OtherServicesState,
     ) -> anyhow::Result<bool> {
-        if snapshot.service.is_cron_job_without_manual_run() {
+        if snapshot.service.is_cron_job_without_manual_run()
+            || self.requested_run(&snapshot.service).is_some_and(|it| it.ended.is_some())
+        {
             return self.finish_cron_job(&snapshot.service);
         }
         if self.last_progress.0 != snapshot.progress.running {
@@ -385,11 +412,25 @@ impl ServiceConvergenceTracker {
                  policy allows no more attempts: {reason}; see `swarm service ps {name}`"
             );
         }
-        let waited = self.begun.elapsed();
+        let is_stable = self.check_progress(snapshot, others)?;
+        if is_stable && state == "rollback_started" && self.change == AwaitedServiceChange::Update {
+            bail!("the update is being rolled back: {message}");
+        }
+        Ok(is_stable)
+    }
+
+    /// Returns whether the tasks have converged and are stable, or an error if they make no progress.
+    fn check_progress(
+        &mut self,
+        snapshot: &ObservedServiceState,
+        others: OtherServicesState,
+    ) -> anyhow::Result<bool> {
+        let (name, waited) = (&snapshot.service.spec.name, self.begun.elapsed());
         self.crash_loop.check(&snapshot.service.spec, &snapshot.failed_tasks, others, waited)?;
         self.blocked.check(name, snapshot.obstacle(), waited)?;
         // An update replaces tasks one at a time, so the number of running tasks says nothing about its progress.
-        let last_error = if snapshot.is_updating() { "" } else { snapshot.last_error.as_str() };
+        let is_failing = snapshot.has_failure && !snapshot.is_updating();
+        let last_error = if is_failing { snapshot.last_error.as_str() } else { "" };
         let is_over =
             self.progress_deadline.is_exceeded(snapshot.progress.running, last_error, waited);
         if !snapshot.progress.converged() {
@@ -407,13 +448,16 @@ impl ServiceConvergenceTracker {
     }
 }
 
-/// Waits until a service has converged.
+/// Waits until a service has converged in a version.
 ///
 /// # Errors
-/// Fails if the service cannot converge or the daemon is unreachable.
-pub(crate) async fn wait_until_converged(client: &Client, id: &str) -> anyhow::Result<()> {
-    let mut follower = ServiceConvergenceTracker::new(AwaitedServiceChange::Update);
-    while !follower.step(&fetch_snapshot(client, id).await?)? {
+/// Fails if the version cannot converge or was superseded, or the daemon is unreachable.
+pub async fn wait_until_converged(
+    client: &Client,
+    mut version: AwaitedVersion,
+) -> anyhow::Result<()> {
+    let mut follower = ServiceConvergenceTracker::new(version.change);
+    while !follower.step(&version.poll(client).await?)? {
         os::sleep(POLL_INTERVAL).await;
     }
     Ok(())

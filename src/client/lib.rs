@@ -7,6 +7,7 @@
 pub mod address;
 mod api_path;
 pub mod auth;
+pub mod awaited_version;
 pub mod blocked;
 pub mod caller_role;
 #[warn(missing_docs, reason = "these are the methods and types of `swarm::client`")]
@@ -26,7 +27,6 @@ pub mod image;
 pub mod log_frames;
 pub mod observer;
 pub mod os;
-mod printable;
 pub mod progress;
 mod progress_deadline;
 pub mod push;

@@ -29,6 +29,9 @@ pub struct CreateResponse {
     /// Warnings about settings that have no effect.
     #[serde(rename = "Warnings", default)]
     pub warnings: Option<Vec<String>>,
+    /// The stored spec of a service. Daemons before release 0.8 omit it.
+    #[serde(rename = "Spec", default)]
+    pub spec: Option<Box<ServiceSpec>>,
 }
 
 /// The response to an update of a service.
@@ -37,6 +40,8 @@ pub struct CreateResponse {
 pub struct UpdateResponse {
     /// Warnings for the user.
     pub warnings: Option<Vec<String>>,
+    /// The stored spec. Daemons before release 0.8 omit it.
+    pub spec: Option<Box<ServiceSpec>>,
 }
 
 /// The response to `GET /swarm`.
@@ -383,6 +388,8 @@ pub struct ApiTaskStatus {
     pub state: String,
     pub message: String,
     pub err: String,
+    /// The output of a failed health check, probe or hook, with which `err` ends.
+    pub check_output: String,
     /// The name of the reason for which the task was evicted; empty if the task was not evicted.
     pub eviction: String,
     pub port_status: Option<PortStatus>,

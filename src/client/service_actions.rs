@@ -1,45 +1,61 @@
-//! Simple service actions (scale, run, roll back) that the CLI and the libraries share.
+//! Simple service actions that the CLI and the libraries share. Each returns the version for which its caller can wait.
 
+use swarm_domain::ServiceSpec;
 use swarm_domain::service::autoscale::Autoscale;
 
+use super::awaited_version::AwaitedVersion;
 use super::engine_api::services::ServiceUpdateOptions;
-use super::{Client, reply};
+use super::follow::AwaitedServiceChange;
+use super::{Client, Error, reply};
 
-/// Sets a service's replica count and returns the service's ID.
-pub async fn scale(client: &Client, name: &str, count: u64) -> anyhow::Result<String> {
-    let mut service = client.inspect_service(name).await?;
-    let before = service.spec.replicas();
+/// Sets a service's replica count.
+pub async fn scale(client: &Client, name: &str, count: u64) -> anyhow::Result<AwaitedVersion> {
+    let service = client.inspect_service(name).await?;
+    let (before, mut spec) = (service.spec.replicas(), service.spec.clone());
     if let Some(policy) = &service.autoscale {
         policy.check_manual_count(name, count).map_err(anyhow::Error::msg)?;
     }
-    service.spec.set_replicas(count).map_err(anyhow::Error::msg)?;
-    let _updated =
-        client.update_service(&service, &service.spec, ServiceUpdateOptions::default()).await?;
+    spec.set_replicas(count).map_err(anyhow::Error::msg)?;
+    let updated = client.update_service(&service, &spec, ServiceUpdateOptions::default()).await?;
     // The cluster takes the count that is already stored for a redeploy, which keeps the autoscaler's count.
     if let Some(before) = before.filter(|it| *it != count && service.autoscale.is_some())
         && client.inspect_service(&service.id).await?.spec.replicas() == Some(before)
     {
         anyhow::bail!(Autoscale::keeps(name, before));
     }
-    Ok(service.id)
+    Ok(AwaitedVersion::updated(&service, &updated, AwaitedServiceChange::Update))
 }
 
-/// Runs a job now and returns the service's ID.
-pub async fn run(client: &Client, name: &str) -> anyhow::Result<String> {
-    let mut service = client.inspect_service(name).await?;
-    service.spec.request_job_run().map_err(anyhow::Error::msg)?;
-    let _updated =
-        client.update_service(&service, &service.spec, ServiceUpdateOptions::default()).await?;
-    Ok(service.id)
+/// Updates a service to the spec that `change` makes of its current one.
+pub async fn update(
+    client: &Client,
+    name: &str,
+    change: impl FnOnce(&mut ServiceSpec) -> Result<(), Error>,
+) -> Result<AwaitedVersion, Error> {
+    let service = client.inspect_service(name).await?;
+    let mut spec = service.spec.clone();
+    change(&mut spec)?;
+    let updated = client.update_service(&service, &spec, ServiceUpdateOptions::default()).await?;
+    Ok(AwaitedVersion::updated(&service, &updated, AwaitedServiceChange::Update))
 }
 
-/// Rolls a service back to its previous spec, and returns the service's ID and the daemon's response.
+/// Runs a job now.
+pub async fn run(client: &Client, name: &str) -> anyhow::Result<AwaitedVersion> {
+    let service = client.inspect_service(name).await?;
+    let mut spec = service.spec.clone();
+    spec.request_job_run().map_err(anyhow::Error::msg)?;
+    let updated = client.update_service(&service, &spec, ServiceUpdateOptions::default()).await?;
+    let after = service.last_manual_run().map(|it| it.number);
+    Ok(AwaitedVersion::updated(&service, &updated, AwaitedServiceChange::JobRun { after }))
+}
+
+/// Rolls a service back to its previous spec. Also returns the daemon's response.
 pub async fn roll_back(
     client: &Client,
     name: &str,
-) -> anyhow::Result<(String, reply::UpdateResponse)> {
+) -> anyhow::Result<(AwaitedVersion, reply::UpdateResponse)> {
     let service = client.inspect_service(name).await?;
     let updated =
         client.update_service(&service, &service.spec, ServiceUpdateOptions::ROLLBACK).await?;
-    Ok((service.id, updated))
+    Ok((AwaitedVersion::updated(&service, &updated, AwaitedServiceChange::Rollback), updated))
 }

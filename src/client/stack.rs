@@ -41,6 +41,7 @@ pub(crate) mod storage_classes;
 mod tests;
 mod timeout;
 pub mod unfinished;
+mod versions;
 mod wildcard;
 
 use swarm_manifest::NAMESPACE;

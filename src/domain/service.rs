@@ -23,6 +23,7 @@ pub mod scale_risk;
 pub mod scaling_schedule;
 pub mod slot_command;
 pub mod stateful;
+pub mod supersession;
 pub mod time_zone;
 pub mod versions;
 

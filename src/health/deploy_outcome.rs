@@ -1,13 +1,16 @@
-//! Decides from the cluster state whether the services of a stack deployment have converged or have failed.
+//! Decides from the cluster state whether the services of a stack deployment have converged, have failed or were superseded.
 
 use std::time::Duration;
 
 use swarm_domain::service::UpdateState;
 use swarm_domain::service::policy::UpdatePolicy;
 use swarm_domain::service::progress::ReplicaState;
+use swarm_domain::service::supersession::{
+    RollbackOrigin, SpecChange, Supersession, VersionStatus,
+};
 use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::stack::labels::LABEL_HOOK;
-use swarm_domain::stack::{DeployRecord, DeploySource};
+use swarm_domain::stack::{DeployRecord, DeploySource, StackSnapshot};
 use swarm_domain::{Service, ServiceSpec, TaskState, Timestamp};
 use swarm_state::State;
 
@@ -49,6 +52,34 @@ pub fn deploy_convergence(
         .map(|(service, spec)| service_convergence(state, service, spec, record, now))
         .collect();
     all.into_iter().max().unwrap_or(DeployConvergence::Stable)
+}
+
+/// Returns a service that no longer has the version of a deployment, and what has happened to it. `before` and `after` are the
+/// stack before and after the deployment's changes.
+#[must_use]
+pub fn deploy_supersession<'a>(
+    state: &State,
+    stack: &str,
+    before: &StackSnapshot,
+    after: &'a StackSnapshot,
+) -> Option<(&'a str, Supersession)> {
+    let present = state.stack_snapshot(stack);
+    after.services.iter().filter(|(_, it)| !it.is_hook()).find_map(|(name, deployed)| {
+        let Some(now) = present.services.get(name) else {
+            return Some((name.as_str(), Supersession::Removed));
+        };
+        let change = SpecChange {
+            before: before.services.get(name).map(|it| &it.spec),
+            after: &deployed.spec,
+            is_autoscaled: deployed.autoscale.is_some() || now.autoscale.is_some(),
+        };
+        let update = state.service_named(name)?.update.as_ref();
+        let rollback = update.and_then(|it| RollbackOrigin::of(it.state.as_str(), &it.message));
+        match change.status(&now.spec, rollback) {
+            VersionStatus::Superseded(found) => Some((name.as_str(), found)),
+            VersionStatus::Current | VersionStatus::Reverted => None,
+        }
+    })
 }
 
 fn service_convergence(

@@ -53,7 +53,7 @@ mod web_ports;
 mod tests;
 
 pub use alarm::{Alarm, AlarmName, REMOVED, Severity, alarms};
-pub use deploy_outcome::{DeployConvergence, deploy_convergence};
+pub use deploy_outcome::{DeployConvergence, deploy_convergence, deploy_supersession};
 pub use facts::{
     CertificateValidity, DataDiskFreeSpace, HealthInputs, LocalNodeStatus, NodeLifecyclePhase,
     RaftLogDiskSpace, name_of,

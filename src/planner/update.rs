@@ -19,6 +19,7 @@ use std::time::Duration;
 
 use swarm_domain::network::rule::{LABEL_RULES, copy_rules_label};
 use swarm_domain::service::policy::{FailureAction, UpdateOrder};
+use swarm_domain::service::supersession::ROLLBACK_COMPLETED_MESSAGE;
 use swarm_domain::service::versions::{
     MANUAL_ROLLBACK_MESSAGE, ServiceVersionHealth, is_one_version,
 };
@@ -471,7 +472,7 @@ fn complete(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUp
     }
     let (state, message) = match rolls_back {
         true if status.message == MANUAL_ROLLBACK_MESSAGE => {
-            (UpdateState::RollbackCompleted, "rollback completed".to_owned())
+            (UpdateState::RollbackCompleted, ROLLBACK_COMPLETED_MESSAGE.to_owned())
         }
         // The message keeps the reason for the rollback, as the rollback may complete at once.
         true => (UpdateState::RollbackCompleted, format!("rollback completed: {}", status.message)),

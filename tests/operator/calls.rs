@@ -184,7 +184,7 @@ impl Operator {
             credentials: PullCredentials::FromCurrentSpec,
             use_latest_build: false,
         };
-        services::update(app, &root(), &open, update).await
+        Ok(services::update(app, &root(), &open, update).await?.warnings)
     }
 
     pub(super) fn spec(&self, name: &str) -> Result<ServiceSpec, Error> {

@@ -347,6 +347,11 @@ impl World {
             _ if self.open_choices > 0 || !has_cluster_volumes => None,
             Some(Phase::Created) if task.desired == TaskState::Ready => None,
             Some(Phase::Created)
+                if spec.task_template.container_spec.image.starts_with("unready") =>
+            {
+                status(TaskState::Starting, "")
+            }
+            Some(Phase::Created)
                 if spec.task_template.container_spec.image.starts_with("crash") =>
             {
                 exited(TaskState::Failed, 1)

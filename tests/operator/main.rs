@@ -46,6 +46,7 @@ mod shortages;
 mod stack;
 mod stack_history;
 mod standby;
+mod superseded_waits;
 mod transfers;
 mod unfit_hosts;
 

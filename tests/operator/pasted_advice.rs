@@ -2,11 +2,11 @@
 //! the real API, on the simulated cluster. Every printed command is parsed, and is [counted](inventory) by its kind.
 
 #[path = "../support/advice_cases.rs"]
-mod advice_cases;
+pub(crate) mod advice_cases;
 mod inventory;
 #[path = "../support/printed_commands.rs"]
 mod printed_commands;
-mod terminal;
+pub(crate) mod terminal;
 
 use std::collections::BTreeSet;
 

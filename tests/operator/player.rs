@@ -38,6 +38,7 @@ impl Operator {
             match command {
                 Command::Interrupted(first, delay, second) => {
                     self.overlap(first, *delay, second).await?;
+                    self.check_succeeded_deploys()?;
                 }
                 _ => drop(self.step(self.resolve(command)).await?),
             }

@@ -91,6 +91,32 @@ impl Operator {
         if is_sound { Ok(()) } else { Err(format!("the history is damaged: {stack:?}")) }
     }
 
+    /// Checks that no deployment has succeeded after an update to another image had begun.
+    pub(super) fn check_succeeded_deploys(&self) -> Result<(), String> {
+        let view = self.cluster.view();
+        let Some(stack) = view.stack_named(STACK) else { return Ok(()) };
+        for deploy in stack.deploys.iter().filter(|it| it.outcome == DeployOutcome::Succeeded) {
+            let deployed = stack_history::snapshot(&view, STACK, deploy.number).unwrap().services;
+            for (service, spec) in view.stack_services(STACK) {
+                let image = &spec.task_template.container_spec.image;
+                if service
+                    .update
+                    .as_ref()
+                    .is_some_and(|it| Some(it.started_at) < deploy.finished_at)
+                    && deployed
+                        .get(&service.name)
+                        .is_some_and(|it| it.spec.task_template.container_spec.image != *image)
+                {
+                    return Err(format!(
+                        "a superseded deployment has succeeded: {}",
+                        deploy.number
+                    ));
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// Waits, and returns the source and outcome of each recorded deployment.
     async fn history_after(&self, seconds: u64) -> Vec<String> {
         self.cluster.env.clock.sleep(Duration::from_secs(seconds)).await;
@@ -121,6 +147,27 @@ fn no_rollback_to_a_recorded_deployment_loses_data() {
     let count = seeds.end - seeds.start;
     let successes = check_sequences(seeds, sequence_with_rollbacks);
     assert!(successes.get("rollback") >= Some(&count), "rollbacks rarely succeed: {successes:?}");
+}
+
+/// The beginning of a seed's ordinary sequence, in which a change of one service follows each deployment before it has converged.
+fn sequence_with_superseded_deploys(seed: u64) -> Vec<Command> {
+    let random = &mut Random(!seed);
+    let supersede = |command| {
+        let Command::Deploy(file) = command else { return command };
+        let service = file[random.below(file.len())].name;
+        let later = match random.below(4) {
+            0 => Command::Rollback(service),
+            _ => Command::Update(service, ServiceChange::Image),
+        };
+        let delay = Duration::from_millis([300, 1_500, 4_000][random.below(3)]);
+        Command::Interrupted(Box::new(Command::RecordedDeploy(file)), delay, Box::new(later))
+    };
+    sequence(seed).into_iter().take(6).map(supersede).collect()
+}
+
+#[test]
+fn no_superseded_deployment_is_recorded_as_succeeded() {
+    check_sequences(super::select_seeds(0..40), sequence_with_superseded_deploys);
 }
 
 fn web() -> ServiceFile {

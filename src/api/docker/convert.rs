@@ -20,7 +20,7 @@ pub(crate) use network::{
 };
 pub(crate) use node::NodeConverter;
 pub(crate) use service::{
-    created_service, service, service_status, show_new_rollback, show_obstacle,
+    created_service, service, service_status, show_new_rollback, show_obstacle, spec_json,
 };
 pub(crate) use task::{add_eviction, add_restart_info, task, task_error, task_name};
 

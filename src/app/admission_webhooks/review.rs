@@ -18,6 +18,7 @@ use swarm_state::{Change, Object, State, changed_spec_fields};
 
 use super::list;
 use super::protocol::{AdmissionOperation, AdmissionReview, AdmissionVerdict, WebhookCallError};
+use crate::services::StoredSpec;
 use crate::{App, ChangeOrigin, Error, ErrorKind, GrpcStatusCode, spec_resolution};
 
 /// The maximum length of a webhook's message or warning, in characters. The rest is cut off.
@@ -153,16 +154,21 @@ impl<'a> SpecAdmission<'a> {
 
     /// Ends the review with the result of its use case, and adds the webhooks' warnings to those of the use case. If a
     /// changed spec was refused, the error names the webhooks that have changed it.
-    pub(crate) fn finish(self, result: Result<Vec<String>, Error>) -> Result<Vec<String>, Error> {
-        match result {
-            Ok(warnings) => Ok([self.warnings, warnings].concat()),
-            Err(error) if self.has_changed_spec() && is_refusal(&error) => {
-                let (message, names) = (error.message, self.changed_by.join(", "));
-                let text = format!("{message} (the spec was changed by admission webhook {names})");
-                Err(Error::new(error.kind, text))
-            }
-            Err(error) => Err(error),
+    pub(crate) fn finish(self, result: Result<StoredSpec, Error>) -> Result<StoredSpec, Error> {
+        let StoredSpec { spec, warnings } = result.map_err(|error| self.explain(error))?;
+        Ok(StoredSpec { spec, warnings: [self.warnings, warnings].concat() })
+    }
+
+    /// Adds to the refusal of a spec which webhooks have changed it.
+    pub(crate) fn explain(&self, error: Error) -> Error {
+        if !self.has_changed_spec() || !is_refusal(&error) {
+            return error;
         }
+        let (message, names) = (error.message, self.changed_by.join(", "));
+        Error::new(
+            error.kind,
+            format!("{message} (the spec was changed by admission webhook {names})"),
+        )
     }
 
     /// Returns the webhooks that review a spec. An exemption holds only for admins, because a deployer could otherwise

@@ -71,7 +71,7 @@ pub(super) async fn promote(
         credentials: auth.map_or(PullCredentials::FromCurrentSpec, PullCredentials::New),
         use_latest_build: false,
     };
-    let warnings = services::update(app, by, target, update).await?;
+    let warnings = services::update(app, by, target, update).await?.warnings;
     if app.dry_run.is_none() {
         // The removal is a second change, which must not count as a retry of the update.
         let by = ChangeOrigin { key: None, ..by.clone() };

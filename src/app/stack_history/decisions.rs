@@ -5,7 +5,7 @@ use swarm_domain::stack::{
     DEPLOY_LEASE, DeployFile, DeployNumber, DeployOutcome, DeployProgress, DeployRecord,
     DeploySource, RecordedFiles, RecordedSnapshot, StackSnapshot,
 };
-use swarm_health::{DeployConvergence, deploy_convergence};
+use swarm_health::{DeployConvergence, deploy_convergence, deploy_supersession};
 use swarm_state::{StackHistoryEdit, State};
 
 use crate::Error;
@@ -47,10 +47,17 @@ pub(super) fn begin(
     }
     if edit.stack.deploys.last().is_some_and(DeployRecord::is_applying) {
         settle(edit, now);
-    } else if running(edit).is_some() {
-        conclude(edit, &DeployConvergence::Monitoring, now);
-        let reason = "the next deployment began before the services had converged";
-        end(edit, DeployOutcome::Interrupted, reason, now);
+    } else if let Some(record) = running(edit) {
+        // A client that still monitors its services may yet be superseded.
+        let enough = if record.has_live_client(now) {
+            DeployConvergence::Stable
+        } else {
+            DeployConvergence::Monitoring
+        };
+        conclude(edit, &enough, now);
+        let reason =
+            format!("the next deployment, by {author}, began before the services had converged");
+        end(edit, DeployOutcome::Interrupted, &reason, now);
     }
     let state = edit.state;
     record_found_state(edit, state, StackSnapshot::has_same_settings);
@@ -233,9 +240,17 @@ fn take_snapshot(edit: &mut StackHistoryEdit<'_>) {
     }
 }
 
-/// Ends the running deployment if a service has failed, or if all have come at least as far as `enough`.
+/// Ends the running deployment if a service was superseded or has failed, or if all have come at least as far as `enough`.
 fn conclude(edit: &mut StackHistoryEdit<'_>, enough: &DeployConvergence, now: Timestamp) {
     let Some(record) = running(edit) else { return };
+    let before = snapshot_before(edit, record.number).unwrap_or_default();
+    let after = edit.snapshot(record).unwrap_or_default();
+    if let Some((service, change)) =
+        deploy_supersession(edit.state, &edit.stack.name, &before, &after)
+    {
+        let reason = format!("superseded by another change: service {service} {change}");
+        return end(edit, DeployOutcome::Interrupted, &reason, now);
+    }
     match deploy_convergence(edit.state, &edit.stack.name, record, now) {
         DeployConvergence::Failed(reason) => fail(edit, &reason, now),
         convergence if convergence <= *enough => end(edit, DeployOutcome::Succeeded, "", now),

@@ -2,6 +2,7 @@
 //! and the reverse proxy sends it a percentage of the old service's clients.
 
 use anyhow::bail;
+use swarm_client::awaited_version::AwaitedVersion;
 use swarm_client::engine_api::services::ServiceUpdateOptions;
 use swarm_client::follow::AwaitedServiceChange;
 use swarm_client::is_not_found;
@@ -10,6 +11,7 @@ use swarm_domain::ServiceSpec;
 use swarm_domain::network::traffic::TrafficSettings;
 use swarm_domain::route::canary::percent;
 use swarm_domain::route::has_routing_labels;
+use swarm_domain::service::supersession::{Supersession, VersionStatus};
 use swarm_values::UsageError;
 
 use super::follow::{self, SubmitAndWaitFlags};
@@ -99,32 +101,28 @@ pub(super) async fn run(
     match (step, canary) {
         (CanaryAction::Share(share), canary) => {
             let spec = spec(&service.spec, next, share)?;
-            let id = match canary {
-                Some(canary) => {
-                    update(ctx, &canary, &spec, auth.as_deref()).await?;
-                    canary.id
-                }
-                None => ctx.client.create_service(&spec, auth.as_deref()).await?.id,
+            let version = match canary {
+                Some(canary) => update(ctx, &canary, &spec, auth.as_deref()).await?,
+                None => AwaitedVersion::created(
+                    &spec.name,
+                    &ctx.client.create_service(&spec, auth.as_deref()).await?,
+                ),
             };
             ctx.out.line(&spec.name)?;
-            follow::wait_for_convergence(ctx, &id, follow, AwaitedServiceChange::Update).await
+            follow::wait_for_convergence(ctx, version, follow).await
         }
         (CanaryAction::Promote, canary) => {
             let spec = service.spec.with_version_of(next);
-            update(ctx, service, &spec, auth.as_deref()).await?;
+            let version = update(ctx, service, &spec, auth.as_deref()).await?;
             ctx.out.line(name)?;
             // The canary keeps serving until the service's tasks run the new version.
-            let follow = follow.attached();
-            follow::wait_for_convergence(ctx, &service.id, &follow, AwaitedServiceChange::Update)
-                .await?;
-            remove(ctx, canary).await
+            follow::wait_for_convergence(ctx, version, &follow.attached()).await?;
+            remove_promoted(ctx, &service.spec, canary).await
         }
         (CanaryAction::Abort, canary) => {
-            if canary.is_none() {
-                bail!("{name} has no canary");
-            }
+            let Some(canary) = canary else { bail!("{name} has no canary") };
             ctx.out.line(name)?;
-            remove(ctx, canary).await
+            ctx.client.remove_service(&canary.id).await
         }
     }
 }
@@ -134,18 +132,28 @@ async fn update(
     service: &ApiService,
     spec: &ServiceSpec,
     auth: Option<&str>,
-) -> anyhow::Result<()> {
+) -> anyhow::Result<AwaitedVersion> {
     let options = ServiceUpdateOptions { rollback: false, registry_auth: auth };
     let updated = ctx.client.update_service(service, spec, options).await?;
     for warning in updated.warnings.iter().flatten() {
         ctx.out.warn(warning)?;
     }
-    Ok(())
+    Ok(AwaitedVersion::updated(service, &updated, AwaitedServiceChange::Update))
 }
 
-async fn remove(ctx: &CommandContext, canary: Option<ApiService>) -> anyhow::Result<()> {
-    match canary {
-        Some(canary) => ctx.client.remove_service(&canary.id).await,
-        None => Ok(()),
+/// Removes the canary whose version a service has got, unless someone has removed it or given it another version meanwhile.
+async fn remove_promoted(
+    ctx: &mut CommandContext,
+    service: &ServiceSpec,
+    promoted: Option<ApiService>,
+) -> anyhow::Result<()> {
+    let Some((promoted, canary)) = promoted.zip(find(ctx, service).await?) else { return Ok(()) };
+    if let VersionStatus::Superseded(change @ Supersession::Updated(_)) =
+        AwaitedVersion::unchanged(&promoted).status(&canary)
+    {
+        return Ok(ctx
+            .out
+            .note(format_args!("{} {change} meanwhile, and keeps running", canary.spec.name))?);
     }
+    ctx.client.remove_service(&canary.id).await
 }

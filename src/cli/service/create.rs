@@ -2,7 +2,7 @@
 
 use anyhow::{Context, bail};
 use clap::Args;
-use swarm_client::follow::AwaitedServiceChange;
+use swarm_client::awaited_version::AwaitedVersion;
 use swarm_client::image::{self, tagged};
 use swarm_client::observer::{note_if_slow, slow_creation_note};
 use swarm_client::{Client, reply};
@@ -144,8 +144,8 @@ impl ServiceCreateArgs {
             ctx.out.warn(warning)?;
         }
         ctx.out.line(&created.id)?;
-        follow::wait_for_convergence(ctx, &created.id, &self.follow, AwaitedServiceChange::Update)
-            .await
+        let version = AwaitedVersion::created(&spec.name, &created);
+        follow::wait_for_convergence(ctx, version, &self.follow).await
     }
 
     /// Builds the service spec from the flags, without its secrets and configs, whose IDs must be looked up on the

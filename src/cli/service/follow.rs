@@ -11,10 +11,11 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::Args;
 use futures::future::BoxFuture;
+use swarm_client::awaited_version::AwaitedVersion;
 use swarm_client::blocked::BlockedError;
 use swarm_client::crash_loop::CrashLoopError;
 use swarm_client::follow::{
-    self, AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
+    AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
 };
 use swarm_client::observer::{ByteProgress, Observer};
 use swarm_client::progress::{self, ServiceProgress};
@@ -72,18 +73,18 @@ impl SubmitAndWaitFlags {
 /// Waits until the service has converged, unless the user has given `--detach`.
 ///
 /// # Errors
-/// Fails if the update was paused or rolled back, tasks keep failing, no further task will be started, or the daemon is
-/// unreachable.
+/// Fails if the update was paused, rolled back or superseded, tasks keep failing, no further task will be started, or the
+/// daemon is unreachable.
 pub(super) async fn wait_for_convergence(
     ctx: &mut CommandContext,
-    id: &str,
+    mut version: AwaitedVersion,
     flags: &SubmitAndWaitFlags,
-    options: AwaitedServiceChange,
 ) -> anyhow::Result<()> {
     if flags.detach {
         return Ok(());
     }
     let mut display = ProgressDisplay::new(if flags.quiet { None } else { Some(ctx.out.screen()) });
+    let (id, options) = (version.id.clone(), version.change);
     let mut follower = ServiceConvergenceTracker::new(options);
     let begun = MonotonicInstant::now();
     // One signal listener serves the whole loop, since a Ctrl-C between two listeners would be lost.
@@ -92,7 +93,7 @@ pub(super) async fn wait_for_convergence(
     loop {
         let next = async {
             os::sleep(pause).await;
-            follow::fetch_snapshot(&ctx.client, id).await
+            version.poll(&ctx.client).await
         };
         let step = tokio::select! {
             biased;
@@ -105,7 +106,7 @@ pub(super) async fn wait_for_convergence(
             step = next => step?,
         };
         if pause.is_zero()
-            && options != AwaitedServiceChange::JobRun
+            && !matches!(options, AwaitedServiceChange::JobRun { .. })
             && step.service.is_cron_job_without_manual_run()
         {
             return Ok(ctx.out.note(schedule::describe_next_run(&step.service, os::now()))?);

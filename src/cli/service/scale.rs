@@ -2,7 +2,6 @@
 
 use anyhow::bail;
 use clap::Args;
-use swarm_client::follow::AwaitedServiceChange;
 use swarm_client::service_actions;
 use swarm_values::UsageError;
 
@@ -69,16 +68,15 @@ impl ScaleArgs {
                 Err(refusal) => Err(refusal),
             };
             match done {
-                Ok(id) => {
+                Ok(version) => {
                     ctx.out.line(format_args!("{name} scaled to {count}"))?;
-                    scaled.push(id);
+                    scaled.push(version);
                 }
                 Err(error) => failures.push(format!("{name}: {error:#}")),
             }
         }
-        for id in scaled {
-            follow::wait_for_convergence(ctx, &id, &self.follow, AwaitedServiceChange::Update)
-                .await?;
+        for version in scaled {
+            follow::wait_for_convergence(ctx, version, &self.follow).await?;
         }
         swarm_client::combine_failures(&failures)
     }
@@ -87,12 +85,12 @@ impl ScaleArgs {
 impl ServiceRollbackArgs {
     /// Rolls the service back to its previous spec and waits until it converges.
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
-        let (id, updated) = service_actions::roll_back(&ctx.client, &self.service).await?;
+        let (version, updated) = service_actions::roll_back(&ctx.client, &self.service).await?;
         for warning in updated.warnings.iter().flatten() {
             ctx.out.warn(warning)?;
         }
         ctx.out.line(&self.service)?;
-        follow::wait_for_convergence(ctx, &id, &self.follow, AwaitedServiceChange::Rollback).await
+        follow::wait_for_convergence(ctx, version, &self.follow).await
     }
 }
 

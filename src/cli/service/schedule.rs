@@ -2,7 +2,6 @@
 
 use anyhow::bail;
 use clap::Args;
-use swarm_client::follow::AwaitedServiceChange;
 use swarm_client::reply::{ApiCronJobRun, ApiService};
 use swarm_client::service_actions;
 use swarm_domain::service::job::{
@@ -97,9 +96,9 @@ pub(crate) struct RunJobArgs {
 impl RunJobArgs {
     /// Runs a job now.
     pub(crate) async fn run(self, ctx: &mut CommandContext) -> anyhow::Result<()> {
-        let id = service_actions::run(&ctx.client, &self.service).await?;
+        let version = service_actions::run(&ctx.client, &self.service).await?;
         ctx.out.line(&self.service)?;
-        follow::wait_for_convergence(ctx, &id, &self.follow, AwaitedServiceChange::JobRun).await
+        follow::wait_for_convergence(ctx, version, &self.follow).await
     }
 }
 

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::bail;
 use clap::Args;
+use swarm_client::awaited_version::AwaitedVersion;
 use swarm_client::engine_api::services::ServiceUpdateOptions;
 use swarm_client::follow::AwaitedServiceChange;
 use swarm_client::{image, is_not_found};
@@ -204,7 +205,8 @@ impl ServiceUpdateArgs {
         } else {
             AwaitedServiceChange::Update
         };
-        follow::wait_for_convergence(ctx, &service.id, &self.follow, options).await
+        let version = AwaitedVersion::updated(&service, &updated, options);
+        follow::wait_for_convergence(ctx, version, &self.follow).await
     }
 
     /// Applies all flags of `swarm service update` to the service spec.

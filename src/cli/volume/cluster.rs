@@ -38,6 +38,8 @@ pub(crate) struct VolumeUpdateArgs {
 /// The progress of a plugin's work on a new volume or snapshot.
 enum Progress {
     Done,
+    /// Someone has removed the subject of the work.
+    Removed,
     /// The work is not done, and the last attempt may have failed.
     Pending(Option<CsiError>),
 }
@@ -50,11 +52,16 @@ async fn wait_for_plugin(
     progress: impl Fn(ClusterVolumeDetails) -> Progress,
 ) -> anyhow::Result<Option<CsiError>> {
     let (started, mut reported, mut is_announced) = (os::MonotonicInstant::now(), None, false);
+    let mut first_id = None;
     loop {
-        let volume = ctx.client.find_cluster_volume(name).await?;
+        let volume = ctx.client.find_cluster_volume(name).await?.filter(|it| {
+            let id = &it.cluster_volume.id;
+            *first_id.get_or_insert_with(|| id.clone()) == *id
+        });
         let volume = volume.with_context(|| format!("cluster volume {name} was removed"))?;
         match progress(volume.cluster_volume) {
             Progress::Done => return Ok(None),
+            Progress::Removed => bail!("superseded by another change: {subject} was removed"),
             Progress::Pending(Some(error)) if error.is_definite() => return Ok(Some(error)),
             Progress::Pending(Some(error)) if reported.as_ref() != Some(&error) => {
                 ctx.out.note(format_args!("{error}: retrying"))?;
@@ -153,7 +160,8 @@ pub(super) async fn snapshot(
         .find(|it| it.name == reference.snapshot)
     {
         Some(it) if it.ready => Progress::Done,
-        found => Progress::Pending(found.and_then(|it| it.creation_error)),
+        Some(it) => Progress::Pending(it.creation_error),
+        None => Progress::Removed,
     };
     if let Some(error) =
         wait_for_plugin(ctx, &reference.volume, &reference.to_string(), progress).await?

@@ -3,7 +3,7 @@
 use swarm_domain::ServiceSpec;
 use swarm_domain::service::instance::Registration;
 
-use crate::engine_api::services::ServiceUpdateOptions;
+use crate::awaited_version::AwaitedVersion;
 use crate::filters::FilterArgs;
 use crate::{Client, Error, follow, reply, service_actions};
 
@@ -124,18 +124,16 @@ impl Client {
         name: &str,
         change: impl FnOnce(&mut ServiceSpec) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut service = self.inspect_service(name).await?;
-        change(&mut service.spec)?;
-        self.update_service(&service, &service.spec, ServiceUpdateOptions::default()).await?;
-        Ok(())
+        service_actions::update(self, name, change).await.map(drop)
     }
 
-    /// Waits until a service has converged to its desired state.
+    /// Waits until a service has converged in the version that it has at the time of the call.
     ///
     /// # Errors
-    /// Returns [`Error::Failed`] with the reason if the service cannot converge.
+    /// Returns [`Error::Failed`] with the reason if that version cannot converge, or another change supersedes it.
     pub async fn settled(&self, name: &str) -> Result<(), Error> {
-        Ok(follow::wait_until_converged(self, name).await?)
+        let version = AwaitedVersion::unchanged(&self.inspect_service(name).await?);
+        Ok(follow::wait_until_converged(self, version).await?)
     }
 
     /// Removes a service.

@@ -1,9 +1,11 @@
 //! Applies the steps of a stack's plan, and waits for its services.
 
+mod atomic;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 use serde_json::Value;
 use swarm_api_types::stack_jobs::KeptStackInput;
 use swarm_domain::ServiceSpec;
@@ -13,19 +15,16 @@ use swarm_manifest::{DependencyCondition, DeployHookPhase, Stack};
 use super::follow::{self, WaitCondition};
 use super::history::{DeployRecorder, HistoryHead};
 use super::next_step::with_next_step;
-use super::plan::{
-    DesiredStackObject, LABEL_LAST_DEPLOY, ObjectKind, PlanAction, PlanStep, StackPlan,
-};
+use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan};
 use super::timeout::DeployTimeout;
-use super::{diff, relative_paths, rollback, scaling, stack_filter};
+use super::versions::DeployedVersions;
+use super::{diff, relative_paths, scaling, stack_filter};
+use crate::awaited_version::SupersededError;
 use crate::engine_api::services::ServiceUpdateOptions;
 use crate::observer::{ClientWithOutputObserver, note_if_slow};
 use crate::push::DirectoryImage;
 use crate::{Client, auth, reply};
 
-/// The minimum time for which the client waits for the rollback of a failed stack deployment, if the user has set a
-/// timeout for the deployment.
-const MIN_ROLLBACK_TIMEOUT: Duration = Duration::from_secs(120);
 /// How long Helm's post-install and post-upgrade hooks wait for the services. They then run anyway, as in Helm, because a
 /// service may need the hook's result to become ready.
 const POST_HOOK_READINESS_TIMEOUT: Duration = Duration::from_secs(60);
@@ -48,6 +47,8 @@ pub struct DeployOptions {
 pub struct PlannedDeploy {
     pub(super) stack: Stack,
     pub plan: StackPlan,
+    /// The services of the stack at the time of the plan.
+    pub(super) planned_with: Vec<reply::ApiService>,
     /// What has started the deployment, for the stack's history.
     pub(super) source: DeploySource,
     /// Whether the deployment is recorded even if it changes nothing, so that the history stores its files.
@@ -68,12 +69,14 @@ impl PlannedDeploy {
     pub(super) const fn new(
         stack: Stack,
         plan: StackPlan,
+        planned_with: Vec<reply::ApiService>,
         source: DeploySource,
         history_head: HistoryHead,
     ) -> Self {
         Self {
             stack,
             plan,
+            planned_with,
             source,
             has_new_files: false,
             history_head,
@@ -87,7 +90,7 @@ impl PlannedDeploy {
     /// Applies the plan, and waits until the services converge.
     ///
     /// # Errors
-    /// Fails if a step fails or a service does not converge.
+    /// Fails if a step fails, a service does not converge, or another change supersedes the deployment.
     pub async fn apply(
         &mut self,
         session: &mut ClientWithOutputObserver<'_>,
@@ -104,8 +107,8 @@ impl PlannedDeploy {
         if plan.changing_steps().next().is_none() {
             session.out.line(format_args!("stack {name} is up to date"))?;
         }
-        let is_recorded = plan.changes_stack()
-            || !unfinished.is_empty()
+        let has_changes = plan.changes_stack() || !unfinished.is_empty();
+        let is_recorded = has_changes
             || self.has_new_files
             || diff::lacks_deployment(session.client, name).await?;
         let recorder = if is_recorded {
@@ -116,6 +119,7 @@ impl PlannedDeploy {
         };
         let mut work = DeploymentInProgress {
             recorder: &recorder,
+            versions: DeployedVersions::new(plan, self.planned_with.clone(), recorder.number()),
             source,
             unfinished,
             inherited: &self.inherited,
@@ -127,8 +131,8 @@ impl PlannedDeploy {
             completed: BTreeSet::new(),
         };
         match recorder.with_heartbeats(Box::pin(work.apply_plan(session, plan))).await {
-            Err(error) if options.atomic => {
-                Err(work.abort_and_roll_back(session, plan, &error).await)
+            Err(error) if options.atomic && has_changes => {
+                Err(Box::pin(work.abort_and_roll_back(session, plan, error)).await)
             }
             outcome => {
                 let success = if options.detach {
@@ -147,6 +151,7 @@ impl PlannedDeploy {
 /// The state of a deployment in progress.
 struct DeploymentInProgress<'a> {
     recorder: &'a DeployRecorder,
+    versions: DeployedVersions,
     source: &'a DeploySource,
     unfinished: &'a BTreeSet<String>,
     inherited: &'a BTreeSet<String>,
@@ -223,7 +228,8 @@ impl DeploymentInProgress<'_> {
         {
             return Ok(());
         }
-        follow::wait_for_stack(session, &self.stack.name, until, self.timeout).await
+        follow::wait_for_stack(session, &self.stack.name, until, &mut self.versions, self.timeout)
+            .await
     }
 
     /// Waits for the services that the stack deployment has changed so far, before it starts a hook job, such as Helm's
@@ -241,7 +247,16 @@ impl DeploymentInProgress<'_> {
         // Half of the remaining time is left for the hooks.
         let limit = self.timeout.map_or(Duration::MAX, |it| it.remaining() / 2);
         let timeout = DeployTimeout::start(limit.min(POST_HOOK_READINESS_TIMEOUT));
-        match follow::wait_for_stack(session, &self.stack.name, &until, Some(timeout)).await {
+        match follow::wait_for_stack(
+            session,
+            &self.stack.name,
+            &until,
+            &mut self.versions,
+            Some(timeout),
+        )
+        .await
+        {
+            Err(error) if error.is::<SupersededError>() => Err(error),
             Err(error) if self.options.atomic && !timeout.has_expired() => Err(error),
             // The final wait of the deployment reports the services that are still not ready then.
             Err(_) => Ok(session
@@ -260,61 +275,6 @@ impl DeploymentInProgress<'_> {
         for warning in warnings {
             if self.warned.insert((service.to_owned(), warning.clone())) {
                 session.out.note(format_args!("{warning}"))?;
-            }
-        }
-        Ok(())
-    }
-
-    /// Prints why a deployment failed and rolls it back. The returned error says whether the rollback succeeded.
-    async fn abort_and_roll_back(
-        &mut self,
-        session: &mut ClientWithOutputObserver<'_>,
-        plan: &StackPlan,
-        why: &anyhow::Error,
-    ) -> anyhow::Error {
-        let note = session.out.note(format_args!("{why:#}\nrolling back the deployment"));
-        let recorder = self.recorder;
-        let returned = match note {
-            Ok(()) => recorder.roll_back(why, Box::pin(self.roll_back(session, plan))).await,
-            Err(error) => Err(error.into()),
-        };
-        match returned {
-            Ok(()) => anyhow!(rollback::DeployRolledBack::new(&self.stack.name, why)),
-            Err(other) => other.context(format!("cannot roll back stack {}", self.stack.name)),
-        }
-    }
-
-    async fn roll_back(
-        &mut self,
-        session: &mut ClientWithOutputObserver<'_>,
-        plan: &StackPlan,
-    ) -> anyhow::Result<()> {
-        let services = session.client.list_services(&stack_filter(&self.stack.name)).await?;
-        let is_ours = |service: &&reply::ApiService| {
-            // A service that this deployment did not reach, or that its own update policy has rolled back, has an earlier
-            // number.
-            service.spec.labels.get(LABEL_LAST_DEPLOY) == Some(&plan.deploy.to_string())
-                || self.unfinished.contains(&service.spec.name)
-        };
-        let steps = services.iter().filter(is_ours).map(rollback::previous::undo_step).collect();
-        let undo = StackPlan { steps, ..StackPlan::default() };
-        for step in &undo.steps {
-            self.apply_step(session, step).await?;
-        }
-        for step in plan.steps.iter().filter(|step| step.present.is_some()) {
-            if let Some(change) = &step.scaling {
-                scaling::set(session.client, &step.name, change.from.as_ref()).await?;
-            }
-        }
-        let timeout =
-            self.options.timeout.map(|it| DeployTimeout::start(it.max(MIN_ROLLBACK_TIMEOUT)));
-        let until = WaitCondition::RolledBack(undo.changed_services());
-        follow::wait_for_stack(session, &self.stack.name, &until, timeout).await?;
-        for ((kind, name), id) in self.created.iter().rev() {
-            match session.client.remove_object(*kind, id).await {
-                Ok(()) => session.out.line(format_args!("Removing {} {name}", kind.as_str()))?,
-                // The next deployment, or the removal of the stack, removes this object.
-                Err(error) => session.out.note(format_args!("{error:#}"))?,
             }
         }
         Ok(())
@@ -400,11 +360,16 @@ impl DeploymentInProgress<'_> {
                         .out
                         .note(format_args!("{}", crate::observer::slow_creation_note(&spec.name)))
                 };
-                note_if_slow(client.create_service(spec, registry_auth), note).await?.warnings
+                let created =
+                    note_if_slow(client.create_service(spec, registry_auth), note).await?;
+                self.versions.record_creation(step, &created);
+                created.warnings
             }
             Some((id, version)) => {
                 let options = ServiceUpdateOptions { rollback: step.is_rollback(), registry_auth };
-                client.update_service_at(id, *version, spec, options).await?.warnings
+                let updated = client.update_service_at(id, *version, spec, options).await?;
+                self.versions.record_update(step, &updated);
+                updated.warnings
             }
         };
         self.warn(session, &spec.name, warnings.unwrap_or_default())?;

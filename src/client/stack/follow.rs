@@ -8,6 +8,7 @@ use anyhow::{bail, ensure};
 use swarm_domain::collections::DynSort as _;
 
 use super::timeout::{DeployTimeout, unready_reason};
+use super::versions::DeployedVersions;
 use super::{hooks, stack_filter};
 use crate::blocked::BlockedError;
 use crate::crash_loop::{CrashLoopError, OtherServicesState};
@@ -44,14 +45,35 @@ impl WaitCondition {
         let name = &snapshot.service.spec.name;
         match self {
             Self::Stable(changed) => {
-                let is_unready =
-                    !snapshot.progress.converged() || snapshot.service.route_failure.is_some();
+                let is_unready = !snapshot.progress.converged()
+                    || snapshot.is_updating()
+                    || snapshot.service.route_failure.is_some();
                 // A deployment waits for a hook when it runs that hook.
                 (changed.contains(name) || is_unready) && !hooks::is_hook(&snapshot.service.spec)
             }
             Self::RolledBack(changed) | Self::Updated(changed) => changed.contains(name),
             Self::Running(one) | Self::Completed(one) => one == name,
         }
+    }
+
+    /// Returns the kind of change that brings a service to the deployment's version.
+    fn awaited_change(
+        &self,
+        service: &reply::ApiService,
+        reverted: &BTreeSet<String>,
+    ) -> AwaitedServiceChange {
+        let name = &service.spec.name;
+        let is_rollback = match self {
+            Self::RolledBack(_) => true,
+            // An earlier rollback has restored the version in the files.
+            Self::Stable(changed) => {
+                service.rollback_origin().is_some()
+                    && !changed.contains(name)
+                    && !reverted.contains(name)
+            }
+            Self::Running(_) | Self::Updated(_) | Self::Completed(_) => false,
+        };
+        if is_rollback { AwaitedServiceChange::Rollback } else { AwaitedServiceChange::Update }
     }
 
     /// Processes the latest polled state of a service, and returns whether the service meets this wait condition.
@@ -101,10 +123,12 @@ struct AwaitedServiceState {
 /// # Errors
 /// Fails if a service does not converge, after the wait for the other services has finished. A crash loop, a service that
 /// needs an operator and the timeout end the wait at once, since the other services may be waiting for the failing one.
+/// So does a change that supersedes one of the `versions`.
 pub(super) async fn wait_for_stack(
     session: &mut ClientWithOutputObserver<'_>,
     name: &str,
     until: &WaitCondition,
+    versions: &mut DeployedVersions,
     timeout: Option<DeployTimeout>,
 ) -> anyhow::Result<()> {
     let mut awaited: BTreeMap<String, AwaitedServiceState> = BTreeMap::new();
@@ -126,19 +150,23 @@ pub(super) async fn wait_for_stack(
             }
             snapshots = next => snapshots?,
         };
-        let change = if matches!(until, WaitCondition::RolledBack(_)) {
-            AwaitedServiceChange::Rollback
-        } else {
-            AwaitedServiceChange::Update
+        let services: Vec<_> = snapshots.iter().map(|it| &it.service).collect();
+        let reverted = match versions.check(&client, &services).await {
+            Ok(reverted) => reverted,
+            Err(error) => {
+                session.out.wait_finished()?;
+                return Err(error.into());
+            }
         };
         if std::mem::take(&mut is_first) {
             for snapshot in snapshots.iter().filter(|snapshot| until.applies_to(snapshot)) {
-                let awaiting = AwaitedServiceState {
-                    follower: ServiceConvergenceTracker::new(change),
-                    end: None,
-                };
-                awaited.insert(snapshot.service.spec.name.clone(), awaiting);
+                let change = until.awaited_change(&snapshot.service, &reverted);
+                awaited
+                    .insert(snapshot.service.spec.name.clone(), AwaitedServiceState::new(change));
             }
+        }
+        if matches!(until, WaitCondition::Stable(_)) {
+            await_again(&mut awaited, reverted);
         }
         let others = if snapshots.iter().any(ObservedServiceState::is_starting) {
             OtherServicesState::Starting
@@ -150,7 +178,7 @@ pub(super) async fn wait_for_stack(
                 one.step(snapshot, until, others);
             }
         }
-        // A service that was removed meanwhile is not waited for any more.
+        // A removed service that is no part of the deployment is not waited for any more.
         awaited
             .retain(|name, _| snapshots.iter().any(|snapshot| snapshot.service.spec.name == *name));
         session.out.progress(&lines(&snapshots, &awaited))?;
@@ -172,7 +200,20 @@ pub(super) async fn wait_for_stack(
     }
 }
 
+/// Waits for reverted services even if they had converged, so that their rollbacks fail the deployment.
+fn await_again(awaited: &mut BTreeMap<String, AwaitedServiceState>, reverted: BTreeSet<String>) {
+    for name in reverted {
+        if awaited.get(&name).is_none_or(|it| matches!(it.end, Some(Ok(())))) {
+            awaited.insert(name, AwaitedServiceState::new(AwaitedServiceChange::Update));
+        }
+    }
+}
+
 impl AwaitedServiceState {
+    fn new(change: AwaitedServiceChange) -> Self {
+        Self { follower: ServiceConvergenceTracker::new(change), end: None }
+    }
+
     fn step(
         &mut self,
         snapshot: &ObservedServiceState,

@@ -10,6 +10,7 @@ use swarm_domain::stack::{
 };
 
 use super::follow::DeployInterrupted;
+use crate::awaited_version::SupersededError;
 use crate::observer::ClientWithOutputObserver;
 use crate::os::{self, MonotonicInstant};
 use crate::{ApiError, Client};
@@ -56,6 +57,8 @@ pub(super) fn is_history_unavailable(error: &anyhow::Error) -> bool {
 pub(super) struct DeployRecorder {
     /// The client, the stack's name and the deployment's number; `None` if the deployment is not recorded.
     deploy: Option<(Client, String, DeployNumber)>,
+    /// When the deployment began. After the removal of the stack, another deployment can get the same number.
+    started_at: Option<String>,
 }
 
 impl DeployRecorder {
@@ -87,11 +90,31 @@ impl DeployRecorder {
         let request = BeginDeployRequest { source, files, planned_after };
         match session.client.begin_deploy(stack, &request).await {
             Ok(number) => {
-                Ok(Self { deploy: Some((session.client.clone(), stack.to_owned(), number)) })
+                let history = session.client.stack_history(stack).await.unwrap_or_default();
+                let started_at =
+                    history.into_iter().find(|it| it.number == number).map(|it| it.started_at);
+                Ok(Self {
+                    deploy: Some((session.client.clone(), stack.to_owned(), number)),
+                    started_at,
+                })
             }
             Err(error) if is_history_unavailable(&error) => Ok(Self::default()),
             Err(error) => Err(error),
         }
+    }
+
+    pub(super) fn number(&self) -> Option<DeployNumber> {
+        self.deploy.as_ref().map(|(.., number)| *number)
+    }
+
+    /// Returns the stack's newest deployment, if it has begun after this one.
+    pub(super) async fn successor(&self) -> Option<DeploySummary> {
+        let (client, stack, number) = self.deploy.as_ref()?;
+        let history = client.stack_history(stack).await.ok()?;
+        let newest = history.into_iter().rfind(|it| it.source.is_from_client())?;
+        let is_own = newest.number == *number
+            && self.started_at.as_ref().is_none_or(|it| *it == newest.started_at);
+        (!is_own).then_some(newest)
     }
 
     /// Runs a part of the deployment, and renews the deployment's lease meanwhile.
@@ -138,9 +161,12 @@ impl DeployRecorder {
 
     /// Reports how the deployment has ended; `success` is the report if there was no error.
     pub(super) async fn finish(&self, result: &anyhow::Result<()>, success: DeployProgress) {
+        if result.is_err() && self.successor().await.is_some() {
+            return;
+        }
         let progress = match result {
             Ok(()) => success,
-            Err(error) if error.is::<DeployInterrupted>() => {
+            Err(error) if error.is::<DeployInterrupted>() || error.is::<SupersededError>() => {
                 DeployProgress::Interrupted { reason: format!("{error:#}") }
             }
             Err(error) => DeployProgress::Failed { reason: format!("{error:#}") },

@@ -126,6 +126,7 @@ impl DeployRequest {
             has_new_files: restore_to.is_some(),
             images: paths.images,
             kept_inputs,
+            planned_with: present.services,
             stack,
             plan,
             source,

@@ -36,12 +36,13 @@ pub async fn plan_rollback(
         networks: client.list_networks(&FilterArgs::default()).await?,
         ..DeployedStackState::default()
     };
+    let planned_with = present.services.clone();
     let plan = match to {
         Some(number) => Box::pin(recorded::plan(session, name, number, present)).await?,
         None => previous::plan(client, name, &present).await?,
     };
     let stack = Stack { name: name.to_owned(), ..Stack::default() };
-    Ok(PlannedDeploy::new(stack, plan, DeploySource::Rollback { to }, head))
+    Ok(PlannedDeploy::new(stack, plan, planned_with, DeploySource::Rollback { to }, head))
 }
 
 /// Replaces the step of a hook, a migration or another job that runs once with a step that leaves the job as it is.

@@ -138,8 +138,8 @@ pub enum DeployOutcome {
     Failed,
     /// The deployment failed, and the services are as they were before it.
     RolledBack,
-    /// The deployment's client was lost before it had made all changes, or the next deployment began before the services
-    /// had converged.
+    /// The deployment's client was lost before it had made all changes, or the next deployment or a change that
+    /// supersedes it came before the services had converged.
     Interrupted,
     /// The record describes a state that the managers have found, so no deployment was observed.
     Unknown,
@@ -208,7 +208,7 @@ pub enum DeployProgress {
     Detached,
     /// The client has stopped waiting for the services, and has seen no failure.
     Finished,
-    /// The user has cancelled the deployment before it had made all changes.
+    /// The user has cancelled the deployment before it had made all changes, or another change has superseded it.
     Interrupted {
         /// The client's error message.
         reason: String,

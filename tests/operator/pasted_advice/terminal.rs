@@ -49,9 +49,9 @@ pub(crate) fn shell_words(line: &str, folder: &Path) -> Vec<OsString> {
     String::from_utf8(output.stdout).unwrap().split_terminator('\0').map(OsString::from).collect()
 }
 
-pub(super) struct SimulatedTerminal {
-    operator: Operator,
-    git: Arc<SimulatedGit>,
+pub(crate) struct SimulatedTerminal {
+    pub(crate) operator: Operator,
+    pub(crate) git: Arc<SimulatedGit>,
     api: Option<RemoteApi>,
     folder: tempfile::TempDir,
     /// Whether `swarm` runs as a process, which is slower but has its own directory, contexts and standard input.
@@ -60,7 +60,7 @@ pub(super) struct SimulatedTerminal {
 }
 
 impl SimulatedTerminal {
-    pub(super) fn start() -> Self {
+    pub(crate) fn start() -> Self {
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()
             .start_paused(true)
@@ -103,7 +103,7 @@ impl SimulatedTerminal {
         terminal
     }
 
-    fn socket(&self, user: &str) -> PathBuf {
+    pub(crate) fn socket(&self, user: &str) -> PathBuf {
         self.folder.path().join(format!("{}.sock", if user.is_empty() { "root" } else { user }))
     }
 
@@ -124,7 +124,7 @@ impl SimulatedTerminal {
     }
 
     /// Returns `None` if the work does not end.
-    fn complete<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+    pub(crate) fn complete<T>(&self, work: impl Future<Output = T>) -> Option<T> {
         let ticks = async {
             for _ in 0..COMMAND_TIMEOUT.as_millis() / TICK.as_millis() {
                 self.operator.cluster.env.clock.sleep(TICK).await;
@@ -153,6 +153,18 @@ impl SimulatedTerminal {
                 );
             }
         });
+    }
+
+    /// Runs a `swarm` command beside others. Returns whether it has succeeded, and its output.
+    pub(crate) async fn run_concurrently(&self, user: &str, line: &str) -> (bool, String) {
+        let Ok(ProgramMode::Command(command)) =
+            swarm_cli::parse(shell_words(line, self.folder.path()))
+        else {
+            panic!("no command: {line}");
+        };
+        let (output, socket) = (tempfile::NamedTempFile::new().unwrap(), self.socket(user));
+        let status = Box::pin(swarm_cli::fixtures::run(*command, &socket, output.as_file())).await;
+        (status.unwrap() == 0, std::fs::read_to_string(output.path()).unwrap())
     }
 
     /// Runs a program as a process. Both clients get the user's socket.

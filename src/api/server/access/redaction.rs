@@ -85,8 +85,8 @@ fn redact_value(
 ) {
     match rule.path {
         "/swarm" => redact_cluster(account, value),
-        // The response has only specs that the account has sent and may deploy.
-        "/x/v1/admission/preview" => return,
+        // The response has only specs that the account may deploy.
+        "/x/v1/admission/preview" | "/services/create" | "/services/{id}/update" => return,
         "/info" => {
             if let Some(shown) = value.pointer_mut("/Swarm/Cluster") {
                 redact_cluster(account, shown);

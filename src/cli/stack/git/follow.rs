@@ -149,7 +149,7 @@ async fn wait_for_completion(
     requested: GitCheckResponse,
 ) -> anyhow::Result<ApiGitSource> {
     let (mut announced, mut answered_at) = (None, MonotonicInstant::now());
-    let mut outcome_before = None;
+    let (mut outcome_before, mut awaited) = (None, None);
     loop {
         let source = match ctx.client.inspect_git_source(stack).await {
             Err(error)
@@ -165,7 +165,24 @@ async fn wait_for_completion(
         answered_at = MonotonicInstant::now();
         let status = &source.status;
         let before = outcome_before.get_or_insert_with(|| status.finished.clone());
-        if status.completed_check >= requested.check {
+        let is_completed = status.completed_check >= requested.check;
+        // A deployment that answers an earlier check is not this command's, which may be about its successor.
+        let commit = if is_completed {
+            status.finished.as_ref().filter(|_| status.finished != *before).map(|it| &it.commit)
+        } else {
+            status.running.as_ref().filter(|it| it.check >= requested.check).map(|it| &it.commit)
+        };
+        if let Some(commit) = commit {
+            let awaited = awaited.get_or_insert_with(|| commit.clone());
+            if awaited != commit {
+                bail!(
+                    "superseded by commit {}: stack {stack} does not run commit {}",
+                    commit.short(),
+                    awaited.short()
+                );
+            }
+        }
+        if is_completed {
             if let Some(finished) = status.finished.as_ref().filter(|_| status.finished != *before)
             {
                 ctx.out.text(&finished.output)?;

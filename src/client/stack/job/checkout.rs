@@ -14,6 +14,7 @@ use swarm_manifest::StackLoadOptions;
 
 use crate::Client;
 use crate::address::Address;
+use crate::awaited_version::SupersededError;
 use crate::observer::{ClientWithOutputObserver, Observer};
 use crate::stack::build::{BuildPolicy, RemoteImageBuilder};
 use crate::stack::deploy::DeployOptions;
@@ -67,7 +68,8 @@ pub fn deploy_checkout(request: CheckoutDeployRequest) -> CheckoutDeployResult {
     CheckoutDeployResult { error, output: output.0.into_iter().collect() }
 }
 
-/// Deploys the checkout. If that fails in any phase, the changes of the commits that it has superseded are undone too.
+/// Deploys the checkout. If that fails in any phase, the changes of the commits that it has superseded are undone too,
+/// unless a user's change has superseded it in turn.
 async fn deploy_or_restore(
     request: CheckoutDeployRequest,
     out: &mut OutputTail,
@@ -78,6 +80,9 @@ async fn deploy_or_restore(
     let client = Client::new(Address::Socket(request.socket.clone()));
     let (stack, changed) = (request.stack.clone(), request.unfinished.changed_services.clone());
     let Err(error) = Box::pin(deploy(request, out)).await else { return Ok(()) };
+    if error.is::<SupersededError>() {
+        return Err(error);
+    }
     let mut session = ClientWithOutputObserver { client: &client, out };
     Err(match unfinished::restore(&mut session, &stack, to, changed).await {
         Ok(()) => error.context(format!(
