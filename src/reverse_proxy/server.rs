@@ -1,6 +1,6 @@
 //! The reverse proxy process, `swarm front`: accepts requests for ports 80 and 443 and forwards them to service tasks.
 //!
-//! The process is unprivileged and reads no settings or files. Its standard input is a socket to the agent; standard
+//! The process is unprivileged and reads no configuration files. Its standard input is a socket to the agent; standard
 //! output and standard error are the listening sockets. One thread communicates with the agent (`agent`). The worker
 //! threads serve clients, each with its own runtime and connections (`connection_balancer`, `fairness`). A request passes
 //! through `listen`, `serve`, `matcher`, `middleware`, `forward`, `pools` and `connect`. A call from another service
@@ -16,6 +16,7 @@ mod connection_balancer;
 mod context;
 mod cork;
 mod counted_copy;
+mod early_response;
 mod fairness;
 mod forward;
 mod headers;
@@ -153,6 +154,7 @@ async fn serve_all(
         snapshot: ArcSwap::new(Arc::new(ConfigSnapshot::default())),
         changed: watch::Sender::new(()),
         certificates,
+        hostname: env.machine.hostname().and_then(headers::static_value),
         unrouted_metrics: state.metrics_registry.for_subject(MetricsSubject::Unrouted),
         backend_tls_config: Arc::new(task_tls_config()?),
         reports,

@@ -1,9 +1,28 @@
 //! Traefik in its usual setup: a service that mounts the engine's socket, and forwards clients to other services' tasks (swarm
-//! provider) and to standalone containers (Docker provider).
+//! provider) and to standalone containers (Docker provider). Also the suites in `tests/proxy`, by which the built-in proxy must do
+//! at least as well.
 
 use std::collections::BTreeSet;
 
-use crate::lab::{IMAGE, Lab, tool};
+use crate::lab::{CommandOutput, IMAGE, Lab, script, tool};
+
+fn run_proxy_suite(suite: &str, needed_tool: &str) {
+    let Some(_) = tool(needed_tool) else { return };
+    let _lab = Lab::cluster(1, 1);
+    let CommandOutput { ok, out, err } =
+        script("proxy-test.sh").arg(suite).output().unwrap().into();
+    assert!(ok, "{out}\n{err}");
+}
+
+#[test]
+fn headers_differ_from_traefiks_only_as_documented() {
+    run_proxy_suite("headers", "traefik");
+}
+
+#[test]
+fn early_responses_reach_every_client() {
+    run_proxy_suite("uploads", "gunicorn");
+}
 
 #[test]
 fn traefik_routes_requests_to_every_task() {

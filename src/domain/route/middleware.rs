@@ -110,7 +110,7 @@ fn build_kind(kind: &str, own: &mut RoutingLabelGroup) -> Result<Vec<Middleware>
             own.take("excludedcontenttypes");
             Middleware::Compress
         }
-        // The reverse proxy always retries, detects content types and ejects failing tasks.
+        // The reverse proxy always retries and ejects failing tasks, and never guesses a content type.
         "retry" | "circuitbreaker" | "contenttype" => {
             own.0.clear();
             return Ok(Vec::new());

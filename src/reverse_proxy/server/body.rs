@@ -6,11 +6,13 @@ use std::future::Future;
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll, Waker, ready};
+use std::time::Duration;
 
 use bytes::Bytes;
 use hyper::body::{Body as HttpBody, Frame as BodyFrame, Incoming, SizeHint};
 use swarm_env::{Clock, Instant};
+use tokio::sync::Notify;
 
 use super::client_connection::ClientConnection;
 use super::context::RequestContext;
@@ -41,10 +43,21 @@ pub(super) struct ReplayableBody {
     last_chunk_at: AtomicU64,
     client_connection: Arc<ClientConnection>,
     clock: Arc<dyn Clock>,
+    /// Notified when an attempt stops reading the body.
+    reader_dropped: Notify,
+    /// Notified when the response has ended.
+    pub(super) response_ended: Notify,
 }
 
 struct ReplayableBodyState {
-    body: Incoming,
+    /// `None` once the rest of the body is being discarded.
+    body: Option<Incoming>,
+    /// Whether the body has ended or failed.
+    has_ended: bool,
+    /// The number of attempts that may still read the body.
+    readers: usize,
+    /// Wakes the attempt that waits for the next chunk.
+    reader_waker: Waker,
     /// The chunks received so far, if they are buffered for a retry.
     replay_buffer: Option<Vec<Bytes>>,
     /// Completes when the task is ready for the body (`100 Continue`).
@@ -62,7 +75,14 @@ impl ReplayableBody {
     pub(super) fn new(body: Incoming, context: &RequestContext) -> Self {
         let replay_buffer = context.is_retryable.then(Vec::new);
         let length = body.size_hint();
-        let state = Mutex::new(ReplayableBodyState { body, replay_buffer, continue_signal: None });
+        let state = Mutex::new(ReplayableBodyState {
+            body: Some(body),
+            has_ended: false,
+            readers: 0,
+            reader_waker: Waker::noop().clone(),
+            replay_buffer,
+            continue_signal: None,
+        });
         let bytes = AtomicU64::new(0);
         let replayable = Self {
             state,
@@ -72,6 +92,8 @@ impl ReplayableBody {
             max_bytes: context.max_body_bytes,
             client_connection: Arc::clone(&context.client_connection),
             clock: Arc::clone(&context.worker.clock),
+            reader_dropped: Notify::new(),
+            response_ended: Notify::new(),
         };
         replayable.record_activity();
         replayable
@@ -93,7 +115,37 @@ impl ReplayableBody {
 
     /// Returns the arrival time of the last chunk.
     pub(super) fn last_chunk_at(&self) -> Instant {
-        Instant(std::time::Duration::from_millis(self.last_chunk_at.load(Ordering::Relaxed)))
+        Instant(Duration::from_millis(self.last_chunk_at.load(Ordering::Relaxed)))
+    }
+
+    /// Whether nothing more of the body is expected from the client.
+    pub(super) fn is_received(&self) -> bool {
+        self.length.exact() == Some(self.bytes.load(Ordering::Relaxed)) || self.state().has_ended
+    }
+
+    /// Takes the rest of the body once no task reads it, or once the response has ended and no chunk has been forwarded for
+    /// `stall_timeout`. Returns `None` if there is no rest.
+    pub(super) async fn take_unwanted(&self, stall_timeout: Duration) -> Option<Incoming> {
+        let released = async {
+            while self.state().readers > 0 {
+                self.reader_dropped.notified().await;
+            }
+        };
+        let stalled = async {
+            self.response_ended.notified().await;
+            let remaining =
+                || self.last_chunk_at().after(stall_timeout).since(self.clock.instant());
+            while !remaining().is_zero() {
+                self.clock.sleep(remaining()).await;
+            }
+        };
+        tokio::select! {
+            () = released => {}
+            () = stalled => {}
+        }
+        let mut state = self.state();
+        state.reader_waker.wake_by_ref();
+        if state.has_ended { None } else { state.body.take() }
     }
 
     /// Delays reading the body until the given future completes.
@@ -107,8 +159,20 @@ impl RequestBody {
     pub(super) const NONE: Self = Self { replayable: None, chunks_sent: 0 };
 
     /// Creates a request body that sends the client's body from its beginning.
-    pub(super) const fn new(replayable: Option<Arc<ReplayableBody>>) -> Self {
+    pub(super) fn new(replayable: Option<Arc<ReplayableBody>>) -> Self {
+        if let Some(replayable) = &replayable {
+            replayable.state().readers += 1;
+        }
         Self { replayable, chunks_sent: 0 }
+    }
+}
+
+impl Drop for RequestBody {
+    fn drop(&mut self) {
+        if let Some(replayable) = &self.replayable {
+            replayable.state().readers -= 1;
+            replayable.reader_dropped.notify_one();
+        }
     }
 }
 
@@ -134,7 +198,15 @@ impl HttpBody for RequestBody {
             self.chunks_sent += 1;
             return Poll::Ready(Some(Ok(BodyFrame::data(part.clone()))));
         }
-        let frame = Pin::new(&mut state.body).poll_frame(cx);
+        let Some(body) = &mut state.body else {
+            return Poll::Ready(Some(Err("the rest of the request body was discarded".into())));
+        };
+        let frame = Pin::new(&mut *body).poll_frame(cx);
+        match &frame {
+            Poll::Pending => state.reader_waker.clone_from(cx.waker()),
+            Poll::Ready(Some(Ok(frame))) if frame.is_data() && !body.is_end_stream() => {}
+            Poll::Ready(_) => state.has_ended = true,
+        }
         replayable.client_connection.on_body_poll(&frame, || replayable.clock.instant());
         let frame = ready!(frame);
         if let Some(part) =
@@ -156,7 +228,7 @@ impl HttpBody for RequestBody {
     fn is_end_stream(&self) -> bool {
         let Some(replayable) = &self.replayable else { return true };
         let state = replayable.state();
-        state.body.is_end_stream()
+        state.body.as_ref().is_some_and(Incoming::is_end_stream)
             && state.replay_buffer.as_ref().is_none_or(|it| it.len() == self.chunks_sent)
     }
 

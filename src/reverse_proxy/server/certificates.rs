@@ -130,7 +130,7 @@ pub(super) fn acceptor(certificates: Arc<CertificateResolver>) -> anyhow::Result
     let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
     let config = config.with_safe_default_protocol_versions()?.with_no_client_auth();
     let mut config = config.with_cert_resolver(certificates);
-    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
+    config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];
     // Clients resume sessions with a ticket, which any thread can decrypt.
     config.ticketer = crypto::ring::Ticketer::new()?;
     Ok(TlsAcceptor::from(Arc::new(config)))

@@ -4,7 +4,7 @@ use std::net::IpAddr;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
 use swarm_env::{Clock, Instant};
@@ -18,7 +18,7 @@ const TIMEOUT_POLL_INTERVAL: Duration = Duration::from_secs(5);
 /// The timeout for receiving the head of a request.
 const HEADER_READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The timeout between two chunks of a request body.
-const BODY_READ_TIMEOUT: Duration = Duration::from_secs(60);
+pub(super) const BODY_READ_TIMEOUT: Duration = Duration::from_secs(60);
 /// How long a connection stays open without a request.
 pub(super) const IDLE_TIMEOUT: Duration = Duration::from_secs(180);
 
@@ -176,6 +176,7 @@ pub(super) struct ActivityTrackingStream<S> {
     stream: S,
     client_connection: Arc<ClientConnection>,
     clock: Arc<dyn Clock>,
+    is_write_closed: bool,
 }
 
 impl<S> ActivityTrackingStream<S> {
@@ -184,7 +185,7 @@ impl<S> ActivityTrackingStream<S> {
         client_connection: Arc<ClientConnection>,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        Self { stream, client_connection, clock }
+        Self { stream, client_connection, clock, is_write_closed: false }
     }
 }
 
@@ -205,7 +206,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for ActivityTrackingStream<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for ActivityTrackingStream<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> AsyncWrite for ActivityTrackingStream<S> {
     fn poll_write(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -219,7 +220,21 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for ActivityTrackingStream<S> {
     }
 
     fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<std::io::Result<()>> {
-        Pin::new(&mut self.stream).poll_shutdown(cx)
+        if !self.is_write_closed {
+            ready!(Pin::new(&mut self.stream).poll_shutdown(cx))?;
+            self.is_write_closed = true;
+        }
+        // A client whose request head was refused may still be sending, and would lose the response to a reset. The header read
+        // timeout limits this lingering close.
+        while self.client_connection.read_state() == ConnectionReadPhase::Head {
+            let mut discarded = [0; 16 << 10];
+            let mut discarded = ReadBuf::new(&mut discarded);
+            ready!(Pin::new(&mut self.stream).poll_read(cx, &mut discarded))?;
+            if discarded.filled().is_empty() {
+                break;
+            }
+        }
+        Poll::Ready(Ok(()))
     }
 
     fn poll_write_vectored(

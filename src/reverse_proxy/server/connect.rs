@@ -2,6 +2,7 @@
 
 use std::io;
 use std::net::SocketAddr;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -16,6 +17,7 @@ use tokio_rustls::rustls::pki_types::ServerName;
 
 use super::body::RequestBody;
 use super::client_connection::HttpVersion;
+use super::early_response::BackendStream;
 use super::lazy_futures::LazyTimer;
 use super::pools::Backend;
 use super::socket::PeerSocket;
@@ -61,6 +63,8 @@ pub(super) enum BackendConnection {
 #[derive(Debug)]
 pub(super) struct Http1Connection {
     pub(super) sender: http1::SendRequest<RequestBody>,
+    /// Shared with the connection's [`BackendStream`].
+    pub(super) is_upload: Arc<AtomicBool>,
     /// The timer for the response timeout, reused by all requests on this connection.
     pub(super) timer: LazyTimer,
     /// The time at which the head of the last response arrived on this backend connection. It is a conservative estimate
@@ -204,6 +208,9 @@ async fn http_handshake<S>(stream: S, http_version: HttpVersion) -> hyper::Resul
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
+    // Any request on an HTTP/2 connection may be an upload.
+    let is_upload = Arc::new(AtomicBool::new(http_version == HttpVersion::Http2));
+    let stream = BackendStream { stream, is_upload: Arc::clone(&is_upload) };
     if http_version == HttpVersion::Http2 {
         let mut builder = http2::Builder::new(WorkerExecutor);
         builder.max_header_list_size(MAX_RESPONSE_HEADER_BYTES);
@@ -213,9 +220,10 @@ where
         return Ok(BackendConnection::Http2(http2_sender));
     }
     let mut builder = http1::Builder::new();
-    builder.max_headers(MAX_RESPONSE_HEADERS);
+    // Some programs look headers up by their usual spelling, such as `Authorization`.
+    builder.max_headers(MAX_RESPONSE_HEADERS).title_case_headers(true);
     let (sender, connection) = builder.handshake(TokioIo::new(stream)).await?;
     spawn(async move { drop(connection.with_upgrades().await) });
     let (timer, responded_at) = (LazyTimer::default(), Instant::default());
-    Ok(BackendConnection::Http1(Http1Connection { sender, timer, responded_at }))
+    Ok(BackendConnection::Http1(Http1Connection { sender, is_upload, timer, responded_at }))
 }

@@ -115,6 +115,7 @@ impl RequestContext {
         other.metrics.clone_from(&self.metrics);
         other.access = self.access.take();
         other.permits = std::mem::take(&mut self.permits);
+        other.replayable_body = self.replayable_body.take();
         other.origin = self.origin.take();
         *self = other;
     }
@@ -146,6 +147,9 @@ impl Drop for RequestContext {
     fn drop(&mut self) {
         let now = self.worker.clock.instant();
         self.client_connection.on_request_end(now);
+        if let Some(body) = &self.replayable_body {
+            body.response_ended.notify_one();
+        }
         let received =
             self.replayable_body.as_ref().map_or(0, |it| it.bytes.load(Ordering::Relaxed));
         let bytes = (received + self.upgraded.0, self.bytes + self.upgraded.1);

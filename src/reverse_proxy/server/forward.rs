@@ -403,7 +403,9 @@ async fn send(
     let mut own = LazyTimer::default();
     let response = {
         let (response_future, timer) = match &mut connection {
-            BackendConnection::Http1(Http1Connection { sender, timer, .. }) => {
+            BackendConnection::Http1(Http1Connection { sender, is_upload, timer, .. }) => {
+                let has_body = context.replayable_body.is_some();
+                is_upload.store(has_body && !head.headers.contains_key(UPGRADE), Ordering::Relaxed);
                 (Either::Left(sender.try_send_request(build_request(context, head))), timer)
             }
             BackendConnection::Http2(sender) => (

@@ -2,14 +2,16 @@
 
 use std::net::IpAddr;
 
-use http::header::{CONNECTION, COOKIE, Entry, HOST, TE, TRANSFER_ENCODING, UPGRADE};
-use http::{HeaderMap, HeaderName, HeaderValue};
+use http::header::{CONNECTION, CONTENT_LENGTH, COOKIE, HOST, TE, TRANSFER_ENCODING, UPGRADE};
+use http::request::Parts;
+use http::{HeaderMap, HeaderName, HeaderValue, Method};
 
 const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 const FORWARDED_PORT: HeaderName = HeaderName::from_static("x-forwarded-port");
 pub(super) const FORWARDED_PREFIX: HeaderName = HeaderName::from_static("x-forwarded-prefix");
-pub(super) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
+const FORWARDED_SERVER: HeaderName = HeaderName::from_static("x-forwarded-server");
 const REAL_IP: HeaderName = HeaderName::from_static("x-real-ip");
 const KEEP_ALIVE: HeaderName = HeaderName::from_static("keep-alive");
 const PROXY_CONNECTION: HeaderName = HeaderName::from_static("proxy-connection");
@@ -42,41 +44,46 @@ impl ForwardedHeaders {
         }
     }
 
-    /// Sets the forwarding headers on a request, replacing any that an untrusted client sent.
-    pub(super) fn apply(&self, headers: &mut HeaderMap) {
+    /// Sets the forwarding headers on a request, replacing any that an untrusted client sent. `server` is the node's host name.
+    /// Returns whether the client used TLS, to this proxy or to a trusted proxy in front of it.
+    pub(super) fn apply(&self, headers: &mut HeaderMap, server: Option<&HeaderValue>) -> bool {
         let spoofable: Vec<HeaderName> =
             headers.keys().filter(|name| self.must_strip(name.as_str())).cloned().collect();
         for header_name in spoofable {
             headers.remove(header_name);
         }
-        let (proto, port) = if self.secure { ("https", "443") } else { ("http", "80") };
+        let (mut secure, mut chain) = (self.secure, None);
+        if self.trusted {
+            let before = headers.get_all(FORWARDED_FOR).iter().map(HeaderValue::as_bytes);
+            let senders: Vec<&[u8]> = before.chain([self.address.as_bytes()]).collect();
+            chain = HeaderValue::from_bytes(&senders.join(&b", "[..])).ok();
+            // For WebSockets, Traefik reports the protocol as `ws` or `wss`.
+            let proto = headers.get(FORWARDED_PROTO).filter(|it| !it.is_empty());
+            secure = proto.map_or(secure, |it| it == "https" || it == "wss");
+        }
+        let (proto, default_port) = if secure {
+            (const { HeaderValue::from_static("https") }, const { HeaderValue::from_static("443") })
+        } else {
+            (const { HeaderValue::from_static("http") }, const { HeaderValue::from_static("80") })
+        };
         let host = headers.get(HOST).cloned();
-        if !self.trusted {
-            headers.insert(FORWARDED_FOR, self.address.clone());
-            headers.insert(FORWARDED_PROTO, HeaderValue::from_static(proto));
-            headers.insert(FORWARDED_PORT, HeaderValue::from_static(port));
-            headers.insert(REAL_IP, self.address.clone());
-            if let Some(host) = host {
-                headers.insert(FORWARDED_HOST, host);
-            }
-            return;
-        }
-        let before = headers.get_all(FORWARDED_FOR).iter().map(HeaderValue::as_bytes);
-        let chain: Vec<&[u8]> = before.chain([self.address.as_bytes()]).collect();
-        if let Ok(chain) = HeaderValue::from_bytes(&chain.join(&b", "[..])) {
-            headers.insert(FORWARDED_FOR, chain);
-        }
+        let port = host.as_ref().and_then(port_of).map_or(default_port, HeaderValue::from);
+        headers.insert(FORWARDED_FOR, chain.unwrap_or_else(|| self.address.clone()));
         let mut fill = |name: HeaderName, value: HeaderValue| {
-            if let Entry::Vacant(free) = headers.entry(name) {
-                free.insert(value);
+            if !self.trusted || headers.get(&name).is_none_or(HeaderValue::is_empty) {
+                headers.insert(name, value);
             }
         };
-        fill(FORWARDED_PROTO, HeaderValue::from_static(proto));
-        fill(FORWARDED_PORT, HeaderValue::from_static(port));
+        fill(FORWARDED_PROTO, proto);
+        fill(FORWARDED_PORT, port);
         fill(REAL_IP, self.address.clone());
         if let Some(host) = host {
             fill(FORWARDED_HOST, host);
         }
+        if let Some(server) = server {
+            headers.insert(FORWARDED_SERVER, server.clone());
+        }
+        secure
     }
 
     /// Names the caller of a call between services in `X-Forwarded-For`, unless the caller forwards for someone else.
@@ -98,7 +105,33 @@ impl ForwardedHeaders {
         } else if self.trusted && name != "proxy" {
             return false;
         }
-        plain.starts_with("x-forwarded-") || ["x-real-ip", "forwarded", "proxy"].contains(&plain)
+        plain.starts_with("x-forwarded-")
+            || ["x-real-ip", "x-scheme", "forwarded", "proxy"].contains(&plain)
+    }
+}
+
+/// Makes a header value that lives as long as the process, so that threads copy it without a shared reference count.
+pub(super) fn static_value(text: String) -> Option<HeaderValue> {
+    text.bytes().all(|it| it.is_ascii_graphic()).then(|| HeaderValue::from_static(text.leak()))
+}
+
+/// Returns the port in a `Host` header.
+pub(super) fn port_of(host: &HeaderValue) -> Option<u16> {
+    host.as_bytes().last().filter(|it| it.is_ascii_digit())?;
+    host.to_str().ok()?.rsplit_once(':')?.1.parse().ok()
+}
+
+/// Declares a request body's framing where hyper does not: it would drop a `GET` body of unknown length, and send an empty
+/// `POST` without the `Content-Length` that some servers require.
+pub(super) fn set_framing(head: &mut Parts, length: Option<u64>) {
+    match (&head.method, length) {
+        (&Method::GET, None) => {
+            head.headers.insert(TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
+        }
+        (&Method::POST | &Method::PUT | &Method::PATCH, Some(0)) => {
+            head.headers.insert(CONTENT_LENGTH, HeaderValue::from_static("0"));
+        }
+        _ => {}
     }
 }
 
@@ -119,7 +152,7 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) -> Option<HeaderValue> 
         return None;
     }
     let upgrade = headers.remove(UPGRADE);
-    let takes_trailers = headers.remove(TE).is_some_and(|it| contains(&it, "trailers"));
+    let takes_trailers = headers.get_all(TE).iter().any(|it| contains(it, "trailers"));
     let mut upgrades = false;
     if headers.contains_key(CONNECTION) {
         let options: Vec<HeaderValue> = headers.get_all(CONNECTION).iter().cloned().collect();
@@ -133,7 +166,7 @@ pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) -> Option<HeaderValue> 
             }
         }
     }
-    for name in [KEEP_ALIVE, PROXY_CONNECTION, TRANSFER_ENCODING] {
+    for name in [KEEP_ALIVE, PROXY_CONNECTION, TE, TRANSFER_ENCODING] {
         headers.remove(name);
     }
     if takes_trailers {
@@ -150,7 +183,7 @@ fn is_end_to_end(name: &str) -> bool {
 
 /// Sets the headers that request or accept a protocol upgrade.
 pub(super) fn set_upgrade(headers: &mut HeaderMap, protocol: HeaderValue) {
-    headers.insert(CONNECTION, HeaderValue::from_static("upgrade"));
+    headers.insert(CONNECTION, HeaderValue::from_static("Upgrade"));
     headers.insert(UPGRADE, protocol);
 }
 
@@ -221,7 +254,7 @@ mod tests {
             at,
         };
         let mut told = spoofable.clone();
-        ForwardedHeaders::new(stranger).apply(&mut told);
+        ForwardedHeaders::new(stranger).apply(&mut told, None);
         let expected = header_map(&[
             ("host", "a.test"),
             ("x-other", "stays"),
@@ -234,7 +267,7 @@ mod tests {
         assert_eq!(told, expected);
         let mut told = spoofable;
         ForwardedHeaders::new(ConnectionInfo { trusted: true, secure: false, ..stranger })
-            .apply(&mut told);
+            .apply(&mut told, None);
         assert_eq!(told["x-forwarded-for"], "1.1.1.1, 10.0.0.9");
         assert_eq!(told["x-real-ip"], "3.3.3.3");
         // The client behind the proxy, and behind two of them.
@@ -246,6 +279,22 @@ mod tests {
         assert_eq!(client_address(&["10.0.0.9", "1.1.1.1"]), None);
         assert_eq!(client_address(&[]).unwrap(), "10.0.0.9");
         assert!(!told.contains_key("x_forwarded_for") && !told.contains_key("proxy"));
+    }
+
+    #[test]
+    fn forwarded_port_is_the_one_that_the_client_used() {
+        for (trusted, host, sent, port) in [
+            (false, "a.test:8080", ("x-forwarded-port", "1"), "8080"),
+            (false, "[::1]", ("x-forwarded-proto", "https"), "80"),
+            (true, "10.0.0.1", ("x-forwarded-proto", "https"), "443"),
+            (true, "[::1]:8080", ("x-forwarded-port", ""), "8080"),
+            (true, "a.test:8080", ("x-forwarded-port", "1"), "1"),
+        ] {
+            let mut headers = header_map(&[("host", host), sent]);
+            let address = HeaderValue::from_static("10.0.0.9");
+            ForwardedHeaders { address, secure: false, trusted }.apply(&mut headers, None);
+            assert_eq!(headers[FORWARDED_PORT], port, "{host} {sent:?}");
+        }
     }
 
     #[test]

@@ -250,7 +250,7 @@ where
         Arc::clone(&worker.clock),
     ));
     let mut builder = http1::Builder::new();
-    builder.max_header_size(MAX_HEADER_BYTES as usize);
+    builder.max_header_size(MAX_HEADER_BYTES as usize).title_case_headers(true);
     let mut connection = pin!(builder.serve_connection(stream, service).with_upgrades());
     let grace_period = async {
         shutdown.await;

@@ -9,7 +9,7 @@ mod rewrite;
 
 use std::net::IpAddr;
 
-use http::header::{Entry, ORIGIN, VARY};
+use http::header::{HOST, ORIGIN, VARY};
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode};
 use ipnet::IpNet;
@@ -25,7 +25,7 @@ use swarm_domain::text::url;
 use self::limits::{ConcurrencyLimiter, RateLimiter};
 use self::rewrite::RegexRewrite;
 use super::context::RequestContext;
-use super::headers::FORWARDED_PREFIX;
+use super::headers::{FORWARDED_PREFIX, port_of};
 use super::matcher::{compile, parse_ip_range};
 use super::normalize;
 use super::pages::{self, ErrorPageFormat, LocalResponse, ProxyError, RedirectKind};
@@ -240,11 +240,7 @@ impl CompiledMiddleware {
             }
             Self::Cors(cors) => cors.add_cors_headers(headers, context.origin.as_ref()),
             Self::Compress => {
-                if let Entry::Vacant(free) = headers.entry(VARY) {
-                    free.insert(HeaderValue::from_static("accept-encoding"));
-                } else {
-                    headers.append(VARY, HeaderValue::from_static("accept-encoding"));
-                }
+                headers.append(VARY, HeaderValue::from_static("Accept-Encoding"));
             }
             _ => {}
         }
@@ -316,7 +312,12 @@ fn change_path(
     let path = if path.starts_with('/') { path.to_owned() } else { format!("/{path}") };
     normalize::set_path(head, &path).map_err(|_| bad_path(request_info))?;
     if let Ok(original) = HeaderValue::from_str(original) {
-        head.headers.insert(field, original);
+        // Earlier prefixes come from a trusted proxy or from other middleware.
+        if field == FORWARDED_PREFIX {
+            head.headers.append(field, original);
+        } else {
+            head.headers.insert(field, original);
+        }
     }
     Ok(())
 }
@@ -327,12 +328,16 @@ fn path_and_query(head: &Parts) -> &str {
 
 /// Returns the URL of a request as the client's browser shows it.
 pub(super) fn request_url(request_info: RequestInfo<'_>, head: &Parts) -> String {
-    format!(
-        "{}://{}{}",
-        if request_info.secure { "https" } else { "http" },
-        request_info.host,
-        path_and_query(head)
-    )
+    let scheme = if request_info.secure { "https" } else { "http" };
+    let port = head.headers.get(HOST).and_then(port_of);
+    build_url(scheme, request_info.host, port, path_and_query(head))
+}
+
+/// Builds a URL, without the scheme's default port.
+fn build_url(scheme: &str, host: &str, port: Option<u16>, target: &str) -> String {
+    let port = port.filter(|port| *port != if scheme == "https" { 443 } else { 80 });
+    let port = port.map(|it| format!(":{it}")).unwrap_or_default();
+    format!("{scheme}://{}{port}{target}", normalize::url_host(host))
 }
 
 /// Returns the request's URL with another scheme and port; `None` if the request already uses that scheme.
@@ -345,11 +350,5 @@ fn other_scheme(
     if request_info.secure == (scheme == "https") {
         return None;
     }
-    let port = port.filter(|port| *port != if scheme == "https" { 443 } else { 80 });
-    let port = port.map(|it| format!(":{it}")).unwrap_or_default();
-    Some(format!(
-        "{scheme}://{}{port}{}",
-        request_info.host,
-        redirect_target(head, request_info.raw_path)
-    ))
+    Some(build_url(scheme, request_info.host, port, &redirect_target(head, request_info.raw_path)))
 }

@@ -54,6 +54,11 @@ fn host_name(text: &str) -> Option<String> {
     is_host.then(|| name.to_ascii_lowercase())
 }
 
+/// Returns a normalized host as it is written in a URL: an IPv6 address has brackets.
+pub(super) fn url_host(host: &str) -> Cow<'_, str> {
+    if host.contains(':') { format!("[{host}]").into() } else { host.into() }
+}
+
 /// Normalizes the request target for forwarding: path and query only, no unnecessary percent-encoding, no repeated
 /// slashes, no `.` and `..` segments. A route that protects a path relies on this. Returns the former path if it differs.
 pub(super) fn normalize_path(head: &mut Parts) -> Result<Option<String>, MalformedRequest> {

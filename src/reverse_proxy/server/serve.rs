@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use http::header::{
-    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, IF_MODIFIED_SINCE, IF_NONE_MATCH, RANGE,
-    REFERER, USER_AGENT,
+    CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, EXPECT, IF_MODIFIED_SINCE, IF_NONE_MATCH,
+    PROXY_AUTHENTICATE, PROXY_AUTHORIZATION, RANGE, REFERER, USER_AGENT,
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderValue, Method, Request, Response, StatusCode, Version};
@@ -21,8 +21,9 @@ use super::access_log::AccessLogEntry;
 use super::body::{ReplayableBody, ResponseBody, ResponseBodySource};
 use super::client_connection::ClientConnection;
 use super::context::RequestContext;
+use super::early_response;
 use super::forward::{forward, is_retryable};
-use super::headers::{self, FORWARDED_PROTO};
+use super::headers;
 use super::lazy_futures::poll_when_woken;
 use super::matcher::{CompiledRoute, MatchInput};
 use super::middleware::compress::{self, GzipBody};
@@ -53,6 +54,8 @@ struct IncomingRequest {
 struct RouteMatch {
     route: Arc<CompiledRoute>,
     host: String,
+    /// Whether the client used TLS, to this proxy or to a trusted proxy in front of it.
+    secure: bool,
     page_format: ErrorPageFormat,
     /// The path that the client sent, if it is not normalized and the route asks for it.
     raw_path: Option<Box<RawPath>>,
@@ -64,7 +67,9 @@ pub(super) fn serve(
     client_connection: Arc<ClientConnection>,
     request: Request<Incoming>,
 ) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
-    let is_http1 = request.version() < Version::HTTP_2;
+    let version = request.version();
+    let expects_continue =
+        !request.body().is_end_stream() && request.headers().contains_key(EXPECT);
     let is_head = request.method() == Method::HEAD;
     let mut context = RequestContext::new(worker, client_connection);
     let (head, body) = request.into_parts();
@@ -78,15 +83,38 @@ pub(super) fn serve(
         };
         let mut response = result.unwrap_or_else(|response| {
             context.record_response(response.status().as_u16());
-            response.map(|page| ResponseBodySource::Page(if is_head { Bytes::new() } else { page }))
+            response.map(ResponseBodySource::Page)
         });
-        if is_http1
-            && context.client_connection.is_draining.load(Ordering::Relaxed)
+        if is_head {
+            // Error pages have a body, which hyper would send over HTTP/2.
+            *response.body_mut() = ResponseBodySource::Page(Bytes::new());
+        }
+        let mut must_close = context.client_connection.is_draining.load(Ordering::Relaxed);
+        take_body(&mut context, &mut incoming.body);
+        if let Some(body) = context.replayable_body.as_ref().filter(|it| !it.is_received()) {
+            // Without `100 Continue`, the client may send either the body or its next request.
+            must_close |= expects_continue;
+            early_response::finish_upload(&context, Arc::clone(body), response.status());
+        }
+        if must_close
+            && version < Version::HTTP_2
             && response.status() != StatusCode::SWITCHING_PROTOCOLS
         {
             response.headers_mut().insert(CONNECTION, HeaderValue::from_static("close"));
         }
-        Ok(response.map(|content| ResponseBody::new(content, context)))
+        let mut response = response.map(|content| ResponseBody::new(content, context));
+        // The task's version says nothing about this connection. hyper offers keep-alive unless the response has version 1.0.
+        let ends_by_close =
+            version == Version::HTTP_10 && response.body().size_hint().exact().is_none();
+        *response.version_mut() = if ends_by_close { Version::HTTP_10 } else { Version::HTTP_11 };
+        Ok(response)
+    }
+}
+
+/// Moves a request's body into its context, unless it is empty or already there.
+fn take_body(context: &mut RequestContext, body: &mut Option<Incoming>) {
+    if let Some(body) = body.take().filter(|it| !it.is_end_stream()) {
+        context.replayable_body = Some(Arc::new(ReplayableBody::new(body, context)));
     }
 }
 
@@ -111,7 +139,8 @@ fn route_request(
     let (host, raw_path) = normalize_request(head).map_err(|it| it.page(page_format))?;
     let (snapshot, client_connection) =
         (context.worker.shared.snapshot.load(), &context.client_connection);
-    client_connection.forwarded_headers.apply(&mut head.headers);
+    let hostname = context.worker.shared.hostname.as_ref();
+    let secure = client_connection.forwarded_headers.apply(&mut head.headers, hostname);
     let trusts = |sender| snapshot.settings.trusts(sender);
     let forwarded_client = trusts(client_connection.client)
         .then(|| headers::forwarded_client_ip(&head.headers, trusts))
@@ -143,7 +172,7 @@ fn route_request(
     let raw_path = raw_path.filter(|_| route.raw_path);
     let raw_path =
         raw_path.map(|path| Box::new(RawPath::new(path, input, &snapshot.routes, &route)));
-    Ok(RouteMatch { route, host, page_format, raw_path })
+    Ok(RouteMatch { route, host, secure, page_format, raw_path })
 }
 
 /// Applies the configured custom error page, if any, to a response that the proxy generated.
@@ -188,13 +217,11 @@ async fn handle_routed(
     route_match: &RouteMatch,
     IncomingRequest { head, body }: &mut IncomingRequest,
 ) -> Result<Response<ResponseBodySource>, LocalResponse> {
-    let (route, host) = (&*route_match.route, &*route_match.host);
+    let (route, host, secure) = (&*route_match.route, &*route_match.host, route_match.secure);
     context.metrics = Some(Arc::clone(&route.metrics));
     if let Some(access) = &mut context.access {
         access.route.clone_from(&route.name);
     }
-    // For WebSockets, Traefik reports the protocol as `ws` or `wss`.
-    let secure = head.headers.get(FORWARDED_PROTO).is_some_and(|it| it == "https" || it == "wss");
     if !route.http && !secure {
         redirect_to_https(&context.worker, route_match, head).await?;
     }
@@ -224,6 +251,8 @@ async fn handle_routed(
         // Headers that middleware has set must not change the message's framing.
         headers::remove_hop_by_hop(&mut head.headers);
     }
+    // An authentication service may read these credentials, but they are not meant for the task.
+    head.headers.remove(PROXY_AUTHORIZATION);
     if let (None, Some(raw_path)) = (&refused, request_info.raw_path) {
         refused = raw_path.restore(head).err().map(|it| it.page(request_info.page_format));
     }
@@ -250,6 +279,7 @@ async fn handle_routed(
         PendingResponse::Local(response) => return Err(response),
     };
     let (mut head, body) = response.into_parts();
+    head.headers.remove(PROXY_AUTHENTICATE);
     let content = match if should_gzip { GzipBody::new(&mut head, body) } else { Err(body) } {
         Ok(zipped) => ResponseBodySource::Gzip(Box::new(zipped)),
         Err(body) => ResponseBodySource::Task(body),
@@ -269,7 +299,7 @@ async fn redirect_to_https(
     if !worker.shared.certificates.covers(host) {
         return Ok(());
     }
-    let path = redirect_target(head, raw_path.as_deref());
+    let (host, path) = (normalize::url_host(host), redirect_target(head, raw_path.as_deref()));
     Err(pages::redirect(head, &format!("https://{host}{path}"), RedirectKind::Permanent))
 }
 
@@ -288,7 +318,9 @@ async fn replace_with_error_page(
     };
     let (mut head, ()) = Request::new(()).into_parts();
     (head.uri, head.headers) = (path, headers.clone());
-    for name in [CONTENT_LENGTH, EXPECT, RANGE, IF_NONE_MATCH, IF_MODIFIED_SINCE] {
+    for name in
+        [CONTENT_LENGTH, EXPECT, RANGE, IF_NONE_MATCH, IF_MODIFIED_SINCE, PROXY_AUTHORIZATION]
+    {
         head.headers.remove(name);
     }
     let mut subrequest = context.subrequest();
@@ -335,13 +367,16 @@ pub(super) async fn proxy_to_task(
         headers::set_upgrade(&mut head.headers, protocol);
     }
     context.is_retryable = body.as_ref().is_some_and(|body| is_retryable(&head.method, body));
-    if let Some(body) = body.take().filter(|it| !it.is_end_stream()) {
-        if body.size_hint().lower() > context.max_body_bytes {
-            return Err(ProxyError::BODY_TOO_LARGE);
-        }
-        context.replayable_body = Some(Arc::new(ReplayableBody::new(body, context)));
+    let length = body.as_ref().map_or(Some(0), |it| it.size_hint().exact());
+    if length.is_some_and(|it| it > context.max_body_bytes) {
+        return Err(ProxyError::BODY_TOO_LARGE);
     }
+    headers::set_framing(head, length);
+    take_body(context, body);
     let mut response = forward(context, pool, head).await?;
+    if let Some(body) = &context.replayable_body {
+        context.is_dedicated_connection |= early_response::may_be_unread(body, response.status());
+    }
     context.record_response(response.status().as_u16());
     for cookie in std::mem::take(&mut context.cookies) {
         forward_auth::set_auth_cookie(response.headers_mut(), cookie);

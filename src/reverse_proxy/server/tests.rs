@@ -1,6 +1,7 @@
 //! Tests of the proxy from the perspective of clients, tasks and the agent, over loopback sockets.
 
 mod compatibility;
+mod early_responses;
 mod ingress;
 mod lifecycle;
 mod raw_paths;
@@ -169,7 +170,7 @@ impl TextStream {
         self.stream.write_all(text.as_bytes()).await.unwrap();
     }
 
-    /// Reads up to the first occurrence of a text, and returns everything up to its end.
+    /// Reads up to the first occurrence of a text, and returns everything up to its end, with header names in lower case.
     async fn read_until(&mut self, text: &str) -> String {
         let mut buffer = [0; 4096];
         while !self.heard.contains(text) {
@@ -179,6 +180,7 @@ impl TextStream {
             let read = read.unwrap();
             assert!(read > 0, "the end comes before {text:?}: {:?}", self.heard);
             self.heard.push_str(&String::from_utf8_lossy(&buffer[..read]));
+            self.heard = self.heard.split_inclusive('\n').map(lowercase_header_name).collect();
         }
         let end = self.heard.find(text).unwrap() + text.len();
         self.heard.drain(..end).collect()
@@ -198,6 +200,13 @@ impl TextStream {
         }
         self.heard.clear();
         head[9..12].to_owned()
+    }
+}
+
+fn lowercase_header_name(line: &str) -> String {
+    match line.split_once(": ") {
+        Some((name, value)) if !name.contains(' ') => format!("{}: {value}", name.to_lowercase()),
+        _ => line.to_owned(),
     }
 }
 

@@ -36,6 +36,8 @@ pub(super) struct CrossThreadProxyState {
     pub(super) changed: watch::Sender<()>,
     /// The certificates for TLS handshakes with clients.
     pub(super) certificates: Arc<CertificateResolver>,
+    /// The node's host name, for `X-Forwarded-Server`.
+    pub(super) hostname: Option<http::HeaderValue>,
     /// The metrics of requests that match no route.
     pub(super) unrouted_metrics: Arc<RouteMetrics>,
     /// The TLS configuration for connections to tasks.

@@ -3,7 +3,7 @@
 use http::header::{
     ACCESS_CONTROL_ALLOW_CREDENTIALS, ACCESS_CONTROL_ALLOW_HEADERS, ACCESS_CONTROL_ALLOW_METHODS,
     ACCESS_CONTROL_ALLOW_ORIGIN, ACCESS_CONTROL_EXPOSE_HEADERS, ACCESS_CONTROL_MAX_AGE,
-    ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY,
+    ACCESS_CONTROL_REQUEST_HEADERS, ACCESS_CONTROL_REQUEST_METHOD, ORIGIN, VARY,
 };
 use http::request::Parts;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response};
@@ -37,8 +37,17 @@ impl CorsHandler {
         let mut response = LocalResponse::new(Response::default());
         let headers = response.headers_mut();
         self.add_cors_headers(headers, Some(origin));
-        set(headers, ACCESS_CONTROL_ALLOW_METHODS, &self.policy.methods);
-        set(headers, ACCESS_CONTROL_ALLOW_HEADERS, &self.policy.headers);
+        for (name, allowed, requested) in [
+            (ACCESS_CONTROL_ALLOW_METHODS, &self.policy.methods, ACCESS_CONTROL_REQUEST_METHOD),
+            (ACCESS_CONTROL_ALLOW_HEADERS, &self.policy.headers, ACCESS_CONTROL_REQUEST_HEADERS),
+        ] {
+            // For requests with credentials, browsers take `*` literally.
+            if !self.policy.credentials || !allowed.split(',').any(|it| it == "*") {
+                set(headers, name, allowed);
+            } else if let Some(requested) = head.headers.get(requested) {
+                headers.insert(name, requested.clone());
+            }
+        }
         if self.policy.max_age != 0 {
             headers.insert(ACCESS_CONTROL_MAX_AGE, HeaderValue::from(self.policy.max_age));
         }
@@ -47,8 +56,11 @@ impl CorsHandler {
 
     /// Adds the CORS headers to a response.
     pub(super) fn add_cors_headers(&self, headers: &mut HeaderMap, origin: Option<&HeaderValue>) {
-        if let Some(origin) = origin {
-            self.set_allowed_origin(headers, origin);
+        // Also without `Origin`, because a cache may reuse the response for a request that has one.
+        if self.policy.origins.iter().any(|it| it == "*") {
+            headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
+        } else if let Some(origin) = origin.filter(|it| self.allows(it)) {
+            headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
         }
         if self.policy.credentials {
             headers.insert(ACCESS_CONTROL_ALLOW_CREDENTIALS, HeaderValue::from_static("true"));
@@ -59,16 +71,10 @@ impl CorsHandler {
         }
     }
 
-    fn set_allowed_origin(&self, headers: &mut HeaderMap, origin: &HeaderValue) {
+    fn allows(&self, origin: &HeaderValue) -> bool {
         let text = origin.to_str().unwrap_or_default();
-        let any = self.policy.origins.iter().any(|it| it == "*");
-        if any {
-            headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, HeaderValue::from_static("*"));
-        } else if self.policy.origins.iter().any(|it| it == text)
+        self.policy.origins.iter().any(|it| it == text)
             || self.patterns.iter().any(|it| it.is_match(text))
-        {
-            headers.insert(ACCESS_CONTROL_ALLOW_ORIGIN, origin.clone());
-        }
     }
 }
 
