@@ -127,7 +127,12 @@ mod tests {
         let names = [PAUSE_CONTAINER, "migrate", "logs"].map(str::to_owned);
         let found = names.into_iter().zip(phases);
         let found: Vec<_> = found
-            .map(|(name, phase)| AuxiliaryContainer { id: name.clone(), name, phase })
+            .map(|(name, phase)| AuxiliaryContainer {
+                id: name.clone(),
+                name,
+                phase,
+                health_failure: None,
+            })
             .collect();
         next_action(&auxiliaries, &found, own)
     }

@@ -4,6 +4,7 @@ use std::net::IpAddr;
 use std::time::Duration;
 
 use swarm_domain::container::hook::HookAction;
+use swarm_domain::task::check_output::CheckFailure;
 use swarm_env::Env;
 use swarm_runtime::{Error, Runtime};
 
@@ -30,7 +31,7 @@ pub(super) async fn run(
     container: LifecycleHookContainer<'_>,
     hooks: &[HookAction],
     limit: Duration,
-) -> Result<Result<(), String>, Error> {
+) -> Result<Result<(), CheckFailure>, Error> {
     let begun = env.clock.instant();
     for hook in hooks {
         let left = limit.saturating_sub(env.clock.instant().since(begun));
@@ -44,14 +45,15 @@ pub(super) async fn run(
                 Some(addr) => {
                     let asked = env.clock.timeout(left, probe_once(addr, probe)).await;
                     match asked {
-                        Ok(response) => response.map_err(|error| error.to_string()),
-                        Err(_) => Err(format!("no response within {left:?}")),
+                        Ok(response) => response.map_err(|error| error.to_string().into()),
+                        Err(_) => Err(format!("no response within {left:?}").into()),
                     }
                 }
                 None => {
                     Err("the hook needs a network, but the task has none: use a command hook or \
                      attach the service to a network"
-                        .to_owned())
+                        .to_owned()
+                        .into())
                 }
             },
         };
@@ -79,8 +81,8 @@ pub(super) async fn run_pre_stop(
     let most = limit + grace.saturating_sub(limit) / 2;
     match env.clock.timeout(most, run(env, runtime, container, hooks, limit)).await {
         Ok(Ok(Ok(()))) => {}
-        Ok(Ok(Err(reason))) => {
-            tracing::warn!(container.id, reason, "pre-stop hook failed")
+        Ok(Ok(Err(CheckFailure { reason, output }))) => {
+            tracing::warn!(container.id, reason, output, "pre-stop hook failed")
         }
         Ok(Err(error)) => {
             tracing::warn!(container.id, %error, "cannot run the pre-stop hook")

@@ -14,6 +14,7 @@ pub(super) use request::probe_once;
 use swarm_domain::container::probe::{
     ConsecutiveProbeResults, Probe, ProbeHandler, ProbeKind, Probes,
 };
+use swarm_domain::task::check_output::CheckFailure;
 use swarm_domain::task::condition::{TaskCondition, overdue_reason};
 use swarm_domain::{TaskId, TaskState, TaskStatus};
 use swarm_env::{AsyncTaskScope, Env, Instant};
@@ -24,7 +25,7 @@ use tokio::sync::watch;
 const INITIAL_RETRY_DELAY: Duration = Duration::from_millis(100);
 /// Minimum interval between two reports of why a task is not ready. The limit is needed because the output of a probe
 /// command may differ on every attempt.
-const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(60);
+pub(super) const MIN_REPORT_INTERVAL: Duration = Duration::from_secs(60);
 /// The reason that is reported for a task whose readiness probe has not succeeded yet.
 const NO_SUCCESS: &str = "readiness probe: no success yet";
 
@@ -46,6 +47,8 @@ pub(super) struct ProbeStatus {
     pub(super) stage: StartupAndLivenessState,
     /// Why the task has failed or is not ready; empty if it may receive requests.
     pub(super) reason: String,
+    /// What the command of the failed probe has printed.
+    pub(super) output: String,
 }
 
 impl ProbeStatus {
@@ -62,9 +65,14 @@ impl ProbeStatus {
             (Some(_), false) => NO_SUCCESS.to_owned(),
         };
         if has_started || probes.startup.is_none() {
-            return Self { stage: StartupAndLivenessState::Started, reason };
+            let output = (has_started && !reason.is_empty()).then(|| status.check_output.clone());
+            return Self {
+                stage: StartupAndLivenessState::Started,
+                reason,
+                output: output.unwrap_or_default(),
+            };
         }
-        Self { stage: StartupAndLivenessState::Starting, reason: String::new() }
+        Self { stage: StartupAndLivenessState::Starting, ..Self::default() }
     }
 }
 
@@ -115,7 +123,7 @@ impl ProbeTaskHandle {
 enum ProbeOutcome {
     Success,
     /// The task did not respond as expected.
-    Failure(String),
+    Failure(CheckFailure),
     /// The probe could not run, because the engine is not responding or the daemon can open no connection.
     Unknown,
 }
@@ -149,10 +157,14 @@ impl ProbeLoop {
         self.status_sender.borrow().stage
     }
 
-    fn publish(&self, stage: StartupAndLivenessState, reason: String) {
+    fn publish(
+        &self,
+        stage: StartupAndLivenessState,
+        CheckFailure { reason, output }: CheckFailure,
+    ) {
         self.status_sender.send_if_modified(|known| {
             // A failed task is about to be stopped, whatever another probe finds meanwhile.
-            let found = ProbeStatus { stage, reason };
+            let found = ProbeStatus { stage, reason, output };
             known.stage != StartupAndLivenessState::Failed
                 && std::mem::replace(known, found.clone()) != found
         });
@@ -177,20 +189,20 @@ impl ProbeLoop {
             let attempt = self.attempt_probe(probe).await;
             let now = clock.instant();
             let is_early = !holds && now.since(counted) < probe.interval;
-            let reason = match attempt {
+            let failure = match attempt {
                 ProbeOutcome::Success => None,
                 ProbeOutcome::Failure(_) | ProbeOutcome::Unknown if is_early => {
                     clock.sleep(now.since(begun).clamp(INITIAL_RETRY_DELAY, probe.interval)).await;
                     continue;
                 }
-                ProbeOutcome::Failure(reason) => Some(kind.failure_text(&reason)),
+                ProbeOutcome::Failure(it) => Some(it.map_reason(|it| kind.failure_text(it))),
                 ProbeOutcome::Unknown => {
                     clock.sleep(probe.interval).await;
                     continue;
                 }
             };
             counted = now;
-            let mut verdict = row.add(probe, reason.as_deref());
+            let mut verdict = row.add(probe, failure.as_ref().map(|it| it.reason.as_str()));
             if verdict == Some(false)
                 && (holds || kind == ProbeKind::Startup)
                 && self.is_paused().await
@@ -203,23 +215,23 @@ impl ProbeLoop {
             );
             let is_news = is_overdue != was_overdue
                 || told.is_none_or(|told| now.since(told) >= MIN_REPORT_INTERVAL);
-            match (kind, verdict, reason) {
+            match (kind, verdict, failure) {
                 (ProbeKind::Startup, Some(true), _) => return self.mark_started(),
-                (ProbeKind::Startup | ProbeKind::Liveness, Some(false), Some(reason)) => {
-                    return self.publish(StartupAndLivenessState::Failed, reason);
+                (ProbeKind::Startup | ProbeKind::Liveness, Some(false), Some(failure)) => {
+                    return self.publish(StartupAndLivenessState::Failed, failure);
                 }
-                (ProbeKind::Startup, None, Some(reason)) => {
-                    self.publish(StartupAndLivenessState::Starting, reason)
+                (ProbeKind::Startup, None, Some(failure)) => {
+                    self.publish(StartupAndLivenessState::Starting, failure)
                 }
                 (ProbeKind::Readiness, Some(true), _) if !holds => {
-                    self.publish(StartupAndLivenessState::Started, String::new());
+                    self.publish(StartupAndLivenessState::Started, CheckFailure::default());
                 }
-                (ProbeKind::Readiness, _, Some(reason))
+                (ProbeKind::Readiness, _, Some(failure))
                     if verdict == Some(false) && holds || !holds && is_news =>
                 {
                     told = Some(now);
-                    let reason = if is_overdue { overdue_reason(&reason) } else { reason };
-                    self.publish(StartupAndLivenessState::Started, reason);
+                    let it = if is_overdue { failure.map_reason(overdue_reason) } else { failure };
+                    self.publish(StartupAndLivenessState::Started, it);
                 }
                 _ => {}
             }
@@ -252,7 +264,7 @@ impl ProbeLoop {
     /// Records that the startup probe has succeeded.
     fn mark_started(&self) {
         let trouble = if self.task.probes.readiness.is_some() { NO_SUCCESS } else { "" };
-        self.publish(StartupAndLivenessState::Started, trouble.to_owned());
+        self.publish(StartupAndLivenessState::Started, trouble.to_owned().into());
     }
 
     /// Whether the container is paused: it cannot respond then, which does not count as a failure.
@@ -266,7 +278,8 @@ impl ProbeLoop {
         if let ProbeHandler::Command(words) = &probe.handler {
             return match self.runtime.check(container, words, limit).await {
                 Ok(Ok(())) => ProbeOutcome::Success,
-                Ok(Err(reason)) | Err(Error::Permanent(reason)) => ProbeOutcome::Failure(reason),
+                Ok(Err(failure)) => ProbeOutcome::Failure(failure),
+                Err(Error::Permanent(reason)) => ProbeOutcome::Failure(reason.into()),
                 Err(error) => {
                     tracing::debug!(task.id = %self.task.id, %error, "cannot run a probe");
                     ProbeOutcome::Unknown
@@ -276,11 +289,11 @@ impl ProbeLoop {
         let Some(addr) = self.task.addr else { return ProbeOutcome::Unknown };
         match self.env.clock.timeout(limit, probe_once(addr, probe)).await {
             Ok(Ok(())) => ProbeOutcome::Success,
-            Ok(Err(ProbeError::Failed(reason))) => ProbeOutcome::Failure(reason),
+            Ok(Err(ProbeError::Failed(reason))) => ProbeOutcome::Failure(reason.into()),
             Ok(Err(ProbeError::NotSent(_))) => ProbeOutcome::Unknown,
             Err(_) => {
                 let target = request::display_target(&probe.handler);
-                ProbeOutcome::Failure(format!("no response from {target} within {limit:?}"))
+                ProbeOutcome::Failure(format!("no response from {target} within {limit:?}").into())
             }
         }
     }

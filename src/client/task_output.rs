@@ -5,11 +5,12 @@
 
 use std::time::Duration;
 
+use swarm_domain::text::printable::printable_line;
+
 use crate::engine_api::logs::{LogQuery, LogSourceKind};
 use crate::filters::FilterArgs;
 use crate::follow::ObservedServiceState;
 use crate::log_frames::FrameDecoder;
-use crate::printable::printable_line;
 use crate::reply::ApiTask;
 use crate::{Client, os};
 

@@ -291,9 +291,13 @@ impl AgentSession {
             {
                 container.listens = None;
             }
+            if !view.format().has(Format::CHECK_OUTPUT) {
+                status.check_output.clear();
+            }
             status.mask_credentials(view.spec(task.service, task.spec).map(|it| &*it.spec));
             sanitize(&mut status.message, MAX_TEXT_BYTES);
             sanitize(&mut status.error, MAX_TEXT_BYTES);
+            sanitize(&mut status.check_output, MAX_TEXT_BYTES);
             if status.is_newer_than(news.get(&id).unwrap_or(&task.status)) {
                 news.insert(id, status);
             }

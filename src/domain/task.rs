@@ -5,11 +5,14 @@
 //! restarted.
 
 pub mod attachment;
+pub mod check_output;
 pub mod condition;
 pub mod eviction;
 pub mod exit_status;
+pub mod expansion;
 pub mod log_filter;
 pub mod log_history;
+pub mod log_lines;
 mod pause_reason;
 pub mod probe_verdict;
 pub mod template;
@@ -382,6 +385,8 @@ pub struct TaskStatus {
     pub message: String,
     /// A human-readable error; empty if there is none.
     pub error: String,
+    /// What the task's failed health check, probe or hook has printed; see [`check_output`] for who may read it.
+    pub check_output: String,
     /// The task's container, once it is created.
     pub container: Option<ContainerStatus>,
     /// Ports that the engine opened on the host.

@@ -7,6 +7,7 @@ pub mod duration;
 pub mod hex;
 pub mod media_type;
 pub mod pattern;
+pub mod printable;
 pub mod shell;
 pub mod spelling;
 pub mod units;

@@ -385,6 +385,19 @@ mod tests {
     }
 
     #[test]
+    fn an_alert_has_the_error_of_a_task_without_the_output_of_its_check() {
+        let mut state =
+            test_state(vec![Alert { service: "web1".into(), unhealthy: true, ..busy() }]);
+        let mut task = placed(1, 1, 1, TaskState::Failed);
+        (task.status.error, task.status.check_output) = ("unhealthy".into(), "private".into());
+        commit(&mut state, vec![put(task, Precondition::Any)]).0.unwrap();
+        let mut watch = AlertEvaluator::default();
+        watch.evaluate(&state, &UsageSample::default(), at(0));
+        let firing = watch.evaluate(&state, &UsageSample::default(), at(2));
+        assert!(firing[0].text.ends_with("tasks run: unhealthy"), "{firing:?}");
+    }
+
+    #[test]
     fn service_alerts_cover_task_count_and_resource_limits() {
         let web = Alert { service: "web1".into(), cpu: Some(80), unhealthy: true, ..busy() };
         let state = test_state(vec![web]);

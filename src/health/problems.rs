@@ -19,6 +19,7 @@ use super::data::unavailable::UnavailableVolume;
 use super::facts::HealthInputs;
 use super::report::{ClusterSummary, MAX_LISTED_SERVICES};
 use super::services::ServiceHealth;
+use super::task_failures::check_output;
 use super::tracker::RaisedAlarm;
 
 /// One cause, with everything that follows from it and the ways to resolve it.
@@ -210,9 +211,14 @@ impl Grouping<'_> {
         let needs_advice = health.is_failing && health.lacks_tasks() && !is_explained;
         let advice = (needs_advice && matches!(cause, Cause::Service(_)))
             .then(|| wording::how_to_investigate(state?, name));
+        let output = state
+            .filter(|_| matches!(cause, Cause::Service(_)))
+            .and_then(|state| check_output(state, name, self.facts.now));
         let problem = self.problem(cause, health.is_failing.then_some(Severity::Critical));
         problem.remedies.extend(advice.flatten());
-        if !is_described && !text.is_empty() {
+        for text in
+            Some(text).filter(|it| !is_described && !it.is_empty()).into_iter().chain(output)
+        {
             problem.findings.push(Finding { text, service: Some(name.clone()), alarm: None });
         }
     }

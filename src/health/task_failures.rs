@@ -19,6 +19,17 @@ pub fn current_failures<'a>(state: &'a State, service: &Service, now: Timestamp)
     failures
 }
 
+/// Returns the newest output of a health check, probe or hook that keeps a task of a service from working, after the name of
+/// that task. It is only for those who may read the service's logs, and so never part of an alarm.
+pub(crate) fn check_output(state: &State, name: &str, now: Timestamp) -> Option<String> {
+    let service = state.service_named(name)?;
+    let live = state.tasks_of(service.id).map(|task| &**task).filter(|task| task.is_live());
+    let tasks = live.chain(current_failures(state, service, now));
+    let task =
+        tasks.filter(|it| !it.status.check_output.is_empty()).max_by_key(|it| it.status_time())?;
+    Some(format!("{name}.{} reports: {}", task.slot, task.status.check_output))
+}
+
 fn failure_of_slot<'a>(service: &Service, tasks: &[&'a Task], now: Timestamp) -> Option<&'a Task> {
     let is_job = service.job.is_some();
     // A container that keeps exiting with status 0 is in a crash loop too.

@@ -12,6 +12,8 @@ pub struct Container {
     pub task: TaskId,
     /// The container's lifecycle phase.
     pub phase: ContainerPhase,
+    /// The exit code and output of the container's last health check, if that has failed.
+    pub health_failure: Option<String>,
     /// The id of the container's main process; 0 while the container does not run.
     pub pid: i64,
     /// The container's ports that are published on the host.
@@ -31,6 +33,8 @@ pub struct AuxiliaryContainer {
     pub name: String,
     /// The container's lifecycle phase.
     pub phase: ContainerPhase,
+    /// The exit code and output of the container's last health check, if that has failed.
+    pub health_failure: Option<String>,
 }
 
 /// A container in a cluster network that belongs to no service.

@@ -15,6 +15,7 @@ use swarm_domain::container::resources::{GenericResource, Resources};
 use swarm_domain::network::BRIDGE_LABEL;
 use swarm_domain::node::{Description, EngineDescription, Platform, Plugin};
 use swarm_domain::service::{PortConfig, Protocol, PublishMode};
+use swarm_domain::task::check_output::{excerpt, with_output};
 
 use super::{
     Container, ContainerHealth, ContainerPhase, DesiredBridgeNetwork, Error, RootUserMapping,
@@ -236,6 +237,18 @@ fn health(state: &ContainerState, retries: i64) -> ContainerHealth {
     }
 }
 
+/// Describes a container's last health check, unless that has passed.
+fn health_failure(state: &ContainerState) -> Option<String> {
+    let last = state.health.as_ref()?.log.as_ref()?.last()?;
+    let reason = match last.exit_code {
+        Some(0) => return None,
+        Some(code @ 1..) => format!("health check: exit code {code}"),
+        // The check has timed out or could not be started, and the output says so.
+        _ => "health check".to_owned(),
+    };
+    Some(with_output(&reason, &excerpt(last.output.as_deref().unwrap_or_default().as_bytes())))
+}
+
 /// Converts the engine's container inspection to the agent's container type; `None` if the container has no task labels
 /// or no state.
 pub(super) fn container(found: ContainerInspectResponse) -> Option<Container> {
@@ -288,7 +301,8 @@ pub(super) fn container(found: ContainerInspectResponse) -> Option<Container> {
     ports.dyn_sort();
     ports.dedup();
     let pid = state.pid.unwrap_or_default();
-    Some(Container { id: found.id?, task, phase, pid, ports, listens, auxiliaries: Vec::new() })
+    let (health_failure, auxiliaries) = (health_failure(&state), Vec::new());
+    Some(Container { id: found.id?, task, phase, health_failure, pid, ports, listens, auxiliaries })
 }
 
 #[cfg(test)]

@@ -170,12 +170,19 @@ impl FakeRuntime {
         self.lock().containers.values().map(|entry| entry.container.clone()).collect()
     }
 
-    /// Makes the probe commands whose last argument is `check` fail with the given message; an empty message makes them
+    /// Makes the probe commands whose last argument is `check` fail with `REASON[: OUTPUT]`; an empty message makes them
     /// succeed.
     pub fn set_check_failure(&self, check: &str, failure: &str) {
         let check_failures = &mut self.lock().check_failures;
         check_failures.insert(check.to_owned(), failure.to_owned());
         check_failures.retain(|_, failure| !failure.is_empty());
+    }
+
+    /// Records a failed health check of a container. Like the real engine, this sends no event.
+    pub fn set_health_failure(&self, task: TaskId, failure: &str) {
+        if let Some(entry) = self.lock().containers.get_mut(&task) {
+            entry.container.health_failure = Some(failure.to_owned());
+        }
     }
 
     /// Sets the health of a running container.
@@ -248,6 +255,7 @@ impl FakeRuntimeState {
         let others = parts.map(|part| AuxiliaryContainer {
             id: format!("model-{}-{}", task.short(), part.part),
             name: part.part,
+            health_failure: None,
             phase: ContainerPhase::Created,
         });
         let container = Container {
@@ -257,6 +265,7 @@ impl FakeRuntimeState {
             pid: 0,
             ports: Vec::new(),
             listens: None,
+            health_failure: None,
             auxiliaries: others.collect(),
         };
         self.containers

@@ -96,6 +96,7 @@ impl From<&TaskStatus> for types::TaskStatus {
             at: it.at.0,
             message: it.message.clone(),
             error: it.error.clone(),
+            check_output: it.check_output.clone(),
             container: it.container.as_ref().map(types::Container::from),
             ports: it.ports.iter().map(types::Port::from).collect(),
         }
@@ -111,6 +112,7 @@ impl TryFrom<types::TaskStatus> for TaskStatus {
             at: Timestamp(it.at),
             message: it.message,
             error: it.error,
+            check_output: it.check_output,
             container: it.container.map(ContainerStatus::from),
             ports: ports(it.ports)?,
         })

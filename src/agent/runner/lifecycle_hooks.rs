@@ -4,6 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_domain::container::hook::Hooks;
+use swarm_domain::task::check_output::CheckFailure;
 use swarm_domain::{TaskCondition, TaskState};
 use swarm_runtime::{Container, ContainerPhase, Error, spec};
 
@@ -25,6 +26,8 @@ pub(super) struct TaskHooks {
     wanted: Option<Arc<Hooks>>,
     has_started: bool,
     has_stopped: bool,
+    /// Why a post-start hook has failed; empty if none has.
+    pub(super) failure: CheckFailure,
 }
 
 impl TaskRunner {
@@ -70,11 +73,12 @@ impl TaskRunner {
             done = hooks::run(&context.env, &*context.runtime, target, &hooks.post_start, POST_START_TIMEOUT) => done,
             () = ended => return self.seen = ObservedContainer::Unknown,
         };
-        let reason = match done {
+        self.probes.hooks.failure = match done {
             Ok(Ok(())) => return self.probes.hooks.has_started = true,
-            Ok(Err(reason)) => format!("post-start hook: {reason}"),
+            Ok(Err(failure)) => failure,
             Err(error) => return self.handle_error(error).await,
         };
+        let reason = format!("post-start hook: {}", self.probes.hooks.failure.reason);
         self.stop_serving(&TaskCondition::NotReady(&reason).to_string()).await;
         match context.runtime.stop(self.task, grace_period(wanted)).await {
             Ok(()) => {

@@ -113,7 +113,10 @@ impl TaskRunner {
     /// Whether the task's reported error differs from the result of its probes.
     pub(super) fn has_probe_update(&self) -> bool {
         let (told, error) = (&self.status.error, self.probes.error());
-        *told != error && (!error.is_empty() || self.status.condition().is_not_ready())
+        let has_new_output = !self.probes.status.output.is_empty()
+            && self.check_output(self.status.state, &error) != self.status.check_output;
+        has_new_output
+            || *told != error && (!error.is_empty() || self.status.condition().is_not_ready())
     }
 
     /// Reports the result of the task's probes to the managers, in the task's status.

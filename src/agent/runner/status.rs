@@ -54,6 +54,7 @@ impl TaskRunner {
             state,
             at: self.context.env.clock.now().max(earliest.unwrap_or_default()),
             message,
+            check_output: self.check_output(state, &error),
             error,
             container: container.map_or_else(
                 || self.status.container.clone(),

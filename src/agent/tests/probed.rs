@@ -56,8 +56,10 @@ async fn unready_task_gets_no_requests_and_keeps_running() {
     let begun = world.env.clock.instant();
     let local = life.agent.local();
     world.until("known", || local.borrow().get(&id) == Some(&true)).await;
-    wait_for_error(&mut manager, &world.env, id, "not ready: readiness probe: exit code 1: full")
-        .await;
+    let status =
+        wait_for_error(&mut manager, &world.env, id, "not ready: readiness probe: exit code 1")
+            .await;
+    assert_eq!(status.check_output, "full");
     assert!(world.env.clock.instant().since(begun) > Duration::from_secs(2), "once is chance");
     assert_eq!(world.count(&RecordedEngineCall::Start(id)), 1);
     life.kill().await;
@@ -67,7 +69,7 @@ async fn unready_task_gets_no_requests_and_keeps_running() {
 async fn a_task_runs_once_it_has_started_and_ends_when_it_hangs() {
     let world = TestNode::new();
     world.engine.set_check_failure("startup", "exit code 1");
-    world.engine.set_check_failure("liveness", "exit code 2");
+    world.engine.set_check_failure("liveness", "exit code 2: deadlock");
     let mut life = world.start().await;
     let mut manager = life.manager().await;
     let (id, set) = probed(&["startup", "liveness"]);
@@ -79,6 +81,7 @@ async fn a_task_runs_once_it_has_started_and_ends_when_it_hangs() {
     manager.until(&world.env, id, TaskState::Running).await;
     let status = manager.until(&world.env, id, TaskState::Failed).await;
     assert_eq!(status.error, "task: non-zero exit (137): liveness probe: exit code 2");
+    assert_eq!(status.check_output, "deadlock");
     life.kill().await;
 }
 
@@ -92,5 +95,29 @@ async fn task_fails_if_its_startup_probe_never_succeeds() {
     manager.assign(set).await;
     let status = manager.until(&world.env, id, TaskState::Failed).await;
     assert_eq!(status.error, "task: non-zero exit (137): startup probe: exit code 1");
+    life.kill().await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn a_failing_health_check_is_reported_while_the_task_starts_and_when_it_fails() {
+    let world = TestNode::new();
+    let mut life = world.start().await;
+    let mut manager = life.manager().await;
+    let mut spec = spec(&["sleep"]);
+    spec["TaskTemplate"]["ContainerSpec"]["Healthcheck"] = json!({"Test": ["CMD", "curl"]});
+    let (id, set) = one(1, TaskState::Running, &spec);
+    manager.assign(set).await;
+    world.until("started", || world.count(&RecordedEngineCall::Start(id)) == 1).await;
+    world.engine.set_health_failure(id, "refused");
+    while wait_for_error(&mut manager, &world.env, id, "").await.check_output != "refused" {
+        manager.receive(&world.env).await;
+    }
+    world.engine.set_health(id, ContainerHealth::Healthy);
+    assert_eq!(manager.until(&world.env, id, TaskState::Running).await.check_output, "");
+    world.engine.set_health_failure(id, "no database");
+    world.engine.set_health(id, ContainerHealth::Unhealthy);
+    let status = manager.until(&world.env, id, TaskState::Failed).await;
+    assert_eq!(status.error, "task: non-zero exit (137): dockerexec: unhealthy container");
+    assert_eq!(status.check_output, "no database");
     life.kill().await;
 }

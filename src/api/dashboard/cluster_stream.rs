@@ -267,7 +267,7 @@ fn task(task: &Task) -> ClusterOverviewTask {
         state: task.status.state.as_str().to_owned(),
         live: task.is_live(),
         paused: task.paused,
-        error: task.status.error.clone(),
+        error: task.status.error_with_output(),
         at: task.status_time().0 / 1_000_000,
     }
 }

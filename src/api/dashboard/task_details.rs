@@ -16,6 +16,7 @@ use swarm_domain::container::auxiliary::AuxiliaryRole;
 use swarm_domain::container::probe::{Probe, ProbeKind, Probes};
 use swarm_domain::container::{ContainerSpec, Mount};
 use swarm_domain::secret::masking::masked_label;
+use swarm_domain::task::check_output::with_output;
 use swarm_domain::task::exit_status::ProcessExit;
 use swarm_domain::task::probe_verdict::ProbeVerdict;
 use swarm_domain::task::{Slot, TaskAddress};
@@ -163,5 +164,6 @@ fn probe(task: &Task, kind: ProbeKind, definition: &Probe) -> TaskProbe {
         ProbeVerdict::Inactive => (TaskCheckState::Inactive, ""),
     };
     let definition = masked_label(&kind.label(), &definition.to_string());
-    TaskProbe { kind: kind.as_str(), definition, state, reason: reason.to_owned() }
+    let output = if reason.is_empty() { "" } else { &task.status.check_output };
+    TaskProbe { kind: kind.as_str(), definition, state, reason: with_output(reason, output) }
 }

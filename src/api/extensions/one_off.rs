@@ -289,7 +289,7 @@ impl AttachedOneOffTask<'_> {
             // A sidecar can fail the task although the command has exited with 0.
             (Some(status), Some(code)) if code != 0 || status.error.is_empty() => return Ok(code),
             (Some(status), _) if !status.error.is_empty() => {
-                format!("the one-off task {name} has failed: {}", status.error)
+                format!("the one-off task {name} has failed: {}", status.error_with_output())
             }
             _ => format!(
                 "the connection to the node of the one-off task {name} was lost, so its output may be incomplete: \

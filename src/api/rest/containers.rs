@@ -184,7 +184,7 @@ pub(super) fn health_of(state: &Replicated, task: &Task) -> Value {
         "Node": node,
         "State": task.status.state.as_str(),
         "Health": health,
-        "Error": task.status.error,
+        "Error": task.status.error_with_output(),
         "Since": task.status_time().to_string(),
     })
 }

@@ -59,6 +59,33 @@ async fn refusal(api: &TestApi, account: &str, request: &str, body: &Value) -> S
 }
 
 #[tokio::test]
+async fn the_output_of_a_check_reaches_only_those_who_may_read_the_logs() {
+    let api = two_stacks().await;
+    let mut task = running(api.store().view().service_named("shop_web").unwrap(), 9);
+    (task.status.state, task.slot) = (TaskState::Starting, swarm_domain::task::Slot::Number(1));
+    task.status.check_output = "curl: not found".to_owned();
+    let mut old = running(api.store().view().service_named("shop_web").unwrap(), 1);
+    (old.desired, old.status.state) = (TaskState::Shutdown, TaskState::Shutdown);
+    let details = format!("/x/v1/tasks/{}", task.id);
+    put(&api.store(), [old, task].map(|it| Object::Task(Arc::new(it))).into()).await;
+    let events =
+        format!("/events?since=1&until={}", api.control.env.clock.now().0 / 1_000_000_000 + 1);
+    for stack in ["shop", "blog"] {
+        let account = api.account(stack, json!({"Role": "viewer", "Stack": stack})).await;
+        for path in ["/tasks", &details, "/x/v1/status", "/api/health", &events] {
+            let response = api.remote_request(&account, Method::GET, path, &Value::Null).await;
+            let text = String::from_utf8_lossy(&response.bytes);
+            assert_eq!(
+                text.contains("curl: not found"),
+                stack == "shop" && path != events,
+                "{stack} {path}: {text}"
+            );
+        }
+    }
+    assert!(!String::from_utf8_lossy(&api.get("/metrics").await.bytes).contains("curl"));
+}
+
+#[tokio::test]
 async fn reports_show_the_own_stack_and_nothing_of_others() {
     let api = two_stacks().await;
     let grants = [

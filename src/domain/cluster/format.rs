@@ -188,6 +188,8 @@ impl Format {
     pub const ROLE_MOUNTS: Self = Self(8);
     /// A service stores the version that its failed update must not restore.
     pub const DENIED_ROLLBACKS: Self = Self(8);
+    /// A task's status has the output of its failed health check, probe or hook.
+    pub const CHECK_OUTPUT: Self = Self(8);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(8);
 

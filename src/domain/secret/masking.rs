@@ -30,6 +30,9 @@ impl TaskStatus {
     /// encodes, such as "not ready", is preserved.
     pub fn mask_credentials(&mut self, spec: Option<&ServiceSpec>) {
         let masked = |text: &str| mask_error(text, &spec.map(credentials).unwrap_or_default());
+        if !self.check_output.is_empty() {
+            self.check_output = masked(&self.check_output);
+        }
         self.error = match self.condition() {
             TaskCondition::NotReady(reason) => TaskCondition::NotReady(&masked(reason)).to_string(),
             TaskCondition::OtherError(error) => masked(error),
@@ -172,7 +175,9 @@ mod tests {
             ("log-token for https://a:b@logs/x@y", "(hidden) for https://(hidden)@logs/x@y"),
         ] {
             let mut status = TaskStatus { error: reported.to_owned(), ..TaskStatus::default() };
+            status.check_output = "login with hunter2".to_owned();
             status.mask_credentials(Some(&spec));
+            assert_eq!(status.check_output, "login with (hidden)");
             assert_eq!(status.error, stored);
         }
     }

@@ -62,6 +62,7 @@ pub(super) fn task_size(task: &Task) -> usize {
     144 + task.addresses.len() * 40
         + status.message.len()
         + status.error.len()
+        + status.check_output.len()
         + status.ports.len() * 32
         + task.volumes.iter().map(|it| 32 + it.name.len()).sum::<usize>()
         + task.devices.iter().map(device_size).sum::<usize>()

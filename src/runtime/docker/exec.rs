@@ -8,15 +8,15 @@ use bollard::models::ExecConfig;
 use futures::StreamExt as _;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
-use swarm_domain::service::instance::CheckResult;
+use swarm_domain::task::check_output::{CheckFailure, excerpt};
 
 use super::{
     Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT, is_process_of, process_tree,
 };
 use crate::Error;
 
-/// Maximum number of output bytes of a probe or hook command that are included in its error message.
-const MAX_OUTPUT_BYTES: usize = 200;
+/// How many of the last output bytes of a probe or hook command are kept while it runs.
+const MAX_OUTPUT_BYTES: usize = 4096;
 
 /// The exec configuration of a command whose output is attached.
 pub(super) fn command(words: &[String]) -> ExecConfig {
@@ -67,22 +67,23 @@ impl DockerRuntime {
         container: &str,
         config: ExecConfig,
         limit: Duration,
-    ) -> Result<CheckResult, Error> {
+    ) -> Result<Result<(), CheckFailure>, Error> {
         let (id, begun) = self.start_exec(container, config).await?;
-        let said = self.env.clock.timeout(limit, first_line(begun)).await;
+        let mut output = Vec::new();
+        let ended = self.env.clock.timeout(limit, read_tail(begun, &mut output)).await;
+        let failure = |reason| CheckFailure { reason, output: excerpt(&output) };
         let found = self
             .call(Act::Query, FAST_REQUEST_TIMEOUT, |docker| async move {
                 docker.inspect_exec(&id).await
             })
             .await?;
-        let Ok(line) = said else {
+        if ended.is_err() {
             self.kill_timed_out(found.pid.unwrap_or_default(), container).await;
-            return Ok(Err(format!("the command did not finish within {limit:?}")));
-        };
+            return Ok(Err(failure(format!("the command did not finish within {limit:?}"))));
+        }
         match found.exit_code {
             Some(0) => Ok(Ok(())),
-            Some(code) if line.is_empty() => Ok(Err(format!("exit code {code}"))),
-            Some(code) => Ok(Err(format!("exit code {code}: {line}"))),
+            Some(code) => Ok(Err(failure(format!("exit code {code}")))),
             None => {
                 Err(Error::Transient("the engine reports no exit code for the command".to_owned()))
             }
@@ -90,18 +91,13 @@ impl DockerRuntime {
     }
 }
 
-/// The first line that a command writes, once it has ended.
-async fn first_line(begun: StartExecResults) -> String {
-    let StartExecResults::Attached { mut output, .. } = begun else { return String::new() };
-    let mut said = Vec::new();
-    // Read all output, so that the command never blocks on a write.
+/// Reads all output of a command, so that it never blocks on a write, and keeps the end in `tail`.
+async fn read_tail(begun: StartExecResults, tail: &mut Vec<u8>) {
+    let StartExecResults::Attached { mut output, .. } = begun else { return };
     while let Some(Ok(piece)) = output.next().await {
-        let room = MAX_OUTPUT_BYTES.saturating_sub(said.len());
-        said.extend(piece.into_bytes().into_iter().take(room));
+        tail.extend_from_slice(&piece.into_bytes());
+        tail.drain(..tail.len().saturating_sub(MAX_OUTPUT_BYTES));
     }
-    let said = String::from_utf8_lossy(&said);
-    let line = said.lines().map(str::trim).find(|line| !line.is_empty()).unwrap_or_default();
-    line.chars().filter(|it| !it.is_control()).collect()
 }
 
 /// Kills a command in a container with its whole process group at once, so that a script cannot continue with its next

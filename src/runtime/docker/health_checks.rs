@@ -9,9 +9,11 @@ use std::time::Duration;
 use bollard::ClientVersion;
 use bollard::models::{
     ContainerInspectResponse, ContainerStateStatusEnum, ContainerSummary, Health, HealthStatusEnum,
+    HealthcheckResult,
 };
 use futures::StreamExt as _;
 use swarm_domain::Timestamp;
+use swarm_domain::task::check_output::with_output;
 use tokio::sync::mpsc;
 
 use super::DockerRuntime;
@@ -27,9 +29,17 @@ const DEFAULT_DURATION: Duration = Duration::from_secs(30);
 
 /// A container's health, as the engine would have it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct HealthResult {
+struct HealthResult {
     status: HealthStatusEnum,
     failing_streak: i64,
+}
+
+/// The last health check that this process has run in a container.
+#[derive(Debug)]
+pub(super) struct LastHealthCheck {
+    result: HealthResult,
+    /// Why the check has failed, with its output.
+    failure: Option<String>,
 }
 
 /// The health check of a container.
@@ -138,7 +148,7 @@ impl DockerRuntime {
         let results = || self.health_results.lock().unwrap_or_else(PoisonError::into_inner);
         let of_engine =
             HealthResult { status: health.status?, failing_streak: health.failing_streak? };
-        let mut result = results().get(id).copied().unwrap_or(of_engine);
+        let mut result = results().get(id).map_or(of_engine, |it| it.result);
         loop {
             self.env.clock.sleep(check.interval).await;
             match self.health_check_action(id, health).await {
@@ -146,7 +156,8 @@ impl DockerRuntime {
                 HealthCheckAction::Skip => continue,
                 HealthCheckAction::End => return None,
             }
-            let next = match self.run_check(id, command(&check.argv), check.timeout).await {
+            let outcome = self.run_check(id, command(&check.argv), check.timeout).await;
+            let next = match &outcome {
                 Ok(Ok(())) => HealthResult { status: HealthStatusEnum::HEALTHY, failing_streak: 0 },
                 Err(Error::Unreachable(_)) => continue,
                 // A pause makes a check fail.
@@ -155,7 +166,9 @@ impl DockerRuntime {
                 }
                 _ => check.after_failure(result, self.env.clock.now()),
             };
-            results().insert(id.to_owned(), next);
+            let failure = outcome.unwrap_or_else(|error| Err(error.to_string().into())).err();
+            let failure = failure.map(|it| with_output(&it.reason, &it.output));
+            results().insert(id.to_owned(), LastHealthCheck { result: next, failure });
             if std::mem::replace(&mut result, next).status != next.status {
                 hints.send(Some(task)).await.ok()?;
             }
@@ -180,7 +193,9 @@ impl DockerRuntime {
     pub(super) fn apply_health_result(&self, id: &str, container: &mut ContainerInspectResponse) {
         let results = self.health_results.lock().unwrap_or_else(PoisonError::into_inner);
         let health = container.state.as_mut().and_then(|it| it.health.as_mut());
-        if let Some((health, result)) = health.zip(results.get(id)) {
+        if let Some((health, LastHealthCheck { result, failure })) = health.zip(results.get(id)) {
+            let entry = |output| HealthcheckResult { output: Some(output), ..Default::default() };
+            health.log = failure.clone().map(|it| vec![entry(it)]);
             (health.status, health.failing_streak) =
                 (Some(result.status), Some(result.failing_streak));
         }

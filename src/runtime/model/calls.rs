@@ -8,8 +8,8 @@ use futures::future::BoxFuture;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::container::resources::Resources;
 use swarm_domain::node::{Description, Platform};
-use swarm_domain::service::instance::CheckResult;
 use swarm_domain::task::ContainerStatus;
+use swarm_domain::task::check_output::CheckFailure;
 use swarm_domain::{Labels, Network, Task, TaskId, Timestamp};
 use tokio::sync::mpsc;
 
@@ -49,12 +49,14 @@ impl Runtime for FakeRuntime {
         _container: &'a str,
         words: &'a [String],
         _limit: Duration,
-    ) -> BoxFuture<'a, Result<CheckResult, Error>> {
+    ) -> BoxFuture<'a, Result<Result<(), CheckFailure>, Error>> {
         Box::pin(async move {
             self.check_available()?;
             let inner = self.lock();
             let failure = words.last().and_then(|word| inner.check_failures.get(word));
-            Ok(failure.map_or(Ok(()), |failure| Err(failure.clone())))
+            let Some(failure) = failure else { return Ok(Ok(())) };
+            let (reason, output) = failure.split_once(": ").unwrap_or((failure, ""));
+            Ok(Err(CheckFailure { reason: reason.to_owned(), output: output.to_owned() }))
         })
     }
 

@@ -63,3 +63,14 @@ fn a_service_stores_its_denied_rollback() {
     service.denied_rollback = Some(3);
     super::format_7::assert_encoding_ends_with(Object::Service(Arc::new(service)), &[0xe0, 5, 3]);
 }
+
+#[test]
+fn a_task_status_stores_the_output_of_its_check() {
+    use prost::Message as _;
+    let stored = |output: &str| {
+        let status =
+            swarm_domain::TaskStatus { check_output: output.to_owned(), ..Default::default() };
+        swarm_wire::types::TaskStatus::from(&status).encode_to_vec()
+    };
+    assert_eq!((stored(""), stored("a")), (vec![], vec![0x3a, 1, b'a']));
+}

@@ -45,7 +45,7 @@ fn row(state: &State, service: &Service, task: &Task) -> ServiceTaskRow {
         spec: task.spec,
         outdated: state.is_outdated(service, task),
         run: (task.run > 0).then_some(task.run),
-        error: task.status.error.clone(),
+        error: task.status.error_with_output(),
         exit_code: exit.map(|it| it.code),
         exit_description: exit.map(ProcessExit::describe),
         since: task.status_time().to_string(),

@@ -124,7 +124,11 @@ pub(crate) fn service(
     }
     put(&mut members, "Endpoint", Value::Object(shown));
     if let Some(update) = &service.update {
-        put(&mut members, "UpdateStatus", update_status(update));
+        put(
+            &mut members,
+            "UpdateStatus",
+            update_status(&with_check_output(state, service, update)),
+        );
     }
     job::put_job_status(&mut members, state, service, zones);
     Value::Object(members)
@@ -165,6 +169,20 @@ fn common_spec_json(spec: &ServiceSpec) -> Value {
     shown
 }
 
+/// Adds the output of a task's failed check to the message of the update that this task has stopped.
+fn with_check_output(state: &State, service: &Service, update: &UpdateStatus) -> UpdateStatus {
+    let mut update = update.clone();
+    if matches!(update.state, UpdateState::Updating | UpdateState::Completed) {
+        return update;
+    }
+    let mut tasks = state.tasks_of(service.id).filter(|it| !it.status.check_output.is_empty());
+    if let Some(task) = tasks.find(|it| update.message.contains(&it.id.to_string())) {
+        let (stored, shown) = (&task.status.error, task.status.error_with_output());
+        update.message = update.message.replace(&format!("({stored})"), &format!("({shown})"));
+    }
+    update
+}
+
 fn update_status(update: &UpdateStatus) -> Value {
     let mut members = Map::new();
     put(&mut members, "State", Value::from(update.state.as_str()));
@@ -185,11 +203,11 @@ pub(crate) fn show_new_rollback(shown: &mut Value, service: &Service, now: Times
     let Some(update) = &service.update else { return };
     let is_new = now < update.started_at.after(MIN_ROLLBACK_DISPLAY_TIME);
     if update.state == UpdateState::RollbackCompleted && is_new {
-        let message = update.message.strip_prefix("rollback completed: ");
+        let message = shown["UpdateStatus"]["Message"].as_str().unwrap_or_default();
         let begun = UpdateStatus {
             state: UpdateState::RollbackStarted,
             completed_at: None,
-            message: message.unwrap_or(&update.message).to_owned(),
+            message: message.strip_prefix("rollback completed: ").unwrap_or(message).to_owned(),
             ..update.clone()
         };
         shown["UpdateStatus"] = update_status(&begun);

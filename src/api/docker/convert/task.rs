@@ -75,11 +75,11 @@ pub(crate) fn add_restart_info(shown: &mut Value, state: &State, task: &Task, no
         return;
     }
     // A task in backoff has no error of its own, so show the error of the previous task.
-    let own = Some(&task.status.error).filter(|error| !error.is_empty());
+    let own = Some(task.status.error_with_output()).filter(|error| !error.is_empty());
     let reason = own.or_else(|| {
         let ended = state.tasks_of(task.service).filter(|it| it.slot == task.slot);
         let ended = ended.filter(|it| it.status.state.is_terminal() && !it.status.error.is_empty());
-        ended.max_by_key(|it| it.status_time()).map(|it| &it.status.error)
+        ended.max_by_key(|it| it.status_time()).map(|it| it.status.error_with_output())
     });
     let reason = reason.map(|error| format!(": {error}")).unwrap_or_default();
     if let Some(Value::Object(status)) = shown.get_mut("Status") {
@@ -122,6 +122,9 @@ fn status(state: &State, task: &Task, now: Timestamp) -> Value {
     if !error.is_empty() {
         put(&mut members, "Err", Value::from(error));
     }
+    if !status.check_output.is_empty() {
+        put(&mut members, "CheckOutput", Value::from(status.check_output.clone()));
+    }
     if let Some(container) = &status.container {
         put(&mut members, "ContainerStatus", container_status(container));
     }
@@ -133,10 +136,10 @@ fn status(state: &State, task: &Task, now: Timestamp) -> Value {
 
 /// Returns the error of a task, or the reason why the task waits or was stopped; empty if there is none.
 pub(crate) fn task_error(state: &State, task: &Task, now: Timestamp) -> String {
-    let status = &task.status;
+    let reported = task.status.error_with_output();
     let error = match state.data_away(task) {
         Some((claim, away)) => away.text(&claim.host, Some(now)),
-        None if !status.error.is_empty() => status.error.clone(),
+        None if !reported.is_empty() => reported,
         None if is_stopped(state, task) => "stopped manually".to_owned(),
         None if state.waits_for_predecessor(task) => "waiting for the old task to stop".to_owned(),
         None => swarm_health::services::lost_task_note(state, task)

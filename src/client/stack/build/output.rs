@@ -6,11 +6,11 @@ use std::process::Stdio;
 
 use anyhow::{Context as _, bail};
 use futures::stream::{self, Stream, StreamExt as _};
+use swarm_domain::text::printable::printable_line;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, BufReader};
 use tokio::process::{Child, Command};
 
 use crate::observer::Observer;
-use crate::printable::printable_line;
 
 /// The number of lines from the end of a build's output that are kept.
 const MAX_LINES: usize = 20_000;

@@ -1,10 +1,10 @@
 //! Makes the output of containers and builds safe to print in a terminal.
 
-use swarm_values::units;
+use super::units;
 
 /// Returns one line of untrusted output without escape sequences, control characters and marks that reorder text, shortened to
 /// `max_chars`. Of a line that was redrawn after carriage returns, only the last state remains.
-pub(crate) fn printable_line(line: &[u8], max_chars: usize) -> String {
+pub fn printable_line(line: &[u8], max_chars: usize) -> String {
     let line = String::from_utf8_lossy(line);
     let last_state = line.trim_end().rsplit('\r').next().unwrap_or_default();
     let is_printable = |it: &char| {
