@@ -115,6 +115,7 @@ fn build(
     let mut spec = spec.into_one_off(slot, id, manager);
     super::socket_mounts::apply_role(view, &mut spec);
     admit::admit(view, &spec, None)?;
+    super::runnable::check(view, &spec, None)?;
     let template = OneOffTemplate { service: name.clone(), slot };
     let (service, version) = Service::create(id, spec, view.format());
     let rules = view.rules_for_one_off(original, &service.name);

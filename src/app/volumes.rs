@@ -20,7 +20,6 @@ pub mod dumps;
 pub mod failover;
 pub mod maintenance;
 pub mod moves;
-pub(crate) mod names;
 mod permissions;
 mod relocation;
 mod replacement;

@@ -7,6 +7,7 @@ pub mod hook;
 pub mod probe;
 pub mod registry;
 pub mod resources;
+pub mod security;
 
 use std::fmt;
 use std::net::Ipv4Addr;
@@ -119,6 +120,23 @@ impl ContainerSpec {
     #[must_use]
     pub fn registry_auth(&self) -> Option<&RegistryAuth> {
         self.pull_options.as_ref().map(|options| &options.registry_auth)
+    }
+
+    /// The absolute paths of the container's secret and config files.
+    #[doc(hidden)]
+    pub fn file_paths(&self) -> impl Iterator<Item = String> {
+        let secrets =
+            self.secrets.iter().filter(|it| it.env.is_none()).map(|it| ("/run/secrets", &it.file));
+        secrets.chain(self.configs.iter().map(|it| ("", &it.file))).filter_map(
+            |(directory, file)| {
+                let name = &file.as_ref()?.name;
+                Some(if name.starts_with('/') {
+                    name.clone()
+                } else {
+                    format!("{directory}/{name}")
+                })
+            },
+        )
     }
 }
 

@@ -7,6 +7,7 @@
 mod auxiliary;
 mod container;
 mod image;
+pub mod runnable;
 
 use std::collections::BTreeSet;
 

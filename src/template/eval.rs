@@ -7,6 +7,7 @@ use std::cmp::Ordering;
 
 use serde_json::Value;
 
+use super::budget::{RenderBudget, call_cost, size_of_value};
 use super::functions::{capital, pad, printf, slice};
 use super::{Template, TemplateError, TemplateNode, TemplateOperand, TemplatePipeline};
 
@@ -50,8 +51,23 @@ impl Template {
         absent: MissingFieldBehavior,
         functions: Functions<'_>,
     ) -> EvalResult<String> {
-        let mut scope =
-            VariableScope { variables: vec![(String::new(), data.clone())], absent, functions };
+        self.render_within(data, absent, functions, &RenderBudget::default())
+    }
+
+    /// Evaluates the template with additional functions, and subtracts its work from a budget.
+    ///
+    /// # Errors
+    /// As [`Self::render`], and if the budget is spent.
+    pub fn render_within(
+        &self,
+        data: &Value,
+        absent: MissingFieldBehavior,
+        functions: Functions<'_>,
+        budget: &RenderBudget,
+    ) -> EvalResult<String> {
+        budget.spend(|| size_of_value(data))?;
+        let variables = vec![(String::new(), data.clone())];
+        let mut scope = VariableScope { variables, absent, functions, budget };
         let mut out = String::new();
         scope.nodes(&self.0, data, &mut out)?;
         Ok(out)
@@ -62,6 +78,7 @@ struct VariableScope<'a> {
     variables: Vec<(String, Value)>,
     absent: MissingFieldBehavior,
     functions: Functions<'a>,
+    budget: &'a RenderBudget,
 }
 
 impl VariableScope<'_> {
@@ -76,7 +93,10 @@ impl VariableScope<'_> {
 
     fn node(&mut self, node: &TemplateNode, dot: &Value, out: &mut String) -> EvalResult<()> {
         match node {
-            TemplateNode::Text(text) => out.push_str(text),
+            TemplateNode::Text(text) => {
+                self.budget.spend(|| text.len())?;
+                out.push_str(text);
+            }
             TemplateNode::Print(pipe) => match self.pipe(pipe, dot)? {
                 Some(value) => out.push_str(&print(&value)),
                 None => out.push_str(&self.nothing(pipe, dot)?),
@@ -100,6 +120,7 @@ impl VariableScope<'_> {
                     self.nodes(otherwise, dot, out)?;
                 }
                 for (index, item) in items {
+                    self.budget.spend(|| names.iter().map(String::len).sum())?;
                     self.bind(names, index, &item);
                     self.nodes(body, &item, out)?;
                     self.variables.truncate(self.variables.len().saturating_sub(names.len()));
@@ -155,6 +176,7 @@ impl VariableScope<'_> {
         dot: &Value,
     ) -> EvalResult<Option<Value>> {
         let Some((first, rest)) = words.split_first() else { return Ok(None) };
+        self.budget.spend(|| words.len())?;
         let mut arguments = Vec::new();
         for word in rest {
             arguments.push(self.term(word, dot)?.unwrap_or_default());
@@ -177,9 +199,10 @@ impl VariableScope<'_> {
 
     fn term(&mut self, term: &TemplateOperand, dot: &Value) -> EvalResult<Option<Value>> {
         match term {
-            TemplateOperand::Literal(value) => Ok(Some(value.clone())),
+            TemplateOperand::Literal(value) => self.fields(Some(value.clone()), &[]),
             TemplateOperand::Field(chain) => self.fields(Some(dot.clone()), chain),
             TemplateOperand::Variable(name, chain) => {
+                self.budget.spend(|| self.variables.len() * (name.len() + 1))?;
                 let known = self.variables.iter().rev().find(|(known, _)| known == name);
                 let Some((_, value)) = known else {
                     return Err(TemplateError(format!("undefined variable \"${name}\"")));
@@ -196,10 +219,12 @@ impl VariableScope<'_> {
     }
 
     fn call(&self, name: &str, arguments: &[Value]) -> EvalResult<Value> {
+        self.budget.spend(|| call_cost(name, arguments))?;
         (self.functions)(name, arguments).unwrap_or_else(|| call(name, arguments))
     }
 
     fn fields(&self, value: Option<Value>, chain: &[String]) -> EvalResult<Option<Value>> {
+        self.budget.spend(|| value.as_ref().map_or(0, size_of_value))?;
         let mut value = value;
         for name in chain {
             let next = value.as_ref().and_then(|value| member(value, name));

@@ -7,7 +7,7 @@ use super::eval::print;
 use super::{TemplateError, fail};
 
 /// The maximum padding that a function adds: wider than any line, but too small to exhaust memory by mistake.
-const MAX_COLUMNS: usize = 1_000;
+pub(super) const MAX_COLUMNS: usize = 1_000;
 
 /// Formats arguments with the verbs `s`, `v`, `d`, `t` and `q`, each with width and precision.
 pub(super) fn printf(format: &str, arguments: &[Value]) -> Result<String, TemplateError> {

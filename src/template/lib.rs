@@ -5,9 +5,11 @@
 //! variables, pipes, parentheses, `if`/`else if`/`with`/`range`, comments and trim markers, but not
 //! `define`, `template`, `block`, `break` and `continue`.
 
+mod budget;
 mod eval;
 mod functions;
 
+pub use budget::RenderBudget;
 pub use eval::ELSE;
 pub use eval::{MissingFieldBehavior, OMITTED};
 pub use functions::capital;
@@ -95,6 +97,25 @@ impl Template {
             TemplateBlockTerminator::Block => fail("unexpected {{end}}"),
             TemplateBlockTerminator::Else(_) => fail("unexpected {{else}}"),
         }
+    }
+
+    /// Returns the field chains of a template that only inserts fields into its text; `None` for any other template.
+    pub fn inserted_fields(&self) -> Option<Vec<&[String]>> {
+        let actions = self.0.iter().filter(|node| !matches!(node, TemplateNode::Text(_)));
+        let chains = actions.map(|node| {
+            let TemplateNode::Print(TemplatePipeline(commands)) = node else { return None };
+            let [command] = commands.as_slice() else { return None };
+            let [TemplateOperand::Field(chain)] = command.as_slice() else { return None };
+            Some(chain.as_slice())
+        });
+        chains.collect()
+    }
+
+    /// Whether the template has `if`, `with` or `range`.
+    pub fn has_branches(&self) -> bool {
+        self.0.iter().any(|node| {
+            matches!(node, TemplateNode::If(..) | TemplateNode::With(..) | TemplateNode::Range(..))
+        })
     }
 }
 

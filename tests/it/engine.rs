@@ -5,6 +5,7 @@
 //! line about it.
 
 mod fencing;
+mod specs;
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

@@ -24,7 +24,7 @@ const SIGNALS: [&str; 33] = [
 const MAX_PATH: usize = 4095;
 
 /// Longest file name in Linux, in bytes.
-const MAX_NAME: usize = 255;
+pub(super) const MAX_NAME: usize = 255;
 
 /// Directories that the kernel and the engine fill, so that no secret or config can be placed
 /// there.

@@ -432,9 +432,28 @@ fn seccomp_profile_of_a_spec_reaches_the_engine() {
         create_body(&plan(json!({"TaskTemplate": {"ContainerSpec": container}})))
     };
     let text = r#"{"defaultAction": "SCMP_ACT_ERRNO"}"#;
-    let options = with(&base64::encode(text.as_bytes())).unwrap().host_config.unwrap().security_opt;
+    let options = with(&swarm_domain::text::base64::encode(text.as_bytes()))
+        .unwrap()
+        .host_config
+        .unwrap()
+        .security_opt;
     assert_eq!(options, Some(vec![format!("seccomp={text}")]));
     for wrong in ["*", "/w=="] {
         assert!(matches!(with(wrong), Err(Error::Permanent(_))), "{wrong}");
+    }
+}
+
+#[test]
+fn a_containers_own_resolv_conf_replaces_that_of_the_node() {
+    let mount = json!({"Mounts": [{"Type": "bind", "Source": "/a", "Target": "/etc/resolv.conf"}]});
+    let id = swarm_domain::ConfigId::from_bytes([7; 16]);
+    let config = json!({"ConfigID": id, "ConfigName": "a", "File": {"Name": "etc/resolv.conf"}});
+    for container in [mount, json!({"Configs": [config]})] {
+        let spec = serde_json::from_value(json!({"TaskTemplate": {"ContainerSpec": container}}));
+        let all = mounts(&fixtures::plan_of(spec.unwrap())).unwrap();
+        assert!(
+            all.len() == 1 && !all[0].source.as_ref().unwrap().ends_with("resolv.conf"),
+            "{all:?}"
+        );
     }
 }
