@@ -179,7 +179,8 @@ async fn a_role_never_gives_the_engine_in_silence() {
                 .contains(expected)
         );
         let chosen = api.update_proxy(&proxy(source, Some("engine")), "swarm/1").await;
-        assert_eq!(chosen.json(), json!({"Warnings": null}));
+        let stored = api.get("/services/proxy").await.json()["Spec"].clone();
+        assert_eq!(chosen.json(), json!({"Spec": stored, "Warnings": null}));
     }
     let standalone = json!({"Labels": {"swarm.api": "viewer"}, "HostConfig": {"Binds": ["/run/docker.sock:/s"]}});
     let refused = TestApi::manager().await.post("/containers/create", &standalone).await;
