@@ -33,6 +33,8 @@ const TOO_MANY_SUBSCRIPTIONS: &str =
     "too many concurrent log streams from this node: try again later";
 /// Maximum number of bytes of a line that are sent in one message; the managers' limit is higher (`dispatcher::logs`).
 const MAX_CHUNK_BYTES: usize = 256 << 10;
+/// How long a reader that follows a new task waits for its assignment, which the request may have overtaken.
+const ASSIGNMENT_TIMEOUT: Duration = Duration::from_secs(10);
 /// Delay before another attempt to connect to the session's manager; it doubles up to the maximum.
 const BACK_OFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_millis(100), Duration::from_secs(5));
@@ -95,6 +97,7 @@ impl LogSubscriptions {
         // If a later release sends a filter that this one cannot read, the manager gets all lines and filters them itself.
         let filter = wanted.filter.take().and_then(|it| it.try_into().ok()).unwrap_or_default();
         let subscription = Arc::new(LogSubscriptionContext {
+            env: self.env.clone(),
             filter,
             id: request.subscription.clone(),
             node: self.node,
@@ -157,6 +160,7 @@ fn options(wire: &swarm_wire::node::LogOptions) -> ContainerLogOptions {
 /// Data shared by the log publishers of all tasks that one log subscription covers.
 #[derive(Debug)]
 struct LogSubscriptionContext {
+    env: Env,
     id: Bytes,
     filter: LogFilter,
     node: NodeId,
@@ -191,6 +195,13 @@ impl TaskLogPublisher {
     }
 
     async fn publish(&self, options: ContainerLogOptions) -> Result<(), String> {
+        if options.follow {
+            let mut assignments = self.subscription.shared.assignments.subscribe();
+            let assigned =
+                async { assignments.wait_for(|set| set.task(self.task).is_some()).await.is_ok() };
+            // A task that was deleted has no logs, which the engine confirms.
+            self.subscription.env.clock.timeout(ASSIGNMENT_TIMEOUT, assigned).await.ok();
+        }
         let names = self.container_names();
         if !options.follow && names.len() > 1 {
             return self.merge(&names, options).await.map_err(|error| error.to_string());

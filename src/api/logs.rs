@@ -2,4 +2,5 @@
 
 pub(crate) mod merge;
 pub(crate) mod selection;
+mod sorted;
 pub(crate) mod source;

@@ -24,7 +24,9 @@ use swarm_transport::{KeyedConnectionLimiter, peer};
 use swarm_wire::node::logs_client::LogsClient;
 use swarm_wire::node::logs_server;
 use swarm_wire::node::manager_message::Kind as ToAgent;
-use swarm_wire::node::{LogMessage, LogOptions, LogRequest, LogSubscription, PublishReply};
+use swarm_wire::node::{
+    LogMessage, LogOptions, LogRequest, LogSubscription, ManagerMessage, PublishReply,
+};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_stream::{Stream, StreamExt};
@@ -43,7 +45,7 @@ pub(super) const MAX_LOG_MESSAGE_BYTES: usize = 1 << 20;
 /// Maximum number of concurrent log streams from one node's agent, which allows for the streams of both its current and
 /// its previous session.
 const MAX_STREAMS_PER_NODE: usize = 512;
-/// How long another manager may take to accept a subscription.
+/// How long another manager or an agent may take to accept a subscription.
 const SUBSCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The tasks and log lines that a reader requests.
@@ -239,21 +241,29 @@ impl LogBroker {
                 pending.entry(node).or_default().insert(*task);
             }
         }
-        let mut unasked = Vec::new();
         for (node, tasks) in &pending {
             let tasks = tasks.iter().map(|task| task.encode()).collect();
             let options = Some(selection.options.clone());
             let wanted = LogRequest { tasks, options, ..request(id) };
-            if self.tunnels.send_to_agent(*node, ToAgent::Logs(wanted)) == SendOutcome::Dropped {
-                unasked.push(*node);
-            }
+            self.ask_agent(id, *node, wanted);
         }
-        let mut subscription = LogReader { lines, pending };
-        unasked.into_iter().for_each(|node| subscription.end_node_stream(node, &self.scope));
-        if !subscription.pending.is_empty() {
-            readers.insert(id, subscription);
+        if !pending.is_empty() {
+            readers.insert(id, LogReader { lines, pending });
         }
         receiver
+    }
+
+    /// Sends a request to an agent as soon as its queue has room: a reader may have one for each of the node's tasks.
+    fn ask_agent(&self, id: SubscriptionId, node: NodeId, wanted: LogRequest) {
+        let (broker, outbox) = (self.clone(), self.tunnels.outbox(node));
+        self.scope.spawn("log-request", async move {
+            let send = async {
+                outbox?.send(Ok(ManagerMessage { kind: Some(ToAgent::Logs(wanted)) })).await.ok()
+            };
+            if !matches!(broker.env.clock.timeout(SUBSCRIBE_TIMEOUT, send).await, Ok(Some(()))) {
+                broker.end_node_stream(&mut broker.readers(), node, |it| *it == id);
+            }
+        });
     }
 
     /// Forwards a log subscription to the other managers, for the agents connected to them; unreachable managers are

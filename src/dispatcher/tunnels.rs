@@ -55,7 +55,7 @@ const RETRY_DELAY: Duration = Duration::from_millis(200);
 /// Buffer size in bytes for each direction of a node's connection to the API.
 const API_BUFFER_BYTES: usize = 64 << 10;
 
-type AgentOutbox = mpsc::Sender<Result<ManagerMessage, Status>>;
+pub(super) type AgentOutbox = mpsc::Sender<Result<ManagerMessage, Status>>;
 type TunnelId = [u8; 16];
 /// Serves the API on a connection that a node has forwarded.
 type ApiConnectionHandler = dyn Fn(DuplexStream, ForwardedApiClient) + Send + Sync;
@@ -186,6 +186,11 @@ impl NodeTunnels {
                 SendOutcome::Dropped
             }
         }
+    }
+
+    /// The message queue of a node's agent, if it is connected to this manager.
+    pub(super) fn outbox(&self, node: NodeId) -> Option<AgentOutbox> {
+        self.registry().agents.get(&node).map(|agent| agent.outbox.clone())
     }
 
     /// The addresses of all other managers.

@@ -100,18 +100,18 @@ async fn output_waits_for_a_manager_that_cannot_be_reached() {
 }
 
 #[tokio::test]
-async fn follower_waits_for_a_container_that_is_not_started_yet() {
+async fn follower_waits_for_a_task_that_is_not_assigned_or_started_yet() {
     let world = TestNode::new();
     let mut lines = world.output.read();
     let mut life = world.start().await;
     let mut manager = life.manager().await;
     let spec = spec(&["sleep"]);
     let (id, waiting) = one(1, TaskState::Ready, &spec);
-    manager.assign(waiting).await;
-    manager.until(&world.env, id, TaskState::Ready).await;
     let options = Some(LogOptions { follow: true, ..LogOptions::default() });
     manager.send(ToAgent::Logs(LogRequest { options, ..request(1, id) })).await;
     assert!(!receive(&world, &mut lines).await.end, "somebody looks after it");
+    manager.assign(waiting).await;
+    manager.until(&world.env, id, TaskState::Ready).await;
     manager.assign(one(2, TaskState::Running, &spec).1).await;
     let line = next(&world, &mut lines).await;
     assert!(line.data.starts_with(b"output of"), "{line:?}");

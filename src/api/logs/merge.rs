@@ -2,16 +2,15 @@
 //!
 //! `service_logs` encodes that stream as Docker's frames, and `log_stream` as JSON events. Each selects its own tasks.
 
-use std::collections::BTreeMap;
-
 use futures::StreamExt as _;
 use futures::stream::SelectAll;
 use swarm_domain::task::log_filter::{DAEMON_RETAINED_BYTES, LogFilter, LogLineSelector};
 use swarm_domain::task::log_lines::{ContainerLogLine, JOINED_LINE_QUEUE_CAPACITY};
-use swarm_domain::{NodeId, TaskId, Timestamp};
+use swarm_domain::{NodeId, TaskId};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
+use super::sorted::SortedLogs;
 use super::source::{LogItem, LogStream, ServiceLogOptions};
 use crate::context::HandlerContext;
 use crate::error::Error;
@@ -20,11 +19,7 @@ use crate::error::Error;
 #[derive(Default)]
 pub(crate) struct LogMerger {
     /// The finite logs of single tasks, which are merged in the order of time.
-    sorted: Vec<mpsc::Receiver<LogItem>>,
-    /// The next item of each sorted log, by its time and the index of its log.
-    heads: BTreeMap<(Timestamp, usize), LogItem>,
-    /// The indexes of the sorted logs whose next item has not been read yet.
-    unread: Vec<usize>,
+    sorted: Option<SortedLogs>,
     /// The logs that are merged in the order of arrival.
     unsorted: SelectAll<ReceiverStream<LogItem>>,
 }
@@ -50,28 +45,24 @@ impl LogMerger {
         options: &ServiceLogOptions,
     ) -> Result<(), Error> {
         let items = subscribe(ctx, vec![task], options).await?;
-        self.unread.push(self.sorted.len());
-        self.sorted.push(items);
+        self.sorted.get_or_insert_with(|| SortedLogs::new(ctx.deps.env.clone())).add(items);
         Ok(())
     }
 
     /// Whether all logs have been read to their end.
     pub(crate) fn is_empty(&self) -> bool {
-        self.heads.is_empty() && self.unread.is_empty() && self.unsorted.is_empty()
+        self.sorted.is_none() && self.unsorted.is_empty()
     }
 
     /// Returns the next item, first of the sorted logs; `None` when all logs have ended. Cancelling the call loses no item.
     pub(crate) async fn next(&mut self) -> Option<LogItem> {
-        while let Some(log) = self.unread.last().copied() {
-            let item = self.sorted[log].recv().await;
-            self.unread.pop();
-            self.heads.extend(item.map(|item| ((item.at, log), item)));
+        if let Some(sorted) = &mut self.sorted
+            && let Some(item) = sorted.next().await
+        {
+            return Some(item);
         }
-        let Some(((_, log), item)) = self.heads.pop_first() else {
-            return self.unsorted.next().await;
-        };
-        self.unread.push(log);
-        Some(item)
+        self.sorted = None;
+        self.unsorted.next().await
     }
 }
 

@@ -3,7 +3,6 @@
 use swarm_domain::{Task, TaskState};
 use swarm_state::fixtures::{node, node_id, placed, service, task_id, version};
 use swarm_state::{Change, Object, Precondition};
-use swarm_wire::node::ManagerMessage;
 
 use super::*;
 use crate::fuzz::{agent, alone};
@@ -163,5 +162,19 @@ async fn follower_gets_a_long_line_once_and_whole_wherever_the_stream_breaks() {
     }
     assert!(items.recv().await.unwrap().message.data == line);
     assert!(items.recv().await.unwrap().message.end);
+    scope.shutdown(TIMEOUT).await;
+}
+
+#[tokio::test(start_paused = true)]
+async fn more_requests_than_an_agents_queue_holds_all_reach_it() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let broker = broker(&env, &scope).await;
+    let (outbox, mut asked) = mpsc::channel(1);
+    broker.attach(node_id(1), agent(1, outbox));
+    let readers = [1, 2, 3].map(|id| broker.subscribe_local([id; 16], &selection()));
+    for reader in readers {
+        env.clock.timeout(TIMEOUT, asked.recv()).await.expect("a request is lost");
+        assert!(reader.is_empty());
+    }
     scope.shutdown(TIMEOUT).await;
 }

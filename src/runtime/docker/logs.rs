@@ -154,9 +154,11 @@ impl DockerRuntime {
         let get = get.map_err(|error| Error::Permanent(error.to_string()))?;
         let (head, body) =
             request::send(&self.settings.socket, &self.scope, get).await?.into_parts();
-        if head.status != StatusCode::OK {
-            return Err(request::response_error(head.status, body).await);
+        match head.status {
+            StatusCode::OK => Ok(LogResponse { body: Some(body), decoder: LogDecoder::default() }),
+            // The container is being removed, and the task may get another one.
+            StatusCode::CONFLICT => Err(Error::Missing),
+            status => Err(request::response_error(status, body).await),
         }
-        Ok(LogResponse { body: Some(body), decoder: LogDecoder::default() })
     }
 }

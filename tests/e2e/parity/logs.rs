@@ -62,7 +62,10 @@ impl Cli {
 
     fn wait(&self, lab: &Lab, name: &str, tasks: usize) {
         lab.until(name, || {
-            self.text(&format!("service ps {name}")).matches("Complete").count() == tasks
+            self.text(&format!("service ps --format {{{{.CurrentState}}}} {name}"))
+                .matches("Complete")
+                .count()
+                >= tasks
         });
     }
 }
@@ -122,8 +125,8 @@ fn raw_logs_equal_the_output_and_those_of_docker_swarm() {
 
 #[test]
 fn records_of_concurrent_tasks_stay_whole_with_any_flags() {
-    let lab = Lab::cluster(2, 2);
-    let (own, stock) = (Cli(program().into(), socket(1)), Cli("docker".into(), socket(2)));
+    let lab = Lab::cluster(2, 1);
+    let (own, stock) = (Cli(program().into(), socket(1)), Cli("docker".into(), socket(1)));
     let flags = format!(
         "--replicas 3 -l com.docker.stack.namespace=shop {}",
         input("records", records().as_bytes())
@@ -173,4 +176,20 @@ fn records_of_concurrent_tasks_stay_whole_with_any_flags() {
     }
     assert_eq!(own.text("service logs --raw blog_a"), "done\ndone");
     assert_eq!(own.text("stack logs --raw blog"), "done\n".repeat(4));
+}
+
+#[test]
+fn large_logs_of_many_tasks_on_one_node_are_read_to_their_end() {
+    let lab = Lab::cluster(1, 1);
+    let own = Cli(program().into(), socket(1));
+    let output = ("x".repeat(1999) + "\n").repeat(1500);
+    let flags = format!(
+        "--mode replicated-job --replicas 24 --max-concurrent 2 --network host {}",
+        input("lines", output.as_bytes())
+    );
+    own.start("batch", &flags, "cat /in");
+    for tasks in [8, 16, 24] {
+        own.wait(&lab, "batch", tasks);
+    }
+    assert_same(&own.run("service logs --raw batch").stdout, output.repeat(24).as_bytes(), "batch");
 }
