@@ -45,7 +45,22 @@ impl Operator {
         }
         self.check_stack_history()?;
         self.check_one_offs_are_removed().await?;
-        self.follow_advice().await
+        self.follow_advice().await?;
+        self.check_unrunnable_updates_are_refused().await
+    }
+
+    /// Whatever a service has been through, an update that no node can run is refused and changes nothing.
+    async fn check_unrunnable_updates_are_refused(&self) -> Result<(), String> {
+        let view = self.cluster.view();
+        for before in view.user_services().filter_map(|it| self.spec(&it.name).ok()) {
+            let mut spec = before.clone();
+            spec.task_template.container_spec.env.push("T={{ .Summary }}".to_owned());
+            let result = self.put(spec).await;
+            if result.is_ok() || self.spec(&before.name).ok().as_ref() != Some(&before) {
+                return Err(format!("an update that no node can run is stored: {}", before.name));
+            }
+        }
+        Ok(())
     }
 
     /// The action that a command means now. Commands about volumes mostly mean one that a service uses.

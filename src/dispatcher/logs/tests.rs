@@ -47,7 +47,7 @@ async fn readers_are_notified_of_a_replaced_session() {
     let (outbox, mut asked) = mpsc::channel(9);
     broker.attach(node_id(1), agent(1, outbox.clone()));
     let lines = broker.subscribe_local([3; 16], &selection());
-    assert!(asked.try_recv().is_ok());
+    assert!(asked.recv().await.is_some());
     broker.attach(node_id(1), agent(2, outbox));
     assert_eq!(rest(&env, lines).await, [LogMessage::default()]);
     scope.shutdown(TIMEOUT).await;
