@@ -125,7 +125,7 @@ fn a_newer_commit_supersedes_one_whose_tasks_never_become_ready() {
     let mut waiting = start_stuck_commit();
     let fix = shop.push(&compose("fixed", &Value::Null));
     assert!(shop.run("stack git check shop").contains(&format!("is at commit {fix}")));
-    assert!(waiting.wait().unwrap().success());
+    assert!(!waiting.wait().unwrap().success());
     assert!(shop.run("stack history shop").contains("interrupted"));
     shop.lab
         .until("its other service is removed", || !shop.run("service ls").contains("shop_extra"));
