@@ -109,7 +109,8 @@ underlay_up() {
     lock
     ip netns add "$UL"
     ip -n "$UL" link set lo up
-    ip -n "$UL" link add sw0 type bridge
+    # Without its own address, a bridge takes that of a port, and becomes unreachable for a while when that host stops.
+    ip -n "$UL" link add sw0 address 02:00:0a:63:00:fe type bridge
     ip -n "$UL" link set sw0 up
     ip -n "$UL" addr add 10.99.0.254/24 dev sw0
     # br_netfilter is on by default in every namespace; the switch must not filter.
