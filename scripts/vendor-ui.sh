@@ -30,8 +30,13 @@ copy @xterm/addon-fit/lib/addon-fit.mjs xterm-fit.js
 # The content security policy allows no import map, and uPlot's only minified build is not a module.
 sed --in-place 's|from"preact"|from"./preact.js"|' "$copies/preact-hooks.js"
 echo 'export default uPlot;' >>"$copies/uplot.js"
+# CodeMirror consists of many packages, and publishes no bundle.
+(cd "$modules/.." && "$modules/.bin/esbuild" --bundle --minify --format=esm --target=es2022 --log-level=warning) \
+    <src/ui/vendor/codemirror.d.ts >"$copies/codemirror.js"
 
-for package in preact htm uplot @xterm/xterm @xterm/addon-fit; do
+packages=$(node --print 'Object.entries(require("./scripts/npm/package-lock.json").packages)
+    .filter(([path, { dev }]) => path && !dev).map(([path]) => path.replace("node_modules/", "")).join(" ")')
+for package in $packages; do
     printf '== %s %s\n\n%s\n\n' "$package" "$(node --print "require('$modules/$package/package.json').version")" \
         "$(cat "$modules/$package/LICENSE")"
 done >"$copies/LICENSES.txt"

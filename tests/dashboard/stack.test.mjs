@@ -5,7 +5,7 @@ import { mkdirSync, mkdtempSync, rmSync, writeFileSync } from "node:fs";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
 
-import { IMAGE, accessibilityProblems, browserTest, createAccount, openDashboard, screenshot, swarm, visit } from "./support.mjs";
+import { IMAGE, accessibilityProblems, browserTest, createAccount, editorText, fileEditor, openDashboard, screenshot, swarm, visit } from "./support.mjs";
 
 const STACK = "stacks-edit";
 const FILE = `services:
@@ -33,12 +33,12 @@ browserTest("one line of a stack is changed without its folder, and rolled back"
   await fromFolder("deploy");
   const token = await createAccount(t, "stacks-editor", "deployer", "--stack", STACK);
   const page = await openDashboard(t, `#/stacks/${STACK}/file`, { token });
-  const editor = page.locator("textarea"), dialog = page.getByRole("dialog"), plan = page.getByRole("button", { name: "Plan" });
+  const editor = fileEditor(page), dialog = page.getByRole("dialog"), plan = page.getByRole("button", { name: "Plan" });
 
   const edited = FILE.replace("hello", "<b>welcome</b>");
   await editor.fill(edited);
   await page.reload();
-  assert.equal(await editor.inputValue(), edited);
+  assert.equal(await editorText(page), edited);
   await plan.click();
   await page.getByRole("button", { name: "Line 12" }).waitFor();
   await screenshot(page, "stack-missing-variable");

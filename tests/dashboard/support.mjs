@@ -135,12 +135,35 @@ export async function accessibilityProblems(page) {
     .flatMap(({ id, nodes }) => nodes.slice(0, 3).map((node) => `${id}: ${node.html.slice(0, 160)}: ${node.failureSummary}`));
 }
 
+/** The editor of the page's first stack file. `fill` replaces its text. */
+export const fileEditor = (page) => page.locator(".file-text-area").first().getByRole("textbox").first();
+
+/** Returns the text in the editor of a short file. Of a long one, only the visible lines are on the page. */
+export async function editorText(page) {
+  await fileEditor(page).waitFor();
+  return (await fileEditor(page).locator(".cm-line").allTextContents()).join("\n");
+}
+
 /** Whether the page is wider than its window. */
 export const overflowsHorizontally = (page) => page.evaluate(() => document.documentElement.scrollWidth > innerWidth);
 
 /** Saves a picture of the page if DASHBOARD_SCREENSHOTS names a folder. */
 export async function screenshot(page, name) {
   if (DASHBOARD_SCREENSHOTS) await page.screenshot({ path: join(DASHBOARD_SCREENSHOTS, `${name.replace(/\W+/g, "-")}.png`), fullPage: true });
+}
+
+/** Checks the page, or its open dialog, in light on a desktop and in dark at 390 px: it is accessible, and nothing overflows. */
+export async function checkView(page, name) {
+  const viewport = page.viewportSize();
+  for (const [colorScheme, width] of [["dark", 390], ["light", viewport.width]]) {
+    await page.emulateMedia({ colorScheme, reducedMotion: "reduce" });
+    await page.setViewportSize({ ...viewport, width });
+    const problems = await accessibilityProblems(page);
+    await screenshot(page, `${name}-${colorScheme}`);
+    assert.deepEqual(problems, [], `${name}, ${colorScheme}`);
+    const dialogOverflows = await page.evaluate(() => [...document.querySelectorAll("dialog[open]")].some((it) => it.scrollWidth > it.clientWidth));
+    assert.ok(!dialogOverflows && !await overflowsHorizontally(page), `${name} overflows at ${width} px`);
+  }
 }
 
 let closesBrowser = false;

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import { browserTest, openDashboard, visit } from "./support.mjs";
+import { browserTest, fileEditor, openDashboard, visit } from "./support.mjs";
 
 const MAX_CLICKS = 3;
 
@@ -27,7 +27,7 @@ const TASKS = {
   "scale": [[web, button("Scale")], dialog("swarm service scale shop_web=")],
   "run a job": [[link(/^shop_report/), button("Run now")], dialog("swarm service run shop_report")],
   "change the image or a variable": [[web, button("Edit")], dialog("swarm service update")],
-  "change the file": [[menu("Stacks"), link(/^shop$/), tab("File")], (page) => page.locator("textarea")],
+  "change the file": [[menu("Stacks"), link(/^shop$/), tab("File")], fileEditor],
   "what uses CPU and memory?": [[web, tab("Metrics")], text("Memory")],
   "what uses the disk?": [[link("host-1")], text(/Disk/)],
   "open a shell": [[link("shop_web.1"), tab("Terminal"), button("Connect")], text("connected to sh")],

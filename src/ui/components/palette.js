@@ -105,7 +105,8 @@ function PaletteDialog({ onClose }) {
 /** @param {KeyboardEvent} event */
 function isShortcut(event) {
   if (event.ctrlKey || event.metaKey) return event.key === "k" && !event.altKey && !event.shiftKey;
-  return event.key === "/" && !(event.target instanceof Element && event.target.closest("input, textarea, select, [contenteditable]"));
+  const [target] = event.composedPath();
+  return event.key === "/" && !(target instanceof Element && target.closest("input, textarea, select, [contenteditable]"));
 }
 
 /** The search button of the top bar, with the dialog that it, Ctrl-K, Cmd-K and "/" open. */

@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import { IMAGE, browserTest, createAccount, openDashboard, screenshot, swarm, until, visit } from "../support.mjs";
+import { IMAGE, browserTest, createAccount, fileEditor, openDashboard, screenshot, swarm, until, visit } from "../support.mjs";
 
 const file = (greeting) => `services:
   web: {image: ${IMAGE}, command: sleep 1000, stop_signal: SIGKILL, environment: {GREETING: ${greeting}}, volumes: [data:/data]}
@@ -12,13 +12,13 @@ browserTest("a pasted file becomes a stack, an outdated plan is refused, and the
   const stack = "stacks-new";
   t.after(() => swarm("stack", "rm", stack).catch(() => {}));
   const page = await openDashboard(t, `#/new-stack?name=${stack}&keep-tags=true`);
-  const editor = page.locator("textarea"), dialog = page.getByRole("dialog");
+  const editor = fileEditor(page), dialog = page.getByRole("dialog");
   const press = (name, scope = page) => scope.getByRole("button", { name, exact: true }).click();
 
   await editor.fill(`${file("one")}secrets: {key: {file: ./key}}\n`);
   await press("Plan");
   await press("Line 3");
-  assert.equal(await editor.evaluate((area) => area.value.slice(area.selectionStart, area.selectionEnd)), "secrets: {key: {file: ./key}}");
+  assert.equal(await editor.evaluate((area) => String(area.getRootNode().getSelection())), "secrets: {key: {file: ./key}}");
   await editor.fill(file("one"));
   await press("Plan");
   await press("Deploy", dialog);
@@ -54,7 +54,7 @@ browserTest("a deploy that waits in vain is stopped, and the corrected file is d
 `;
   const page = await openDashboard(t, `#/new-stack?name=${stack}&keep-tags=true`), dialog = page.getByRole("dialog");
   const press = (name, scope = page) => scope.getByRole("button", { name, exact: true }).click();
-  await page.locator("textarea").fill(waiting);
+  await fileEditor(page).fill(waiting);
   await press("Plan");
   await press("Deploy", dialog);
   await dialog.getByText(`${stack}_db: 0 out of 1`).waitFor();
@@ -64,7 +64,7 @@ browserTest("a deploy that waits in vain is stopped, and the corrected file is d
   await press("Stop");
   await press("Stop", dialog);
   await page.getByText("was interrupted").waitFor();
-  await page.locator("textarea").fill(waiting.replace(unplaceable, ""));
+  await fileEditor(page).fill(waiting.replace(unplaceable, ""));
   await press("Plan");
   await press("Deploy", dialog);
   await dialog.getByText("is deployed").waitFor();
@@ -74,7 +74,7 @@ browserTest("a viewer sees the history of a stack, but no file, value or action"
   const token = await createAccount(t, "stacks-viewer", "viewer");
   const page = await openDashboard(t, "#/stacks/shop/history/1", { token });
   await page.getByText("service shop_web").waitFor();
-  assert.equal(await page.locator("#content").getByRole("button").count(), 0);
+  assert.equal(await page.locator("#content").locator("[aria-haspopup=dialog]:not([aria-disabled])").count(), 0);
   assert.equal(await page.getByRole("link", { name: "File" }).count(), 0);
   await visit(page, "#/stacks/shop/file");
   await page.getByText("Only deployers of this stack see its files").waitFor();

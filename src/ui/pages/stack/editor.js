@@ -88,7 +88,7 @@ export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, 
         ${files.map((file) => html`
           ${files.length > 1 && html`<h3 class="mono">${file.Name}</h3>`}
           <${FileTextArea} key=${file.Name} file=${file} onInput=${(/** @type {string} */ text) => edit(file, text)}
-            errorLines=${result.errors.filter((error) => error.File === file.Name).map((error) => error.Line)} />`)}
+            errors=${result.errors} />`)}
         <${FilterCheckbox} label="Use new image tags as written, without asking a registry" parameter=${KEEP_TAGS} />
       <//>
     </form>`;

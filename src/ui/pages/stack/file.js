@@ -57,6 +57,6 @@ export function FileTab({ stack, history, source }) {
   const content = ({ base, stored }) => (!source ? html`<${EditableFiles} stack=${stack} deploys=${deploys} base=${base} stored=${stored} />` : html`
     <${GitCard} source=${source} />
     ${base !== null && stored.map((file) => html`
-      <${Card} title=${file.Name} actions=${html`<span class="muted">Read-only: push a commit to change it.</span>`}><${FileTextArea} file=${file} /><//>`)}`);
+      <${Card} key=${file.Name} title=${file.Name} actions=${html`<span class="muted">Read-only: push a commit to change it.</span>`}><${FileTextArea} file=${file} /><//>`)}`);
   return html`<${Loaded} resource=${{ data: shown.current, error: files.error }}>${content}<//>`;
 }

@@ -1,37 +1,47 @@
-// A text area for a stack file, with line numbers and marks at the lines that have errors.
+// A stack file with syntax colours, and errors at their lines. The editor's library is loaded when a file is first shown.
 
-import { valueOf } from "../../components/form.js";
-import { html } from "../../lib/html.js";
+import { Loading, Notice } from "../../components/layout.js";
+import { html, useEffect, useLayoutEffect, useRef, useState } from "../../lib/html.js";
 
-/** @import { DeployFile } from "../../api-types.js" */
+/** @import { DeployFile, StackFileMessage } from "../../api-types.js" */
+/** @import { CodeEditor } from "../../components/code-editor.js" */
 
-const MIN_LINES = 16;
-const PLACEHOLDER = "services:\n  web:\n    image: nginx:alpine\n    deploy:\n      labels: {swarm.route: example.com, swarm.route.port: 80}";
+const EXAMPLE = "services:\n  web:\n    image: nginx:alpine\n    deploy:\n      labels: {swarm.route: example.com, swarm.route.port: 80}";
+
+/** @type {Map<CodeEditor, string>} The editors on the page, with the names of their files. */
+const editors = new Map();
 
 /**
- * Selects a line of a file's text area, and scrolls to it.
+ * Selects a line of a file, and scrolls to it.
  * @param {string} name
  * @param {number} line
  */
-export function selectLine(name, line) {
-  const area = [...document.querySelectorAll("textarea")].find((candidate) => candidate.dataset.file === name);
-  if (!area) return;
-  const lines = area.value.split("\n"), start = lines.slice(0, line - 1).reduce((sum, text) => sum + text.length + 1, 0);
-  area.focus({ preventScroll: true });
-  area.setSelectionRange(start, start + (lines[line - 1]?.length ?? 0));
-  area.previousElementSibling?.children[line - 1]?.scrollIntoView({ block: "center" });
-}
+export const selectLine = (name, line) => editors.forEach((file, editor) => { if (file === name) editor.selectLine(line); });
 
-/** @param {{ file: DeployFile, errorLines?: (number | null)[], onInput?: (text: string) => void }} props Without `onInput`, it is read-only. */
-export function FileTextArea({ file, errorLines = [], onInput }) {
-  const count = file.Text.split("\n").length;
-  return html`
-    <div class="file-text-area">
-      <div class="line-numbers" aria-hidden="true">
-        ${Array.from({ length: count }, (_, index) => html`<div class=${errorLines.includes(index + 1) ? "bad" : undefined}>${index + 1}</div>`)}
-      </div>
-      <textarea aria-label=${file.Name} data-file=${file.Name} value=${file.Text} rows=${Math.max(MIN_LINES, count + 1)} wrap="off" readonly=${!onInput}
-        placeholder=${PLACEHOLDER} spellcheck=${false} autocapitalize="off" autocomplete="off"
-        onInput=${(/** @type {Event} */ event) => onInput?.(valueOf(event))}></textarea>
-    </div>`;
+/**
+ * @param {object} props
+ * @param {DeployFile} props.file
+ * @param {StackFileMessage[]} [props.errors] The errors of all files. A new array replaces the marks.
+ * @param {(text: string) => void} [props.onInput] Without it, the file is read-only.
+ */
+export function FileTextArea({ file, errors, onInput }) {
+  const host = useRef(/** @type {HTMLElement | null} */ (null)), listener = useRef(onInput);
+  const [editor, setEditor] = useState(/** @type {CodeEditor | null} */ (null)), [hasFailed, setFailed] = useState(false);
+  listener.current = onInput;
+  useEffect(() => {
+    import("../../components/code-editor.js").then((module) => {
+      const options = { label: file.Name, example: EXAMPLE, onInput: onInput && ((/** @type {string} */ text) => listener.current?.(text)) };
+      if (host.current) setEditor(new module.CodeEditor(host.current, options));
+    }, () => setFailed(true));
+  }, []);
+  useLayoutEffect(() => {
+    if (!editor) return undefined;
+    editors.set(editor, file.Name);
+    return () => { editors.delete(editor); editor.destroy(); };
+  }, [editor]);
+  useLayoutEffect(() => editor?.setText(file.Text), [editor, file.Text]);
+  useLayoutEffect(() => editor?.setErrors((errors ?? []).flatMap(({ File: name, Line: line, Text: text }) =>
+    (name === file.Name && line ? [{ line, text }] : []))), [editor, errors]);
+  if (hasFailed) return html`<${Notice} tone="warning" title="The editor could not be loaded">Reload the page. Your draft is kept.<//>`;
+  return html`<div class="file-text-area" ref=${host}>${!editor && html`<${Loading} />`}</div>`;
 }
