@@ -4,11 +4,12 @@ import assert from "node:assert/strict";
 
 import { accessibilityProblems, browserTest, createAccount, openDashboard, screenshot, swarm } from "./support.mjs";
 
-browserTest("a viewer is offered no action, and is logged out with the reason when the account is disabled", async (t) => {
+browserTest("a viewer can use no action, and is logged out with the reason when the account is disabled", async (t) => {
   const token = await createAccount(t, "server-anna", "viewer", "--stack", "shop");
   const page = await openDashboard(t, "#/services/shop_web", { token });
   await page.getByRole("heading", { level: 1, name: "shop_web" }).waitFor();
-  const actions = page.locator('#content button[aria-haspopup="dialog"]');
+  const actions = page.locator('#content button[aria-haspopup="dialog"]:not([aria-disabled])');
+  await page.getByRole("button", { name: "Restart", disabled: true }).waitFor();
   assert.equal(await actions.count(), 0);
 
   await swarm("grant", "server-anna", "deployer", "--stack", "shop");

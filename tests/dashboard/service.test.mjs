@@ -32,5 +32,5 @@ browserTest("a viewer sees no values of variables and no actions", async (t) => 
   assert.equal(await page.locator("dt:text-is('VERSION') + dd").textContent(), "(hidden)");
   await visit(page, "#/services/shop_web");
   await page.getByRole("link", { name: "shop_web.3" }).first().waitFor();
-  assert.equal(await page.locator("#content [aria-haspopup=dialog]").count(), 0);
+  assert.equal(await page.locator("#content [aria-haspopup=dialog]:not([aria-disabled])").count(), 0);
 });

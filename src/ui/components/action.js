@@ -5,6 +5,7 @@ import { useConnection } from "../lib/cluster.js";
 import { classes, html, useEffect, useId, useLayoutEffect, useRef, useState } from "../lib/html.js";
 import { refreshResources } from "../lib/resource.js";
 import { Store, useStore } from "../lib/store.js";
+import { Field, TextInput } from "./form.js";
 import { Notice } from "./layout.js";
 import { CommandLine, Message } from "./text.js";
 
@@ -16,6 +17,7 @@ import { CommandLine, Message } from "./text.js";
  * @property {string} title Names the change and its object, such as "Scale shop_web".
  * @property {string} confirmLabel The text of the button that makes the change, such as "Scale".
  * @property {boolean} [isDestructive]
+ * @property {string} [confirmName] The name that the user must type first. Every change that destroys data has one.
  * @property {boolean} [isWide] Makes room for differences and tables.
  * @property {Values} [values] The initial values of the form.
  * @property {(values: Values, update: (changes: Partial<Values>) => void) => Children} [form] Text and inputs.
@@ -39,15 +41,20 @@ const announcement = new Store({ text: "" });
 export const openAction = (action) => openedAction.set(action);
 
 /**
- * A button that opens the dialog of an action. It is disabled while the manager cannot make changes.
- * @param {{ action: () => Action<any>, kind?: "primary" | "danger" | "quiet", label?: string, children?: Children }} props `label` is
- *   the accessible name, where the text does not name the object.
+ * A button that opens the dialog of an action. One that cannot be used stays reachable by keyboard and touch, and says why when pressed.
+ * @param {object} props
+ * @param {() => Action<any>} props.action
+ * @param {"primary" | "danger" | "quiet"} [props.kind]
+ * @param {string} [props.label] The accessible name, where the text does not name the object.
+ * @param {string | false | null} [props.disabledReason] Why the action is not possible, such as a role that the account lacks.
+ * @param {Children} [props.children]
  */
-export function ActionButton({ action, kind, label, children }) {
+export function ActionButton({ action, kind, label, disabledReason, children }) {
   const { isStale } = useConnection();
+  const reason = disabledReason || (isStale ? "Changes need a connection to a manager, and a quorum." : undefined);
   return html`
-    <button type="button" class=${kind} aria-haspopup="dialog" aria-label=${label} disabled=${isStale}
-      title=${isStale ? "Changes need a connection to a manager, and a quorum." : undefined} onClick=${() => openAction(action())}>
+    <button type="button" class=${kind} aria-haspopup="dialog" aria-label=${label} aria-disabled=${reason && "true"} title=${reason}
+      onClick=${() => (reason ? announcement.set({ text: reason }) : openAction(action()))}>
       ${children}
     </button>`;
 }
@@ -79,7 +86,9 @@ function ActionDialog({ action }) {
   const [output, setOutput] = useState(/** @type {Children} */ (null));
   const [failure, setFailure] = useState({ message: "", attempt: 0 });
   const plan = usePlan(action, values, failure.attempt);
-  const canConfirm = phase === "editing" && (!action.plan || (plan !== null && !plan.error));
+  const [typedName, setTypedName] = useState("");
+  const isNameConfirmed = !action.confirmName || typedName.trim() === action.confirmName;
+  const canConfirm = phase === "editing" && isNameConfirmed && (!action.plan || (plan !== null && !plan.error));
   useLayoutEffect(() => {
     dialog.current?.showModal();
     // The focus starts on the first input or on Cancel, so that a repeated Enter changes nothing.
@@ -120,6 +129,8 @@ function ActionDialog({ action }) {
           <section class="plan stacked" aria-label="Plan" aria-live="polite">
             <h3>Plan</h3>${plan ? plan.content : html`<p class="muted">Planning…</p>`}
           </section>`}
+        ${phase === "editing" && action.confirmName && html`
+          <${Field} label=${`Type ${action.confirmName} to confirm`}><${TextInput} value=${typedName} onValue=${setTypedName} /><//>`}
         ${output && html`<div class="stacked" aria-live="polite">${output}</div>`}
         ${error && html`<div role="alert"><${Notice} tone="bad"><${Message} text=${error} /><//></div>`}
         <div class="field"><span class="muted">The same in a terminal</span><${CommandLine} command=${action.command(values)} /></div>

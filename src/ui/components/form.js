@@ -19,6 +19,23 @@ export const Field = ({ label, hint, children }) => html`
   <div class="field"><label><span>${label}</span>${children}</label>${hint && html`<small class="muted">${hint}</small>`}</div>`;
 
 /**
+ * An input for names and values, which the browser neither completes nor corrects. Further properties become its attributes.
+ * @param {{ value: string, onValue: (value: string) => void } & Record<string, unknown>} props
+ */
+export const TextInput = ({ onValue, ...attributes }) => html`
+  <input autocomplete="off" autocapitalize="off" spellcheck=${false} ...${attributes} onInput=${(/** @type {Event} */ event) => onValue(valueOf(event))} />`;
+
+/** @param {{ value: string, onValue: (value: string) => void, options: [value: string, label: string][] } & Record<string, unknown>} props */
+export const Select = ({ onValue, options, ...attributes }) => html`
+  <select ...${attributes} onChange=${(/** @type {Event} */ event) => onValue(valueOf(event))}>
+    ${options.map(([value, text]) => html`<option key=${value} value=${value}>${text}</option>`)}
+  </select>`;
+
+/** @param {{ checked: boolean, onValue: (checked: boolean) => void, children?: Children }} props */
+export const Checkbox = ({ checked, onValue, children }) => html`
+  <label class="checkbox"><input type="checkbox" checked=${checked} onChange=${() => onValue(!checked)} />${children}</label>`;
+
+/**
  * A text filter.
  * @param {{ label: string, parameter?: string }} props
  */
@@ -45,7 +62,7 @@ export function useFilter(parameter = "filter") {
  */
 export function FilterCheckbox({ label, parameter }) {
   const [value, setValue] = useQueryParameter(parameter);
-  return html`<label class="checkbox"><input type="checkbox" checked=${value !== ""} onChange=${() => setValue(value ? "" : "true")} />${label}</label>`;
+  return html`<${Checkbox} checked=${value !== ""} onValue=${() => setValue(value ? "" : "true")}>${label}<//>`;
 }
 
 /**
@@ -54,10 +71,7 @@ export function FilterCheckbox({ label, parameter }) {
  */
 export function FilterSelect({ label, parameter, options, fallback }) {
   const [current, setValue] = useQueryParameter(parameter, fallback);
-  return html`
-    <select aria-label=${label} value=${current} onChange=${(/** @type {Event} */ event) => setValue(valueOf(event))}>
-      ${options.map(([value, text]) => html`<option key=${value} value=${value}>${text}</option>`)}
-    </select>`;
+  return html`<${Select} aria-label=${label} value=${current} onValue=${setValue} options=${options} />`;
 }
 
 /**

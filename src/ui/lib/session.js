@@ -34,6 +34,39 @@ export const mayDeployAnyStack = () => may("deploy-all") || Boolean(account.valu
  */
 export const mayOnService = (service, permission) => service?.Allowed?.includes(permission) ?? false;
 
+/** @param {string} role */
+const missingRole = (role) => `This needs the role ${role}. An admin can grant it under Access.`;
+
+/** @type {Record<ClusterPermission, string>} */
+const ROLES = { "see-all": "viewer for all stacks", "deploy-all": "deployer for all stacks", operate: "operator", administer: "admin" };
+
+/**
+ * Returns why the account lacks a permission, or `null` if it has it.
+ * @param {ClusterPermission} permission
+ */
+export const denial = (permission) => (may(permission) ? null : missingRole(ROLES[permission]));
+
+/**
+ * Returns why the account may not change a stack, or `null` if it may.
+ * @param {string | null | undefined} stack None stands for the objects outside all stacks.
+ */
+export function stackDenial(stack) {
+  if (!stack) return denial("deploy-all");
+  return mayDeployStack(stack) ? null : missingRole(`deployer for the stack ${stack}`);
+}
+
+/**
+ * Returns why the account may not change a service, or `null` if it may.
+ * @param {Service | undefined} service
+ */
+export const serviceDenial = (service) => (mayOnService(service, "deploy") ? null : stackDenial(service?.Stack) ?? missingRole("admin"));
+
+/**
+ * Returns why the account may not change a node, or `null` if it may.
+ * @param {{ MayUpdate: boolean }} node
+ */
+export const nodeDenial = (node) => (node.MayUpdate ? null : denial("operate") ?? missingRole("admin"));
+
 /** Saves the current address, to which the tab returns after a login at an identity provider. */
 export const saveReturnAddress = () => sessionStorage.setItem(RETURN_ADDRESS_KEY, location.hash);
 

@@ -65,7 +65,7 @@ browserTest("a terminal ends when its account is disabled, and a viewer gets non
   const address = "#/tasks/task-revoked_app.1/terminal";
   const viewer = await openDashboard(t, address, { token: await createAccount(t, "task-viewer", "viewer") });
   await viewer.getByText("task-viewer may not run commands").waitFor();
-  assert.equal(await viewer.getByRole("button", { name: /Connect|Restart|Stop/ }).count(), 0);
+  assert.equal(await viewer.getByRole("button", { name: /Connect|Restart|Stop/, disabled: false }).count(), 0);
 
   const page = await openDashboard(t, address, { token: await createAccount(t, "task-deployer", "deployer", "--exec") });
   await connect(page, "bash");

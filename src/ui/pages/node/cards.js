@@ -12,6 +12,7 @@ import { compareNames, formatBytes, formatCores, formatPercent } from "../../lib
 import { taskTone, toneRank } from "../../lib/health.js";
 import { html, useMemo } from "../../lib/html.js";
 import { useQueryParameter } from "../../lib/router.js";
+import { nodeDenial } from "../../lib/session.js";
 import { CopyKind, CopyStateBadge, Replicas, copyTone, troubledFirst } from "../volume/copies.js";
 import { addLabelAction, removeLabelAction } from "./actions.js";
 import { usedBytes } from "./summary.js";
@@ -113,7 +114,7 @@ export function NodeVolumes({ resource }) {
 export function NodeLabels({ node }) {
   const labels = Object.entries(node.Labels);
   return html`
-    <${Card} title="Labels" actions=${node.MayUpdate && html`<${ActionButton} action=${() => addLabelAction(node)}>Add label<//>`}>
+    <${Card} title="Labels" actions=${html`<${ActionButton} disabledReason=${nodeDenial(node)} action=${() => addLabelAction(node)}>Add label<//>`}>
       ${labels.length === 0 && html`<p class="muted">None. With a label such as <code>zone=a</code>, services can choose this node by <code>node.labels.zone==a</code>.</p>`}
       ${labels.map(([key, value]) => html`
         <div class="node-label" key=${key}>

@@ -14,6 +14,7 @@ import { capitalize } from "../../lib/format.js";
 import { nodeTone } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
+import { nodeDenial } from "../../lib/session.js";
 import { VolumeAlarms } from "../volume/copies.js";
 import { activateAction, drainAction, pauseAction } from "./actions.js";
 import { NodeLabels, NodeTasks, NodeVolumes, ResourceStats } from "./cards.js";
@@ -36,9 +37,9 @@ const NAMESAKE_COLUMNS = [
 /** @param {{ node: NodeDetailsResponse }} props */
 const AvailabilityButtons = ({ node }) => html`
   ${node.Availability === "active"
-    ? html`<${ActionButton} action=${() => pauseAction(node)}>Pause<//>`
-    : html`<${ActionButton} kind="primary" action=${() => activateAction(node)}>Activate<//>`}
-  ${node.Availability !== "drain" && html`<${ActionButton} kind="danger" action=${() => drainAction(node)}>Drain<//>`}`;
+    ? html`<${ActionButton} disabledReason=${nodeDenial(node)} action=${() => pauseAction(node)}>Pause<//>`
+    : html`<${ActionButton} kind="primary" disabledReason=${nodeDenial(node)} action=${() => activateAction(node)}>Activate<//>`}
+  ${node.Availability !== "drain" && html`<${ActionButton} kind="danger" disabledReason=${nodeDenial(node)} action=${() => drainAction(node)}>Drain<//>`}`;
 
 /** @param {{ node: NodeDetailsResponse }} props */
 function NodeFacts({ node }) {
@@ -96,7 +97,7 @@ export default function NodePage({ path: [reference = ""] }) {
   return html`
     <${Page} title=${node?.Name ?? live?.Name ?? reference} parents=${PARENTS}
       status=${node && html`<${NodeStateBadge} node=${node} /><${Badge}>${roleOf(node)}<//>`}
-      actions=${node?.MayUpdate && html`<${AvailabilityButtons} node=${node} />`}>
+      actions=${node && html`<${AvailabilityButtons} node=${node} />`}>
       <${Loaded} resource=${resource}>${(/** @type {NodeDetailsResponse} */ data) => html`<${NodeSections} node=${data} />`}<//>
     <//>`;
 }

@@ -43,8 +43,8 @@ const removeAction = (detail) => plannedAction(detail, {
   request: () => ({ Kind: "remove" }), command: () => command("service", "rm", detail.Name), onDone: () => navigate(href(["services"])),
 });
 
-/** @param {{ detail: ServiceDetailResponse, configuration?: ServiceConfigurationResponse }} props */
-export function ActionButtons({ detail, configuration }) {
+/** @param {{ detail: ServiceDetailResponse, configuration?: ServiceConfigurationResponse, denial: string | null }} props */
+export function ActionButtons({ detail, configuration, denial }) {
   const name = detail.Name;
   /** @type {[kind: ActionKind, label: string, action: (() => import("../../components/action.js").Action<any>) | undefined, style?: string][]} */
   const buttons = [
@@ -58,5 +58,6 @@ export function ActionButtons({ detail, configuration }) {
     ["remove", "Remove", () => removeAction(detail), "danger"],
   ];
   return buttons.map(([kind, label, action, style]) =>
-    action && detail.Actions.includes(kind) && html`<${ActionButton} key=${kind} action=${action} kind=${style}>${label}<//>`);
+    (action || denial) && detail.Actions.includes(kind)
+    && html`<${ActionButton} key=${kind} disabledReason=${denial} action=${action} kind=${style}>${label}<//>`);
 }

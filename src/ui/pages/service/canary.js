@@ -9,7 +9,7 @@ import { Table } from "../../components/table.js";
 import { findByName, useCluster } from "../../lib/cluster.js";
 import { command, formatDuration, formatPercent, shortImage } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
-import { mayOnService } from "../../lib/session.js";
+import { serviceDenial } from "../../lib/session.js";
 import { plannedAction, wholeNumber } from "./planned-action.js";
 import { stateOf, taskCounts } from "../../lib/service-summary.js";
 
@@ -53,8 +53,8 @@ function versionRow(service, percent, routes) {
   return row;
 }
 
-/** @param {{ detail: ServiceDetailResponse, canary: ServiceCanaryRow }} props */
-function CanaryActions({ detail, canary }) {
+/** @param {{ detail: ServiceDetailResponse, canary: ServiceCanaryRow, denial: string | null }} props */
+function CanaryActions({ detail, canary, denial }) {
   const name = detail.Name;
   /** @param {string} step */
   const canaryCommand = (step) => command("service", "update", "--canary", step, name);
@@ -76,11 +76,11 @@ function CanaryActions({ detail, canary }) {
     title: `Remove ${canary.Name}`, confirmLabel: "Remove canary", isDestructive: true, done: `${canary.Name} is removed.`,
     request: () => ({ Kind: "abort-canary" }), command: () => canaryCommand("back"),
   });
-  if (canary.Promoted) return html`<${ActionButton} action=${abort}>Remove canary<//>`;
+  if (canary.Promoted) return html`<${ActionButton} disabledReason=${denial} action=${abort}>Remove canary<//>`;
   return html`
-    <${ActionButton} action=${share}>Change share<//>
-    <${ActionButton} action=${abort} kind="danger">Abort<//>
-    <${ActionButton} action=${promote} kind="primary">Promote<//>`;
+    <${ActionButton} disabledReason=${denial} action=${share}>Change share<//>
+    <${ActionButton} disabledReason=${denial} action=${abort} kind="danger">Abort<//>
+    <${ActionButton} disabledReason=${denial} action=${promote} kind="primary">Promote<//>`;
 }
 
 /** @param {{ service: Service, detail: ServiceDetailResponse, canary: ServiceCanaryRow, routes: ListedRoute[] }} props */
@@ -90,7 +90,7 @@ export function CanaryCard({ service, detail, canary, routes }) {
   const ownPercent = Math.max(0, detail.Canaries.reduce((rest, other) => rest - other.Percent, 100));
   const rows = [versionRow(service, ownPercent, routes), versionRow(canaryService, canary.Percent, routes)];
   return html`
-    <${Card} title="Canary" actions=${canary.Managed && mayOnService(service, "deploy") && html`<${CanaryActions} detail=${detail} canary=${canary} />`}>
+    <${Card} title="Canary" actions=${canary.Managed && html`<${CanaryActions} denial=${serviceDenial(service)} detail=${detail} canary=${canary} />`}>
       <p class="muted">
         ${canary.Promoted && `${service.Name} has the canary's version now. `}
         ${!canary.Managed && `${canary.Name} is declared as a service of its own: to end it, remove it there. `}

@@ -5,7 +5,7 @@ import { EmptyState } from "../../components/layout.js";
 import { Table } from "../../components/table.js";
 import { RelativeTime } from "../../components/text.js";
 import { html } from "../../lib/html.js";
-import { mayDeployStack } from "../../lib/session.js";
+import { stackDenial } from "../../lib/session.js";
 import { rollbackAction } from "./actions.js";
 import { Outcome, changesText, deployAddress, sourceText } from "./deploy-summary.js";
 
@@ -13,11 +13,12 @@ import { Outcome, changesText, deployAddress, sourceText } from "./deploy-summar
 /** @import { DeploySummary } from "../../api-types.js" */
 
 /**
- * The button that returns a stack to a deploy, if the account may do that and the deploy is not the running state.
+ * The button that returns a stack to a deploy, unless the deploy is the running state.
  * @param {{ stack: string, deploy: DeploySummary, isLatest: boolean }} props
  */
-export const RollbackButton = ({ stack, deploy, isLatest }) => mayDeployStack(stack) && !isLatest && html`
-  <${ActionButton} action=${() => rollbackAction(stack, deploy)} label=${`Roll back to #${deploy.Number}`}>Roll back<//>`;
+export const RollbackButton = ({ stack, deploy, isLatest }) => !isLatest && html`
+  <${ActionButton} disabledReason=${stackDenial(stack)}
+    action=${() => rollbackAction(stack, deploy)} label=${`Roll back to #${deploy.Number}`}>Roll back<//>`;
 
 /** @param {{ stack: string, deploys: DeploySummary[] }} props */
 export function HistoryTable({ stack, deploys }) {

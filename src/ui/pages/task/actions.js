@@ -49,6 +49,7 @@ function taskAction(task, name) {
   };
 }
 
-/** @param {{ task: TaskDetailsResponse }} props */
-export const TaskActions = ({ task }) => task.Actions.map((name) => html`
-  <${ActionButton} key=${name} kind=${name === "stop" ? "danger" : undefined} action=${() => taskAction(task, name)}>${ACTIONS[name].label}<//>`);
+/** @param {{ task: TaskDetailsResponse, denial: string | null }} props */
+export const TaskActions = ({ task, denial }) => task.Actions.map((name) => html`
+  <${ActionButton} key=${name} kind=${name === "stop" ? "danger" : undefined} disabledReason=${denial}
+    action=${() => taskAction(task, name)}>${ACTIONS[name].label}<//>`);

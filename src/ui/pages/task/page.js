@@ -9,7 +9,7 @@ import { shortImage } from "../../lib/format.js";
 import { html, useRef } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
-import { mayOnService } from "../../lib/session.js";
+import { serviceDenial } from "../../lib/session.js";
 import { TaskActions } from "./actions.js";
 import { StateBadge } from "./state.js";
 import { TaskSummaryTab } from "./summary.js";
@@ -66,10 +66,10 @@ export default function TaskPage({ path: [reference, tab = ""] }) {
   return html`
     <${Page} title=${known?.Name ?? "Task"} parents=${parentsOf(known)} subtitle=${subtitle}
       status=${task && html`<${StateBadge} task=${task} service=${service} />`}
-      actions=${task && mayOnService(service, "deploy") && html`<${TaskActions} task=${task} />`}>
+      actions=${task && html`<${TaskActions} task=${task} denial=${serviceDenial(service)} />`}>
       ${isRemoved ? html`<${RemovedTask} reference=${reference} known=${known} />` : html`
         <${Loaded} resource=${resource}>${(/** @type {TaskDetailsResponse} */ current) => html`
-          <${Tabs} base=${["tasks", reference]} current=${tab} tabs=${[["", "Summary"], ["logs", "Logs"], !current.TerminalDenial && ["terminal", "Terminal"]]} />
+          <${Tabs} base=${["tasks", reference]} current=${tab} tabs=${[["", "Summary"], ["logs", "Logs"], ["terminal", "Terminal"]]} />
           <${Successor} task=${current} />
           ${tab === "logs" ? html`<${LogViewer} task=${current.ID} />` : tab !== "terminal" && html`<${TaskSummaryTab} task=${current} service=${service} />`}`}
         <//>`}
