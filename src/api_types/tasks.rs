@@ -43,6 +43,8 @@ pub struct TaskDetailsResponse {
     pub actions: Vec<TaskAction>,
     /// The reason why the caller may not open a terminal in the task; `None` if the caller may.
     pub terminal_denial: Option<String>,
+    /// The preset of the database that the task runs, whose client a terminal can start.
+    pub database: Option<String>,
 }
 
 /// The state of a task, and the reason for it.

@@ -1189,6 +1189,7 @@ export type TaskDetailsResponse = TaskSummary & {
   History: TaskSummary[];
   Actions: TaskAction[];
   TerminalDenial: string | null;
+  Database: string | null;
 };
 
 export type TaskMount = {

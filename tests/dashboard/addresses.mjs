@@ -10,7 +10,7 @@ export async function everyAddress() {
     ...views("#/stacks/shop", "logs", "file", "history", "history/1"),
     "#/new-stack",
     ...views("#/services", "broken_api", "broken_trainer", "shop_report/runs"),
-    ...views("#/services/shop_web", "logs", "metrics", "configuration"),
+    ...views("#/services/shop_web", "logs", "metrics", "terminal", "configuration"),
     ...views(`#/tasks/${task}`, "terminal"),
     "#/routes",
     ...views("#/volumes", "shop_data"),

@@ -24,6 +24,7 @@ use swarm_domain::volume::volume_name;
 use swarm_domain::{Service, ServiceSpec, Task, TaskState, Timestamp};
 use swarm_state::State as ClusterState;
 
+use super::terminal;
 use crate::context::HandlerContext;
 use crate::docker::convert;
 use crate::error::Error;
@@ -87,6 +88,7 @@ fn details(
         } else {
             Vec::new()
         },
+        database: terminal::database_of(state, task).map(|it| it.name().to_owned()),
         terminal_denial: remote_access::authorize_exec(state, caller, task)
             .err()
             .map(|error| error.message),

@@ -23,6 +23,15 @@ impl DatabasePreset {
         }
     }
 
+    /// Returns the database that a well-known image runs, from any registry.
+    #[must_use]
+    pub fn of_image(image: &str) -> Option<Self> {
+        match image.rsplit('/').next()?.split([':', '@']).next()? {
+            "postgis" | "pgvector" | "timescaledb" => Some(Self::Postgres),
+            name => Self::named(name),
+        }
+    }
+
     /// The preset's name in labels and messages.
     #[must_use]
     pub const fn name(self) -> &'static str {
@@ -38,4 +47,22 @@ impl DatabasePreset {
 #[must_use]
 pub fn is_own_command(dump: &str) -> bool {
     !dump.is_empty() && DatabasePreset::named(dump).is_none()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::DatabasePreset;
+
+    #[test]
+    fn an_image_is_recognized_by_the_last_part_of_its_name() {
+        for prefix in ["", "library/", "redis:5000/mysql/"] {
+            for suffix in ["", ":17", ":redis@sha256:00", "@sha256:00"] {
+                let preset =
+                    |name: &str| DatabasePreset::of_image(&format!("{prefix}{name}{suffix}"));
+                assert_eq!(preset("postgres"), Some(DatabasePreset::Postgres));
+                assert_eq!(preset("mariadb"), Some(DatabasePreset::Mysql));
+                assert_eq!(preset("postgres-exporter"), None);
+            }
+        }
+    }
 }

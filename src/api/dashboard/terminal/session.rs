@@ -8,6 +8,7 @@ use swarm_api_types::terminal::{
     FLOW_CONTROL_WINDOW_BYTES, TerminalEndReason, TerminalEvent, TerminalRequest,
 };
 use swarm_domain::TaskId;
+use swarm_domain::backup::preset::DatabasePreset;
 use swarm_domain::task::exit_status::{ProcessExit, SIGKILL_EXIT_CODE};
 use swarm_env::Clock;
 use swarm_state::View;
@@ -52,8 +53,13 @@ struct FlowControl {
 
 impl TerminalSession {
     /// Runs a shell in a container until the shell ends or the client leaves.
-    pub(super) async fn run(mut self, container: RemoteContainer) {
-        let started = self.clock.timeout(START_TIMEOUT, ContainerShell::start(container)).await;
+    pub(super) async fn run(
+        mut self,
+        container: RemoteContainer,
+        database: Option<DatabasePreset>,
+    ) {
+        let started =
+            self.clock.timeout(START_TIMEOUT, ContainerShell::start(container, database)).await;
         let last_event = match started {
             Ok(Ok(Some(shell))) => self.relay(shell).await,
             Ok(Ok(None)) => Ok(ended(

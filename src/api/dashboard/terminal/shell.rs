@@ -13,6 +13,7 @@ use hyper_util::rt::TokioIo;
 use serde_json::json;
 use swarm_api_types::one_off::TerminalSize;
 use swarm_domain::NodeId;
+use swarm_domain::backup::preset::DatabasePreset;
 use tokio::io::{AsyncReadExt as _, AsyncWriteExt as _};
 
 use crate::docker::engines::AllNodesEngineClient;
@@ -25,6 +26,8 @@ const WATCHDOG_SCRIPT: &str = include_str!("watchdog.sh");
 const WATCHDOG_STARTED: &str = "watchdog started";
 /// The script that prints its process ID, which is also its session ID, and then becomes the interactive shell.
 const SHELL_SCRIPT: &str = r#"echo "$$"; exec "$0""#;
+/// The script that takes the place of [`SHELL_SCRIPT`] for a database, and becomes its client.
+const DATABASE_SCRIPT: &str = include_str!("database_client.sh");
 /// The maximum number of bytes that are read while waiting for a script's first message.
 const MAX_STARTUP_OUTPUT_BYTES: usize = 2048;
 
@@ -42,7 +45,7 @@ pub(super) struct RemoteContainer {
 
 /// An interactive shell in a container. Dropping it kills the shell and the processes of its session.
 pub(super) struct ContainerShell {
-    /// The name of the shell's program.
+    /// The name of the shell's program, or of the database.
     pub(super) program: &'static str,
     pub(super) stream: ExecStream,
     pub(super) exec: ShellExecSession,
@@ -59,23 +62,28 @@ pub(super) struct ShellExecSession {
 
 impl ContainerShell {
     /// Starts the first shell that the container has; `None` if it has none.
-    pub(super) async fn start(container: RemoteContainer) -> Result<Option<Self>, Error> {
+    pub(super) async fn start(
+        container: RemoteContainer,
+        database: Option<DatabasePreset>,
+    ) -> Result<Option<Self>, Error> {
         for program in SHELLS {
             let mut watchdog = match container.start_watchdog(program).await {
                 Ok(watchdog) => watchdog,
                 Err(error) if is_missing_program(&error.message) => continue,
                 Err(error) => return Err(error),
             };
+            let (script, name) =
+                database.map_or((SHELL_SCRIPT, program), |it| (DATABASE_SCRIPT, it.name()));
             let config = json!({
                 "AttachStdin": true, "AttachStdout": true, "AttachStderr": true, "Tty": true,
-                "Env": ["TERM=xterm-256color"], "Cmd": [program, "-c", SHELL_SCRIPT, program],
+                "Env": ["TERM=xterm-256color"], "Cmd": [program, "-c", script, name],
             });
             let (id, mut stream) = container.exec(&config).await?;
             let session = read_until(&mut stream, |line| line.parse::<u32>().is_ok()).await?;
             let sent = watchdog.write_all(format!("{session}\n").as_bytes()).await;
             sent.and(watchdog.flush().await).map_err(|error| Error::bad_gateway(&error))?;
             let exec = ShellExecSession { container, id };
-            return Ok(Some(Self { program, stream, exec, _watchdog: watchdog }));
+            return Ok(Some(Self { program: name, stream, exec, _watchdog: watchdog }));
         }
         Ok(None)
     }

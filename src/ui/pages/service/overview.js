@@ -5,6 +5,7 @@ import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { useQueryParameter } from "../../lib/router.js";
 import { CanaryCard } from "./canary.js";
+import { Crashes } from "./crashes.js";
 import { Details } from "./details.js";
 import { Placement } from "./placement.js";
 import { Rollout } from "./rollout.js";
@@ -32,6 +33,7 @@ export function Overview({ service, detail }) {
         ${detail.Cron && html`<${Schedule} cron=${detail.Cron} />`}
         ${service.Mode === "external" ? html`<${Instances} detail=${detail} />` : html`<${Tasks} service=${service} detail=${detail} offersPlacement=${!isWaiting} />`}
         ${showsPlacement && !isWaiting && html`<${Placement} id=${detail.ID} />`}
+        <${Crashes} detail=${detail} />
         <${Hints} hints=${detail.Condition.Hints} />
       </div>
       <${Details} service=${service} detail=${detail} routes=${routes} />

@@ -8,14 +8,15 @@ import { Badge } from "../../components/status.js";
 import { apiPath } from "../../lib/api.js";
 import { findByName, useCluster } from "../../lib/cluster.js";
 import { shortImage } from "../../lib/format.js";
-import { html } from "../../lib/html.js";
+import { html, useRef } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
-import { mayOnService } from "../../lib/session.js";
+import { mayOnService, serviceDenial } from "../../lib/session.js";
 import { ActionButtons } from "./actions.js";
 import { Configuration } from "./configuration.js";
 import { Overview } from "./overview.js";
 import { Runs } from "./runs.js";
+import { ServiceTerminal } from "./terminal.js";
 import { kindOf, stateOf, taskCounts } from "../../lib/service-summary.js";
 
 /** @import { Resource } from "../../lib/resource.js" */
@@ -54,12 +55,16 @@ function ExistingService({ service, tab }) {
     ${hasTasks && html` · <code title=${service.Image}>${shortImage(service.Image)}</code>`}`;
   const tabs = [
     ["", "Overview"], (service.Schedule || detail?.Cron) && ["runs", "Runs"], hasTasks && ["logs", "Logs"], hasTasks && ["metrics", "Metrics"],
-    ["configuration", "Configuration"],
+    hasTasks && ["terminal", "Terminal"], ["configuration", "Configuration"],
   ];
+  // The terminal stays mounted, so that its session survives a look at the other tabs.
+  const hasShownTerminal = useRef(false);
+  hasShownTerminal.current ||= tab === "terminal";
   const content = () => {
     switch (tab) {
       case "logs": return html`<${LogViewer} service=${service.ID} />`;
       case "metrics": return html`<${ServiceCharts} service=${service.ID} />`;
+      case "terminal": return !detail && html`<${Loaded} resource=${resource} />`;
       case "configuration":
         return html`<${Loaded} resource=${configuration}>${(/** @type {ServiceConfigurationResponse} */ data) => html`<${Configuration} name=${service.Name} configuration=${data} />`}<//>`;
       default:
@@ -68,8 +73,9 @@ function ExistingService({ service, tab }) {
   };
   return html`
     <${Page} title=${service.Name} parents=${parents} subtitle=${subtitle} status=${html`<${Badge} tone=${tone}>${label}<//>`}
-      actions=${mayDeploy && detail && html`<${ActionButtons} detail=${detail} configuration=${configuration.data} />`}>
+      actions=${detail && html`<${ActionButtons} denial=${serviceDenial(service)} detail=${detail} configuration=${configuration.data} />`}>
       <${Tabs} base=${["services", service.Name]} current=${tab} tabs=${tabs} />
       ${content()}
+      ${detail && hasShownTerminal.current && html`<div key="terminal" hidden=${tab !== "terminal"}><${ServiceTerminal} detail=${detail} /></div>`}
     <//>`;
 }

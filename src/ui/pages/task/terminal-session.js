@@ -4,7 +4,7 @@ import { apiPath, openWebSocket, withQuery } from "../../lib/api.js";
 
 /** @import { Terminal } from "../../vendor/xterm.js" */
 /** @import { TerminalEvent } from "../../api-types.js" */
-/** @import { TerminalEnd } from "./types.js" */
+/** @import { TerminalEnd, TerminalTarget } from "./types.js" */
 
 /** The largest message with input. The manager accepts 64 KiB. */
 const INPUT_MESSAGE_BYTES = 16 * 1024;
@@ -14,11 +14,11 @@ const SILENCE_TIMEOUT_MS = 40000;
 /**
  * Opens a session, and returns a function that ends it.
  * @param {Terminal} terminal
- * @param {{ task: string, container: string }} target
+ * @param {TerminalTarget} target
  * @param {{ onStart: (shell: string) => void, onEnd: (end: TerminalEnd) => void }} listeners
  */
-export function openTerminalSession(terminal, { task, container }, { onStart, onEnd }) {
-  const socket = openWebSocket(withQuery(apiPath`/x/v1/tasks/${task}/terminal`, { container }));
+export function openTerminalSession(terminal, { task, container, database }, { onStart, onEnd }) {
+  const socket = openWebSocket(withQuery(apiPath`/x/v1/tasks/${task}/terminal`, { container, database }));
   socket.binaryType = "arraybuffer";
   /** @type {Uint8Array<ArrayBuffer>[]} The input that does not fit into the flow control window yet. */
   const unsent = [];

@@ -1,4 +1,4 @@
-// The tab with a shell in one of a task's containers. It connects only when the user asks for it.
+// The tab with a shell in one of a task's containers, or with its database's client. It connects only when the user asks for it.
 
 import { valueOf } from "../../components/form.js";
 import { Card, EmptyState, Notice } from "../../components/layout.js";
@@ -11,7 +11,7 @@ import { openTerminalSession } from "./terminal-session.js";
 
 /** @import { Terminal } from "../../vendor/xterm.js" */
 /** @import { TaskDetailsResponse } from "../../api-types.js" */
-/** @import { TerminalEnd } from "./types.js" */
+/** @import { TerminalEnd, TerminalTarget } from "./types.js" */
 
 /**
  * Returns why no shell can be opened in a task, or "".
@@ -26,7 +26,7 @@ function obstacleOf(task) {
 }
 
 /**
- * @param {{ task: string, container: string } | null} request A new object opens a new session, and `null` closes it.
+ * @param {TerminalTarget | null} request A new object opens a new session, and `null` closes it.
  * @param {Terminal | null} terminal
  */
 function useSession(request, terminal) {
@@ -46,7 +46,7 @@ function useSession(request, terminal) {
 /** @param {{ task: TaskDetailsResponse }} props */
 export function TaskTerminal({ task }) {
   const [chosen, choose] = useQueryParameter("container");
-  const [request, setRequest] = useState(/** @type {{ container: string, task: string } | null} */ (null));
+  const [request, setRequest] = useState(/** @type {TerminalTarget | null} */ (null));
   const [hasFrame, setHasFrame] = useState(false);
   const [terminal, setTerminal] = useState(/** @type {Terminal | null} */ (null));
   const { shell, end } = useSession(request, terminal);
@@ -56,25 +56,28 @@ export function TaskTerminal({ task }) {
   if (obstacle && !hasFrame) {
     return html`<${Card}><${EmptyState} icon="terminal" title="No terminal is available"><${Message} text=${obstacle} /><//><//>`;
   }
-  const connect = () => { setHasFrame(true); setRequest({ container, task: task.ID }); };
+  /** @param {Omit<TerminalTarget, "task">} target */
+  const connect = (target) => { setHasFrame(true); setRequest({ ...target, task: task.ID }); };
   /** @param {Event} event */
   const attach = ({ currentTarget: frame }) =>
     setTerminal(/** @type {{ terminal?: Terminal } | null} */ (/** @type {HTMLIFrameElement} */ (frame).contentWindow)?.terminal ?? null);
   const controls = html`
     ${containers.length > 1 && html`
-      <select aria-label="Container" disabled=${isOpen} value=${isOpen ? request.container : container}
+      <select aria-label="Container" disabled=${isOpen} value=${isOpen ? request.container ?? "" : container}
         onChange=${(/** @type {Event} */ event) => choose(valueOf(event))}>
         ${containers.map(({ Name: name, Role: role }) => html`<option value=${name}>${name ? `${name} (${role})` : "main container"}</option>`)}
       </select>`}
     <button type="button" class=${isOpen ? undefined : "primary"} disabled=${!isOpen && obstacle !== ""}
-      onClick=${isOpen ? () => setRequest(null) : connect}>${isOpen ? "Disconnect" : "Connect"}</button>`;
-  const equivalent = command("exec", "-it", container ? `${task.ID}/${container}` : task.ID, "--", shell ?? "sh");
+      onClick=${isOpen ? () => setRequest(null) : () => connect({ container })}>${isOpen ? "Disconnect" : "Connect"}</button>
+    ${task.Database && !isOpen && html`
+      <button type="button" disabled=${obstacle !== ""} onClick=${() => connect({ database: true })}>Database console</button>`}`;
+  const equivalent = command("exec", "-it", container ? `${task.ID}/${container}` : task.ID, "--", (!request?.database && shell) || "sh");
   if (!hasFrame) {
     return html`
       <${Card}>
         <${EmptyState} icon="terminal" title="Open a shell in ${task.Name}" command=${equivalent}>
           <div class="stacked">
-            <span>The session is recorded in the audit log, without its input and output. Its processes end when you leave this task's page.</span>
+            <span>The session is recorded in the audit log, without its input and output. Its processes end when you leave this page.</span>
             <div class="row task-terminal-start">${controls}</div>
           </div>
         <//>
@@ -92,6 +95,6 @@ export function TaskTerminal({ task }) {
       ${end && html`
         <div role="alert"><${Notice} tone=${end.Reason === "exited" ? "idle" : "warning"}><${Message} text=${capitalize(end.Message)} /><//></div>`}
       <iframe src="terminal.html" title="Terminal of ${task.Name}" onLoad=${attach}></iframe>
-      <${CommandLine} command=${equivalent} />
+      ${!request?.database && html`<${CommandLine} command=${equivalent} />`}
     </section>`;
 }
