@@ -9,6 +9,7 @@ import { CommandLine, Message } from "../../components/text.js";
 import { findByName, useCluster, useConnection } from "../../lib/cluster.js";
 import { html } from "../../lib/html.js";
 import { account, may } from "../../lib/session.js";
+import { NewStackButton, StacksCard } from "../stack/list.js";
 import { KeyFigures } from "./figures.js";
 import { Problems } from "./problems.js";
 
@@ -18,8 +19,8 @@ function FirstSteps() {
   }
   return html`
     <${Columns}>
-      <${Card} title="Deploy your first stack" actions=${html`<a class="button primary" href="#/new-stack">Paste a file</a>`}>
-        <p class="muted">In a folder with a Compose file, this command builds, uploads and starts its services.</p>
+      <${Card} title="Deploy your first stack">
+        <p class="muted"><a href="#/new-stack">Paste a Compose file or name a repository</a>, or run this command in the file's folder.</p>
         <${CommandLine} command="swarm stack deploy shop" />
       <//>
       ${may("administer") && html`
@@ -42,10 +43,11 @@ function Hints() {
 export default function OverviewPage() {
   const hasServices = useCluster().services.size > 0;
   return html`
-    <${Page} title="Overview">
+    <${Page} title="Overview" actions=${html`<${NewStackButton} />`}>
       <${Problems} />
       ${!hasServices && html`<${FirstSteps} />`}
       <${KeyFigures} />
+      <${StacksCard} />
       ${hasServices && html`<${Card} title="Services and their connections"><${ConnectionGraph} /><//>`}
       <${Columns} hasAside>
         <${Card} title="Tasks by node"><${TaskMap} /><//>

@@ -23,6 +23,7 @@ import { Sites, sitesOf, useRoutes } from "./sites.js";
 /** @typedef {{ name: string, services: Service[], deploy?: RecentDeploy, source?: ApiGitSource }} StackRow */
 
 const MAX_SITES = 2;
+const MAX_OVERVIEW_STACKS = 10;
 
 /**
  * @param {Iterable<Service>} services
@@ -54,8 +55,9 @@ const lastDeploy = ({ name, deploy }) => deploy && html`
     ${!["succeeded", "unknown"].includes(deploy.Outcome) && html`<${Outcome} deploy=${deploy} isLatest />`}
   </span>`;
 
-export default function StackListPage() {
-  const { services } = useCluster(), routes = useRoutes(), matches = useFilter();
+/** Returns the rows and columns of the table of stacks. */
+function useStackTable() {
+  const { services } = useCluster(), routes = useRoutes();
   const deploys = useResource("/x/v1/deploys", { latest: true }).data, sources = useResource("/x/v1/git-sources").data;
   const rows = useMemo(() => stackRows(services.values(), deploys?.Deploys ?? [], sources?.Sources ?? []), [services, deploys, sources]);
   /** @type {(Column<StackRow> | false)[]} */
@@ -67,9 +69,25 @@ export default function StackListPage() {
     { label: "Last deploy", cell: lastDeploy, sortBy: (row) => Date.parse(row.deploy?.StartedAt ?? "") || 0 },
     rows.some((row) => row.source) && { label: "Git", cell: (row) => row.source && html`<${GitState} source=${row.source} />`, isSecondary: true },
   ];
+  return { rows, columns };
+}
+
+/** The first stacks, for the overview. */
+export function StacksCard() {
+  const { rows, columns } = useStackTable();
+  return rows.length > 0 && html`
+    <${Card} title="Stacks" actions=${rows.length > MAX_OVERVIEW_STACKS && html`<a href="#/stacks">All ${rows.length} stacks</a>`}>
+      <${Table} label="Stacks" columns=${columns} rows=${rows.slice(0, MAX_OVERVIEW_STACKS)} rowKey=${(/** @type {StackRow} */ row) => row.name} />
+    <//>`;
+}
+
+export const NewStackButton = () => html`<a class="button primary" href="#/new-stack">New stack</a>`;
+
+export default function StackListPage() {
+  const { rows, columns } = useStackTable(), matches = useFilter();
   const actions = html`
     ${rows.length > 0 && html`<${FilterInput} label="Filter stacks" />`}
-    ${mayDeployAnyStack() && html`<a class="button primary" href="#/new-stack">New stack</a>`}`;
+    <${NewStackButton} />`;
   return html`
     <${Page} title="Stacks" actions=${actions}>
       <${Card}>
