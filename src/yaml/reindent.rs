@@ -34,6 +34,9 @@ pub(super) fn reindent(text: &str) -> ReindentedText {
         let is_blank = chars.iter().all(|c| c.is_whitespace());
         open = match open {
             open if is_blank => open,
+            _ if line.starts_with("---") && chars.get(3).is_none_or(|c| c.is_whitespace()) => {
+                UnclosedYamlSyntax::Closed
+            }
             UnclosedYamlSyntax::Scalar { from } if indent >= from => {
                 UnclosedYamlSyntax::Scalar { from }
             }
@@ -185,5 +188,6 @@ k: l
         assert_eq!(aligned.text, expected);
         assert_eq!(aligned.added, [(3, 1), (4, 3), (5, 3), (7, 5), (14, 7)].into());
         assert_eq!(reindent(expected).text, expected);
+        assert_eq!(reindent(&format!("---\n{text}")).text, format!("---\n{expected}"));
     }
 }
