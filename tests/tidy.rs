@@ -33,7 +33,7 @@ const HOMES: &[(&str, &[&str])] = &[
         ],
     ),
     ("tokio_rustls", &["reverse_proxy/server", "client/tls.rs"]),
-    ("bcrypt", &["reverse_proxy/server"]),
+    ("bcrypt", &["reverse_proxy/server", "client/stack/job/forms"]),
     (
         "flate2",
         &[
@@ -76,7 +76,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("immutable_chunkmap", &["domain/table.rs"]),
     ("clap", &["daemon/settings.rs"]),
     ("tracing_subscriber", &["daemon/telemetry.rs"]),
-    ("saphyr_parser", &["yaml/parse.rs"]),
+    ("saphyr_parser", &["yaml/parse.rs", "yaml/rewrite/spans.rs"]),
 ];
 
 /// Files and functions of the library that only other programs use, or tests of other members.

@@ -7,6 +7,9 @@ use serde::{Deserialize, Serialize};
 use swarm_domain::service::changes::FieldChange;
 use swarm_domain::stack::{DeployFile, DeployNumber, StackSnapshot};
 
+use crate::stack_forms::{StackFormRequest, StackFormResponse};
+use crate::stack_variables::{StoredVariablesEdit, VariablesPlan};
+
 /// The maximum size of the body of a request that plans or applies a change of a stack, in bytes.
 pub const MAX_STACK_CHANGE_BYTES: usize = 1 << 20;
 
@@ -21,15 +24,26 @@ pub enum StackChange {
         /// The variables that the user has set. A variable that the user has chosen to leave unset is `None`.
         #[serde(default)]
         variables: BTreeMap<String, Option<String>>,
+        /// Whether to store these variables for the stack.
+        #[serde(default)]
+        store_variables: bool,
         /// Whether to remove the services that are not in the files.
         #[serde(default)]
         prune: bool,
         /// Whether to use the tags of changed images as they are, without asking their registries for digests.
         #[serde(default)]
         keep_image_tags: bool,
+        /// Whether to ask the registries about unchanged images too, so that a tag that was pushed again is deployed.
+        #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+        refresh_images: bool,
     },
-    /// Returns the stack's services to a recorded deployment.
-    Rollback { to: DeployNumber },
+    /// Returns the stack's services to a recorded deployment, or else to their state before the last deployment.
+    Rollback { to: Option<DeployNumber> },
+    /// Changes the stack's stored variables, and deploys it with them.
+    Variables {
+        #[serde(default)]
+        edit: StoredVariablesEdit,
+    },
     /// Removes the stack, and keeps its volumes.
     Remove,
 }
@@ -68,6 +82,14 @@ pub struct StackPlanResponse {
     pub kept: Vec<KeptStackInput>,
     /// The variables that the files use.
     pub variables: Vec<StackVariable>,
+    /// What the change does to the stack's stored variables.
+    pub stored_variables: Option<VariablesPlan>,
+    /// The reasons why the change may not last, or not have the expected effect.
+    pub cautions: Vec<String>,
+    /// The external secrets that need a value, by their names within the stack.
+    pub missing_secrets: Vec<String>,
+    /// The external configs that need a value, by their names within the stack.
+    pub missing_configs: Vec<String>,
     pub warnings: Vec<StackFileMessage>,
     /// The reasons why the change cannot be applied.
     pub errors: Vec<StackFileMessage>,
@@ -129,7 +151,7 @@ pub enum StackVariableSource {
     Stored,
     /// The value was read from the running services.
     Deployed,
-    /// The variable stays unset, which gives the settings that the services run with.
+    /// The variable stays unset, which loses no value that the services run with.
     Unset,
     /// The value is not known, so the user must give it.
     Missing,
@@ -175,6 +197,10 @@ pub enum StackJobEvent {
     Progress { services: Vec<(String, String)> },
     /// The job has computed a plan or a difference.
     Planned { plan: Box<StackPlanResponse> },
+    /// The job has read the stack's files for a form, and has made its edit.
+    Edited { form: Box<StackFormResponse> },
+    /// A form's edit is not possible.
+    Refused { reason: String },
     /// The change was applied.
     Succeeded,
     /// The stack has changed since the plan was made, so nothing was changed.
@@ -188,7 +214,12 @@ impl StackJobEvent {
     pub const fn is_final(&self) -> bool {
         match self {
             Self::Output { .. } | Self::Note { .. } | Self::Progress { .. } => false,
-            Self::Planned { .. } | Self::Succeeded | Self::Outdated | Self::Failed { .. } => true,
+            Self::Planned { .. }
+            | Self::Edited { .. }
+            | Self::Refused { .. }
+            | Self::Succeeded
+            | Self::Outdated
+            | Self::Failed { .. } => true,
         }
     }
 }
@@ -212,6 +243,11 @@ impl std::fmt::Debug for StackJob {
 pub enum StackJobOperation {
     Plan(StackChange),
     Apply(ApplyStackChangeRequest),
+    /// Edits the stored files for a form. The random `salt` is for the hash of a password.
+    Edit {
+        request: StackFormRequest,
+        salt: [u8; 16],
+    },
     /// Computes the differences between two snapshots of the stack.
     Compare {
         from: StackSnapshot,

@@ -10,7 +10,7 @@ use super::tree::{YamlNode, YamlValue};
 use super::{Diagnostics, render, yaml};
 
 /// The first line of a stored file that held the values of secrets.
-const MASKED_HEADER: &str = "# Reformatted, because the values of secrets are hidden.\n";
+pub(crate) const MASKED_HEADER: &str = "# Reformatted, because the values of secrets are hidden.\n";
 
 /// Returns the Compose files and manifests that were read, before interpolation, with paths relative to `dir`. Env files
 /// and the files of secrets and configs are not among them.

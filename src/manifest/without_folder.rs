@@ -6,6 +6,7 @@
 //!
 //! A variable whose value was not recovered stays unset only if the stored files then reproduce the services that use it.
 
+mod editor;
 mod inputs;
 mod recovery;
 mod variables;
@@ -14,6 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
 
+pub use self::editor::ComposeEditor;
 use self::inputs::FolderInputs;
 use self::variables::VariableResolver;
 pub use self::variables::VariableValue;
@@ -153,6 +155,10 @@ impl ComposeTemplate {
             }
         }
         template
+    }
+
+    fn uses_of(&self, name: &str) -> impl Iterator<Item = &VariableUse> {
+        self.uses.iter().filter(move |it| it.name == name)
     }
 
     /// Returns the value below these keys.

@@ -18,6 +18,7 @@ use swarm_api_types::stack_jobs::{
     StackJobOperation, StackObjectChange, StackPlanResponse,
 };
 use swarm_app::stack_history;
+use swarm_domain::Format;
 use swarm_domain::stack::{DeployFile, MAX_DEPLOY_FILES_BYTES, StackSnapshot};
 use tokio::sync::{mpsc, oneshot};
 use tokio_stream::wrappers::ReceiverStream;
@@ -52,11 +53,31 @@ pub(crate) async fn plan(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let change: StackChange = extract::decode_named(&body, "request body")?;
-    check_change(&ctx, &stack, &change).await?;
+    let mut change: StackChange = extract::decode_named(&body, "request body")?;
+    check_change(&ctx, &stack, &mut change).await?;
     let job = StackJob { stack, operation: StackJobOperation::Plan(change) };
     let plan = AdmittedStackJob::new(&ctx, job, caller, &req)?.compute(&ctx).await?;
     Ok(json(StatusCode::OK, &plan))
+}
+
+/// `POST /x/v1/stacks/{name}/edit`: returns the stack's files as a form would change them, with their plan.
+pub(crate) async fn edit(
+    State(ctx): State<HandlerContext>,
+    Path(stack): Path<String>,
+    caller: Option<Extension<StackJobCaller>>,
+    req: ApiRequest,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let request = extract::decode_named(&body, "request body")?;
+    ctx.read_to_change().await?;
+    let operation = StackJobOperation::Edit { request, salt: ctx.deps.env.entropy.id() };
+    let job = AdmittedStackJob::new(&ctx, StackJob { stack, operation }, caller, &req)?;
+    match job.run(&ctx, PLAN_TIMEOUT, &drop::<StackJobEvent>).await {
+        StackJobEvent::Edited { form } => Ok(json(StatusCode::OK, &form)),
+        StackJobEvent::Refused { reason } => Err(Error::bad_request(reason)),
+        StackJobEvent::Failed { error } => Err(Error::internal(error)),
+        _ => Err(Error::internal("the stack job has returned no files")),
+    }
 }
 
 /// `POST /x/v1/stacks/{name}/apply`: applies a planned change, and streams its progress. It goes on if the client leaves.
@@ -67,8 +88,8 @@ pub(crate) async fn apply(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    let request: ApplyStackChangeRequest = extract::decode_named(&body, "request body")?;
-    check_change(&ctx, &stack, &request.change).await?;
+    let mut request: ApplyStackChangeRequest = extract::decode_named(&body, "request body")?;
+    check_change(&ctx, &stack, &mut request.change).await?;
     let job = StackJob { stack, operation: StackJobOperation::Apply(request) };
     let job = AdmittedStackJob::new(&ctx, job, caller, &req)?;
     let (progress, progress_events) = mpsc::channel(EVENT_QUEUE_LENGTH);
@@ -131,14 +152,15 @@ pub(crate) async fn of_deploy(
     Ok(read.json(&DeployChangesResponse { from: earlier, objects }))
 }
 
-/// Refuses the changes that need no job to be refused.
+/// Refuses the changes that need no job to be refused. In an older format, entered variables count only for the deployment.
 async fn check_change(
     ctx: &HandlerContext,
     stack: &str,
-    change: &StackChange,
+    change: &mut StackChange,
 ) -> Result<(), Error> {
     let view = ctx.read_to_change().await?.view;
-    let StackChange::Deploy { files, .. } = change else { return Ok(()) };
+    let StackChange::Deploy { files, store_variables, .. } = change else { return Ok(()) };
+    *store_variables &= view.format().has(Format::STACK_VARIABLES);
     if view.git_source(stack).is_some() {
         let text = format!(
             "stack {stack} follows a git repository, so its files are changed there: push a commit, or run `swarm stack unfollow {stack}`"
@@ -202,6 +224,8 @@ impl AdmittedStackJob {
             StackJobEvent::Output { .. }
             | StackJobEvent::Note { .. }
             | StackJobEvent::Progress { .. }
+            | StackJobEvent::Edited { .. }
+            | StackJobEvent::Refused { .. }
             | StackJobEvent::Succeeded
             | StackJobEvent::Outdated => Err(Error::internal("the stack job has returned no plan")),
         }

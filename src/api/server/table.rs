@@ -28,13 +28,13 @@ use crate::docker::{
 };
 use crate::extensions::audit::{key_usage, search};
 use crate::extensions::cluster_volumes::storage_classes;
-use crate::extensions::volumes::{self, backups as volume_backups, transfers};
+use crate::extensions::volumes::{self, backups as volume_backups, downloads, transfers};
 use crate::extensions::{
     admission_webhooks, alerts, autoscale, backups, capacity, cluster_images, cluster_volumes,
     deploy_check, explain, git_builds, git_sources, images, local_node, log_stream, network_rules,
     node_engines, one_off, ports, proxy_routes, rebalance, recovery, registry_auth,
     secret_and_config_consumers, service_actions, set_values, stack_changes, stack_history,
-    stack_variables, usage,
+    stack_limits, stack_variables, usage,
 };
 use crate::instances;
 use crate::monitoring::{metrics, status};
@@ -257,6 +257,8 @@ const ROUTES: &[ApiRoute] = &[
     route!(GET, "/x/v1/deploys", stack_history::recent, Read, Filtered),
     route!(POST, "/x/v1/stacks/{name}/plan", stack_changes::plan, Deploy, Stack)
         .body_limit(MAX_STACK_CHANGE_BYTES),
+    route!(POST, "/x/v1/stacks/{name}/edit", stack_changes::edit, Deploy, Stack)
+        .body_limit(MAX_STACK_CHANGE_BYTES),
     route!(POST, "/x/v1/stacks/{name}/apply", stack_changes::apply, Deploy, Stack)
         .body_limit(MAX_STACK_CHANGE_BYTES),
     route!(POST, "/x/v1/stacks/{name}/cancel", stack_changes::cancel, Deploy, Stack),
@@ -277,6 +279,8 @@ const ROUTES: &[ApiRoute] = &[
     route!(DELETE, "/x/v1/stacks/{name}/history", stack_history::remove, Deploy, Stack),
     route!(GET, "/x/v1/stacks/{name}/variables", stack_variables::list, Read, Stack),
     route!(POST, "/x/v1/stacks/{name}/variables", stack_variables::update, Deploy, Stack),
+    route!(GET, "/x/v1/stacks/{name}/limits", stack_limits::inspect, Deploy, Stack),
+    route!(POST, "/x/v1/stacks/{name}/limits", stack_limits::update, Admin, Swarm),
     route!(POST, "/x/v1/routes/{name}/pause", proxy_routes::pause, Deploy, Filtered),
     route!(POST, "/x/v1/routes/{name}/resume", proxy_routes::resume, Deploy, Filtered),
     route!(GET, "/x/v1/git-sources", git_sources::list, Read, Filtered),
@@ -323,6 +327,8 @@ const ROUTES: &[ApiRoute] = &[
     route!(DELETE, "/x/v1/configs/{id}", secrets_and_configs::remove_config, Deploy, One(Config)),
     route!(POST, "/x/v1/secrets/{name}/value", set_values::set_secret, Deploy, Each(Secret)),
     route!(POST, "/x/v1/configs/{name}/value", set_values::set_config, Deploy, Each(Config)),
+    route!(POST, "/x/v1/secrets/{name}/plan", set_values::plan_secret, Deploy, Each(Secret)),
+    route!(POST, "/x/v1/configs/{name}/plan", set_values::plan_config, Deploy, Each(Config)),
     route!(POST, "/networks/create", networks::create, Deploy, Each(Network)),
     route!(DELETE, "/networks/{id}", networks::remove, Deploy, One(Network)),
     route!(POST, "/api/containers", containers::create, Deploy, Each(Service))
@@ -399,13 +405,11 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/volumes/{name}/backup", volume_backups::back_up, Deploy, Volume(BackUp)),
     route!(POST, "/x/v1/volumes/{name}/restore", volume_backups::restore, Deploy, Volume(Restore)),
     route!(POST, "/x/v1/volumes/{name}/load", volume_backups::load, Deploy, Volume(Restore)),
-    route!(
-        POST,
-        "/x/v1/volumes/{name}/download",
-        volume_backups::download,
-        Deploy,
-        Volume(Restore)
-    ),
+    route!(POST, "/x/v1/volumes/{name}/download", downloads::start, Deploy, Volume(Restore)),
+    route!(GET, "/x/v1/volumes/{name}/download/{ticket}", downloads::file, Deploy, Volume(Restore)),
+    route!(GET, "/x/v1/volumes/{name}/restore-plan", volume_backups::plan, Deploy, Volume(Restore)),
+    route!(GET, "/x/v1/volumes/{name}/destinations", transfers::destinations, Admin, Swarm),
+    route!(GET, "/x/v1/volumes/{name}/operations", volumes::operations, Read, Volume(ListBackups)),
     route!(GET, "/x/v1/volumes/{name}/backups", volume_backups::list, Read, Volume(ListBackups)),
     route!(
         POST,
@@ -427,6 +431,8 @@ const ROUTES: &[ApiRoute] = &[
     route!(DELETE, "/x/v1/users/{name}/keys/{key}", users::remove_key, Admin, Swarm),
     route!(GET, "/x/v1/users/{name}/may", users::check_access, Authenticated, Swarm),
     route!(GET, "/x/v1/alerts", alerts::list, Admin, Swarm),
+    route!(POST, "/x/v1/alerts", alerts::set, Admin, Swarm),
+    route!(DELETE, "/x/v1/alerts/{name}", alerts::remove, Admin, Swarm),
     route!(POST, "/x/v1/alerts/{name}/test", alerts::test, Admin, Swarm),
     route!(GET, "/x/v1/admission/webhooks", admission_webhooks::list, Read, Filtered),
     route!(POST, "/x/v1/admission/webhooks", admission_webhooks::set, Admin, Swarm),

@@ -1,5 +1,8 @@
 //! Tests of the changes of a stack that a manager plans and applies for a browser.
 
+mod next_deploy;
+mod variables;
+
 use std::io;
 
 use serde_json::json;
@@ -145,6 +148,13 @@ impl StackEditor {
         plan.changing_steps().count()
     }
 
+    /// Sends a request as the deployer, and returns the body of its successful response.
+    async fn post(&self, path: &str, body: &Value) -> Value {
+        let response = self.api.remote_request(&self.token, Method::POST, path, body).await;
+        assert_eq!(response.status, StatusCode::OK, "{body}: {response:?}");
+        response.json()
+    }
+
     async fn plan(&self, change: &Value) -> Value {
         let response = self
             .api
@@ -211,7 +221,12 @@ async fn a_variable_whose_value_is_not_known_is_asked_for() {
     );
     assert!(changes(&editor.plan(&deploy(SITE, &json!({"MEMORY": "256m"}))).await).is_empty());
     assert_eq!(changes(&editor.plan(&deploy(SITE, &json!({"MEMORY": null}))).await).len(), 1);
-    for new in ["NEW: '${NEW:-a}', MODE:", "NEW: , MODE:", "NEW: '${TOKEN}', MODE:"] {
+    for new in [
+        "NEW: '${NEW}', MODE:",
+        "NEW: '${TOKEN:-a}', MODE:",
+        "NEW: , MODE:",
+        "NEW: '${TOKEN}', MODE:",
+    ] {
         let plan =
             editor.plan(&deploy(&SITE.replacen("MODE:", new, 1), &json!({"MEMORY": "256m"}))).await;
         assert_eq!(plan["Errors"][0]["Line"], 5, "{new}: {plan}");
@@ -333,4 +348,34 @@ secrets: {key: {environment: API_TOKEN}}
     }
     let plan = editor.plan(&deploy(text, &json!({"RELEASE": "3"}))).await;
     assert!(changes(&plan).contains(&"site_web Image=web:3".to_owned()), "{plan}");
+}
+
+#[tokio::test]
+async fn a_form_deploys_its_edit_and_never_replaces_a_newer_file() {
+    let editor = StackEditor::new().await;
+    let form = async |files_of: u64| {
+        let edit =
+            json!({"Kind": "image", "Service": "worker", "Image": "worker:2", "Everywhere": false});
+        let body = json!({"Edit": edit, "FilesOf": files_of, "KeepImageTags": true});
+        editor
+            .api
+            .remote_request(&editor.token, Method::POST, "/x/v1/stacks/site/edit", &body)
+            .await
+            .json()
+    };
+    let change_of = |form: &Value| deploy(form["Files"][0]["Text"].as_str().unwrap(), &json!({}));
+    assert!(form(1).await.to_string().contains("has no stored file"));
+    editor.deploy_from_folder(SITE, &[]).await;
+    let first = form(1).await;
+    assert_eq!(first["Volumes"][0]["FullName"], "site_data", "{first}");
+
+    let newer = SITE.replace("replicas: 2", "replicas: 3");
+    editor.deploy_from_folder(&newer, &[]).await;
+    assert_eq!(editor.apply(&change_of(&first), &first["Plan"]).await["Event"], "outdated");
+    assert!(form(1).await.to_string().contains("has changed since this form was opened"));
+
+    let second = form(2).await;
+    assert_eq!(second["Files"][0]["Text"], newer.replace("worker:1", "worker:2"));
+    assert!(changes(&second["Plan"]).iter().all(|it| it.starts_with("site_worker ")), "{second}");
+    assert_eq!(editor.apply(&change_of(&second), &second["Plan"]).await["Event"], "succeeded");
 }

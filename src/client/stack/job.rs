@@ -2,8 +2,11 @@
 //!
 //! To apply a change, the job plans it again, and continues only if the plan's fingerprint is the one in the request.
 
+mod cautions;
 pub mod checkout;
 mod edited_files;
+mod forms;
+mod variable_edit;
 
 use std::collections::BTreeSet;
 use std::fmt::Arguments;
@@ -18,6 +21,7 @@ use swarm_api_types::stack_jobs::{
     ApplyStackChangeRequest, StackChange, StackFileMessage, StackJob, StackJobEvent,
     StackJobOperation, StackObjectChange, StackPlanResponse,
 };
+use swarm_api_types::stack_variables::VariablesDeployment;
 use swarm_domain::ServiceSpec;
 use swarm_domain::cluster_image::ContentDigest;
 use swarm_domain::git_source::GitPauseReason;
@@ -25,6 +29,8 @@ use swarm_domain::service::Mode;
 use swarm_domain::service::changes::FieldChange;
 use swarm_domain::stack::StackSnapshot;
 
+use self::variable_edit::{PendingVariables, VariableEditPlanner};
+use super::checks::MissingExternalObjects;
 use super::deploy::{DeployOptions, PlannedDeploy};
 use super::diff;
 use super::plan::{OrphanedServicePolicy, PlanAction, PlanStep, StackPlan};
@@ -53,6 +59,9 @@ enum PlannedStackChange {
     Deploy(Box<PlannedDeploy>),
     Rollback(Box<PlannedDeploy>),
     Remove(StackPlan),
+    /// A deployment of the followed branch, with the plan that its last deployed files give.
+    GitDeploy(StackPlan),
+    StoreVariables,
 }
 
 /// Runs a stack job on an API socket in a runtime of its own, and writes its events to `out` as lines of JSON.
@@ -77,6 +86,12 @@ async fn run(job: StackJob, client: &Client, out: &mut (dyn Write + Send)) -> io
         StackJobOperation::Plan(change) => StackJobEvent::Planned {
             plan: Box::new(Box::pin(plan(client, &stack, &change)).await.0),
         },
+        StackJobOperation::Edit { request, salt } => {
+            match Box::pin(forms::respond(client, &stack, request, salt)).await {
+                Ok(form) => StackJobEvent::Edited { form: Box::new(form) },
+                Err(error) => StackJobEvent::Refused { reason: format!("{error:#}") },
+            }
+        }
         StackJobOperation::Apply(request) => {
             let mut session = ClientWithOutputObserver { client, out: &mut events };
             let result = Box::pin(apply(&mut session, &stack, &request)).await;
@@ -91,12 +106,16 @@ async fn plan(
     client: &Client,
     stack: &str,
     change: &StackChange,
-) -> (StackPlanResponse, Option<PlannedStackChange>) {
+) -> (StackPlanResponse, Option<(PlannedStackChange, PendingVariables)>) {
     let (mut response, mut notes) = (StackPlanResponse::default(), PlanNotes::default());
     let mut session = ClientWithOutputObserver { client, out: &mut notes };
     let planned = Box::pin(try_plan(&mut session, stack, change, &mut response)).await;
     response.warnings.extend(notes.0);
     let planned = planned.unwrap_or_else(|error| {
+        if let Some(MissingExternalObjects { secrets, configs, .. }) = error.downcast_ref() {
+            response.missing_secrets.clone_from(secrets);
+            response.missing_configs.clone_from(configs);
+        }
         response.errors.push(StackFileMessage::without_position(format!("{error:#}")));
         None
     });
@@ -108,27 +127,41 @@ async fn try_plan(
     stack: &str,
     change: &StackChange,
     response: &mut StackPlanResponse,
-) -> anyhow::Result<Option<PlannedStackChange>> {
+) -> anyhow::Result<Option<(PlannedStackChange, PendingVariables)>> {
     let client = session.client;
     let history = client.stack_history_with_files(stack).await?;
     let current = client.current_snapshot(stack).await?;
+    let mut stored = PendingVariables::default();
     let planned = match change {
-        StackChange::Deploy { files, variables, prune, keep_image_tags } => {
+        StackChange::Deploy {
+            files,
+            variables,
+            store_variables,
+            prune,
+            keep_image_tags,
+            refresh_images,
+        } => {
+            stored = PendingVariables::read(client, stack, &history).await?;
+            if *store_variables {
+                stored.add_entered(variables)?;
+                response.stored_variables = Some(stored.describe(VariablesDeployment::Files));
+            }
             let edit = edited_files::StackFileEdit {
                 stack,
                 current: &current,
                 files_of: history.files_of,
                 files,
                 variables,
+                stored: &stored,
                 orphans: if *prune {
                     OrphanedServicePolicy::Pruned
                 } else {
                     OrphanedServicePolicy::Kept
                 },
-                images: if *keep_image_tags {
-                    ImageResolution::Never
-                } else {
-                    ImageResolution::Changed
+                images: match (keep_image_tags, refresh_images) {
+                    (true, _) => ImageResolution::Never,
+                    (false, true) => ImageResolution::Always,
+                    (false, false) => ImageResolution::Changed,
                 },
             };
             let Some(planned) = Box::pin(edit.plan(session, response)).await? else {
@@ -137,28 +170,64 @@ async fn try_plan(
             PlannedStackChange::Deploy(Box::new(planned))
         }
         StackChange::Rollback { to } => PlannedStackChange::Rollback(Box::new(
-            Box::pin(plan_rollback(session, stack, Some(*to))).await?,
+            Box::pin(plan_rollback(session, stack, *to)).await?,
         )),
+        StackChange::Variables { edit } => {
+            stored = PendingVariables::read(client, stack, &history).await?;
+            let planner = VariableEditPlanner { stack, current: &current, history: &history, edit };
+            let planned = Box::pin(planner.plan(session, &mut stored, response)).await?;
+            let Some(planned) = planned else { return Ok(None) };
+            planned
+        }
         StackChange::Remove => {
             PlannedStackChange::Remove(remove::plan_removal(client, stack).await?)
         }
     };
-    let (plan, git_note) = match &planned {
-        PlannedStackChange::Deploy(deploy) => (&deploy.plan, None),
-        PlannedStackChange::Rollback(deploy) => {
-            (&deploy.plan, Some("deploys no new commits until it is resumed"))
-        }
-        PlannedStackChange::Remove(plan) => (plan, Some("no longer follows its git repository")),
-    };
-    if let Some(note) = git_note
-        && client.has_git_source(stack).await?
-    {
-        session.out.note(format_args!("after this change, stack {stack} {note}"))?;
-    }
+    describe_next_deploy(session, stack, &history.deploys, &planned, response).await?;
+    let no_steps = StackPlan::default();
+    let plan = planned.steps().unwrap_or(&no_steps);
+    response.cautions.extend(cautions::database_passwords(&current, plan));
     response.objects = object_changes(plan);
     response.unmounted_volumes = unmounted_volumes(&current, plan);
     response.fingerprint = Some(fingerprint(&history.deploys, &current, change, plan));
-    Ok(Some(planned))
+    Ok(Some((planned, stored)))
+}
+
+/// Says what a change means for the next deployment from the stack's repository or folder.
+async fn describe_next_deploy(
+    session: &mut ClientWithOutputObserver<'_>,
+    stack: &str,
+    deploys: &[DeploySummary],
+    planned: &PlannedStackChange,
+    response: &mut StackPlanResponse,
+) -> anyhow::Result<()> {
+    if session.client.has_git_source(stack).await? {
+        if let Some(note) = planned.git_note() {
+            session.out.note(format_args!("after this change, stack {stack} {note}"))?;
+        }
+    } else if response.stores_files || matches!(planned, PlannedStackChange::Rollback(_)) {
+        response.cautions.extend(cautions::undone_from_folder(deploys));
+    }
+    Ok(())
+}
+
+impl PlannedStackChange {
+    fn steps(&self) -> Option<&StackPlan> {
+        match self {
+            Self::Deploy(deploy) | Self::Rollback(deploy) => Some(&deploy.plan),
+            Self::Remove(plan) | Self::GitDeploy(plan) => Some(plan),
+            Self::StoreVariables => None,
+        }
+    }
+
+    /// Says what becomes of a stack that follows a git repository.
+    const fn git_note(&self) -> Option<&'static str> {
+        match self {
+            Self::Rollback(_) => Some("deploys no new commits until it is resumed"),
+            Self::Remove(_) => Some("no longer follows its git repository"),
+            Self::Deploy(_) | Self::GitDeploy(_) | Self::StoreVariables => None,
+        }
+    }
 }
 
 /// Plans a change again, and applies it if its plan is the one that the user has seen. Returns the job's last event.
@@ -169,13 +238,19 @@ async fn apply(
 ) -> anyhow::Result<StackJobEvent> {
     let (response, planned) = Box::pin(plan(session.client, stack, &request.change)).await;
     let errors: Vec<_> = response.errors.iter().map(|it| it.text.as_str()).collect();
-    let planned = planned.with_context(|| errors.join("\n"))?;
+    let (planned, variables) = planned.with_context(|| errors.join("\n"))?;
     if response.fingerprint.as_ref() != Some(&request.fingerprint) {
         return Ok(StackJobEvent::Outdated);
     }
     let ApplyStackChangeRequest { atomic, detach, .. } = *request;
     ensure!(!(atomic && detach), "Atomic and Detach exclude each other: set only one of them");
+    variables.store(session.client, stack).await?;
     let mut deploy = match planned {
+        PlannedStackChange::StoreVariables => return Ok(StackJobEvent::Succeeded),
+        PlannedStackChange::GitDeploy(_) => {
+            session.client.redeploy_git_source(stack).await?;
+            return Ok(StackJobEvent::Succeeded);
+        }
         PlannedStackChange::Deploy(deploy) => deploy,
         PlannedStackChange::Rollback(deploy) => {
             if session.client.has_git_source(stack).await? {

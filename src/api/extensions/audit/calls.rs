@@ -71,6 +71,18 @@ impl AuditedRequest {
         matches!(self.method, Method::GET | Method::HEAD | Method::OPTIONS)
     }
 
+    fn is_dry_run_of_move(&self) -> bool {
+        self.route == "/x/v1/volumes/{name}/move"
+            && QueryParams::parse(self.uri.query().unwrap_or_default()).flag("dry-run")
+    }
+
+    /// Whether the request starts an operation on the data of a volume.
+    pub(super) fn is_volume_operation(&self) -> bool {
+        self.method == Method::POST
+            && self.route.starts_with(VOLUME_DATA_ROUTES)
+            && !self.is_dry_run_of_move()
+    }
+
     /// Whether the request may have changed something other than the replicated cluster state.
     pub(super) fn has_side_effects(&self) -> bool {
         // Clients renew registrations constantly; the first registration and the removal are audited as state changes.
@@ -80,15 +92,22 @@ impl AuditedRequest {
             self.route,
             "/api/services/register"
                 | "/x/v1/admission/preview"
+                | "/x/v1/configs/{name}/plan"
+                | "/x/v1/secrets/{name}/plan"
                 | "/x/v1/services/{id}/plan"
                 | "/x/v1/stacks/check"
                 | "/x/v1/stacks/{name}/plan"
+                | "/x/v1/stacks/{name}/edit"
                 | "/x/v1/stacks/{name}/apply"
                 | "/x/v1/stacks/{name}/history/{number}"
         );
         // A push is audited once, as the state change that records its image.
         let is_push = self.route.starts_with("/x/v1/repositories/");
-        !self.is_read() && !self.is_engine_request() && !is_exempt && !is_push
+        !self.is_read()
+            && !self.is_engine_request()
+            && !is_exempt
+            && !is_push
+            && !self.is_dry_run_of_move()
     }
 
     /// Returns the segment of the path that stands for a parameter of the route, such as `{id}`.
@@ -213,8 +232,8 @@ impl AuditedRequest {
             let event = container_event(view, "run", self.parameter("{id}"));
             return Some(AuditEvent { what: "service".to_owned(), ..event });
         }
-        // These responses are streams, whose status says nothing about the outcome.
-        if self.method == Method::POST && self.route.starts_with(VOLUME_DATA_ROUTES) {
+        // These operations outlast their requests, and get a second record when they end.
+        if self.is_volume_operation() {
             return Some(self.to_event());
         }
         if !self.is_engine_request() {
