@@ -16,6 +16,7 @@ use swarm_raft::Store;
 
 use super::error::Error;
 use super::{ApiDependencies, NodeControlWithHttp};
+use crate::dashboard::download_tickets::DownloadTickets;
 use crate::dashboard::view_history::RecentStateSnapshots;
 use crate::docker::engine::LocalEngineClient;
 use crate::docker::engines::AllNodesEngineClient;
@@ -42,6 +43,7 @@ pub(super) struct HandlerContext {
     pub(super) alarms: NodeAlarms,
     pub(super) maps: RecentStateSnapshots,
     pub(super) execs: ExecSessions,
+    pub(super) downloads: DownloadTickets,
     pub(super) rate_limiters: RateLimiters,
     /// The lock that is held while an image is built for a deployment from git.
     pub(super) build_lock: Arc<tokio::sync::Mutex<()>>,
@@ -94,6 +96,7 @@ impl HandlerContext {
             alarms,
             maps,
             execs,
+            downloads: DownloadTickets::default(),
             rate_limiters,
             build_lock: Arc::default(),
             tried_builders: Arc::default(),

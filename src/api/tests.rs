@@ -49,6 +49,7 @@ mod task_page;
 mod usage;
 mod usage_series;
 mod volume_creation;
+mod volume_operations;
 mod volumes;
 
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -555,6 +556,7 @@ pub(super) struct TestApi {
     folder: tempfile::TempDir,
     control: Arc<MockControl>,
     pub(super) logs: Arc<MockSources>,
+    dispatcher: watch::Sender<Option<Dispatcher>>,
     handle: Option<ApiServerHandle>,
 }
 
@@ -589,13 +591,14 @@ impl TestApi {
         let outside = LocalNodeInfo { hostname: "vm".into(), ..LocalNodeInfo::default() };
         let control = Arc::new(MockControl::new(outside, &env));
         let logs = Arc::new(MockSources::default());
+        let dispatcher = watch::Sender::new(None);
         let deps = ApiDependencies {
             env,
             control: Arc::<MockControl>::clone(&control),
             store: control.stores.subscribe(),
             logs: Arc::<MockSources>::clone(&logs),
             usage: Arc::<MockSources>::clone(&logs),
-            dispatcher: watch::channel(None).1,
+            dispatcher: dispatcher.subscribe(),
             engine: folder.path().join("engine.sock"),
             guarded: swarm_domain::network::rule::ProtectedDestinations::default(),
         };
@@ -603,7 +606,7 @@ impl TestApi {
             ApiSettings { socket: folder.path().join("api.sock"), group: None, metrics: None };
         let handle = serve(settings, deps, &scope).await.unwrap();
         swarm_controllers::start_use_cases(handle.use_cases());
-        Self { scope, folder, control, logs, handle: Some(handle) }
+        Self { scope, folder, control, logs, dispatcher, handle: Some(handle) }
     }
 
     /// Serves the API of the first manager of a cluster.

@@ -10,7 +10,7 @@ use swarm_domain::text::url;
 /// The subprotocol of the API's WebSockets.
 pub const WEBSOCKET_SUBPROTOCOL: &str = "swarm";
 /// The request header that carries the page secret.
-const PAGE_SECRET_HEADER: &str = "x-swarm-page";
+pub const PAGE_SECRET_HEADER: &str = "x-swarm-page";
 /// The prefix of the subprotocol that carries the page secret, because a page cannot set the headers of a WebSocket.
 const PAGE_SECRET_SUBPROTOCOL_PREFIX: &str = "swarm-page.";
 
@@ -89,6 +89,17 @@ pub fn page_secret(headers: &HeaderMap) -> Option<&str> {
             .find_map(|it| it.strip_prefix(PAGE_SECRET_SUBPROTOCOL_PREFIX));
     }
     headers.get(PAGE_SECRET_HEADER)?.to_str().ok()
+}
+
+/// Returns the ticket of a request that downloads a backup. A link cannot have headers, so the ticket stands for the page secret
+/// of the request that has obtained it.
+pub fn download_ticket(method: &Method, path: &str) -> Option<String> {
+    match segments(path)?.iter().map(String::as_str).collect::<Vec<_>>()[..] {
+        ["x", "v1", "volumes", _, "download", ticket] if *method == Method::GET => {
+            Some(ticket.to_owned())
+        }
+        _ => None,
+    }
 }
 
 /// Returns the value of the request's cookie with this name.

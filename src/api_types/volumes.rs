@@ -80,6 +80,63 @@ pub struct VolumeDetailsResponse {
     pub stack_backup_locations: Vec<String>,
     /// The reason why the caller cannot back up the volume to the first of its backup locations.
     pub backup_refusal: Option<String>,
+    /// Whether a backup to the location in the labels needs a passphrase.
+    pub backup_needs_passphrase: bool,
+    /// The reason why the caller cannot restore or download backups.
+    pub restore_refusal: Option<String>,
+    /// The reason why the caller cannot move, copy or detach the volume, or switch to another copy.
+    pub transfer_refusal: Option<String>,
+    /// The reason why the caller cannot end the updates of the standby copy.
+    pub unschedule_refusal: Option<String>,
+    /// The reason why the caller may not remove copies of the volume.
+    pub remove_refusal: Option<String>,
+    /// The volume's snapshots with default names, which include the data from before each restore.
+    pub snapshots: Vec<ApiVolume>,
+}
+
+/// The response to `GET /x/v1/volumes/{name}/restore-plan`: what the restore of a backup or snapshot would do.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct VolumeRestorePlan {
+    pub kind: BackupKind,
+    /// The name of the node on which the volume is restored.
+    pub node: String,
+    /// The services that get the restored data. They restart for files, and keep running for a dump.
+    pub services: Vec<String>,
+    /// Whether the node has data in the volume, which the volume `NAME-before-TIME` would keep.
+    pub has_previous_data: bool,
+    /// The name of another node whose copy the services would leave behind.
+    pub previous_node: Option<String>,
+}
+
+/// A node in the response to `GET /x/v1/volumes/{name}/destinations`, which lists the best destination first.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct VolumeDestination {
+    /// The ID of the node.
+    pub node: String,
+    pub hostname: String,
+    /// The volumes that would move together.
+    pub volumes: Vec<String>,
+    /// The services that a move would stop, and start on the node.
+    pub services: Vec<String>,
+    /// Whether the node has the standby copy, which a move would use up.
+    pub standby: bool,
+    /// The reason why the volume cannot move to the node.
+    pub move_refusal: Option<String>,
+    /// The reason why the node cannot keep a standby copy.
+    pub standby_refusal: Option<String>,
+}
+
+/// The response to a request for a long-running volume operation with the parameter `detach`.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct DetachedVolumeOperation {
+    /// The operation's ID in `GET /x/v1/volumes/{name}/operations`.
+    pub id: String,
+    /// For a download, the single-use ticket for `GET /x/v1/volumes/{name}/download/{ticket}`.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ticket: Option<String>,
 }
 
 /// A service that mounts a volume.

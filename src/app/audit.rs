@@ -242,6 +242,11 @@ impl App {
         self.write_audit_record_in_background(actor, event, "done");
     }
 
+    /// Records the failure of an action whose start is recorded.
+    pub fn audit_failed(&self, actor: &AuditActor, event: AuditEvent) {
+        self.write_audit_record_in_background(actor, event, "failed");
+    }
+
     /// Records an action in the audit log before the action starts. Without a quorum the record cannot be written, so the
     /// action is rejected. Only local users on the Unix socket proceed anyway, so that they can still administer a
     /// cluster that has no quorum.

@@ -89,7 +89,7 @@ struct AuditSearchArgs {
     /// Filter by action: create, update, remove, login, exec, port-forward, logs, copy, ask, see, ...
     #[arg(long, value_name = "WORD")]
     action: Option<String>,
-    /// Filter by result: done, begun, refused, lost
+    /// Filter by result: done, begun, failed, refused, lost
     #[arg(long, value_name = "WORD")]
     result: Option<String>,
     /// Show records since this time, absolute or relative: 2026-01-31, 2d, 10m

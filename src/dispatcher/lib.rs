@@ -32,6 +32,7 @@ mod tunnel_port;
 mod tunnels;
 mod update_turns;
 mod usage;
+mod volume_operations;
 mod volumes;
 
 pub use attachments::{AttachError, NetworkAttachments};
@@ -40,6 +41,7 @@ pub use backups::{BackupLocationListing, DatabaseRestoreCommand, DumpOutputChunk
 pub use logs::{AgentLogStreamItem, LogBroker, TaskLogSelection};
 pub use tunnels::{ForwardedApiClient, NodeTunnels, PortForwardAddressScope};
 pub use usage::ClusterUsageCollector;
+pub use volume_operations::VolumeOperationRegistry;
 pub use volumes::staged::{ContainerResumption, StandbyVersion};
 pub use volumes::{
     BackupOptions, RestoreOptions, StagedRestore, TransferProgress, TransferRequest,
@@ -61,6 +63,7 @@ use swarm_raft::Store;
 use swarm_transport::{KeyedConnectionLimiter, MAX_GRPC_MESSAGE_BYTES, PeerIdentity, peer};
 use swarm_wire::manager::audit_server::AuditServer;
 use swarm_wire::manager::usage_server::UsageServer;
+use swarm_wire::manager::volume_operations_server::VolumeOperationsServer;
 use swarm_wire::node::attachments_server::AttachmentsServer;
 use swarm_wire::node::dispatcher_server::{self, DispatcherServer};
 use swarm_wire::node::lines_server::LinesServer;
@@ -104,6 +107,7 @@ pub(crate) struct SessionContext {
     pub(crate) logs: LogBroker,
     pub(crate) usage: ClusterUsageCollector,
     pub(crate) audit: AuditLog,
+    pub(crate) volume_operations: VolumeOperationRegistry,
     /// The manager's own node.
     pub(crate) node: NodeId,
 }
@@ -169,6 +173,11 @@ pub fn start(
         node,
         usage,
         audit,
+        volume_operations: VolumeOperationRegistry::new(
+            env.clone(),
+            Arc::clone(&dial),
+            tunnels.clone(),
+        ),
         logs: LogBroker::new(env.clone(), store.clone(), dial, &scope, tunnels.clone()),
         tunnels,
         scope,
@@ -211,6 +220,18 @@ impl Dispatcher {
     #[must_use]
     pub fn audit_server(&self) -> AuditServer<AuditLog> {
         AuditServer::new(self.shared.audit.clone())
+    }
+
+    /// The running and recent operations on volumes.
+    #[must_use]
+    pub fn volume_operations(&self) -> VolumeOperationRegistry {
+        self.shared.volume_operations.clone()
+    }
+
+    /// The gRPC service through which other managers read the volume operations of this one.
+    #[must_use]
+    pub fn volume_operations_server(&self) -> VolumeOperationsServer<VolumeOperationRegistry> {
+        VolumeOperationsServer::new(self.volume_operations())
     }
 
     /// Attaches standalone containers to cluster networks.

@@ -10,6 +10,7 @@ pub mod image_volume;
 pub mod lease;
 pub mod lineage;
 pub mod mount;
+pub mod operation;
 pub mod subpath;
 mod task_volume;
 pub mod unmounted;

@@ -57,6 +57,7 @@ pub const PERMITTED: &[(&str, RpcCallerRequirement)] = &[
     ("/swarm.manager.v1.Usage/Collect", RpcCallerRequirement::Manager),
     ("/swarm.manager.v1.Audit/Read", RpcCallerRequirement::Manager),
     ("/swarm.manager.v1.Audit/Check", RpcCallerRequirement::Manager),
+    ("/swarm.manager.v1.VolumeOperations/List", RpcCallerRequirement::Manager),
 ];
 
 /// The callers that the RPC with a path accepts; `None` if no such RPC exists.

@@ -217,6 +217,7 @@ impl RunningManager {
             .add_service(dispatcher.logs_server())
             .add_service(dispatcher.usage_server())
             .add_service(dispatcher.audit_server())
+            .add_service(dispatcher.volume_operations_server())
             .add_service(dispatcher.attachments_server())
             .add_service(swarm_ca::CertificateIssuer::service(store.clone(), env.clone()))
             .add_service(swarm_ca::MembershipService::service(store.clone(), env.clone()));

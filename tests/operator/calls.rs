@@ -58,7 +58,9 @@ impl Operator {
                     failover: *every == Some(FAILOVER_INTERVAL),
                     max_age: None,
                 };
-                finished(transfers::begin(app, &Caller::Root, view, wish)).await
+                let begun = transfers::begin(app, &Caller::Root, view, wish);
+                self.compare_with_plan(view, action, begun.as_ref().err());
+                finished(begun).await
             }
             Action::Use(copies) => choices::adopt(app, &root(), copies).await,
             Action::Detach(host, volume) => {
@@ -88,7 +90,9 @@ impl Operator {
                     passphrase: Bytes::new(),
                 };
                 let load = swarm_app::volumes::dumps::LoadOptions::default();
-                finished(backups::restore(app, &Caller::Root, wish, load)).await
+                let result = finished(backups::restore(app, &Caller::Root, wish, load)).await;
+                self.compare_with_plan(view, action, result.as_ref().err());
+                result
             }
             Action::Remove(host, volume) => self.remove_volume(*host, volume).await,
             Action::RemoveMount(service, target) => {

@@ -32,6 +32,7 @@ mod git_sources;
 mod hosts;
 mod images;
 mod imports;
+mod indicators;
 mod leases;
 mod mounts;
 mod network_size;
@@ -51,6 +52,7 @@ mod standby;
 mod superseded_waits;
 mod transfers;
 mod unfit_hosts;
+mod volume_operations;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -14,9 +14,9 @@ use super::commands::Command;
 use super::hosts::{HOSTS, HostDefect, host_id, host_name};
 use super::stack::{Access, ServiceFile, ServiceMode, ServiceOption};
 
-const VOLUME: &str = "aa";
+pub(super) const VOLUME: &str = "aa";
 
-fn play(option: ServiceOption, scenario: impl AsyncFnOnce(Operator)) {
+pub(super) fn play(option: ServiceOption, scenario: impl AsyncFnOnce(Operator)) {
     let mut builder = tokio::runtime::Builder::new_current_thread();
     builder.enable_all().start_paused(true).build().unwrap().block_on(async {
         let mut operator = Operator::new(0).await;
@@ -36,7 +36,7 @@ fn claim(operator: &Operator) -> VolumeClaim {
     VolumeClaim::clone(operator.cluster.view().claims.values().next().unwrap())
 }
 
-fn writer(operator: &Operator) -> usize {
+pub(super) fn writer(operator: &Operator) -> usize {
     operator.cluster.world().hosts.iter().position(|it| it.is_in_use(VOLUME)).unwrap()
 }
 

@@ -61,6 +61,9 @@ impl HandlerContext {
             let event = call.event_before_handling(self.local_view().as_ref());
             return self.app.audit_denied(actor, event.unwrap_or_else(|| call.to_event()));
         }
+        if !status.is_success() && call.is_volume_operation() {
+            return self.app.audit_failed(actor, call.to_event());
+        }
         if !status.is_success() || progress == AuditRecordState::Begun {
             return;
         }

@@ -4,6 +4,7 @@
 pub(crate) mod backups;
 mod converter;
 pub(crate) mod creation;
+pub(crate) mod downloads;
 mod steps;
 pub(crate) mod transfers;
 
@@ -20,7 +21,9 @@ use swarm_app::Caller;
 use swarm_app::cluster_volumes::refuse_local_operation;
 use swarm_app::volumes::backups::manual_destinations;
 use swarm_app::volumes::choices::{self, named};
+use swarm_app::volumes::plans::refusals;
 use swarm_app::volumes::space::{self, RemoveVolumeRequest, disk_usage};
+use swarm_domain::backup::name::original_of_snapshot;
 use swarm_health::name_of;
 use swarm_health::volumes::{VolumeCopyStatus, VolumeRow, volumes};
 use swarm_state::View;
@@ -66,7 +69,7 @@ pub(crate) async fn list(
         .json(&rows.iter().map(|row| converter.volume(row, spaces.as_ref())).collect::<Vec<_>>()))
 }
 
-/// `GET /x/v1/volumes/{name}/details`: shows all copies of a volume, its services, and where the caller can back it up.
+/// `GET /x/v1/volumes/{name}/details`: shows all copies of a volume, its services, and what the caller can do with it.
 /// `size` adds the sizes of the copies.
 pub(crate) async fn details(
     State(ctx): State<HandlerContext>,
@@ -75,12 +78,14 @@ pub(crate) async fn details(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let (view, caller) = (&read.view, &req.by.caller);
-    let mut rows = visible_volumes(view, caller);
-    rows.retain(|row| row.name == name);
+    let (rows, mut snapshots): (Vec<_>, Vec<_>) =
+        visible_volumes(view, caller).into_iter().partition(|row| row.name == name);
+    snapshots.retain(|row| original_of_snapshot(&row.name) == Some(name.as_str()));
     let current = rows.iter().find(|row| row.standing == Some(VolumeCopyStatus::Current));
     let node = current.or_else(|| rows.first()).map(|row| row.node);
     let node = node.ok_or_else(|| swarm_app::Error::not_found("volume", &name))?;
     let destinations = manual_destinations(caller, view, node, &name);
+    let refusals = refusals(caller, view, node, &name);
     let nodes: Vec<_> = rows.iter().map(|row| row.node).collect();
     let spaces = match req.params.flag("size") {
         true => Some(disk_usage(&ctx.app, view, &nodes, &name).await),
@@ -97,7 +102,25 @@ pub(crate) async fn details(
         labelled_backup_location: destinations.labelled,
         stack_backup_locations: destinations.of_stack,
         backup_refusal: destinations.refusal,
+        backup_needs_passphrase: destinations.needs_passphrase,
+        restore_refusal: refusals.restore,
+        transfer_refusal: refusals.transfer,
+        unschedule_refusal: refusals.unschedule,
+        remove_refusal: refusals.remove,
+        snapshots: snapshots.iter().map(|row| converter.volume(row, None)).collect(),
     }))
+}
+
+/// `GET /x/v1/volumes/{name}/operations`: lists the running and recent operations on a volume, the newest first.
+pub(crate) async fn operations(
+    State(ctx): State<HandlerContext>,
+    Path(name): Path<String>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    let read = ctx.read(&req).await?;
+    let listed = swarm_app::volumes::operations::list(&ctx.app, &req.by.caller, &read.view, &name);
+    let records = listed.await?;
+    Ok(read.json(&records))
 }
 
 /// Returns the volumes that the caller may see. Each volume lists only the replica slots of services that the caller may

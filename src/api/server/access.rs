@@ -111,6 +111,7 @@ pub(crate) async fn auth_middleware(
         }
         Some(RequestSource::GitJob(job)) => {
             let job = Arc::clone(job);
+            request.extensions_mut().insert(job.output.clone());
             let identify = |view: &View| Ok(with_actor(job.account(view)?, "git"));
             return handle_local_request(&ctx, path, rule, identify, request, next).await;
         }
@@ -156,6 +157,7 @@ async fn handle_remote_request(
     next: Next,
 ) -> Response {
     let (mut parts, body) = request.into_parts();
+    ctx.downloads.add_page_secret(&mut parts);
     let admitted = authenticate_and_authorize(ctx, path, rule, connection, &mut parts).await;
     let AuthorizedRequest { account, actor, view, id } = match admitted {
         Ok(Some(found)) => found,

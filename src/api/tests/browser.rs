@@ -45,7 +45,7 @@ impl TestApi {
     }
 
     /// Logs in with the token of an `Authorization` header. Returns the session cookie and the page secret.
-    async fn log_in_browser(&self, authorization: &str) -> (String, String) {
+    pub(super) async fn log_in_browser(&self, authorization: &str) -> (String, String) {
         let body = json!({ "Token": authorization.strip_prefix("Bearer ").unwrap() });
         let response = self.remote_request("", Method::POST, "/x/v1/login", &body).await;
         let cookie = response.header("set-cookie").unwrap().split(';').next().unwrap().to_owned();

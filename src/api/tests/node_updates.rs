@@ -250,6 +250,10 @@ async fn volume_details_show_the_schedule_the_alarms_and_who_may_back_up() {
         .remote_request(&anna, Method::POST, "/x/v1/volumes/shop_data/backup", &Value::Null)
         .await;
     assert_eq!(shown["BackupRefusal"], refused.message());
+    let refused =
+        api.remote_request(&anna, Method::POST, "/x/v1/volumes/shop_data/move", &Value::Null).await;
+    assert_eq!(shown["TransferRefusal"], refused.message());
+    assert_eq!(details["TransferRefusal"], Value::Null);
     let ben = api.account("ben", json!({"Role": "deployer", "Stack": "blog"})).await;
     let foreign = api.remote_request(&ben, Method::GET, path, &Value::Null).await;
     assert_eq!(foreign.status, StatusCode::FORBIDDEN);

@@ -123,6 +123,8 @@ pub struct ManualBackupDestinations {
     pub of_stack: Vec<String>,
     /// The reason why a backup to the first of these locations would be refused.
     pub refusal: Option<String>,
+    /// Whether a backup to the location in the labels needs a passphrase.
+    pub needs_passphrase: bool,
 }
 
 /// Returns the locations to which the caller can back up a node's volume.
@@ -139,13 +141,22 @@ pub fn manual_destinations(
         if labelled.is_some() { Some(String::new()) } else { of_stack.first().cloned() };
     let checked = match directory {
         Some(directory) => {
-            let request =
-                BackupOptions { volume: volume.to_owned(), directory, ..BackupOptions::default() };
+            // The user will be asked for the passphrase.
+            let passphrase = Bytes::from_static(b"-");
+            let request = BackupOptions {
+                volume: volume.to_owned(),
+                directory,
+                passphrase,
+                ..BackupOptions::default()
+            };
             checked_backup(caller, view, node, request).map(drop)
         }
         None => caller.authorize_volume(view, VolumeOperation::BackUp, volume),
     };
-    ManualBackupDestinations { labelled, of_stack, refusal: checked.err().map(|it| it.message) }
+    let plan = plans.iter().find(|it| Some(&it.to) == labelled.as_ref());
+    let needs_passphrase = plan.is_some_and(|it| !it.passphrase_file.is_empty());
+    let refusal = checked.err().map(|it| it.message);
+    ManualBackupDestinations { labelled, of_stack, refusal, needs_passphrase }
 }
 
 /// Checks a request for a backup, and completes it from the volume's labels and claims.

@@ -42,7 +42,7 @@ pub(super) async fn fill(
         failed.push(plan.to);
         if choice == DestinationChoice::User
             || failed.len() >= MAX_DESTINATIONS
-            || steps.0.is_closed()
+            || steps.is_abandoned()
         {
             return Err(error);
         }

@@ -43,9 +43,7 @@ pub(super) async fn keep_previous_data(
             "cannot take a snapshot of the present data: {error}; to load the dump without one, add --no-snapshot"
         ))
     })?;
-    steps.report(ProgressEvent::Warning(format!(
-        "the previous data is in the volume {name}; to go back, restore with --from {name}"
-    )));
+    steps.report(ProgressEvent::PreviousDataKept(name));
     Ok(())
 }
 
@@ -98,11 +96,17 @@ pub(super) async fn stream(
     let mut output = app.tunnels()?.restore_dump(node, backup, command).await?;
     while let Some(chunk) = output.next().await? {
         // No output is dropped for a slow client. A command runs to completion even if the client has disconnected.
-        if steps.0.send(ProgressEvent::Output(chunk)).await.is_err() && is_download {
-            return Err(Error::unavailable("the client has stopped reading the dump"));
+        steps.0.send(ProgressEvent::Output(chunk)).await.ok();
+        if steps.is_abandoned() && is_download {
+            return Err(unread_download());
         }
     }
     Ok(())
+}
+
+/// Returns the error of a download whose client has disconnected.
+pub(super) fn unread_download() -> Error {
+    Error::unavailable("the client has stopped reading the backup, so its file is incomplete")
 }
 
 /// Completes a request that names no command with the volume's label `swarm.backup.load`. Without that label, the node uses

@@ -155,7 +155,7 @@ async fn await_copy(
     to: NodeId,
     steps: &ProgressSender,
 ) -> Result<(), Error> {
-    while !steps.0.is_closed() {
+    while !steps.is_abandoned() {
         let view = app.read_to_change().await?.view;
         let group = key.find(&view)?;
         let standby = group.standby().filter(|it| it.node == to).ok_or_else(changed_meanwhile)?;

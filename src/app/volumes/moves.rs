@@ -91,8 +91,7 @@ impl MovePlan {
         })
     }
 
-    /// Plans a volume move to the best node that can take the volume. Nodes that have an earlier copy to update are
-    /// preferred, then nodes with the fewest tasks. The nodes in `except` are left out.
+    /// Plans a volume move to the best node that can take the volume. The nodes in `except` are left out.
     ///
     /// # Errors
     /// Fails if no node can take the volume. The error gives the reason for the best node.
@@ -102,15 +101,8 @@ impl MovePlan {
         from: NodeId,
         except: &[NodeId],
     ) -> Result<Self, Error> {
-        let mut nodes: Vec<_> = state
-            .nodes
-            .values()
-            .filter(|it| it.id != from && !except.contains(&it.id) && it.takes_tasks())
-            .collect();
-        nodes.sort_by_cached_key(|node| {
-            let tasks = state.tasks_on(node.id).filter(|it| it.is_live()).count();
-            (node.has_shortage(), state.data().other_copy(node.id, volume).is_none(), tasks)
-        });
+        let mut nodes = ranked_destinations(state, volume, from);
+        nodes.retain(|it| !except.contains(&it.id) && it.takes_tasks());
         let mut refusal = None;
         for node in nodes {
             match Self::new(state, volume, from, node) {
@@ -124,6 +116,28 @@ impl MovePlan {
             ))
         }))
     }
+
+    /// Refuses the move while one of its volumes is being moved or restored.
+    pub(super) fn check_not_busy(&self, state: &State) -> Result<(), Error> {
+        let is_busy = |it: &&String| {
+            state.data().claimed_copy(self.from, it).is_some_and(|it| it.is_in_maintenance())
+        };
+        self.volumes.iter().find(is_busy).map_or(Ok(()), |volume| Err(busy(volume)))
+    }
+}
+
+/// Returns the nodes other than `from`: first those with an earlier copy to update, then those with the fewest tasks.
+pub(super) fn ranked_destinations<'a>(
+    state: &'a State,
+    volume: &str,
+    from: NodeId,
+) -> Vec<&'a Arc<Node>> {
+    let mut nodes: Vec<_> = state.nodes.values().filter(|it| it.id != from).collect();
+    nodes.sort_by_cached_key(|node| {
+        let tasks = state.tasks_on(node.id).filter(|it| it.is_live()).count();
+        (node.has_shortage(), state.data().other_copy(node.id, volume).is_none(), tasks)
+    });
+    nodes
 }
 
 /// The images of the given service replicas, each once and with the credentials to pull it.

@@ -73,7 +73,11 @@ fn interval(text: Option<&str>) -> Result<Option<u64>, Error> {
 }
 
 /// Returns a node's copy of a volume, if it can have a standby copy that is kept up to date.
-fn claimed_copy(state: &State, node: NodeId, volume: &str) -> Result<CurrentVolumeCopy, Error> {
+pub(super) fn claimed_copy(
+    state: &State,
+    node: NodeId,
+    volume: &str,
+) -> Result<CurrentVolumeCopy, Error> {
     state.data().claimed_copy(node, volume).ok_or_else(|| {
         Error::conflict(format!(
             "no service has its data in volume {volume}: only a volume that a service uses can \

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_dispatcher::{DumpOutputChunk, TransferProgress, VolumeCopyPassKind};
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, watch};
 
 use crate::{App, Error};
 
@@ -35,6 +35,8 @@ pub enum ProgressEvent {
     Selected(String),
     /// A chunk of a database dump, or of the output of the command that loads the dump.
     Output(DumpOutputChunk),
+    /// The data that a dump will replace is kept in the volume with this name.
+    PreviousDataKept(String),
     /// The backup is a dump, and is being loaded into the running database.
     Loading,
     /// The backup is being unpacked next to the volume, whose data is not replaced yet.
@@ -48,18 +50,46 @@ pub enum ProgressEvent {
 }
 
 /// The channel on which a client receives the progress events of a volume operation.
-pub type ProgressReceiver = mpsc::Receiver<ProgressEvent>;
+#[derive(Debug)]
+pub struct ProgressReceiver {
+    events: mpsc::Receiver<ProgressEvent>,
+    /// Present for as long as a client waits for the operation.
+    waiting: Option<watch::Receiver<()>>,
+}
+
+impl ProgressReceiver {
+    /// Returns the next event; `None` after the last one, or if the manager stops.
+    pub async fn recv(&mut self) -> Option<ProgressEvent> {
+        self.events.recv().await
+    }
+
+    /// Signals that no client waits for the operation. Its remaining events can still be received.
+    pub(super) fn abandon(&mut self) {
+        drop(self.waiting.take());
+    }
+}
 
 /// The channel on which a volume operation reports its progress.
 #[derive(Clone, Debug)]
-pub struct ProgressSender(pub(super) mpsc::Sender<ProgressEvent>);
+pub struct ProgressSender(pub(super) mpsc::Sender<ProgressEvent>, watch::Sender<()>);
 
 impl ProgressSender {
     /// Creates the sender and the receiver for a volume operation's progress events. Dropping the receiver signals that
     /// no client waits for the operation.
     pub fn new() -> (Self, ProgressReceiver) {
-        let (steps, receiver) = mpsc::channel(CHANNEL_CAPACITY);
-        (Self(steps), receiver)
+        let (steps, events) = mpsc::channel(CHANNEL_CAPACITY);
+        let (client, waiting) = watch::channel(());
+        (Self(steps, client), ProgressReceiver { events, waiting: Some(waiting) })
+    }
+
+    /// Whether the client has stopped waiting for the operation.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.1.is_closed()
+    }
+
+    /// Returns when the client stops waiting for the operation.
+    pub(super) async fn abandoned(&self) {
+        self.1.closed().await;
     }
 
     /// Reports a progress event. A slow reader misses intermediate events, but never the last one.

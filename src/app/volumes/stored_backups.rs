@@ -104,7 +104,11 @@ impl BackupSource {
         format!("{}/{backup}", self.location.trim_end_matches('/'))
     }
 
-    async fn find(&self, app: &App, node: NodeId) -> Result<BackupLocationListing, Error> {
+    pub(super) async fn find(
+        &self,
+        app: &App,
+        node: NodeId,
+    ) -> Result<BackupLocationListing, Error> {
         let (tunnels, location) = (app.tunnels()?, &self.location);
         let listing = tunnels.list_backups(node, &self.volume, location, self.credentials.clone());
         let listed = app.env.clock.timeout(LIST_TIMEOUT, listing).await;
@@ -243,7 +247,7 @@ fn data_sets(view: &View, volume: &str) -> Vec<VolumeDataSetId> {
     view.nodes.values().filter_map(|node| data_set_of(view, node.id, volume)).collect()
 }
 
-fn node_name(view: &View, node: NodeId) -> String {
+pub(super) fn node_name(view: &View, node: NodeId) -> String {
     view.node(node).map_or_else(|| node.to_string(), |it| name_of(it))
 }
 

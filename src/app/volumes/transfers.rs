@@ -19,7 +19,7 @@ use swarm_state::{State, View};
 
 use super::choices::source_node;
 use super::destination::{DestinationChoice, announce};
-use super::maintenance::{busy, is_lost};
+use super::maintenance::is_lost;
 use super::moves::{self, MovePlan, await_end, is_under_way};
 use super::steps::{self, ProgressEvent, ProgressReceiver, ProgressSender};
 use super::users::{qualified_name, tasks_using};
@@ -165,11 +165,7 @@ fn begin_move(
         Some(to) => (MovePlan::new(view, &volume, from, to)?, DestinationChoice::User),
         None => (MovePlan::to_best_node(view, &volume, from, &[])?, DestinationChoice::Manager),
     };
-    let is_busy =
-        |it: &&String| data.claimed_copy(from, it).is_some_and(|it| it.is_in_maintenance());
-    if let Some(volume) = plan.volumes.iter().find(is_busy) {
-        return Err(busy(volume));
-    }
+    plan.check_not_busy(view)?;
     Ok(steps::begin(app, |steps| async move {
         if is_real {
             return moves::run(own, plan, choice, rate, steps).await;
@@ -320,7 +316,7 @@ impl NodeToNodeVolumeTransfer {
                 Err(error) => error,
             };
             tries += 1;
-            if !is_transient(&error) || tries >= MAX_ATTEMPTS || self.steps.0.is_closed() {
+            if !is_transient(&error) || tries >= MAX_ATTEMPTS || self.steps.is_abandoned() {
                 return Err(error.into());
             }
             self.steps.report(ProgressEvent::Interrupted(error.into()));
@@ -344,7 +340,7 @@ impl NodeToNodeVolumeTransfer {
             let began = clock.instant();
             let passed = tokio::select! {
                 biased;
-                () = self.steps.0.closed() => {
+                () = self.steps.abandoned() => {
                     return Err(TunnelError::Refused("the volume transfer was canceled, because the client disconnected".to_owned()));
                 }
                 passed = self.pass(&mut session, VolumeCopyPassKind::Live) => passed?,

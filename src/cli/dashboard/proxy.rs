@@ -9,6 +9,7 @@ use hyper::body::Incoming;
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use swarm_api_types::browser::{self, WEBSOCKET_SUBPROTOCOL};
+use swarm_api_types::cluster_backups::PASSPHRASE_HEADER;
 use swarm_api_types::stacks::MAX_CHECK_BYTES;
 use swarm_client::Client;
 use swarm_client::forward::ForwardedResponseBody;
@@ -19,7 +20,7 @@ use crate::os;
 /// The maximum size of a request body, in bytes. The daemon applies each route's own limit.
 const MAX_REQUEST_BODY_BYTES: usize = MAX_CHECK_BYTES;
 /// The request headers that are forwarded. The browser's cookies, origin and credentials are not among them.
-const FORWARDED_REQUEST_HEADERS: [&str; 7] = [
+const FORWARDED_REQUEST_HEADERS: [&str; 8] = [
     "accept",
     "content-type",
     "idempotency-key",
@@ -27,6 +28,7 @@ const FORWARDED_REQUEST_HEADERS: [&str; 7] = [
     "sec-websocket-key",
     "sec-websocket-version",
     "x-swarm-stale",
+    PASSPHRASE_HEADER,
 ];
 
 /// The body of a response to the browser: the proxy's own or the daemon's.

@@ -72,7 +72,9 @@ impl DashboardSession {
         if !browser::is_session_request(method, path, headers) {
             return forbidden("the dashboard does not forward this request: use the command line");
         }
-        if browser::page_secret(headers) != Some(self.page_secret.as_str()) {
+        // The daemon checks the ticket.
+        let has_ticket = browser::download_ticket(method, path).is_some();
+        if !has_ticket && browser::page_secret(headers) != Some(self.page_secret.as_str()) {
             return forbidden(NO_SESSION);
         }
         RequestDecision::Forward
@@ -138,6 +140,13 @@ mod tests {
         assert_eq!(status(&session, "GET /x/v1/me", &[HOST, cookie, secret]), 200);
         assert_eq!(status(&session, "GET /x/v1/me", &[HOST, cookie]), 403);
         assert_eq!(status(&session, "GET /x/v1/me", &[HOST, secret]), 403);
+        let download = "GET /x/v1/volumes/db/download/ticket";
+        assert_eq!(status(&session, download, &[HOST, cookie]), 200);
+        assert_eq!(status(&session, download, &[HOST]), 403);
+        assert_eq!(
+            status(&session, "POST /x/v1/volumes/db/download", &[HOST, cookie, origin]),
+            403
+        );
         let change = "POST /api/containers/web/stop";
         assert_eq!(status(&session, change, &[HOST, cookie, secret, origin]), 200);
         assert_eq!(status(&session, change, &[HOST, cookie, secret]), 403);

@@ -69,7 +69,7 @@ pub struct AuditEvent {
     /// The values of the image, replica count, ports and mounts, for each of these fields that the action changed.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub values: BTreeMap<String, String>,
-    /// The outcome of the action: `done`, `refused`, or `begun` if the outcome is unknown. `lost` reports lost records.
+    /// The outcome of the action: `done`, `failed`, `refused`, or `begun` if the outcome is unknown. `lost` reports lost records.
     pub result: String,
 }
 

@@ -5,9 +5,10 @@ use axum::response::Response;
 use bytes::Bytes;
 use http::HeaderMap;
 use swarm_api_types::cluster_backups::PASSPHRASE_HEADER;
-use swarm_api_types::volumes::{ListedBackup, VolumeBackupList};
+use swarm_api_types::volumes::{ListedBackup, VolumeBackupList, VolumeRestorePlan};
 use swarm_app::volumes::backups::{self, RestoreVolumeRequest};
 use swarm_app::volumes::dumps;
+use swarm_app::volumes::plans::{RestoreEffects, plan_restore};
 use swarm_app::volumes::stored_backups::{
     self, BackupSource, StoredBackup, StoredBackups, reading_node,
 };
@@ -15,6 +16,7 @@ use swarm_dispatcher::{BackupOptions, DatabaseRestoreCommand};
 use swarm_domain::NodeId;
 use swarm_domain::backup::plan::timeout_seconds;
 use swarm_domain::text::base64;
+use swarm_domain::volume::operation::VolumeOperationKind;
 use swarm_state::View;
 
 use super::steps;
@@ -36,7 +38,7 @@ pub(crate) async fn back_up(
     let credentials =
         backups::credentials(caller, &view, &name, req.params.non_empty("credentials"))?;
     let request = BackupOptions {
-        volume: name,
+        volume: name.clone(),
         directory: text("directory"),
         command: text("command"),
         dump: text("dump"),
@@ -49,7 +51,8 @@ pub(crate) async fn back_up(
         service: text("service"),
         timeout_seconds: timeout(&req)?,
     };
-    Ok(steps::stream_progress(backups::back_up(&ctx.app, caller, &view, node, request)?))
+    let events = backups::back_up(&ctx.app, caller, &view, node, request)?;
+    steps::respond(&ctx, &req, VolumeOperationKind::Backup, &name, events)
 }
 
 /// `POST /x/v1/volumes/{name}/snapshot`: copies a volume into a new volume on the same node and streams the progress.
@@ -61,7 +64,8 @@ pub(crate) async fn snapshot(
     let (view, caller) = (ctx.read(&req).await?.view, &req.by.caller);
     let node = backups::resolve_node(&view, &name, req.params.non_empty("node"))?;
     let copy = req.params.get("as").unwrap_or_default().to_owned();
-    Ok(steps::stream_progress(backups::snapshot(&ctx.app, caller, node, name, copy)?))
+    let events = backups::snapshot(&ctx.app, caller, node, name.clone(), copy)?;
+    steps::respond(&ctx, &req, VolumeOperationKind::Snapshot, &name, events)
 }
 
 /// `POST /x/v1/volumes/{name}/restore`: restores a volume from a backup or snapshot and streams the progress. A dump is loaded
@@ -74,10 +78,11 @@ pub(crate) async fn restore(
 ) -> Result<Response, Error> {
     let view = ctx.read(&req).await?.view;
     let node = backups::resolve_node(&view, &name, req.params.non_empty("node"))?;
-    let request = restore_request(&view, node, name, &req, &headers)?;
+    let request = restore_request(&view, node, &name, &req, &headers)?;
     let skips_snapshot = req.params.flag("no-snapshot");
     let load = dumps::LoadOptions { command: load_options(&req)?, skips_snapshot };
-    Ok(steps::stream_progress(backups::restore(&ctx.app, &req.by.caller, request, load)?))
+    let events = backups::restore(&ctx.app, &req.by.caller, request, load)?;
+    steps::respond(&ctx, &req, VolumeOperationKind::Restore, &name, events)
 }
 
 /// `POST /x/v1/volumes/{name}/load`: restores a database dump by piping it into a command in the container of the service
@@ -91,23 +96,26 @@ pub(crate) async fn load(
 ) -> Result<Response, Error> {
     let view = ctx.read(&req).await?.view;
     let node = backups::resolve_node(&view, &name, req.params.non_empty("node"))?;
-    let request = restore_request(&view, node, name, &req, &headers)?;
+    let request = restore_request(&view, node, &name, &req, &headers)?;
     let command = Some(req.params.get("command").unwrap_or_default().to_owned());
     let command = Some(DatabaseRestoreCommand { command, ..load_options(&req)? });
-    Ok(steps::stream_progress(dumps::restore(&ctx.app, &req.by.caller, &view, request, command)?))
+    let events = dumps::restore(&ctx.app, &req.by.caller, &view, request, command)?;
+    steps::respond(&ctx, &req, VolumeOperationKind::Load, &name, events)
 }
 
-/// `POST /x/v1/volumes/{name}/download`: streams the content of a backup as progress events.
-pub(crate) async fn download(
+/// `GET /x/v1/volumes/{name}/restore-plan`: says what a restore with the same parameters would do, or fails as it would.
+pub(crate) async fn plan(
     State(ctx): State<HandlerContext>,
     Path(name): Path<String>,
     req: ApiRequest,
     headers: HeaderMap,
 ) -> Result<Response, Error> {
-    let view = ctx.read(&req).await?.view;
-    let node = reading_node(&ctx.app, &view, &name, req.params.non_empty("node"))?;
-    let request = restore_request(&view, node, name, &req, &headers)?;
-    Ok(steps::stream_progress(dumps::restore(&ctx.app, &req.by.caller, &view, request, None)?))
+    let read = ctx.read(&req).await?;
+    let node = backups::resolve_node(&read.view, &name, req.params.non_empty("node"))?;
+    let request = restore_request(&read.view, node, &name, &req, &headers)?;
+    let RestoreEffects { kind, node, services, has_previous_data, previous_node } =
+        plan_restore(&ctx.app, &req.by.caller, &read.view, &request).await?;
+    Ok(read.json(&VolumeRestorePlan { kind, node, services, has_previous_data, previous_node }))
 }
 
 /// `GET /x/v1/volumes/{name}/backups`: lists the stored backups of a volume.
@@ -138,15 +146,20 @@ fn listed_backup(StoredBackup { name, path, size, is_current }: StoredBackup) ->
     }
 }
 
-fn restore_request(
+pub(super) fn restore_request(
     view: &View,
     node: NodeId,
-    volume: String,
+    volume: &str,
     req: &ApiRequest,
     headers: &HeaderMap,
 ) -> Result<RestoreVolumeRequest, Error> {
-    let source = source(view, &volume, req, "file")?;
-    Ok(RestoreVolumeRequest { volume, node, source, passphrase: passphrase(headers)? })
+    let source = source(view, volume, req, "file")?;
+    Ok(RestoreVolumeRequest {
+        volume: volume.to_owned(),
+        node,
+        source,
+        passphrase: passphrase(headers)?,
+    })
 }
 
 /// Returns the backup source that the query parameter `key` names, with the credentials for reading it.

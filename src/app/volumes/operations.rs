@@ -1,0 +1,213 @@
+//! Tracks the volume operations that users request, so that other clients see their progress, and the audit log gets their
+//! outcome.
+
+use swarm_dispatcher::{DumpOutputChunk, VolumeCopyPassKind, VolumeOperationRegistry};
+use swarm_domain::access::audit::AuditEvent;
+use swarm_domain::volume::operation::{
+    VolumeOperationKind, VolumeOperationPhase, VolumeOperationRecord,
+};
+use swarm_state::{View, VolumeOperation};
+use tokio::sync::mpsc;
+
+use super::dumps::unread_download;
+use super::steps::{ProgressEvent, ProgressReceiver};
+use crate::audit::AuditActor;
+use crate::{App, Caller, ChangeOrigin, Error};
+
+/// The maximum number of warnings in the record of an operation.
+const MAX_WARNINGS: usize = 20;
+
+/// What is known about an operation from its request.
+#[derive(Debug)]
+pub struct RequestedOperation {
+    pub kind: VolumeOperationKind,
+    pub volume: String,
+    /// The name of the node to which the volume is copied or moved.
+    pub destination: Option<String>,
+    /// The backup or snapshot that the request names.
+    pub backup: Option<String>,
+    pub has_own_command: bool,
+}
+
+/// Updates the record of a running operation from its progress events.
+#[derive(Debug)]
+pub struct OperationTracker {
+    app: App,
+    actor: Option<AuditActor>,
+    registry: VolumeOperationRegistry,
+    record: VolumeOperationRecord,
+    events: ProgressReceiver,
+}
+
+impl OperationTracker {
+    /// Records that an operation has begun.
+    pub fn new(
+        app: &App,
+        by: &ChangeOrigin,
+        request: RequestedOperation,
+        events: ProgressReceiver,
+    ) -> Result<Self, Error> {
+        let RequestedOperation { kind, volume, destination, backup, has_own_command } = request;
+        let record = VolumeOperationRecord {
+            id: format!("{:016x}", app.env.entropy.number()),
+            volume,
+            kind,
+            account: by.actor.as_ref().map(|it| it.who.clone()).unwrap_or_default(),
+            started: app.env.clock.now().to_string(),
+            ended: None,
+            phase: VolumeOperationPhase::Starting,
+            destination,
+            backup,
+            previous_data: None,
+            bytes: 0,
+            total_bytes: None,
+            warnings: Vec::new(),
+            error: None,
+            has_own_command,
+        };
+        let registry = app.dispatcher()?.volume_operations();
+        registry.put(&record);
+        Ok(Self { app: app.clone(), actor: by.actor.clone(), registry, record, events })
+    }
+
+    pub fn id(&self) -> &str {
+        &self.record.id
+    }
+
+    /// Lets the operation run to its end without a client.
+    pub fn detach(mut self) {
+        let scope = self.app.scope.clone();
+        scope.spawn("volume operation", async move {
+            while let Some(event) = self.events.recv().await {
+                self.apply(&event);
+            }
+        });
+    }
+
+    /// Returns the events for a client. Dropping the receiver cancels the operation, where that is still safe.
+    pub fn attach(self) -> mpsc::Receiver<ProgressEvent> {
+        // With room for one event, a download counts as done only once the client has taken its last chunk.
+        let (client, receiver) = mpsc::channel(1);
+        let scope = self.app.scope.clone();
+        scope.spawn("volume operation", self.forward(client));
+        receiver
+    }
+
+    async fn forward(mut self, client: mpsc::Sender<ProgressEvent>) {
+        while let Ok(permit) = client.reserve().await {
+            let event = tokio::select! {
+                biased;
+                () = client.closed() => break,
+                event = self.events.recv() => event,
+            };
+            let Some(event) = event else { return };
+            self.apply(&event);
+            permit.send(event);
+        }
+        self.events.abandon();
+        if self.record.kind != VolumeOperationKind::Download {
+            self.detach();
+        } else if self.record.ended.is_none() {
+            self.apply(&ProgressEvent::Failed(unread_download()));
+        }
+    }
+
+    fn apply(&mut self, event: &ProgressEvent) {
+        advance(&mut self.record, event);
+        if matches!(event, ProgressEvent::Done | ProgressEvent::Failed(_)) {
+            self.record.ended = Some(self.app.env.clock.now().to_string());
+            self.audit_outcome();
+        }
+        self.registry.put(&self.record);
+    }
+
+    fn audit_outcome(&self) {
+        let (Some(actor), record) = (&self.actor, &self.record) else { return };
+        let standby = (record.kind == VolumeOperationKind::Unschedule).then(|| "ended".to_owned());
+        let values = [
+            ("Node", record.destination.clone()),
+            ("Backup", record.backup.clone()),
+            ("PreviousData", record.previous_data.clone()),
+            ("Standby", standby),
+        ];
+        let event = AuditEvent {
+            action: record.kind.audit_action().to_owned(),
+            what: "volume".to_owned(),
+            name: record.volume.clone(),
+            values: values
+                .into_iter()
+                .filter_map(|(key, it)| Some((key.to_owned(), it?)))
+                .collect(),
+            ..AuditEvent::default()
+        };
+        if record.phase == VolumeOperationPhase::Done {
+            self.app.audit_completed(actor, event);
+        } else {
+            self.app.audit_failed(actor, event);
+        }
+    }
+}
+
+/// Applies a progress event to the record of its operation.
+fn advance(record: &mut VolumeOperationRecord, event: &ProgressEvent) {
+    let unless_empty = |text: &String| Some(text.clone()).filter(|it| !it.is_empty());
+    record.error = None;
+    match event {
+        ProgressEvent::Planned { host, .. } => record.destination = Some(host.clone()),
+        ProgressEvent::Warning(text) => {
+            record.warnings.push(text.clone());
+            record.warnings.truncate(MAX_WARNINGS);
+        }
+        ProgressEvent::Passing(kind, progress) => {
+            (record.bytes, record.total_bytes) = (progress.done, Some(progress.total));
+            record.phase = match *kind == VolumeCopyPassKind::Live {
+                true => VolumeOperationPhase::Copying,
+                false => VolumeOperationPhase::Finishing,
+            };
+        }
+        ProgressEvent::Interrupted(error) => record.error = Some(error.message.clone()),
+        ProgressEvent::Switching(_) => record.phase = VolumeOperationPhase::Switching,
+        ProgressEvent::Reading => record.phase = VolumeOperationPhase::Reading,
+        ProgressEvent::Stored { file, bytes } => {
+            (record.backup, record.bytes) = (unless_empty(file), *bytes);
+        }
+        ProgressEvent::Selected(file) => record.backup = Some(file.clone()),
+        ProgressEvent::Output(DumpOutputChunk::Stdout(data))
+            if record.kind == VolumeOperationKind::Download =>
+        {
+            record.phase = VolumeOperationPhase::Sending;
+            record.bytes += data.len() as u64;
+        }
+        ProgressEvent::Loading => record.phase = VolumeOperationPhase::Loading,
+        ProgressEvent::Unpacking => record.phase = VolumeOperationPhase::Unpacking,
+        ProgressEvent::PreviousDataKept(volume) | ProgressEvent::Restored(volume) => {
+            record.previous_data = unless_empty(volume);
+        }
+        ProgressEvent::Done => record.phase = VolumeOperationPhase::Done,
+        ProgressEvent::Failed(error) => {
+            record.phase = VolumeOperationPhase::Failed;
+            record.error = Some(error.message.clone());
+        }
+        ProgressEvent::Output(_) | ProgressEvent::Moved(_) | ProgressEvent::Copied => {}
+    }
+}
+
+/// Returns the running and recent operations on a volume, the newest first. Their messages can quote the volume's data, so only
+/// callers that may restore the volume get them.
+pub async fn list(
+    app: &App,
+    caller: &Caller,
+    view: &View,
+    volume: &str,
+) -> Result<Vec<VolumeOperationRecord>, Error> {
+    caller.authorize_volume(view, VolumeOperation::ListBackups, volume)?;
+    let may_restore = caller.authorize_volume(view, VolumeOperation::Restore, volume).is_ok();
+    let mut records = app.dispatcher()?.volume_operations().collect(volume).await;
+    for record in &mut records {
+        let may_read_command = caller.is_admin() || record.account == caller.name();
+        if !may_restore || record.has_own_command && !may_read_command {
+            (record.error, record.warnings) = (None, Vec::new());
+        }
+    }
+    Ok(records)
+}
