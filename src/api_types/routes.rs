@@ -43,6 +43,7 @@ pub struct PauseHostResponse {
 /// A route with its backends, certificate and traffic.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
+#[expect(clippy::struct_excessive_bools, reason = "independent facts of a response")]
 pub struct ListedRoute {
     pub name: String,
     /// The service that defines the route.
@@ -56,6 +57,12 @@ pub struct ListedRoute {
     pub certificate: Option<RouteCertificate>,
     /// The metrics of the route's requests to which no backend task responded.
     pub unanswered: RequestMetrics,
+    /// Whether the route has basic authentication.
+    #[serde(default)]
+    pub has_password: bool,
+    /// Whether the route redirects requests to another address.
+    #[serde(default)]
+    pub has_redirect: bool,
     /// The paused host names among those that the route matches.
     #[serde(default)]
     pub paused_hosts: Vec<String>,

@@ -19,7 +19,7 @@ pub struct StackFormRequest {
     pub edit: Option<StackFormEdit>,
     /// The deployment whose settings the form has shown. The edit is refused if the stack has other files by now.
     pub files_of: Option<DeployNumber>,
-    /// The variables for the plan, as in a deployment.
+    /// The variables for the plan, as in a deployment. If there are any, the planned change stores them.
     #[serde(default)]
     pub variables: BTreeMap<String, Option<String>>,
     /// Whether the plan uses new image tags without asking their registries.

@@ -16,6 +16,7 @@ use swarm_domain::access::STACK;
 use swarm_domain::certificate::{CertificateProgress, CertificateState};
 use swarm_domain::node::usage::series::RequestCounts;
 use swarm_domain::node::usage::{RouteTraffic, UsageQuery, UsageReportKind};
+use swarm_domain::route::Middleware;
 use swarm_domain::route::pause::HostPause;
 use swarm_health::routes::{RouteStatus, routes};
 
@@ -134,6 +135,11 @@ fn listed_route(row: &RouteStatus, traffic: &TrafficByRoute) -> ListedRoute {
         services: members.collect(),
         certificate: row.certificate.as_ref().map(certificate),
         unanswered: last_minute(&unanswered.unwrap_or_default()),
+        has_password: route.middlewares.iter().any(|it| matches!(it, Middleware::BasicAuth { .. })),
+        has_redirect: route
+            .middlewares
+            .iter()
+            .any(|it| matches!(it, Middleware::RedirectRegex { .. })),
         paused_hosts: route.paused.keys().cloned().collect(),
     }
 }

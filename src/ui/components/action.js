@@ -21,12 +21,22 @@ import { CommandLine, Message } from "./text.js";
  * @property {boolean} [isWide] Makes room for differences and tables.
  * @property {Values} [values] The initial values of the form.
  * @property {(values: Values, update: (changes: Partial<Values>) => void) => Children} [form] Text and inputs.
+ * @property {(values: Values) => boolean} [isComplete] Whether the form can be confirmed.
+ * @property {() => Action<any>} [back] Returns the step before this one.
  * @property {(values: Values) => string} command
  * @property {(values: Values) => Promise<Children>} [plan] Says what will happen. It is called again when the values change, and the
  *   change cannot be confirmed until it has succeeded for the current values.
  * @property {(values: Values, showProgress: (progress: Children) => void) => Promise<Children>} run Makes the change. A string
  *   closes the dialog and is announced. Anything else, such as a new token, stays in the dialog until the user closes it.
  */
+
+/** A result of `run` that replaces the dialog with that of another action. */
+export class NextStep {
+  /** @param {Action<any>} action */
+  constructor(action) {
+    this.action = action;
+  }
+}
 
 const PLAN_DELAY_MS = 250;
 const ANNOUNCEMENT_MS = 6000;
@@ -88,13 +98,20 @@ function ActionDialog({ action }) {
   const plan = usePlan(action, values, failure.attempt);
   const [typedName, setTypedName] = useState("");
   const isNameConfirmed = !action.confirmName || typedName.trim() === action.confirmName;
-  const canConfirm = phase === "editing" && isNameConfirmed && (!action.plan || (plan !== null && !plan.error));
+  const canConfirm = phase === "editing" && isNameConfirmed && action.isComplete?.(values) !== false && (!action.plan || (plan !== null && !plan.error));
   useLayoutEffect(() => {
     dialog.current?.showModal();
-    // The focus starts on the first input or on Cancel, so that a repeated Enter changes nothing.
-    /** @type {HTMLElement | null | undefined} */ (dialog.current?.querySelector("input, select, textarea, .cancel"))?.focus();
+    // The focus starts on the first input or on Cancel, so that a repeated Enter changes nothing. A review starts at its first lines.
+    /** @type {HTMLElement | null | undefined} */ (dialog.current?.querySelector(action.back ? ".code-block" : "input, select, textarea, .cancel"))?.focus();
   }, []);
 
+  /** @param {Action<any> | undefined} step */
+  const goTo = (step) => {
+    if (!step || !dialog.current?.open) return;
+    // Closing returns the focus to the button, to which the next dialog then returns it too.
+    dialog.current.close();
+    openAction(step);
+  };
   /** @param {Event} event */
   const confirm = async (event) => {
     event.preventDefault();
@@ -103,6 +120,10 @@ function ActionDialog({ action }) {
     setFailure({ ...failure, message: "" });
     try {
       const result = await action.run(values, setOutput);
+      if (result instanceof NextStep) {
+        goTo(result.action);
+        return;
+      }
       if (typeof result === "string" || !dialog.current?.open) {
         announcement.set({ text: typeof result === "string" ? result : `${action.title}: done.` });
         dialog.current?.close();
@@ -135,6 +156,7 @@ function ActionDialog({ action }) {
         ${error && html`<div role="alert"><${Notice} tone="bad"><${Message} text=${error} /><//></div>`}
         <div class="field"><span class="muted">The same in a terminal</span><${CommandLine} command=${action.command(values)} /></div>
         <div class="row dialog-buttons">
+          ${phase === "editing" && action.back && html`<button type="button" onClick=${() => goTo(action.back?.())}>Back</button>`}
           <button type="button" class="cancel" onClick=${() => dialog.current?.close()}>${phase === "editing" ? "Cancel" : "Close"}</button>
           ${phase !== "done" && html`
             <button class=${action.isDestructive ? "primary danger" : "primary"} disabled=${!canConfirm}>

@@ -1,14 +1,14 @@
 // What the command palette can find. The manager sends only the objects that the account may see.
 
 import { taskName, useCluster } from "../lib/cluster.js";
-import { nodeTone, serviceTone, taskTone, worstTone } from "../lib/health.js";
+import { nodeTone, routeHealth, serviceTone, taskTone, volumeHealth, worstTone } from "../lib/health.js";
 import { useMemo } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
 import { href } from "../lib/router.js";
 import { may } from "../lib/session.js";
 import { SECTIONS } from "../pages/sections.js";
 
-/** @import { RoutesResponse } from "../api-types.js" */
+/** @import { ApiVolume, RoutesResponse } from "../api-types.js" */
 /** @import { Cluster } from "../lib/cluster.js" */
 /** @import { Resource } from "../lib/resource.js" */
 /** @import { Searchable } from "../lib/search.js" */
@@ -27,13 +27,18 @@ const pageEntries = () => SECTIONS.flatMap(({ segment, navigation }) =>
  * @param {Cluster} state
  * @returns {PaletteEntry[]}
  */
-function stackEntries({ services }) {
+const stackEntries = ({ health }) =>
+  [...health.stacks].map(([name, { Tone: tone }]) => ({ kind: "stack", icon: "stack", name, tone, target: href(["stacks", name]) }));
+
+/**
+ * @param {ApiVolume[]} copies
+ * @returns {PaletteEntry[]}
+ */
+function volumeEntries(copies) {
   /** @type {Map<string, Tone>} */
   const tones = new Map();
-  for (const service of services.values()) {
-    if (service.Stack) tones.set(service.Stack, worstTone([tones.get(service.Stack) ?? "idle", serviceTone(service)]));
-  }
-  return [...tones].map(([name, tone]) => ({ kind: "stack", icon: "stack", name, tone, target: href(["stacks", name]) }));
+  for (const copy of copies) tones.set(copy.Name, worstTone([tones.get(copy.Name) ?? "idle", volumeHealth(copy).Tone]));
+  return [...tones].map(([name, tone]) => ({ kind: "volume", icon: "volume", name, tone, target: href(["volumes", name]) }));
 }
 
 /**
@@ -44,6 +49,13 @@ const serviceEntries = ({ services }) => [...services.values()].map((service) =>
   kind: "service", icon: "service", name: service.Name, id: service.ID, detail: service.Image.replace(/@sha256:.*/, ""),
   tone: serviceTone(service), target: href(["services", service.Name]),
 }));
+
+/**
+ * @param {Cluster} state
+ * @returns {PaletteEntry[]}
+ */
+const stackTabEntries = (state) => /** @type {const} */ ([["variables", "config"], ["domains", "route"], ["settings", "stack"]])
+  .flatMap(([tab, icon]) => stackEntries(state).map(({ name }) => ({ kind: tab, icon, name, target: href(["stacks", name, tab]) })));
 
 /**
  * @param {Cluster} state
@@ -73,7 +85,7 @@ const taskEntries = (state) => [...state.tasks.values()].filter((task) => state.
 }));
 
 /**
- * Returns one entry for each name in a list, in which a volume appears once for each of its copies.
+ * Returns one entry for each name in a list.
  * @param {{ Name: string }[] | undefined} objects
  * @param {string} kind
  * @param {IconName} icon
@@ -94,16 +106,17 @@ export function usePaletteEntries() {
   const accounts = useResource(may("administer") ? "/x/v1/users" : null, {}, READ_ONCE);
   const resources = [routes, volumes, secrets, configs, ...(may("administer") ? [accounts] : [])];
   const entries = useMemo(() => {
-    const serviceByAddress = new Map(routes.data?.Routes.flatMap((route) => route.Addresses.map((name) => [name, route.Service])));
+    const routeByAddress = new Map(routes.data?.Routes.flatMap((route) => route.Addresses.map((name) => [name, route])));
     /** @type {PaletteEntry[]} */
-    const routeEntries = [...serviceByAddress].map(([name, detail]) => ({ kind: "route", icon: "route", name, detail, target: href(["routes"], { filter: name }) }));
+    const routeEntries = [...routeByAddress].map(([name, route]) =>
+      ({ kind: "route", icon: "route", name, detail: route.Service, tone: routeHealth(route).Tone, target: href(["routes"], { filter: name }) }));
     return [
       pageEntries(), stackEntries(state), serviceEntries(state), nodeEntries(state), routeEntries,
-      namedEntries(volumes.data, "volume", "volume", (name) => href(["volumes", name])),
+      volumeEntries(volumes.data ?? []),
       namedEntries(secrets.data, "secret", "secret", (name) => href(["secrets", name])),
       namedEntries(configs.data, "config", "config", (name) => href(["configs", name])),
       namedEntries(accounts.data, "account", "access", (name) => href(["access", "accounts", name])),
-      logEntries(state), taskEntries(state),
+      logEntries(state), stackTabEntries(state), taskEntries(state),
     ].flat();
   }, [state, routes.data, volumes.data, secrets.data, configs.data, accounts.data]);
   return {

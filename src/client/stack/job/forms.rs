@@ -67,8 +67,8 @@ pub(super) async fn respond(
     (response.files_before, response.files) = (files, form.editor.files().to_vec());
     let change = StackChange::Deploy {
         files: response.files.clone(),
+        store_variables: !request.variables.is_empty(),
         variables: request.variables,
-        store_variables: false,
         prune: false,
         keep_image_tags: request.keep_image_tags,
         refresh_images: false,

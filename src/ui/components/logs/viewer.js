@@ -1,6 +1,7 @@
 // The log viewer of the stack, service and task pages.
 
 import { taskName, useCluster } from "../../lib/cluster.js";
+import { saveFile } from "../../lib/download.js";
 import { capitalize, plural } from "../../lib/format.js";
 import { html, useLayoutEffect, useRef, useState } from "../../lib/html.js";
 import { useQueryParameter } from "../../lib/router.js";
@@ -36,9 +37,7 @@ function DisplayOption({ label, parameter }) {
 /** @param {LogSession} session */
 function download({ buffer, query }) {
   const lines = buffer.lines.map((line) => `${line.Time} ${sourceName(line)}@${line.Node} | ${plainText(line.Text)}\n`);
-  const url = URL.createObjectURL(new Blob(lines, { type: "text/plain" }));
-  Object.assign(document.createElement("a"), { href: url, download: `${query.stack ?? buffer.lines[0]?.Service}.log` }).click();
-  URL.revokeObjectURL(url);
+  saveFile(`${query.stack ?? buffer.lines[0]?.Service}.log`, lines);
 }
 
 /** @param {{ id: string }} props */

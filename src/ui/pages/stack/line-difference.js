@@ -31,12 +31,11 @@ function markLines(before, after) {
 }
 
 /**
- * Returns the changed lines of a text with a few lines around them, for `Difference`. Equal texts give no lines.
- * @param {string} beforeText
- * @param {string} afterText
+ * Returns the marked lines of both texts, and for each whether it is near a change.
+ * @param {string[]} before
+ * @param {string[]} after
  */
-export function differingLines(beforeText, afterText) {
-  const [before = [], after = []] = [beforeText, afterText].map((text) => (text === "" ? [] : text.replace(/\r?\n$/, "").split(/\r?\n/)));
+function compareLines(before, after) {
   const shorter = Math.min(before.length, after.length);
   let start = 0, end = 0;
   while (start < shorter && before[start] === after[start]) start++;
@@ -49,5 +48,39 @@ export function differingLines(beforeText, afterText) {
     ...before.slice(before.length - end).map(unchanged),
   ];
   const isShown = lines.map((_, index) => lines.slice(Math.max(0, index - CONTEXT_LINES), index + CONTEXT_LINES + 1).some((line) => !line.startsWith(" ")));
+  return { lines, isShown };
+}
+
+/**
+ * Returns the changed lines of a text with a few lines around them, for `Difference`. Equal texts give no lines.
+ * @param {string} beforeText
+ * @param {string} afterText
+ */
+export function differingLines(beforeText, afterText) {
+  const [before = [], after = []] = [beforeText, afterText].map((text) => (text === "" ? [] : text.replace(/\r?\n$/, "").split(/\r?\n/)));
+  const { lines, isShown } = compareLines(before, after);
   return lines.flatMap((line, index) => (!isShown[index] ? [] : index > 0 && !isShown[index - 1] ? ["  ⋯", line] : [line]));
+}
+
+/**
+ * Returns a patch for `git apply` that turns one text of a file into another. Equal texts give none.
+ * @param {string} name
+ * @param {string} beforeText
+ * @param {string} afterText
+ */
+export function unifiedDiff(name, beforeText, afterText) {
+  if (beforeText === afterText) return "";
+  const { lines, isShown } = compareLines(beforeText.split(/(?<=\n)/), afterText.split(/(?<=\n)/));
+  /** @type {(start: number, end: number, otherMark: string) => number} */
+  const count = (start, end, otherMark) => lines.slice(start, end).filter((line) => !line.startsWith(otherMark)).length;
+  const hunks = lines.map((_, start) => {
+    if (!isShown[start] || isShown[start - 1]) return "";
+    const end = [...isShown, false].indexOf(false, start);
+    const [from, to] = ["+", "-"].map((mark) => `${count(0, start, mark) + 1},${count(start, end, mark)}`);
+    const body = lines.slice(start, end).map((line) => `${line[0]}${line.slice(2)}${line.endsWith("\n") ? "" : "\n\\ No newline at end of file\n"}`);
+    return `@@ -${from} +${to} @@\n${body.join("")}`;
+  });
+  // git takes only paths below its working directory.
+  const path = /^(\/|\.\.\/)/.test(name) ? name.split("/").at(-1) : name.replace(/^\.\//, "");
+  return `--- a/${path}\n+++ b/${path}\n${hunks.join("")}`;
 }

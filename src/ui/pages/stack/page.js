@@ -10,17 +10,23 @@ import { html, useMemo } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
 import { mayDeployStack } from "../../lib/session.js";
-import { removeAction, stopAction } from "./actions.js";
+import { stopAction } from "./actions.js";
 import { deployAddress } from "./deploy-summary.js";
 import { DeployDetails } from "./deploy.js";
+import { DomainsTab } from "./domains.js";
 import { FileTab } from "./file.js";
+import { useGitSource } from "./git.js";
+import { StackActions } from "./header.js";
 import { StackHealth } from "./health.js";
 import { HistoryTable } from "./history.js";
+import { MaintenanceNotices } from "./maintenance.js";
 import { ServicesTab } from "./services.js";
-import { Sites, sitesOf, useRoutes } from "./sites.js";
+import { SettingsTab } from "./settings.js";
+import { Sites, sitesOf, useRouteList } from "./sites.js";
+import { VariablesTab } from "./variables-tab.js";
 
 /** @import { PageProps } from "../../types.js" */
-/** @import { ApiGitSource, DeploySummary, StackHistoryResponse } from "../../api-types.js" */
+/** @import { DeploySummary, StackHistoryResponse } from "../../api-types.js" */
 
 /** @type {[string, string][]} */
 const PARENTS = [["Stacks", "#/stacks"]];
@@ -49,21 +55,20 @@ function LatestDeployNotice({ stack, deploy }) {
 
 /** @param {PageProps} props */
 export default function StackPage({ path: [stack = "", tab = "", number] }) {
-  const all = useCluster().services, routes = useRoutes();
+  const all = useCluster().services, { data: source, error: sourceError } = useGitSource(stack);
   const services = useMemo(() => sortedByName([...all.values()].filter((service) => service.Stack === stack)), [all, stack]);
-  const updates = services.map((service) => `${service.Update} ${service.Wanted}`).join();
+  const updates = services.map((service) => `${service.Update} ${service.Wanted}`).join() + source?.State;
   const history = useResource(apiPath`/x/v1/stacks/${stack}/history`, {}, { refreshOn: updates });
-  const sources = useResource("/x/v1/git-sources");
-  /** @type {ApiGitSource | undefined} */
-  const source = sources.data?.Sources.find((/** @type {ApiGitSource} */ candidate) => candidate.Stack === stack);
+  const { Routes: routes, Paused: allPaused } = useRouteList(updates), paused = allPaused.filter((it) => it.Stack === stack);
   /** @type {DeploySummary | undefined} */
   const latest = history.data?.Deploys.at(-1);
   const mayDeploy = mayDeployStack(stack), sites = sitesOf(routes, services);
+  const isOnGitCard = source && latest?.Source.Kind === "git" && ["", "file"].includes(tab);
   if (services.length === 0 && !latest && !source) {
-    const missing = () => (!sources.data && !sources.error ? html`<${Loading} />` : html`
+    const missing = () => (!sourceError ? html`<${Loading} />` : html`
       <${Card}>
         <${EmptyState} icon="stack" title="There is no such stack">
-          It may have been removed. ${mayDeploy && html`<a href=${href(["new-stack"], { name: stack })}>Create it from a file</a>`}
+          It may have been removed. ${mayDeploy && html`<a href=${href(["new-stack"], { name: stack })}>Create it</a>`}
         <//>
       <//>`);
     return html`<${Page} title=${stack} parents=${PARENTS}><${Loaded} resource=${history}>${missing}<//><//>`;
@@ -75,12 +80,17 @@ export default function StackPage({ path: [stack = "", tab = "", number] }) {
       : html`<${Card}><${HistoryTable} stack=${stack} deploys=${data.Deploys} /><//>`;
   };
   return html`
-    <${Page} title=${stack} parents=${PARENTS} status=${html`<${StackHealth} services=${services} />`}
+    <${Page} title=${stack} parents=${PARENTS} status=${html`<${StackHealth} stack=${stack} />`}
       subtitle=${sites.length > 0 && html`<${Sites} sites=${sites} />`}
-      actions=${mayDeploy && html`<${ActionButton} kind="danger" action=${() => removeAction(stack)}>Remove stack<//>`}>
-      <${Tabs} base=${["stacks", stack]} current=${tab} tabs=${[["", "Services"], ["logs", "Logs"], mayDeploy && ["file", "File"], ["history", "History"]]} />
-      ${latest && !["logs", "history"].includes(tab) && html`<${LatestDeployNotice} stack=${stack} deploy=${latest} />`}
+      actions=${html`<${StackActions} stack=${stack} services=${services} history=${(source ?? sourceError) && history.data} source=${source}
+        sites=${sites} paused=${paused} />`}>
+      <${Tabs} base=${["stacks", stack]} current=${tab} tabs=${[["", "Services"], ["logs", "Logs"], ["variables", "Variables"], ["domains", "Domains"], mayDeploy && ["file", "File"], ["history", "History"], ["settings", "Settings"]]} />
+      <${MaintenanceNotices} paused=${paused} />
+      ${latest && !["logs", "history"].includes(tab) && !isOnGitCard && html`<${LatestDeployNotice} stack=${stack} deploy=${latest} />`}
       ${tab === "logs" ? html`<${LogViewer} stack=${stack} />`
+        : tab === "variables" ? html`<${VariablesTab} key=${stack} stack=${stack} services=${services} latest=${latest} />`
+        : tab === "domains" ? html`<${DomainsTab} stack=${stack} services=${services} />`
+        : tab === "settings" ? html`<${SettingsTab} stack=${stack} source=${source} />`
         : ["file", "history"].includes(tab) ? html`<${Loaded} resource=${history}>${withHistory}<//>`
           : html`<${ServicesTab} stack=${stack} services=${services} source=${source} />`}
     <//>`;
