@@ -183,7 +183,7 @@ fn added_databases_equal_those_of_the_examples() {
 }
 
 #[test]
-fn wrong_input_and_unsafe_edits_are_refused() {
+fn wrong_input_and_impossible_edits_are_refused() {
     let extended = "services:\n  web: {image: a, deploy: {labels: [swarm.route=b.test]}}\n  worker: {extends: web}\n";
     let login = |user: &str, password: &str| {
         with(
