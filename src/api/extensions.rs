@@ -29,6 +29,7 @@ pub(crate) mod set_values;
 pub(crate) mod stack_changes;
 pub(crate) mod stack_history;
 pub(crate) mod stack_job_runner;
+pub(crate) mod stack_limits;
 pub(crate) mod stack_variables;
 pub(crate) mod usage;
 pub(crate) mod volumes;

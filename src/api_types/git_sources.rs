@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 use swarm_domain::cluster::stack_limits::StackPermission;
 use swarm_domain::git_source::{
-    GitCommit, GitPauseReason, GitSourceSpec, GitSourceStatus, UnfinishedDeploys,
+    GitCommit, GitPauseReason, GitSourceSpec, GitSourceStatus, MissingInput, UnfinishedDeploys,
 };
 
 /// The maximum size of a webhook request's body, in bytes.
@@ -69,6 +69,9 @@ pub struct GitWebhookSecretResponse {
     pub secret: String,
     /// The addresses of the managers, each of which accepts the webhook on its remote API port.
     pub managers: Vec<std::net::IpAddr>,
+    /// The remote API port of the manager that responds; 0 if it is disabled, or the manager is of an older release.
+    #[serde(default)]
+    pub port: u16,
     /// The host name of the published dashboard, which also accepts the webhook, and has a trusted certificate.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub dashboard_host: Option<String>,
@@ -91,12 +94,12 @@ pub struct CheckoutDeployRequest {
 }
 
 /// The result of deploying a checked-out commit.
-#[derive(Clone, Debug)]
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub struct CheckoutDeployResult {
     /// The reason why the deployment failed; absent if it succeeded.
     pub error: Option<String>,
-    /// The last lines that the deployment printed.
-    pub output: String,
+    /// The values and nodes that the commit needs, and that the cluster lacked.
+    pub missing_inputs: BTreeSet<MissingInput>,
     /// The permissions that the commit needs, and that the stack lacked.
     pub missing_permissions: BTreeSet<StackPermission>,
 }

@@ -1,6 +1,7 @@
 //! The use cases of stacks that follow a git repository. `poller` is the leader's part.
 
 pub mod job;
+pub mod output;
 pub mod webhook;
 
 use std::collections::BTreeSet;
@@ -11,6 +12,7 @@ use swarm_domain::cluster::stack_limits::StackPermission;
 use swarm_domain::git_source::{
     GitPauseReason, GitSource, GitSourceSpec, GitSourceStatus, MAX_GIT_SOURCES, follow_arguments,
 };
+use swarm_domain::secret::masking::HIDDEN;
 use swarm_domain::{Format, GitSourceId, Meta};
 use swarm_env::crypto;
 use swarm_state::{Change, Object, ObjectKey, Precondition, State};
@@ -45,7 +47,7 @@ pub async fn follow(
     stack: &str,
     spec: GitSourceSpec,
 ) -> Result<u64, Error> {
-    check_name("stack", stack).and_then(|()| spec.check()).map_err(Error::invalid)?;
+    check_name("stack", stack).map_err(Error::invalid)?;
     let owner = match &by.caller {
         Caller::Account(it) if it.origin == AccountOrigin::Stored => Some(it.name.clone()),
         Caller::Account(_) | Caller::Root | Caller::Anonymous => None,
@@ -55,6 +57,10 @@ pub async fn follow(
     let mut check = 0;
     app.change(by, |read| {
         let view = &read.view;
+        let old = view.git_source(stack);
+        let own = old.filter(|it| by.caller.is_admin() || owner.is_some() && it.owner == owner);
+        let spec = with_hidden_values(spec.clone(), own.map(|it| &it.spec))?;
+        spec.check().map_err(Error::invalid)?;
         require_format(view, Format::GIT_SOURCES, "deployments from git")?;
         if !spec.registry_auth.is_empty() {
             require_format(view, Format::STACK_PERMISSIONS, "registry credentials of git sources")?;
@@ -62,21 +68,21 @@ pub async fn follow(
         if let Some(name) = spec.credentials.as_ref().filter(|it| view.secrets_named(it).is_none()) {
             return Err(Error::missing(job::missing_secret(name)));
         }
-        let old = view.git_source(stack);
         if old.is_none() && view.git_sources.len() >= MAX_GIT_SOURCES {
             return Err(Error::invalid(format!(
                 "{MAX_GIT_SOURCES} stacks already follow a repository, which is the limit: run `swarm stack unfollow STACK` for one of them"
             )));
         }
         let mut status = old.map_or_else(GitSourceStatus::default, |it| it.status.clone());
-        (status.paused, status.running, status.fetch_error) = (None, None, None);
+        (status.paused, status.fetch_error) = (None, None);
+        status.end_running();
         status.request_deploy();
         check = status.requested_check;
         let source = GitSource {
             id: GitSourceId::from_bytes(id),
             meta: Meta::default(),
             stack: stack.to_owned(),
-            spec: spec.clone(),
+            spec,
             owner: owner.clone(),
             webhook_secret: old.and_then(|it| it.webhook_secret.clone()),
             status,
@@ -86,6 +92,28 @@ pub async fn follow(
     })
     .await?;
     Ok(check)
+}
+
+/// Replaces the values that the API has hidden with those of `stored`, so that a client can send back a spec that it has read.
+fn with_hidden_values(
+    mut spec: GitSourceSpec,
+    stored: Option<&GitSourceSpec>,
+) -> Result<GitSourceSpec, Error> {
+    let unknown = |name: &str| {
+        Error::invalid(format!(
+            "the value for {name} is hidden: only an admin or the account that has stored it can keep it"
+        ))
+    };
+    for (name, value) in spec.variables.iter_mut().filter(|it| it.1.as_str() == HIDDEN) {
+        value
+            .clone_from(stored.and_then(|it| it.variables.get(name)).ok_or_else(|| unknown(name))?);
+    }
+    for (host, auth) in spec.registry_auth.iter_mut().filter(|it| it.1.expose() == HIDDEN) {
+        auth.clone_from(
+            stored.and_then(|it| it.registry_auth.get(host)).ok_or_else(|| unknown(host))?,
+        );
+    }
+    Ok(spec)
 }
 
 /// Stops following the repository, and cancels a running deployment. The stack's services stay.

@@ -58,6 +58,7 @@ pub mod slots;
 pub mod socket_mounts;
 mod spec_resolution;
 pub mod stack_history;
+pub mod stack_limits;
 pub mod stack_variables;
 mod time_zones;
 pub mod usage;
@@ -373,9 +374,9 @@ impl App {
 
 /// Runs a use case that reads the state and proposes a change, and runs it again after a write conflict. Unlike with
 /// [`App::change`], the use case may wait between the two, for example for an admission webhook.
-async fn retry_write_conflicts<F>(use_case: impl Fn() -> F + Send) -> Result<(), Error>
+async fn retry_write_conflicts<T, F>(use_case: impl Fn() -> F + Send) -> Result<T, Error>
 where
-    F: Future<Output = Result<(), Error>> + Send,
+    F: Future<Output = Result<T, Error>> + Send,
 {
     let mut attempt = 1;
     loop {

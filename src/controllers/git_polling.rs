@@ -20,6 +20,7 @@ use swarm_app::{App, ChangeOrigin, stack_history};
 use swarm_domain::git_source::{
     FinishedGitDeploy, GitCommit, GitSource, GitSourceStatus, RunningGitDeploy,
 };
+use swarm_domain::stack::variables::VariableMask;
 use swarm_domain::{ClusterImageId, Format, GitSourceId, Revision};
 use swarm_env::ExponentialBackoff;
 use swarm_raft::Store;
@@ -40,6 +41,9 @@ const RETRY_BACKOFF: ExponentialBackoff =
 const STATE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 /// The interval between two looks for a stack's lost images.
 const IMAGE_CHECK_INTERVAL: Duration = Duration::from_secs(10);
+/// The intervals at which new output of a running deployment is replicated. They grow, so that a long build writes less.
+const OUTPUT_BACKOFF: ExponentialBackoff =
+    ExponentialBackoff::new(Duration::from_millis(500), Duration::from_secs(3));
 /// The maximum number of characters of a stored error message.
 const MAX_ERROR_CHARS: usize = 4000;
 
@@ -85,6 +89,13 @@ fn stored_error(masked: &str) -> String {
         masked.lines().map(str::trim).filter(|it| !["", "^"].contains(it)).collect();
     let line = lines.join("\n").replace(":\n", ": ").replace('\n', "; ");
     line.chars().filter(|it| !it.is_control()).take(MAX_ERROR_CHARS).collect()
+}
+
+/// Removes the values of variables and the control characters from a deployment's output.
+fn stored_output(mask: &VariableMask, output: &str) -> String {
+    let mut output = mask.apply(output);
+    output.retain(|it| it == '\n' || !it.is_control());
+    output
 }
 
 /// Polls and deploys all git sources whenever this node is the leader.
@@ -269,26 +280,31 @@ impl GitPoller<'_> {
         let view = self.store.view();
         let (remote, job) =
             (GitRemote::of(&view, source)?, GitDeployJob::of(&view, source, deploy));
-        let mask = view.variable_mask(stack);
+        let mut mask = view.variable_mask(stack);
         drop(view);
         let lost = self.lost_images(source, Duration::ZERO);
         tracing::info!(stack, commit = %deploy.commit, is_repair = deploy.is_repair, "deploying a commit");
         let outcome = tokio::select! {
             biased;
             outcome = self.runner.deploy(&remote, &job) => outcome?,
+            never = self.replicate_output(source, &job, &mut mask) => match never {},
             () = self.check_images_until(|| !self.lost_images(source, REPAIR_DELAY).is_subset(&lost)) => return Ok(()),
         };
         // The job has read the variables at some time in between.
         let mask = mask.union(self.store.view().variable_mask(stack));
-        let mut output = mask.apply(&outcome.output);
-        output.retain(|it| it == '\n' || !it.is_control());
+        let output = stored_output(&mask, &job.output.text());
         let purpose =
             if deploy.is_repair { "cannot restore the images that no node has: " } else { "" };
         let mut missing_permissions = outcome.missing_permissions;
         if !self.store.view().format().has(Format::STACK_PERMISSIONS) {
             missing_permissions.clear();
         }
+        let mut missing_inputs = outcome.missing_inputs;
+        if !self.store.view().format().has(Format::GIT_PROGRESS) {
+            missing_inputs.clear();
+        }
         let finished = FinishedGitDeploy {
+            missing_inputs,
             missing_permissions,
             commit: outcome.commit,
             at: self.app.env.clock.now(),
@@ -307,6 +323,26 @@ impl GitPoller<'_> {
         tracing::info!(stack, commit = %finished.commit, is_success, "finished deploying a commit");
         self.record(source, |status, _| status.record_outcome(finished.clone())).await;
         Ok(())
+    }
+
+    /// Keeps the output of a job in the status of its git source, where every manager can read it.
+    async fn replicate_output(
+        &self,
+        source: &GitSource,
+        job: &GitDeployJob,
+        mask: &mut VariableMask,
+    ) -> Infallible {
+        let (mut replicated, mut backoff) = (String::new(), OUTPUT_BACKOFF);
+        loop {
+            backoff.wait(&self.app.env).await;
+            let text = job.output.text_with_progress();
+            if text != replicated && self.store.view().format().has(Format::GIT_PROGRESS) {
+                mask.0.extend(self.store.view().variable_mask(&source.stack).0);
+                let output = stored_output(mask, &text);
+                self.record(source, |status, _| status.running_output.clone_from(&output)).await;
+                replicated = text;
+            }
+        }
     }
 
     fn lost_images(&self, source: &GitSource, down_for: Duration) -> BTreeSet<ClusterImageId> {

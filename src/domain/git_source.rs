@@ -61,6 +61,9 @@ pub struct GitSourceStatus {
     pub fetch_error: Option<String>,
     /// The deployment that has begun and has no outcome yet.
     pub running: Option<RunningGitDeploy>,
+    /// The last lines that the running deployment has printed, as of a few seconds ago.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub running_output: String,
     /// The latest deployment that has an outcome.
     pub finished: Option<FinishedGitDeploy>,
     /// The commit of the latest successful deployment.
@@ -110,6 +113,27 @@ pub struct FinishedGitDeploy {
     /// The permissions that the commit needs, and that the stack lacked.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub missing_permissions: BTreeSet<StackPermission>,
+    /// The values and nodes that the commit needs, and that the cluster lacked.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub missing_inputs: BTreeSet<MissingInput>,
+}
+
+/// Something that a stack's files need, and that a user can supply without changing them.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(tag = "Kind", content = "Name", rename_all = "kebab-case")]
+pub enum MissingInput {
+    /// A variable without which the files are invalid, as in `${NAME:?}`.
+    RequiredVariable(String),
+    /// A variable without a default. It reads as an empty string, so the deployment may have succeeded.
+    UnsetVariable(String),
+    /// The project's `.env` as an `env_file`, for which stored variables can stand in.
+    EnvFile,
+    /// An external secret, by its name within the stack.
+    Secret(String),
+    /// An external config, by its name within the stack.
+    Config(String),
+    /// A build node of this architecture.
+    BuildNode(String),
 }
 
 impl GitSource {
@@ -142,8 +166,14 @@ impl GitSourceStatus {
     pub fn pause(&mut self, reason: GitPauseReason) {
         self.paused = Some(reason);
         if reason != GitPauseReason::User {
-            self.running = None;
+            self.end_running();
         }
+    }
+
+    /// Removes the running deployment with its output, and returns it.
+    pub fn end_running(&mut self) -> Option<RunningGitDeploy> {
+        self.running_output.clear();
+        self.running.take()
     }
 
     /// Whether a requested check has not finished yet.
@@ -185,6 +215,7 @@ impl GitSourceStatus {
         if running.commit != tip && !has_failed {
             *running =
                 RunningGitDeploy { commit: tip, since: running.since, check, is_repair: false };
+            self.running_output.clear();
             self.fetch_error = None;
         }
     }
@@ -201,7 +232,7 @@ impl GitSourceStatus {
 
     /// Records the outcome of the running deployment.
     pub fn record_outcome(&mut self, outcome: FinishedGitDeploy) {
-        let Some(running) = self.running.take() else { return };
+        let Some(running) = self.end_running() else { return };
         if outcome.error.is_none() {
             self.deployed = Some(outcome.commit.clone());
         }
@@ -235,6 +266,7 @@ mod tests {
             error,
             output,
             missing_permissions: BTreeSet::new(),
+            missing_inputs: BTreeSet::new(),
         });
         is_tried
     }

@@ -1,11 +1,12 @@
 //! Source positions in stack files, and the errors and warnings that refer to them.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
 
+use swarm_domain::git_source::MissingInput;
 pub(crate) use swarm_yaml::SourcePosition;
 
 /// The maximum number of errors that are shown.
@@ -54,6 +55,7 @@ pub struct Diagnostics {
     /// The line ranges that messages never quote, since they contain secrets.
     hidden: RefCell<Vec<(usize, RangeInclusive<usize>)>>,
     variable_uses: RefCell<Vec<VariableUse>>,
+    missing_inputs: RefCell<BTreeSet<MissingInput>>,
     /// For tests: the record of which stack file fields the conversion code has looked up.
     #[cfg(test)]
     pub(super) field_reads: RefCell<super::field_tests::FieldReads>,
@@ -105,6 +107,16 @@ impl Diagnostics {
     /// Records that a variable was interpolated.
     pub(super) fn record_variable_use(&self, used: VariableUse) {
         self.variable_uses.borrow_mut().push(used);
+    }
+
+    /// Records what would remedy an error or a warning.
+    pub(super) fn record_missing(&self, input: MissingInput) {
+        self.missing_inputs.borrow_mut().insert(input);
+    }
+
+    /// Returns the variables that the files lack.
+    pub fn missing_inputs(&self) -> BTreeSet<MissingInput> {
+        self.missing_inputs.borrow().clone()
     }
 
     /// Returns the interpolations of variables so far.

@@ -3,9 +3,10 @@
 use std::io;
 
 use swarm_api_types::git_sources::{CheckoutDeployRequest, CheckoutDeployResult};
+use swarm_api_types::stack_jobs::StackJobEvent;
 use swarm_client::stack::job::checkout::deploy_checkout;
 
-use super::protocol::{GitJobDeploy, GitJobReport, GitJobRequest};
+use super::protocol::{GitJobDeploy, GitJobReport, GitJobRequest, write_line};
 use super::repository::GitRepository;
 use super::sandbox::{self, API_SOCKET, WORKSPACE_INODES, WORKSPACE_MIB};
 
@@ -30,9 +31,7 @@ pub(super) fn perform(mut request: GitJobRequest) -> Result<GitJobReport, String
     };
     let failed = |commit, error| GitJobReport::Finished {
         commit,
-        error: Some(error),
-        output: String::new(),
-        missing_permissions: [].into(),
+        result: CheckoutDeployResult { error: Some(error), ..CheckoutDeployResult::default() },
     };
     let too_large = || {
         format!(
@@ -48,14 +47,16 @@ pub(super) fn perform(mut request: GitJobRequest) -> Result<GitJobReport, String
     }
     let warnings = repository.omissions(&commit);
     sandbox::enter_checkout().map_err(|error| sandbox_error(&error))?;
-    let CheckoutDeployResult { error, output, missing_permissions } =
-        deploy_checkout(CheckoutDeployRequest {
-            stack,
-            spec: request.spec,
-            commit: commit.clone(),
-            unfinished,
-            image_bytes_max,
-            socket: API_SOCKET.into(),
-        });
-    Ok(GitJobReport::Finished { commit, error, output: output + &warnings, missing_permissions })
+    let request = CheckoutDeployRequest {
+        stack,
+        spec: request.spec,
+        commit: commit.clone(),
+        unfinished,
+        image_bytes_max,
+        socket: API_SOCKET.into(),
+    };
+    let result = deploy_checkout(request, &mut io::stdout());
+    // If the daemon has gone, writing the report fails too.
+    write_line(&StackJobEvent::Note { text: warnings }).ok();
+    Ok(GitJobReport::Finished { commit, result })
 }

@@ -5,7 +5,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures::future::BoxFuture;
+use swarm_api_types::git_sources::CheckoutDeployResult;
+use swarm_api_types::stack_jobs::StackJobEvent;
 use swarm_app::git_sources::job::{GitDeployJob, GitDeployOutcome, GitJobRunner, GitRemote};
+use swarm_app::git_sources::output::GitDeployOutput;
 use swarm_domain::git_source::GitCommit;
 use swarm_env::files;
 
@@ -23,8 +26,8 @@ impl GitJobRunner for StackJobProcessRunner {
         remote: &'a GitRemote,
     ) -> BoxFuture<'a, Result<GitCommit, String>> {
         Box::pin(async move {
-            let request = self.request(remote, None)?;
-            match self.env.clock.timeout(POLL_TIMEOUT, run_git_job(request)).await {
+            let (request, output) = (self.request(remote, None)?, GitDeployOutput::default());
+            match self.env.clock.timeout(POLL_TIMEOUT, run_git_job(request, &output)).await {
                 Ok(Ok(GitJobReport::Tip(commit) | GitJobReport::Finished { commit, .. })) => {
                     Ok(commit)
                 }
@@ -64,12 +67,19 @@ impl GitJobRunner for StackJobProcessRunner {
             let shared = Arc::new(job.clone());
             let serve = |stream| self.api.serve_git_job(stream, Arc::clone(&shared));
             let report = tokio::select! {
-                report = self.env.clock.timeout(DEPLOY_TIMEOUT, run_git_job(request)) => report,
+                report = self.env.clock.timeout(DEPLOY_TIMEOUT, run_git_job(request, &job.output)) => report,
                 never = self.accept_connections(&created.listener, serve) => match never {},
             };
             let error = match report {
-                Ok(Ok(GitJobReport::Finished { commit, error, output, missing_permissions })) => {
-                    return Ok(GitDeployOutcome { commit, error, output, missing_permissions });
+                Ok(Ok(GitJobReport::Finished { commit, result })) => {
+                    let CheckoutDeployResult { error, missing_inputs, missing_permissions } =
+                        result;
+                    return Ok(GitDeployOutcome {
+                        commit,
+                        error,
+                        missing_inputs,
+                        missing_permissions,
+                    });
                 }
                 Ok(Ok(GitJobReport::Unreadable(error))) => return Err(error),
                 Ok(Ok(GitJobReport::Tip(_))) => {
@@ -85,7 +95,7 @@ impl GitJobRunner for StackJobProcessRunner {
             Ok(GitDeployOutcome {
                 commit,
                 error: Some(error),
-                output: String::new(),
+                missing_inputs: [].into(),
                 missing_permissions: [].into(),
             })
         })
@@ -111,7 +121,17 @@ impl StackJobProcessRunner {
     }
 }
 
-async fn run_git_job(request: GitJobRequest) -> io::Result<GitJobReport> {
+async fn run_git_job(request: GitJobRequest, output: &GitDeployOutput) -> io::Result<GitJobReport> {
     let request = StackJobRequest::Git(Box::new(request));
-    run_process(&request, |line| serde_json::from_slice(line).ok()).await
+    let read_report = |line: &[u8]| {
+        match serde_json::from_slice(line) {
+            Ok(StackJobEvent::Output { text } | StackJobEvent::Note { text }) => output.push(&text),
+            Ok(StackJobEvent::Progress { services }) => {
+                output.set_progress(&services.into_iter().map(|it| it.1).collect::<Vec<_>>());
+            }
+            Ok(_) | Err(_) => return serde_json::from_slice(line).ok(),
+        }
+        None
+    };
+    run_process(&request, read_report).await
 }

@@ -2,15 +2,14 @@
 //!
 //! It has root only to set up its sandbox and to start git as `nobody`, and gives root up before it reads a stack file.
 
-use std::io::{self, Write};
+use std::io;
 use std::path::Path;
 use std::process::ExitCode;
 
-use serde::Serialize;
 use swarm_api_types::stack_jobs::StackJobEvent;
 use swarm_client::stack::job;
 
-use super::protocol::{GitJobReport, StackJobRequest};
+use super::protocol::{GitJobReport, StackJobRequest, write_line};
 use super::{git_job, sandbox};
 
 /// Runs the job on standard input, and writes its results to standard output.
@@ -45,9 +44,4 @@ fn confine(socket: &Path) -> io::Result<()> {
     sandbox::leave_network()?;
     sandbox::end_with_daemon()?;
     sandbox::enter_checkout()
-}
-
-fn write_line(message: &impl Serialize) -> io::Result<()> {
-    writeln!(io::stdout(), "{}", serde_json::to_string(message)?)?;
-    io::stdout().flush()
 }

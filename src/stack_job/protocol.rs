@@ -1,17 +1,17 @@
 //! The messages between the daemon and a stack job: one line of JSON on its standard input, and lines on its standard output.
 
-use std::collections::BTreeSet;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
+use swarm_api_types::git_sources::CheckoutDeployResult;
 use swarm_api_types::stack_jobs::StackJob;
-use swarm_domain::cluster::stack_limits::StackPermission;
 use swarm_domain::git_source::{GitCommit, GitSourceSpec, UnfinishedDeploys};
 
 /// The work of one stack job.
 #[derive(Serialize, Deserialize)]
 pub(super) enum StackJobRequest {
-    /// A job for a git source, which writes one `GitJobReport`.
+    /// A job for a git source, which writes `StackJobEvent`s with its output, and then one `GitJobReport`.
     Git(Box<GitJobRequest>),
     /// A job for a caller of the API, which writes `StackJobEvent`s. The socket has that caller's rights.
     ForCaller { job: Box<StackJob>, socket: PathBuf },
@@ -52,10 +52,11 @@ pub(super) enum GitJobReport {
     /// The branch has this commit at its tip.
     Tip(GitCommit),
     /// The commit was deployed, or has failed with an error.
-    Finished {
-        commit: GitCommit,
-        error: Option<String>,
-        output: String,
-        missing_permissions: BTreeSet<StackPermission>,
-    },
+    Finished { commit: GitCommit, result: CheckoutDeployResult },
+}
+
+/// Sends a message from a job to the daemon.
+pub(super) fn write_line(message: &impl Serialize) -> io::Result<()> {
+    writeln!(io::stdout(), "{}", serde_json::to_string(message)?)?;
+    io::stdout().flush()
 }

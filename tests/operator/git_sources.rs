@@ -69,13 +69,14 @@ impl GitJobRunner for SimulatedGit {
             self.tip()?;
             let number: u64 = job.deploy.commit.as_str().parse().unwrap();
             let duration = if number % 6 == 2 { STUCK_DEPLOY_DURATION } else { DEPLOY_DURATION };
+            job.output.push(job.deploy.commit.as_str());
             self.env.clock.sleep(duration).await;
             self.history.lock().unwrap().deployed.push(number);
             let error = (number % 3 == 2).then(|| "a task has failed".to_owned());
             Ok(GitDeployOutcome {
                 commit: commit(number),
                 error,
-                output: String::new(),
+                missing_inputs: [].into(),
                 missing_permissions: [].into(),
             })
         })
@@ -148,6 +149,11 @@ impl GitOperator {
         assert!(repeats < self.forced, "seed {seed}: a commit is repeated unasked: {deployed:?}");
         let is_within_pause = self.frozen_at.is_none_or(|most| deployed.len() <= most);
         assert!(is_within_pause, "seed {seed}: a paused stack is deployed: {deployed:?}");
+        let view = self.cluster.view();
+        let Some(status) = view.git_source("shop").map(|it| &it.status) else { return };
+        let running = status.running.as_ref().map_or("", |it| it.commit.as_str());
+        let is_current = ["", running].contains(&status.running_output.trim());
+        assert!(is_current, "seed {seed}: the output is another commit's: {status:?}");
     }
 
     /// Ends every outage and pause, after which the newest commit must be deployed or have an alarm.
@@ -176,6 +182,9 @@ async fn play(seed: u64) {
     let mut operator = GitOperator { cluster, git, forced: 0, frozen_at: None };
     operator.start_polling();
     operator.follow().await.unwrap();
+    operator.cluster.env.clock.sleep(DEPLOY_DURATION / 2).await;
+    let output = operator.cluster.view().git_source("shop").unwrap().status.running_output.clone();
+    assert_eq!(output.trim(), commit(0).as_str(), "seed {seed}");
     let mut random = Random(seed);
     for _ in 0..COMMANDS_PER_SEED {
         // Commands for a stack that is paused or not followed are refused, and change nothing.

@@ -14,15 +14,15 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 
+use axum::Extension;
 use axum::body::Body;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::{Method, Request, StatusCode, header};
 use http_body_util::BodyExt as _;
 use serde_json::Value;
-use swarm_app::Caller;
+use swarm_app::git_sources::output::GitDeployOutput;
 use swarm_domain::NodeId;
-use swarm_domain::access::AccountOrigin;
 use swarm_domain::container::registry::registry_named;
 use swarm_domain::git_source::GitSourceSpec;
 use swarm_domain::node::Reachability;
@@ -87,15 +87,17 @@ fn classic_request(
 pub(crate) async fn build(
     State(ctx): State<HandlerContext>,
     Path(stack): Path<String>,
+    output: Option<Extension<GitDeployOutput>>,
     req: ApiRequest,
     context: Body,
 ) -> Result<Response, Error> {
-    if !matches!(&req.by.caller, Caller::Account(it) if it.origin == AccountOrigin::GitSource) {
+    // Only the connections of git jobs have an output.
+    let Some(Extension(output)) = output else {
         let text = format!(
             "only deployments from git build in the cluster: use `swarm stack follow {stack} URL`, or build with `swarm stack deploy -c FILE {stack}`"
         );
         return Err(Error::forbidden(text));
-    }
+    };
     let view = ctx.read(&req).await?.view;
     let source = Arc::clone(swarm_app::git_sources::find(&view, &stack)?);
     let is_buildkit = req.params.flag("buildkit");
@@ -130,10 +132,10 @@ pub(crate) async fn build(
     });
     let built = async {
         let image = if is_buildkit {
-            Box::pin(buildkit::build(&ctx, &node, &source, &req.params, context)).await?
+            Box::pin(buildkit::build(&ctx, &node, &source, &req.params, context, output)).await?
         } else {
             let request = classic_request(&node, &source.spec, &req.params);
-            run_build(&ctx, &node, request, context).await?
+            run_build(&ctx, &node, request, context, output).await?
         };
         flatten::exportable(&ctx, &node, image).await
     };
@@ -216,10 +218,11 @@ async fn run_build(
     node: &BuilderNode,
     head: http::request::Builder,
     context: Body,
+    output: GitDeployOutput,
 ) -> Result<String, Error> {
     let head = head.header(header::CONTENT_TYPE, "application/x-tar");
     let mut messages = ctx.engines.send(node.id, head, context).await?.into_body();
-    let mut log = BuildLog::default();
+    let mut log = BuildLog::new(output);
     while let Some(frame) = messages.frame().await {
         let frame = frame.map_err(|error| Error::bad_gateway(&error))?;
         log.push(&frame.into_data().unwrap_or_default()).map_err(Error::bad_request)?;

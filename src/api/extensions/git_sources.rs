@@ -15,8 +15,9 @@ use swarm_domain::Labels;
 use swarm_domain::access::STACK;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::container::RegistryAuth;
-use swarm_domain::git_source::{GitPauseReason, GitSource, GitSourceStatus};
+use swarm_domain::git_source::{GitPauseReason, GitSource, GitSourceStatus, MissingInput};
 use swarm_domain::secret::masking::HIDDEN;
+use swarm_domain::secret::set_value::name_in_stack;
 use swarm_state::View;
 
 use crate::context::{HandlerContext, json};
@@ -34,11 +35,16 @@ fn shown(view: &View, caller: &Caller, source: &GitSource) -> ApiGitSource {
     if let Some(finished) = &mut status.finished {
         let limits = view.stack_limits(&source.stack);
         finished.missing_permissions.retain(|it| !limits.allows(it));
+        finished.missing_inputs.retain(|it| !is_supplied(view, &source.stack, it));
+    }
+    if !caller.deploys_stack(&source.stack) {
+        status.running_output.clear();
     }
     if let Some(finished) =
         status.finished.as_mut().filter(|_| !caller.deploys_stack(&source.stack))
     {
         finished.output.clear();
+        finished.missing_inputs.clear();
         finished.missing_permissions.clear();
         finished.error.iter_mut().for_each(|error| HIDDEN_ERROR.clone_into(error));
     }
@@ -51,6 +57,20 @@ fn shown(view: &View, caller: &Caller, source: &GitSource) -> ApiGitSource {
         denial,
         webhook: source.webhook_secret.is_some(),
         status,
+    }
+}
+
+/// Whether a stack has by now what its commit has lacked.
+fn is_supplied(view: &View, stack: &str, input: &MissingInput) -> bool {
+    let variables = view.stack_named(stack).map(|it| &it.variables.0);
+    let value = |name: &String| variables.and_then(|it| it.get(name));
+    match input {
+        MissingInput::RequiredVariable(name) => value(name).is_some_and(|it| !it.is_empty()),
+        MissingInput::UnsetVariable(name) => value(name).is_some(),
+        MissingInput::EnvFile => variables.is_some_and(|it| !it.is_empty()),
+        MissingInput::Secret(name) => view.secrets_named(&name_in_stack(stack, name)).is_some(),
+        MissingInput::Config(name) => view.configs_named(&name_in_stack(stack, name)).is_some(),
+        MissingInput::BuildNode(architecture) => view.builder_node(architecture, &[]).is_ok(),
     }
 }
 
@@ -169,7 +189,8 @@ pub(crate) async fn enable_webhook(
     let (secret, managers) = webhook::enable(&ctx.app, &req.by, &stack).await?;
     let status = ctx.remote_api_port_status().await;
     let dashboard_host = dashboard_route::published_host(&ctx.app);
-    let response = GitWebhookSecretResponse { secret, managers, dashboard_host, status };
+    let port = ctx.app.control.access_port();
+    let response = GitWebhookSecretResponse { secret, managers, port, dashboard_host, status };
     Ok(json(StatusCode::OK, &response))
 }
 

@@ -76,10 +76,12 @@ async fn only_deployers_see_the_error_of_a_commit_since_it_may_quote_the_files()
     let service = json!({"Name": "shop_web", "Labels": {STACK: "shop"}, "TaskTemplate": {"ContainerSpec": {"Image": "app"}}});
     api.post("/services/create", &service).await;
     let excerpt = "compose.yaml:3: not a boolean; DB_PASSWORD: hunter2, read_only: ture";
-    let finished = json!({"Commit": "a".repeat(40), "At": 1, "Error": excerpt, "Output": excerpt});
+    let finished = json!({"Commit": "a".repeat(40), "At": 1, "Error": excerpt, "Output": excerpt,
+        "MissingInputs": [{"Kind": "secret", "Name": "hunter2"}]});
     let mut source = api.store().view().git_source("shop").cloned().unwrap();
     std::sync::Arc::make_mut(&mut source).status.finished =
         serde_json::from_value(finished).unwrap();
+    excerpt.clone_into(&mut std::sync::Arc::make_mut(&mut source).status.running_output);
     let put = swarm_state::Change::Put {
         object: swarm_state::Object::GitSource(source),
         expect: swarm_state::Precondition::Any,
@@ -198,4 +200,27 @@ async fn registry_credentials_are_hidden_and_renewed_by_a_login() {
     assert!(shown.contains("r.test") && !shown.contains(old.expose()), "{shown}");
     assert_eq!(api.client().renew_registry_auth(&new).await.unwrap().git_sources, ["shop"]);
     assert_eq!(api.store().view().git_source("shop").unwrap().spec.registry_auth["r.test"], new);
+}
+
+#[tokio::test]
+async fn a_spec_that_is_sent_back_keeps_its_hidden_values_only_for_its_owner_and_admins() {
+    let api = TestApi::manager().await;
+    api.limit_stack(json!({"Name": "shop", "GitRepositories": [URL]})).await;
+    let grant = json!({"Role": "deployer", "Stack": "shop"});
+    let (owner, other) =
+        (api.account("ci", grant.clone()).await, api.account("other", grant).await);
+    let first = json!({"Url": URL, "Variables": {"PASSWORD": "hunter2"}});
+    api.remote_request(&owner, Method::POST, SOURCE, &first).await;
+    let spec = api.get(SOURCE).await.json()["Spec"].take();
+    let refused = api.remote_request(&other, Method::POST, SOURCE, &spec).await;
+    assert!(refused.message().contains("PASSWORD is hidden"), "{refused:?}");
+    assert_eq!(
+        api.remote_request(&owner, Method::POST, SOURCE, &spec).await.status,
+        StatusCode::OK
+    );
+    assert_eq!(api.post(SOURCE, &spec).await.status, StatusCode::OK);
+    assert_eq!(
+        api.store().view().git_source("shop").unwrap().spec.variables["PASSWORD"],
+        "hunter2"
+    );
 }

@@ -155,3 +155,25 @@ async fn the_check_of_a_deployment_names_every_rejected_service_and_changes_noth
     assert!(view.services.is_empty() && view.secrets.is_empty());
     assert!(view.networks_named("shop_default").is_none());
 }
+
+#[tokio::test]
+async fn only_an_admin_changes_limits_and_those_that_are_not_named_stay() {
+    let (api, path) = (TestApi::manager().await, "/x/v1/stacks/shop/limits");
+    api.limit_stack(json!({"Name": "shop", "Tasks": 3, "Domains": ["shop.test"]})).await;
+    let ci = api.account("ci", json!({"Role": "deployer", "Stack": "shop"})).await;
+    let change = json!({"BackupLocations": ["/b"]});
+    assert_eq!(
+        api.remote_request(&ci, Method::POST, path, &change).await.status,
+        StatusCode::FORBIDDEN
+    );
+    assert_eq!(api.post(path, &change).await.status, StatusCode::NO_CONTENT);
+    for wrong in
+        [json!({"BackupLocations": ["b"]}), json!({"Domains": ["a b"]}), json!({"Task": 1})]
+    {
+        assert_eq!(api.post(path, &wrong).await.status, StatusCode::BAD_REQUEST, "{wrong}");
+    }
+    assert_eq!(
+        api.remote_request(&ci, Method::GET, path, &Value::Null).await.json(),
+        json!({"Name": "shop", "Tasks": 3, "Domains": ["shop.test"], "BackupLocations": ["/b"]})
+    );
+}

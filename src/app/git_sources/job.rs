@@ -6,12 +6,13 @@ use futures::future::BoxFuture;
 use swarm_domain::access::Account;
 use swarm_domain::cluster::stack_limits::StackPermission;
 use swarm_domain::git_source::{
-    GitCommit, GitSource, GitSourceSpec, RunningGitDeploy, UnfinishedDeploys,
+    GitCommit, GitSource, GitSourceSpec, MissingInput, RunningGitDeploy, UnfinishedDeploys,
 };
 use swarm_domain::secret::Sensitive;
 use swarm_state::State;
 
 use super::super::Error;
+use super::output::GitDeployOutput;
 
 /// Reads git repositories and deploys their commits. Dropping a future cancels its work.
 pub trait GitJobRunner: Send + Sync {
@@ -42,6 +43,7 @@ pub struct GitDeployJob {
     pub deploy: RunningGitDeploy,
     /// The changes of earlier attempts, and of the deployments that this one has superseded.
     pub unfinished: UnfinishedDeploys,
+    pub output: GitDeployOutput,
 }
 
 /// The outcome of deploying a commit that could be fetched.
@@ -51,8 +53,8 @@ pub struct GitDeployOutcome {
     pub commit: GitCommit,
     /// The reason why the deployment failed; absent if it succeeded.
     pub error: Option<String>,
-    /// The last lines that the deployment printed.
-    pub output: String,
+    /// The values and nodes that the commit needs, and that the cluster lacked.
+    pub missing_inputs: BTreeSet<MissingInput>,
     /// The permissions that the commit needs, and that the stack lacked.
     pub missing_permissions: BTreeSet<StackPermission>,
 }
@@ -86,7 +88,12 @@ impl GitDeployJob {
                 && state.stack_of_service(service.id) == stack
         });
         unfinished.changed_services.extend(changed.map(|service| service.name.clone()));
-        Self { stack: stack.to_owned(), deploy: deploy.clone(), unfinished }
+        Self {
+            stack: stack.to_owned(),
+            deploy: deploy.clone(),
+            unfinished,
+            output: GitDeployOutput::default(),
+        }
     }
 
     /// Returns the account with which this job makes API requests.

@@ -23,6 +23,8 @@ pub(super) struct ExternalValues {
     pub(super) steps: Vec<PlanStep>,
     /// A message for each object that is missing.
     pub(super) missing: Vec<String>,
+    /// The names within the stack under which the missing objects can be set. Wildcards are left out.
+    pub(super) missing_names: Vec<String>,
 }
 
 impl ExternalValues {
@@ -76,6 +78,7 @@ impl ExternalValues {
                 });
                 values.names.insert(name.clone(), own);
             } else {
+                values.missing_names.extend((!short.contains('*')).then(|| short.to_owned()));
                 let advice = missing_value_advice(word, &stack.name, &short.replace('*', "KEY"));
                 let name = name.replace('*', "KEY");
                 values.missing.push(format!(

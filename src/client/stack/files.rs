@@ -96,6 +96,15 @@ impl StackFiles {
         self.convert(session.out, &name, &cache)
     }
 
+    /// Converts the files without reporting anything. The stack is incomplete if the diagnostics have errors.
+    pub(super) fn trial_stack(&self, name: &str) -> anyhow::Result<(Stack, Diagnostics)> {
+        with_outside(&self.variables, &FileCache::default(), |outside| {
+            let log = Diagnostics::default();
+            let stack = self.load(outside, &log)?.stack(name, outside, &log);
+            Ok((stack, log))
+        })
+    }
+
     fn name_in_files(&self, out: &mut dyn Observer, cache: &FileCache) -> anyhow::Result<String> {
         with_outside(&self.variables, cache, |outside| {
             let log = Diagnostics::default();

@@ -203,6 +203,8 @@ impl Format {
     /// A stack's limits can allow backup labels and BuildKit, and a git source has registry credentials and the permissions
     /// that its commit lacks.
     pub const STACK_PERMISSIONS: Self = Self(8);
+    /// A git source has the output of its running deployment, and the inputs that its commit lacks.
+    pub const GIT_PROGRESS: Self = Self(8);
     /// The value of a secret or config can be replaced.
     pub const SET_VALUES: Self = Self(8);
     /// The newest data format version that this release supports.

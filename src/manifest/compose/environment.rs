@@ -7,11 +7,12 @@ use std::collections::BTreeMap;
 use std::io::ErrorKind;
 
 use swarm_domain::collections::DynSort as _;
+use swarm_domain::git_source::MissingInput;
 
 use super::interpolate::{self, UnsetVariablePolicy, VariableLookup};
 use super::variables::{ProjectInputs, VariableSource};
 use crate::decode;
-use crate::diagnostics::SourcePosition;
+use crate::diagnostics::{Diagnostics, SourcePosition};
 use crate::fields::YamlMappingReader;
 use crate::tree::{YamlNode, YamlValue};
 use crate::unconverted::compose as unconverted;
@@ -41,7 +42,9 @@ pub(super) fn read(fields: &YamlMappingReader<'_>, inputs: ProjectInputs<'_>) ->
     }
     let mut from_files = FileVariables::new();
     for item in fields.list("env_file") {
-        if let Err(message) = EnvFile::of(item, fields).read(inputs, &written, &mut from_files) {
+        if let Err(message) =
+            EnvFile::of(item, fields).read(inputs, &written, &mut from_files, fields.log)
+        {
             fields.log.error(item.position, message);
         }
     }
@@ -100,6 +103,7 @@ impl EnvFile {
         inputs: ProjectInputs<'_>,
         written: &Environment,
         variables: &mut FileVariables,
+        log: &Diagnostics,
     ) -> Result<(), String> {
         let path = &self.path;
         let stored = inputs.stored_in_place_of(path);
@@ -110,6 +114,7 @@ impl EnvFile {
             (Err(_), _) if !self.is_required => {}
             (Err(error), Some(stored)) if error.kind() == ErrorKind::NotFound => {
                 if stored.is_empty() {
+                    log.record_missing(MissingInput::EnvFile);
                     return Err(format!(
                         "cannot read {path}: {error}: add the file, or store its variables with `swarm stack env set STACK NAME=VALUE`"
                     ));

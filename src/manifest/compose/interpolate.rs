@@ -20,10 +20,12 @@ pub(crate) type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
 /// An error in variable interpolation.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub(super) enum InterpolationError {
-    /// The string has invalid interpolation syntax, or a required variable is missing. Docker's client rejects such a
-    /// string too.
+    /// The string has invalid interpolation syntax. Docker's client rejects such a string too.
     #[error("Invalid template: {0:?}")]
     Template(String),
+    /// A required variable is missing, which Docker's client reports like invalid syntax.
+    #[error("Invalid template: {message:?}")]
+    Required { name: String, message: String },
     #[error("{0}")]
     Limit(String),
 }
@@ -54,6 +56,15 @@ pub(super) fn expand(
         InterpolationFailure::InvalidSyntax => InterpolationError::Template(text.to_owned()),
         InterpolationFailure::Error(error) => error,
     })
+}
+
+/// Interpolates one variable in a string, and a placeholder for each other one. Returns `None` if it is unset and has no default.
+pub(crate) fn expand_one(text: &str, name: &str, value: Option<&str>) -> Option<String> {
+    let lookup = |other: &str| if other == name { value } else { Some("-") }.map(str::to_owned);
+    let mut is_complete = true;
+    let expanded =
+        expand(text, UnsetVariablePolicy::Emptied, &lookup, &mut |_| is_complete = false);
+    expanded.ok().filter(|_| is_complete)
 }
 
 /// The reason why interpolation stopped early.
@@ -171,7 +182,7 @@ impl<'a> Interpolator<'a, '_> {
             ('+', false) => Ok(String::new()),
             _ => {
                 let message = format!("required variable {name} is missing a value: {word}");
-                Err(InterpolationFailure::Error(InterpolationError::Template(message)))
+                Err(InterpolationFailure::Error(InterpolationError::Required { name, message }))
             }
         }
     }
@@ -256,8 +267,8 @@ mod tests {
             ("${A:-b", "${A:-b"),
         ] {
             assert_eq!(
-                expanded(text),
-                Err(InterpolationError::Template(expected.to_owned())),
+                expanded(text).unwrap_err().to_string(),
+                format!("Invalid template: {expected:?}"),
                 "{text}"
             );
         }

@@ -5,6 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Component, Path, PathBuf};
 use std::sync::Arc;
 
+use swarm_domain::git_source::MissingInput;
+
 use super::interpolate::{self, InterpolationError, UnsetVariablePolicy};
 use super::paths::PathResolver;
 use super::variables::{PROFILES_VARIABLE, ProjectVariables, VariableScope};
@@ -361,7 +363,10 @@ impl ComposeProjectReader<'_> {
             YamlValue::Text { text, .. } if text.contains('$') => {
                 match self.expanded(text, path.as_str(), node.position, scope) {
                     Ok(expanded) => *text = expanded,
-                    Err(InterpolationError::Template(template)) => {
+                    Err(
+                        InterpolationError::Template(template)
+                        | InterpolationError::Required { message: template, .. },
+                    ) => {
                         let message = format!(
                             "invalid interpolation format for {path}: {template:?}; you may need to escape any $ with another $"
                         );
@@ -404,10 +409,14 @@ impl ComposeProjectReader<'_> {
         };
         let mut unset = |name: &str| {
             let message = format!("the variable {name} is not set: using an empty string");
+            self.log.record_missing(MissingInput::UnsetVariable(name.to_owned()));
             self.log.warn(position, message);
         };
-        let expanded =
-            interpolate::expand(text, UnsetVariablePolicy::Emptied, &lookup, &mut unset)?;
+        let expanded = interpolate::expand(text, UnsetVariablePolicy::Emptied, &lookup, &mut unset);
+        if let Err(InterpolationError::Required { name, .. }) = &expanded {
+            self.log.record_missing(MissingInput::RequiredVariable(name.clone()));
+        }
+        let expanded = expanded?;
         self.interpolated_bytes.set(self.interpolated_bytes.get() + expanded.len());
         if self.interpolated_bytes.get() > MAX_INTERPOLATED_BYTES {
             too_much()

@@ -46,7 +46,7 @@ impl GitJobRunner for BuildingGit {
             Ok(GitDeployOutcome {
                 commit: commit(number),
                 error,
-                output: String::new(),
+                missing_inputs: [].into(),
                 missing_permissions: [].into(),
             })
         })

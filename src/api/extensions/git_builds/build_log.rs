@@ -4,20 +4,35 @@ use std::collections::VecDeque;
 
 use prost::Message;
 use serde_json::Value;
+use swarm_app::git_sources::output::GitDeployOutput;
 use swarm_domain::text::base64;
 
 /// The number of output lines that the error of a failed build quotes.
 const QUOTED_LINES: usize = 6;
 /// The number of characters that are kept of each output line.
 const MAX_LINE_CHARS: usize = 120;
+/// The number of BuildKit steps that are remembered, so that each is printed once.
+const RECENT_STEPS: usize = 64;
 /// The maximum size of one message of the engine, in bytes.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 
-/// The part of BuildKit's `StatusResponse` with the output of steps.
+/// The part of BuildKit's `StatusResponse` with the steps and their output.
 #[derive(Message)]
 struct BuildKitStatus {
+    #[prost(message, repeated, tag = "1")]
+    steps: Vec<BuildKitStep>,
     #[prost(message, repeated, tag = "3")]
     logs: Vec<StepOutput>,
+}
+
+/// BuildKit's `Vertex`, which is sent again whenever it changes.
+#[derive(Message)]
+struct BuildKitStep {
+    #[prost(string, tag = "3")]
+    name: String,
+    /// The encoded time at which the step has begun.
+    #[prost(bytes = "vec", optional, tag = "5")]
+    started: Option<Vec<u8>>,
 }
 
 /// BuildKit's `VertexLog`.
@@ -33,11 +48,18 @@ pub(super) struct BuildLog {
     /// The beginning of a message that has not arrived in full.
     partial: Vec<u8>,
     last_lines: VecDeque<String>,
+    recent_steps: VecDeque<String>,
+    output: GitDeployOutput,
     /// The ID of the image of the latest finished stage.
     image: Option<String>,
 }
 
 impl BuildLog {
+    /// Creates a log that also writes the build's steps and their lines to the output of its deployment.
+    pub(super) fn new(output: GitDeployOutput) -> Self {
+        Self { output, ..Self::default() }
+    }
+
     /// Adds the next bytes of the engine's response.
     ///
     /// # Errors
@@ -66,7 +88,15 @@ impl BuildLog {
         }
         let trace = message["aux"].as_str().and_then(|it| base64::decode(it).ok());
         let status = trace.and_then(|it| BuildKitStatus::decode(it.as_slice()).ok());
-        for output in status.unwrap_or_default().logs {
+        let BuildKitStatus { steps, logs } = status.unwrap_or_default();
+        for step in steps {
+            if step.started.is_some() && !self.recent_steps.contains(&step.name) {
+                self.output.push(&step.name);
+                self.recent_steps.push_front(step.name);
+                self.recent_steps.truncate(RECENT_STEPS);
+            }
+        }
+        for output in logs {
             String::from_utf8_lossy(&output.text).lines().for_each(|line| self.keep_line(line));
         }
         for line in message["stream"].as_str().unwrap_or_default().lines() {
@@ -84,8 +114,10 @@ impl BuildLog {
     }
 
     fn keep_line(&mut self, line: &str) {
+        let line = without_colors(line);
         if !line.trim().is_empty() {
-            self.last_lines.push_back(without_colors(line).chars().take(MAX_LINE_CHARS).collect());
+            self.output.push(&line);
+            self.last_lines.push_back(line.chars().take(MAX_LINE_CHARS).collect());
             self.last_lines.drain(..self.last_lines.len().saturating_sub(QUOTED_LINES));
         }
     }
@@ -96,9 +128,12 @@ impl BuildLog {
     }
 }
 
-/// Removes the escape sequences with which the engine marks a step's standard error.
+/// Removes the escape sequences that start with `ESC [`, such as those with which the engine marks a step's standard error.
 fn without_colors(line: &str) -> String {
-    line.replace("\u{1b}[91m", "").replace("\u{1b}[0m", "")
+    let mut parts = line.split("\u{1b}[");
+    let first = parts.next();
+    let rest = parts.filter_map(|it| Some(it.split_once(|end: char| end.is_ascii_alphabetic())?.1));
+    first.into_iter().chain(rest).collect()
 }
 
 #[cfg(test)]
@@ -112,6 +147,7 @@ mod tests {
         log.push(b" file\\n\"}\r\n{\"stream\":\" ---> 5a\\n\"}\r\n").unwrap();
         let error = log.push(b"{\"errorDetail\":{\"message\":\"code 1\"}}\r\n");
         assert_eq!(error, Err("code 1\nno such file".to_owned()));
+        assert_eq!(log.output.text(), "no such file\n");
         let trigger = BuildLog::default().push(b"{\"stream\":\"# Executing 1 build trigger\"}\r\n");
         assert!(trigger.unwrap_err().contains("ONBUILD"));
     }

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use axum::body::Body;
 use http::{Method, Request};
 use serde_json::{Map, Value};
+use swarm_app::git_sources::output::GitDeployOutput;
 use swarm_domain::NodeId;
 use swarm_domain::git_source::GitSource;
 use swarm_domain::text::url;
@@ -27,6 +28,7 @@ pub(super) async fn build(
     source: &Arc<GitSource>,
     parameters: &QueryParams,
     context: Body,
+    output: GitDeployOutput,
 ) -> Result<String, Error> {
     let id = format!("{:032x}", u128::from_be_bytes(ctx.deps.env.entropy.id()));
     let connection = match session::connect(ctx, node.id, &id).await {
@@ -35,7 +37,7 @@ pub(super) async fn build(
     };
     let path = format!("{}&session={id}", build_path(node, &source.stack, parameters));
     tokio::select! {
-        built = run_build(ctx, node, Request::post(path), context) => built.map_err(with_syntax_hint),
+        built = run_build(ctx, node, Request::post(path), context, output) => built.map_err(with_syntax_hint),
         never = session::serve(ctx, connection, Arc::clone(source)) => match never {},
     }
 }

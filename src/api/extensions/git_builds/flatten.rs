@@ -7,6 +7,7 @@
 use axum::body::Body;
 use http::{Method, Request};
 use serde_json::{Value, json};
+use swarm_app::git_sources::output::GitDeployOutput;
 use swarm_domain::NodeId;
 use swarm_domain::text::url;
 use swarm_state::BuilderNode;
@@ -30,8 +31,14 @@ pub(super) async fn exportable(
     let settings = settings_of(ctx, node.id, &image).await?;
     let context = build_context(&format!("FROM scratch\nCOPY --from={image} / /\n"))
         .map_err(|error| Error::bad_gateway(&error))?;
-    let files =
-        run_build(ctx, node, Request::post(confined_build_path(node)), Body::from(context)).await?;
+    let files = run_build(
+        ctx,
+        node,
+        Request::post(confined_build_path(node)),
+        Body::from(context),
+        GitDeployOutput::default(),
+    )
+    .await?;
     // Only a commit takes all settings as they are.
     let commit = |container| async move {
         ctx.engines.post_json(node.id, &format!("/commit?container={container}"), &settings).await

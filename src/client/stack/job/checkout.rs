@@ -1,10 +1,10 @@
 //! Deploys the checkout in the current directory, inside the sandbox of a git job.
 
+mod missing_inputs;
 mod requirements;
 
-use std::collections::{BTreeSet, VecDeque};
-use std::fmt::Arguments;
-use std::io;
+use std::collections::BTreeSet;
+use std::io::Write;
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,6 +18,7 @@ use swarm_domain::stack::DeploySource;
 use swarm_manifest::StackLoadOptions;
 
 use self::requirements::CommitRequirements;
+use super::EventWriter;
 use crate::Client;
 use crate::address::Address;
 use crate::awaited_version::SupersededError;
@@ -33,63 +34,43 @@ use crate::stack::unfinished;
 
 /// The time after which services that have not converged are rolled back.
 const CONVERGENCE_TIMEOUT: Duration = Duration::from_secs(30 * 60);
-/// The number of lines of a deployment's output that are kept.
-const MAX_OUTPUT_LINES: usize = 60;
-/// The number of characters that are kept of each line of output.
-const MAX_LINE_CHARS: usize = 300;
 /// The number of characters that are kept of an error.
 const MAX_ERROR_CHARS: usize = 16_000;
 
-/// The last lines that a deployment has printed.
-#[derive(Debug, Default)]
-struct OutputTail(VecDeque<String>);
-
-impl Observer for OutputTail {
-    fn line(&mut self, what: Arguments<'_>) -> io::Result<()> {
-        for line in what.to_string().lines() {
-            self.0.push_back(line.chars().take(MAX_LINE_CHARS).chain(['\n']).collect());
-            if self.0.len() > MAX_OUTPUT_LINES {
-                self.0.pop_front();
-            }
-        }
-        Ok(())
-    }
-
-    fn note(&mut self, text: Arguments<'_>) -> io::Result<()> {
-        self.line(text)
-    }
-}
-
-/// Deploys the checkout in the current directory atomically, and waits until its services work.
+/// Deploys the checkout in the current directory atomically, and waits until its services work. The output goes to `out` as
+/// the events of a stack job.
 #[must_use]
-pub fn deploy_checkout(request: CheckoutDeployRequest) -> CheckoutDeployResult {
-    let mut output = OutputTail::default();
-    let mut missing_permissions = BTreeSet::new();
+pub fn deploy_checkout(
+    request: CheckoutDeployRequest,
+    out: &mut (dyn Write + Send),
+) -> CheckoutDeployResult {
+    let mut output = EventWriter { out, last_progress: Vec::new() };
+    let mut found = CheckoutDeployResult::default();
     let result = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()
         .context("cannot start the async runtime")
         .and_then(|executor| {
-            executor.block_on(deploy_or_restore(request, &mut output, &mut missing_permissions))
+            executor.block_on(deploy_or_restore(request, &mut output, &mut found))
         });
     let error =
         result.err().map(|error| format!("{error:#}").chars().take(MAX_ERROR_CHARS).collect());
-    CheckoutDeployResult { error, output: output.0.into_iter().collect(), missing_permissions }
+    CheckoutDeployResult { error, ..found }
 }
 
 /// Deploys the checkout. If that fails in any phase, the changes of the commits that it has superseded are undone too,
 /// unless a user's change has superseded it in turn.
 async fn deploy_or_restore(
     request: CheckoutDeployRequest,
-    out: &mut OutputTail,
-    missing: &mut BTreeSet<StackPermission>,
+    out: &mut dyn Observer,
+    found: &mut CheckoutDeployResult,
 ) -> anyhow::Result<()> {
     let Some(to) = request.unfinished.restore_to else {
-        return Box::pin(deploy(request, out, missing)).await;
+        return Box::pin(deploy(request, out, found)).await;
     };
     let client = Client::new(Address::Socket(request.socket.clone()));
     let (stack, changed) = (request.stack.clone(), request.unfinished.changed_services.clone());
-    let Err(error) = Box::pin(deploy(request, out, missing)).await else { return Ok(()) };
+    let Err(error) = Box::pin(deploy(request, out, found)).await else { return Ok(()) };
     if error.is::<SupersededError>() {
         return Err(error);
     }
@@ -104,24 +85,15 @@ async fn deploy_or_restore(
 
 async fn deploy(
     request: CheckoutDeployRequest,
-    out: &mut OutputTail,
-    missing: &mut BTreeSet<StackPermission>,
+    out: &mut dyn Observer,
+    found: &mut CheckoutDeployResult,
 ) -> anyhow::Result<()> {
     let CheckoutDeployRequest { stack, spec, commit, unfinished, socket, image_bytes_max } =
         request;
-    let arguments = follow_arguments(&stack, &spec);
-    let load = StackLoadOptions {
-        files: spec.files.iter().map(PathBuf::from).collect(),
-        profiles: spec.profiles.clone(),
-        ..StackLoadOptions::default()
-    };
-    let mut files =
-        StackFiles { request: load, variables: spec.variables.clone(), ..StackFiles::default() };
-    ensure!(
-        !spec.files.is_empty() || files.select_default_files()?,
-        "the repository has no compose.yaml, so nothing was changed: add the file, or name another with `swarm stack follow -c FILE {arguments}`"
-    );
-    let client = Client::new(Address::Socket(socket));
+    let (files, client) = (stack_files(&stack, &spec)?, Client::new(Address::Socket(socket)));
+    // The deployment reports whatever makes this search fail.
+    found.missing_inputs =
+        Box::pin(missing_inputs::find(&client, &stack, files.clone())).await.unwrap_or_default();
     let mut session = ClientWithOutputObserver { client: &client, out };
     let stack = files.stack(&mut session, Some(&stack)).await?;
     // With --prune, a file that was emptied by accident would remove the whole stack.
@@ -151,6 +123,7 @@ async fn deploy(
     let mut request = DeployRequest { stack, resolution, orphans, paths, source, unfinished };
     add_registry_auth(&mut request, &spec);
     let requirements = CommitRequirements::of(&client, &request, policy, &cluster).await?;
+    let missing = &mut found.missing_permissions;
     missing.clone_from(&requirements.missing);
     let planned = if missing.is_empty() {
         Box::pin(request.plan(&mut session, BuildMode::Build(policy, &mut builder))).await
@@ -160,6 +133,7 @@ async fn deploy(
     let mut planned = match planned {
         Ok(planned) => planned,
         Err(error) => {
+            found.missing_inputs.extend(requirements.missing_build_node.clone());
             return Err(requirements.with_other_problems(&client, format!("{error:#}")).await);
         }
     };
@@ -171,6 +145,22 @@ async fn deploy(
             None => error,
         }
     })
+}
+
+fn stack_files(stack: &str, spec: &GitSourceSpec) -> anyhow::Result<StackFiles> {
+    let arguments = follow_arguments(stack, spec);
+    let load = StackLoadOptions {
+        files: spec.files.iter().map(PathBuf::from).collect(),
+        profiles: spec.profiles.clone(),
+        ..StackLoadOptions::default()
+    };
+    let mut files =
+        StackFiles { request: load, variables: spec.variables.clone(), ..StackFiles::default() };
+    ensure!(
+        !spec.files.is_empty() || files.select_default_files()?,
+        "the repository has no compose.yaml, so nothing was changed: add the file, or name another with `swarm stack follow -c FILE {arguments}`"
+    );
+    Ok(files)
 }
 
 /// Returns the error for missing permissions. Their details are reported beside it.

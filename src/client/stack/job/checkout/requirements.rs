@@ -4,11 +4,12 @@ use std::collections::BTreeSet;
 
 use swarm_domain::cluster::ClusterSpec;
 use swarm_domain::cluster::stack_limits::StackPermission;
+use swarm_domain::git_source::MissingInput;
 use swarm_manifest::Stack;
 
-use super::OutputTail;
 use crate::observer::ClientWithOutputObserver;
 use crate::stack::build::{self, BuildPolicy, BuilderKind};
+use crate::stack::job::PlanNotes;
 use crate::stack::list_with_canaries;
 use crate::stack::request::{BuildMode, DeployRequest};
 use crate::{ApiError, Client};
@@ -21,6 +22,7 @@ const MAX_PERMISSIONS: usize = 16;
 pub(super) struct CommitRequirements {
     /// The permissions that the stack lacks.
     pub(super) missing: BTreeSet<StackPermission>,
+    pub(super) missing_build_node: Option<MissingInput>,
     /// The reasons why builds would fail. A missing build node does not matter if the running images can be kept.
     build_problems: Vec<String>,
     /// The request without the backup labels that need the missing permissions, whose dry run shows the other problems.
@@ -54,7 +56,8 @@ impl CommitRequirements {
                 missing.extend(needed);
             }
         }
-        let mut session = ClientWithOutputObserver { client, out: &mut OutputTail::default() };
+        let mut session = ClientWithOutputObserver { client, out: &mut PlanNotes::default() };
+        let mut missing_build_node = None;
         for spec in build::selected_builds(&mut session, &request.stack, policy).await? {
             match BuilderKind::needed_for(&spec) {
                 Ok(BuilderKind::BuildKit) if !limits.buildkit => {
@@ -68,11 +71,13 @@ impl CommitRequirements {
                     client.check_build_node(&limits.name, &platform.architecture).await
                 {
                     build_problems.push(error.downcast::<ApiError>()?.message);
+                    missing_build_node =
+                        Some(MissingInput::BuildNode(platform.architecture.clone()));
                 }
             }
         }
         let missing = missing.into_iter().take(MAX_PERMISSIONS).collect();
-        Ok(Self { missing, build_problems, trial, policy })
+        Ok(Self { missing, missing_build_node, build_problems, trial, policy })
     }
 
     /// Returns the reason why the commit is refused, followed by the commit's other problems.
@@ -85,7 +90,7 @@ impl CommitRequirements {
         // A plan stops at missing secrets and configs, before the daemon has checked the services.
         let mut reduced = trial.clone();
         remove_external_objects(&mut reduced.stack);
-        let mut session = ClientWithOutputObserver { client, out: &mut OutputTail::default() };
+        let mut session = ClientWithOutputObserver { client, out: &mut PlanNotes::default() };
         for request in [trial, reduced] {
             let Err(error) = Box::pin(request.plan(&mut session, BuildMode::DryRun(policy))).await
             else {
