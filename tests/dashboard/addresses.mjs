@@ -7,8 +7,9 @@ export async function everyAddress() {
   return [
     "#/",
     ...views("#/stacks", "broken"),
-    ...views("#/stacks/shop", "logs", "file", "history", "history/1"),
+    ...views("#/stacks/shop", "logs", "file", "history", "history/1", "settings"),
     "#/new-stack",
+    "#/new-stack?from=git",
     ...views("#/services", "broken_api", "broken_trainer", "shop_report/runs"),
     ...views("#/services/shop_web", "logs", "metrics", "terminal", "configuration"),
     ...views(`#/tasks/${task}`, "terminal"),
@@ -18,6 +19,7 @@ export async function everyAddress() {
     "#/configs",
     ...views("#/nodes", "host-1"),
     ...views("#/activity", "audit"),
+    "#/notifications",
     "#/access",
   ];
 }

@@ -39,6 +39,7 @@ browserTest("a pasted file becomes a stack, an outdated plan is refused, and the
   await press("Remove stack");
   await dialog.getByText(`${stack}_data`).waitFor();
   await screenshot(page, "stack-remove");
+  await dialog.getByLabel("to confirm").fill(stack);
   await press("Remove", dialog);
   await page.getByRole("heading", { name: "Stacks", exact: true }).waitFor();
   await swarm("volume", "rm", `${stack}_data`).catch(() => {});

@@ -6,6 +6,7 @@ import { Table } from "../../components/table.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
+import { LimitsButton } from "../stack/limits.js";
 import { disableAccount, enableAccount, grantRole, removeAccount, revokeRole } from "./account-actions.js";
 import { AccountBadges, SuspensionNotice } from "./accounts.js";
 import { GRANT_COLUMNS, grantText } from "./grants.js";
@@ -18,7 +19,9 @@ import { KeyTable, LastUseNote } from "./keys.js";
 function AccountDetails({ account }) {
   const revoke = {
     label: "Actions", hidesLabel: true, isNumeric: true,
-    cell: (/** @type {RoleGrant} */ grant) => html`<${ActionButton} label="Revoke ${grantText(grant)}" action=${() => revokeRole(account, grant)}>Revoke<//>`,
+    cell: (/** @type {RoleGrant} */ grant) => html`
+      ${grant.Role === "deployer" && grant.Stack && html`<${LimitsButton} stack=${grant.Stack}>Limits<//> `}
+      <${ActionButton} label="Revoke ${grantText(grant)}" action=${() => revokeRole(account, grant)}>Revoke<//>`,
   };
   const columns = [...GRANT_COLUMNS.map((column) => ({ ...column, isSecondary: column.label === "Allows" })), revoke];
   const noRole = html`<${EmptyState} title="No role yet">The account can do nothing until it has one.<//>`;

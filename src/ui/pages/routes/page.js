@@ -1,5 +1,6 @@
 // The routes of the reverse proxy, with their backends, traffic and certificates.
 
+import { alarmTone } from "../../components/alarm.js";
 import { formatLatency } from "../../components/charts/definitions.js";
 import { FilterInput, useFilter } from "../../components/form.js";
 import { Card, EmptyState, Loaded, Notice, Page, Stat } from "../../components/layout.js";
@@ -7,11 +8,13 @@ import { ServiceLink } from "../../components/links.js";
 import { Badge, StatusDot } from "../../components/status.js";
 import { Table } from "../../components/table.js";
 import { ExternalLink, Message, RelativeTime } from "../../components/text.js";
-import { command, formatNumber, plural } from "../../lib/format.js";
+import { capitalize, command, formatNumber, plural } from "../../lib/format.js";
+import { isTroubled, routeHealth } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
 import { DASHBOARD_SERVICE, shareOf, summarizeRoutes, urlOf } from "../../lib/route-summary.js";
+import { MaintenanceNotices } from "../stack/maintenance.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { RouteSummary } from "../../lib/route-summary.js" */
@@ -33,6 +36,7 @@ function Routes({ list }) {
   const rows = summaries.filter(({ route }) => matches(route.Name, ...route.Addresses, ...route.Services.map((backend) => backend.Name)));
   const problems = list.Notes.filter((note) => matches(note.Service, note.Text)).sort((a, b) => Number(b.DropsRoute) - Number(a.DropsRoute));
   return html`
+    <${MaintenanceNotices} paused=${list.Paused} />
     ${problems.slice(0, MAX_SHOWN_PROBLEMS).map((note) => html`<${LabelProblem} note=${note} />`)}
     ${problems.length > MAX_SHOWN_PROBLEMS && html`
       <p class="muted">There are ${problems.length - MAX_SHOWN_PROBLEMS} more problems. Filter by a service to see them.</p>`}
@@ -63,12 +67,12 @@ const LabelProblem = ({ note }) => html`
 /** @param {{ summaries: RouteSummary[] }} props */
 function Figures({ summaries }) {
   const requests = summaries.reduce((sum, row) => sum + row.requests, 0), errors = summaries.reduce((sum, row) => sum + row.errors, 0);
-  const troubled = summaries.filter((row) => row.problem !== "");
+  const troubled = summaries.filter((row) => isTroubled(row.tone));
   const certificates = summaries.flatMap(({ route }) => route.Certificate ?? []);
   const expiries = certificates.flatMap(({ Until }) => (Until ? Date.parse(Until) : []));
   return html`
     <div class="stats">
-      <${Stat} label="Routes that work" value="${summaries.length - troubled.length} of ${summaries.length}" tone=${troubled[0]?.tone} />
+      <${Stat} label="Healthy routes" value="${summaries.filter((row) => row.tone === "good").length} of ${summaries.length}" tone=${troubled[0]?.tone} />
       <${Stat} label="Requests" value=${formatNumber(requests)} />
       <${Stat} label="Errors" value=${formatNumber(errors)} tone=${errors > 0 ? "warning" : undefined}>5xx and unanswered<//>
       <${Stat} label="Valid certificates" value="${expiries.length} of ${certificates.length}">
@@ -78,7 +82,7 @@ function Figures({ summaries }) {
 }
 
 /** @param {RouteSummary} row */
-const addressCell = ({ route, tone, problem }) => html`
+const addressCell = ({ route, tone, label, requests, errors }) => html`
   <div class="route-address">
     <${StatusDot} tone=${tone} />
     <div>
@@ -86,7 +90,8 @@ const addressCell = ({ route, tone, problem }) => html`
         const url = urlOf(route, address);
         return html`<div>${url ? html`<${ExternalLink} url=${url}>${address}<//>` : html`<code>${address}</code>`}</div>`;
       })}
-      ${problem && html`<small class="toned ${tone}">${problem}</small>`}
+      ${label && html`<small class="toned ${tone}">${capitalize(routeHealth(route).Reason || label)}</small>`}
+      ${!label && errors > 0 && html`<small class="toned warning">${errors.toLocaleString("en")} of ${plural(requests, "request")} failed.</small>`}
     </div>
   </div>`;
 
@@ -105,14 +110,15 @@ const requestsCell = ({ route, requests }) => (route.Service === DASHBOARD_SERVI
   : html`<a href=${href(["services", route.Service, "metrics"])} title="Show the charts">${formatNumber(requests)}</a>`);
 
 /** @param {ListedRoute} route */
-function certificateCell({ Certificate: certificate, HTTPS }) {
+function certificateCell(route) {
+  const { Certificate: certificate, HTTPS } = route, alarm = routeHealth(route).Alarms.find((it) => it.Name === "certificate-missing");
   if (!certificate) return html`<span class="muted">${HTTPS ? "None needed" : "HTTP only"}</span>`;
   const { State, Until, Error: error, NextTry } = certificate;
   const [tone, label] = {
     valid: ["good", "Valid"],
     ordering: ["busy", Until ? "Renewing" : "Ordering"],
-    failed: Until ? ["warning", "Renewal failed"] : ["bad", "Failed"],
-    "not ordered": Until ? ["warning", "Not renewed"] : ["idle", "None"],
+    failed: [alarm && alarmTone(alarm), Until ? "Renewal failed" : "Failed"],
+    "not ordered": Until ? [undefined, "Not renewed"] : ["idle", "None"],
   }[/** @type {"valid" | "ordering" | "failed" | "not ordered"} */ (State)];
   const reason = error && html`<small class="muted"><${Message} text=${error} /></small>`;
   // A name for which no certificate is ordered, such as one in a private domain, is often intended.

@@ -26,7 +26,7 @@ export const requestPlan = (stack, stackChange) => change("POST", apiPath`/x/v1/
  * @param {{ Change: StackChange, Fingerprint: string | null | undefined, Atomic?: boolean }} request
  * @param {(progress: Children) => void} showProgress
  */
-async function apply(stack, request, showProgress) {
+export async function apply(stack, request, showProgress) {
   /** @type {{ lines: string[], services: [string, string][], last?: StackJobEvent }} */
   const job = { lines: [], services: [] };
   const output = () => job.lines.length > 0 && html`<${CodeBlock} label="Output">${job.lines.join("\n")}<//>`;
@@ -59,11 +59,11 @@ async function apply(stack, request, showProgress) {
  * @template {{ isAtomic?: boolean }} Values
  * @param {string} stack
  * @param {(values: Values) => StackChange} changeOf
- * @param {(output: Children) => Children} finish Returns the result of the action.
+ * @param {(output: Children, plan?: StackPlanResponse) => Children} finish Returns the result of the action.
  * @param {StackPlanResponse} [firstPlan] The plan for the initial values, if it has just been made.
  * @returns {Pick<Action<Values>, "plan" | "run">}
  */
-function plannedChange(stack, changeOf, finish, firstPlan) {
+export function plannedChange(stack, changeOf, finish, firstPlan) {
   /** @type {WeakMap<Values, StackPlanResponse>} */
   const plans = new WeakMap();
   const unused = firstPlan ? [firstPlan] : [];
@@ -75,12 +75,24 @@ function plannedChange(stack, changeOf, finish, firstPlan) {
       return html`<${PlanView} plan=${plan} />`;
     },
     run: async (values, showProgress) =>
-      finish(await apply(stack, { Change: changeOf(values), Fingerprint: plans.get(values)?.Fingerprint, Atomic: values.isAtomic }, showProgress)),
+      finish(await apply(stack, { Change: changeOf(values), Fingerprint: plans.get(values)?.Fingerprint, Atomic: values.isAtomic }, showProgress), plans.get(values)),
   };
 }
 
+/**
+ * Returns the commands that store the variables which were entered for a deploy, each followed by `&&`.
+ * @param {string} stack
+ * @param {FileChange} edit
+ * @param {StackPlanResponse} plan
+ */
+function storeCommands(stack, edit, { StoredVariables: stored }) {
+  const set = [...stored?.Added ?? [], ...stored?.Replaced ?? []].map((name) => `${name}=${edit.Variables[name]}`);
+  return Object.entries({ set, rm: stored?.Removed ?? [] }).filter(([, words]) => words.length > 0)
+    .map(([verb, words]) => `${command("stack", "env", verb, stack, ...words)} && `).join("");
+}
+
 /** @type {(title: string, output: Children) => Children} */
-const success = (title, output) => html`${output}<${Notice} tone="good" title=${title} />`;
+export const success = (title, output) => html`${output}<${Notice} tone="good" title=${title} />`;
 
 /**
  * @param {string} stack
@@ -103,7 +115,7 @@ export const deployAction = (stack, edit, plan, onDeployed) => ({
         <input type="checkbox" checked=${prunes} onChange=${() => update({ prunes: !prunes })} />
         Remove the services that are not in the file: ${plan.Orphans.join(", ")}
       </label>`}`,
-  command: ({ prunes, isAtomic }) => command(
+  command: ({ prunes, isAtomic }) => storeCommands(stack, edit, plan) + command(
     "stack", "deploy", ...edit.Files.flatMap(({ Name: name }) => ["-c", name === "standard input" ? "-" : name]),
     "--resolve-image", edit.KeepImageTags ? "never" : "changed",
     plan.Kept.some((kept) => kept.Kind === "build") && "--no-build", prunes && "--prune", isAtomic && "--atomic", stack),
@@ -132,12 +144,32 @@ export const rollbackAction = (stack, { Number: number, Outcome: outcome }) => (
 
 /**
  * @param {string} stack
+ * @param {DeploySummary} [latest]
+ * @returns {Action<{}>}
+ */
+export const undoDeployAction = (stack, latest) => ({
+  title: `Roll back the last deploy of ${stack}`,
+  confirmLabel: "Roll back",
+  isDestructive: true,
+  isWide: true,
+  form: () => html`
+    <p>The services that it changed become as they were before. Jobs do not run again, and the data in volumes stays as it is.
+      ${" "}Older deploys are under History.</p>
+    ${(latest?.Outcome === "rolled-back" || latest?.Source.Kind === "rollback") && html`
+      <${Notice} tone="warning" title="The last change was already a rollback">Another one may apply what it has undone. Check the plan.<//>`}`,
+  command: () => command("stack", "rollback", stack),
+  ...plannedChange(stack, () => ({ Kind: "rollback", To: null }), (output) => success(`The stack ${stack} is rolled back.`, output)),
+});
+
+/**
+ * @param {string} stack
  * @returns {Action<{}>}
  */
 export const removeAction = (stack) => ({
   title: `Remove ${stack}`,
   confirmLabel: "Remove",
   isDestructive: true,
+  confirmName: stack,
   form: () => html`<p>The stack's history and its stored files are removed too, so this cannot be rolled back. Volumes keep their data.</p>`,
   command: () => command("stack", "rm", stack),
   ...plannedChange(stack, () => ({ Kind: "remove" }), () => {

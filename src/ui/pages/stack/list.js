@@ -43,7 +43,7 @@ function stackRows(services, deploys, sources) {
   for (const source of sources) rowOf(source.Stack).source = source;
   for (const deploy of deploys) rowOf(deploy.Stack).deploy = deploy;
   /** @param {StackRow} row */
-  const rank = (row) => (isTroubled(stackTone(row.services)) ? 0 : 1);
+  const rank = (row) => (isTroubled(stackTone(row.name)) ? 0 : 1);
   return [...rows.values()].sort((a, b) => rank(a) - rank(b) || compareNames(a.name, b.name));
 }
 
@@ -63,7 +63,7 @@ function useStackTable() {
   /** @type {(Column<StackRow> | false)[]} */
   const columns = [
     { label: "Stack", cell: (row) => html`<${StackLink} name=${row.name} />`, sortBy: (row) => row.name },
-    { label: "Health", cell: (row) => html`<${StackHealth} services=${row.services} />`, sortBy: (row) => toneRank(stackTone(row.services)) },
+    { label: "Health", cell: (row) => html`<${StackHealth} stack=${row.name} />`, sortBy: (row) => toneRank(stackTone(row.name)) },
     { label: "Services", cell: (row) => row.services.length, sortBy: (row) => row.services.length, isNumeric: true, isSecondary: true },
     { label: "Sites", cell: (row) => html`<${Sites} sites=${sitesOf(routes, row.services)} limit=${MAX_SITES} />`, isSecondary: true },
     { label: "Last deploy", cell: lastDeploy, sortBy: (row) => Date.parse(row.deploy?.StartedAt ?? "") || 0 },
@@ -92,8 +92,9 @@ export default function StackListPage() {
     <${Page} title="Stacks" actions=${actions}>
       <${Card}>
         ${rows.length === 0 ? html`
-          <${EmptyState} icon="stack" title="No stacks yet" command=${mayDeployAnyStack() ? "swarm stack deploy shop" : undefined}>
+          <${EmptyState} icon="stack" title="No stacks yet">
             A stack is the services of a Compose file or of Kubernetes manifests, which are deployed together.
+            ${mayDeployAnyStack() && html`<p><a href="#/new-stack">Paste a file, or name a repository</a></p>`}
           <//>` : html`
           <${Table} label="Stacks" columns=${columns} rows=${rows.filter((row) => matches(row.name))} rowKey=${(/** @type {StackRow} */ row) => row.name} />`}
       <//>

@@ -3,14 +3,21 @@
 import { ExternalLink } from "../../components/text.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
+import { urlOf } from "../../lib/route-summary.js";
 
 /** @import { Service } from "../../types.js" */
-/** @import { ListedRoute } from "../../api-types.js" */
+/** @import { ListedRoute, RoutesResponse } from "../../api-types.js" */
 
 const ROUTES_INTERVAL_MS = 15000;
 
-/** @returns {ListedRoute[]} */
-export const useRoutes = () => useResource("/x/v1/routes", {}, { intervalMs: ROUTES_INTERVAL_MS }).data?.Routes ?? [];
+/**
+ * @param {unknown} [refreshOn]
+ * @returns {RoutesResponse}
+ */
+export const useRouteList = (refreshOn) =>
+  useResource("/x/v1/routes", {}, { intervalMs: ROUTES_INTERVAL_MS, refreshOn }).data ?? { Routes: [], Notes: [], Paused: [] };
+
+export const useRoutes = () => useRouteList().Routes;
 
 /**
  * Returns the sites of some services. An address without a single host name, such as a wildcard, has no URL.
@@ -21,8 +28,14 @@ export const useRoutes = () => useResource("/x/v1/routes", {}, { intervalMs: ROU
 export function sitesOf(routes, services) {
   const names = new Set(services.map((service) => service.Name));
   return [...new Map(routes.filter((route) => names.has(route.Service)).flatMap((route) =>
-    route.Addresses.map((address) => [address, /^[\w.-]+(\/\S*)?$/.test(address) ? `${route.HTTPS ? "https" : "http"}://${address}` : ""])))].sort();
+    route.Addresses.map((address) => [address, urlOf(route, address) ?? ""])))].sort();
 }
+
+/**
+ * Returns the host names and wildcards of sites. An address that is a rule or only a path has none.
+ * @param {[address: string, url: string][]} sites
+ */
+export const hostsOf = (sites) => [...new Set(sites.flatMap(([address]) => /^[\w.*-]+(?=\/|$)/.exec(address) ?? []))];
 
 /** @param {{ sites: [address: string, url: string][], limit?: number }} props */
 export const Sites = ({ sites, limit = Infinity }) => html`
