@@ -43,6 +43,7 @@ browserTest("a deployer backs up a volume once an admin has named a location, an
   assert.doesNotMatch(await page.locator("#content").innerText(), /shop_data|Cluster backups/);
   await page.getByRole("link", { name: "nodes-data_data" }).click();
   await page.getByText("This volume has no scheduled backups.").waitFor();
+  await page.getByRole("button", { name: "Back up now" }).press("Enter");
   await page.getByText(/no backup location is set/).waitFor();
 
   await swarm("stack", "limit", "nodes-data", "--backup-location", directory, "--backup-location", blocked);

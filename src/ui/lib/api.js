@@ -78,9 +78,10 @@ async function errorOf(response) {
  * @param {string} path
  * @param {unknown} [body] Sent as JSON.
  * @param {AbortSignal} [signal]
+ * @param {Record<string, string>} [extraHeaders]
  */
-export async function send(method, path, body, signal) {
-  const headers = { "X-Swarm-Page": pageSecret(), ...(body !== undefined && { "Content-Type": "application/json" }) };
+export async function send(method, path, body, signal, extraHeaders) {
+  const headers = { ...extraHeaders, "X-Swarm-Page": pageSecret(), ...(body !== undefined && { "Content-Type": "application/json" }) };
   const response = await fetch(path, { method, headers, signal, body: body === undefined ? null : JSON.stringify(body) }).catch(() => {
     throw new ApiError(method === "GET" ? "The manager is not responding." : "The manager did not respond. The change may have been made.", 0);
   });

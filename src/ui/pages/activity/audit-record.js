@@ -7,7 +7,7 @@ import { formatTime } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
-import { AuditOutcome, AuditSentence, changesOf } from "./audit-sentence.js";
+import { AuditOutcome, AuditSentence, changesOf, hasOutcomeRecord } from "./audit-sentence.js";
 
 /** @import { AuditRecordResponse } from "../../api-types.js" */
 
@@ -16,7 +16,7 @@ function RecordDetails({ record }) {
   const { At, Who, Key, From, Manager, What, Name, Stack, Result } = record, changes = changesOf(record);
   const facts = [
     ["Time", html`${formatTime(At)} <span class="muted">(<${RelativeTime} time=${At} />)</span>`],
-    ["Outcome", html`<${AuditOutcome} record=${record} />${Result === "begun" && html`<span class="muted">; the log does not record how it ended</span>`}`],
+    ["Outcome", html`<${AuditOutcome} record=${record} />${Result === "begun" && !hasOutcomeRecord(record) && html`<span class="muted">; the log does not record how it ended</span>`}`],
     ["From", From === "socket" ? "the manager's local socket" : From],
     ["Key", Key && html`<code>${Key}</code>`],
     ["Manager", Manager && html`<${NodeLink} name=${Manager} />`],

@@ -38,6 +38,7 @@ const VERBS = {
   "snapshot": ["take a snapshot of", "took a snapshot of"],
   "start": ["start", "started"],
   "stop": ["stop", "stopped"],
+  "test": ["test", "tested"],
   "untag": ["untag", "untagged"],
   "update": ["update", "updated"],
   "webhook": ["change the webhook of", "changed the webhook of"],
@@ -50,7 +51,7 @@ export const NOUNS = {
 };
 
 /** @type {Record<string, string>} */
-export const OUTCOMES = { done: "done", begun: "started", refused: "refused", lost: "records lost" };
+export const OUTCOMES = { done: "done", begun: "started", failed: "failed", refused: "refused", lost: "records lost" };
 
 /** @type {Record<string, (value: string) => string>} The verbs for the changes of an account or provider, by their first word. */
 const ACCESS_VERBS = {
@@ -58,6 +59,12 @@ const ACCESS_VERBS = {
   "+Key": (id) => `created the key ${id} for`, "-Key": (id) => `removed the key ${id} of`,
   "+Disabled": () => "disabled", "-Disabled": () => "enabled",
 };
+
+/**
+ * Whether an action gets a second record when it ends.
+ * @param {AuditRecordResponse} record
+ */
+export const hasOutcomeRecord = ({ What, Action }) => What === "volume" && Action !== "create";
 
 /**
  * Returns the verb for a record whose only change is a role, a key or the state of an account.
@@ -77,11 +84,12 @@ export function AuditSentence({ record }) {
   if (Action === "login") return html`<span>${who} ${isRefused ? "failed to log in" : "logged in"}</span>`;
   const [infinitive, past] = VERBS[Action] ?? [`request “${Action}” for`, `requested “${Action}” for`];
   const name = Name && html` <${ObjectLink} kind=${What} name=${Name} isRemoved=${Action === "remove" && !isRefused} />`;
-  return html`<span>${who} ${isRefused ? `was not allowed to ${infinitive}` : accessVerbOf(record) ?? past} the ${NOUNS[What] ?? What}${name}</span>`;
+  const attempt = { refused: "was not allowed", failed: "failed", begun: hasOutcomeRecord(record) && "began" }[Result];
+  return html`<span>${who} ${attempt ? `${attempt} to ${infinitive}` : accessVerbOf(record) ?? past} the ${NOUNS[What] ?? What}${name}</span>`;
 }
 
 /** @param {{ record: AuditRecordResponse }} props */
-export const AuditOutcome = ({ record: { Result } }) => (["refused", "lost"].includes(Result)
+export const AuditOutcome = ({ record: { Result } }) => (["failed", "refused", "lost"].includes(Result)
   ? html`<${Badge} tone="warning">${OUTCOMES[Result]}<//>` : html`<span class="muted">${OUTCOMES[Result] ?? Result}</span>`);
 
 /**

@@ -1,16 +1,15 @@
 // How the copies of volumes are shown in tables.
 
-import { AlarmNotice, alarmTone } from "../../components/alarm.js";
+import { AlarmNotice } from "../../components/alarm.js";
 import { NodeLink, ServiceLink } from "../../components/links.js";
 import { Badge } from "../../components/status.js";
 import { RelativeTime } from "../../components/text.js";
 import { cluster, findByName } from "../../lib/cluster.js";
 import { compareNames, formatBytes } from "../../lib/format.js";
-import { toneRank, worstTone } from "../../lib/health.js";
+import { toneRank, volumeHealth } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 import { nodeReference } from "../node/summary.js";
 
-/** @import { Tone } from "../../types.js" */
 /** @import { ApiVolume } from "../../api-types.js" */
 
 const MAX_LISTED_REPLICAS = 3;
@@ -24,17 +23,8 @@ export const isUsable = (copy) => copy.Standing === null || copy.Standing === "c
 /** @param {ApiVolume} copy */
 export const isOnLostNode = (copy) => copy.State === "down" || copy.State === "removed";
 
-/**
- * @param {ApiVolume} copy
- * @returns {Tone}
- */
-function stateTone(copy) {
-  if (copy.Standing === "current" && (isOnLostNode(copy) || copy.State === "missing")) return "bad";
-  return copy.State === "in use" ? "good" : "idle";
-}
-
 /** @param {ApiVolume} copy */
-export const copyTone = (copy) => worstTone([stateTone(copy), ...(copy.Alarms ?? []).map(alarmTone)]);
+export const copyTone = (copy) => volumeHealth(copy).Tone;
 
 /** @param {ApiVolume[]} copies */
 export const troubledFirst = (copies) => copies.map((copy) => ({ copy, rank: toneRank(copyTone(copy)) }))
@@ -48,11 +38,17 @@ export const troubledFirst = (copies) => copies.map((copy) => ({ copy, rank: ton
 export const copyReference = (copy) => `${nodeReference(copy.Node)}/${copy.Name}`;
 
 /**
+ * The names of the services or volumes that a plan concerns.
+ * @param {{ names: string[] }} props
+ */
+export const Names = ({ names }) => html`<strong><bdi>${new Intl.ListFormat("en").format(names)}</bdi></strong>`;
+
+/**
  * The alarms about copies. The alarm of a service with several volumes is shown once.
  * @param {{ copies: ApiVolume[] }} props
  */
 export function VolumeAlarms({ copies }) {
-  const alarms = new Map(copies.flatMap((copy) => copy.Alarms ?? []).map((alarm) => [`${alarm.Name} ${alarm.Subject}`, alarm]));
+  const alarms = new Map(copies.flatMap((copy) => volumeHealth(copy).Alarms).map((alarm) => [`${alarm.Name} ${alarm.Subject}`, alarm]));
   return [...alarms].map(([key, alarm]) => html`
     <${AlarmNotice} key=${key} alarm=${alarm}
       subject=${alarm.Service === alarm.Subject ? html`<${ServiceLink} name=${alarm.Subject} />` : html`<bdi>${alarm.Subject}</bdi>`} />`);
@@ -60,8 +56,8 @@ export function VolumeAlarms({ copies }) {
 
 /** @param {{ copy: ApiVolume }} props */
 export function CopyStateBadge({ copy }) {
-  const text = { down: "node down", removed: "node removed", drained: "node drained" }[copy.State] ?? copy.State;
-  return html`<${Badge} tone=${stateTone(copy)}>${text}<//>`;
+  const state = volumeHealth(copy).Label, text = { down: "node down", removed: "node removed", drained: "node drained" }[state] ?? state;
+  return html`<${Badge} tone=${copyTone(copy)}>${text}<//>`;
 }
 
 /** @param {{ copy: ApiVolume }} props */

@@ -2,26 +2,54 @@
 
 import { ActionButton } from "../../components/action.js";
 import { FilterSelect } from "../../components/form.js";
-import { Card, Columns, Facts, Loaded, Page } from "../../components/layout.js";
+import { Card, Columns, Facts, Loaded, Notice, Page } from "../../components/layout.js";
 import { ServiceLink } from "../../components/links.js";
 import { Table } from "../../components/table.js";
-import { CommandLine, Message, RelativeTime } from "../../components/text.js";
+import { Message, RelativeTime } from "../../components/text.js";
 import { apiPath } from "../../lib/api.js";
-import { command, formatDuration } from "../../lib/format.js";
+import { formatDuration } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
-import { useQueryParameter } from "../../lib/router.js";
-import { account, may } from "../../lib/session.js";
+import { navigate, useQueryParameter } from "../../lib/router.js";
 import { backUpAction, backupLocations } from "./back-up.js";
-import { VolumeBackups } from "./backups.js";
-import { CopyKind, CopyNode, CopySize, CopyStateBadge, Replicas, Standby, VolumeAlarms, copyReference, isOnLostNode, isUsable, troubledFirst } from "./copies.js";
+import { VolumeBackups, VolumeSnapshots } from "./backups.js";
+import { CopyKind, CopyNode, CopySize, CopyStateBadge, Replicas, Standby, VolumeAlarms, isOnLostNode, isUsable, troubledFirst } from "./copies.js";
+import { detachAction, removeCopyAction, switchToCopyAction } from "./copy-actions.js";
+import { VolumeOperations } from "./operations.js";
+import { restoreAction } from "./restore.js";
+import { moveAction, standbyAction, stopStandbyAction } from "./transfer.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { PageProps } from "../../types.js" */
 /** @import { ApiVolume, VolumeDetailsResponse } from "../../api-types.js" */
 
-/** @param {{ name: string, copies: ApiVolume[] }} props */
-function Copies({ name, copies }) {
+/**
+ * Returns why the data of a copy cannot be read, or `null` if it can.
+ * @param {ApiVolume} copy
+ */
+function unavailability(copy) {
+  if (isOnLostNode(copy)) return `The volume's node ${copy.Hostname} is ${copy.State}.`;
+  return copy.State === "missing" ? `The volume is missing from ${copy.Hostname}.` : null;
+}
+
+/** @param {{ details: VolumeDetailsResponse, copy: ApiVolume }} props */
+function CopyButtons({ details, copy }) {
+  const isReserve = !isUsable(copy) && copy.Standing !== "incomplete";
+  const isSpare = copy.Tied?.length === 0 && copy.State !== "in use" && !details.Copies.some((it) => it.Standing === "newer");
+  const onRemoved = () => { if (details.Copies.length === 1) navigate("#/volumes"); };
+  return !unavailability(copy) && html`
+    <div class="volume-row-actions">
+      ${isReserve && html`
+        <${ActionButton} kind="quiet" label=${`Switch to the copy on ${copy.Hostname}`} disabledReason=${details.TransferRefusal}
+          action=${() => switchToCopyAction(copy)}>Switch<//>`}
+      ${isSpare && html`
+        <${ActionButton} kind="quiet" label=${`Remove the copy on ${copy.Hostname}`} disabledReason=${details.RemoveRefusal}
+          action=${() => removeCopyAction(copy, onRemoved)}>Remove<//>`}
+    </div>`;
+}
+
+/** @param {{ name: string, details: VolumeDetailsResponse, copies: ApiVolume[] }} props */
+function Copies({ name, details, copies }) {
   // Nodes count every file for this, so the sizes are not polled.
   const measured = useResource(apiPath`/x/v1/volumes/${name}/details`, { size: true }, { intervalMs: 0, refreshOn: copies.length });
   /** @param {ApiVolume} copy */
@@ -33,7 +61,8 @@ function Copies({ name, copies }) {
     { label: "Copy", cell: (copy) => html`<${CopyKind} copy=${copy} />` },
     { label: "State", cell: (copy) => html`<${CopyStateBadge} copy=${copy} />` },
     { label: "Data of", cell: (copy) => html`<${Replicas} names=${copy.Services} />`, isSecondary: true },
-    { label: "Size", cell: (copy) => html`<${CopySize} bytes=${sizeOf(copy)} />`, isNumeric: true },
+    { label: "Size", cell: (copy) => html`<${CopySize} bytes=${sizeOf(copy)} />`, isNumeric: true, isSecondary: copies.length > 1 },
+    { label: "Actions", cell: (copy) => html`<${CopyButtons} details=${details} copy=${copy} />`, hidesLabel: true },
   ];
   return html`<${Card} title="Copies"><${Table} label="Copies" columns=${columns} rows=${copies} rowKey=${(/** @type {ApiVolume} */ copy) => copy.Node} /><//>`;
 }
@@ -47,35 +76,39 @@ function VolumeFacts({ details, copy }) {
       <${Facts} items=${[
         ["Mounted by", services.length > 0 ? services : "no service"],
         ["Last used", copy.State !== "in use" && copy.LastUse && html`<${RelativeTime} time=${copy.LastUse} />`],
-        ["Standby", copy.Copy ? html`<${Standby} copy=${copy} />` : "none is kept up to date"],
-        ["Sync interval", copy.Copy && formatDuration(copy.Copy.Every * 1000)],
-        ["Sync error", copy.Copy?.Error && html`<${Message} text=${copy.Copy.Error} />`],
       ]} />
     <//>`;
 }
 
-/** @param {{ details: VolumeDetailsResponse, copy: ApiVolume, reference: string, location: string }} props */
-function VolumeCommands({ details, copy, reference, location }) {
-  const isAdmin = may("administer"), mayTransfer = isAdmin && isUsable(copy) && !isOnLostNode(copy);
-  const others = details.Copies.filter((it) => !isUsable(it));
-  const standby = others.find((it) => it.Standing === "standby") ?? others.find((it) => it.Standing === "superseded");
-  const hasNewer = others.some((it) => it.Standing === "newer");
-  const stale = others.find((it) => it.Standing !== "standby" && !hasNewer);
-  /** @type {[purpose: string, words: string[] | false | undefined][]} */
-  const commands = [
-    ["Restore the newest backup", ["restore", reference, "--from", location || "PLACE"]],
-    ["Move it to another node", mayTransfer && ["move", reference, "NODE"]],
-    ["Keep a standby on another node", mayTransfer && !copy.Copy && ["copy", "--every", "15m", reference, "NODE"]],
-    [`Continue with the copy on ${standby?.Hostname}, without later writes`, isAdmin && standby && ["use", copyReference(standby)]],
-    [`Remove the stale copy on ${stale?.Hostname}`, stale && ["rm", copyReference(stale)]],
-    ["Remove it with its data, once no service needs it", stale !== copy && !hasNewer && !isOnLostNode(copy) && ["rm", reference]],
-  ];
+/** @param {{ details: VolumeDetailsResponse, copy: ApiVolume }} props */
+function StandbyCard({ details, copy }) {
+  const { Copy: standby, Failover: failover } = copy;
   return html`
-    <${Card} title="In a terminal">
-      ${commands.map(([purpose, words]) => words && html`<div class="field"><span>${purpose}</span><${CommandLine} command=${command("volume", ...words)} /></div>`)}
-      ${details.BackupRefusal && html`<p class="muted">“Back up now” is not offered: <${Message} text=${details.BackupRefusal} /></p>`}
+    <${Card} title="Standby copy">
+      ${!standby && html`<p class="muted">None is kept. With a copy on another node, the services can continue if this one is lost.</p>`}
+      ${(standby || failover) && html`<${Facts} items=${[
+        ["Node", standby && html`<${Standby} copy=${copy} />`],
+        ["Sync interval", standby && formatDuration(standby.Every * 1000)],
+        ["Sync error", standby?.Error && html`<${Message} text=${standby.Error} />`],
+        ["Failover", failover && (failover.Ready ? "automatic" : html`not ready: <${Message} text=${failover.Reason} />`)],
+      ]} />`}
+      <div class="row">
+        ${!failover && html`
+          <${ActionButton} disabledReason=${details.TransferRefusal ?? unavailability(copy)} action=${() => standbyAction(copy)}>
+            ${standby ? "Change" : "Keep a standby copy"}
+          <//>`}
+        ${(standby || failover) && html`
+          <${ActionButton} disabledReason=${details.UnscheduleRefusal} action=${() => stopStandbyAction(copy, details.Copies)}>Stop syncing<//>`}
+      </div>
     <//>`;
 }
+
+/** @param {{ details: VolumeDetailsResponse, copy: ApiVolume }} props */
+const RecoveryOptions = ({ details, copy }) => html`
+  <${Notice} title="If the data does not come back"
+    actions=${html`<${ActionButton} disabledReason=${details.TransferRefusal} action=${() => detachAction(copy)}>Detach<//>`}>
+    Switch to another copy, or restore a backup of the files. For a database dump, first detach the volume, so that the database starts empty.
+  <//>`;
 
 /** @param {PageProps} props */
 export default function VolumePage({ path: [name = ""] }) {
@@ -90,26 +123,28 @@ export default function VolumePage({ path: [name = ""] }) {
   const parents = [["Volumes", "#/volumes"]];
   if (!details || !copy) return html`<${Page} title=${name} parents=${parents}><${Loaded} resource=${resource}>${() => null}<//><//>`;
 
-  // The data of a lost node is restored on another one.
-  const reference = isOnLostNode(copy) ? `NODE/${name}` : copies.length > 1 ? copyReference(copy) : name;
-  const canBackUp = !details.BackupRefusal && !isOnLostNode(copy) && copy.State !== "missing";
-  const mayChange = may("deploy-all") || (account.value?.DeployableStacks?.length ?? 0) > 0 || !details.BackupRefusal;
+  const unavailable = unavailability(copy);
   const actions = html`
     ${candidates.length > 1 && html`
       <${FilterSelect} label="Node of the copy" parameter="node" fallback=${candidates[0]?.Node} options=${candidates.map((it) => [it.Node, it.Hostname])} />`}
-    ${canBackUp && html`<${ActionButton} kind="primary" action=${() => backUpAction(details, copy, location)}>Back up now<//>`}`;
+    <${ActionButton} disabledReason=${details.TransferRefusal ?? unavailable} action=${() => moveAction(copy)}>Move<//>
+    <${ActionButton} disabledReason=${details.RestoreRefusal} action=${() => restoreAction(details, copy, { location })}>Restore<//>
+    <${ActionButton} kind="primary" disabledReason=${details.BackupRefusal ?? unavailable} action=${() => backUpAction(details, copy, location)}>Back up now<//>`;
   return html`
     <${Page} title=${name} parents=${parents} status=${html`<${CopyStateBadge} copy=${copy} />`} actions=${actions}>
       <${Loaded} resource=${resource}>${() => html`
         <${VolumeAlarms} copies=${copies} />
+        ${unavailable && copy.Standing === "current" && html`<${RecoveryOptions} details=${details} copy=${copy} />`}
         <${Columns} hasAside>
           <div class="stacked">
-            <${Copies} name=${name} copies=${copies} />
-            <${VolumeBackups} details=${details} copy=${copy} location=${location} reference=${reference} />
+            <${VolumeOperations} key=${name} volume=${name} />
+            <${Copies} name=${name} details=${details} copies=${copies} />
+            <${VolumeBackups} details=${details} copy=${copy} location=${location} />
+            <${VolumeSnapshots} details=${details} copy=${copy} location=${location} />
           </div>
           <div class="stacked">
             <${VolumeFacts} details=${details} copy=${copy} />
-            ${mayChange && html`<${VolumeCommands} details=${details} copy=${copy} reference=${reference} location=${location} />`}
+            ${copy.Standing === "current" && html`<${StandbyCard} details=${details} copy=${copy} />`}
           </div>
         <//>`}<//>
     <//>`;
