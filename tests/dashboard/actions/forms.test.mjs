@@ -107,17 +107,24 @@ browserTest("a new image is deployed, but not over a colleague's file", async (t
     await button(page, "Change image of forms-image_web").click();
     await field(page, "Image").fill(`${IMAGE}:forms`);
     await page.getByLabel("without asking a registry").check();
-    await review(page);
   };
   await checkView(page, "stack-services");
   await fill();
-  await deployStack(t, "forms-image", `${SITE}    deploy: {labels: [by=colleague]}\n`);
+  await review(page);
+  // The running service does not show the text of this variable, so the form must ask for it.
+  process.env.FORMS_MEMORY = "80m";
+  await deployStack(t, "forms-image", `${SITE}    deploy: {labels: [by=colleague], resources: {limits: {memory: $FORMS_MEMORY}}}\n`);
   await button(page.getByRole("dialog"), "Deploy").click();
   await page.getByText("has changed since this form was opened").waitFor();
   assert.ok(await button(page.getByRole("dialog"), "Deploy").isDisabled());
   await button(page, "Cancel").click();
   await fill();
+  await button(page, "Review").click();
+  await field(page, "Variable FORMS_MEMORY").fill("80m");
+  await review(page);
   await deploy(page);
+  t.after(() => swarm("stack", "env", "rm", "forms-image", "FORMS_MEMORY"));
+  assert.match(await swarm("stack", "env", "ls", "forms-image"), /FORMS_MEMORY.*80m/);
   const format = "{{.Spec.TaskTemplate.ContainerSpec.Image}} {{.Spec.Labels.by}}";
   assert.equal(await swarm("service", "inspect", "--format", format, "forms-image_web"), `${IMAGE}:forms colleague`);
 });

@@ -72,7 +72,7 @@ function Fields({ form, state: { settings, fields, variables, keepsTags }, updat
     /** @param {Event} event */
     const close = (event) => /** @type {HTMLElement} */ (event.currentTarget).closest("dialog")?.close();
     const link = html`<a href=${href(["stacks", form.stack, "file"])} onClick=${close}>Open the file</a>`;
-    return html`<div role="alert"><${Notice} tone="warning" actions=${link}><${Message} text=${capitalize(error)} /><//></div>`;
+    return html`<div role="alert"><${Notice} tone="warning" title="This form cannot be used" actions=${link}><${Message} text=${capitalize(error)} /><//></div>`;
   }
   if (!settings) return html`<${Loading} />`;
   return html`
