@@ -1,8 +1,11 @@
 //! The bodies of `POST /x/v1/services/{id}/plan` and `POST /x/v1/services/{id}/apply`.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use swarm_domain::service::action::ServiceAction;
 use swarm_domain::service::changes::FieldChange;
+use swarm_domain::stack::StackSetting;
 
 /// The body of a request to plan or to apply an action on a service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -27,6 +30,8 @@ pub struct ServiceActionPlanResponse {
     pub warnings: Vec<String>,
     /// The fields of the service's spec that change.
     pub changes: Vec<FieldChange>,
+    /// The settings of the service's stack with which its next deployment undoes the action; empty if the action lasts.
+    pub undone_by: BTreeSet<StackSetting>,
 }
 
 /// The response to `POST /x/v1/services/{id}/apply`.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use swarm_domain::stack::{
     DeployFile, DeployNumber, DeployOutcome, DeploySource, ServiceChanges, StackSnapshot,
@@ -34,6 +36,9 @@ pub struct StackHistoryResponse {
     pub deploys: Vec<DeploySummary>,
     /// The deployment whose stored files describe the stack as it is now, apart from changes that were made by other means.
     pub files_of: Option<DeployNumber>,
+    /// The stored variables that were removed since that deployment, and that its services may still have.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed_variables: BTreeSet<String>,
 }
 
 /// The response to `GET /x/v1/deploys`.

@@ -29,3 +29,44 @@ pub struct UpdateStoredVariablesRequest {
     pub set: BTreeMap<String, String>,
     pub remove: Vec<String>,
 }
+
+/// A change of stored variables that is planned and deployed. Without any variable, it deploys the stack again.
+#[derive(Clone, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase", deny_unknown_fields)]
+#[expect(missing_debug_implementations, reason = "may hold a secret")]
+pub struct StoredVariablesEdit {
+    pub set: BTreeMap<String, String>,
+    pub remove: Vec<String>,
+    /// A file with the syntax of `.env`, in base64, whose variables are set too.
+    pub env_file: Option<String>,
+    /// Whether to leave the services as they are until the next deployment.
+    pub store_only: bool,
+    /// Whether to use the tags of changed images as they are, without asking their registries for digests.
+    pub keep_image_tags: bool,
+}
+
+/// The names of the stored variables that a change of a stack affects.
+#[derive(Clone, Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct VariablesPlan {
+    pub added: Vec<String>,
+    pub replaced: Vec<String>,
+    pub removed: Vec<String>,
+    pub deployment: VariablesDeployment,
+}
+
+/// How changed variables reach the tasks of their stack.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum VariablesDeployment {
+    /// The change deploys the stack's files.
+    Files,
+    /// The change makes the leader deploy the branch that the stack follows.
+    Git,
+    /// The stack's git source is paused or suspended, so nothing is deployed.
+    GitPaused,
+    /// The cluster does not have the stack's files, so nothing is deployed.
+    NoFiles,
+    /// The request asks for no deployment, or the stack has no services yet.
+    Later,
+}

@@ -2,6 +2,7 @@
 //! whenever the action would be.
 
 mod canary;
+mod next_deploy;
 mod plan;
 
 use std::collections::BTreeSet;

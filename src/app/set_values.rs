@@ -5,7 +5,9 @@ use std::sync::Arc;
 use swarm_domain::access::{Permission, STACK, stack_of};
 use swarm_domain::certificate::{ACME, BY_ACME, CERTIFICATE};
 use swarm_domain::secret::set_value::{SetValue, name_in_stack};
-use swarm_domain::secret::{SecretOrConfigKind, SecretOrConfigSpec, Sensitive, env_value};
+use swarm_domain::secret::{
+    SecretOrConfigKind, SecretOrConfigSpec, Sensitive, database_password, env_value,
+};
 use swarm_domain::{Config, ConfigId, Format, Meta, Secret, SecretId, ServiceSpec};
 use swarm_env::crypto::digest;
 use swarm_state::{Change, Precondition, SecretOrConfig, State};
@@ -100,7 +102,9 @@ impl NewValue {
         }
         for service in state.services_with_values(&values) {
             if caller.sees_service(state, service.id) {
-                check_variables(state, &services::current_version(read, &service)?.spec, &values)?;
+                let spec = &services::current_version(read, &service)?.spec;
+                check_variables(state, spec, &values)?;
+                outcome.warnings.extend(password_warning(state, spec, &values));
                 let is_job = state.gets_values_with_next_run(&service);
                 let names = if is_job { &mut outcome.jobs } else { &mut outcome.services };
                 names.push(service.name.clone());
@@ -245,4 +249,17 @@ fn check_variables(
         }
     }
     Ok(())
+}
+
+/// Warns if a service is a database that gets one of these values as its password.
+fn password_warning(
+    state: &State,
+    spec: &ServiceSpec,
+    values: &[SecretOrConfig],
+) -> Option<String> {
+    let mut spec = spec.clone();
+    values.iter().filter(|it| it.kind() == SecretOrConfigKind::Secret).find_map(|value| {
+        state.use_own_value(&mut spec, value);
+        database_password::warning_for_secret(&spec, &value.spec().name)
+    })
 }

@@ -28,8 +28,7 @@ pub async fn update(
                 "stack {name} has no variable {absent:?}, so nothing was changed: `swarm stack env ls {name}` lists them"
             )));
         }
-        stack.variables.0.retain(|variable, _| !remove.contains(variable));
-        stack.variables.0.extend(set.clone());
+        stack.edit_variables(set, remove);
         stack.variables.check().map_err(Error::invalid)?;
         Ok(read.view.stack_change(stack).into_iter().collect())
     };

@@ -1,5 +1,6 @@
 //! Secrets and configs: small files for containers.
 
+pub mod database_password;
 pub mod masking;
 pub mod reference;
 pub mod set_value;

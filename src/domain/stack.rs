@@ -9,6 +9,8 @@ pub mod labels;
 mod snapshot;
 pub mod variables;
 
+use std::collections::BTreeMap;
+
 pub use content::{DeployFile, MAX_DEPLOY_FILES_BYTES, StackContent, StackContentBody};
 pub use deploy_record::{
     DEPLOY_LEASE, DeployNumber, DeployOutcome, DeployProgress, DeployRecord, DeploySource,
@@ -16,12 +18,27 @@ pub use deploy_record::{
 };
 pub use snapshot::{RecordedNetwork, RecordedService, SnapshotIndex, StackSnapshot};
 
+use serde::{Deserialize, Serialize};
+
 use self::variables::StoredVariables;
 use super::route::pause::PausedHosts;
 use super::{Meta, StackId};
 
 /// The number of deployments that the history of a stack keeps.
 pub const MAX_RECORDED_DEPLOYS: usize = 10;
+/// The maximum total size of the names of removed variables in the record of a deployment.
+const MAX_REMOVED_NAMES_BYTES: usize = 16 << 10;
+
+/// A part of a stack's definition, which each deployment applies to its services.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum StackSetting {
+    Image,
+    Variables,
+    Domains,
+    /// Anything else in the stack's files.
+    File,
+}
 
 /// A stack with the history of its deployments. The stack's services, networks, secrets and configs belong to it by their
 /// label, and may exist without this object.
@@ -52,6 +69,20 @@ impl Stack {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.deploys.is_empty() && self.variables.0.is_empty() && self.paused_hosts.is_empty()
+    }
+
+    /// Removes and sets stored variables, and notes in the recorded deployments which ones are gone.
+    pub fn edit_variables(&mut self, set: &BTreeMap<String, String>, remove: &[String]) {
+        self.variables.0.retain(|name, _| !remove.contains(name));
+        self.variables.0.extend(set.clone());
+        for record in &mut self.deploys {
+            let mut bytes = 0;
+            record.removed_variables.extend(remove.iter().cloned());
+            record.removed_variables.retain(|name| {
+                bytes += name.len();
+                !set.contains_key(name) && bytes <= MAX_REMOVED_NAMES_BYTES
+            });
+        }
     }
 
     /// Checks that a stack's name is valid as a prefix of service names.

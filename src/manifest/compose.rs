@@ -32,11 +32,13 @@ mod variables;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-pub(crate) use interpolate::VariableLookup;
+pub(crate) use interpolate::{VariableLookup, expand_one};
 pub use objects::StackSecretOrConfig;
 pub(super) use project::{load, normalize_path};
 pub(crate) use variables::{LOADER_VARIABLES, PROFILES_VARIABLE, ProjectInputs};
-pub use variables::{ProjectVariables, VariableScope, VariableSource, VariablesBySource};
+pub use variables::{
+    ProjectVariables, VariableScope, VariableSource, VariablesBySource, parse_env_file,
+};
 
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::service::policy::{RestartCondition, RestartPolicy};

@@ -40,6 +40,7 @@ pub(crate) use compose::VariableLookup;
 pub use compose::fuzz;
 pub use compose::{
     ProjectVariables, StackSecretOrConfig, VariableScope, VariableSource, VariablesBySource,
+    parse_env_file,
 };
 pub use decode::text_of_any_size;
 pub use deploy_hook::{DeployHook, DeployHookPhase};

@@ -186,9 +186,14 @@ impl Authorizer<'_> {
         self.require(Permission::Deploy, Some(labels.unwrap_or(NO_LABELS)), None)
     }
 
-    /// Deployers change the variables and the paused host names of their stack. Only the daemon writes its history.
+    /// Deployers change the variables and the paused host names of their stack. Only the daemon writes its history, apart
+    /// from the names of removed variables.
     fn stack_settings(&self, new: &Stack) -> AuthorizationResult {
-        if self.state.stack_or_new(&new.name).deploys != new.deploys {
+        let mut deploys = self.state.stack_or_new(&new.name).deploys;
+        for (old, new) in deploys.iter_mut().zip(&new.deploys) {
+            old.removed_variables.clone_from(&new.removed_variables);
+        }
+        if deploys != new.deploys {
             return self.require(Permission::Admin, None, None);
         }
         self.account.may_in_stack(Permission::Deploy, &new.name).map_err(|it| it.to_string())

@@ -29,10 +29,11 @@ pub(crate) async fn plan(
     body: Bytes,
 ) -> Result<Response, Error> {
     let (request, lookup_warning) = decode(&ctx, text, &body).await?;
-    let ServiceActionPlan { revision, effects, mut warnings, changes } =
+    let ServiceActionPlan { revision, effects, mut warnings, changes, undone_by } =
         Box::pin(service_actions::plan(&ctx.app, &req.by, &request)).await?;
     warnings.extend(lookup_warning);
-    let plan = ServiceActionPlanResponse { version: revision.0, effects, warnings, changes };
+    let plan =
+        ServiceActionPlanResponse { version: revision.0, effects, warnings, changes, undone_by };
     Ok(json(StatusCode::OK, &plan))
 }
 

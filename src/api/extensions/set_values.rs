@@ -1,10 +1,13 @@
 //! The routes that create a secret or config, or replace its value.
 
+use std::collections::BTreeSet;
+
 use axum::body::Bytes;
 use axum::extract::{Path, State};
 use axum::response::Response;
 use http::StatusCode;
 use swarm_api_types::secrets_and_configs::{SetValueRequest, SetValueResponse};
+use swarm_app::App;
 use swarm_app::secrets_and_configs::random_value;
 use swarm_app::set_values::{NewValue, SetValueOutcome, set_value};
 use swarm_domain::secret::{SecretOrConfigKind, Sensitive};
@@ -22,7 +25,7 @@ pub(crate) async fn set_secret(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    set(&ctx, &req, SecretOrConfigKind::Secret, name, &body).await
+    set(&ctx.app, &req, SecretOrConfigKind::Secret, name, &body).await
 }
 
 /// `POST /x/v1/configs/{name}/value`: sets the value of a config.
@@ -32,11 +35,33 @@ pub(crate) async fn set_config(
     req: ApiRequest,
     body: Bytes,
 ) -> Result<Response, Error> {
-    set(&ctx, &req, SecretOrConfigKind::Config, name, &body).await
+    set(&ctx.app, &req, SecretOrConfigKind::Config, name, &body).await
+}
+
+/// `POST /x/v1/secrets/{name}/plan`: responds like a request that sets the value of a secret, and changes nothing.
+pub(crate) async fn plan_secret(
+    State(ctx): State<HandlerContext>,
+    Path(name): Path<String>,
+    req: ApiRequest,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let dry_run = ctx.app.for_dry_run(&BTreeSet::new()).await?;
+    set(&dry_run, &req, SecretOrConfigKind::Secret, name, &body).await
+}
+
+/// `POST /x/v1/configs/{name}/plan`: responds like a request that sets the value of a config, and changes nothing.
+pub(crate) async fn plan_config(
+    State(ctx): State<HandlerContext>,
+    Path(name): Path<String>,
+    req: ApiRequest,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let dry_run = ctx.app.for_dry_run(&BTreeSet::new()).await?;
+    set(&dry_run, &req, SecretOrConfigKind::Config, name, &body).await
 }
 
 async fn set(
-    ctx: &HandlerContext,
+    app: &App,
     req: &ApiRequest,
     kind: SecretOrConfigKind,
     name: String,
@@ -52,13 +77,13 @@ async fn set(
         (Some(text), false) => {
             base64::decode(&text).map_err(|error| Error::bad_request(format!("Data: {error}")))?
         }
-        (None, true) => random_value(&ctx.app),
+        (None, true) => random_value(app),
         (Some(_), true) | (None, false) => {
             return Err(Error::bad_request("give either Data or Generate"));
         }
     };
     let value = NewValue { kind, stack, name, data: Sensitive::new(&data) };
     let SetValueOutcome { name, created, services, jobs, warnings } =
-        set_value(&ctx.app, &req.by, &value).await?;
+        set_value(app, &req.by, &value).await?;
     Ok(json(StatusCode::OK, &SetValueResponse { name, created, services, jobs, warnings }))
 }

@@ -73,8 +73,11 @@ pub(crate) async fn list(
 ) -> Result<Response, Error> {
     let read = ctx.read(&req).await?;
     let (deploys, caller) = (stack_history::deploys(&read.view, &stack)?, &req.by.caller);
+    let files_of = stack_history::files_in_effect(&deploys);
+    let in_effect = deploys.iter().find(|it| Some(it.number) == files_of);
     Ok(read.json(&StackHistoryResponse {
-        files_of: stack_history::files_in_effect(&deploys),
+        files_of,
+        removed_variables: in_effect.map(|it| it.removed_variables.clone()).unwrap_or_default(),
         deploys: deploys.into_iter().map(|it| visible_summary(caller, &stack, it)).collect(),
     }))
 }

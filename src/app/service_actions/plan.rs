@@ -4,15 +4,19 @@ use std::collections::BTreeSet;
 
 use swarm_domain::access::stack_of;
 use swarm_domain::collections::CollectMap as _;
+use swarm_domain::secret::database_password;
 use swarm_domain::service::action::ServiceAction;
 use swarm_domain::service::changes::{FieldChange, changes};
 use swarm_domain::service::policy::UpdateOrder;
 use swarm_domain::service::scale_risk::ScaleRisk;
 use swarm_domain::service::versions::TaskSpecDifference;
+use swarm_domain::stack::StackSetting;
 use swarm_domain::task::Slot;
 use swarm_domain::{Revision, Service, ServiceSpec};
 use swarm_state::State;
 use swarm_state::scheduling::fit::ServiceCapacity;
+
+use super::next_deploy::DeclaredService;
 
 /// The maximum number of volumes or routes that one sentence of a plan names.
 const MAX_LISTED_NAMES: usize = 5;
@@ -28,6 +32,8 @@ pub struct ServiceActionPlan {
     pub warnings: Vec<String>,
     /// The fields of the service's spec that change.
     pub changes: Vec<FieldChange>,
+    /// The settings of the service's stack with which its next deployment undoes the action.
+    pub undone_by: BTreeSet<StackSetting>,
 }
 
 /// A service and the cluster state before an action.
@@ -55,10 +61,11 @@ impl ServiceActionPlan {
             effects: Vec::new(),
             warnings: Vec::new(),
             changes: Vec::new(),
+            undone_by: BTreeSet::new(),
         };
         match action {
             ServiceAction::Scale { .. } | ServiceAction::Stop | ServiceAction::Start => {
-                plan.describe_scaling(target, next);
+                plan.describe_scaling(target, changed, next);
             }
             ServiceAction::Restart => plan.describe_replacement(target, next),
             ServiceAction::Run => {}
@@ -82,6 +89,7 @@ impl ServiceActionPlan {
                 .push(format!("The canary is removed, and {} gets all clients.", service.name)),
             ServiceAction::Remove => plan.describe_removal(target),
         }
+        plan.describe_next_deploy(action, target, next);
         if changed.job != service.job {
             let is_busy = service.cron_history.active_runs().next().is_some();
             plan.effects.push(if is_busy {
@@ -93,11 +101,16 @@ impl ServiceActionPlan {
         plan
     }
 
-    fn describe_scaling(&mut self, target: ActionTarget<'_>, next: &ServiceSpec) {
+    fn describe_scaling(
+        &mut self,
+        target: ActionTarget<'_>,
+        changed: &Service,
+        next: &ServiceSpec,
+    ) {
         let ActionTarget { state, service, spec } = target;
         let name = &service.name;
         let current = service.replicas(spec).or_else(|| spec.mode.slots()).unwrap_or_default();
-        let requested = next.mode.slots().unwrap_or_default();
+        let requested = changed.replicas(next).or_else(|| next.mode.slots()).unwrap_or_default();
         if let Some(policy) = state.autoscaling_policy(service) {
             self.warnings.push(format!(
                 "{name} is autoscaled between {} and {} replicas, so the autoscaler may change the \
@@ -105,7 +118,7 @@ impl ServiceActionPlan {
                 policy.min, policy.max
             ));
         }
-        if next == spec {
+        if next == spec && requested == current {
             return self.effects.push(format!("The configuration of {name} does not change."));
         }
         self.effects.push(format!("{name} goes from {} to {requested}.", tasks(current)));
@@ -132,12 +145,38 @@ impl ServiceActionPlan {
         if requested == 0 && state.managed_canary(name).is_some() {
             self.effects.push(format!("The canary of {name} stops too."));
         }
-        if !stack_of(&spec.labels).is_empty() {
-            self.effects.push(
-                "Deployments of the stack keep this count until the count in its file changes."
-                    .to_owned(),
+    }
+
+    /// Says whether the next deployment of the service's stack undoes an action.
+    fn describe_next_deploy(
+        &mut self,
+        action: &ServiceAction,
+        target: ActionTarget<'_>,
+        next: &ServiceSpec,
+    ) {
+        let ActionTarget { state, service, spec } = target;
+        let Some(declared) = DeclaredService::of(state, spec) else { return };
+        let stack = stack_of(&spec.labels);
+        if *action == ServiceAction::Remove {
+            self.undone_by.insert(StackSetting::File);
+            return self.warnings.push(stack_warning(state, stack, "creates the service again"));
+        }
+        self.undone_by = declared.overriding_settings(state, spec, next);
+        if self.undone_by.is_empty() {
+            if spec.mode != next.mode && service.autoscale.is_none() {
+                let text =
+                    "Deployments of the stack keep this count until the count in its file changes.";
+                self.effects.push(text.to_owned());
+            }
+            return;
+        }
+        let mut warning = stack_warning(state, stack, "undoes this change");
+        if declared.has_folder_inputs() && state.git_source(stack).is_none() {
+            warning.push_str(
+                " Only a deployment from the dashboard keeps what comes from a build, an env file or a variable that is not stored.",
             );
         }
+        self.warnings.push(warning);
     }
 
     fn describe_scaled_volumes(&mut self, target: ActionTarget<'_>, current: u64, requested: u64) {
@@ -200,9 +239,7 @@ impl ServiceActionPlan {
         let networks = names.iter().map(|(id, name)| (id.as_str(), *name)).collect_map();
         self.changes = changes(spec, next, &networks);
         self.describe_replacement(target, next);
-        if !self.changes.is_empty() {
-            self.warnings.extend(stack_warning(state, spec, "undoes this change"));
-        }
+        self.warnings.extend(database_password::warning_for_update(spec, next));
     }
 
     fn describe_rollback(&mut self, target: ActionTarget<'_>, next: &ServiceSpec) {
@@ -249,17 +286,12 @@ impl ServiceActionPlan {
         if let Some(names) = listed(secrets.chain(configs)) {
             self.effects.push(format!("Secrets and configs stay: {names}."));
         }
-        self.warnings.extend(stack_warning(state, spec, "creates the service again"));
     }
 }
 
 /// Warns that the next deployment of a service's stack has a `consequence`, such as "undoes this change".
-fn stack_warning(state: &State, spec: &ServiceSpec, consequence: &str) -> Option<String> {
-    let stack = Some(stack_of(&spec.labels)).filter(|stack| !stack.is_empty())?;
-    if spec.managed_canary_of().is_some() {
-        return None;
-    }
-    Some(if state.git_source(stack).is_some_and(|source| source.status.paused.is_none()) {
+fn stack_warning(state: &State, stack: &str, consequence: &str) -> String {
+    if state.git_source(stack).is_some_and(|source| source.status.paused.is_none()) {
         format!(
             "The stack {stack} follows a git repository, so its next commit {consequence}. Change \
              the repository too, or run `swarm stack git pause {stack}`."
@@ -268,7 +300,7 @@ fn stack_warning(state: &State, spec: &ServiceSpec, consequence: &str) -> Option
         format!(
             "The next deployment of the stack {stack} {consequence}, unless you change its file too."
         )
-    })
+    }
 }
 
 /// Returns the names of the volumes that outlive the tasks of a spec.

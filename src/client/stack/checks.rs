@@ -11,6 +11,15 @@ use swarm_manifest::Stack;
 use super::external_values::ExternalValues;
 use super::plan::{DeployedStackState, DesiredStackObject, PlanAction, StackPlan};
 
+/// The error for external objects that do not exist, with the names of the secrets and configs among them.
+#[derive(Debug, thiserror::Error)]
+#[error("{message}")]
+pub(super) struct MissingExternalObjects {
+    message: String,
+    pub(super) secrets: Vec<String>,
+    pub(super) configs: Vec<String>,
+}
+
 /// Rejects a stack that refers to objects declared as `external` in its files, if those objects do not exist in the
 /// cluster.
 ///
@@ -40,10 +49,14 @@ pub(super) fn check_external_objects(
     if !missing.is_empty() {
         missing.push(format!("for an account that is limited to stacks, an admin creates networks with `--label {SHARED}`"));
     }
-    missing.extend(ExternalValues::secrets(stack, present).missing);
-    missing.extend(ExternalValues::configs(stack, present).missing);
-    anyhow::ensure!(missing.is_empty(), "{}", missing.join("\n"));
-    Ok(())
+    let secrets = ExternalValues::secrets(stack, present);
+    let configs = ExternalValues::configs(stack, present);
+    missing.extend(secrets.missing.into_iter().chain(configs.missing));
+    if missing.is_empty() {
+        return Ok(());
+    }
+    let (secrets, configs) = (secrets.missing_names, configs.missing_names);
+    Err(MissingExternalObjects { message: missing.join("\n"), secrets, configs }.into())
 }
 
 fn external<T>(objects: &BTreeMap<String, Option<T>>) -> Box<dyn Iterator<Item = &str> + '_> {

@@ -1,6 +1,7 @@
 //! Preserves the service settings that were changed outside of the stack's files.
 
 use swarm_domain::collections::CollectMap as _;
+use swarm_domain::labels::STOPPED;
 use swarm_domain::service::Mode;
 use swarm_domain::{Format, ServiceSpec};
 
@@ -55,6 +56,8 @@ pub(super) fn preserve_external_changes(
             "keeping {there} replicas: they were set {who}, and the file still says {file}"
         ));
         *wanted = Some(there);
+        let stopped = present.labels.get(STOPPED).filter(|_| there == 0);
+        spec.labels.extend(stopped.map(|count| (STOPPED.to_owned(), count.clone())));
     }
     notes
 }

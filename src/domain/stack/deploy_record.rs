@@ -1,5 +1,6 @@
 //! The record of one deployment in the history of a stack.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::time::Duration;
 
@@ -39,6 +40,9 @@ pub struct DeployRecord {
     pub reason: String,
     /// The time until which the deployment's client counts as alive. Without a lease, the leader decides the outcome.
     pub lease_expires_at: Option<Timestamp>,
+    /// The stored variables that were removed after the deployment began. Only format 8 has any.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub removed_variables: BTreeSet<String>,
 }
 
 impl DeployRecord {
@@ -57,6 +61,7 @@ impl DeployRecord {
             outcome: DeployOutcome::Running,
             reason: String::new(),
             lease_expires_at: None,
+            removed_variables: BTreeSet::new(),
         }
     }
 

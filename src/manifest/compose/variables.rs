@@ -148,11 +148,7 @@ impl VariableScope {
                     continue;
                 }
             };
-            let read = decode::text(&bytes).map_err(|message| (1, message)).and_then(|text| {
-                let text = decode::with_unix_line_endings(&text);
-                dotenv::parse(&text, &|name| self.get(name, outside), variables.clone())
-            });
-            match read {
+            match parse_env_file(&bytes, &|name| self.get(name, outside), variables.clone()) {
                 Ok(read) => {
                     let source = VariableSource::of_file(&path, outside);
                     let new = read.iter().filter(|(name, it)| variables.get(*name) != Some(*it));
@@ -182,6 +178,19 @@ impl ProjectVariables {
     pub(crate) fn is_project_dotenv(&self, path: &str) -> bool {
         self.project_dir.ancestors().any(|dir| dir.join(".env") == Path::new(path))
     }
+}
+
+/// Adds the variables of a `.env` file to those of earlier files. A reference to a variable is first given to `lookup`.
+///
+/// # Errors
+/// Returns the number of the invalid line, and a message.
+pub fn parse_env_file(
+    bytes: &[u8],
+    lookup: &dyn Fn(&str) -> Option<String>,
+    earlier: BTreeMap<String, String>,
+) -> Result<BTreeMap<String, String>, (usize, String)> {
+    let text = decode::text(bytes).map_err(|message| (1, message))?;
+    dotenv::parse(&decode::with_unix_line_endings(&text), lookup, earlier)
 }
 
 fn is_dotenv_disabled(outside: &ClientEnvironment<'_>, log: &Diagnostics) -> bool {

@@ -152,10 +152,10 @@ impl<'a, 'b> FolderInputs<'a, 'b> {
             _ => std::slice::from_ref(&files.node),
         };
         let stored = &self.deployed.variables.0;
-        let is_stored = |item: &YamlNode| {
-            let path = item.get("path").unwrap_or(item).text();
-            !stored.is_empty() && path.is_some_and(|it| project.is_project_dotenv(it))
+        let is_dotenv = |item: &YamlNode| {
+            item.get("path").unwrap_or(item).text().is_some_and(|it| project.is_project_dotenv(it))
         };
+        let is_stored = |item: &YamlNode| !stored.is_empty() && is_dotenv(item);
         let is_kept = self.is_unchanged(&["services", key, "env_file"])
             && self.deployed.container(key).is_some();
         if !is_kept && !items.iter().all(is_stored) {
@@ -174,6 +174,9 @@ impl<'a, 'b> FolderInputs<'a, 'b> {
         let written = environment(self.before, key);
         let mut kept = self.running_variables(key);
         kept.retain(|name, _| is_kept && written.is_none_or(|it| !it.contains_key(*name)));
+        if items.iter().any(is_dotenv) {
+            kept.retain(|name, _| !self.variables.is_left_unset(name));
+        }
         let text = |it: &str| YamlValue::Text { text: it.to_owned(), plain: false };
         for (name, value) in stored.iter().filter(|_| items.iter().any(is_stored)) {
             if variables.contains_key(name) {

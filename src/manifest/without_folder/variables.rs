@@ -1,9 +1,10 @@
-//! Decides where each variable of edited stack files gets its value, so that none silently falls back to its default.
+//! Decides where each variable of edited stack files gets its value, so that no default silently replaces a running value.
 
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::recovery::{marker, recover_variables};
 use super::{ComposeTemplate, DeployedStack};
+use crate::compose::expand_one;
 use crate::diagnostics::{SourcePosition, VariableUse};
 use crate::tree::YamlNode;
 
@@ -16,8 +17,8 @@ pub enum VariableValue {
     Stored(String),
     /// The running services have this value.
     Deployed(String),
-    /// The variable is used only where it was used before, in these services. It may stay unset if the stored files then
-    /// give these services as they run.
+    /// The variable has a default, or is used only where it was used before. It may stay unset if the stored files then give
+    /// these services, which have used it, as they run.
     Unverified(BTreeSet<String>),
     /// The value is not known.
     Missing,
@@ -51,8 +52,21 @@ impl<'a> VariableResolver<'a> {
         };
         let inactive = after.services().filter(|(_, service)| is_inactive(service));
         let inactive = inactive.map(|(key, _)| format!("services.{key}.")).collect();
-        let recovered = recover_variables(deployed, before);
-        Self { deployed, before, after, given, recovered, inactive, found: BTreeMap::new() }
+        let (recovered, found) = (BTreeMap::new(), BTreeMap::new());
+        let resolver = Self { deployed, before, after, given, recovered, inactive, found };
+        let mut recovered = recover_variables(deployed, before);
+        recovered.retain(|name, value| !resolver.is_edited_default(name, value));
+        Self { recovered, ..resolver }
+    }
+
+    /// Whether a running value is only the default of the stored files, and the edited files may have another default.
+    fn is_edited_default(&self, name: &str, value: &str) -> bool {
+        let edited = || self.after.uses_of(name);
+        edited().any(|it| !self.is_unchanged(it))
+            && edited().all(|it| expand_one(&it.text, name, None).is_some())
+            && self.before.uses_of(name).all(|it| {
+                expand_one(&it.text, name, None) == expand_one(&it.text, name, Some(value))
+            })
     }
 
     /// Returns the value with which a variable is interpolated. A variable whose value does not matter gets a marker.
@@ -63,7 +77,7 @@ impl<'a> VariableResolver<'a> {
         if let Some(value) = self.deployed.variables.0.get(name) {
             return Some(value.clone());
         }
-        let uses: Vec<_> = self.after.uses.iter().filter(|it| it.name == name).collect();
+        let uses: Vec<_> = self.after.uses_of(name).collect();
         let is_irrelevant = !uses.is_empty() && uses.iter().all(|it| self.has_no_effect(it));
         self.recovered.get(name).cloned().or_else(|| is_irrelevant.then(|| marker(name)))
     }
@@ -75,8 +89,15 @@ impl<'a> VariableResolver<'a> {
                 continue;
             }
             let value = self.known(&used.name).unwrap_or_else(|| {
+                let earlier = || self.before.uses_of(&used.name);
                 if self.is_unchanged(used) {
                     VariableValue::Unverified(self.services_affected_by(used))
+                } else if expand_one(&used.text, &used.name, None).is_some()
+                    && !earlier().any(|it| self.has_no_effect(it))
+                {
+                    VariableValue::Unverified(
+                        earlier().flat_map(|it| self.services_affected_by(it)).collect(),
+                    )
                 } else {
                     VariableValue::Missing
                 }
@@ -96,6 +117,10 @@ impl<'a> VariableResolver<'a> {
     /// Whether the user has set a variable, or has chosen to leave it unset.
     pub(super) fn is_given(&self, name: &str) -> bool {
         self.given.contains_key(name)
+    }
+
+    pub(super) fn is_left_unset(&self, name: &str) -> bool {
+        self.given.get(name) == Some(&None)
     }
 
     /// Whether the user's value or a stored one replaces the value with which a variable was deployed.

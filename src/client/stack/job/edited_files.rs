@@ -15,6 +15,7 @@ use swarm_manifest::without_folder::{self, DeployedStack, VariableValue};
 use swarm_manifest::{LocatedMessage, Stack};
 
 use super::PlanNotes;
+use super::variable_edit::PendingVariables;
 use crate::Client;
 use crate::observer::ClientWithOutputObserver;
 use crate::stack::deploy::PlannedDeploy;
@@ -31,6 +32,7 @@ pub(super) struct StackFileEdit<'a> {
     pub(super) files_of: Option<DeployNumber>,
     pub(super) files: &'a [DeployFile],
     pub(super) variables: &'a BTreeMap<String, Option<String>>,
+    pub(super) stored: &'a PendingVariables,
     pub(super) orphans: OrphanedServicePolicy,
     pub(super) images: ImageResolution,
 }
@@ -53,13 +55,17 @@ impl StackFileEdit<'_> {
             () if stored.is_empty() => self.files,
             () => stored.as_slice(),
         };
-        let variables = &session.client.variables_to_deploy(self.stack).await?;
+        let variables = &self.stored.after;
+        let unset = self.stored.unset().map(|name| (name.clone(), None));
+        let given = unset.chain(self.variables.clone()).collect_map();
         let deployed = DeployedStack { name: self.stack, files, snapshot: self.current, variables };
-        let edited = without_folder::convert(deployed, self.files, self.variables);
-        let needs_check =
-            edited.variables.values().any(|it| matches!(it.0, VariableValue::Unverified(_)));
+        let edited = without_folder::convert(deployed, self.files, &given);
+        let needs_check = edited
+            .variables
+            .values()
+            .any(|it| matches!(&it.0, VariableValue::Unverified(users) if !users.is_empty()));
         let reproduced = match needs_check {
-            true => Box::pin(reproduced_services(session.client, deployed, self.variables)).await,
+            true => self.reproduced_services(session.client, deployed).await,
             false => BTreeSet::new(),
         };
         for (name, (value, place)) in edited.variables {
@@ -95,6 +101,20 @@ impl StackFileEdit<'_> {
             .retain(|it| it.action != PlanAction::Keep || !response.orphans.contains(&it.name));
         planned.has_new_files = response.stores_files;
         Ok(Some(planned))
+    }
+
+    /// Returns the services that the stored files give as they run, with the stored variables before or after the change.
+    async fn reproduced_services(
+        &self,
+        client: &Client,
+        deployed: DeployedStack<'_>,
+    ) -> BTreeSet<String> {
+        let mut services = Box::pin(reproduced_services(client, deployed, self.variables)).await;
+        if self.stored.before != self.stored.after {
+            let earlier = DeployedStack { variables: &self.stored.before, ..deployed };
+            services.extend(Box::pin(reproduced_services(client, earlier, &BTreeMap::new())).await);
+        }
+        services
     }
 }
 

@@ -1,0 +1,195 @@
+//! Plans a change of a stack's stored variables, and the deployment that brings the values to its tasks.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::anyhow;
+use swarm_api_types::git_sources::ApiGitSource;
+use swarm_api_types::stack_history::StackHistoryResponse;
+use swarm_api_types::stack_jobs::{StackFileMessage, StackPlanResponse};
+use swarm_api_types::stack_variables::{
+    StoredVariablesEdit, UpdateStoredVariablesRequest, VariablesDeployment, VariablesPlan,
+};
+use swarm_domain::stack::variables::StoredVariables;
+use swarm_domain::stack::{DeployFile, StackSnapshot};
+use swarm_domain::text::base64;
+
+use super::PlannedStackChange;
+use super::edited_files::StackFileEdit;
+use crate::Client;
+use crate::observer::ClientWithOutputObserver;
+use crate::stack::files::check_name;
+use crate::stack::plan::{OrphanedServicePolicy, StackPlan};
+use crate::stack::request::ImageResolution;
+
+/// The stored variables of a stack before and after a change.
+#[derive(Clone, Default)]
+pub(super) struct PendingVariables {
+    pub(super) before: StoredVariables,
+    pub(super) after: StoredVariables,
+    /// The variables whose running values a deployment must not keep.
+    removed: BTreeSet<String>,
+}
+
+impl PendingVariables {
+    pub(super) async fn read(
+        client: &Client,
+        stack: &str,
+        history: &StackHistoryResponse,
+    ) -> anyhow::Result<Self> {
+        let before = client.variables_to_deploy(stack).await?;
+        Ok(Self { after: before.clone(), before, removed: history.removed_variables.clone() })
+    }
+
+    /// Adds the values that were entered for a deployment. A variable that is left unset is removed.
+    pub(super) fn add_entered(
+        &mut self,
+        entered: &BTreeMap<String, Option<String>>,
+    ) -> anyhow::Result<()> {
+        for (name, value) in entered {
+            self.after.0.remove(name);
+            self.after.0.extend(value.clone().map(|value| (name.clone(), value)));
+        }
+        self.after.check().map_err(anyhow::Error::msg)
+    }
+
+    fn add_edit(&mut self, edit: &StoredVariablesEdit) -> anyhow::Result<()> {
+        self.after.0.retain(|name, _| !edit.remove.contains(name));
+        self.removed.extend(edit.remove.iter().cloned());
+        if let Some(file) = &edit.env_file {
+            let bytes = base64::decode(file).map_err(|error| anyhow!("EnvFile: {error}"))?;
+            let parsed = swarm_manifest::parse_env_file(&bytes, &|_| None, BTreeMap::new());
+            self.after.0.extend(parsed.map_err(|(line, text)| anyhow!(".env:{line}: {text}"))?);
+        }
+        self.after.0.extend(edit.set.clone());
+        self.after.check().map_err(anyhow::Error::msg)
+    }
+
+    /// Returns the variables that a deployment leaves unset, because they were removed.
+    pub(super) fn unset(&self) -> impl Iterator<Item = &String> {
+        self.removed.iter().filter(|name| !self.after.0.contains_key(*name))
+    }
+
+    fn request(&self) -> UpdateStoredVariablesRequest {
+        let mut set = self.after.0.clone();
+        set.retain(|name, value| self.before.0.get(name) != Some(&*value));
+        let remove = self.before.0.keys().filter(|name| !self.after.0.contains_key(*name));
+        UpdateStoredVariablesRequest { set, remove: remove.cloned().collect() }
+    }
+
+    pub(super) fn describe(&self, deployment: VariablesDeployment) -> VariablesPlan {
+        let UpdateStoredVariablesRequest { set, remove: removed } = self.request();
+        let (replaced, added) = set.into_keys().partition(|it| self.before.0.contains_key(it));
+        VariablesPlan { added, replaced, removed, deployment }
+    }
+
+    pub(super) async fn store(&self, client: &Client, stack: &str) -> anyhow::Result<()> {
+        if self.before == self.after {
+            return Ok(());
+        }
+        client.update_stack_variables(stack, &self.request()).await
+    }
+}
+
+/// An edit of stored variables, with the stack that it is for.
+pub(super) struct VariableEditPlanner<'a> {
+    pub(super) stack: &'a str,
+    pub(super) current: &'a StackSnapshot,
+    pub(super) history: &'a StackHistoryResponse,
+    pub(super) edit: &'a StoredVariablesEdit,
+}
+
+impl VariableEditPlanner<'_> {
+    /// Adds the edit to `pending`, and plans its deployment. Returns `None` if the stack's files then have errors.
+    pub(super) async fn plan(
+        &self,
+        session: &mut ClientWithOutputObserver<'_>,
+        pending: &mut PendingVariables,
+        response: &mut StackPlanResponse,
+    ) -> anyhow::Result<Option<PlannedStackChange>> {
+        let (client, stack) = (session.client, self.stack);
+        check_name(stack)?;
+        pending.add_edit(self.edit)?;
+        let source = client.list_git_sources().await?.into_iter().find(|it| it.stack == stack);
+        let deployment = self.deployment(source.as_ref());
+        response.stored_variables = Some(pending.describe(deployment));
+        let mut effective = pending.clone();
+        for name in source.iter().flat_map(|it| it.spec.variables.keys()) {
+            effective.removed.remove(name);
+            if effective.after.0.remove(name) != effective.before.0.remove(name) {
+                let text = format!(
+                    "the settings of the repository override {name}, so its stored value has no effect"
+                );
+                response.cautions.push(text);
+            }
+        }
+        let number = match (deployment, self.history.files_of) {
+            (VariablesDeployment::Files | VariablesDeployment::Git, Some(number)) => number,
+            (VariablesDeployment::Git, None) => {
+                return Ok(Some(PlannedStackChange::GitDeploy(StackPlan::default())));
+            }
+            _ => return Ok(Some(PlannedStackChange::StoreVariables)),
+        };
+        let files = client.deploy_files(stack, number).await?;
+        let keeps_tags = self.edit.keep_image_tags || source.is_some();
+        let redeploy = StackFileEdit {
+            stack,
+            current: self.current,
+            files_of: Some(number),
+            files: &files,
+            variables: &BTreeMap::new(),
+            stored: &effective,
+            orphans: OrphanedServicePolicy::Kept,
+            images: if keeps_tags { ImageResolution::Never } else { ImageResolution::Changed },
+        };
+        let planned = Box::pin(redeploy.plan(session, response)).await;
+        let unused = unused_warning(&effective, &files, response);
+        response.cautions.extend(unused);
+        response.stores_files = false;
+        if source.is_none() {
+            return Ok(planned?.map(|it| PlannedStackChange::Deploy(Box::new(it))));
+        }
+        // The checkout has files that this job lacks, so the plan is a forecast, whose errors need not occur.
+        let forecast = planned.ok().flatten().map(|it| it.plan);
+        response.warnings.append(&mut response.errors);
+        response.kept.clear();
+        if forecast.is_none() {
+            let text = "which services restart is not known before the commit is checked out";
+            response.warnings.push(StackFileMessage::without_position(text.to_owned()));
+        }
+        Ok(Some(PlannedStackChange::GitDeploy(forecast.unwrap_or_default())))
+    }
+
+    fn deployment(&self, source: Option<&ApiGitSource>) -> VariablesDeployment {
+        match source {
+            _ if self.edit.store_only => VariablesDeployment::Later,
+            Some(it) if it.status.paused.is_some() || it.denial.is_some() => {
+                VariablesDeployment::GitPaused
+            }
+            Some(_) => VariablesDeployment::Git,
+            None if self.current.services.is_empty() => VariablesDeployment::Later,
+            None if self.history.files_of.is_none() => VariablesDeployment::NoFiles,
+            None => VariablesDeployment::Files,
+        }
+    }
+}
+
+/// Warns of the new values that the files do not use.
+fn unused_warning(
+    pending: &PendingVariables,
+    files: &[DeployFile],
+    plan: &StackPlanResponse,
+) -> Option<String> {
+    // The plan does not list the variables of builds, nor those that select profiles.
+    let is_used = |name: &String| {
+        let forms = [format!("${name}"), format!("${{{name}")];
+        plan.variables.iter().any(|it| it.name == *name)
+            || files.iter().any(|file| forms.iter().any(|it| file.text.contains(it)))
+            || name == "COMPOSE_PROFILES"
+    };
+    let unused: Vec<_> = pending.request().set.into_keys().filter(|it| !is_used(it)).collect();
+    Some(format!(
+        "no service gets {}: write `${{{}}}` in the stack's file, or give a service `env_file: .env`",
+        unused.join(", "),
+        unused.first()?
+    ))
+}
