@@ -16,7 +16,7 @@ browserTest("secrets and configs show their consumers, and are created and remov
   t.after(() => swarm("config", "rm", name).catch(() => {}));
   const page = await openDashboard(t, "#/secrets/shop_db-password"), dialog = page.getByRole("dialog");
   await page.getByRole("group", { name: "Consumers" }).getByRole("link", { name: "shop_db", exact: true }).waitFor();
-  assert.equal(await page.getByRole("button", { name: "Remove" }).count(), 0);
+  assert.match(await page.getByRole("button", { name: "Remove" }).getAttribute("title"), /while containers use it/);
 
   await visit(page, "#/configs");
   await click(page, "Create a config");
@@ -27,6 +27,7 @@ browserTest("secrets and configs show their consumers, and are created and remov
   assert.ok((await swarm("config", "inspect", "--pretty", name)).endsWith(markup));
   await click(page, "Remove");
   await dialog.getByText(`swarm config rm ${name}`).waitFor();
+  await dialog.getByLabel("to confirm").fill(name);
   await confirm(page, "Remove");
   await assert.rejects(swarm("config", "inspect", name));
 
@@ -69,7 +70,7 @@ browserTest("an admin adds an account whose token works at once, and is warned b
   assert.match(await own.getByRole("group", { name: "Your roles" }).innerText(), /viewer\s+stack broken/);
   await visit(own, "#/secrets");
   await own.getByText("No secrets yet").waitFor();
-  assert.equal(await own.getByRole("button", { name: "Create a secret" }).count(), 0);
+  assert.match(await own.getByRole("button", { name: "Create a secret" }).getAttribute("title"), /role deployer/);
 
   await swarm("grant", name, "admin");
   await own.reload();

@@ -26,6 +26,7 @@ secrets: {key: {file: ./key}}
 browserTest("one line of a stack is changed without its folder, and rolled back", async (t) => {
   const folder = mkdtempSync(join(tmpdir(), "stack-")), path = join(folder, "compose.yml");
   t.after(() => swarm("stack", "rm", STACK).finally(() => rmSync(folder, { recursive: true })));
+  t.after(() => swarm("stack", "env", "rm", STACK, "MEMORY").catch(() => {}));
   mkdirSync(join(folder, "static"));
   const files = { "compose.yml": FILE, ".env": "VERSION=7\nMEMORY=48M", "web.env": "LEVEL=debug", key: "key", "web.conf": "on", "static/index.html": "shop" };
   for (const [name, text] of Object.entries(files)) writeFileSync(join(folder, name), text);

@@ -5,23 +5,24 @@ import { Card, Columns, EmptyState, Facts, Loaded, Page } from "../../components
 import { StackLink } from "../../components/links.js";
 import { Badge } from "../../components/status.js";
 import { Table } from "../../components/table.js";
-import { CodeBlock, CommandLine, CopyButton, RelativeTime } from "../../components/text.js";
+import { CodeBlock, CopyButton, RelativeTime } from "../../components/text.js";
 import { apiPath } from "../../lib/api.js";
-import { capitalize, command, formatBytes } from "../../lib/format.js";
+import { capitalize, formatBytes } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
-import { may } from "../../lib/session.js";
+import { may, stackDenial } from "../../lib/session.js";
 import { removeSecretOrConfig, STACK_LABEL } from "./actions.js";
 import { CONSUMER_KINDS, ConsumerName, isUnused } from "./consumers.js";
 import { SecretOrConfigBadges } from "./list.js";
+import { setValueAction } from "./set-value.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { SecretOrConfigConsumerResponse, SecretOrConfigDetails } from "../../api-types.js" */
 /** @import { SecretOrConfigKind } from "./types.js" */
 /** @typedef {{ kind: SecretOrConfigKind, object: SecretOrConfigDetails }} SecretOrConfigProps */
 
-/** A config has up to a megabyte and never changes, so only its consumers are worth reading again. */
+/** A config has up to a megabyte and seldom changes. */
 const REFRESH_INTERVAL_MS = 15000;
 
 /** @type {Column<SecretOrConfigConsumerResponse>[]} */
@@ -52,16 +53,16 @@ function Content({ object: { Name, Content: content } }) {
     <//>`;
 }
 
-/**
- * Says how to give the services a new value.
- * @param {SecretOrConfigProps} props
- */
-function Rotation({ kind, object: { Name } }) {
+/** @param {SecretOrConfigProps} props */
+function Buttons({ kind, object }) {
+  const denial = object.Removal === "forbidden" && (stackDenial(object.Stack) ?? `Your account may not change this ${kind}, or something that uses it.`);
+  const replace = () => setValueAction(kind, { name: object.Name, replaces: true, text: object.Content?.Text ?? "" });
   return html`
-    <${Card} title="Changing it">
-      <p class="muted">A ${kind} cannot be removed while containers use it. A new value restarts their tasks.</p>
-      <${CommandLine} command=${command(kind, "set", Name, "FILE")} />
-    <//>`;
+    <${ActionButton} kind="primary" action=${replace} disabledReason=${denial || (object.Managed && "The cluster manages this secret.")}>
+      ${kind === "secret" ? "Replace value" : "Edit content"}
+    <//>
+    <${ActionButton} kind="danger" action=${() => removeSecretOrConfig(kind, object)}
+      disabledReason=${denial || (object.Removal === "in-use" && `A ${kind} cannot be removed while containers use it.`)}>Remove<//>`;
 }
 
 /** @param {SecretOrConfigProps} props */
@@ -80,10 +81,7 @@ function Details({ kind, object }) {
   return html`
     <${Columns} hasAside>
       <div class="stacked"><${Consumers} kind=${kind} object=${object} />${kind === "config" && html`<${Content} object=${object} />`}</div>
-      <div class="stacked">
-        <${Card} title="Details" actions=${audit}><${Facts} items=${facts} /><//>
-        ${object.Removal === "in-use" && html`<${Rotation} kind=${kind} object=${object} />`}
-      </div>
+      <div class="stacked"><${Card} title="Details" actions=${audit}><${Facts} items=${facts} /><//></div>
     <//>`;
 }
 
@@ -92,11 +90,10 @@ export function SecretOrConfigPage({ kind, name }) {
   const resource = useResource(apiPath`/x/v1/${kind}s/${name}`, {}, { intervalMs: REFRESH_INTERVAL_MS });
   /** @type {SecretOrConfigDetails | undefined} */
   const object = resource.data;
-  const isRemovable = object?.Removal === "possible" || object?.Removal === "needs-force";
   return html`
     <${Page} title=${object?.Name ?? name} parents=${[[`${capitalize(kind)}s`, href([`${kind}s`])]]}
       status=${object && html`${isUnused(object) && html`<${Badge} tone="idle">unused<//>`}<${SecretOrConfigBadges} object=${object} />`}
-      actions=${isRemovable && html`<${ActionButton} kind="danger" action=${() => removeSecretOrConfig(kind, object)}>Remove<//>`}>
+      actions=${object && html`<${Buttons} kind=${kind} object=${object} />`}>
       <${Loaded} resource=${resource}>${(/** @type {SecretOrConfigDetails} */ data) => html`<${Details} kind=${kind} object=${data} />`}<//>
     <//>`;
 }

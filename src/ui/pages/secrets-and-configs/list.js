@@ -7,7 +7,7 @@ import { StackLink } from "../../components/links.js";
 import { Badge } from "../../components/status.js";
 import { Table } from "../../components/table.js";
 import { RelativeTime } from "../../components/text.js";
-import { capitalize, command, plural } from "../../lib/format.js";
+import { capitalize, plural } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href, useQueryParameter } from "../../lib/router.js";
@@ -32,7 +32,7 @@ export const SecretOrConfigBadges = ({ object }) => html`
  * The first few consumers. Those that only a rollback has are listed if there are no others.
  * @param {{ object: SecretOrConfigSummary }} props
  */
-function ConsumerSummary({ object }) {
+export function ConsumerSummary({ object }) {
   if (isUnused(object)) return html`<${Badge} tone="idle">unused<//>`;
   const current = object.Consumers.filter((consumer) => consumer.Current);
   const all = current.length > 0 ? current : object.Consumers, rest = all.length - MAX_LISTED_CONSUMERS;
@@ -66,11 +66,11 @@ function SecretOrConfigTable({ kind, objects }) {
 
 /** @param {{ kind: SecretOrConfigKind }} props */
 export function SecretOrConfigList({ kind }) {
-  const resource = useResource(`/x/v1/${kind}s`), mayCreate = ownerChoices().length > 0;
-  const create = mayCreate && html`<${ActionButton} kind="primary" action=${() => createSecretOrConfig(kind)}>Create a ${kind}<//>`;
+  const resource = useResource(`/x/v1/${kind}s`), reason = ownerChoices().length === 0 && "This needs the role deployer. An admin can grant it under Access.";
+  const create = html`<${ActionButton} kind="primary" disabledReason=${reason} action=${() => createSecretOrConfig(kind)}>Create a ${kind}<//>`;
   const empty = html`
     <${Card}>
-      <${EmptyState} icon=${kind} title="No ${kind}s yet" command=${mayCreate && command(kind, "create", "NAME", "FILE")}>
+      <${EmptyState} icon=${kind} title="No ${kind}s yet">
         A stack creates the ${kind}s that its file lists under <code>${kind}s:</code>.
       <//>
     <//>`;

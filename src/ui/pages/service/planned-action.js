@@ -1,10 +1,14 @@
 // Turns an action of `POST /x/v1/services/{id}/apply` into a dialog that shows the manager's plan for it.
 
-import { Notice } from "../../components/layout.js";
+import { ActionButton } from "../../components/action.js";
 import { Difference, Message } from "../../components/text.js";
 import { apiPath, change } from "../../lib/api.js";
+import { cluster, findByName } from "../../lib/cluster.js";
 import { capitalize } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
+import { href } from "../../lib/router.js";
+import { imageAction } from "../stack/forms/image.js";
+import { Cautions } from "../stack/plan.js";
 
 /** @import { Action } from "../../components/action.js" */
 /** @import { FieldChange, ServiceActionPlanResponse, ServiceDetailResponse } from "../../api-types.js" */
@@ -26,11 +30,31 @@ export function FieldChanges({ changes }) {
   return html`<${Difference} label="Changed fields" lines=${lines} />`;
 }
 
-/** @param {{ plan: ServiceActionPlanResponse }} props */
-const Plan = ({ plan }) => html`
+/**
+ * Leads to the places where a change is made so that deploys keep it.
+ * @param {{ service: string, settings: ServiceActionPlanResponse["UndoneBy"] }} props
+ */
+function LastingChanges({ service, settings }) {
+  const stack = findByName(cluster.value.services, service)?.Stack;
+  if (!stack || settings.length === 0) return null;
+  // A variable may be written in the file itself.
+  const tabs = [...new Set([...settings, "file"])].filter((setting) => setting !== "image");
+  /** @param {Event} event */
+  const close = (event) => /** @type {HTMLElement} */ (event.currentTarget).closest("dialog")?.close();
+  return html`
+    <div class="row">
+      <span>To make it last, change the stack:</span>
+      ${settings.includes("image") && html`<${ActionButton} action=${() => imageAction(stack, service)}>Image<//>`}
+      ${tabs.map((tab) => html`<a class="button" href=${href(["stacks", stack, tab])} onClick=${close}>${capitalize(tab)}</a>`)}
+    </div>`;
+}
+
+/** @param {{ service: string, plan: ServiceActionPlanResponse }} props */
+const Plan = ({ service, plan }) => html`
   ${plan.Changes.length > 0 && html`<${FieldChanges} changes=${plan.Changes} />`}
   ${plan.Effects.map((effect) => html`<p><${Message} text=${effect} /></p>`)}
-  ${plan.Warnings.map((warning) => html`<${Notice} tone="warning"><${Message} text=${warning} /><//>`)}`;
+  <${Cautions} texts=${plan.Warnings} />
+  <${LastingChanges} service=${service} settings=${plan.UndoneBy} />`;
 
 /**
  * Reads the text of a number input.
@@ -59,7 +83,7 @@ export function plannedAction(detail, { request, done, version, onDone, ...dialo
       /** @type {ServiceActionPlanResponse} */
       const plan = await change("POST", apiPath`/x/v1/services/${detail.ID}/plan`, { Action: action, Version: version });
       plannedVersions.set(values, plan.Version);
-      return html`<${Plan} plan=${plan} />`;
+      return html`<${Plan} service=${detail.Name} plan=${plan} />`;
     },
     async run(values) {
       const action = request(values);

@@ -1,6 +1,6 @@
 // The editor of a stack's files. Errors appear at their lines, and a plan without errors opens the dialog that deploys it.
 
-import { openAction } from "../../components/action.js";
+import { ActionButton, openAction } from "../../components/action.js";
 import { FilterCheckbox } from "../../components/form.js";
 import { Card, Notice } from "../../components/layout.js";
 import { Message } from "../../components/text.js";
@@ -8,9 +8,11 @@ import { messageOf } from "../../lib/api.js";
 import { useConnection } from "../../lib/cluster.js";
 import { html, useState } from "../../lib/html.js";
 import { useQueryParameter } from "../../lib/router.js";
+import { MissingValueButtons } from "../secrets-and-configs/set-value.js";
 import { deployAction, requestPlan } from "./actions.js";
-import { KeptInputs, hasChanges } from "./plan.js";
+import { KeptInputs, hasChanges, storesVariables } from "./plan.js";
 import { FileTextArea, selectLine } from "./text-area.js";
+import { pasteEnvAction } from "./variable-actions.js";
 import { Variables } from "./variables.js";
 
 /** @import { Children } from "../../types.js" */
@@ -21,9 +23,9 @@ import { Variables } from "./variables.js";
 const MAX_SHOWN_ERRORS = 20;
 const KEEP_TAGS = "keep-tags";
 
-/** @param {{ errors: StackFileMessage[], namesFiles: boolean }} props */
-const Errors = ({ errors, namesFiles }) => html`
-  <${Notice} tone="bad" title="This cannot be deployed yet">
+/** @param {{ errors: StackFileMessage[], namesFiles: boolean, remedies: Children }} props */
+const Errors = ({ errors, namesFiles, remedies }) => html`
+  <${Notice} tone="bad" title="This cannot be deployed yet" actions=${remedies}>
     <ul class="file-errors">
       ${errors.slice(0, MAX_SHOWN_ERRORS).map(({ Text: text, File: file, Line: line }) => html`
         <li>
@@ -50,18 +52,18 @@ export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, 
   const [result, setResult] = useState(/** @type {{ plan?: StackPlanResponse, errors: StackFileMessage[], isUpToDate?: boolean }} */ ({ errors: [] }));
   const [isPlanning, setPlanning] = useState(false);
 
-  /** @param {Event} event */
+  /** @param {Event} [event] */
   const submit = async (event) => {
-    event.preventDefault();
+    event?.preventDefault();
     if (isPlanning) return;
     setPlanning(true);
     try {
       /** @type {FileChange} */
-      const change = { Kind: "deploy", Files: files, Variables: variables, Prune: false, KeepImageTags: keepsTags !== "" };
+      const change = { Kind: "deploy", Files: files, Variables: variables, StoreVariables: true, Prune: false, KeepImageTags: keepsTags !== "" };
       const plan = await requestPlan(stack, change);
-      const isValid = plan.Errors.length === 0, isUpToDate = isValid && !hasChanges(plan) && !plan.StoresFiles;
+      const isValid = plan.Errors.length === 0, isUpToDate = isValid && !hasChanges(plan) && !plan.StoresFiles && !storesVariables(plan);
       setResult({ plan, errors: plan.Errors, isUpToDate });
-      if (isValid && !isUpToDate) openAction(deployAction(stack, change, plan, onDeployed));
+      if (isValid && !isUpToDate) openAction(deployAction(stack, change, plan, () => { setVariables({}); setResult({ errors: [] }); onDeployed(); }));
     } catch (error) {
       setResult({ errors: [{ Text: messageOf(error), File: null, Line: null }] });
     }
@@ -72,13 +74,17 @@ export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, 
     setResult({ ...result, isUpToDate: false });
     onEdit(files.map((other) => (other === file ? { ...file, Text: text } : other)));
   };
+  const needsVariables = result.plan?.Variables.some(({ Source }) => Source === "missing") || result.errors.some(({ Text }) => Text.includes("env_file"));
+  const remedies = result.plan && html`
+    ${needsVariables && html`<${ActionButton} action=${() => pasteEnvAction(stack, { deploys: false, onDone: submit })}>Paste .env<//>`}
+    <${MissingValueButtons} stack=${stack} plan=${result.plan} onDone=${submit} />`;
   const buttons = html`
     ${actions}
     <button class="primary" aria-haspopup="dialog" disabled=${isStale || files.every((file) => file.Text.trim() === "")}>${isPlanning ? "Planning…" : "Plan"}</button>`;
   return html`
     <form class="stacked stack-editor" onSubmit=${submit}>
       <div class="stacked" role="status">
-        ${result.errors.length > 0 && html`<${Errors} errors=${result.errors} namesFiles=${files.length > 1} />`}
+        ${result.errors.length > 0 && html`<${Errors} errors=${result.errors} namesFiles=${files.length > 1} remedies=${remedies} />`}
         ${result.isUpToDate && result.plan && html`
           <${Notice} tone="good" title="No changes: the stack runs as this file describes it"><${KeptInputs} plan=${result.plan} /><//>`}
       </div>

@@ -54,14 +54,28 @@ export function KeptInputs({ plan }) {
   const items = [
     ...KEPT_KINDS.map(([kind, label]) => [label, plan.Kept.filter((kept) => kept.Kind === kind).map((kept) => kept.Name).join(", ")]),
     ["Values of", variables("deployed")],
-    ["Defaults of", variables("unset")],
   ];
-  return items.some(([, names]) => names) && html`<h3>Kept as deployed</h3><${Facts} items=${items} />`;
+  return html`
+    ${variables("unset") && html`<${Facts} items=${[["Not set, so defaults apply", variables("unset")]]} />`}
+    ${items.some(([, names]) => names) && html`<h3>Kept as deployed</h3><${Facts} items=${items} />`}`;
 }
+
+/** @param {{ texts: string[] }} props */
+export const Cautions = ({ texts }) =>
+  texts.map((text) => html`<${Notice} tone="warning"><${Message} text=${text.replace(/^(the|this|no) /, capitalize).replace(/\.?$/, ".")} /><//>`);
+
+/** @param {StackPlanResponse} plan */
+export const storesVariables = ({ StoredVariables: stored }) => Boolean(stored && stored.Added.length + stored.Replaced.length + stored.Removed.length > 0);
+
+/** @param {{ plan: StackPlanResponse }} props */
+export const StoredVariableChanges = ({ plan, plan: { StoredVariables: stored } }) => stored && storesVariables(plan) && html`
+  <${Facts} items=${[["New variables", stored.Added.join(", ")], ["New values", stored.Replaced.join(", ")], ["Removed variables", stored.Removed.join(", ")]]} />`;
 
 /** @param {{ plan: StackPlanResponse }} props */
 export const PlanView = ({ plan }) => html`
-  ${!hasChanges(plan) && html`<p>No service changes.${plan.StoresFiles && " The file is stored in the stack's history."}</p>`}
+  <${Cautions} texts=${plan.Cautions} />
+  <${StoredVariableChanges} plan=${plan} />
+  ${!hasChanges(plan) && plan.StoredVariables?.Deployment !== "git" && html`<p>No service changes.${plan.StoresFiles && " The file is stored in the stack's history."}</p>`}
   ${plan.Objects.length > 0 && html`<${ObjectChanges} objects=${plan.Objects} />`}
   ${plan.UnmountedVolumes.length > 0 && html`
     <${Notice} tone="warning" title="Volumes that the stack no longer mounts">

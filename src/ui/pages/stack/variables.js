@@ -22,7 +22,7 @@ export function Variables({ variables, values, onChange }) {
   const source = ({ Name: name, Source: kind }) => {
     if (Object.hasOwn(values, name)) return html`<${Badge}>${values[name] === null ? "left unset" : "set here"}<//>`;
     if (kind === "missing") return html`<${Badge} tone="bad">needs a value<//>`;
-    return html`<${Badge}>${{ stored: "stored", deployed: "as deployed", unset: "default, as deployed", request: "not set here" }[kind]}<//>`;
+    return html`<${Badge}>${{ stored: "stored", deployed: "as deployed", unset: "default", request: "not set here" }[kind]}<//>`;
   };
   /** @type {Column<StackVariable>[]} */
   const columns = [
@@ -42,7 +42,7 @@ export function Variables({ variables, values, onChange }) {
   ];
   return html`
     <${Card} title="Variables">
-      <p class="muted">A value that you enter is not stored. The others come from the stack's stored variables, or else from its running services.</p>
+      <p class="muted">A value that you enter is stored with the deploy. The others are stored already, or come from the running services.</p>
       <${Table} label="Variables" columns=${columns} rows=${variables} rowKey=${(/** @type {StackVariable} */ variable) => variable.Name} />
     <//>`;
 }
