@@ -1,12 +1,16 @@
 //! Manual scaling and autoscaling of services, and the entry points for stopping, starting, restarting and removing a
 //! whole service or one of its containers.
 
+mod explicit;
+
 use std::sync::Arc;
 
 use swarm_domain::service::autoscale::Autoscale;
 use swarm_domain::{Format, Nanos, Service, ServiceSpec, SpecVersion};
 use swarm_state::{Change, Object, Precondition};
 
+pub(crate) use self::explicit::put_scaled;
+pub use self::explicit::update_or_scale;
 use super::admission_webhooks::SpecAdmission;
 use super::error::{Error, GrpcStatusCode};
 use super::slots::{self, ReplicaActionTargetKind, ReplicaSlotAction};
@@ -128,27 +132,19 @@ fn set_replicas(spec: &mut ServiceSpec, count: u64) -> Result<(), Error> {
     spec.set_replicas(count).map_err(|text| Error::control(GrpcStatusCode::InvalidArgument, text))
 }
 
-/// Sets the replica count of a service.
+/// Sets the replica count of a service. Autoscaling stays on, and continues from that count.
 pub async fn scale(app: &App, by: &ChangeOrigin, text: &str, replicas: u64) -> Result<(), Error> {
-    let set_count = |service: &Service, spec: &mut ServiceSpec| {
-        check_autoscaling(service, spec, replicas)
-            .map_err(|text| Error::control(GrpcStatusCode::FailedPrecondition, text))?;
-        set_replicas(spec, replicas)
-    };
-    edit(app, by, text, &set_count).await
-}
-
-/// Fails if autoscaling would leave a manual replica count without effect.
-fn check_autoscaling(service: &Service, spec: &ServiceSpec, count: u64) -> Result<(), String> {
-    let Some(policy) = &service.autoscale else { return Ok(()) };
-    policy.check_manual_count(&service.name, count)?;
-    // Only a new count in the spec makes the autoscaler start again.
-    match service.replicas(spec) {
-        Some(now) if now != count && spec.replicas() == Some(count) => {
-            Err(Autoscale::keeps(&service.name, now))
-        }
-        _ => Ok(()),
+    let view = app.read_to_change().await?.view;
+    if explicit::policy_for(&view, slots::find(&view, text)?.service, replicas).is_none() {
+        return edit(app, by, text, &|_, spec| set_replicas(spec, replicas)).await;
     }
+    app.change(by, |read| {
+        let service = slots::find(&read.view, text)?.service;
+        let spec = &services::current_version(read, service)?.spec;
+        let scaled = explicit::autoscaler_state(app, &read.view, service, spec, replicas)?;
+        Ok(scaled.iter().map(|it| put_scaled(service, it)).collect())
+    })
+    .await
 }
 
 /// Stops one container until it is started again, or scales a whole service to zero.

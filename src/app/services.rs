@@ -166,9 +166,11 @@ pub fn name_release_timeout(state: &State, name: &str) -> Duration {
 /// A service that was read for an update, with its current spec version.
 #[derive(Debug)]
 pub struct ServiceBeforeUpdate {
-    read: RequestStateSnapshot,
-    service: Arc<Service>,
+    pub(super) read: RequestStateSnapshot,
+    pub(super) service: Arc<Service>,
     current: Arc<SpecVersion>,
+    /// The state of the autoscaler that the update also stores.
+    pub(super) scaled: Option<swarm_domain::service::autoscale::AutoscaleState>,
 }
 
 impl ServiceBeforeUpdate {
@@ -182,7 +184,7 @@ impl ServiceBeforeUpdate {
                 swarm_state::one_off_change_refusal(&service.name),
             ));
         }
-        Ok(Self { read, service, current })
+        Ok(Self { read, service, current, scaled: None })
     }
 
     /// Returns the service's current spec.
@@ -200,7 +202,7 @@ pub enum PullCredentials {
 }
 
 /// A requested update of a service: the new spec and how its image is pulled.
-#[derive(Debug)]
+#[derive(Clone, Debug)]
 pub struct ServiceUpdate {
     pub spec: ServiceSpec,
     pub credentials: PullCredentials,
@@ -240,7 +242,7 @@ async fn admit_and_update(
     update: ServiceUpdate,
 ) -> Result<StoredSpec, Error> {
     let by = admission.by;
-    let ServiceBeforeUpdate { read: RequestStateSnapshot { view, .. }, service, current } = target;
+    let (view, service, current) = (&target.read.view, &target.service, &target.current);
     let ServiceUpdate { mut spec, credentials, use_latest_build } = update;
     let mut warnings =
         Vec::from_iter(keep_admin_labels(view, &by.caller, &mut spec, &current.spec));
@@ -357,7 +359,7 @@ async fn commit_update(
     mut warnings: Vec<String>,
     canary_changes: Vec<Change>,
 ) -> Result<StoredSpec, Error> {
-    let ServiceBeforeUpdate { read, service, current } = target;
+    let ServiceBeforeUpdate { read, service, current, .. } = target;
     let spec = Arc::clone(&version.spec);
     warnings.extend(runnable::check(&read.view, &spec, Some(&current.spec))?);
     warnings.extend(spec.without_effect());
@@ -365,7 +367,10 @@ async fn commit_update(
     if spec.replicas() != current.spec.replicas() {
         warnings.extend(ServiceCapacity::capacity_warning(&read.view, service.id, &spec));
     }
-    let mut changes = with_precondition(next, version, service.meta.spec_revision);
+    let mut changes = with_precondition(next.clone(), version, service.meta.spec_revision);
+    if let Some((put, scaled)) = changes.first_mut().zip(target.scaled.as_ref()) {
+        *put = super::scaling::put_scaled(&next, scaled);
+    }
     changes.extend(canary_changes);
     app.propose_with_admission(&read.store, admission.by, changes, admission).await?;
     warnings.extend(image_volumes::warnings(app, &read.view, &spec).await);
@@ -420,8 +425,7 @@ pub(crate) fn with_new_spec(
             "service mode change is not allowed",
         ));
     }
-    // A client may send back the number of tasks that autoscaling chose; that number is not a new
-    // setting.
+    // A client may send back the number of tasks that autoscaling chose; that number is not a new setting.
     let is_scaled = service.autoscale.is_some() || service.scaled.is_some();
     if is_scaled && service.replicas(current) == spec.replicas() {
         spec.mode.clone_from(&current.mode);
@@ -445,7 +449,7 @@ async fn rolled_back(
     admission: &mut SpecAdmission<'_>,
     target: &ServiceBeforeUpdate,
 ) -> Result<(Service, SpecVersion), Error> {
-    let ServiceBeforeUpdate { read, service, current } = target;
+    let ServiceBeforeUpdate { read, service, current, .. } = target;
     let caller = &admission.by.caller;
     let previous = service.previous.and_then(|number| read.view.spec(service.id, number));
     let Some(previous) = previous else {

@@ -1,7 +1,6 @@
 //! Simple service actions that the CLI and the libraries share. Each returns the version for which its caller can wait.
 
 use swarm_domain::ServiceSpec;
-use swarm_domain::service::autoscale::Autoscale;
 
 use super::awaited_version::AwaitedVersion;
 use super::engine_api::services::ServiceUpdateOptions;
@@ -11,18 +10,9 @@ use super::{Client, Error, reply};
 /// Sets a service's replica count.
 pub async fn scale(client: &Client, name: &str, count: u64) -> anyhow::Result<AwaitedVersion> {
     let service = client.inspect_service(name).await?;
-    let (before, mut spec) = (service.spec.replicas(), service.spec.clone());
-    if let Some(policy) = &service.autoscale {
-        policy.check_manual_count(name, count).map_err(anyhow::Error::msg)?;
-    }
+    let mut spec = service.spec.clone();
     spec.set_replicas(count).map_err(anyhow::Error::msg)?;
     let updated = client.update_service(&service, &spec, ServiceUpdateOptions::default()).await?;
-    // The cluster takes the count that is already stored for a redeploy, which keeps the autoscaler's count.
-    if let Some(before) = before.filter(|it| *it != count && service.autoscale.is_some())
-        && client.inspect_service(&service.id).await?.spec.replicas() == Some(before)
-    {
-        anyhow::bail!(Autoscale::keeps(name, before));
-    }
     Ok(AwaitedVersion::updated(&service, &updated, AwaitedServiceChange::Update))
 }
 

@@ -235,6 +235,12 @@ impl AuditEventBuilder<'_> {
         let mut shown = spec.map(|it| values(it)).unwrap_or_default();
         let were = was.map(|it| values(it)).unwrap_or_default();
         shown.retain(|name, value| were.get(name) != Some(value));
+        // An explicit scale of an autoscaled service. In a copy of an earlier revision, the autoscaler's count is only outdated.
+        let is_scaled = new.meta.revision == before.meta.revision && new.scaled != before.scaled;
+        if let Some(scaled) = new.scaled.as_ref().filter(|_| is_scaled) {
+            changed.push("Replicas".to_owned());
+            shown.insert("Replicas".to_owned(), scaled.replicas.to_string());
+        }
         AuditEvent { values: shown, ..write_event("service", &new.name, stack, Some(changed)) }
     }
 

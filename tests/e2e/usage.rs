@@ -51,8 +51,6 @@ fn service_autoscales_up_under_load_and_back_down() {
     // Autoscaling set the number of tasks: neither an update of the service nor a restart of the
     // manager changes it.
     lab.swarm(1, &["service", "update", "--detach", "--label-add", "a=b", "web"]);
-    let scaled = lab.try_swarm(1, &["service", "scale", "web=1"]);
-    assert!(!scaled.ok && scaled.err.contains("autoscaling keeps 2 replicas"), "{}", scaled.err);
     let scaled = lab.try_swarm(1, &["service", "scale", "web=3"]);
     assert!(!scaled.ok && scaled.err.contains("keeps 1 to 2 replicas"), "{}", scaled.err);
     let shown = lab.swarm(1, &autoscale);

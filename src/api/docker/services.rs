@@ -9,6 +9,7 @@ use swarm_api_types::services::ServiceImportRequest;
 use swarm_app::admit::set_registry_auth;
 use swarm_app::network_rules::keep_stack_file_rules;
 use swarm_app::network_warnings::AmbiguousNameWarnings;
+use swarm_app::scaling::update_or_scale;
 use swarm_app::services::{self, PullCredentials, ServiceUpdate};
 use swarm_app::socket_mounts::keep_api_label;
 use swarm_domain::access::STACK;
@@ -181,7 +182,7 @@ pub(crate) async fn update(
                 let view = ctx.store()?.view();
                 warnings.extend(keep_api_label(&view, service.spec(), &mut update.spec));
             }
-            services::update(&ctx.app, &req.by, &service, update).await?
+            update_or_scale(&ctx.app, &req.by, &service, update).await?
         }
         Some("previous") => services::roll_back_at_revision(&ctx.app, &req.by, &service).await?,
         Some(other) => {

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use serde_json::json;
 use swarm_domain::service::autoscale::AutoscaleState;
+use swarm_domain::stack::labels::LABEL_LAST_DEPLOY;
 
 use super::*;
 
@@ -82,44 +83,100 @@ async fn autoscaling_does_not_overwrite_the_replica_count_in_the_spec() {
     assert_eq!((write(&label).await, request(&api)), (Some(json!(5)), Some(3)));
     assert_eq!(service(&api).scaled, Some(scaled));
     let scale = |spec: &mut Value| spec["Mode"]["Replicated"]["Replicas"] = json!(7);
-    assert_eq!((write(&scale).await, request(&api)), (Some(json!(7)), Some(7)));
+    assert_eq!((write(&scale).await, request(&api)), (Some(json!(7)), Some(3)));
 
     // The end of autoscaling keeps the current tasks, or returns to the number in the spec.
-    let found = AutoscaleState { replicas: 8, spec_replicas: 7, ..AutoscaleState::default() };
+    let found = AutoscaleState { replicas: 8, spec_replicas: 3, ..AutoscaleState::default() };
     let found = Service { scaled: Some(found), ..(*service(&api)).clone() };
     put(&api.store(), vec![Object::Service(Arc::new(found))]).await;
     let before = service(&api);
     assert_eq!(api.delete(&format!("{path}?replicas=5")).await.status, StatusCode::BAD_REQUEST);
     assert_eq!(api.delete(&format!("{path}?replicas=spec")).await.status, StatusCode::OK);
-    assert_eq!((service(&api).autoscale.clone(), request(&api)), (None, Some(7)));
+    assert_eq!((service(&api).autoscale.clone(), request(&api)), (None, Some(3)));
     assert_eq!(service(&api).current, before.current);
     put(&api.store(), vec![Object::Service(before)]).await;
     assert_eq!(api.delete(path).await.status, StatusCode::OK);
     assert_eq!((service(&api).autoscale.clone(), request(&api)), (None, Some(8)));
 }
 
+impl TestApi {
+    /// Autoscales `web`, whose spec has 3 replicas, between 2 and 9. The autoscaler has gone from 4 to 5 at the given time.
+    async fn autoscale_web(&self, at: Timestamp) {
+        let policy = json!({"Min": 2, "Max": 9, "CPU": 70});
+        assert_eq!(self.post("/x/v1/services/web/autoscale", &policy).await.status, StatusCode::OK);
+        let scaled =
+            AutoscaleState { replicas: 5, before: 4, spec_replicas: 3, at, message: String::new() };
+        let service = Service::clone(self.store().view().service_named("web").unwrap());
+        put(
+            &self.store(),
+            vec![Object::Service(Arc::new(Service { scaled: Some(scaled), ..service }))],
+        )
+        .await;
+    }
+
+    async fn write_web_back(&self, count: u64, edit: fn(&mut Value)) -> TestResponse {
+        let mut shown = self.get("/services/web").await.json();
+        shown["Spec"]["Mode"]["Replicated"]["Replicas"] = json!(count);
+        edit(&mut shown["Spec"]);
+        self.post(
+            &format!("/services/web/update?version={}", shown["Version"]["Index"]),
+            &shown["Spec"],
+        )
+        .await
+    }
+
+    async fn replicas_of_web(&self) -> Value {
+        self.get("/services/web").await.json()["Spec"]["Mode"]["Replicated"]["Replicas"].clone()
+    }
+}
+
+fn force_update(spec: &mut Value) {
+    let counter = &mut spec["TaskTemplate"]["ForceUpdate"];
+    *counter = json!(counter.as_u64().unwrap_or_default() + 1);
+}
+
 #[tokio::test]
-async fn scaling_refuses_a_count_that_autoscaling_would_not_keep() {
+async fn an_explicit_scale_of_an_autoscaled_service_is_alike_on_every_route() {
     let api = TestApi::manager().await;
     api.web().await;
-    let night = json!({"Start": "0 22 * * *", "End": "0 6 * * *", "Max": 12});
-    let policy = json!({"Min": 2, "Max": 9, "CPU": 70, "Schedules": [night]});
-    assert_eq!(api.post("/x/v1/services/web/autoscale", &policy).await.status, StatusCode::OK);
-    let service = || Arc::clone(api.store().view().service_named("web").unwrap());
-    let scaled = AutoscaleState { replicas: 5, spec_replicas: 3, ..AutoscaleState::default() };
-    let found = Service { scaled: Some(scaled), ..(*service()).clone() };
-    put(&api.store(), vec![Object::Service(Arc::new(found))]).await;
-
-    let scale =
-        async |count: u64| api.post("/api/containers/web/scale", &json!({"Replicas": count})).await;
-    let before = service().current;
-    for (count, kept) in [(1, "keeps 2 to 12 replicas"), (13, "keeps 2 to 12"), (3, "keeps 5")] {
-        let refused = scale(count).await;
-        assert!(refused.message().contains(kept), "{count}: {refused:?}");
-        assert_eq!(service().current, before);
+    for (route, count) in (0..4).flat_map(|route| (0..=10).map(move |count| (route, count))) {
+        api.autoscale_web(Timestamp(1)).await;
+        let action = json!({"Action": {"Kind": "scale", "Replicas": count}});
+        let response = match route {
+            0 => api.post("/api/containers/web/scale", &json!({"Replicas": count})).await,
+            1 => api.post("/x/v1/services/web/apply", &action).await,
+            2 => api.write_web_back(count, |_| {}).await,
+            _ => api.write_web_back(count, force_update).await,
+        };
+        let is_allowed = (2..=9).contains(&count);
+        assert_eq!(response.status.is_success(), is_allowed, "{route} {count}: {response:?}");
+        assert_eq!(api.replicas_of_web().await, if is_allowed { count } else { 5 }, "{route}");
+        if !is_allowed {
+            assert!(response.message().contains("keeps 2 to 9 replicas"), "{response:?}");
+        } else if count != 5 {
+            let audited = api.audit_events("update").pop().unwrap();
+            assert_eq!(audited.values["Replicas"], count.to_string(), "{route}");
+        }
     }
-    assert_eq!(scale(4).await.status, StatusCode::OK);
-    assert_eq!(api.store().view().current_spec(&service()).unwrap().replicas(), Some(4));
+}
+
+#[tokio::test]
+async fn a_deployment_or_an_unrelated_update_is_no_explicit_scale() {
+    let api = TestApi::manager().await;
+    api.web().await;
+    api.autoscale_web(api.control.env.clock.now().after(Duration::from_secs(3600))).await;
+    let outdated = api.write_web_back(4, force_update).await;
+    assert!(outdated.json().to_string().contains("is ignored"), "{outdated:?}");
+    assert_eq!(api.replicas_of_web().await, 5);
+    api.write_web_back(4, |_| {}).await;
+    let deployments: [fn(&mut Value); 2] = [
+        |spec| spec["TaskTemplate"]["Runtime"] = json!(""),
+        |spec| spec["Labels"] = json!({LABEL_LAST_DEPLOY: "2"}),
+    ];
+    for deploy in deployments {
+        assert_eq!(api.write_web_back(3, deploy).await.status, StatusCode::OK);
+        assert_eq!(api.replicas_of_web().await, 4);
+    }
 }
 
 #[tokio::test]

@@ -322,16 +322,11 @@ impl Autoscale {
         if range.contains(&count) {
             return Ok(());
         }
-        Err(Self::keeps(name, format_args!("{} to {}", range.start(), range.end())))
-    }
-
-    /// The error for a manual replica count that has no effect, because the service `name` stays at `replicas`.
-    #[must_use]
-    pub fn keeps(name: &str, replicas: impl fmt::Display) -> String {
-        format!(
-            "autoscaling keeps {replicas} replicas: change its limits, or turn it off with \
+        let (min, max) = range.into_inner();
+        Err(format!(
+            "autoscaling keeps {min} to {max} replicas: change its limits, or turn it off with \
              `swarm service autoscale {name} --off`"
-        )
+        ))
     }
 
     /// Clamps a replica count to the autoscaling policy's minimum and maximum.
