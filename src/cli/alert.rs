@@ -204,8 +204,7 @@ impl SetAlertArgs {
             webhook: self.to.unwrap_or_default(),
             ..Alert::default()
         };
-        let usual = if alert.has_condition() { Alert::LASTING } else { Alert::PROBLEM_LASTING };
-        alert.lasting = self.lasting.unwrap_or(usual);
+        alert.lasting = self.lasting.unwrap_or_else(|| alert.default_lasting());
         alert.check_new().map_err(UsageError)?;
         if has_empty_address && !alert.has_condition() {
             bail!(UsageError("--to is empty: give it an address, or omit it".to_owned()));

@@ -1,17 +1,20 @@
-//! `/x/v1/alerts`: shows what alerts report, and tests them. The alerts themselves are settings of the cluster.
+//! `/x/v1/alerts`: lists, sets, removes and tests alerts, which are settings of the cluster.
 
+use axum::body::Bytes;
 use axum::extract::{Path, State};
-use axum::response::Response;
+use axum::response::{IntoResponse as _, Response};
 use http::StatusCode;
-use swarm_api_types::alerts::{AlertDeliveries, AlertDelivery, AlertStatusResponse};
+use swarm_api_types::alerts::{AlertDeliveries, AlertDelivery, AlertSettings, AlertStatusResponse};
+use swarm_domain::cluster::alert::Alert;
+use swarm_domain::cluster::alert_address::placeholder;
 use swarm_domain::cluster::notification::{AlertChannel, AlertPayload};
 
 use crate::context::{HandlerContext, json};
 use crate::error::Error;
-use crate::protocol::extract::ApiRequest;
+use crate::protocol::extract::{self, ApiRequest};
 use crate::protocol::json_response::SnapshotResponse as _;
 
-/// `GET /x/v1/alerts`: returns the open incidents and the last deliveries of each alert.
+/// `GET /x/v1/alerts`: returns the settings, the open incidents and the last deliveries of each alert.
 pub(crate) async fn list(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
@@ -29,9 +32,67 @@ pub(crate) async fn list(
             let last = cluster.last_delivery(&alert, channel)?;
             Some(AlertDelivery { at: last.at.brief(), error: last.error.clone() })
         });
-        AlertStatusResponse { name: alert.name, incidents, deliveries }
+        let is_built_in = cluster.spec.alert_named(&alert.name).is_none();
+        AlertStatusResponse {
+            name: alert.name.clone(),
+            settings: settings(alert),
+            is_built_in,
+            incidents,
+            deliveries,
+        }
     });
     Ok(read.json(&Vec::from_iter(statuses)))
+}
+
+fn settings(alert: Alert) -> AlertSettings {
+    AlertSettings {
+        name: alert.name,
+        webhook: placeholder(&alert.webhook),
+        heartbeat: placeholder(&alert.heartbeat),
+        stack: alert.stack,
+        cpu: alert.cpu,
+        memory: alert.memory,
+        disk: alert.disk,
+        unhealthy: alert.unhealthy,
+        node: alert.node,
+        service: alert.service,
+        lasting: Some(alert.lasting),
+    }
+}
+
+/// `POST /x/v1/alerts`: adds an alert, or replaces the one with its name.
+pub(crate) async fn set(
+    State(ctx): State<HandlerContext>,
+    req: ApiRequest,
+    body: Bytes,
+) -> Result<Response, Error> {
+    let sent: AlertSettings = extract::decode_named(&body, "alert")?;
+    let mut alert = Alert {
+        name: sent.name,
+        webhook: sent.webhook,
+        heartbeat: sent.heartbeat,
+        stack: sent.stack,
+        cpu: sent.cpu,
+        memory: sent.memory,
+        disk: sent.disk,
+        unhealthy: sent.unhealthy,
+        node: sent.node,
+        service: sent.service,
+        ..Alert::default()
+    };
+    alert.lasting = sent.lasting.unwrap_or_else(|| alert.default_lasting());
+    swarm_app::alerts::set(&ctx.app, &req.by, &alert).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
+}
+
+/// `DELETE /x/v1/alerts/{name}`: removes an alert.
+pub(crate) async fn remove(
+    State(ctx): State<HandlerContext>,
+    Path(name): Path<String>,
+    req: ApiRequest,
+) -> Result<Response, Error> {
+    swarm_app::alerts::remove(&ctx.app, &req.by, &name).await?;
+    Ok(StatusCode::NO_CONTENT.into_response())
 }
 
 /// `POST /x/v1/alerts/{name}/test`: sends a test message and a heartbeat from this manager, and returns the outcomes.

@@ -73,3 +73,36 @@ async fn new_kinds_of_alerts_wait_for_the_upgrade_of_all_managers() {
     let known = json!({"Name": "a", "CPU": 9, "Webhook": "https://a.test"});
     assert_eq!(api.try_set_alert(&known).await.status, StatusCode::OK);
 }
+
+#[tokio::test]
+async fn one_alert_is_set_and_removed_with_the_checks_of_the_command() {
+    let api = TestApi::manager().await;
+    api.web().await;
+    let stored = || api.store().view().cluster.as_ref().unwrap().spec.clone();
+    let (before, address) = (stored(), "slack+https://chat.test/hunter2");
+    for (wrong, part) in [
+        (json!({"Name": "a b", "Webhook": address}), "not a valid alert name"),
+        (json!({"Name": "a"}), "specify --to"),
+        (json!({"Name": "a", "Webhook": "hidden:slack"}), "not a valid address"),
+        (json!({"Name": "a", "To": address}), "unknown field"),
+        (json!({"Name": "a", "CPU": 9, "Node": "absent"}), "absent"),
+        (json!({"Name": "a", "Memory": 9, "Service": "web"}), "has neither"),
+    ] {
+        let refused = api.post("/x/v1/alerts", &wrong).await;
+        assert!(refused.message().contains(part), "{refused:?}");
+        assert_eq!(stored(), before);
+    }
+    api.post("/x/v1/alerts", &json!({"Name": "a", "Webhook": address})).await;
+    let mut settings = api.get("/x/v1/alerts").await.json()[0]["Settings"].clone();
+    assert_eq!(settings["Webhook"], "hidden:slack");
+    settings["Stack"] = json!("shop");
+    assert_eq!(api.post("/x/v1/alerts", &settings).await.status, StatusCode::NO_CONTENT);
+    let expected =
+        json!([{"Name": "a", "For": 30_000_000_000_u64, "Stack": "shop", "Webhook": address}]);
+    assert_eq!(json!(stored().alerts), expected);
+    assert_eq!(api.delete("/x/v1/alerts/a").await.status, StatusCode::NO_CONTENT);
+    assert_eq!(api.delete("/x/v1/alerts/a").await.status, StatusCode::NOT_FOUND);
+    assert_eq!(stored(), ClusterSpec { name: stored().name, alerts: Some(Vec::new()), ..before });
+    let audited = format!("{:?}", api.audit_events("update"));
+    assert!(audited.contains("Alerts") && !audited.contains("hunter2"), "{audited}");
+}

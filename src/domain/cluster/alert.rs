@@ -140,6 +140,12 @@ impl Alert {
         self.cpu.is_some() || self.memory.is_some() || self.disk.is_some() || self.unhealthy
     }
 
+    /// The time for which the alert waits unless a user sets one.
+    #[must_use]
+    pub const fn default_lasting(&self) -> Nanos {
+        if self.has_condition() { Self::LASTING } else { Self::PROBLEM_LASTING }
+    }
+
     /// Whether the alert reports every problem and failed deployment.
     #[must_use]
     pub const fn reports_incidents(&self) -> bool {

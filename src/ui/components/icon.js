@@ -12,6 +12,7 @@ const PATHS = {
   secret: "M5 11h14v10H5zM8 11V7a4 4 0 018 0v4",
   config: "M6 3h8l5 5v13H6zM14 3v5h5M9 13h7M9 17h7",
   activity: "M2 12h4l3-8 6 16 3-8h4",
+  notification: "M6 10a6 6 0 0112 0v4l2 3H4l2-3zM10 21h4",
   access: "M12 4a4 4 0 100 8 4 4 0 000-8zM4 21c0-8 16-8 16 0",
   terminal: "M3 4h18v16H3zM7 9l3 3-3 3M13 15h4",
   search: "M11 4a7 7 0 100 14 7 7 0 000-14zM16 16l5 5",

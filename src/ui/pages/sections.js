@@ -39,5 +39,6 @@ export const SECTIONS = [
     list: () => import("./node/list.js"), item: () => import("./node/page.js"),
   },
   { segment: "activity", navigation: { label: "Activity", icon: "activity" }, list: () => import("./activity/page.js") },
+  { segment: "notifications", navigation: { label: "Notifications", icon: "notification" }, list: () => import("./notifications/page.js") },
   { segment: "access", navigation: { label: "Access", icon: "access" }, list: () => import("./access/page.js") },
 ];
