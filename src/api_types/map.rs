@@ -5,6 +5,8 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 use swarm_domain::Labels;
 
+use super::health::HealthUpdate;
+
 /// The nodes, services or tasks in an update of the live cluster overview, by ID. A removed object is `None`.
 pub type ClusterOverviewRows<T> = BTreeMap<String, Option<T>>;
 
@@ -25,6 +27,9 @@ pub struct ClusterOverviewUpdate {
     /// All firing alerts, if they have changed.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub alerts: Option<Vec<ClusterOverviewAlert>>,
+    /// The health report on the same state, if the request has `health=true`. Only the dashboard reads this field.
+    #[serde(skip_deserializing, skip_serializing_if = "Option::is_none")]
+    pub health: Option<HealthUpdate>,
     /// Whether this update of the live cluster overview is a full snapshot rather than only the changes.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub whole: bool,

@@ -7,6 +7,15 @@ use swarm_state::State;
 use super::{Alarm, AlarmName};
 
 impl Alarm {
+    /// Whether the alarm's subject is a stack. [`Self::service`] then returns any service of that stack.
+    #[must_use]
+    pub const fn is_about_stack(&self) -> bool {
+        matches!(
+            self.name,
+            AlarmName::GitDeployFailed | AlarmName::GitUnreachable | AlarmName::GitSuspended
+        )
+    }
+
     /// Returns the service that the alarm is about; `None` if it is about a node, the cluster or several services.
     #[must_use]
     pub fn service(&self, state: &State) -> Option<ServiceId> {

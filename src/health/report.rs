@@ -94,6 +94,8 @@ pub struct ClusterSummary {
     pub self_fencing: SelfFencingTasks,
     /// Services with missing tasks or another problem, with a reason; at most ten of them.
     pub behind: Vec<ServiceHealth>,
+    /// The further such services, which `swarm status` only counts.
+    pub unlisted_behind: Vec<ServiceHealth>,
     /// The number of all services with missing tasks or another problem.
     pub behind_count: usize,
     /// A summary of how many networks are encrypted, and by which WireGuard implementation; `None` if no network is
@@ -196,7 +198,8 @@ fn with_verdict(
     let mut problems = problems::group(facts, raised, cluster.as_ref());
     let omitted_problems = problems::limit(&mut problems);
     if let Some(summary) = &mut cluster {
-        summary.behind.truncate(MAX_LISTED_SERVICES);
+        summary.unlisted_behind =
+            summary.behind.split_off(summary.behind.len().min(MAX_LISTED_SERVICES));
         summary.behind.dyn_sort_by(|a, b| a.service.cmp(&b.service));
     }
     HealthReport { is_healthy, verdict, problems, omitted_problems, cluster, upgrade: None }

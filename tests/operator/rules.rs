@@ -57,11 +57,13 @@ impl Operator {
 
     /// Waits, and checks what must hold at rest.
     pub(super) async fn settle(&self) -> Result<(), String> {
+        self.check_indicators(&self.cluster.view())?;
         self.cluster.env.clock.sleep(SETTLE_TIME).await;
         let (view, running) = (self.cluster.view(), self.running());
         let is_content = self.is_status_content(&view);
         self.check_advice_after_restore(&view)?;
         self.check_incidents(&view)?;
+        self.check_indicators(&view)?;
         let world = &mut *self.cluster.world();
         // A container that a restore finds running goes on until a host reports a newer copy.
         let is_host_absent = world.hosts.iter().any(|it| it.off_since.is_some());

@@ -3,7 +3,7 @@
 //!
 //! Serving a client is cheap: the parts that two state snapshots share are skipped, and changes that are close in time
 //! are sent as one line. A client that reconnects soon with `?since=REVISION`, the revision of its last line, gets only
-//! the changes since then.
+//! the changes since then. With `?health=true`, every line also has the health report on the same state.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -28,13 +28,13 @@ use swarm_domain::service::instance::ExternalInstance;
 use swarm_domain::service::job::LABEL_SCHEDULE;
 use swarm_domain::task::Slot;
 use swarm_domain::{Node, Service, ServiceId, Task};
-use swarm_env::Env;
 use swarm_health::facts::name_of;
+use swarm_health::indicators::Indicators;
 use swarm_health::services::service_health;
 use swarm_state::{State as Replicated, View};
 use tokio::sync::watch;
 
-use super::view_history::RecentStateSnapshots;
+use super::health_report::CallerReport;
 use crate::context::HandlerContext;
 use crate::error::Error;
 use crate::instances;
@@ -45,6 +45,10 @@ const MIN_UPDATE_INTERVAL: Duration = Duration::from_millis(250);
 /// The idle time after which an empty JSON object is sent on the stream, in order to detect a client that has
 /// disconnected.
 const KEEPALIVE_INTERVAL: Duration = Duration::from_secs(15);
+/// The longest interval between two health reports, which also change without a commit.
+const REPORT_INTERVAL: Duration = Duration::from_secs(3);
+/// A stream pauses for this multiple of the time that its last report took, which limits its load on a large cluster.
+const REPORT_PAUSE_FACTOR: u32 = 50;
 
 /// `GET /x/v1/map`: streams the nodes, services, tasks and alerts that the dashboard displays, followed by their changes.
 pub(crate) async fn stream(
@@ -55,11 +59,12 @@ pub(crate) async fn stream(
     // The grants of an account with a limited scope may have changed since that revision, and with them its rows.
     let since = req.params.get("since").filter(|_| req.by.caller.sees_everything());
     let follower = ClusterMapStream {
-        env: ctx.deps.env.clone(),
         views: read.store.watch(),
         seen: since.and_then(|revision| ctx.maps.find(revision)),
         has_begun: false,
-        history: ctx.maps.clone(),
+        indicators: req.params.flag("health").then(Indicators::default),
+        pause: MIN_UPDATE_INTERVAL,
+        ctx,
         caller: req.by.caller.clone(),
     };
     let lines = futures::stream::unfold(follower, ClusterMapStream::next);
@@ -68,26 +73,42 @@ pub(crate) async fn stream(
 }
 
 struct ClusterMapStream {
-    env: Env,
     views: watch::Receiver<View>,
     /// The snapshot of the cluster state that was last sent to this client of the dashboard's update stream.
     seen: Option<View>,
     has_begun: bool,
-    history: RecentStateSnapshots,
+    /// The indicators that the client has; `None` if it wants no health reports.
+    indicators: Option<Indicators>,
+    /// The time from a change to its update, in which further changes are collected.
+    pause: Duration,
+    ctx: HandlerContext,
     caller: Caller,
 }
 
 impl ClusterMapStream {
     async fn next(mut self) -> Option<(Bytes, Self)> {
         if self.has_begun {
-            match self.env.clock.timeout(KEEPALIVE_INTERVAL, self.views.changed()).await {
-                Ok(Ok(())) => self.env.clock.sleep(MIN_UPDATE_INTERVAL).await,
+            let clock = &self.ctx.deps.env.clock;
+            let idle = if self.indicators.is_some() { REPORT_INTERVAL } else { KEEPALIVE_INTERVAL };
+            match clock.timeout(idle, self.views.changed()).await {
+                Ok(Ok(())) => clock.sleep(self.pause).await,
                 // The store is closing: a client that reconnects is served from the next one.
                 Ok(Err(_)) => return None,
+                Err(_) if self.indicators.is_some() => {}
                 Err(_) => return Some((Bytes::from_static(b"{}\n"), self)),
             }
         }
-        let view = self.views.borrow_and_update().clone();
+        let (mut view, mut health) = (self.views.borrow_and_update().clone(), None);
+        if let Some(sent) = &mut self.indicators {
+            let (ctx, caller, clock) =
+                (self.ctx.clone(), self.caller.clone(), &self.ctx.deps.env.clock);
+            let start = clock.now();
+            let report =
+                self.ctx.scope.blocking(move || CallerReport::new(&ctx, &caller)).await??;
+            self.pause = (clock.now().since(start) * REPORT_PAUSE_FACTOR)
+                .clamp(MIN_UPDATE_INTERVAL, REPORT_INTERVAL);
+            (view, health) = (report.view.clone(), Some(report.into_update(sent)));
+        }
         let mut line = match &self.seen {
             Some(seen) if !has_visibility_changed(&self.caller, &view, seen) => {
                 changes(&view, seen)
@@ -95,7 +116,8 @@ impl ClusterMapStream {
             Some(_) | None => snapshot(&view),
         };
         adapt_to_caller(&mut line, &self.caller, &view);
-        self.history.remember(&view);
+        line.health = health;
+        self.ctx.maps.remember(&view);
         (self.seen, self.has_begun) = (Some(view), true);
         Some((format!("{}\n", json!(line)).into(), self))
     }
@@ -162,6 +184,13 @@ fn changes(view: &View, before: &View) -> ClusterOverviewUpdate {
         touched.extend(now.or(earlier).map(|task| task.service));
         tasks.insert(id.to_string(), now.map(|it| task(it)));
     }
+    // A task stops counting when its node is lost, although the task does not change.
+    for id in view.nodes.differences(&before.nodes) {
+        let reachability = |state: &View| state.node(*id).map(|it| it.status.reachability);
+        if reachability(view) != reachability(before) {
+            touched.extend(view.tasks_on(*id).map(|task| task.service));
+        }
+    }
     let users = |id: &ServiceId| {
         let service = view.service(*id).filter(|service| !service.removing)?;
         let is_internal = view.current_spec(service).is_none_or(|spec| spec.is_internal());
@@ -176,6 +205,7 @@ fn changes(view: &View, before: &View) -> ClusterOverviewUpdate {
         services: non_empty(services.collect_map()),
         tasks: non_empty(tasks),
         alerts: (alerts != self::alerts(before)).then_some(alerts),
+        health: None,
         whole: false,
     }
 }

@@ -8,7 +8,8 @@ use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
 use swarm_app::Caller;
-use swarm_domain::{ServiceId, Timestamp};
+use swarm_domain::access::STACK;
+use swarm_domain::{Labels, ServiceId, Timestamp};
 use swarm_env::AsyncTaskScope;
 use swarm_health::{AlarmTracker, AlarmTransition, HealthInputs, HealthReport, RaisedAlarm};
 use swarm_raft::Store;
@@ -79,7 +80,13 @@ impl AlarmCheckResult {
         if !caller.sees_everything() {
             let view = self.view.clone().unwrap_or_default();
             let sees = |service| caller.sees_service(&view, service);
-            self.raised.retain(|raised| raised.alarm.service(&view).is_some_and(sees));
+            // A stack whose first commit has failed has no service yet.
+            let sees_stack =
+                |name: &str| caller.sees(&Labels::from([(STACK.to_owned(), name.to_owned())]));
+            self.raised.retain(|RaisedAlarm { alarm, .. }| {
+                alarm.service(&view).is_some_and(sees)
+                    || alarm.is_about_stack() && sees_stack(&alarm.subject)
+            });
         }
     }
 

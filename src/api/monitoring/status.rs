@@ -114,7 +114,7 @@ pub(crate) async fn status(State(ctx): State<HandlerContext>, req: ApiRequest) -
     json(StatusCode::OK, &shown)
 }
 
-fn problem(problem: Problem) -> StatusProblem {
+pub(crate) fn problem(problem: Problem) -> StatusProblem {
     let findings = problem.findings.into_iter().map(|it| StatusFinding {
         text: it.text,
         service: it.service,
@@ -160,7 +160,7 @@ fn upgrade(upgrade: &DataFormatUpgrade) -> FormatUpgradeStatus {
     FormatUpgradeStatus { used: used.0, known: known.0, waits_for: waits }
 }
 
-fn cluster(
+pub(crate) fn cluster(
     check: &AlarmCheckResult,
     summary: &ClusterSummary,
     store: Option<&Store>,

@@ -153,12 +153,7 @@ impl<'a> Causes<'a> {
 
     /// Returns the cause of an alarm, and the service that the alarm is about.
     pub(super) fn of_alarm(&self, alarm: &Alarm) -> (Cause, Option<String>) {
-        // `Alarm::service` names any service of the stack for these.
-        let is_about_stack = matches!(
-            alarm.name,
-            AlarmName::GitDeployFailed | AlarmName::GitUnreachable | AlarmName::GitSuspended
-        );
-        let state = self.facts.state.filter(|_| !is_about_stack);
+        let state = self.facts.state.filter(|_| !alarm.is_about_stack());
         let service = state.and_then(|state| state.service(alarm.service(state)?));
         let service = service.map(|service| service.name.clone());
         let follows_tasks = matches!(

@@ -1,6 +1,7 @@
 //! Tests of the grouping: each describes a fault of the cluster, and checks the problems of its report.
 
 mod incidents;
+mod indicators;
 
 use std::sync::Arc;
 

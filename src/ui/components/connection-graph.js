@@ -108,9 +108,9 @@ function useLinks() {
 
 /** @param {{ stack?: string }} props With a stack, only its services and their direct neighbours are shown. */
 export function ConnectionGraph({ stack }) {
-  const { services } = useCluster(), links = useLinks();
+  const { services, health } = useCluster(), links = useLinks();
   const routes = useResource("/x/v1/routes", {}, { intervalMs: POLL_INTERVAL_MS }).data?.Routes;
-  const { connected, edges, others } = useMemo(() => connectionGraph(services, { routes: routes ?? [], links, stack }), [services, routes, links, stack]);
+  const { connected, edges, others } = useMemo(() => connectionGraph(services, { routes: routes ?? [], links, stack }), [services, health, routes, links, stack]);
   const omitted = others.length - MAX_OTHER_SERVICES;
   return html`
     <div class="connection-graph stacked">

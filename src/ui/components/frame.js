@@ -2,7 +2,7 @@
 
 import { useCluster, useConnection } from "../lib/cluster.js";
 import { capitalize, formatDuration } from "../lib/format.js";
-import { isTroubled, nodeTone, serviceTone } from "../lib/health.js";
+import { troubledTones, worstTone } from "../lib/health.js";
 import { classes, html, useEffect, useState } from "../lib/html.js";
 import { address, href } from "../lib/router.js";
 import { account, logOut } from "../lib/session.js";
@@ -20,13 +20,8 @@ import { clock, Message } from "./text.js";
 /** @param {{ isOpen: boolean }} props Whether the navigation is unfolded on a narrow screen. */
 function Navigation({ isOpen }) {
   const [segment = ""] = useStore(address).path;
-  const { nodes, services } = useCluster();
+  const troubled = Object.fromEntries(Object.entries(useCluster().health).map(([kind, indicators]) => [kind, troubledTones(indicators)]));
   const current = SECTIONS.find((section) => section.segment === segment)?.parent ?? segment;
-  /** @type {Record<string, number>} */
-  const troubled = {
-    services: [...services.values()].map(serviceTone).filter(isTroubled).length,
-    nodes: [...nodes.values()].map(nodeTone).filter(isTroubled).length,
-  };
   const user = useStore(account);
   return html`
     <nav id="navigation" class=${classes("navigation", isOpen && "open")} aria-label="Main">
@@ -34,7 +29,8 @@ function Navigation({ isOpen }) {
         ${navigation.group && html`<span class="navigation-group">${navigation.group}</span>`}
         <a href=${href([target])} aria-current=${target === current ? "page" : undefined}>
           <${Icon} name=${navigation.icon} />${navigation.label}
-          ${troubled[target] > 0 && html`<span class="count bad">${troubled[target]}<span class="visually-hidden"> in trouble</span></span>`}
+          ${troubled[target]?.length > 0 && html`
+            <span class="count ${worstTone(troubled[target])}">${troubled[target].length}<span class="visually-hidden"> in trouble</span></span>`}
         </a>`)}
       <div class="navigation-footer">
         <span class="muted">${user?.Name}</span>
@@ -45,19 +41,19 @@ function Navigation({ isOpen }) {
 
 function Verdict() {
   const { status, error, isStale } = useConnection();
-  const tone = error || (status && !status.Well) ? "bad" : status && !isStale ? "good" : "idle";
+  const tone = error ? "bad" : !status || (isStale && status.HasLeader) ? "idle" : status.Tone;
   const text = error ? "no connection to the cluster" : status?.Verdict ?? "connecting…";
   return html`<a class="verdict" href="#/" aria-live="polite" title=${text}><${Badge} tone=${tone}>${capitalize(text)}<//></a>`;
 }
 
 function StaleDataWarning() {
-  const { status, error, isStale, mayLackLeader, currentAt } = useConnection();
+  const { status, error, isStale, currentAt } = useConnection();
   useStore(clock);
   if (!isStale) return null;
   const title = currentAt === null ? "This is the last known state" : `This picture is ${formatDuration(Date.now() - currentAt)} old`;
-  const cause = error || (status?.Raft?.Leader ? "The manager is not responding."
+  const cause = error || (status?.HasLeader ? "The manager is not responding."
     : "The cluster has no leader, so nothing can be changed, and failures are not noticed.");
-  const fencing = mayLackLeader && status?.Cluster?.SelfFencing;
+  const fencing = status?.Cluster?.SelfFencing;
   return html`
     <div class="stale-warning" role="alert">
       <${Notice} tone="bad" title=${title}>

@@ -2,7 +2,7 @@
 
 import { sortedByName, taskName, useCluster } from "../lib/cluster.js";
 import { formatBytes, formatCores, formatPercent, plural } from "../lib/format.js";
-import { nodeTone, taskTone } from "../lib/health.js";
+import { isFailing, nodeHealth, nodeTone, taskTone } from "../lib/health.js";
 import { html, useEffect, useLayoutEffect, useMemo, useRef, useState } from "../lib/html.js";
 import { useResource } from "../lib/resource.js";
 import { href } from "../lib/router.js";
@@ -37,7 +37,7 @@ const nameInStack = ({ Name: name, Stack: stack }) => (stack && name.startsWith(
 const taskCells = (state, tasks, omitsStack) => tasks.flatMap((task) => {
   const service = state.services.get(task.Service);
   // A task that waits for its restart has no error of its own.
-  const reason = task.Error || (service?.Failing && task.State !== "running" ? service.Reason : "");
+  const reason = task.Error || (service && isFailing(service) && task.State !== "running" ? service.Reason : "");
   return !service ? [] : {
     key: task.ID, service: service.ID, href: `#/tasks/${task.ID}`, tone: taskTone(task, service), name: taskName(state, task),
     text: `${omitsStack ? nameInStack(service) : service.Name}${task.Slot === null ? "" : `.${task.Slot}`}`,
@@ -98,8 +98,8 @@ function Cells({ label, density, cells }) {
 const NodeHeader = ({ node, used }) => useMemo(() => html`
   <div class="task-group-header">
     <${StatusDot} tone=${nodeTone(node)} /><strong><${NodeLink} name=${node.Name} /></strong>
-    ${node.State !== "ready" ? html`<${Badge} tone=${nodeTone(node)}>${node.State}<//>`
-      : node.Availability !== "active" ? html`<${Badge}>${node.Availability}<//>` : html`<span class="muted">${node.Manager ? "manager" : "worker"}</span>`}
+    ${nodeHealth(node).Label !== "ready" ? html`<${Badge} tone=${nodeTone(node)}>${nodeHealth(node).Label}<//>`
+      : html`<span class="muted">${node.Manager ? "manager" : "worker"}</span>`}
   </div>
   ${used && html`
     <div class="task-group-usage muted">
@@ -154,7 +154,7 @@ export function TaskMap({ stack }) {
       onPointerOver=${inspect} onPointerLeave=${inspect} onFocusIn=${inspect} onFocusOut=${inspect}>
       <div class="task-groups">
         ${nodes.map((node) => html`
-          <div key=${node.ID} class="task-group" data-state=${node.State}>
+          <div key=${node.ID} class="task-group">
             <${NodeHeader} node=${node} used=${nodeUsage.get(node.ID)} />
             <${Cells} label="Tasks on ${node.Name}" density=${density} cells=${cellsOf(groups.get(node.ID) ?? [])} />
           </div>`)}

@@ -1,8 +1,6 @@
-// The kind and the state of a service in a few words.
+// The kind and the task counts of a service in a few words.
 
-import { hasCompleted, serviceTone } from "./health.js";
-
-/** @import { Service, Tone } from "../types.js" */
+/** @import { Service } from "../types.js" */
 
 /** @type {Record<string, string>} */
 const MODE_NAMES = { "replicated-job": "job", "global-job": "global job" };
@@ -14,24 +12,6 @@ export const UPDATE_NAMES = {
 
 /** @param {Service} service */
 export const kindOf = (service) => (service.CanaryOf ? "canary" : service.Schedule ? "cron job" : MODE_NAMES[service.Mode] ?? service.Mode);
-
-/**
- * Returns the colour and the name of a service's state.
- * @param {Service} service
- * @param {boolean} hasProblem Whether the manager reports a problem that task counts need not show, such as a crash loop.
- * @returns {{ tone: Tone, label: string }}
- */
-export function stateOf(service, hasProblem) {
-  const tone = serviceTone(service);
-  if (service.MayBeStopped) return { tone, label: "stops without a leader" };
-  if (/paused/.test(service.Update ?? "")) return { tone, label: UPDATE_NAMES[service.Update ?? ""] };
-  if (tone === "bad") return { tone, label: service.Running > 0 ? "degraded" : service.Completed ? "failing" : "down" };
-  if (hasProblem) return { tone: "warning", label: "needs attention" };
-  if (/updating|started/.test(service.Update ?? "")) return { tone, label: UPDATE_NAMES[service.Update ?? ""] };
-  if (tone === "busy") return { tone, label: service.Completed && service.Running > 0 ? "running" : "starting" };
-  if (service.Completed) return { tone, label: service.Schedule ? "scheduled" : "complete" };
-  return { tone, label: tone === "good" ? "healthy" : service.Replicas === 0 ? "stopped" : hasCompleted(service) ? "completed" : "no tasks" };
-}
 
 /** @param {Service} service */
 export const runningCount = (service) => (service.MayBeStopped ? "?" : String(service.Running));

@@ -32,7 +32,7 @@ browserTest("every page shows the last known state without a quorum, and offers 
       await screenshot(page, `no-quorum${address}`);
       assert.doesNotMatch(await page.locator("#content").innerText(), /cannot be shown|Not available|Not found/, address);
       assert.equal(await page.locator("#content.stale").count(), 1, address);
-      assert.deepEqual(await page.locator('#content button[aria-haspopup="dialog"]:enabled').allInnerTexts(), [], address);
+      assert.deepEqual(await page.locator('#content button[aria-haspopup="dialog"]:enabled:not([aria-disabled="true"])').allInnerTexts(), [], address);
     }
   } finally {
     await lab("start", 2, "daemon");

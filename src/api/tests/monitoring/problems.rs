@@ -67,3 +67,42 @@ async fn missing_leader_is_a_problem_before_its_alarm_is_raised() {
     let status = api.get("/x/v1/status").await.json();
     assert_eq!(status["Problems"][0]["Cause"], "no-quorum");
 }
+
+#[tokio::test]
+async fn the_stream_has_the_health_of_what_the_caller_may_see_with_the_change_that_causes_it() {
+    let api = TestApi::healthy().await;
+    let mut lost = node(2, Role::Worker);
+    put(&api.store(), vec![Object::Node(Arc::new(lost.clone()))]).await;
+    database(&api, "shop", 1, &lost).await;
+    database(&api, "blog", 2, &lost).await;
+    let anna = api.account("anna", json!({"Role": "deployer", "Stack": "shop"})).await;
+    let mut open = api.open_remote(&anna, Method::GET, "/x/v1/map?health=true").await;
+    let mut next_line = async || {
+        let mut line = Vec::new();
+        while !line.ends_with(b"\n") {
+            let frame = http_body_util::BodyExt::frame(open.response.body_mut()).await;
+            line.extend(frame.unwrap().unwrap().into_data().unwrap());
+        }
+        let line: Value = serde_json::from_slice(&line).unwrap();
+        assert!(!line.to_string().contains("blog"), "{line}");
+        line
+    };
+    let first = next_line().await["Health"].take();
+    assert_eq!(first["Stacks"]["shop"]["Tone"], "good");
+    assert_eq!(first["Summary"]["WithoutBackup"], json!({"Count": 1, "First": ["shop_data"]}));
+    assert_eq!(first["Summary"]["WithoutAlert"]["Count"], 0);
+
+    lost.status.reachability = Reachability::Unreachable;
+    put(&api.store(), vec![Object::Node(Arc::new(lost.clone()))]).await;
+    let mut line = next_line().await;
+    while line["Nodes"].is_null() {
+        line = next_line().await;
+    }
+    assert_eq!(line["Health"]["Summary"]["Problems"][0]["Title"], "vm2 is down");
+    for kind in ["Services", "Stacks", "Nodes", "Volumes"] {
+        let changed = line["Health"][kind].as_object().unwrap().values();
+        assert_eq!(Vec::from_iter(changed.map(|it| &it["Tone"])), ["bad"], "{kind}: {line}");
+    }
+    let rows = line["Services"].as_object().unwrap().values();
+    assert_eq!(Vec::from_iter(rows.map(|it| &it["Running"])), [0], "{line}");
+}

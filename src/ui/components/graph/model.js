@@ -2,8 +2,8 @@
 
 import { sortedByName } from "../../lib/cluster.js";
 import { compareNames, formatDuration, formatNumber, plural } from "../../lib/format.js";
-import { hasCompleted, serviceTone, toneRank } from "../../lib/health.js";
-import { FAILING_ERROR_SHARE, summarizeRoute } from "../../lib/route-summary.js";
+import { isTroubled, serviceHealth, serviceTone, toneRank } from "../../lib/health.js";
+import { summarizeRoute } from "../../lib/route-summary.js";
 import { href } from "../../lib/router.js";
 import { runningCount } from "../../lib/service-summary.js";
 
@@ -32,15 +32,17 @@ import { runningCount } from "../../lib/service-summary.js";
 export const CLIENTS = "clients";
 /** The number of services above which a graph is no longer readable. */
 const MAX_CONNECTED_SERVICES = 40;
+/** The share of failed requests from which an edge is marked. */
+const FAILING_ERROR_SHARE = 0.05;
 
 /**
  * @param {Service} service
  * @returns {Vertex}
  */
 function serviceVertex(service) {
-  const unit = service.Mode === "external" ? "healthy" : "running", tone = serviceTone(service);
-  const note = service.Wanted > 0 ? `${runningCount(service)} of ${service.Wanted} ${unit}` : service.Completed ? "idle job"
-    : hasCompleted(service) ? "completed" : "stopped";
+  const unit = service.Mode === "external" ? "healthy" : "running", { Tone: tone, Label: label } = serviceHealth(service);
+  const showsCount = service.Wanted > 0 && (service.Running < service.Wanted || !isTroubled(tone));
+  const note = showsCount ? `${runningCount(service)} of ${service.Wanted} ${unit}` : label;
   return { id: service.ID, icon: "service", name: service.Name, note, tone, href: href(["services", service.Name]) };
 }
 
@@ -51,8 +53,8 @@ function serviceVertex(service) {
  */
 function routeVertex(route, requests) {
   const name = (route.Addresses[0] ?? route.Name).replace(/^https?:\/\//, "");
-  const { tone, label } = summarizeRoute(route);
-  const note = label || (requests > 0 ? `${formatNumber(requests)} req/min` : "no requests");
+  const { tone, label, errors } = summarizeRoute(route);
+  const note = label || (errors > 0 ? plural(errors, "error") : requests > 0 ? `${formatNumber(requests)} req/min` : "no requests");
   return { id: `route ${name}`, icon: "route", name, note, tone, href: href(["routes"], { filter: name }) };
 }
 
@@ -88,6 +90,8 @@ function wholeGraph(services, routes, links) {
     const requests = route.Services.reduce((sum, backend) => sum + backend.LastMinute.Requests, 0), vertex = routeVertex(route, requests);
     if (!vertices.has(vertex.id) || requests > 0) vertices.set(vertex.id, vertex);
     connect(CLIENTS, vertex.id, requests, `${plural(requests, "request")} in the last minute`);
+    const { errors } = summarizeRoute(route), edge = edges.get(`${CLIENTS} ${vertex.id}`);
+    if (edge && errors > requests * FAILING_ERROR_SHARE) edge.isFailing = true;
     for (const { Name: name, LastMinute: { Requests: count } } of route.Services) {
       connect(vertex.id, ids.get(name), count, `${plural(count, "request")} in the last minute`);
     }

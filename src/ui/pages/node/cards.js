@@ -81,7 +81,7 @@ export function NodeTasks({ node }) {
     .map((task) => ({
       task,
       name: taskName(state, task),
-      tone: node.State === "down" && task.Live ? /** @type {Tone} */ ("bad") : taskTone(task, state.services.get(task.Service)),
+      tone: taskTone(task, state.services.get(task.Service)),
       state: `${node.State === "down" && task.Live ? "last seen " : ""}${task.Paused ? "paused" : task.State}`,
     }))
     .sort((a, b) => toneRank(a.tone) - toneRank(b.tone) || compareNames(a.name, b.name)), [state, node.ID, node.State, showsEnded]);

@@ -9,12 +9,12 @@ import { CommandLine } from "../../components/text.js";
 import { alarmTone } from "../../components/alarm.js";
 import { useCluster } from "../../lib/cluster.js";
 import { command, compareNames, formatPercent, plural } from "../../lib/format.js";
-import { isTroubled, toneRank } from "../../lib/health.js";
+import { isTroubled, nodeHealth, nodeTone, toneRank } from "../../lib/health.js";
 import { html, useMemo } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { useQueryParameter } from "../../lib/router.js";
 import { may } from "../../lib/session.js";
-import { NodeStateBadge, nodeReference, roleOf, summaryTone, usedBytes } from "./summary.js";
+import { NodeStateBadge, nodeReference, roleOf, usedBytes } from "./summary.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { NodeSummary } from "../../api-types.js" */
@@ -53,7 +53,7 @@ function fullestDisk(node) {
 function nameCell(node) {
   const reference = nodeReference(node.ID);
   return html`
-    <${StatusDot} tone=${summaryTone(node)} /><${NodeLink} name=${reference}>${node.Name}<//>
+    <${StatusDot} tone=${nodeTone(node)} /><${NodeLink} name=${reference}>${node.Name}<//>
     ${reference !== node.Name && html` <span class="muted mono">${node.ID.slice(0, 12)}</span>`}`;
 }
 
@@ -65,9 +65,9 @@ const COLUMNS = [
     cell: (node) => html`
       <div class="row">
         <${NodeStateBadge} node=${node} />
-        ${node.Alarms.filter((alarm) => alarm.Name !== "node-down").map((alarm) => html`<${Badge} tone=${alarmTone(alarm)}>${alarm.Name}<//>`)}
+        ${nodeHealth(node).Alarms.filter((alarm) => alarm.Name !== "node-down").map((alarm) => html`<${Badge} tone=${alarmTone(alarm)}>${alarm.Name}<//>`)}
       </div>`,
-    sortBy: (node) => toneRank(summaryTone(node)),
+    sortBy: (node) => toneRank(nodeTone(node)),
   },
   { label: "Role", cell: roleOf, sortBy: roleOf },
   usageColumn("CPU", (node) => node.Used && [node.Used.NanoCPUs, node.Capacity.NanoCPUs]),
@@ -84,10 +84,10 @@ function NodeTable({ nodes }) {
   const live = useCluster().nodes;
   const sorted = useMemo(() => {
     // Paused and drained nodes come between the troubled and the healthy ones.
-    const ranked = nodes.map((node) => ({ node, tone: summaryTone(node) }))
+    const ranked = nodes.map((node) => ({ node, tone: nodeTone(node) }))
       .map(({ node, tone }) => ({ node, tone, rank: toneRank(!isTroubled(tone) && node.Availability !== "active" ? "busy" : tone) }));
     return ranked.sort((a, b) => a.rank - b.rank || compareNames(a.node.Name, b.node.Name));
-  }, [nodes]);
+  }, [nodes, live]);
   /** @param {NodeSummary} node */
   const labelsOf = (node) => Object.entries(live.get(node.ID)?.Labels ?? {}).map(([key, value]) => `${key}=${value}`);
   const rows = sorted.filter(({ node, tone }) =>

@@ -11,7 +11,7 @@ import { RelativeTime } from "../../components/text.js";
 import { apiPath } from "../../lib/api.js";
 import { useCluster } from "../../lib/cluster.js";
 import { capitalize } from "../../lib/format.js";
-import { nodeTone } from "../../lib/health.js";
+import { nodeHealth, nodeTone } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { nodeDenial } from "../../lib/session.js";
@@ -66,7 +66,7 @@ function NodeSections({ node }) {
   // The progress of a drain already names the services that wait for their volumes.
   const waitsForNode = node.Availability !== "drain" && (node.State === "down" || node.Availability === "pause");
   return html`
-    ${node.Alarms.map((alarm) => html`<${AlarmNotice} key=${`${alarm.Name} ${alarm.Subject}`} alarm=${alarm} />`)}
+    ${nodeHealth(node).Alarms.map((alarm) => html`<${AlarmNotice} key=${`${alarm.Name} ${alarm.Subject}`} alarm=${alarm} />`)}
     ${node.Availability === "drain" && html`<${Drain} node=${node} />`}
     ${node.Availability === "pause" && html`<${Notice} title="This node is paused">It keeps its tasks, and gets no new ones until it is activated.<//>`}
     ${waitsForNode && html`<${VolumeAlarms} copies=${volumes.data ?? []} />`}

@@ -1,9 +1,8 @@
 // What the list of nodes and the page of a node share: references, states and disk space.
 
-import { alarmTone } from "../../components/alarm.js";
 import { Badge } from "../../components/status.js";
 import { cluster } from "../../lib/cluster.js";
-import { nodeTone, worstTone } from "../../lib/health.js";
+import { nodeHealth, nodeTone } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 
 /** @import { NodeFileSystemSpace, NodeSummary } from "../../api-types.js" */
@@ -18,14 +17,10 @@ export function nodeReference(id) {
   return isUnique && /^\w[\w.-]*$/.test(name) && name !== "self" ? name : id;
 }
 
-/** @param {NodeSummary} node */
-export const summaryTone = (node) => worstTone([nodeTone(node), ...node.Alarms.map(alarmTone)]);
-
 /** @param {{ node: NodeSummary }} props */
 export function NodeStateBadge({ node }) {
-  const availability = { active: undefined, pause: "paused", drain: node.RunningTasks > 0 ? "draining" : "drained" }[node.Availability];
-  const words = [(node.State !== "ready" || !availability) && node.State, availability].filter(Boolean);
-  return html`<${Badge} tone=${node.State === "ready" && availability === "draining" ? "busy" : nodeTone(node)}>${words.join(", ")}<//>`;
+  const availability = node.State !== "ready" && { active: "", pause: ", paused", drain: ", drained" }[node.Availability];
+  return html`<${Badge} tone=${nodeTone(node)}>${nodeHealth(node).Label}${availability}<//>`;
 }
 
 /** @param {NodeSummary} node */

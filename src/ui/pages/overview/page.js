@@ -11,6 +11,7 @@ import { html } from "../../lib/html.js";
 import { account, may } from "../../lib/session.js";
 import { NewStackButton, StacksCard } from "../stack/list.js";
 import { KeyFigures } from "./figures.js";
+import { Precautions } from "./precautions.js";
 import { Problems } from "./problems.js";
 
 function FirstSteps() {
@@ -47,6 +48,7 @@ export default function OverviewPage() {
       <${Problems} />
       ${!hasServices && html`<${FirstSteps} />`}
       <${KeyFigures} />
+      <${Precautions} />
       <${StacksCard} />
       ${hasServices && html`<${Card} title="Services and their connections"><${ConnectionGraph} /><//>`}
       <${Columns} hasAside>

@@ -8,10 +8,11 @@ import { Badge } from "../../components/status.js";
 import { Table } from "../../components/table.js";
 import { findByName, useCluster } from "../../lib/cluster.js";
 import { command, formatDuration, formatPercent, shortImage } from "../../lib/format.js";
+import { serviceTone } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 import { serviceDenial } from "../../lib/session.js";
 import { plannedAction, wholeNumber } from "./planned-action.js";
-import { stateOf, taskCounts } from "../../lib/service-summary.js";
+import { taskCounts } from "../../lib/service-summary.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { Service } from "../../types.js" */
@@ -26,7 +27,7 @@ const COLUMNS = [
       <${ServiceLink} name=${service.Name}>${service.CanaryOf ? "Canary" : "Current"}<//>
       <div><code title=${service.Image}>${shortImage(service.Image)}</code></div>`,
   },
-  { label: "Tasks", cell: ({ service }) => html`<${Badge} tone=${stateOf(service, false).tone}>${taskCounts(service)}<//>` },
+  { label: "Tasks", cell: ({ service }) => html`<${Badge} tone=${serviceTone(service)}>${taskCounts(service)}<//>` },
   { label: "Share", isNumeric: true, cell: (row) => `${row.percent} %` },
   { label: "Requests", isNumeric: true, cell: (row) => row.requests.toLocaleString("en") },
   {

@@ -6,15 +6,14 @@ import { ServiceLink, StackLink } from "../../components/links.js";
 import { Badge } from "../../components/status.js";
 import { Table } from "../../components/table.js";
 import { Message } from "../../components/text.js";
-import { sortedByName, useCluster, useConnection } from "../../lib/cluster.js";
+import { sortedByName, useCluster } from "../../lib/cluster.js";
 import { compareNames, plural, shortImage } from "../../lib/format.js";
-import { isTroubled, toneRank } from "../../lib/health.js";
+import { isTroubled, problemText, serviceHealth, toneRank } from "../../lib/health.js";
 import { html, useMemo } from "../../lib/html.js";
 import { useQueryParameter } from "../../lib/router.js";
-import { kindOf, stateOf, taskCounts } from "../../lib/service-summary.js";
+import { kindOf, taskCounts } from "../../lib/service-summary.js";
 
 /** @import { Column } from "../../components/table.js" */
-/** @import { StatusResponse } from "../../api-types.js" */
 /** @import { Service, Tone } from "../../types.js" */
 /** @typedef {{ service: Service, tone: Tone, label: string, problem: string }} ServiceRow */
 
@@ -39,16 +38,12 @@ const COLUMNS = [
 /**
  * Returns the rows of services that are sorted by name, with the troubled ones moved to the top.
  * @param {Service[]} services
- * @param {StatusResponse | null} status
  * @returns {ServiceRow[]}
  */
-function rowsOf(services, status) {
-  const alarms = new Map(status?.Alarms.map((alarm) => [alarm.Service, alarm.Text]));
-  // The status has reasons with remedies, but only for the first few services.
-  const reasons = new Map(status?.Cluster?.Behind.filter((entry) => entry.Failing).map((entry) => [entry.Service, entry.Reason]));
+function rowsOf(services) {
   const rows = services.map((service) => {
-    const problem = reasons.get(service.Name) || (service.Failing && service.Reason) || alarms.get(service.Name) || "";
-    return { service, problem, ...stateOf(service, problem !== "") };
+    const health = serviceHealth(service);
+    return { service, problem: problemText(health), tone: health.Tone, label: health.Label };
   });
   /** @param {ServiceRow} row */
   const rank = (row) => toneRank(isTroubled(row.tone) ? row.tone : "good");
@@ -56,11 +51,11 @@ function rowsOf(services, status) {
 }
 
 export default function ServiceList() {
-  const { services } = useCluster(), { status } = useConnection();
+  const { services } = useCluster();
   const matches = useFilter();
   const [stack] = useQueryParameter("stack"), [onlyTroubled] = useQueryParameter("troubled");
   const sorted = useMemo(() => sortedByName(services.values()), [services]);
-  const rows = useMemo(() => rowsOf(sorted, status), [sorted, status]);
+  const rows = useMemo(() => rowsOf(sorted), [sorted]);
   const stacks = useMemo(() => [...new Set([stack, ...sorted.map((service) => service.Stack ?? "")])].filter(Boolean).sort(compareNames), [sorted, stack]);
   if (rows.length === 0) {
     return html`

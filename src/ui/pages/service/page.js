@@ -8,6 +8,7 @@ import { Badge } from "../../components/status.js";
 import { apiPath } from "../../lib/api.js";
 import { findByName, useCluster } from "../../lib/cluster.js";
 import { shortImage } from "../../lib/format.js";
+import { serviceHealth } from "../../lib/health.js";
 import { html, useRef } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { href } from "../../lib/router.js";
@@ -17,7 +18,7 @@ import { Configuration } from "./configuration.js";
 import { Overview } from "./overview.js";
 import { Runs } from "./runs.js";
 import { ServiceTerminal } from "./terminal.js";
-import { kindOf, stateOf, taskCounts } from "../../lib/service-summary.js";
+import { kindOf, taskCounts } from "../../lib/service-summary.js";
 
 /** @import { Resource } from "../../lib/resource.js" */
 /** @import { PageProps, Service } from "../../types.js" */
@@ -46,7 +47,7 @@ function ExistingService({ service, tab }) {
   /** @type {Resource<ServiceConfigurationResponse>} */
   const configuration = useResource(mayDeploy || tab === "configuration" ? apiPath`/x/v1/services/${service.ID}/configuration` : null, {},
     { refreshOn: detail?.Version, intervalMs: 30000 });
-  const { tone, label } = stateOf(service, Boolean(detail?.Condition.Problem || detail?.Condition.Alarms.length));
+  const { Tone: tone, Label: label } = serviceHealth(service);
   const parents = [["Services", href(["services"])], ...(service.Stack ? [[service.Stack, href(["stacks", service.Stack])]] : [])];
   const counts = taskCounts(service);
   const subtitle = html`

@@ -9,11 +9,11 @@ import { ProblemNotice } from "../../components/problem.js";
 import { Message, RelativeTime } from "../../components/text.js";
 import { useCluster, useConnection } from "../../lib/cluster.js";
 import { capitalize, plural } from "../../lib/format.js";
+import { serviceHealth } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 import { mayOnService } from "../../lib/session.js";
 import { rollbackAction } from "./actions.js";
-import { stateOf } from "../../lib/service-summary.js";
 
 /** @import { Service } from "../../types.js" */
 /** @import { ServiceDetailResponse, ServiceTaskRow, StatusProblem } from "../../api-types.js" */
@@ -63,10 +63,11 @@ function nodeProblemsOf(problems, service) {
 
 /** @param {{ service: Service, detail: ServiceDetailResponse }} props */
 export function Trouble({ service, detail }) {
-  const { Problem: problem, FailedTasks: failedTasks } = detail.Condition;
+  const health = serviceHealth(service), problem = health.Reason, failedTasks = detail.Condition.FailedTasks;
   const state = useCluster(), causes = nodeProblemsOf(useConnection().status?.Problems ?? [], service.Name);
   const shown = causes.flatMap((cause) => cause.Findings.map((finding) => finding.Alarm));
-  const alarms = detail.Condition.Alarms.filter((alarm) => !shown.some((it) => it?.Name === alarm.Name && it.Subject === alarm.Subject));
+  // The alarm about a cron job repeats its problem.
+  const alarms = health.Alarms.filter((alarm) => alarm.Text !== problem && !shown.some((it) => it?.Name === alarm.Name && it.Subject === alarm.Subject));
   const failed = detail.Tasks.find((task) => task.ID === failedTasks[0]);
   // A rollback is a likely remedy only if the failure came with an update.
   const offersRollback = mayOnService(service, "deploy") && detail.Actions.includes("rollback") && /^(updating|paused|completed)$/.test(detail.Rollout?.State ?? "");
@@ -79,7 +80,7 @@ export function Trouble({ service, detail }) {
         ${causes.map((cause) => html`<${ProblemNotice} key=${cause.Cause + cause.Subject} problem=${cause} state=${state} showsOutput=${false} />`)}
       </section>`}
     ${problem && (causes.length === 0 || failed || offersRollback) && html`
-      <${Notice} tone=${stateOf(service, true).tone} title=${titleOf(service, detail)} actions=${actions}>
+      <${Notice} tone=${health.Tone} title=${titleOf(service, detail)} actions=${actions}>
         <p><${Message} text=${capitalize(problem)} /></p>
         ${failed && html`<${FailedTask} task=${failed} />`}
       <//>`}

@@ -31,7 +31,7 @@ const COLUMNS = [
     label: "Tasks",
     cell: (service) => html`
       ${taskCounts(service)} ${kindOf(service) !== "replicated" && html`<${Badge}>${kindOf(service)}<//>`}
-      ${reasonOf(service) && html`<div class="toned ${serviceTone(service)}"><${Message} text=${reasonOf(service)} /></div>`}`,
+      ${reasonOf(service) && html`<div class="service-problem toned ${serviceTone(service)}"><${Message} text=${reasonOf(service)} /></div>`}`,
   },
   { label: "Image", isSecondary: true, cell: (service) => html`<code>${shortImage(service.Image)}</code>` },
   {

@@ -5,6 +5,7 @@ import { TaskLink } from "../../components/links.js";
 import { LastOutput } from "../../components/logs/last-output.js";
 import { Message, RelativeTime } from "../../components/text.js";
 import { capitalize, formatBytes } from "../../lib/format.js";
+import { isFailing } from "../../lib/health.js";
 import { html } from "../../lib/html.js";
 import { href } from "../../lib/router.js";
 import { describeExit, hasEnded, hasFailed } from "./state.js";
@@ -33,14 +34,14 @@ const describeFailure = (task) =>
 
 /** @param {{ task: TaskDetailsResponse, service: Service | undefined }} props */
 export function TaskTrouble({ task, service }) {
-  const tone = service?.Failing ? "bad" : "idle";
+  const tone = isFailing(service) ? "bad" : "idle";
   if (hasFailed(task)) {
     return html`<${Notice} tone=${tone} title="The task ${describeFailure(task)}"><${FailureDetails} failed=${task} task=${task} /><//>`;
   }
   const previous = task.History[task.History.findIndex((other) => other.ID === task.ID) + 1];
   if (task.Live && previous && hasFailed(previous) && (task.CrashLoop || task.StartsAt)) {
     return html`
-      <${Notice} tone=${service?.Failing ? "bad" : "warning"} title="The previous task ${describeFailure(previous)}"
+      <${Notice} tone=${isFailing(service) ? "bad" : "warning"} title="The previous task ${describeFailure(previous)}"
         actions=${html`<${TaskLink} name=${previous.ID}>Open the previous task<//>`}>
         <p>${task.CrashLoop && `${task.CrashLoop}. `}${task.StartsAt && html`The next attempt starts <${RelativeTime} time=${task.StartsAt} />.`}</p>
         <${FailureDetails} failed=${previous} task=${task} />

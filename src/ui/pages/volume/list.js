@@ -7,7 +7,7 @@ import { VolumeLink } from "../../components/links.js";
 import { Badge, StatusDot } from "../../components/status.js";
 import { Table } from "../../components/table.js";
 import { command, plural } from "../../lib/format.js";
-import { isTroubled } from "../../lib/health.js";
+import { isTroubled, volumeHealth } from "../../lib/health.js";
 import { html, useMemo } from "../../lib/html.js";
 import { useResource } from "../../lib/resource.js";
 import { useQueryParameter } from "../../lib/router.js";
@@ -65,7 +65,7 @@ function VolumeTable({ copies }) {
     {
       label: "State",
       cell: (copy) => html`
-        <div class="row"><${CopyStateBadge} copy=${copy} />${copy.Alarms?.map((alarm) => html`<${Badge} tone=${alarmTone(alarm)}>${alarm.Name}<//>`)}</div>`,
+        <div class="row"><${CopyStateBadge} copy=${copy} />${volumeHealth(copy).Alarms.map((alarm) => html`<${Badge} tone=${alarmTone(alarm)}>${alarm.Name}<//>`)}</div>`,
       sortBy: (copy) => copy.State,
     },
     { label: "Node", cell: (copy) => html`<${CopyNode} copy=${copy} />`, sortBy: (copy) => copy.Hostname },
