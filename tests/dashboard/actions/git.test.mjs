@@ -89,10 +89,16 @@ volumes: {data: {labels: {swarm.backup.schedule: 0 3 * * *, swarm.backup.to: ${b
   await checkView(page, "git-unreadable");
   await act(page, "Change repository", "Deploy", { "Access token": "hunter2" });
   await page.locator(".notice").getByText("mian").waitFor();
+  await button(page, "Change repository").click();
+  await dialog.getByText("--credentials").waitFor();
+  await dialog.getByLabel("Repository URL").fill("https://another-server.test/shop.git");
+  await dialog.getByText("--credentials").waitFor({ state: "detached" });
+  await button(dialog, "Cancel").click();
   await act(page, "Change repository", "Deploy", { Branch: "main" });
   assert.deepEqual((await swarm("secret", "ls")).match(/git-shop_\S+/g), ["git-shop_git-credentials-2"]);
 
   await button(page, "Set api-key").waitFor();
+  await page.locator(".page-header").getByText("commit failed").waitFor();
   await checkView(page, "git-needs");
   await act(page, "Paste .env", "Save", { "Content of .env": "MODE=production" });
   await act(page, "Set GREETING", "Save", { Value: "not-for-logs" });

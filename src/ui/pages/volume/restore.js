@@ -1,7 +1,7 @@
 // The actions that read a backup: restoring it, and downloading it.
 
 import { Checkbox, Field, Select, TextInput, valueOf } from "../../components/form.js";
-import { Loaded } from "../../components/layout.js";
+import { Loaded, Notice } from "../../components/layout.js";
 import { apiPath, get } from "../../lib/api.js";
 import { cluster, sortedByName } from "../../lib/cluster.js";
 import { command, formatBytes, formatTime } from "../../lib/format.js";
@@ -56,7 +56,8 @@ function RestoreForm({ details, copy, values: { node, location, source, passphra
   /** @param {Partial<RestoreValues>} changes */
   const choose = (changes) => update({ source: "", skipsSnapshot: false, ...changes });
   // With several data sets, the newest backup may be one of an empty volume, or of another replica.
-  useEffect(() => { if (!source && newest && backups.every((it) => it.DataSet === newest.DataSet)) choose({ source: newest.Path }); }, [newest]);
+  const isUnambiguous = newest && backups.every((it) => it.DataSet === newest.DataSet) && (newest.Current || details.Copies.length === 1);
+  useEffect(() => { if (!source && isUnambiguous) choose({ source: newest.Path }); }, [newest]);
   const chosen = backups.find((it) => it.Path === source);
   const options = [
     ["", "Choose a backup"],
@@ -72,6 +73,8 @@ function RestoreForm({ details, copy, values: { node, location, source, passphra
     <${LocationField} known=${backupLocations(details)} location=${location} onValue=${(/** @type {string} */ it) => choose({ location: it })} />
     <${Field} label="Backup"><${Select} required value=${source} onValue=${(/** @type {string} */ it) => choose({ source: it })} options=${options} /><//>
     ${location && html`<${Loaded} resource=${resource}>${(/** @type {VolumeBackupList} */ list) => !newest && html`<${NoBackups} list=${list} />`}<//>`}
+    ${chosen?.DataSet && !chosen.Current && html`
+      <${Notice} tone="warning">This backup is of another replica, or of data that was replaced since. It was made on <bdi>${chosen.Node}</bdi>.<//>`}
     ${chosen && html`<${PassphraseField} hint=${passphraseHint(copy)} value=${passphrase} onValue=${(/** @type {string} */ it) => update({ passphrase: it })} />`}
     ${chosen?.Kind === "dump" && html`
       <${Checkbox} checked=${!skipsSnapshot} onValue=${(/** @type {boolean} */ it) => update({ skipsSnapshot: !it })}>Keep the present data in a snapshot<//>`}`;

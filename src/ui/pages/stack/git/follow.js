@@ -5,7 +5,7 @@ import { apiPath, change, get } from "../../../lib/api.js";
 import { command } from "../../../lib/format.js";
 import { html } from "../../../lib/html.js";
 import { href, navigate } from "../../../lib/router.js";
-import { RepositoryFields, isSshUrl, isUnencryptedUrl, repositoryValues } from "./repository-form.js";
+import { RepositoryFields, isSshUrl, isUnencryptedUrl, repositoryValues, reusableCredentials } from "./repository-form.js";
 
 /** @import { Action } from "../../../components/action.js" */
 /** @import { ApiGitSource, GitSourceSpec } from "../../../api-types.js" */
@@ -34,7 +34,7 @@ function specOf(stack, values, old) {
     ...old,
     Url: url.trim(), Branch: values.branch.trim() || null, Files: listOf(values.files), Profiles: listOf(values.profiles),
     Prune: values.prunes, KeepImageTags: values.keepsTags, BuildAll: values.buildsAll, Insecure: values.isInsecure && isUnencryptedUrl(url),
-    Credentials: values.credentials ? `${stack}_${freeSecretName(stack, old)}` : (values.keepsCredentials && old?.Credentials) || null,
+    Credentials: values.credentials ? `${stack}_${freeSecretName(stack, old)}` : (values.keepsCredentials && reusableCredentials(values, old)) || null,
     KnownHosts: isSshUrl(url) ? values.knownHosts : null,
     CaCertificates: values.certificates.trim() ? values.certificates : null,
     RegistryAuth: { ...old?.RegistryAuth, ...registry && { [registry]: toBase64(login).replaceAll("+", "-").replaceAll("/", "_") } },

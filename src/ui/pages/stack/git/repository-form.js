@@ -26,6 +26,16 @@ export const isSshUrl = (url) => /^\s*(ssh:\/\/|[^/@:]+@[^/:]+:)/.test(url);
 /** @param {string} url */
 export const isUnencryptedUrl = (url) => /^\s*(http|git):\/\//.test(url);
 
+/** @param {string} url */
+const serverOf = (url) => /^(\w+:\/\/[^/]*|[^:]*)/.exec(url.trim())?.[0];
+
+/**
+ * Returns the secret with the stored credentials, unless the form names another server, which must not get them.
+ * @param {RepositoryValues} values
+ * @param {GitSourceSpec} [spec]
+ */
+export const reusableCredentials = ({ url }, spec) => (spec && serverOf(url) === serverOf(spec.Url) ? spec.Credentials : null);
+
 /** @param {string} stack */
 function useAllowedRepositoriesHint(stack) {
   const limits = useLimits(may("administer") ? "" : stack).data;
@@ -45,6 +55,7 @@ export function RepositoryFields({ stack, spec, values, update }) {
   /** @type {(key: keyof RepositoryValues, label: string) => unknown} */
   const checkbox = (key, label) => html`<${Checkbox} checked=${values[key]} onValue=${() => update({ [key]: !values[key] })}>${label}<//>`;
   const password = { type: "password", autocomplete: "new-password" }, registries = Object.keys(spec?.RegistryAuth ?? {});
+  const stored = reusableCredentials(values, spec);
   const hasLogin = Boolean(values.registry || values.registryUser || values.registryPassword);
   return html`
     <${Field} label="Repository URL" hint=${useAllowedRepositoriesHint(stack)}>
@@ -61,13 +72,13 @@ export function RepositoryFields({ stack, spec, values, update }) {
     </div>
     ${isSshUrl(values.url) ? html`
       <${Field} label="Private key" hint="A deploy key without a passphrase. It is stored as a secret of the stack.">
-        ${area("credentials", { required: !spec?.Credentials })}
+        ${area("credentials", { required: !stored })}
       <//>
       <${Field} label="Host keys" hint="The server's lines for known_hosts, as its operator publishes them.">${area("knownHosts", { required: true })}<//>` : html`
       <${Field} label="Access token" hint="Only for a private repository: TOKEN or USER:TOKEN. It is stored as a secret of the stack.">
         ${input("credentials", password)}
       <//>`}
-    ${spec?.Credentials && !values.credentials && checkbox("keepsCredentials", `Keep using the credentials in ${spec.Credentials}`)}
+    ${stored && !values.credentials && checkbox("keepsCredentials", `Keep using the credentials in ${stored}`)}
     <details class="repository-options">
       <summary>More options</summary>
       <div class="stacked">
