@@ -6,6 +6,11 @@ export type OneOf<T, All = T> = T extends unknown
   ? T & { [Key in Exclude<All extends unknown ? keyof All : never, keyof T>]?: undefined }
   : never;
 
+export type AbbreviatedNames = {
+  Count: number;
+  First: string[];
+};
+
 export type AccessRole =
   | "viewer"
   | "deployer"
@@ -29,6 +34,37 @@ export type AccountResponse = {
   Suspended: boolean;
   Grants: RoleGrant[];
   Keys: AccountKeyResponse[];
+};
+
+export type AlertDeliveries = {
+  Message: AlertDelivery | null;
+  Heartbeat: AlertDelivery | null;
+};
+
+export type AlertDelivery = {
+  At: string;
+  Error: string | null;
+};
+
+export type AlertSettings = {
+  Name: string;
+  Webhook: string;
+  Heartbeat: string;
+  Stack: string;
+  CPU: number | null;
+  Memory: number | null;
+  Disk: number | null;
+  Unhealthy: boolean;
+  Node: string;
+  Service: string;
+  For: Nanos | null;
+};
+
+export type AlertStatusResponse = AlertDeliveries & {
+  Name: string;
+  Settings: AlertSettings;
+  IsBuiltIn: boolean;
+  Incidents: string[];
 };
 
 export type ApiDisruptionBudget = {
@@ -66,11 +102,6 @@ export type ApiVolume = {
   Size?: number | null;
   BackupSchedule?: VolumeBackupSchedule;
   Alarms?: StatusAlarm[];
-};
-
-export type AppliedLogPosition = {
-  Term: number;
-  Index: number;
 };
 
 export type AssignedDevice = Device & {
@@ -238,6 +269,7 @@ export type ClusterOverviewUpdate = {
   Services?: ClusterOverviewRows<ClusterOverviewService>;
   Tasks?: ClusterOverviewRows<ClusterOverviewTask>;
   Alerts?: ClusterOverviewAlert[];
+  Health?: HealthUpdate;
   Whole?: boolean;
 };
 
@@ -316,6 +348,10 @@ export type DataDirectoryKind =
   | "volumes"
   | "daemon";
 
+export type DatabaseEngine =
+  | "postgres"
+  | "redis";
+
 export type DeployChangesResponse = {
   From: DeployNumber | null;
   Objects: StackObjectChange[];
@@ -362,12 +398,19 @@ export type DeploySummary = {
   HasFiles: boolean;
 };
 
+export type DetachedVolumeOperation = {
+  Id: string;
+  Ticket?: string;
+};
+
 export type Device = {
   Source: DeviceSource;
   Kind: string;
   Name: string;
   HostPaths?: string[];
 };
+
+export type DeviceKind = string;
 
 export type DeviceSource =
   | "cdi"
@@ -404,12 +447,11 @@ export type FinishedGitDeploy = {
   Error: string | null;
   Output: string;
   MissingPermissions?: StackPermission[];
+  MissingInputs?: MissingInput[];
 };
 
-export type FormatUpgradeStatus = {
-  Used: number;
-  Known: number;
-  WaitsFor: ManagerBlockingUpgrade[] | null;
+export type GitCheckResponse = {
+  Check: number;
 };
 
 export type GitPauseReason =
@@ -441,8 +483,53 @@ export type GitSourceStatus = {
   ForcedCheck: number;
   FetchError: string | null;
   Running: RunningGitDeploy | null;
+  RunningOutput?: string;
   Finished: FinishedGitDeploy | null;
   Deployed: string | null;
+};
+
+export type GitWebhookSecretResponse = RemoteApiPortStatus & {
+  Secret: string;
+  Managers: string[];
+  Port: number;
+  DashboardHost?: string;
+};
+
+export type HealthIndicator = {
+  Tone: HealthTone;
+  Label: string;
+  Reason: string;
+  Alarms: StatusAlarm[];
+};
+
+export type HealthSummary = {
+  Name: string;
+  HasLeader: boolean;
+  Tone: HealthTone;
+  Verdict: string;
+  Backups: BackupSchedule | null;
+  Cluster: ClusterStatus | null;
+  Alarms: StatusAlarm[];
+  Problems: StatusProblem[];
+  OmittedProblems: number;
+  WithoutAlert: AbbreviatedNames;
+  WithoutBackup: AbbreviatedNames;
+};
+
+export type HealthTone =
+  | "bad"
+  | "warning"
+  | "busy"
+  | "good"
+  | "idle";
+
+export type HealthUpdate = {
+  Summary: HealthSummary;
+  Services: ClusterOverviewRows<HealthIndicator>;
+  Stacks: ClusterOverviewRows<HealthIndicator>;
+  Nodes: ClusterOverviewRows<HealthIndicator>;
+  Volumes: ClusterOverviewRows<HealthIndicator>;
+  Routes: ClusterOverviewRows<HealthIndicator>;
 };
 
 export type IdentityProviderResponse = {
@@ -514,6 +601,8 @@ export type ListedRoute = {
   Services: RouteBackendService[];
   Certificate: RouteCertificate | null;
   Unanswered: RequestMetrics;
+  HasPassword: boolean;
+  HasRedirect: boolean;
   PausedHosts: string[];
 };
 
@@ -544,17 +633,20 @@ export type LoginProvider = {
   Name: string;
 };
 
-export type ManagerBlockingUpgrade = {
-  Node: string;
-  ID: string;
-  Knows: number | null;
-};
-
 export type ManagerCounts = {
   Total: number;
   Reachable: number;
   Quorum: number;
 };
+
+export type MissingInput = OneOf<
+  | { Kind: "required-variable"; Name: string }
+  | { Kind: "unset-variable"; Name: string }
+  | { Kind: "env-file" }
+  | { Kind: "secret"; Name: string }
+  | { Kind: "config"; Name: string }
+  | { Kind: "build-node"; Name: string }
+>;
 
 export type MountKind =
   | "bind"
@@ -562,12 +654,6 @@ export type MountKind =
   | "tmpfs"
   | "npipe"
   | "cluster";
-
-export type MovePlan = {
-  Node: string;
-  Volumes: string[];
-  Services: string[];
-};
 
 export type Nanos = number;
 
@@ -686,14 +772,6 @@ export type PublishMode =
   | "ingress"
   | "host";
 
-export type RaftStatus = {
-  Term: number;
-  Leader: string | null;
-  IsLeader: boolean;
-  Format: number;
-  Applied: AppliedLogPosition;
-};
-
 export type RecentDeploy = DeploySummary & {
   Stack: string;
 };
@@ -781,6 +859,12 @@ export type RouteLabelProblem = {
   Text: string;
   DropsRoute: boolean;
 };
+
+export type RoutePasswordEdit = OneOf<
+  | { Kind: "keep" }
+  | { Kind: "remove" }
+  | { Kind: "set" } & { User: string; Password: string; }
+>;
 
 export type RoutesResponse = {
   Routes: ListedRoute[];
@@ -877,6 +961,7 @@ export type ServiceActionPlanResponse = {
   Effects: string[];
   Warnings: string[];
   Changes: FieldChange[];
+  UndoneBy: StackSetting[];
 };
 
 export type ServiceAutoscaling = {
@@ -908,7 +993,6 @@ export type ServiceChanges = {
 
 export type ServiceCondition = {
   Problem: string | null;
-  Alarms: StatusAlarm[];
   Hints: string[];
   FailedTasks: string[];
 };
@@ -999,9 +1083,18 @@ export type ServiceTaskRow = {
   Since: string;
 };
 
+export type SetValueResponse = {
+  Name: string;
+  Created: boolean;
+  Services: string[];
+  Jobs: string[];
+  Warnings: string[];
+};
+
 export type StackChange = OneOf<
-  | { Kind: "deploy" } & { Files: DeployFile[]; Variables: Record<string, string | null>; Prune: boolean; KeepImageTags: boolean; }
-  | { Kind: "rollback" } & { To: DeployNumber; }
+  | { Kind: "deploy" } & { Files: DeployFile[]; Variables: Record<string, string | null>; StoreVariables: boolean; Prune: boolean; KeepImageTags: boolean; RefreshImages?: boolean; }
+  | { Kind: "rollback" } & { To: DeployNumber | null; }
+  | { Kind: "variables" } & { Edit: StoredVariablesEdit; }
   | { Kind: "remove" }
 >;
 
@@ -1011,9 +1104,54 @@ export type StackFileMessage = {
   Line: number | null;
 };
 
+export type StackFormEdit = OneOf<
+  | { Kind: "domains" } & { Service: string; Domains: string; Port: string; Redirect: string; Password: RoutePasswordEdit; }
+  | { Kind: "remove-domains" } & { Service: string; }
+  | { Kind: "backup" } & { Volume: string; Settings: [string, string][]; }
+  | { Kind: "database" } & { Engine: DatabaseEngine; Name: string; Clients: string[]; }
+  | { Kind: "image" } & { Service: string; Image: string; Everywhere: boolean; }
+>;
+
+export type StackFormRequest = {
+  Edit: StackFormEdit | null;
+  FilesOf: DeployNumber | null;
+  Variables: Record<string, string | null>;
+  KeepImageTags: boolean;
+};
+
+export type StackFormResponse = {
+  FilesOf: DeployNumber;
+  IsFollowed: boolean;
+  IsReformatted: boolean;
+  Services: StackFormService[];
+  Volumes: StackFormVolume[];
+  FilesBefore: DeployFile[];
+  Files: DeployFile[];
+  Notes: string[];
+  Plan: StackPlanResponse | null;
+};
+
+export type StackFormService = {
+  Name: string;
+  Image: string;
+  IsDatabase: boolean;
+  Domains: string;
+  Port: string;
+  Redirect: string;
+  Users: string[];
+};
+
+export type StackFormVolume = {
+  Name: string;
+  FullName: string;
+  Backup: Record<string, string>;
+  Preset: string | null;
+};
+
 export type StackHistoryResponse = {
   Deploys: DeploySummary[];
   FilesOf: DeployNumber | null;
+  RemovedVariables?: string[];
 };
 
 export type StackJobEvent = OneOf<
@@ -1021,10 +1159,25 @@ export type StackJobEvent = OneOf<
   | { Event: "note" } & { Text: string; }
   | { Event: "progress" } & { Services: [string, string][]; }
   | { Event: "planned" } & { Plan: StackPlanResponse; }
+  | { Event: "edited" } & { Form: StackFormResponse; }
+  | { Event: "refused" } & { Reason: string; }
   | { Event: "succeeded" }
   | { Event: "outdated" }
   | { Event: "failed" } & { Error: string; }
 >;
+
+export type StackLimits = {
+  Name: string;
+  NanoCPUs?: number;
+  MemoryBytes?: number;
+  Tasks?: number;
+  Devices?: Record<DeviceKind, number>;
+  Domains?: string[];
+  BackupLocations?: string[];
+  GitRepositories?: string[];
+  BackupLabels?: string[];
+  BuildKit?: boolean;
+};
 
 export type StackObjectChange = {
   Kind: string;
@@ -1048,9 +1201,19 @@ export type StackPlanResponse = {
   UnmountedVolumes: string[];
   Kept: KeptStackInput[];
   Variables: StackVariable[];
+  StoredVariables: VariablesPlan | null;
+  Cautions: string[];
+  MissingSecrets: string[];
+  MissingConfigs: string[];
   Warnings: StackFileMessage[];
   Errors: StackFileMessage[];
 };
+
+export type StackSetting =
+  | "image"
+  | "variables"
+  | "domains"
+  | "file";
 
 export type StackVariable = {
   Name: string;
@@ -1109,27 +1272,17 @@ export type StatusRemedy = {
   Destructive: boolean;
 };
 
-export type StatusResponse = {
-  Version: string;
-  NodeID: string | null;
+export type StoredVariable = {
   Name: string;
-  State: string;
-  Role: string;
-  Error: string;
-  Engine: boolean;
-  Ready: boolean;
-  NotReady: string | null;
-  Connected: boolean | null;
-  KnownManagers: string[];
-  Well: boolean;
-  Verdict: string;
-  Raft: RaftStatus | null;
-  Backups: BackupSchedule | null;
-  Cluster: ClusterStatus | null;
-  Upgrade: FormatUpgradeStatus | null;
-  Alarms: StatusAlarm[];
-  Problems: StatusProblem[] | null;
-  OmittedProblems: number;
+  Value: string | null;
+};
+
+export type StoredVariablesEdit = {
+  Set: Record<string, string>;
+  Remove: string[];
+  EnvFile: string | null;
+  StoreOnly: boolean;
+  KeepImageTags: boolean;
 };
 
 export type TaskAction =
@@ -1298,12 +1451,6 @@ export type TerminalEvent = OneOf<
 
 export type Timestamp = number;
 
-export type TransferProgress = {
-  Done: number;
-  Total: number;
-  Sent: number;
-};
-
 export type UnconvergedService = {
   Service: string;
   Wanted: number;
@@ -1338,6 +1485,20 @@ export type UsageSeriesResponse = {
   Silent: string[];
 };
 
+export type VariablesDeployment =
+  | "files"
+  | "git"
+  | "git-paused"
+  | "no-files"
+  | "later";
+
+export type VariablesPlan = {
+  Added: string[];
+  Replaced: string[];
+  Removed: string[];
+  Deployment: VariablesDeployment;
+};
+
 export type VolumeBackupList = {
   Location: string;
   ListedBy: string;
@@ -1361,12 +1522,32 @@ export type VolumeBackupStatus = {
 
 export type VolumeDataSetId = string;
 
+export type VolumeDestination = {
+  Node: string;
+  Hostname: string;
+  Volumes: string[];
+  Services: string[];
+  Standby: boolean;
+  MoveRefusal: string | null;
+  StandbyRefusal: string | null;
+};
+
+export type VolumeDetachResponse = {
+  Warnings: string[];
+};
+
 export type VolumeDetailsResponse = {
   Copies: ApiVolume[];
   MountedBy: VolumeMountingService[];
   LabelledBackupLocation: string | null;
   StackBackupLocations: string[];
   BackupRefusal: string | null;
+  BackupNeedsPassphrase: boolean;
+  RestoreRefusal: string | null;
+  TransferRefusal: string | null;
+  UnscheduleRefusal: string | null;
+  RemoveRefusal: string | null;
+  Snapshots: ApiVolume[];
 };
 
 export type VolumeMountingService = {
@@ -1374,24 +1555,50 @@ export type VolumeMountingService = {
   ReadOnly: boolean;
 };
 
-export type VolumeProgressEvent = OneOf<
-  | { Step: "planned" } & MovePlan
-  | { Step: "warning" } & { Message: string; }
-  | { Step: "copying" } & TransferProgress
-  | { Step: "finishing" } & TransferProgress
-  | { Step: "interrupted" } & { Message: string; }
-  | { Step: "switching" } & { Services: string[]; }
-  | { Step: "moved" } & { Pause: number; }
-  | { Step: "reading" }
-  | { Step: "stored" } & { File: string; Bytes: number; }
-  | { Step: "copied" }
-  | { Step: "selected" } & { File: string; }
-  | { Step: "stdout" } & { Data: string; }
-  | { Step: "stderr" } & { Data: string; }
-  | { Step: "loading" }
-  | { Step: "unpacking" }
-  | { Step: "restored" } & { Former: string; }
-  | { Step: "done" }
-  | { Step: "failed" } & { Error: string; }
-  | { Step: "unknown" }
->;
+export type VolumeOperationKind =
+  | "backup"
+  | "snapshot"
+  | "restore"
+  | "load"
+  | "download"
+  | "move"
+  | "copy"
+  | "unschedule";
+
+export type VolumeOperationPhase =
+  | "starting"
+  | "reading"
+  | "copying"
+  | "finishing"
+  | "unpacking"
+  | "loading"
+  | "switching"
+  | "sending"
+  | "done"
+  | "failed";
+
+export type VolumeOperationRecord = {
+  Id: string;
+  Volume: string;
+  Kind: VolumeOperationKind;
+  Account: string;
+  Started: string;
+  Ended: string | null;
+  Phase: VolumeOperationPhase;
+  Destination: string | null;
+  Backup: string | null;
+  PreviousData: string | null;
+  Bytes: number;
+  TotalBytes: number | null;
+  Warnings: string[];
+  Error: string | null;
+  HasOwnCommand: boolean;
+};
+
+export type VolumeRestorePlan = {
+  Kind: BackupKind;
+  Node: string;
+  Services: string[];
+  HasPreviousData: boolean;
+  PreviousNode: string | null;
+};

@@ -35,6 +35,10 @@ export async function swarm(...args) {
 /** Runs scripts/lab.sh. */
 export const lab = (...args) => promisify(execFile)(new URL("../../scripts/lab.sh", import.meta.url).pathname, args.map(String));
 
+/** Gives the lab's first host a stand-in for an official image such as postgres:17, unless it has it. */
+export const importImage = (name) => lab("exec", 1, "docker", "-H", "unix:///run/docker.sock", "image", "inspect", name)
+  .catch(() => promisify(execFile)(new URL("../e2e/examples/images.sh", import.meta.url).pathname, [name], { maxBuffer: Infinity }));
+
 /** Waits until `check` returns something truthy, and returns that. */
 export async function until(what, check) {
   for (const deadline = Date.now() + TIMEOUT_MS; Date.now() < deadline; await sleep(200)) {
@@ -135,8 +139,15 @@ export async function accessibilityProblems(page) {
     .flatMap(({ id, nodes }) => nodes.slice(0, 3).map((node) => `${id}: ${node.html.slice(0, 160)}: ${node.failureSummary}`));
 }
 
-/** The editor of the page's first stack file. `fill` replaces its text. */
-export const fileEditor = (page) => page.locator(".file-text-area").first().getByRole("textbox").first();
+export const button = (scope, name) => scope.getByRole("button", { name, exact: true });
+
+/** The editor of the page's first stack file. `fill` selects by keyboard, since Playwright's own selects only the visible lines. */
+export const fileEditor = (page) => Object.assign(page.locator(".file-text-area").first().getByRole("textbox").first(), {
+  async fill(text) {
+    await this.press("Control+a");
+    await page.keyboard.insertText(text);
+  },
+});
 
 /** Returns the text in the editor of a short file. Of a long one, only the visible lines are on the page. */
 export async function editorText(page) {

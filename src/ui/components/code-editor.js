@@ -61,6 +61,15 @@ const errorMarks = StateField.define({
   provide: (field) => EditorView.decorations.from(field),
 });
 
+/** Replaces a selection with typed text. Chromium would do that with inline styles, which the content security policy forbids. */
+const typeOverSelection = EditorView.domEventHandlers({
+  beforeinput({ inputType, data }, view) {
+    if (inputType !== "insertText" || data === null || view.state.readOnly || view.state.selection.main.empty) return false;
+    view.dispatch(view.state.replaceSelection(data), { userEvent: "input.type", scrollIntoView: true });
+    return true;
+  },
+});
+
 export class CodeEditor {
   #view;
   #extensions;
@@ -74,7 +83,7 @@ export class CodeEditor {
     // Tab is not bound, so that it moves the focus.
     this.#extensions = [
       lineNumbers(), highlightSpecialChars(), history(), yaml(), syntaxHighlighting(COLOURS), THEME, errorMarks, placeholder(example),
-      keymap.of([...defaultKeymap, ...historyKeymap, ...searchKeymap]),
+      keymap.of([...defaultKeymap, ...historyKeymap, ...searchKeymap]), typeOverSelection,
       EditorState.readOnly.of(!onInput),
       EditorView.contentAttributes.of({ "aria-label": label, tabindex: "0" }),
       EditorView.updateListener.of(({ docChanged, state: { doc } }) => {

@@ -28,6 +28,10 @@ browserTest("the editor has colours, and an error stays at its line until the li
   await page.keyboard.press("Delete");
   await message.waitFor({ state: "detached" });
   assert.equal(await editorText(page), `# a/b\n${FILE}\n`);
+  for (let round = 0; round < 20; round += 1) {
+    await editor.fill(`# ${round}\n${FILE}`);
+    assert.equal(await editorText(page), `# ${round}\n${FILE}`);
+  }
   await page.keyboard.press("Tab");
   assert.equal(await page.locator(".file-text-area:focus-within").count(), 0);
 });
