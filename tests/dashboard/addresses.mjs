@@ -7,7 +7,7 @@ export async function everyAddress() {
   return [
     "#/",
     ...views("#/stacks", "broken"),
-    ...views("#/stacks/shop", "logs", "file", "history", "history/1", "settings"),
+    ...views("#/stacks/shop", "logs", "variables", "domains", "file", "history", "history/1", "settings"),
     "#/new-stack",
     "#/new-stack?from=git",
     ...views("#/services", "broken_api", "broken_trainer", "shop_report/runs"),

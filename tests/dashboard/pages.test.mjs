@@ -40,11 +40,11 @@ browserTest("eight tabs with logs stay live at a manager's login", async (t) => 
   for (const tab of [tabs[0], tabs[7]]) await tab.getByRole("link", { name: "eighth-tab" }).waitFor();
 });
 
-browserTest("a viewer is offered no action on any page", async (t) => {
+browserTest("every action on every page tells a viewer why it cannot be used", async (t) => {
   const page = await openDashboard(t, "#/", { token: await createAccount(t, "only-viewer", "viewer") });
   for (const address of await everyAddress()) {
     await visit(page, address);
-    assert.deepEqual(await page.locator('#content button[aria-haspopup="dialog"]').allInnerTexts(), [], address);
+    assert.deepEqual(await page.locator('#content button[aria-haspopup="dialog"]:not([aria-disabled][title])').allInnerTexts(), [], address);
   }
 });
 

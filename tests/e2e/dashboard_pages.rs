@@ -1,5 +1,6 @@
 //! Runs the dashboard's tests in `tests/dashboard`, which drive Chromium, against a lab with their stacks.
 
+mod actions;
 mod full;
 
 use std::path::Path;
@@ -30,4 +31,9 @@ fn pages_work_in_a_browser_with_and_without_a_quorum() {
     let lab = lab_with_fixture();
     run_folder(&lab, "tests/dashboard");
     run_folder(&lab, "tests/dashboard/outage");
+}
+
+#[test]
+fn a_team_does_its_first_month_in_the_browser() {
+    run_folder(&Lab::cluster(1, 1), "tests/dashboard/first-month");
 }

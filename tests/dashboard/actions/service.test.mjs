@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 
-import { IMAGE, browserTest, checkView, createAccount, deployStack, openDashboard, swarm, until } from "../support.mjs";
+import { IMAGE, browserTest, checkView, createAccount, deployStack, importImage, openDashboard, swarm, until } from "../support.mjs";
 import { connect, enter, shows } from "../terminal-support.mjs";
 
 const FILE = `services:
@@ -32,3 +32,35 @@ browserTest("a crash stays on the service's page after updates, and a viewer lea
   assert.equal(await viewer.getByRole("dialog").count(), 0);
   await checkView(viewer, "crash");
 });
+
+/** For each image: its settings, a health check, a query, and the answer, which shows that the client has logged in. */
+const DATABASES = {
+  "postgres:17-alpine": [
+    "environment: {POSTGRES_USER: shop, POSTGRES_DB: orders, POSTGRES_PASSWORD_FILE: /run/secrets/password}", "pg_isready -h localhost",
+    "select user || '@' || current_database();", "shop@orders",
+  ],
+  "mariadb:11": [
+    "environment: {MARIADB_DATABASE: orders, MARIADB_ROOT_PASSWORD_FILE: /run/secrets/password, MARIADB_USER: shop, MARIADB_PASSWORD: other}",
+    "netstat -ltn | grep :3306", "select concat('in-', database());", "in-orders",
+  ],
+  "redis:7-alpine": [
+    `environment: {REDIS_PASSWORD_FILE: /run/secrets/password}, command: [sh, -c, 'redis-server --requirepass "$$(cat /run/secrets/password)"']`,
+    "netstat -ltn | grep :6379", "ping", "PONG",
+  ],
+};
+
+for (const [image, [settings, check, query, answer]] of Object.entries(DATABASES)) {
+  browserTest(`the database console logs in to ${image}`, async (t) => {
+    const stack = `console-${image.split(":")[0]}`;
+    await importImage(image);
+    await deployStack(t, stack, `secrets: {password: {x-generate: true}}
+services:
+  db: {image: "${image}", ${settings}, secrets: [password], stop_signal: SIGKILL,
+    healthcheck: {test: "${check}", interval: 1s, start_period: 2m}, deploy: {placement: {constraints: [node.hostname==host-1]}}}`);
+    const page = await openDashboard(t, `#/services/${stack}_db/terminal`);
+    await page.getByRole("button", { name: "Database console" }).click();
+    await shows(page, /[>#] /);
+    await enter(page, query);
+    await shows(page, answer);
+  });
+}
