@@ -9,6 +9,7 @@ use swarm_domain::service::autoscale::Autoscale;
 use swarm_domain::service::changes::FieldChange;
 
 use super::map::ClusterOverviewExternalInstance;
+use super::status::StatusAlarm;
 
 /// The response to `GET /x/v1/services/{id}`: a service's condition, its tasks, and the objects that it uses.
 #[derive(Clone, Debug, Serialize, Deserialize)]
@@ -54,6 +55,7 @@ pub struct ServiceDetailResponse {
 pub struct ServiceCondition {
     /// Why the service is not in its desired state, and what to do; absent if it is, or if its tasks are only starting.
     pub problem: Option<String>,
+    pub alarms: Vec<StatusAlarm>,
     /// Advice that does not make the service unhealthy.
     pub hints: Vec<String>,
     /// The IDs of the ended tasks that explain why slots do not work now, newest first.

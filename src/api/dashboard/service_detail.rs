@@ -24,7 +24,7 @@ use super::cluster_stream as map;
 use crate::context::HandlerContext;
 use crate::error::Error;
 use crate::lookup;
-use crate::monitoring::alarms;
+use crate::monitoring::{alarms, status};
 use crate::protocol::extract::ApiRequest;
 use crate::protocol::json_response::SnapshotResponse as _;
 use crate::server::access::redacted;
@@ -124,8 +124,11 @@ fn condition(ctx: &HandlerContext, state: &Replicated, service: &Service) -> Ser
     let failures = current_failures(state, service, ctx.deps.env.clock.now());
     let mut hints: Vec<String> = summary.hints.into_iter().map(|hint| hint.text).collect();
     hints.extend(state.current_spec(service).iter().flat_map(|spec| spec.label_warnings()));
+    // The alarm about a cron job repeats its problem.
+    let raised = check.raised.iter().filter(|it| Some(&it.alarm.text) != problem.as_ref());
+    let alarms = raised.map(|it| status::alarm(it, check.view.as_ref())).collect();
     let failed_tasks = failures.iter().map(|task| task.id.to_string()).collect();
-    ServiceCondition { problem, hints, failed_tasks }
+    ServiceCondition { problem, alarms, hints, failed_tasks }
 }
 
 fn rollout(service: &Service) -> Option<ServiceRollout> {
