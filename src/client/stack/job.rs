@@ -275,12 +275,15 @@ async fn apply(
     deploy.plan.steps.iter_mut().for_each(|step| step.notes.clear());
     let timeout = Some(CONVERGENCE_TIMEOUT);
     let options = DeployOptions { detach, atomic, with_registry_auth: false, timeout };
-    Box::pin(deploy.apply(session, options)).await.map_err(|error| match error.downcast_ref() {
-        Some(DeployRolledBack { reason, .. }) => {
-            anyhow!("stack {stack} was rolled back, because {reason}")
+    let outcome = Box::pin(deploy.apply(session, options)).await.map_err(|error| {
+        match error.downcast_ref() {
+            Some(DeployRolledBack { reason, .. }) => {
+                anyhow!("stack {stack} was rolled back, because {reason}")
+            }
+            None => error,
         }
-        None => error,
-    })?;
+    });
+    outcome.map_err(|error| variables.explain_failure(error))?;
     Ok(StackJobEvent::Succeeded)
 }
 

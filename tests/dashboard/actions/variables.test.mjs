@@ -114,6 +114,20 @@ browserTest("an edit that the next deploy would undo leads to a variable, which 
   await dialog.getByText("the next deployment from there undoes this change").waitFor();
 });
 
+browserTest("a failed deploy says that its variable stays stored, and a corrected value repairs it", async (t) => {
+  const stack = "vars-failed";
+  await deployStack(t, stack, file("").replace("sleep", "${PROGRAM:-sleep}"));
+  t.after(() => swarm("stack", "env", "rm", stack, "PROGRAM").catch(() => {}));
+  const page = await openDashboard(t, `#/stacks/${stack}/variables`), dialog = page.getByRole("dialog");
+  await button(page, "Edit PROGRAM").click();
+  await dialog.getByRole("textbox").fill("missing");
+  await button(dialog, "Save").click();
+  await dialog.getByText("the change of PROGRAM stays stored").waitFor();
+  await dialog.getByRole("textbox").fill("sleep");
+  await deploy(dialog, "Save");
+  assert.equal(await inTask(stack, "echo running"), "running");
+});
+
 browserTest("a variable of a followed stack deploys its branch, unless that is paused", async (t) => {
   const stack = "vars-git", repository = await startGitServer(t);
   t.after(() => Promise.allSettled([swarm("stack", "rm", stack), swarm("stack", "env", "rm", stack, "COLOUR")]));
@@ -135,6 +149,7 @@ browserTest("a variable of a followed stack deploys its branch, unless that is p
   await swarm("stack", "git", "pause", stack);
   await button(page, "Remove COLOUR").click();
   await dialog.getByText("Nothing restarts now").waitFor();
+  await dialog.getByLabel("to confirm").fill("COLOUR");
   await button(dialog, "Remove").click();
   await page.getByText("No variables yet").waitFor();
 });

@@ -82,6 +82,19 @@ impl PendingVariables {
         VariablesPlan { added, replaced, removed, deployment }
     }
 
+    /// Adds to the error of a deployment that the change of the variables has outlasted it.
+    pub(super) fn explain_failure(&self, error: anyhow::Error) -> anyhow::Error {
+        let UpdateStoredVariablesRequest { set, remove } = self.request();
+        let names: Vec<_> = set.into_keys().chain(remove).collect();
+        if names.is_empty() {
+            return error;
+        }
+        anyhow!(
+            "{error:#}\nthe change of {} stays stored: correct it if it is the cause, or the next deployment applies it again",
+            names.join(", ")
+        )
+    }
+
     pub(super) async fn store(&self, client: &Client, stack: &str) -> anyhow::Result<()> {
         if self.before == self.after {
             return Ok(());

@@ -154,6 +154,7 @@ export const removeVariableAction = (stack, name) => variableAction(stack, {}, {
   title: `Remove ${name} from ${stack}`,
   confirmLabel: "Remove",
   isDestructive: true,
+  confirmName: name,
   command: () => command("stack", "env", "rm", stack, name),
 }, async () => ({ Remove: [name] }));
 
