@@ -164,11 +164,18 @@ browserTest("a deployer adds PostgreSQL, which the application reaches, and sche
   await refusal(page, /admin/);
   await checkView(page, "backup-form");
   await field(page, "Location").fill("/run/forms-backups");
+  await page.getByLabel("How often").selectOption("Every hour");
   await review(page);
+  await page.getByText("that last=24,daily=7,weekly=4 does not keep").waitFor();
   await deploy(page);
   await until("there is a dump", async () => /\.dump\.zst$/m.test((await lab("exec", 1, "ls", "/run/forms-backups")).stdout));
   await open();
   await page.getByLabel("How often").selectOption("Never");
+  // Outside of the stack's locations, a schedule is the admin's.
+  await swarm("stack", "limit", "forms-db", "--backup-location", "none");
+  await button(page, "Review").click();
+  await refusal(page, "keeps the labels that an admin has set");
+  await swarm("stack", "limit", "forms-db", "--backup-location", "/run/forms-backups");
   await review(page);
   await deploy(page);
   assert.doesNotMatch(await swarm("service", "inspect", "--format", "{{json .Spec}}", "forms-db_db"), /backup\.schedule/);

@@ -73,7 +73,18 @@ pub(super) async fn respond(
         keep_image_tags: request.keep_image_tags,
         refresh_images: false,
     };
-    response.plan = Some(Box::pin(super::plan(client, stack, &change)).await.0);
+    let mut plan = Box::pin(super::plan(client, stack, &change)).await.0;
+    if let StackFormEdit::Backup { volume, .. } = edit
+        && let Some(before) = response.volumes.iter().find(|it| it.name == *volume)
+    {
+        // Commits are deployed with the rights of a deployer.
+        if response.is_followed || !client.is_admin().await? {
+            let cluster = client.inspect_swarm().await?.spec;
+            form.check_removable(before, &cluster.limits_or_default(stack))?;
+        }
+        plan.cautions.extend(form.retention_caution(before));
+    }
+    response.plan = Some(plan);
     // The plan's fingerprint detects only the deployments that begin after it.
     let history = client.stack_history_with_files(stack).await?;
     check_idle(stack, &history)?;

@@ -217,3 +217,22 @@ fn wrong_input_and_impossible_edits_are_refused() {
         assert!(error.contains(message), "{change}: {error}");
     }
 }
+
+#[test]
+fn a_preset_is_suggested_only_for_the_volume_with_the_data() {
+    let text = "services:
+  a: {image: 'postgres:17', volumes: ['a:/var/lib/postgresql/data/', 'home:/var/lib/postgresql', 'archive:/archive']}
+  b: {image: postgres, environment: [PGDATA=/pg/data], volumes: ['b:/pg']}
+  c: {image: redis, volumes: ['c:/data:rw', 'other:/dat']}";
+    let form = StackForm {
+        stack: "s",
+        current: &StackSnapshot::default(),
+        editor: ComposeEditor::open(files(text)).unwrap(),
+    };
+    let presets: Vec<_> = form
+        .volumes()
+        .into_iter()
+        .filter_map(|it| Some(format!("{} {}", it.name, it.preset?)))
+        .collect();
+    assert_eq!(presets, ["a postgres", "b postgres", "c redis"]);
+}

@@ -11,14 +11,20 @@ import { binder, fileFormAction } from "./file-form.js";
 
 /** @typedef {ReturnType<typeof valuesOf>} Values */
 
-const DAILY = "0 3 * * *", CUSTOM = "custom", NEVER = "never";
-const SCHEDULES = [["0 * * * *", "Every hour"], ["0 */6 * * *", "Every 6 hours"], [DAILY, "Every day at 03:00"], ["0 3 * * 0", "Every Sunday at 03:00"]];
+const DAILY = "0 3 * * *", WEEKLY = "0 3 * * 0", CUSTOM = "custom", NEVER = "never";
+const SCHEDULES = [["0 * * * *", "Every hour"], ["0 */6 * * *", "Every 6 hours"], [DAILY, "Every day at 03:00"], [WEEKLY, "Every Sunday at 03:00"]];
 const CONTENTS = [["", "The volume's files"], ["postgres", "PostgreSQL dump"], ["mysql", "MySQL or MariaDB dump"], ["redis", "Redis dump"]];
+
+/**
+ * The retention for a choice of schedule. With `daily` alone, each backup would delete the earlier ones of its day.
+ * @param {string} choice
+ */
+const defaultKeep = (choice) => `${[DAILY, WEEKLY].includes(choice) ? "" : "last=24,"}daily=7,weekly=4`;
 
 /** @param {StackFormVolume} volume */
 function valuesOf(volume) {
   /** @type {Record<string, string>} */
-  const labels = Object.keys(volume.Backup).length > 0 ? volume.Backup : { keep: "daily=7,weekly=4", dump: volume.Preset ?? "" };
+  const labels = Object.keys(volume.Backup).length > 0 ? volume.Backup : { keep: defaultKeep(DAILY), dump: volume.Preset ?? "" };
   const { schedule = DAILY, timezone = "", to = "", keep = "", dump = "", credentials = "" } = labels;
   return { volume, choice: SCHEDULES.some(([cron]) => cron === schedule) ? schedule : CUSTOM, schedule, timezone, to, keep, dump, credentials };
 }
@@ -67,10 +73,12 @@ export const backupScheduleAction = (stack, name) => fileFormAction({
   fields: (values, update, settings) => {
     const bind = binder(values, update), { schedule, dump = "" } = values.volume.Backup;
     const schedules = [...SCHEDULES, [CUSTOM, "Custom"], ...(schedule ? [[NEVER, "Never"]] : [])];
+    /** @param {string} choice */
+    const choose = (choice) => update({ choice, keep: values.keep === defaultKeep(values.choice) ? defaultKeep(choice) : values.keep });
     const contents = CONTENTS.some(([value]) => value === dump) ? CONTENTS : [...CONTENTS, [dump, `As in the file: ${dump}`]];
     return html`
       <div class="field-pair">
-        <${Field} label="How often"><${Select} options=${schedules} ...${bind("choice")} /><//>
+        <${Field} label="How often"><${Select} options=${schedules} value=${values.choice} onValue=${choose} /><//>
         ${values.choice !== NEVER && html`<${Field} label="Time zone"><${TextInput} placeholder="UTC" ...${bind("timezone")} /><//>`}
       </div>
       ${values.choice === CUSTOM && html`
