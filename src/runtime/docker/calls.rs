@@ -312,7 +312,7 @@ impl Runtime for DockerRuntime {
     }
 
     fn is_container_paused<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<bool, Error>> {
-        Box::pin(self.inspect_paused(id))
+        Box::pin(self.is_frozen(id))
     }
 
     fn unpause<'a>(&'a self, id: &'a str) -> BoxFuture<'a, Result<(), Error>> {

@@ -83,6 +83,12 @@ impl DockerRuntime {
         unless_needless(unpaused)
     }
 
+    /// The kernel is asked first, since the engine does not respond about a container whose pause has frozen a starting exec.
+    pub(super) async fn is_frozen(&self, id: &str) -> Result<bool, Error> {
+        Ok(self.freezer(id).await.is_some_and(|it| it.is_frozen())
+            || self.inspect_paused(id).await?)
+    }
+
     async fn freezer(&self, id: &str) -> Option<Freezer> {
         let id = id.to_owned();
         self.scope.blocking(move || Freezer::find(&id)).await.flatten()

@@ -66,7 +66,7 @@ async fn a_pause_that_freezes_a_starting_exec_can_be_ended() {
         let inspected = case.runtime.inspect(task);
         case.env.clock.timeout(Duration::from_millis(200), inspected).await.ok();
         fence(&case, task, PAUSE).await;
-        assert!(!runs(&case, pid).await);
+        assert!(!runs(&case, pid).await && case.runtime.is_container_paused(&id).await.unwrap());
         fence(&case, task, last).await;
     }
     case.until(task, |it| matches!(it, ContainerPhase::Exited { .. })).await;
@@ -85,7 +85,7 @@ async fn a_container_is_paused_while_the_whole_engine_is_suspended() {
     let suspension = Script::start(&format!("kill -STOP {engine}; read; kill -CONT {engine}"));
     assert!(runs(&case, pid).await);
     fence(&case, task, PAUSE).await;
-    assert!(!runs(&case, pid).await);
+    assert!(!runs(&case, pid).await && case.runtime.is_container_paused(&id).await.unwrap());
     drop(suspension);
     assert!(!runs(&case, pid).await);
     fence(&case, task, RESUME).await;
