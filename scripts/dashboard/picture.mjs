@@ -1,12 +1,12 @@
-// `dashboard/picture.mjs CERTIFICATE PICTURE`: deploys a stack three times, sends it requests, and saves a picture of the overview.
-// scripts/dashboard/picture.sh runs it.
+// `dashboard/picture.mjs CERTIFICATE FOLDER`: deploys a stack three times, sends it requests, and saves pictures of the overview and
+// of a form. scripts/dashboard/picture.sh runs it.
 
 import { execFile } from "node:child_process";
 import { setTimeout as sleep } from "node:timers/promises";
 
-import { closeBrowser, newContext, startDashboard, swarm, visit } from "../tests/dashboard/support.mjs";
+import { button, closeBrowser, newContext, startDashboard, swarm, visit } from "../../tests/dashboard/support.mjs";
 
-const [certificate, picture] = process.argv.slice(2);
+const [certificate, folder] = process.argv.slice(2);
 /** Long enough for two samples of the usage and the connections. */
 const TRAFFIC_MS = 25000;
 
@@ -24,7 +24,15 @@ try {
   await page.goto(dashboard.url);
   await page.locator(".task-cell").first().waitFor();
   await visit(page, "#/");
-  await page.screenshot({ path: picture, fullPage: true });
+  await page.screenshot({ path: `${folder}/dashboard.png`, fullPage: true });
+
+  await page.emulateMedia({ colorScheme: "dark" });
+  await visit(page, "#/stacks/shop/domains");
+  await button(page, "Edit the domains of shop_web").click();
+  await page.getByLabel("Redirect from").fill("http://www.shop.test");
+  await button(page, "Review").click();
+  await page.getByLabel("Changes of shop_web").waitFor();
+  await page.screenshot({ path: `${folder}/dashboard-form.png` });
 } finally {
   clearInterval(requests);
   dashboard.child.kill();

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Takes the README's picture of the dashboard, docs/monitoring/dashboard.png, in a lab of its own. Run as root, on an idle machine.
+# Takes the pictures of the dashboard in docs/monitoring, in a lab of its own. Run as root, on an idle machine.
 #
 # Environment: SWARM_BIN (the binary; default target/debug/swarm).
 set -euo pipefail
@@ -15,4 +15,4 @@ trap './scripts/lab.sh down' EXIT
 for host in 2 3; do engine 1 save swarm/test | engine $host load; done
 openssl req -x509 -newkey ec -pkeyopt ec_paramgen_curve:P-256 -nodes -days 90 -subj /CN=shop.test \
     -addext subjectAltName=DNS:shop.test -keyout - -out - >"$LAB_STATE/shop.pem"
-./scripts/dashboard-test.sh scripts/dashboard/picture.mjs "$LAB_STATE/shop.pem" docs/monitoring/dashboard.png
+./scripts/dashboard-test.sh scripts/dashboard/picture.mjs "$LAB_STATE/shop.pem" docs/monitoring
