@@ -1,6 +1,6 @@
 import assert from "node:assert/strict";
 
-import { IMAGE, browserTest, checkView, deployStack, editorText, fileEditor, openDashboard } from "../support.mjs";
+import { IMAGE, browserTest, checkView, deployStack, editorText, fileEditor, openDashboard, until } from "../support.mjs";
 
 const FILE = `# The shop.
 services:
@@ -15,7 +15,7 @@ browserTest("the editor has colours, and an error stays at its line until the li
   await checkView(page, "editor-empty");
   await editor.fill(`${FILE}    deploy: {replicas: <b>many</b>}\n`);
   const colour = (text) => editor.getByText(text).evaluate((it) => getComputedStyle(it).color);
-  assert.equal(new Set(await Promise.all(["# The shop.", "services", "sleep 1000", "SIGKILL"].map(colour))).size, 4);
+  await until("there are four colours", async () => new Set(await Promise.all(["# The shop.", "services", "sleep 1000", "SIGKILL"].map(colour))).size === 4);
 
   await page.getByRole("button", { name: "Plan" }).click();
   const message = editor.locator(".has-error + .line-error");

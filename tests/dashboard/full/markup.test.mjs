@@ -16,7 +16,7 @@ browserTest("markup in a stack's name stays text in lists, on its page and in th
   }
   await page.keyboard.press("Control+k");
   await page.getByRole("combobox", { name: "Search" }).fill("<script>");
-  await page.getByRole("option", { name: stack }).click();
+  await page.getByRole("option", { name: stack, selected: true }).click();
   await page.getByRole("heading", { level: 1, name: stack }).waitFor();
   assert.equal(await page.locator("body script").count(), 0);
 });
