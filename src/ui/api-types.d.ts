@@ -993,6 +993,7 @@ export type ServiceChanges = {
 
 export type ServiceCondition = {
   Problem: string | null;
+  Alarms: StatusAlarm[];
   Hints: string[];
   FailedTasks: string[];
 };
