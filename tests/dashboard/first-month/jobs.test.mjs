@@ -165,9 +165,10 @@ const JOBS = {
     await page.locator("#content canvas").first().waitFor();
   },
 
-  async "schedule a backup"({ stack, begin, fill, reviewAndDeploy }, { backups }) {
+  async "schedule a backup"({ stack, dialog, begin, fill, reviewAndDeploy }, { backups, role }) {
     await begin(menu("Volumes"), link(`${stack}_db-data`), press(/schedule/i));
-    await fill({ Location: backups });
+    if (role === "admin") await fill({ Location: backups });
+    else await until("the allowed location is suggested", async () => await dialog.getByLabel("Location", { exact: true }).inputValue() === backups);
     await reviewAndDeploy();
     await until("there is a dump", async () => /\.dump\.zst/.test(await swarm("volume", "backups", `${stack}_db-data`)));
   },
