@@ -40,12 +40,12 @@ mod node_policy;
 mod overlay_driver;
 mod ports;
 mod probe;
+pub mod reconnect;
 mod routing;
 mod runner;
 mod session;
 mod session_migration;
 mod shared_state;
-mod slow_sessions;
 mod step;
 mod stop_order;
 mod subpaths;
@@ -277,7 +277,9 @@ impl AgentHandle {
             timing: settings.timing,
             scope: self.scope.clone(),
             failures: Mutex::default(),
-            slow_sessions: slow_sessions::SlowSessions::default(),
+            slow_sessions: reconnect::SlowSessions::default(),
+            reconnect_ms: 0.into(),
+            instance: env.entropy.number(),
             usage,
         };
         let folder = settings.data_dir.clone();

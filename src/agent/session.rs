@@ -8,6 +8,7 @@ mod assignments;
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -26,6 +27,7 @@ use super::connector::ManagerConnector;
 use super::fencing;
 use super::journal::JournalEntry;
 use super::logs::LogSubscriptions;
+use super::reconnect::WELCOME_TIMEOUT;
 use super::session_migration::SessionMigrationBackoff;
 use super::shared_state::{
     ClusterLeaveProgress, CommittedSuspension, SharedState, publish_if_changed,
@@ -37,10 +39,6 @@ const MAX_STATUSES_PER_REPORT: usize = 1000;
 /// How long task statuses with a state before `Running` are delayed so that they can be sent in one report. Batching
 /// matters because each report causes a disk write on every manager, in addition to the engine's own writes.
 const STATUS_BATCH_DELAY: Duration = Duration::from_millis(200);
-/// Timeout for the manager's response to the Hello message that opens an agent's session. It includes up to 5 s in which
-/// a lagging manager catches up with the Raft log position of this node's assignments.
-const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(7);
-
 /// If a journal write takes longer, the disk counts as hanging: the node stops its heartbeats, so that its tasks move to
 /// other nodes.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(30);
@@ -52,7 +50,7 @@ pub(super) enum SessionEndReason {
     Link(#[from] LinkError),
     #[error("the manager closed the session without giving a reason")]
     Closed,
-    #[error("the manager did not respond within {} s", HANDSHAKE_TIMEOUT.as_secs())]
+    #[error("the manager did not respond within {} s", WELCOME_TIMEOUT.as_secs())]
     HandshakeTimeout,
     #[error("the manager has stopped responding")]
     EchoTimeout,
@@ -261,13 +259,18 @@ impl<'a> ManagerSession<'a> {
         self.hello_statuses = shared.statuses();
         let assignments = Arc::clone(&shared.assignments.borrow());
         self.known_shards = KnownShards::of(&assignments);
+        let addr = match self.own {
+            IpAddr::V4(addr) => Bytes::copy_from_slice(&addr.octets()),
+            IpAddr::V6(addr) => Bytes::copy_from_slice(&addr.octets()),
+        };
         let hello = Hello {
             trust: digest_bytes(self.trusted),
             description_json: json(&description)?,
-            addr: match self.own {
-                IpAddr::V4(addr) => Bytes::copy_from_slice(&addr.octets()),
-                IpAddr::V6(addr) => Bytes::copy_from_slice(&addr.octets()),
-            },
+            // The clone of a running virtual machine has the same memory, but another address.
+            instance: addr
+                .iter()
+                .fold(self.connector.instance, |it, byte| it.rotate_left(8) ^ u64::from(*byte)),
+            addr,
             position: Some(codec::position(self.known_position())),
             reports: self
                 .hello_statuses
@@ -301,7 +304,7 @@ impl<'a> ManagerSession<'a> {
             .connector
             .env
             .clock
-            .timeout(HANDSHAKE_TIMEOUT, self.link.incoming.recv())
+            .timeout(WELCOME_TIMEOUT, self.link.incoming.recv())
             .await
             .map_err(|_| SessionEndReason::HandshakeTimeout)?
             .ok_or(SessionEndReason::Closed)??;
@@ -318,6 +321,7 @@ impl<'a> ManagerSession<'a> {
         if welcome.heartbeat_ms > 0 {
             self.heartbeat_interval = Duration::from_millis(welcome.heartbeat_ms.into());
         }
+        self.connector.reconnect_ms.store(welcome.reconnect_ms, Ordering::Relaxed);
         self.acks_heartbeats = welcome.hears;
         self.next_heartbeat = self.connector.env.clock.instant();
         self.echo = welcome.echoes.then(|| EchoTimer::new(self.next_heartbeat));

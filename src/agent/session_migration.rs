@@ -11,6 +11,7 @@ use std::time::Duration;
 use swarm_env::ExponentialBackoff;
 
 use super::connector::ManagerConnector;
+use super::reconnect::SessionClient as _;
 use super::session::ManagerSession;
 
 /// Maximum delay between two attempts to move the session to another manager. With it, a manager that never responds

@@ -6,6 +6,7 @@
 //! its agents' sessions.
 
 use std::collections::BTreeMap;
+use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -14,7 +15,7 @@ use swarm_domain::{Format, NodeId, Revision, SessionId};
 use swarm_env::{AsyncTaskScope, Env, Instant, Outcome};
 use swarm_leader::{LeaseRenewal, LeaseResponse, LeaseSender};
 use swarm_raft::Store;
-use swarm_wire::node::Heartbeat;
+use swarm_wire::node::{Heartbeat, Hello};
 use tokio::sync::{Notify, watch};
 
 /// How long a closed agent session is still reported to the leader, in multiples of the node lease duration, so that a
@@ -30,6 +31,7 @@ const PAUSE_PER_100_SESSIONS: Duration = Duration::from_millis(10);
 #[derive(Clone, Copy, Debug)]
 struct SessionLease {
     session: SessionId,
+    instance: Option<NonZeroU64>,
     last_seen: Instant,
     applied: Revision,
     closed: bool,
@@ -81,9 +83,8 @@ impl LeaseReporterState {
 }
 
 impl LeaseReporter {
-    /// Registers an agent's new session, replacing an older session of the same node. `format` is the version of the
-    /// cluster's data format that the agent supports.
-    pub(crate) fn open(&self, node: NodeId, session: SessionId, format: Format) {
+    /// Registers an agent's new session, replacing an older session of the same node.
+    pub(crate) fn open(&self, node: NodeId, session: SessionId, hello: &Hello) {
         let last_seen = self.inner.env.clock.instant();
         let lease = SessionLease {
             session,
@@ -91,7 +92,8 @@ impl LeaseReporter {
             applied: Revision(0),
             closed: false,
             left: false,
-            format,
+            instance: NonZeroU64::new(hello.instance),
+            format: Format::reported(hello.format),
             drains: false,
             activity: SessionActivity::Listening,
         };
@@ -199,6 +201,7 @@ impl LeaseReporter {
         let renewal = |(node, lease): (&NodeId, &SessionLease)| LeaseRenewal {
             node: *node,
             session: lease.session,
+            instance: lease.instance,
             age: now.since(lease.last_seen),
             applied: lease.applied,
             closed: lease.closed,
@@ -305,7 +308,7 @@ mod tests {
         let (reporter, node, session) =
             (&dispatcher.shared.reporter, NodeId::default(), SessionId::default());
         let reported = || reporter.batch(env.clock.instant()).len();
-        reporter.open(node, session, Format::NEWEST);
+        reporter.open(node, session, &Hello::default());
         reporter.set_activity(node, session, SessionActivity::Blocked);
         assert_eq!(reported(), 1);
         reporter

@@ -167,7 +167,7 @@ impl AgentSession {
             hello = handshake => hello?,
         };
         drop(slot);
-        self.shared.reporter.open(node, self.id, Format::reported(hello.format));
+        self.shared.reporter.open(node, self.id, &hello);
         // Without tunnels, nothing that was decided from the old state reaches the node's volumes and images.
         if !is_ahead {
             let agent = ConnectedAgent::new(self.id, self.outbox.clone(), &hello);

@@ -1,6 +1,7 @@
 //! Sends lease renewals to the leader: in batches over gRPC, or by a direct call if this manager is the leader.
 
 use std::net::SocketAddr;
+use std::num::NonZeroU64;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -170,6 +171,7 @@ fn to_wire(renewal: &LeaseRenewal) -> WireLease {
     WireLease {
         node: renewal.node.encode(),
         session: renewal.session.encode(),
+        instance: renewal.instance.map_or(0, NonZeroU64::get),
         age_ms: u32::try_from(renewal.age.as_millis()).unwrap_or(u32::MAX),
         applied: renewal.applied.0,
         closed: renewal.closed,
@@ -182,6 +184,7 @@ fn from_wire(lease: &WireLease) -> Option<LeaseRenewal> {
     Some(LeaseRenewal {
         node: NodeId::from_slice(&lease.node)?,
         session: SessionId::from_slice(&lease.session)?,
+        instance: NonZeroU64::new(lease.instance),
         age: Duration::from_millis(u64::from(lease.age_ms)),
         applied: Revision(lease.applied),
         closed: lease.closed,

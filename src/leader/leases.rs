@@ -8,6 +8,7 @@
 //! A node's silence counts only while its manager and the leader are listening (`stalls`).
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::num::NonZeroU64;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -21,8 +22,8 @@ use tokio::sync::Notify;
 use super::stalls::{StallDetector, missed_time};
 
 /// Number of session takeovers after which the leader concludes that two agents share one node identity. A takeover is a
-/// new session that replaces a live one, and counts if it is within `TAKEOVER_WINDOW` of the previous one. Two such
-/// agents displace each other every few seconds.
+/// session of another process that replaces a live one, and counts if it is within `TAKEOVER_WINDOW` of the previous one. Two
+/// such agents displace each other every few seconds.
 const SESSION_TAKEOVER_THRESHOLD: u32 = 4;
 const TAKEOVER_WINDOW: Duration = Duration::from_secs(60);
 
@@ -33,6 +34,8 @@ pub struct LeaseRenewal {
     pub node: NodeId,
     /// The agent's session with the manager.
     pub session: SessionId,
+    /// Identifies the agent's process across its sessions; `None` for an earlier release.
+    pub instance: Option<NonZeroU64>,
     /// The time since the session's last heartbeat.
     pub age: Duration,
     /// The cluster state revision up to which the node's agent has applied its assignments (tasks, secrets and
@@ -62,6 +65,7 @@ pub struct LeaseResponse {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct LeaseEntry {
     pub(super) session: SessionId,
+    instance: Option<NonZeroU64>,
     pub(super) renewed_at: Instant,
     /// The time from which the node's silence counts: its last renewal or the end of its session, plus the time since
     /// then in which nobody listened.
@@ -240,9 +244,10 @@ fn merge(
 ) -> bool {
     let renewed_at = Instant(now.0.saturating_sub(renewal.age));
     let closed_at = renewal.closed.then_some(renewed_at);
-    let LeaseRenewal { session, applied, left, format, .. } = renewal;
+    let LeaseRenewal { session, instance, applied, left, format, .. } = renewal;
     let mut fresh = LeaseEntry {
         session,
+        instance,
         renewed_at,
         silent_since: renewed_at,
         reported_at: now,
@@ -263,11 +268,12 @@ fn merge(
         if renewal.closed || renewed_at <= known.renewed_at {
             return false;
         }
-        // A single takeover follows a connection that broke without being closed. Many takeovers mean two agents.
+        // A single takeover follows a reboot. Many takeovers mean two agents.
         let (count, at) = known.takeovers;
         let count = if now.since(at) < TAKEOVER_WINDOW { count } else { 0 };
         let was_alive = known.closed_at.is_none() && now.since(known.renewed_at) < lease;
-        fresh.takeovers = if was_alive { (count.saturating_add(1), now) } else { (count, at) };
+        let is_takeover = was_alive && (instance.is_none() || instance != known.instance);
+        fresh.takeovers = if is_takeover { (count.saturating_add(1), now) } else { (count, at) };
         // `since` belongs to the format, which a restart of the same binary does not change.
         if fresh.format == known.format {
             fresh.since = known.since;

@@ -168,6 +168,7 @@ mod tests {
             proposed = proposed.after(Duration::from_millis(1_900));
             let now = second(100 + passed);
             let renewal = LeaseRenewal {
+                instance: None,
                 node,
                 session: SessionId::from_bytes([1; 16]),
                 age: Duration::from_millis(200),

@@ -316,6 +316,7 @@ fn manager_messages() -> Vec<Vec<u8>> {
         manager_message::Kind::Welcome(Welcome {
             session: vec![7; 16].into(),
             heartbeat_ms: 250,
+            reconnect_ms: 320,
             hears: true,
             echoes: true,
         }),

@@ -1,17 +1,20 @@
 //! Handles an agent's heartbeats, and acknowledges them.
 
+use std::time::Duration;
+
 use swarm_wire::node::{Echo, Heard, Heartbeat, Welcome};
 use tonic::Status;
 
 use super::{AgentSession, ToAgent};
 
 impl AgentSession {
-    /// Accepts the session, or tells the agent a new heartbeat interval.
+    /// Accepts the session, or tells the agent new timings.
     pub(super) async fn send_welcome(&self) -> Result<(), Status> {
-        let interval = self.timing.agent_heartbeat.as_millis();
+        let millis = |it: Duration| u32::try_from(it.as_millis()).unwrap_or(u32::MAX);
         self.send(ToAgent::Welcome(Welcome {
             session: self.id.encode(),
-            heartbeat_ms: u32::try_from(interval).unwrap_or(u32::MAX),
+            heartbeat_ms: millis(self.timing.agent_heartbeat),
+            reconnect_ms: millis(self.timing.reconnect_delay),
             hears: true,
             echoes: true,
         }))

@@ -111,7 +111,7 @@ async fn a_connection_that_times_out_before_a_long_lease_is_not_reported_as_clos
         let mut session =
             AgentSession::new(Arc::clone(&dispatcher.shared), worker(node_id(1)), outbox);
         session.timing = Timing::DEFAULT.with_heartbeat_period(Duration::from_secs(5));
-        reporter.open(node_id(1), session.id, Format::NEWEST);
+        reporter.open(node_id(1), session.id, &Hello::default());
         env.clock.sleep(Duration::from_secs(silence)).await;
         scope.spawn("end", session.report_end());
         env.clock.sleep(Duration::from_millis(900)).await;

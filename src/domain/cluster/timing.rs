@@ -26,6 +26,9 @@ pub struct Timing {
     pub agent_heartbeat: Duration,
     /// Time without a leader after which a manager closes its agents' sessions.
     pub leaderless_max: Duration,
+    /// The mean time for which an agent waits when its manager has ended the session. The agents of a lost manager then arrive
+    /// one after the other, and after the election.
+    pub reconnect_delay: Duration,
     /// The duration of a node's lease: the time without a heartbeat after which the node is marked as down.
     pub lease: Duration,
     /// The grace period after an election during which the new leader declares no node down.
@@ -65,6 +68,7 @@ impl Timing {
         election_max: Duration::from_millis(1_550),
         agent_heartbeat: Duration::from_millis(256),
         leaderless_max: Duration::from_millis(850),
+        reconnect_delay: Duration::ZERO,
         lease: Duration::from_millis(2_200),
         new_leader_grace: Duration::from_millis(3_000),
         restart_grace: Duration::from_secs(10),
@@ -88,7 +92,9 @@ impl Timing {
             251..=500 => 1,
             _ => 3,
         };
+        let reconnect_steps = if nodes > 2_500 { 5 } else { steps };
         Self {
+            reconnect_delay: self.reconnect_delay + Duration::from_millis(320) * reconnect_steps,
             agent_heartbeat: self.agent_heartbeat * (1 + steps),
             leaderless_max: self.leaderless_max + Duration::from_secs(1) * steps,
             lease: self.lease + Duration::from_millis(1_200) * steps,
@@ -140,7 +146,8 @@ impl Timing {
         heartbeats
             && self.election_min < self.election_max
             && self.leaderless_max < self.lease
-            && self.drain < self.drain_max
+            && self.agent_heartbeat + self.reconnect_delay * 2 < self.lease
+&& self.drain < self.drain_max
             && self.drain_max < self.lease
             && self.lease < self.new_leader_grace
             && self.new_leader_grace < self.restart_grace

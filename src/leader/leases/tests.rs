@@ -10,6 +10,7 @@ fn at(millis: u64) -> Instant {
 
 fn renewal(session: u8, age_ms: u64) -> LeaseRenewal {
     LeaseRenewal {
+        instance: None,
         node: NodeId::from_bytes([9; 16]),
         session: SessionId::from_bytes([session; 16]),
         age: Duration::from_millis(age_ms),
@@ -111,6 +112,20 @@ fn two_agents_with_one_identity_are_noticed_and_a_reconnect_is_not() {
     }
     assert_eq!(table.contested(at(5_000)), [NodeId::from_bytes([9; 16])].into());
     assert!(table.contested(at(65_000)).is_empty(), "it is over");
+}
+
+#[test]
+fn frequent_sessions_mean_a_clone_only_if_their_processes_differ() {
+    for processes in [1, 2] {
+        let table = LeaseTable::new(LEASE);
+        table.open();
+        for turn in 0..20u8 {
+            let instance = NonZeroU64::new(1 + u64::from(turn) % processes);
+            table
+                .renew(&[LeaseRenewal { instance, ..renewal(turn, 0) }], at(500 * u64::from(turn)));
+        }
+        assert_eq!(table.contested(at(10_000)).is_empty(), processes == 1);
+    }
 }
 
 #[test]

@@ -75,6 +75,9 @@ pub struct Lease {
     /// the node leaves the cluster: nobody comes back once this is closed
     #[prost(bool, tag = "7")]
     pub left: bool,
+    /// Hello.instance
+    #[prost(fixed64, tag = "8")]
+    pub instance: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct LeaseReply {

@@ -108,6 +108,9 @@ pub struct Hello {
     /// this process has had no session yet; ALREADY_EXISTS tells it that it is a clone
     #[prost(bool, tag = "11")]
     pub first: bool,
+    /// the same in all sessions of one process at one address; 0: unknown
+    #[prost(fixed64, tag = "12")]
+    pub instance: u64,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Heartbeat {
@@ -209,6 +212,9 @@ pub struct Welcome {
     /// the manager says Echo
     #[prost(bool, tag = "3")]
     pub echoes: bool,
+    /// the mean delay before the next session, if the manager ends this one
+    #[prost(uint32, tag = "4")]
+    pub reconnect_ms: u32,
     /// the manager says Heard
     #[prost(bool, tag = "20")]
     pub hears: bool,

@@ -15,7 +15,7 @@ const MAX_DOUBLINGS: u32 = 4;
 
 /// The recent sessions that have ended for a slow manager.
 #[derive(Debug, Default)]
-pub(super) struct SlowSessions(Mutex<History>);
+pub struct SlowSessions(Mutex<History>);
 
 #[derive(Debug, Default)]
 struct History {
@@ -40,7 +40,7 @@ impl SlowSessions {
     }
 
     /// The factor by which the agent lengthens its timeouts for managers.
-    pub(super) fn multiplier(&self, now: Instant) -> u32 {
+    pub fn multiplier(&self, now: Instant) -> u32 {
         1 << self.recent(now).count
     }
 }
