@@ -3,25 +3,22 @@
 //! and notice no difference.
 
 mod assignments;
+mod connection;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use bytes::Bytes;
-use swarm_domain::cluster::timing::Timing;
+use swarm_agent::reconnect::{Reconnector, SessionClient as _, SessionFailure};
 use swarm_domain::container::resources::Resources;
 use swarm_domain::node::usage::{NodeUsage, Usage};
 use swarm_domain::node::{Availability, Description, EngineDescription, Platform};
-use swarm_domain::{Format, TaskId, TaskState, TaskStatus};
+use swarm_domain::{Format, NetworkId, TaskId, TaskState, TaskStatus};
 use swarm_env::{AsyncTaskScope, Env};
-use swarm_identity::TlsIdentityHandle;
-use swarm_transport::{
-    AgentSessionStreams, EchoTimer, EnrollRequest, EnrollmentResult, GrpcManagerLink,
-    ManagerChannelPool, ManagerLink, enroll,
-};
+use swarm_transport::{AgentSessionStreams, EchoTimer, EnrollRequest, enroll};
 use swarm_wire::assignment::shards::KnownShards;
 use swarm_wire::node::agent_message::Kind as ToManager;
 use swarm_wire::node::manager_message::Kind as FromManager;
@@ -29,10 +26,11 @@ use swarm_wire::node::{AgentMessage, Heartbeat, Hello, Report, TaskReport, Usage
 use swarm_wire::types;
 
 use self::assignments::Witness;
+use self::connection::{Connector, Session};
 
-/// The pause before a node tries the next manager.
-const RECONNECT_DELAY: Duration = Duration::from_millis(250);
-/// The engine label of the nodes 2 to 4, which the storm makes the ingress nodes.
+/// How often a node without power checks whether it is back.
+const POWER_POLL_INTERVAL: Duration = Duration::from_millis(250);
+/// The engine label of the nodes 1 to 3, which the storm makes the ingress nodes.
 pub(crate) const INGRESS_LABEL: &str = "ingress";
 
 /// The number of nodes that enrol at the same time.
@@ -41,10 +39,14 @@ const ENROLLMENT_CONCURRENCY: usize = 8;
 /// The counters and switches that all nodes of the crowd share.
 #[derive(Debug, Default)]
 pub(crate) struct Crowd {
-    /// The number of nodes that have a session.
+    /// The number of nodes that have a session, and have received their assignments in it.
     pub(crate) connected: AtomicUsize,
-    /// The number of sessions that a manager ended, or that broke.
-    pub(crate) lost: AtomicUsize,
+    /// The manager and the reason of each session that has ended, unless the node lost its power.
+    pub(crate) lost: Mutex<Vec<(SocketAddr, String)>>,
+    /// The number of attempts to open a session.
+    pub(crate) attempts: AtomicUsize,
+    /// The number of tasks that were assigned to nodes that never failed, and removed again.
+    pub(crate) removed: AtomicUsize,
     /// The number of tasks that nodes report as running.
     pub(crate) running: AtomicUsize,
     /// The number of task statuses that managers have committed.
@@ -66,14 +68,17 @@ struct SimulatedNode {
     crowd: Arc<Crowd>,
     number: u16,
     position: Option<types::Position>,
-    /// The digests of the shards that the node had when its last session ended.
-    digests: Bytes,
+    /// The networks of the node's tasks.
+    networks: BTreeSet<NetworkId>,
+    /// Whether the current session has delivered assignments.
+    is_synchronized: bool,
     known_shards: KnownShards,
     slices: Vec<u8>,
-    heartbeat_interval: Duration,
     has_failed: bool,
     /// The tasks that the node runs.
     running: BTreeSet<TaskId>,
+    /// The latest status of each task that the node was ever assigned.
+    statuses: BTreeMap<TaskId, TaskStatus>,
     /// The statuses that wait until the previous report is acknowledged.
     waiting: BTreeMap<TaskId, TaskStatus>,
     /// The statuses in the report that is not acknowledged yet.
@@ -103,10 +108,11 @@ pub(crate) fn gather(
                 crowd: Arc::clone(crowd),
                 number,
                 position: None,
-                digests: Bytes::new(),
+                networks: BTreeSet::new(),
+                is_synchronized: false,
                 known_shards: KnownShards::default(),
                 slices: Vec::new(),
-                heartbeat_interval: Timing::DEFAULT.agent_heartbeat,
+                statuses: BTreeMap::new(),
                 has_failed: false,
                 running: BTreeSet::new(),
                 waiting: BTreeMap::new(),
@@ -123,7 +129,8 @@ pub(crate) fn gather(
                 let entering = door.acquire().await.unwrap();
                 let enrolled = enroll(&member.env, &wish).await.unwrap();
                 drop(entering);
-                member.live(&enrolled, &wish.managers, scope).await;
+                let connector = Connector::new(&member, &enrolled, wish.managers, scope);
+                member.live(&connector).await;
             });
         }
         while members.join_next().await.is_some() {}
@@ -132,37 +139,27 @@ pub(crate) fn gather(
 }
 
 impl SimulatedNode {
-    async fn live(
-        mut self,
-        enrolled: &EnrollmentResult,
-        managers: &[SocketAddr],
-        scope: AsyncTaskScope,
-    ) {
-        let identity = enrolled.credentials.identity(&self.env.clock).unwrap();
-        let channels = ManagerChannelPool::new(
-            TlsIdentityHandle::new(identity),
-            self.env.clone(),
-            scope.clone(),
-        );
-        let link = GrpcManagerLink::new(channels, self.env.clone(), scope);
-        for manager in managers.iter().cycle() {
-            if self.crowd.over.load(Ordering::Relaxed) {
-                return;
+    async fn live(mut self, connector: &Connector) {
+        let env = self.env.clone();
+        let mut reconnector = Reconnector::new(connector, &env);
+        while !self.crowd.over.load(Ordering::Relaxed) {
+            let Ok(Session { manager, mut link }) = reconnector.connect().await else { continue };
+            let ended = self.run_session(connector, &mut link).await;
+            let was_synchronized = std::mem::take(&mut self.is_synchronized);
+            self.crowd.connected.fetch_sub(was_synchronized.into(), Ordering::Relaxed);
+            if self.is_witness() {
+                self.known_shards =
+                    KnownShards::of(&self.crowd.witness.assignments.lock().unwrap());
             }
-            if let Ok(mut session) = link.open(*manager).await {
-                self.crowd.connected.fetch_add(1, Ordering::Relaxed);
-                self.run_session(&mut session).await;
-                self.crowd.connected.fetch_sub(1, Ordering::Relaxed);
-                self.digests = self.crowd.witness.digests();
-                // A host without power closes no connection.
-                while self.is_off() {
-                    self.has_failed = true;
-                    self.env.clock.sleep(RECONNECT_DELAY).await;
-                }
+            connector.set_hello(self.hello());
+            // A host without power closes no connection.
+            while self.is_off() {
+                self.has_failed = true;
+                env.clock.sleep(POWER_POLL_INTERVAL).await;
             }
-            if !self.crowd.over.load(Ordering::Relaxed) {
-                self.crowd.lost.fetch_add(1, Ordering::Relaxed);
-                self.env.clock.sleep(self.env.entropy.jitter(RECONNECT_DELAY)).await;
+            if let Err((failure, reason)) = ended {
+                self.crowd.lost.lock().unwrap().push((manager, reason));
+                reconnector.session_ended(manager, failure);
             }
         }
     }
@@ -177,31 +174,31 @@ impl SimulatedNode {
             && !self.crowd.over.load(Ordering::Relaxed)
     }
 
-    /// Runs one session until its end.
-    async fn run_session(&mut self, link: &mut AgentSessionStreams) -> Option<()> {
+    /// Runs one session until it fails, the node loses its power, or the crowd ends.
+    async fn run_session(
+        &mut self,
+        connector: &Connector,
+        link: &mut AgentSessionStreams,
+    ) -> Result<(), (SessionFailure, String)> {
         (self.reports, self.slices) = (0, Vec::new());
-        for (task, status) in std::mem::take(&mut self.unconfirmed) {
-            self.waiting.entry(task).or_insert(status);
-        }
-        if self.is_witness() {
-            self.known_shards = KnownShards::of(&self.crowd.witness.assignments.lock().unwrap());
-        }
-        self.send(link, ToManager::Hello(self.hello())).await?;
+        // The Hello message had all statuses.
+        self.unconfirmed.append(&mut self.waiting);
         let (mut due, mut reported) = (self.env.clock.instant(), self.env.clock.instant());
-        let mut echo = None::<EchoTimer>;
+        let mut echo = EchoTimer::new(due);
         while !self.crowd.over.load(Ordering::Relaxed) && !self.is_off() {
             let now = self.env.clock.instant();
             tokio::select! {
                 () = self.env.clock.sleep(due.since(now)) => {
                     let now = self.env.clock.instant();
-                    due = now.after(self.heartbeat_interval);
-                    if echo.and_then(|it| it.deadline()).is_some_and(|at| at < now) && link.incoming.is_empty() {
-                        return None;
+                    let interval = connector.heartbeat_interval();
+                    due = now.after(interval);
+                    if echo.deadline().is_some_and(|at| at < now) && link.incoming.is_empty() {
+                        return Err((SessionFailure::Slow, "no echo".to_owned()));
                     }
-                    let echo = echo.as_mut().is_some_and(|it| it.request(now, self.heartbeat_interval, 1));
+                    let echo = echo.request(now, interval, connector.slow_sessions().multiplier(now));
                     let applied = self.position;
                     let beat = Heartbeat { applied, echo, ..Heartbeat::default() };
-                    self.send(link, ToManager::Heartbeat(beat)).await?;
+                    self.send(link, ToManager::Heartbeat(beat)).await;
                     let every = self.crowd.storm.load(Ordering::Relaxed);
                     if every > 0 && now.since(reported).as_secs() >= every.into() {
                         reported = now;
@@ -210,9 +207,10 @@ impl SimulatedNode {
                     }
                 }
                 message = link.incoming.recv() => {
-                    echo = Some(EchoTimer::new(self.env.clock.instant()));
-                    if let Some(reply) = self.handle_message(message?.ok()?.kind?) {
-                        self.send(link, reply).await?;
+                    echo = EchoTimer::new(self.env.clock.instant());
+                    let message = connector.read(message).map_err(|it| (SessionFailure::Closed, it))?;
+                    if let Some(reply) = self.handle_message(message) {
+                        self.send(link, reply).await;
                     }
                 }
             }
@@ -220,14 +218,15 @@ impl SimulatedNode {
                 self.unconfirmed = std::mem::take(&mut self.waiting);
                 self.reports += 1;
                 let tasks = self.unconfirmed.iter().map(|(task, it)| report(*task, it)).collect();
-                self.send(link, ToManager::Report(Report { tasks, ..Report::default() })).await?;
+                self.send(link, ToManager::Report(Report { tasks, ..Report::default() })).await;
             }
         }
-        Some(())
+        Ok(())
     }
 
-    async fn send(&self, link: &AgentSessionStreams, kind: ToManager) -> Option<()> {
-        link.outgoing.send(AgentMessage { kind: Some(kind) }).await.ok()
+    /// Sends a message. If that fails, the incoming messages have the reason.
+    async fn send(&self, link: &AgentSessionStreams, kind: ToManager) {
+        link.outgoing.send(AgentMessage { kind: Some(kind) }).await.ok();
     }
 
     /// The usage of the node and its tasks.
@@ -250,7 +249,7 @@ impl SimulatedNode {
             },
             engine: EngineDescription {
                 engine_version: "20.10.24".to_owned(),
-                labels: [(INGRESS_LABEL.to_owned(), (2..=4).contains(&self.number).to_string())]
+                labels: [(INGRESS_LABEL.to_owned(), (1..=3).contains(&self.number).to_string())]
                     .into(),
                 ..EngineDescription::default()
             },
@@ -266,10 +265,12 @@ impl SimulatedNode {
             format: Format::NEWEST.0,
             shared: true,
             slices: true,
+            instance: u64::from(self.number) + 1,
+            reports: self.statuses.iter().map(|(task, it)| report(*task, it)).collect(),
             shards: if self.is_witness() {
                 self.known_shards.digests()
             } else {
-                self.digests.clone()
+                self.crowd.witness.digests(&self.networks)
             },
             ..Hello::default()
         }
@@ -278,9 +279,6 @@ impl SimulatedNode {
     /// Handles a message, and returns the reply to it.
     fn handle_message(&mut self, message: FromManager) -> Option<ToManager> {
         match message {
-            FromManager::Welcome(welcome) => {
-                self.heartbeat_interval = Duration::from_millis(welcome.heartbeat_ms.into());
-            }
             FromManager::Usage(ask) => return Some(self.usage(ask.id)),
             FromManager::Assignments(diff) => self.assign(diff),
             FromManager::Slice(slice) => {
@@ -305,6 +303,8 @@ impl SimulatedNode {
 
     fn assign(&mut self, diff: types::AssignmentDiff) {
         self.position = diff.to;
+        let is_first = !std::mem::replace(&mut self.is_synchronized, true);
+        self.crowd.connected.fetch_add(is_first.into(), Ordering::Relaxed);
         for item in &diff.put {
             if let Some(types::item::Kind::Task(task)) = &item.kind {
                 self.follow(task);
@@ -319,14 +319,17 @@ impl SimulatedNode {
     fn follow(&mut self, task: &types::Task) {
         let id = TaskId::from_slice(&task.id).unwrap();
         let desired = TaskState::from_number(task.desired).unwrap();
+        self.networks
+            .extend(task.addresses.iter().filter_map(|it| NetworkId::from_slice(&it.network)));
+        let state = self.statuses.get(&id).map(|it| it.state);
         if desired == TaskState::Running && self.running.insert(id) {
             self.crowd.running.fetch_add(1, Ordering::Relaxed);
             self.note(id, TaskState::Running);
-        } else if desired > TaskState::Running && self.running.remove(&id) {
-            self.crowd.running.fetch_sub(1, Ordering::Relaxed);
-            // The replacement of a task that has come back is removed instead.
-            let is_replaced = !self.has_failed && desired == TaskState::Shutdown;
-            self.crowd.stopped.fetch_add(usize::from(is_replaced), Ordering::Relaxed);
+        } else if desired > TaskState::Running && state != Some(TaskState::Shutdown) {
+            self.crowd.running.fetch_sub(self.running.remove(&id).into(), Ordering::Relaxed);
+            let Crowd { stopped, removed, .. } = &*self.crowd;
+            let counter = if desired == TaskState::Shutdown { stopped } else { removed };
+            counter.fetch_add((!self.has_failed).into(), Ordering::Relaxed);
             self.note(id, TaskState::Shutdown);
         }
     }
@@ -334,6 +337,7 @@ impl SimulatedNode {
     fn note(&mut self, task: TaskId, state: TaskState) {
         let at = self.env.clock.now();
         let status = TaskStatus { state, at, message: "crowd".to_owned(), ..TaskStatus::default() };
+        self.statuses.insert(task, status.clone());
         self.waiting.insert(task, status);
     }
 }

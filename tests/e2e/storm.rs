@@ -8,6 +8,9 @@
 
 mod workload;
 
+use std::cell::RefCell;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -27,8 +30,12 @@ fn number<T: std::str::FromStr<Err: std::fmt::Debug>>(name: &str, default: T) ->
 }
 
 /// The most resident memory of a manager, in MiB.
-const fn max_manager_memory(nodes: usize) -> u64 {
+const fn max_manager_memory(nodes: usize) -> usize {
     if nodes <= 1_000 { 1024 } else { 1536 }
+}
+
+fn address(manager: usize) -> SocketAddr {
+    SocketAddr::from(([10, 99, 0, u8::try_from(manager).unwrap()], 2377))
 }
 
 fn count(number: &AtomicUsize) -> usize {
@@ -43,6 +50,13 @@ fn swarm(host: usize, arguments: &[&str]) -> Option<String> {
     is_ok.then(|| String::from_utf8(output.stdout).unwrap())
 }
 
+/// The disruptions that a phase causes on purpose.
+#[derive(Clone, Copy, Default)]
+struct Expected {
+    killed: Option<usize>,
+    removed_tasks: usize,
+}
+
 struct Storm<'a> {
     lab: &'a Lab,
     crowd: &'a Crowd,
@@ -50,24 +64,26 @@ struct Storm<'a> {
     workload: Workload,
     /// Whether the whole promise is tested.
     is_strict: bool,
+    /// The parts of the promise that were broken so far.
+    violations: RefCell<Vec<String>>,
 }
 
 impl Storm<'_> {
     /// The value of a metric of a host's daemon; 0 while it does not respond.
-    fn metric(&self, host: usize, name: &str) -> f64 {
+    fn metric(&self, host: usize, name: &str) -> usize {
         let page = self.lab.curl(host, "/metrics", &[]);
         let value = page.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-        value.map_or(0.0, |it| it.parse().unwrap())
+        value.map_or(0, |it| it.parse().unwrap())
     }
 
     /// A field of a file in `/proc` of a host's daemon.
-    fn process_field(&self, host: usize, file: &str, awk: &str) -> u64 {
+    fn process_field(&self, host: usize, file: &str, awk: &str) -> usize {
         let line = format!("awk '{awk}' /proc/$(cat /run/lab-swarm.pid)/{file}");
         self.lab.exec(host, &["sh", "-c", &line]).out.parse().unwrap()
     }
 
     fn leader(&self) -> usize {
-        let leads = |host: &usize| self.metric(*host, "swarm_raft_is_leader") > 0.0;
+        let leads = |host: &usize| self.metric(*host, "swarm_raft_is_leader") > 0;
         self.lab.until_some("there is a leader", || MANAGERS.into_iter().find(leads))
     }
 
@@ -78,39 +94,63 @@ impl Storm<'_> {
 
     fn wait(&self, what: &str, mut is_true: impl FnMut() -> bool) {
         let began = Instant::now();
-        while !is_true() {
+        loop {
+            let polled_at = Instant::now();
+            if is_true() {
+                return;
+            }
             assert!(began.elapsed() < PHASE_TIMEOUT, "did not come true: {what}");
-            std::thread::sleep(Duration::from_millis(250));
+            std::thread::sleep(
+                polled_at.elapsed().clamp(Duration::from_millis(250), Duration::from_secs(2)),
+            );
+        }
+    }
+
+    fn check(&self, what: &str, count: usize, limit: usize) {
+        if count > limit {
+            self.violations.borrow_mut().push(format!("{what}: {count}, expected at most {limit}"));
         }
     }
 
     /// Runs a phase, prints its row of the table, and checks the promise.
-    fn phase(&self, name: &str, run: impl FnOnce()) {
+    fn phase(&self, name: &str, expected: Expected, run: impl FnOnce()) {
         let totals = || {
-            let metric = |name| MANAGERS.map(|host| self.metric(host, name));
+            let sent =
+                MANAGERS.map(|it| self.metric(it, "swarm_dispatcher_assignment_bytes_total"));
             let ticks = MANAGERS.map(|it| self.process_field(it, "stat", "{print $14 + $15}"));
-            (metric("swarm_dispatcher_assignment_bytes_total"), ticks, count(&self.crowd.lost))
+            (sent, ticks, self.metric(1, "swarm_raft_term"))
         };
         let (before, began) = (totals(), Instant::now());
         run();
         let (seconds, after) = (began.elapsed().as_secs_f64(), totals());
         // The counters of a manager that was restarted begin at zero.
-        let growth = |before: f64, after: f64| if after < before { after } else { after - before };
-        let sent: f64 = (0..3).map(|it| growth(before.0[it], after.0[it])).sum();
-        let cpu =
-            [0, 1, 2].map(|it| (growth(before.1[it] as f64, after.1[it] as f64) / seconds).round());
+        let growth = |before: usize, after: usize| after.checked_sub(before).unwrap_or(after);
+        let sent = (0..3).map(|it| growth(before.0[it], after.0[it])).sum::<usize>() / 1_000_000;
+        let cpu = [0, 1, 2].map(|it| (growth(before.1[it], after.1[it]) as f64 / seconds).round());
         let memory =
             MANAGERS.map(|it| self.process_field(it, "status", "/^VmHWM/ {print $2}") >> 10);
-        let (lost, stopped) = (after.2 - before.2, count(&self.crowd.stopped));
-        let term = self.metric(1, "swarm_raft_term");
+        let mut reasons = BTreeMap::<String, usize>::new();
+        for (manager, reason) in self.crowd.lost.lock().unwrap().drain(..) {
+            if Some(manager) != expected.killed.map(address) {
+                *reasons.entry(reason).or_default() += 1;
+            }
+        }
+        let Crowd { attempts, stopped, removed, .. } = self.crowd;
+        let [attempts, stopped, removed] =
+            [attempts, stopped, removed].map(|it| it.swap(0, Ordering::Relaxed));
+        let (lost, elections) = (reasons.values().sum(), growth(before.2, after.2));
         println!(
-            "| {name} | {seconds:.1} | {cpu:?} | {memory:?} | {:.0} | {lost} | {stopped} | {term} |",
-            sent / 1e6
+            "| {name} | {seconds:.1} | {cpu:?} | {memory:?} | {sent} | {attempts} | {lost} | {stopped} | {removed} | {elections} |"
         );
-        assert!(
-            memory.iter().all(|it| *it < max_manager_memory(self.nodes)),
-            "{name}: too much memory"
-        );
+        reasons.iter().for_each(|(reason, count)| println!("{count} sessions: {reason}"));
+        let check = |what, count, limit| self.check(&format!("{name}: {what}"), count, limit);
+        check("MiB of memory", memory.into_iter().max().unwrap(), max_manager_memory(self.nodes));
+        if self.is_strict {
+            check("lost sessions", lost, 0);
+            check("stopped tasks", stopped, 0);
+            check("removed tasks", removed, expected.removed_tasks);
+            check("elections", elections, expected.killed.iter().count());
+        }
     }
 
     fn wait_for_all_tasks(&self) {
@@ -135,8 +175,7 @@ impl Storm<'_> {
     }
 
     /// Prints the median and the 99th percentile of the times of some commands.
-    fn time_commands(&self) {
-        let runs = number("CROWD_COMMANDS", if self.is_strict { 100 } else { 2 });
+    fn time_commands(&self, runs: usize) {
         let time = |name: &str, run: &dyn Fn(usize)| {
             let timed = |index| {
                 let began = Instant::now();
@@ -174,14 +213,13 @@ impl Storm<'_> {
         self.wait_for_all_tasks();
     }
 
-    fn kill_the_leader(&self) {
-        let leader = self.leader();
+    fn kill_the_leader(&self, leader: usize) {
         let other = leader % 3 + 1;
         self.lab.act(&["kill", &leader.to_string(), "daemon"]);
         self.wait("the other managers have all sessions", || {
             let others = MANAGERS.into_iter().filter(|it| *it != leader);
-            let sessions: f64 = others.map(|it| self.metric(it, "swarm_dispatcher_sessions")).sum();
-            sessions >= self.nodes as f64
+            let sessions = others.map(|it| self.metric(it, "swarm_dispatcher_sessions"));
+            count(&self.crowd.connected) == self.nodes && sessions.sum::<usize>() >= self.nodes
         });
         self.lab.act(&["start", &leader.to_string(), "daemon"]);
         let index = self.metric(other, "swarm_raft_applied_index");
@@ -207,32 +245,42 @@ impl Storm<'_> {
 
     fn run(&self) {
         println!(
-            "| phase | s | CPU, % | peak memory, MiB | sent, MB | sessions lost | replaced | term |"
+            "| phase | s | CPU, % | peak memory, MiB | sent, MB | connection attempts | sessions lost | tasks stopped \
+             | tasks removed | elections |"
         );
-        self.phase("nodes join", || self.wait("all are ready", || self.ready(1) == self.nodes + 3));
-        let term = self.metric(1, "swarm_raft_term");
+        let nothing = Expected::default();
+        let all_are_ready = || {
+            self.wait("all are ready", || {
+                count(&self.crowd.connected) == self.nodes && self.ready(1) == self.nodes + 3
+            });
+        };
+        self.phase("nodes join", nothing, all_are_ready);
         let ingress = format!("engine.labels.{INGRESS_LABEL}==true");
         self.lab.swarm(1, &["update", "--ingress-constraint", &ingress]);
-        self.phase("everything is deployed", || {
+        self.phase("everything is deployed", nothing, || {
             self.workload.deploy(1);
             self.wait_for_all_tasks();
         });
         let idle = Duration::from_secs(if self.is_strict { 10 } else { 1 });
-        self.phase("idle", || std::thread::sleep(idle));
-        self.phase("commands", || self.time_commands());
-        self.phase("100 reports for each node", || self.report_every_task());
-        assert!(
-            !self.is_strict || term == self.metric(1, "swarm_raft_term"),
-            "there was an election"
-        );
-        self.phase("the leader is killed, and catches up", || self.kill_the_leader());
-        self.phase("a tenth of the nodes fails", || self.lose_a_tenth());
-        self.phase("they return", || {
+        self.phase("idle", nothing, || std::thread::sleep(idle));
+        let runs = number("CROWD_COMMANDS", if self.is_strict { 100 } else { 2 });
+        self.phase("commands", Expected { removed_tasks: runs, ..nothing }, || {
+            self.time_commands(runs)
+        });
+        self.phase("100 reports for each node", nothing, || self.report_every_task());
+        let leader = self.leader();
+        let killed = Expected { killed: Some(leader), ..nothing };
+        self.phase("the leader is killed, and catches up", killed, || self.kill_the_leader(leader));
+        self.phase("a tenth of the nodes fails", nothing, || self.lose_a_tenth());
+        // A task that returns in time stays, and its replacement is removed.
+        let removed_tasks = count(&self.crowd.running).saturating_sub(self.workload.tasks());
+        self.phase("they return", Expected { removed_tasks, ..nothing }, || {
             self.crowd.is_tenth_off.store(false, Ordering::Relaxed);
-            self.wait("all are ready", || self.ready(1) == self.nodes + 3);
+            all_are_ready();
             self.wait_for_all_tasks();
         });
-        assert!(!self.is_strict || count(&self.crowd.stopped) == 0, "healthy tasks were replaced");
+        let violations = self.violations.take();
+        assert!(violations.is_empty(), "{violations:#?}");
     }
 }
 
@@ -247,7 +295,7 @@ fn a_storm_of_reports_moves_no_leader() {
         lab.swarm(1, &["node", "update", "--availability", "drain", &name]);
     }
     let token = lab.swarm(1, &["join-token", "--quiet", "worker"]);
-    let managers = [1, 2, 3].map(|host| std::net::SocketAddr::from(([10, 99, 0, host], 2377)));
+    let managers = MANAGERS.map(address);
     let crowd = Arc::new(Crowd::default());
     std::thread::scope(|scope| {
         let _end = EndOnDrop(&crowd);
@@ -260,7 +308,15 @@ fn a_storm_of_reports_moves_no_leader() {
             });
         }
         let is_strict = std::env::var_os("CROWD").is_some();
-        Storm { lab: &lab, crowd: &crowd, nodes: nodes.into(), workload, is_strict }.run();
+        Storm {
+            lab: &lab,
+            crowd: &crowd,
+            nodes: nodes.into(),
+            workload,
+            is_strict,
+            violations: RefCell::default(),
+        }
+        .run();
         if workload.tasks() <= 5_000 {
             // The script prints how long the dashboard takes to draw all tasks, and what it costs an idle manager.
             let (tasks, idle_seconds) =
