@@ -73,7 +73,7 @@ const HOMES: &[(&str, &[&str])] = &[
             "runtime/pause.rs",
         ],
     ),
-    ("immutable_chunkmap", &["domain/table.rs"]),
+    ("imbl", &["domain/table.rs"]),
     ("clap", &["daemon/settings.rs"]),
     ("tracing_subscriber", &["daemon/telemetry.rs"]),
     ("saphyr_parser", &["yaml/parse.rs", "yaml/rewrite/spans.rs"]),

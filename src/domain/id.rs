@@ -82,11 +82,16 @@ impl Narrow {
 fn to_text((high, low): (u8, u128)) -> [u8; TEXT_LEN] {
     // A quarter of the number fits into 128 bits, and 36 = 4 * 9.
     let quarter = u128::from(high) << 126 | low >> 2;
-    let (mut rest, mut digit) = (quarter / 9, quarter % 9 * 4 + low % 4);
-    let mut text = [b'0'; TEXT_LEN];
-    for character in text.iter_mut().rev() {
-        *character = DIGITS[usize::try_from(digit).unwrap_or_default()];
-        (rest, digit) = (rest / 36, rest % 36);
+    let (rest, last) = (quarter / 9, quarter % 9 * 4 + low % 4);
+    let mut text = [DIGITS[usize::try_from(last).unwrap_or_default()]; TEXT_LEN];
+    // Twelve digits fit into 64 bits, which divide much faster.
+    let base = 36_u128.pow(12);
+    for (characters, half) in text.chunks_exact_mut(12).zip([rest / base, rest % base]) {
+        let mut half = u64::try_from(half).unwrap_or_default();
+        for character in characters.iter_mut().rev() {
+            *character = DIGITS[usize::try_from(half % 36).unwrap_or_default()];
+            half /= 36;
+        }
     }
     text
 }

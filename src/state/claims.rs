@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use swarm_domain::container::Mount;
-use swarm_domain::node::Reachability;
 use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::volume::{ReportedVolume, options_digest};
 use swarm_domain::{Format, Labels, Node, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
@@ -84,8 +83,7 @@ impl State {
     /// Whether a task is on an unreachable node, so that its status may be out of date.
     #[must_use]
     pub fn is_on_unreachable_node(&self, task: &Task) -> bool {
-        let node = task.node.and_then(|id| self.node(id));
-        node.is_some_and(|node| node.status.reachability == Reachability::Unreachable)
+        task.node.is_some_and(|id| self.unreachable_nodes.get(&id).is_some())
     }
 
     /// Whether a task cannot start yet because an earlier task of its slot is still stopping.

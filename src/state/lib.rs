@@ -114,6 +114,10 @@ pub struct State {
     pub stack_contents: Table<(StackId, StackContentId), StackContent>,
     /// The newest records of the audit log, by number, without gaps.
     pub audit: Table<u64, AuditRecord>,
+    /// An index of the nodes that have a manager status.
+    manager_nodes: Table<NodeId, Node>,
+    /// An index of the nodes that are down.
+    unreachable_nodes: Table<NodeId, ()>,
     /// An index of the services by name. Names are in lower case here and in the other name indexes.
     pub service_names: Table<String, ServiceId>,
     /// An index of the secrets by name.

@@ -4,9 +4,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 
+use swarm_domain::node::Reachability;
 use swarm_domain::service::{PortConfig, Protocol};
 use swarm_domain::task::TaskAddress;
-use swarm_domain::{NetworkId, NodeId, Position, Task, TaskId, Timestamp};
+use swarm_domain::{NetworkId, Node, NodeId, Position, Task, TaskId, Timestamp};
 
 use super::{Object, ObjectKey, State, canary};
 use crate::network::addresses::IpAddressOwner;
@@ -92,9 +93,7 @@ impl State {
     pub(super) fn store(&mut self, object: Object) {
         match object {
             Object::Cluster(row) => self.cluster = Some(row),
-            Object::Node(row) => {
-                self.nodes.insert(row.id, row);
-            }
+            Object::Node(row) => self.store_node(row),
             Object::Service(row) => {
                 let (id, name) = (row.id, row.name.clone());
                 let old = self.services.insert(id, Arc::clone(&row));
@@ -170,6 +169,8 @@ impl State {
             ObjectKey::Cluster => self.cluster = None,
             ObjectKey::Node(id) => {
                 self.nodes.remove(id);
+                self.manager_nodes.remove(id);
+                self.unreachable_nodes.remove(id);
             }
             ObjectKey::Service(id) => {
                 if let Some(old) = self.services.remove(id) {
@@ -234,6 +235,16 @@ impl State {
                 self.audit.remove(number);
             }
         }
+    }
+
+    fn store_node(&mut self, row: Arc<Node>) {
+        match row.manager {
+            Some(_) => self.manager_nodes.insert(row.id, Arc::clone(&row)),
+            None => self.manager_nodes.remove(&row.id),
+        };
+        let is_down = row.status.reachability == Reachability::Unreachable;
+        self.unreachable_nodes.set(row.id, is_down.then_some(()));
+        self.nodes.insert(row.id, row);
     }
 
     fn store_task(&mut self, row: Arc<Task>) {

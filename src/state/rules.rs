@@ -34,10 +34,10 @@ pub(super) fn check(
         }
         (Object::Task(new), Some(Object::Task(old))) => check_task_monotonic(new, old)
             .and_then(|()| check_task_state(new))
-            .and_then(|()| check_task_resources(state, new)),
+            .and_then(|()| check_task_resources(state, new, Some(old))),
         (Object::Task(new), _) => check_task_references(state, new)
             .and_then(|()| check_task_state(new))
-            .and_then(|()| check_task_resources(state, new)),
+            .and_then(|()| check_task_resources(state, new, None)),
         (Object::Network(new), Some(Object::Network(old))) => {
             check_network_immutable(new, old).and_then(|()| check_network_removal(state, new, old))
         }

@@ -97,7 +97,7 @@ impl State {
 
     /// The nodes that are in the Raft group or about to join it, with their manager status.
     pub fn managers(&self) -> impl Iterator<Item = (&Arc<Node>, ManagerStatus)> {
-        self.nodes.values().filter_map(|node| {
+        self.manager_nodes.values().filter_map(|node| {
             let manager = node.manager.filter(|it| it.membership != Membership::Removed)?;
             Some((node, manager))
         })

@@ -63,8 +63,9 @@ impl AssignmentIndex {
         &self.shared
     }
 
-    /// Advances the nodes' own tasks, secrets and configs to a later state snapshot.
-    pub fn update_tasks(&mut self, view: &View) {
+    /// Advances the nodes' own tasks, secrets and configs to a later state snapshot. Returns the nodes whose tasks or
+    /// volume leases have changed.
+    pub fn update_tasks(&mut self, view: &View) -> BTreeSet<NodeId> {
         let before = std::mem::replace(&mut self.view, view.clone());
         self.generation.0 += 1;
         if !view.secrets.differences(&before.secrets).is_empty()
@@ -77,13 +78,14 @@ impl AssignmentIndex {
         let leases = self.volume_leases.clone();
         volume_leases::update(&mut self.volume_leases, view, &before);
         nodes.extend(self.volume_leases.differences(&leases));
-        for node in nodes {
+        for &node in &nodes {
             if view.tasks_on(node).next().is_some() || self.volume_leases.get(&node).is_some() {
                 self.task_generations.insert(node, Arc::clone(&generation));
             } else {
                 self.task_generations.remove(&node);
             }
         }
+        nodes
     }
 
     /// Advances the items that nodes share to the snapshot of [`Self::view`].
@@ -109,33 +111,39 @@ impl AssignmentIndex {
 }
 
 impl NetworkMembership {
-    /// Returns the membership in a later index, given the networks that the node may have joined since.
+    /// Returns the membership in a later index, given the networks that the node may have joined or left since.
     fn updated(&self, node: NodeId, mut networks: Vec<NetworkId>, index: &EndpointIndex) -> Self {
         let has_key = index.peers.get(&node).is_some_and(|peer| peer.key.is_some());
         if has_key && !self.has_key {
             networks.extend(index.networks.values().filter(|it| it.is_encrypted()).map(|it| it.id));
         }
-        networks.extend(&self.networks);
+        if has_key != self.has_key {
+            networks.extend(&self.networks);
+        }
         networks.sort_unstable();
         networks.dedup();
+        let mut unchanged = self.networks.clone();
+        unchanged.retain(|id| networks.binary_search(id).is_err());
         networks.retain(|id| {
             // A node of an older release would send an encrypted network's traffic in the clear.
             index.view.network_nodes.get(&(*id, node)).is_some()
                 && index.networks.get(id).is_some_and(|it| has_key || !it.is_encrypted())
         });
+        networks.extend(unchanged);
+        networks.sort_unstable();
         Self { networks, has_key }
     }
 }
 
 fn nodes_with_changed_tasks(view: &View, before: &View) -> BTreeSet<NodeId> {
-    let tasks = view.tasks_by_node.differences(&before.tasks_by_node);
     let mut nodes = Vec::new();
-    for key @ (node, _) in tasks {
+    for change in view.tasks_by_node.changes_since(&before.tasks_by_node) {
+        let (node, _) = change.key;
         if nodes.last() == Some(node) {
             continue;
         }
         // Most changes are the node's own reports.
-        let versions = view.tasks_by_node.get(key).zip(before.tasks_by_node.get(key));
+        let versions = change.now.zip(change.before);
         if versions.is_none_or(|(now, earlier)| as_assigned(now) != as_assigned(earlier)) {
             nodes.push(*node);
         }
@@ -150,7 +158,7 @@ fn nodes_with_changed_tasks(view: &View, before: &View) -> BTreeSet<NodeId> {
     nodes.into_iter().collect()
 }
 
-/// The nodes whose membership may have changed, each with the networks that it may have joined.
+/// The nodes whose membership may have changed, each with the networks that it may have joined or left.
 fn changed_memberships(
     now: &EndpointIndex,
     before: &EndpointIndex,

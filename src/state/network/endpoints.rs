@@ -21,7 +21,7 @@ use swarm_domain::route::{ProxySpec, TraefikLabelOwner};
 use swarm_domain::task::{TaskAddress, template};
 use swarm_domain::{
     Config, ConfigId, Format, Labels, Meta, Network, NetworkId, NodeId, Secret, SecretId, Service,
-    ServiceId, ServiceSpec, Task, TaskId, TaskState, certificate,
+    ServiceId, ServiceSpec, Task, TaskState, certificate,
 };
 
 use self::reachability::{EndpointServingStatus, EndpointServingStatusResolver};
@@ -175,12 +175,15 @@ fn touched(view: &View, before: &View) -> BTreeSet<ServiceId> {
     if !found.is_empty() {
         found.extend(view.one_offs().map(|(service, _)| service.id));
     }
-    let tasks = view.tasks_by_service.differences(&before.tasks_by_service);
-    let is_unchanged = |task: &TaskId| match (view.tasks.get(task), before.tasks.get(task)) {
-        (Some(now), Some(earlier)) => endpoint_inputs(now) == endpoint_inputs(earlier),
-        _ => false,
-    };
-    found.extend(tasks.into_iter().filter(|(_, id)| !is_unchanged(id)).map(|(id, _)| *id));
+    for change in view.tasks_by_service.changes_since(&before.tasks_by_service) {
+        let (service, _) = change.key;
+        if !found.contains(service)
+            && change.now.map(|it| endpoint_inputs(it))
+                != change.before.map(|it| endpoint_inputs(it))
+        {
+            found.insert(*service);
+        }
+    }
     for node in view.nodes.differences(&before.nodes) {
         if node_condition(view, *node) != node_condition(before, *node) {
             found.extend(view.tasks_on(*node).map(|task| task.service));

@@ -46,11 +46,14 @@ pub(super) fn check_task_state(new: &Task) -> Result<(), Rejection> {
 
 /// The node, host ports and addresses of a task must exist and be free. A task that has ended holds
 /// none.
-pub(super) fn check_task_resources(state: &State, new: &Task) -> Result<(), Rejection> {
+pub(super) fn check_task_resources(
+    state: &State,
+    new: &Task,
+    known: Option<&Task>,
+) -> Result<(), Rejection> {
     if new.status.state.is_terminal() {
         return Ok(());
     }
-    let known = state.task(new.id);
     let had_node = known.is_some_and(|old| old.node.is_some());
     let had_addresses = known.is_some_and(|old| !old.addresses.is_empty());
     if let Some(id) = new.node.filter(|_| !had_node) {
