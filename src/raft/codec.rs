@@ -238,13 +238,13 @@ struct SnapshotHeader {
 
 /// Encodes the cluster state as a Raft snapshot, together with openraft's snapshot metadata.
 pub(super) fn encode_snapshot(meta: &SnapshotMeta, state: &State) -> Result<Bytes, CodecError> {
-    let mut body = Vec::new();
+    let mut out = Vec::new();
     let mut objects = 0;
     for object in state.objects() {
         objects += 1;
         object
             .to_message()
-            .encode_length_delimited(&mut body)
+            .encode_length_delimited(&mut out)
             .map_err(|error| damaged("a snapshot", &error))?;
     }
     let head = SnapshotHeader {
@@ -255,9 +255,9 @@ pub(super) fn encode_snapshot(meta: &SnapshotMeta, state: &State) -> Result<Byte
         clock: state.clock.0,
         objects,
     };
-    let mut out = vec![byte(state.format())];
-    put(&mut out, &head, "a snapshot")?;
-    out.extend_from_slice(&body);
+    let mut prefix = vec![byte(state.format())];
+    put(&mut prefix, &head, "a snapshot")?;
+    out.splice(..0, prefix);
     let digest = crypto::digest(&out);
     out.extend_from_slice(&digest);
     Ok(out.into())
@@ -265,6 +265,20 @@ pub(super) fn encode_snapshot(meta: &SnapshotMeta, state: &State) -> Result<Byte
 
 /// Checks the digest of a snapshot and decodes it.
 pub(super) fn decode_snapshot(bytes: &[u8]) -> Result<(SnapshotMeta, State), CodecError> {
+    let mut objects = Vec::new();
+    let (meta, position, clock) = read_snapshot(bytes, |object| objects.push(object))?;
+    Ok((meta, State::restore(position, clock, objects)))
+}
+
+/// Checks that a snapshot can be decoded, without the time and memory that its state would take.
+pub(super) fn check_snapshot(bytes: &[u8]) -> Result<SnapshotMeta, CodecError> {
+    read_snapshot(bytes, drop).map(|(meta, ..)| meta)
+}
+
+fn read_snapshot(
+    bytes: &[u8],
+    mut take: impl FnMut(Object),
+) -> Result<(SnapshotMeta, Position, Timestamp), CodecError> {
     const WHAT: &str = "a snapshot";
     let length = bytes.len().checked_sub(32).ok_or_else(|| damaged(WHAT, "it is too short"))?;
     let (content, digest) = bytes.split_at(length);
@@ -273,11 +287,10 @@ pub(super) fn decode_snapshot(bytes: &[u8]) -> Result<(SnapshotMeta, State), Cod
         return Err(damaged(WHAT, "its digest is wrong"));
     }
     let (head, mut rest): (SnapshotHeader, _) = get(body, WHAT)?;
-    let mut objects = Vec::new();
     for _ in 0..head.objects {
         let message = types::Object::decode_length_delimited(&mut rest)
             .map_err(|error| damaged(WHAT, &error))?;
-        objects.push(Object::from_message(message).map_err(|error| damaged(WHAT, &error))?);
+        take(Object::from_message(message).map_err(|error| damaged(WHAT, &error))?);
     }
     if !rest.is_empty() {
         return Err(damaged(WHAT, "it has trailing bytes"));
@@ -288,8 +301,7 @@ pub(super) fn decode_snapshot(bytes: &[u8]) -> Result<(SnapshotMeta, State), Cod
         last_membership: StoredMembership::new(head.membership_at.map(LogId::from), membership),
     };
     let (term, index) = head.position;
-    let state = State::restore(Position { term, index }, Timestamp(head.clock), objects);
-    Ok((meta, state))
+    Ok((meta, Position { term, index }, Timestamp(head.clock)))
 }
 
 /// Encodes a message of openraft, or another small serde value.

@@ -126,8 +126,12 @@ impl InboundRpcHandler {
             self.check_space()?;
             let vote: Vote =
                 codec::decode_message(header).map_err(|error| self.undecodable(&error))?;
-            let (meta, _) =
-                codec::decode_snapshot(&data).map_err(|error| self.undecodable(&error))?;
+            let content = data.clone();
+            let checked = self.local.machine.blocking(move || Ok(codec::check_snapshot(&content)));
+            let meta = checked
+                .await
+                .map_err(|error| failed(&error))?
+                .map_err(|error| self.undecodable(&error))?;
             self.leader_contact.record(&self.local.env);
             let snapshot = Snapshot { meta, snapshot: data };
             let response = self.raft.install_full_snapshot(vote, snapshot).await;

@@ -13,7 +13,7 @@ pub async fn while_leading<F: Future<Output = ()>>(
     store: &Store,
     controller: impl FnMut(u64) -> F,
 ) {
-    run_in_each_term(store.leadership(), controller).await;
+    store.offload(std::pin::pin!(run_in_each_term(store.leadership(), controller))).await;
 }
 
 async fn run_in_each_term<F: Future<Output = ()>>(

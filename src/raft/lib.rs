@@ -30,6 +30,7 @@ mod machine;
 #[cfg(any(test, feature = "test-util"))]
 mod memory;
 pub mod object;
+mod offload;
 mod peer;
 mod proposer;
 mod record;

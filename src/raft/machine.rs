@@ -26,6 +26,9 @@ use super::types::{
     CommandOutcomes, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
 
+/// In a large state, an entry with more changes is applied on a blocking thread, since it would delay heartbeats.
+const MAX_INLINE_CHANGES: usize = 64;
+
 /// The replicated state machine, to which Raft applies committed entries. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct StateMachine {
@@ -122,27 +125,27 @@ impl StateMachine {
         let position = position(&id);
         let mut outcomes = CommandOutcomes::default();
         let mut events = Vec::new();
-        let view = {
-            let mut applied = self.applied();
-            match entry.payload {
-                EntryPayload::Blank => {}
-                EntryPayload::Normal(batch) => {
-                    for command in batch.commands.iter() {
-                        let command = &self.as_proposed(command);
-                        let (outcome, caused) =
-                            swarm_state::apply(&mut applied.state, command, position);
-                        outcomes.0.push(outcome);
-                        events.extend(caused);
-                    }
-                }
-                EntryPayload::Membership(membership) => {
-                    applied.membership = StoredMembership::new(Some(id), membership);
+        // Readers of the applied state must not wait for a large entry. Only one writer runs at a time.
+        let mut applied = self.applied().clone();
+        match entry.payload {
+            EntryPayload::Blank => {}
+            EntryPayload::Normal(batch) => {
+                for command in batch.commands.iter() {
+                    let command = &self.as_proposed(command);
+                    let (outcome, caused) =
+                        swarm_state::apply(&mut applied.state, command, position);
+                    outcomes.0.push(outcome);
+                    events.extend(caused);
                 }
             }
-            applied.state.position = position;
-            applied.last = Some(id);
-            View::new(applied.state.clone())
-        };
+            EntryPayload::Membership(membership) => {
+                applied.membership = StoredMembership::new(Some(id), membership);
+            }
+        }
+        applied.state.position = position;
+        applied.last = Some(id);
+        let view = View::new(applied.state.clone());
+        *self.applied() = applied;
         self.publish(view, events);
         env.metrics.raft_apply.observe(env.clock.instant().since(began));
         outcomes
@@ -180,12 +183,12 @@ impl StateMachine {
         faults.hit_async(point, &**clock).await;
     }
 
-    async fn blocking<T: Send + 'static>(
+    pub(super) async fn blocking<T: Send + 'static>(
         &self,
         work: impl FnOnce() -> io::Result<T> + Send + 'static,
     ) -> io::Result<T> {
         let done = self.inner.scope.blocking(work).await;
-        done.unwrap_or_else(|| Err(io::Error::other("a snapshot operation panicked")))
+        done.unwrap_or_else(|| Err(io::Error::other("the state machine has panicked")))
     }
 }
 
@@ -222,7 +225,13 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             + OptionalSend,
     {
         while let Some((entry, responder)) = entries.try_next().await? {
-            let outcomes = self.apply_entry(entry);
+            let outcomes =
+                if change_count(&entry) > MAX_INLINE_CHANGES && self.applied().state.is_large() {
+                    let machine = self.clone();
+                    self.blocking(move || Ok(machine.apply_entry(entry))).await?
+                } else {
+                    self.apply_entry(entry)
+                };
             if let Some(responder) = responder {
                 responder.send(outcomes);
             }
@@ -263,15 +272,23 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             );
             (View::new(applied.state.clone()), before)
         };
-        let events = difference(&before.state, &view);
+        let after = view.clone();
+        let events = self.blocking(move || Ok(difference(&before.state, &after))).await?;
         self.publish(view, events);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         let snapshots = self.inner.snapshots.clone();
-        let newest = self.blocking(move || snapshots.newest().map_err(io::Error::other)).await?;
-        Ok(newest.map(|loaded| Snapshot { meta: loaded.meta, snapshot: loaded.bytes }))
+        let read = move || snapshots.read_newest(codec::check_snapshot).map_err(io::Error::other);
+        Ok(self.blocking(read).await?.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+    }
+}
+
+fn change_count(entry: &Entry) -> usize {
+    match &entry.payload {
+        EntryPayload::Normal(batch) => batch.commands.iter().map(|it| it.changes.len()).sum(),
+        EntryPayload::Blank | EntryPayload::Membership(_) => 0,
     }
 }
 

@@ -37,8 +37,9 @@ pub(super) struct SnapshotStore {
 pub(super) struct LoadedSnapshot {
     pub(super) meta: SnapshotMeta,
     pub(super) state: State,
-    pub(super) bytes: Bytes,
 }
+
+type Decoder<T> = fn(&[u8]) -> Result<T, CodecError>;
 
 impl SnapshotStore {
     /// Opens a directory of snapshots; creates it if it does not exist.
@@ -82,6 +83,12 @@ impl SnapshotStore {
 
     /// The newest snapshot that is not damaged.
     pub(super) fn newest(&self) -> Result<Option<LoadedSnapshot>, Error> {
+        let newest = self.read_newest(codec::decode_snapshot)?;
+        Ok(newest.map(|((meta, state), _)| LoadedSnapshot { meta, state }))
+    }
+
+    /// The content of the newest snapshot that is not damaged, and the result of `decode` for it.
+    pub(super) fn read_newest<T>(&self, decode: Decoder<T>) -> Result<Option<(T, Bytes)>, Error> {
         let failed = |error| Error::io("a snapshot", error);
         let device = &self.env.device;
         let mut all = device.list(&self.dir, "snap-").map_err(failed)?;
@@ -89,7 +96,7 @@ impl SnapshotStore {
         let mut damage = None;
         for path in all.iter().rev() {
             let content = device.read(path).map_err(failed)?.unwrap_or_default();
-            match self.decode(path, &content) {
+            match self.decode(path, &content, decode) {
                 Ok(loaded) => return Ok(Some(loaded)),
                 Err(Error::Corrupt { what, .. }) => {
                     tracing::error!(what, "skipped a damaged snapshot");
@@ -104,20 +111,25 @@ impl SnapshotStore {
         damage.map_or(Ok(None), |what| Err(Error::Corrupt { dir, what }))
     }
 
-    fn decode(&self, path: &Path, content: &[u8]) -> Result<LoadedSnapshot, Error> {
+    fn decode<T>(
+        &self,
+        path: &Path,
+        content: &[u8],
+        decode: Decoder<T>,
+    ) -> Result<(T, Bytes), Error> {
         let (name, dir) = (path.display(), self.dir.clone());
         let Some(bytes) = self.open_file(content) else {
             let what = format!("{name} is damaged, or was encrypted with another key");
             return Err(Error::Corrupt { dir, what });
         };
-        let (meta, state) = codec::decode_snapshot(&bytes).map_err(|error| {
+        let decoded = decode(&bytes).map_err(|error| {
             let what = format!("{name}: {error}");
             match error {
                 CodecError::Format { .. } => Error::Newer { dir, what },
                 CodecError::Damaged { .. } => Error::Corrupt { dir, what },
             }
         })?;
-        Ok(LoadedSnapshot { meta, state, bytes: bytes.into() })
+        Ok((decoded, bytes.into()))
     }
 
     fn open_file(&self, content: &[u8]) -> Option<Vec<u8>> {
