@@ -75,6 +75,7 @@ fn run(args: &DaemonArgs) -> anyhow::Result<()> {
         if args.log_json { telemetry::LogFormat::Json } else { telemetry::LogFormat::Text };
     telemetry::install(&settings.log, format)?;
     harden::process();
+    swarm_env::process::raise_open_file_limit();
     // The environment's clock counts from here, as the executor's does (`SystemClock::aligned_interval`).
     let env = Env::system();
     let executor = tokio::runtime::Builder::new_multi_thread()

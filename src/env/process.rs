@@ -55,6 +55,11 @@ impl Drop for ProcessGroupGuard {
 /// before the node's daemon. Both may fail, and the proxy works without them.
 pub fn tune_for_proxy() {
     std::fs::write("/proc/self/oom_score_adj", "500").ok();
+    raise_open_file_limit();
+}
+
+/// Raises the limit on open files to the hard limit, if possible. Each connection takes one.
+pub fn raise_open_file_limit() {
     if let Ok((_, most)) = getrlimit(Resource::RLIMIT_NOFILE) {
         setrlimit(Resource::RLIMIT_NOFILE, most, most).ok();
     }

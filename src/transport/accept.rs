@@ -5,34 +5,35 @@
 //! can block nodes with a certificate. Managers are served by the daemon's threads, all other peers
 //! by separate threads.
 
+mod connection;
+
 use std::fmt;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
-use std::pin::Pin;
 use std::sync::Arc;
-use std::task::{Context, Poll};
 use std::time::Duration;
 
-use futures::FutureExt;
+use futures::TryStreamExt as _;
+use nix::sys::socket::{Backlog, listen};
 use swarm_domain::node::Role;
 use swarm_env::{AsyncTaskScope, Env, LogThrottle};
 use swarm_identity::{
     Certificate, NodeIdentity, RpcCallerRequirement, TlsIdentityHandle, explain_handshake_error,
 };
-use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::mpsc;
+use tokio::runtime::Handle;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 use tokio_stream::wrappers::ReceiverStream;
-use tokio_util::sync::{CancellationToken, WaitForCancellationFutureOwned};
+use tokio_util::sync::CancellationToken;
 use tonic::service::Routes;
-use tonic::transport::server::Connected;
 
+use self::connection::{AcceptedTlsConnection, HeldConnectionPermit};
 use super::authorization::{
     AuthenticatedPeer, AuthorizationLayer, ClusterMembershipLookup, MembershipStatus, PeerIdentity,
 };
-use super::session_executor::AgentConnectionRuntime;
+use super::session_executor::SeparateRuntime;
 use super::slots::{ConnectionSlot, KeyedConnectionLimiter};
 
 /// The server pings a connection that has been idle for this time, and closes it unless the peer responds. To a call, that
@@ -55,6 +56,9 @@ const MAX_AGENT_STREAMS: u32 = 320;
 /// The maximum number of concurrent gRPC calls on a connection without a client certificate. Such a connection is only
 /// used to request a certificate. The limit is low because each call can hold a whole request in memory.
 const MAX_ANONYMOUS_STREAMS: u32 = 4;
+/// The number of accepted connections that may wait for the handshake thread. Further ones wait in the kernel's queue, where
+/// they evict no handshake that has begun.
+const MAX_QUEUED_HANDSHAKES: usize = 32;
 
 /// The limits on peers' connections, during and after the TLS handshake.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -124,7 +128,12 @@ pub async fn serve(
     server_config: ServerConfig,
     scope: &AsyncTaskScope,
 ) -> io::Result<()> {
-    let executor = AgentConnectionRuntime::start()?;
+    let (executor, handshakes) =
+        (SeparateRuntime::for_agents()?, SeparateRuntime::for_handshakes()?);
+    for listener in &listeners {
+        // Beyond the default of 128, the kernel would drop the connections that wait for their handshake.
+        listen(listener, Backlog::MAXALLOWABLE)?;
+    }
     let everything = CancellationToken::new();
     let _closes_all = everything.clone().drop_guard();
     let (managers, from_managers) = mpsc::channel(64);
@@ -147,7 +156,7 @@ pub async fn serve(
         [(from_agents, MAX_AGENT_STREAMS), (from_anonymous, MAX_ANONYMOUS_STREAMS)]
     {
         let served = serve_connections(routes.clone(), auth.clone(), connections, calls);
-        executor.spawn(async move {
+        executor.handle.spawn(async move {
             if let Err(error) = served.await {
                 tracing::error!(%error, "the gRPC server for agents has stopped");
             }
@@ -155,7 +164,7 @@ pub async fn serve(
     }
     tokio::select! {
         outcome = serve_connections(routes, auth, from_managers, MAX_MANAGER_STREAMS) => outcome.map_err(io::Error::other),
-        _ = futures::future::join_all(listeners.iter().map(|it| accept(it, &limiter))) => Ok(()),
+        _ = futures::future::join_all(listeners.iter().map(|it| accept(it, &limiter, &handshakes.handle))) => Ok(()),
         () = limiter.sweep() => Ok(()),
     }
 }
@@ -177,19 +186,24 @@ async fn serve_connections(
         .initial_connection_window_size(Some(CONNECTION_WINDOW))
         .layer(auth)
         .add_routes(routes)
-        .serve_with_incoming(ReceiverStream::new(connections))
+        .serve_with_incoming(
+            ReceiverStream::new(connections).map_ok(AcceptedTlsConnection::move_to_current_runtime),
+        )
         .await
 }
 
-async fn accept(listener: &TcpListener, limiter: &Arc<ConnectionLimiter>) {
+async fn accept(listener: &TcpListener, limiter: &Arc<ConnectionLimiter>, handshakes: &Handle) {
     let mut failures = LogThrottle::default();
-    loop {
+    let queue = Arc::new(Semaphore::new(MAX_QUEUED_HANDSHAKES));
+    while let Ok(place) = Arc::clone(&queue).acquire_owned().await {
         match listener.accept().await {
             Ok((tcp, addr)) => {
                 let addr = SocketAddr::new(addr.ip().to_canonical(), addr.port());
                 let limiter = Arc::clone(limiter);
                 let slot = limiter.pending.enter(addr.ip());
+                let _runtime = handshakes.enter();
                 limiter.clone().scope.spawn("handshake", async move {
+                    drop(place);
                     limiter.handle_connection(tcp, addr, slot).await;
                 });
             }
@@ -394,82 +408,5 @@ impl ConnectionLimiter {
                 self.members.evict(peer);
             }
         }
-    }
-}
-
-/// The permit that an open connection holds against a connection limit: either the limit for anonymous peers or the one
-/// for cluster members.
-enum HeldConnectionPermit {
-    Anonymous { _slot: ConnectionSlot<IpAddr> },
-    Member { _slot: ConnectionSlot<NodeIdentity> },
-}
-
-/// An inbound connection after its TLS handshake. Reads and writes fail once the connection is evicted, for example by a
-/// connection limit.
-pub(super) struct AcceptedTlsConnection {
-    tls: TlsStream<TcpStream>,
-    peer_identity: PeerIdentity,
-    lost: Pin<Box<WaitForCancellationFutureOwned>>,
-    is_lost: bool,
-    _slot: HeldConnectionPermit,
-}
-
-impl AcceptedTlsConnection {
-    fn new(
-        tls: TlsStream<TcpStream>,
-        peer_identity: PeerIdentity,
-        token: &CancellationToken,
-        slot: HeldConnectionPermit,
-    ) -> Self {
-        let lost = Box::pin(token.clone().cancelled_owned());
-        Self { tls, peer_identity, lost, is_lost: false, _slot: slot }
-    }
-}
-
-impl Connected for AcceptedTlsConnection {
-    type ConnectInfo = PeerIdentity;
-
-    fn connect_info(&self) -> PeerIdentity {
-        self.peer_identity.clone()
-    }
-}
-
-impl AsyncRead for AcceptedTlsConnection {
-    fn poll_read(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        buffer: &mut ReadBuf<'_>,
-    ) -> Poll<io::Result<()>> {
-        if !self.is_lost {
-            self.is_lost = self.lost.poll_unpin(cx).is_ready();
-        }
-        if self.is_lost {
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-        }
-        Pin::new(&mut self.tls).poll_read(cx, buffer)
-    }
-}
-
-impl AsyncWrite for AcceptedTlsConnection {
-    fn poll_write(
-        mut self: Pin<&mut Self>,
-        cx: &mut Context<'_>,
-        bytes: &[u8],
-    ) -> Poll<io::Result<usize>> {
-        if self.is_lost {
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-        }
-        Pin::new(&mut self.tls).poll_write(cx, bytes)
-    }
-
-    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        if self.is_lost {
-            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
-        }
-        Pin::new(&mut self.tls).poll_flush(cx)
-    }
-
-    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        Pin::new(&mut self.tls).poll_shutdown(cx)
     }
 }

@@ -250,7 +250,7 @@ impl ManagerChannelPool {
         let mut entries = self.pool.entries.lock().unwrap_or_else(PoisonError::into_inner);
         let entry = entries.entry((addr, class)).or_insert_with(|| {
             let ChannelPoolState { env, scope, overrides, .. } = &*self.pool;
-            let dialer = Dialer::new(addr, overrides.clone(), env.clone(), scope.clone());
+            let dialer = Dialer::new(addr, class, overrides.clone(), env.clone(), scope.clone());
             PooledChannel { dialer: Arc::new(dialer), channel: None }
         });
         f(entry)

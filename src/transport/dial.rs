@@ -17,12 +17,14 @@ use tokio::sync::watch;
 use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 
-use super::channels::{AddressOverrides, ConnectionState};
+use super::channels::{AddressOverrides, ConnectionState, TrafficClass};
 
 /// The timeout of a TCP connect.
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// The timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(2_000);
+/// The same for an agent's session, which may be queued behind thousands of others, and would start at the end again.
+pub(super) const SESSION_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long sent data may stay unacknowledged before the kernel closes the connection (`TCP_USER_TIMEOUT`). An
 /// unresponsive manager must be detected before the node's lease (heartbeat timeout) expires, so that the agent can
 /// switch to another manager in time.
@@ -30,6 +32,8 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// The interval of TCP keep-alive probes on an idle connection, in seconds: the shortest that Linux
 /// has.
 const KEEP_ALIVE_SECONDS: u32 = 1;
+/// The idle time before the first probe on an agent's connection, whose heartbeats do the same job.
+const SESSION_IDLE_SECONDS: u32 = 3;
 /// How many times a manager's port is probed after its connection closed, to find out whether it now refuses connections.
 /// Several probes are needed because a dying process may close its connections before its port. The delay between probes
 /// doubles each time.
@@ -45,6 +49,7 @@ const MAX_SEGMENT_SIZE: u32 = 1_220;
 #[derive(Debug)]
 pub(super) struct Dialer {
     addr: SocketAddr,
+    class: TrafficClass,
     overrides: AddressOverrides,
     env: Env,
     scope: AsyncTaskScope,
@@ -56,13 +61,14 @@ pub(super) struct Dialer {
 impl Dialer {
     pub(super) fn new(
         addr: SocketAddr,
+        class: TrafficClass,
         overrides: AddressOverrides,
         env: Env,
         scope: AsyncTaskScope,
     ) -> Self {
         let state = watch::Sender::new(ConnectionState::Idle);
         let (newest, last_error) = (AtomicU64::new(0), Mutex::new(None));
-        Self { addr, overrides, env, scope, state, newest, last_error }
+        Self { addr, class, overrides, env, scope, state, newest, last_error }
     }
 
     /// The address to dial: an alternative one, if the manager has moved.
@@ -89,7 +95,7 @@ impl Dialer {
         self: Arc<Self>,
         config: ClientTls,
     ) -> io::Result<CloseReportingConnection> {
-        match connect(self.target_address(), config, &self.env).await {
+        match connect_for(self.class, self.target_address(), config, &self.env).await {
             Ok(tls) => {
                 let number = self.newest.fetch_add(1, Ordering::SeqCst) + 1;
                 self.set_last_error(None);
@@ -165,6 +171,21 @@ pub(super) async fn connect(
     config: ClientTls,
     env: &Env,
 ) -> io::Result<TlsStream<TcpStream>> {
+    connect_for(TrafficClass::Control, addr, config, env).await
+}
+
+async fn connect_for(
+    class: TrafficClass,
+    addr: SocketAddr,
+    config: ClientTls,
+    env: &Env,
+) -> io::Result<TlsStream<TcpStream>> {
+    let (handshake_timeout, idle_seconds) = match class {
+        TrafficClass::Session => (SESSION_HANDSHAKE_TIMEOUT, SESSION_IDLE_SECONDS),
+        TrafficClass::Control | TrafficClass::Raft | TrafficClass::Bulk => {
+            (HANDSHAKE_TIMEOUT, KEEP_ALIVE_SECONDS)
+        }
+    };
     let timed_out = |what: &str| io::Error::new(io::ErrorKind::TimedOut, what.to_owned());
     let tcp = env
         .clock
@@ -173,10 +194,10 @@ pub(super) async fn connect(
         .map_err(|_| timed_out("no response: the host is down, or a firewall drops the traffic"))?
         .map_err(|error| io::Error::new(error.kind(), describe_connect_error(&error)))?;
     tcp.set_nodelay(true)?;
-    keep_alive(&tcp)?;
+    keep_alive(&tcp, idle_seconds)?;
     let name = manager_name().map_err(io::Error::other)?;
     env.clock
-        .timeout(HANDSHAKE_TIMEOUT, TlsConnector::from(config).connect(name, tcp))
+        .timeout(handshake_timeout, TlsConnector::from(config).connect(name, tcp))
         .await
         .map_err(|_| {
             timed_out(
@@ -189,10 +210,10 @@ pub(super) async fn connect(
 
 /// Lets the kernel detect a dead host with keep-alive probes, which wake neither process while both
 /// are alive.
-fn keep_alive(tcp: &TcpStream) -> io::Result<()> {
+fn keep_alive(tcp: &TcpStream, idle_seconds: u32) -> io::Result<()> {
     let unacknowledged = u32::try_from(TCP_USER_TIMEOUT.as_millis()).unwrap_or(u32::MAX);
     setsockopt(tcp, sockopt::KeepAlive, &true)?;
-    setsockopt(tcp, sockopt::TcpKeepIdle, &KEEP_ALIVE_SECONDS)?;
+    setsockopt(tcp, sockopt::TcpKeepIdle, &idle_seconds)?;
     setsockopt(tcp, sockopt::TcpKeepInterval, &KEEP_ALIVE_SECONDS)?;
     setsockopt(tcp, sockopt::TcpUserTimeout, &unacknowledged)?;
     Ok(())
@@ -227,7 +248,10 @@ impl CloseReportingConnection {
             io::ErrorKind::UnexpectedEof => "the connection was closed unexpectedly".to_owned(),
             _ => explain_handshake_error(error),
         }));
-        if self.dialer.ended(self.number, ConnectionState::Closed { refused: false }) {
+        // Only Raft needs the result, and the probes of all agents would add to the load of a busy manager.
+        if self.dialer.ended(self.number, ConnectionState::Closed { refused: false })
+            && self.dialer.class == TrafficClass::Raft
+        {
             self.dialer.probe(self.number);
         }
     }
@@ -292,7 +316,7 @@ mod tests {
     async fn tcp_keepalive_is_enabled() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let tcp = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
-        keep_alive(&tcp).unwrap();
+        keep_alive(&tcp, KEEP_ALIVE_SECONDS).unwrap();
         assert!(getsockopt(&tcp, sockopt::KeepAlive).unwrap());
         assert_eq!(getsockopt(&tcp, sockopt::TcpKeepIdle), Ok(1));
         assert_eq!(getsockopt(&tcp, sockopt::TcpKeepInterval), Ok(1));

@@ -15,6 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
 use super::channels::{ConnectionState, ManagerChannelPool, TrafficClass};
+use super::dial::SESSION_HANDSHAKE_TIMEOUT;
 use super::{
     AgentSessionStreams, DirectTunnelConnector, LinkError, MAX_GRPC_MESSAGE_BYTES, ManagerLink,
     TUNNEL_QUEUE_CAPACITY, Tunnel, TunnelFrames,
@@ -22,6 +23,8 @@ use super::{
 
 /// The timeout for opening a connection, including its handshake.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(3_500);
+const SESSION_OPEN_TIMEOUT: Duration =
+    SESSION_HANDSHAKE_TIMEOUT.saturating_add(Duration::from_millis(1_500));
 /// The maximum number of messages that are queued in each direction of an agent's gRPC stream to a manager.
 const QUEUE_CAPACITY: usize = 64;
 
@@ -162,7 +165,7 @@ impl ManagerLink for GrpcManagerLink {
                 Ok(_) = connection.wait_for(|state| *state == ConnectionState::Connected) => Ok(()),
             }
         };
-        match self.env.clock.timeout(OPEN_TIMEOUT, established).await {
+        match self.env.clock.timeout(SESSION_OPEN_TIMEOUT, established).await {
             Ok(Ok(())) => Ok(AgentSessionStreams { outgoing, incoming }),
             Ok(Err(error)) => Err(error),
             Err(_) => Err(LinkError::Unreachable { addr, reason: "no response".to_owned() }),

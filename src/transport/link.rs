@@ -27,8 +27,7 @@ pub struct AgentSessionStreams {
 #[async_trait]
 pub trait ManagerLink: Send + Sync + Debug {
     /// Connects to a manager and opens a session, without waiting for the manager's first message
-    /// (a refusal comes as the first item of `incoming`). Has a deadline of its own (3.5 s over
-    /// gRPC).
+    /// (a refusal comes as the first item of `incoming`). Has a deadline of its own.
     ///
     /// # Errors
     /// When the manager cannot be reached or is not one of this cluster.
