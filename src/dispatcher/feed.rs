@@ -1,18 +1,20 @@
 //! The newest snapshot of the cluster state, with the data that all agent sessions derive from it, so that this data is
 //! computed only once.
 //!
-//! Changes of a node's own tasks are sent as soon as they are committed. The endpoints that nodes share change for all
-//! nodes with every task that starts or ends, so their updates are rate-limited, and each diff is computed once for all
-//! sessions that need it.
+//! All sessions are updated in rounds, whose rate falls with their number. The endpoints that nodes share change for all nodes
+//! with every task that starts or ends, so each diff is computed once for all sessions that need it. A few nodes that have
+//! tasks to start need not wait for a round.
 
+use std::collections::BTreeSet;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_domain::Node;
 use swarm_domain::node::ManagerStatus;
+use swarm_domain::{Node, NodeId, TaskState};
 use swarm_env::{AsyncTaskScope, Clock, Env, Instant};
 use swarm_raft::Store;
-use swarm_state::assignment::AssignmentIndex;
+use swarm_state::assignment::{AssignmentIndex, SharedItems};
 use swarm_state::{State, View};
 use swarm_wire::node::ManagerAddr;
 use tokio::sync::watch;
@@ -26,10 +28,12 @@ const MAX_ENDPOINT_INTERVAL: Duration = Duration::from_millis(100);
 /// Minimum interval between two updates of the service endpoints that are sent to all nodes, since each update makes the
 /// nodes change their firewall rules.
 const MIN_ENDPOINT_INTERVAL: Duration = Duration::from_millis(20);
-/// After a new snapshot of the cluster state is published to the agent sessions, the next one is delayed by this time
-/// multiplied by the number of open sessions. Each snapshot wakes all sessions, so the delay leaves CPU time for Raft and
-/// lets further commits be batched.
+/// The minimum time between two rounds, for each open session. It leaves CPU time for Raft, and lets commits be batched.
 const DELAY_PER_SESSION: Duration = Duration::from_micros(250);
+/// With fewer sessions, the next round comes so soon that an extra update would only cost the node another disk write.
+const MIN_SESSIONS_TO_EXPEDITE: usize = 20;
+/// The number of nodes that may be updated out of turn between two rounds.
+const MAX_EXPEDITED_NODES: usize = 64;
 
 /// A snapshot of the cluster state, with the service endpoints and manager addresses that all agent sessions need. Cheap
 /// to clone.
@@ -80,66 +84,126 @@ pub(crate) fn start(
     let view = views.borrow_and_update().clone();
     let (sender, frames) =
         watch::channel(StateFeedSnapshot::default().next(AssignmentIndex::new(&view)));
-    scope.spawn("feed", follow(views, sender, updates, Arc::clone(&env.clock), scope.clone()));
+    let (clock, scope) = (Arc::clone(&env.clock), scope.clone());
+    let publisher = Publisher { views, sender, updates, clock, scope: scope.clone() };
+    scope.spawn("feed", async move {
+        publisher.run().await;
+    });
     ClusterStateFeed { frames }
 }
 
-async fn follow(
-    mut views: watch::Receiver<View>,
+struct Publisher {
+    views: watch::Receiver<View>,
     sender: watch::Sender<StateFeedSnapshot>,
     updates: UpdateQueue,
     clock: Arc<dyn Clock>,
     scope: AsyncTaskScope,
-) {
-    let (mut updated_at, mut others_wait, mut cooldown) =
-        (Instant::default(), false, Duration::ZERO);
-    let mut pace = MAX_ENDPOINT_INTERVAL;
-    // The first view since the last update of the shared endpoints.
-    let mut oldest = None;
-    loop {
-        let pause = updated_at.after(pace).since(clock.instant());
-        tokio::select! {
-            biased;
-            changed = views.changed() => if changed.is_err() { return },
-            () = clock.sleep(pause), if others_wait => {}
+}
+
+/// The assignments that a new snapshot brings up to date.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Extent {
+    OwnItems,
+    All,
+}
+
+impl Publisher {
+    /// Runs until the store or the dispatcher has stopped.
+    async fn run(mut self) -> Option<()> {
+        let (mut updated_at, mut extent, mut cooldown) =
+            (Instant::default(), Extent::All, Duration::ZERO);
+        let (mut pace, mut changed_nodes) = (MAX_ENDPOINT_INTERVAL, BTreeSet::new());
+        // The first view since the last update of the shared endpoints.
+        let mut oldest = None;
+        loop {
+            let pause = updated_at.after(pace).since(self.clock.instant());
+            tokio::select! {
+                biased;
+                changed = self.views.changed() => changed.ok()?,
+                () = self.clock.sleep(pause), if extent == Extent::OwnItems => {}
+            }
+            let view = self.views.borrow_and_update().clone();
+            let (shared, now) = (self.shared_items(), self.clock.instant());
+            // The first task of a node in a network waits for that network's endpoints, so a new
+            // network shortens the interval; with few sessions an update is cheap.
+            let grows = view.network_nodes.changes_since(&shared.gateways).next().is_some();
+            let least = if grows { Duration::ZERO } else { MIN_ENDPOINT_INTERVAL };
+            pace = MAX_ENDPOINT_INTERVAL.min(least.max(cooldown * 10));
+            extent = if now < updated_at.after(pace) { Extent::OwnItems } else { Extent::All };
+            let (committed, index) = (*oldest.get_or_insert(now), view.position.index);
+            changed_nodes.extend(self.publish(view, extent).await?);
+            if extent == Extent::All {
+                oldest = None;
+                // The commit before a task's shutdown often changes no endpoint.
+                if !self.shared_items().differences(&shared).is_empty() {
+                    updated_at = now;
+                    let waited = now.since(committed).as_micros();
+                    tracing::debug!(index, waited, "endpoints have changed");
+                }
+            }
+            let sessions = self.updates.push_all();
+            cooldown = DELAY_PER_SESSION * u32::try_from(sessions).unwrap_or(u32::MAX);
+            let limit = if sessions < MIN_SESSIONS_TO_EXPEDITE { 0 } else { MAX_EXPEDITED_NODES };
+            self.expedite(changed_nodes, limit);
+            changed_nodes = self.await_next_round(cooldown, limit).await?;
         }
-        let view = views.borrow_and_update().clone();
-        let before = sender.borrow().clone();
-        let shared = before.index.shared();
-        let now = clock.instant();
-        // The first task of a node in a network waits for that network's endpoints, so a new
-        // network shortens the interval; with few sessions an update is cheap.
-        let grows = !view.network_nodes.differences(&shared.gateways).is_empty();
-        let least = if grows { Duration::ZERO } else { MIN_ENDPOINT_INTERVAL };
-        pace = MAX_ENDPOINT_INTERVAL.min(least.max(cooldown * 10));
-        others_wait = now < updated_at.after(pace);
-        let committed = *oldest.get_or_insert(now);
-        let (mut index, next) = (before.index.clone(), view.clone());
+    }
+
+    fn shared_items(&self) -> Arc<SharedItems> {
+        Arc::clone(self.sender.borrow().index.shared())
+    }
+
+    /// Publishes a view without waking the sessions. Returns the nodes whose tasks have changed.
+    async fn publish(&self, view: View, extent: Extent) -> Option<BTreeSet<NodeId>> {
+        let (sender, is_large) = (self.sender.clone(), view.is_large());
         let advance = move || {
-            index.update_tasks(&next);
-            if !others_wait {
+            let before = sender.borrow().clone();
+            let mut index = before.index.clone();
+            let nodes = index.update_tasks(&view);
+            if extent == Extent::All {
                 index.update_endpoints();
             }
-            index
+            sender.send(before.next(index)).ok().map(|()| nodes)
         };
-        let index = if view.is_large() { scope.blocking(advance).await } else { Some(advance()) };
-        let Some(index) = index else { return };
-        if !others_wait {
-            oldest = None;
-            // The commit before a task's shutdown often changes no endpoint.
-            if !index.shared().differences(shared).is_empty() {
-                updated_at = now;
-                let waited = now.since(committed).as_micros();
-                tracing::debug!(index = view.position.index, waited, "endpoints have changed");
+        if is_large { self.scope.blocking(advance).await? } else { advance() }
+    }
+
+    /// Wakes the sessions of those nodes that have a task to start, unless the nodes are more than `limit`. A task that stops
+    /// gains nothing, since all nodes must first remove its endpoints.
+    fn expedite(&self, mut nodes: BTreeSet<NodeId>, limit: usize) {
+        if nodes.len() <= limit {
+            let view = self.sender.borrow().index.view().clone();
+            nodes.retain(|node| {
+                view.tasks_on(*node).any(|it| it.is_live() && it.status.state < TaskState::Running)
+            });
+            self.updates.wake(&nodes);
+        }
+    }
+
+    /// Waits for the cooldown and for all queued sessions, so that a busy manager sends fewer and larger diffs. Expedites up to
+    /// `limit` nodes meanwhile, and returns them, since they may still need a network.
+    async fn await_next_round(
+        &self,
+        cooldown: Duration,
+        mut limit: usize,
+    ) -> Option<BTreeSet<NodeId>> {
+        let (mut views, mut changed_nodes) = (self.views.clone(), BTreeSet::new());
+        let mut round = pin!(async {
+            self.clock.sleep(cooldown).await;
+            self.updates.wait_for_queued().await;
+        });
+        loop {
+            tokio::select! {
+                biased;
+                () = &mut round => return Some(changed_nodes),
+                changed = views.changed(), if limit > 0 => changed.ok()?,
             }
+            let view = views.borrow_and_update().clone();
+            let nodes = self.publish(view, Extent::OwnItems).await?;
+            changed_nodes.extend(&nodes);
+            let left = limit.saturating_sub(nodes.len());
+            self.expedite(nodes, std::mem::replace(&mut limit, left));
         }
-        if sender.send(before.next(index)).is_err() {
-            return;
-        }
-        cooldown = DELAY_PER_SESSION * u32::try_from(sender.receiver_count()).unwrap_or(u32::MAX);
-        clock.sleep(cooldown).await;
-        // On a busy manager, this makes for fewer and larger snapshots, and sessions that share one diff.
-        updates.wait_for_queued().await;
     }
 }
 

@@ -27,6 +27,8 @@ const DRAIN_REPORT_INTERVAL: Duration = Duration::from_millis(50);
 /// The minimum pause between two batches, so that many agents that connect at once do not each cause a batch and a planning
 /// pass.
 const PAUSE_PER_100_SESSIONS: Duration = Duration::from_millis(10);
+/// The leader would take a much longer pause for a stall.
+const MAX_PAUSE: Duration = Duration::from_millis(150);
 
 #[derive(Clone, Copy, Debug)]
 struct SessionLease {
@@ -77,7 +79,10 @@ impl LeaseReporterState {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    fn update_session_gauge(&self, table: &BTreeMap<NodeId, SessionLease>) {
+    /// Drops the sessions that closed long ago, and counts the open ones.
+    fn prune(&self, now: Instant, retention: Duration) {
+        let mut table = self.table();
+        table.retain(|_, lease| !lease.closed || now.since(lease.last_seen) < retention);
         self.env.metrics.sessions.set(table.values().filter(|lease| !lease.closed).count());
     }
 }
@@ -100,7 +105,6 @@ impl LeaseReporter {
         let mut table = self.inner.table();
         table.insert(node, lease);
         self.inner.env.metrics.sessions_opened.inc();
-        self.inner.update_session_gauge(&table);
         drop(table);
         self.inner.changed.notify_one();
     }
@@ -170,7 +174,6 @@ impl LeaseReporter {
         let mut table = self.inner.table();
         if let Some(lease) = table.get_mut(&node).filter(|lease| lease.session == session) {
             lease.closed = true;
-            self.inner.update_session_gauge(&table);
             self.inner.changed.notify_one();
         }
     }
@@ -181,7 +184,6 @@ impl LeaseReporter {
         let mut table = self.inner.table();
         if table.get(&node).is_some_and(|lease| lease.session == session) {
             table.remove(&node);
-            self.inner.update_session_gauge(&table);
         }
     }
 
@@ -253,11 +255,7 @@ async fn report_leases(
     let mut taken_at = env.clock.instant();
     loop {
         let now = env.clock.instant();
-        let kept = timing.lease * CLOSED_SESSION_RETENTION_LEASES;
-        reporter
-            .inner
-            .table()
-            .retain(|_, lease| !lease.closed || now.since(lease.last_seen) < kept);
+        reporter.inner.prune(now, timing.lease * CLOSED_SESSION_RETENTION_LEASES);
         let batch = reporter.batch(now);
         let leaderless_max = store.view().timing(timing).leaderless_max;
         match leases.send(&batch, leaderless_max / 2).await {
@@ -281,7 +279,7 @@ async fn report_leases(
         let is_led = env.clock.instant().since(taken_at) < leaderless_max;
         has_leader.send_if_modified(|was| std::mem::replace(was, is_led) != is_led);
         if let Ok(hundreds @ 1..) = u32::try_from(batch.len() / 100) {
-            env.clock.sleep(PAUSE_PER_100_SESSIONS * hundreds).await;
+            env.clock.sleep(MAX_PAUSE.min(PAUSE_PER_100_SESSIONS * hundreds)).await;
         }
         let drains = reporter.inner.table().values().any(|lease| lease.drains && !lease.closed);
         let pace = if drains {

@@ -155,7 +155,7 @@ pub fn start(
         ClusterUsageCollector::new(env.clone(), store.clone(), Arc::clone(&dial), tunnels.clone());
     let audit =
         AuditLog::start(audit, node, env, store, &scope, Arc::clone(&dial), tunnels.clone());
-    let updates = update_turns::UpdateQueue::default();
+    let updates = update_turns::UpdateQueue::new(scope.clone());
     let shared = SessionContext {
         env: env.clone(),
         timing,

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -32,7 +33,6 @@ use super::status::StatusBatch;
 use super::transfer_budget::BudgetShare;
 use super::trust::TrustBundleSync;
 use super::tunnels::ConnectedAgent;
-use super::update_turns::UpdateTurn;
 
 mod assignments;
 mod certificates;
@@ -178,7 +178,7 @@ impl AgentSession {
         self.send_welcome().await?;
         self.delivery = AssignmentDelivery::new(&hello);
         self.apply_hello(hello).await?;
-        self.exchange(inbox, &mut frames).await
+        self.exchange(inbox, &frames).await
     }
 
     /// Waits for the Hello message with which an agent opens its session.
@@ -324,23 +324,28 @@ impl AgentSession {
     async fn exchange(
         &mut self,
         inbox: &mut impl AgentMessageStream,
-        frames: &mut watch::Receiver<StateFeedSnapshot>,
+        frames: &watch::Receiver<StateFeedSnapshot>,
     ) -> Result<(), Status> {
         let mut has_leader = self.shared.reporter.has_leader();
         let mut committed = self.committed.subscribe();
         let mut settled = self.shared.reporter.settled();
         let mut freshness = self.shared.store.freshness().watch();
-        let (mut behind, mut turn) = (true, UpdateTurn::default());
+        // These two outlive an iteration, since registering them for every message costs more than handling it.
+        let mut leaderless = pin!(async { has_leader.wait_for(|it| !*it).await.map(drop) });
+        let mut lease_timer = self.shared.env.clock.sleep(self.lease_left());
+        let (turns, mut has_turn) = (self.shared.updates.register(self.peer, self.id), false);
+        turns.request();
         loop {
-            self.check_may_continue(&mut has_leader)?;
-            let (outbox, shared) = (self.outbox.clone(), Arc::clone(&self.shared));
-            let may_update = async {
-                turn.wait(&shared.updates, &shared.scope).await;
-                outbox.reserve().await.map(drop)
-            };
-            let lease_left = self.lease_left();
+            if !self.shared.reporter.is_current(self.peer.node, self.id) {
+                return Err(Status::aborted("a newer session of this node took over"));
+            }
             tokio::select! {
                 biased;
+                lost = &mut leaderless => {
+                    lost.map_err(|_| Status::unavailable("this manager is stopping"))?;
+                    self.drop_if_unresponsive();
+                    return Err(Status::unavailable(LEADERLESS));
+                }
                 message = inbox.next() => {
                     let Some(message) = message.transpose()? else { return Ok(()) };
                     let last = Some(FromAgent::Leaving(Leaving { ended: true }));
@@ -353,51 +358,34 @@ impl AgentSession {
                         return Ok(());
                     }
                 }
-                open = may_update, if behind => {
+                () = turns.next(), if !has_turn => has_turn = true,
+                open = async { self.outbox.reserve().await.map(drop) }, if has_turn => {
                     open.map_err(|_| Status::cancelled("the agent has disconnected"))?;
-                    behind = false;
-                    let frame = frames.borrow_and_update().clone();
+                    has_turn = false;
+                    let frame = frames.borrow().clone();
                     let acked = *committed.borrow_and_update();
                     self.update(&frame, acked).await?;
                 }
                 Some(message) = self.delivery.next_message() => {
                     self.send(message).await?;
-                    behind |= !self.delivery.is_busy();
+                    if !self.delivery.is_busy() {
+                        turns.request();
+                    }
                 }
                 () = self.budget_share.changed(&*self.shared.env.clock) => {
                     // Its share could run out while the session waited for another turn.
-                    let frame = frames.borrow_and_update().clone();
+                    let frame = frames.borrow().clone();
                     self.update(&frame, self.acked).await?;
                 }
-                changed = frames.changed(), if !behind => {
-                    changed.map_err(|_| Status::unavailable("this manager is stopping"))?;
-                    behind = true;
-                }
-                _ = committed.changed(), if !behind => behind = true,
-                _ = freshness.changed(), if !behind && self.is_withheld => behind = true,
+                _ = committed.changed() => turns.request(),
+                Ok(()) = freshness.changed(), if self.is_withheld => turns.request(),
                 Ok(()) = settled.changed(), if self.drains => {
                     let index = settled.borrow_and_update().0;
                     self.send(ToAgent::Settled(Settled { index })).await?;
                 }
-                changed = has_leader.changed() => {
-                    changed.map_err(|_| Status::unavailable("this manager is stopping"))?;
-                }
-                () = self.shared.env.clock.sleep(lease_left) => {
-                    return Err(Status::deadline_exceeded("the agent's heartbeat timed out"));
-                }
+                () = &mut lease_timer => lease_timer = self.shared.env.clock.sleep(self.check_lease()?),
             }
         }
-    }
-
-    fn check_may_continue(&self, has_leader: &mut watch::Receiver<bool>) -> Result<(), Status> {
-        if !*has_leader.borrow_and_update() {
-            self.drop_if_unresponsive();
-            return Err(Status::unavailable(LEADERLESS));
-        }
-        if !self.shared.reporter.is_current(self.peer.node, self.id) {
-            return Err(Status::aborted("a newer session of this node took over"));
-        }
-        Ok(())
     }
 
     async fn receive(&mut self, message: AgentMessage) -> Result<(), Status> {

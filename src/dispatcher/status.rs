@@ -12,8 +12,9 @@ use swarm_state::Change;
 use tokio::sync::{mpsc, watch};
 
 /// Maximum number of agents' status reports that are queued while a Raft proposal is in flight. An agent session waits
-/// when the queue is full.
-const QUEUE_CAPACITY: usize = 4_096;
+/// when the queue is full, and answers no heartbeat meanwhile. So there is room for the two reports that each of thousands of
+/// agents may have in flight.
+const QUEUE_CAPACITY: usize = 16_384;
 /// Maximum number of changes in one proposal: about 200 bytes each, well below the soft limit of a log entry.
 const MAX_BATCH_SIZE: usize = 400;
 /// Timeout for a Raft proposal of agents' status reports, after which the proposal is retried.

@@ -3,94 +3,181 @@
 //! A new state concerns all sessions at once. If all were runnable together, a heartbeat would wait behind every one of
 //! them, and agents would leave a busy manager as if it hung. A turn is not a lock, so a blocked session delays no other.
 
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
+use swarm_domain::node::Role;
+use swarm_domain::{NodeId, SessionId};
 use swarm_env::AsyncTaskScope;
-use tokio::sync::oneshot;
+use swarm_identity::NodeIdentity;
+use tokio::runtime::Handle;
+use tokio::sync::Notify;
 
 /// The number of sessions that are woken before the runtime reads from the network again.
 const SESSIONS_PER_BATCH: usize = 16;
 
-/// The sessions that wait for their turn, each at most once; `None` while no async task wakes them. Cheap to clone.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct UpdateQueue(Arc<Mutex<Option<VecDeque<oneshot::Sender<()>>>>>);
+/// The sessions of a manager, and the order of their turns. Cheap to clone.
+#[derive(Clone, Debug)]
+pub(crate) struct UpdateQueue {
+    state: Arc<Mutex<QueueState>>,
+    scope: AsyncTaskScope,
+}
+
+#[derive(Debug, Default)]
+struct QueueState {
+    sessions: BTreeMap<(NodeId, SessionId), Arc<Waiter>>,
+    /// Each waiter is here at most once.
+    waiting: VecDeque<Arc<Waiter>>,
+    /// Whether an async task wakes the waiters.
+    is_waking: bool,
+}
+
+#[derive(Debug, Default)]
+struct Waiter {
+    turn: Notify,
+    is_queued: AtomicBool,
+    /// The runtime of a worker's session. Those of managers run on the daemon's.
+    runtime: Option<Handle>,
+}
+
+impl Waiter {
+    /// Returns whether the waiter must be added to the queue.
+    fn mark_queued(&self) -> bool {
+        !self.is_queued.swap(true, Ordering::Relaxed)
+    }
+}
 
 impl UpdateQueue {
-    fn waiting(&self) -> MutexGuard<'_, Option<VecDeque<oneshot::Sender<()>>>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn new(scope: AsyncTaskScope) -> Self {
+        Self { state: Arc::default(), scope }
     }
 
-    fn push(&self, scope: &AsyncTaskScope) -> oneshot::Receiver<()> {
-        let (wake, turn) = oneshot::channel();
-        let mut waiting = self.waiting();
-        let is_idle = waiting.is_none();
-        waiting.get_or_insert_default().push_back(wake);
-        drop(waiting);
-        if is_idle {
-            // A session starts it, so that it runs on the sessions' runtime.
-            scope.spawn("update turns", self.clone().wake_all());
-        }
-        turn
+    fn state(&self) -> MutexGuard<'_, QueueState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Adds the calling session, until the result is dropped.
+    pub(super) fn register(&self, peer: NodeIdentity, session: SessionId) -> UpdateTurns {
+        let runtime = (peer.role == Role::Worker).then(Handle::current);
+        let (key, waiter) =
+            ((peer.node, session), Arc::new(Waiter { runtime, ..Waiter::default() }));
+        self.state().sessions.insert(key, Arc::clone(&waiter));
+        UpdateTurns { queue: self.clone(), key, waiter }
+    }
+
+    /// Queues all sessions, and returns their number.
+    pub(super) fn push_all(&self) -> usize {
+        let mut state = self.state();
+        let QueueState { sessions, waiting, .. } = &mut *state;
+        waiting.extend(sessions.values().filter(|it| it.mark_queued()).cloned());
+        let count = sessions.len();
+        self.start_waking(state);
+        count
+    }
+
+    /// Gives the sessions of a few nodes an extra turn at once.
+    pub(super) fn wake(&self, nodes: &BTreeSet<NodeId>) {
+        let state = self.state();
+        let sessions_of =
+            |node: &NodeId| state.sessions.range((*node, SessionId::MIN)..=(*node, SessionId::MAX));
+        nodes.iter().flat_map(sessions_of).for_each(|(_, it)| it.turn.notify_one());
     }
 
     /// Waits until the sessions that are in the queue now have had their turns.
     pub(super) async fn wait_for_queued(&self) {
-        let (wake, turn) = oneshot::channel();
-        let is_queued = self.waiting().as_mut().map(|queue| queue.push_back(wake)).is_some();
-        if is_queued {
-            turn.await.ok();
+        if !self.state().waiting.is_empty() {
+            let waiter = Arc::default();
+            self.push(&waiter);
+            waiter.turn.notified().await;
         }
     }
 
-    async fn wake_all(self) {
-        while self.wake_batch() {
-            // Tokio continues this task when its thread has run all others and has polled the sockets.
-            tokio::task::yield_now().await;
+    fn push(&self, waiter: &Arc<Waiter>) {
+        let mut state = self.state();
+        if waiter.mark_queued() {
+            state.waiting.push_back(Arc::clone(waiter));
+            self.start_waking(state);
         }
+    }
+
+    fn start_waking(&self, mut state: MutexGuard<'_, QueueState>) {
+        if state.waiting.is_empty() || std::mem::replace(&mut state.is_waking, true) {
+            return;
+        }
+        let runtime = state.sessions.values().find_map(|it| it.runtime.clone());
+        drop(state);
+        let (queue, _entered) = (self.clone(), runtime.as_ref().map(Handle::enter));
+        self.scope.spawn("update turns", async move {
+            while queue.wake_batch() {
+                // Tokio continues this task when its thread has run all others and has polled the sockets.
+                tokio::task::yield_now().await;
+            }
+        });
     }
 
     /// Returns whether any session was waiting.
     fn wake_batch(&self) -> bool {
-        let mut waiting = self.waiting();
-        waiting.take_if(|queue| queue.is_empty());
-        let Some(queue) = waiting.as_mut() else { return false };
-        for wake in queue.drain(..queue.len().min(SESSIONS_PER_BATCH)) {
-            // The session may have ended.
-            wake.send(()).ok();
+        let mut state = self.state();
+        let count = state.waiting.len().min(SESSIONS_PER_BATCH);
+        for waiter in state.waiting.drain(..count) {
+            waiter.is_queued.store(false, Ordering::Relaxed);
+            waiter.turn.notify_one();
         }
-        true
+        state.is_waking = count > 0;
+        state.is_waking
     }
 }
 
-/// One session's place in the [`UpdateQueue`].
-#[derive(Debug, Default)]
-pub(super) struct UpdateTurn(Option<oneshot::Receiver<()>>);
+/// One session's registration in the [`UpdateQueue`].
+#[derive(Debug)]
+pub(super) struct UpdateTurns {
+    queue: UpdateQueue,
+    key: (NodeId, SessionId),
+    waiter: Arc<Waiter>,
+}
 
-impl UpdateTurn {
-    /// Waits for the session's turn. If this is cancelled, the session keeps its place.
-    pub(super) async fn wait(&mut self, queue: &UpdateQueue, scope: &AsyncTaskScope) {
-        self.0.get_or_insert_with(|| queue.push(scope)).await.ok();
-        self.0 = None;
+impl UpdateTurns {
+    /// Queues the session, unless it is queued already.
+    pub(super) fn request(&self) {
+        self.queue.push(&self.waiter);
+    }
+
+    /// Waits for the session's next turn. Cancel safe.
+    pub(super) async fn next(&self) {
+        self.waiter.turn.notified().await;
+    }
+}
+
+impl Drop for UpdateTurns {
+    fn drop(&mut self) {
+        self.queue.state().sessions.remove(&self.key);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use futures::FutureExt as _;
+    use swarm_state::fixtures::node_id;
 
     use super::*;
+    use crate::fuzz::worker;
 
     #[tokio::test]
     async fn sessions_get_their_turns_in_batches_even_if_earlier_ones_do_not_use_theirs() {
-        let (queue, scope) = (UpdateQueue::default(), AsyncTaskScope::root("test"));
-        let mut turns: Vec<UpdateTurn> =
-            std::iter::repeat_with(UpdateTurn::default).take(100).collect();
-        assert!(turns.iter_mut().all(|it| it.wait(&queue, &scope).now_or_never().is_none()));
-        turns[0].wait(&queue, &scope).await;
-        assert!(turns[99].wait(&queue, &scope).now_or_never().is_none());
+        let queue = UpdateQueue::new(AsyncTaskScope::root("test"));
+        let register = |number| queue.register(worker(node_id(number)), SessionId::MIN);
+        let turns: Vec<_> = (0..100).map(register).collect();
+        let has_turn = |index: usize| turns[index].next().now_or_never().is_some();
+        assert_eq!(queue.push_all(), 100);
+        turns[0].next().await;
+        queue.wake(&[node_id(98)].into());
+        assert!(has_turn(98) && !has_turn(99));
         queue.wait_for_queued().await;
-        assert!(turns[99].wait(&queue, &scope).now_or_never().is_some());
-        turns[0].wait(&queue, &scope).await;
+        assert!(has_turn(99) && !has_turn(0));
+        turns[0].request();
+        turns[0].next().await;
+        drop(turns);
+        assert_eq!(queue.push_all(), 0);
     }
 }

@@ -14,7 +14,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use swarm_agent::reconnect::{Reconnector, SessionClient as _, SessionFailure};
 use swarm_domain::container::resources::Resources;
-use swarm_domain::node::usage::{NodeUsage, Usage};
+use swarm_domain::node::usage::{NodeUsage, Usage, UsageQuery};
 use swarm_domain::node::{Availability, Description, EngineDescription, Platform};
 use swarm_domain::{Format, NetworkId, TaskId, TaskState, TaskStatus};
 use swarm_env::{AsyncTaskScope, Env};
@@ -22,7 +22,9 @@ use swarm_transport::{AgentSessionStreams, EchoTimer, EnrollRequest, enroll};
 use swarm_wire::assignment::shards::KnownShards;
 use swarm_wire::node::agent_message::Kind as ToManager;
 use swarm_wire::node::manager_message::Kind as FromManager;
-use swarm_wire::node::{AgentMessage, Heartbeat, Hello, Report, TaskReport, UsageReport};
+use swarm_wire::node::{
+    AgentMessage, Heartbeat, Hello, Report, TaskReport, UsageReport, UsageRequest,
+};
 use swarm_wire::types;
 
 use self::assignments::Witness;
@@ -230,11 +232,12 @@ impl SimulatedNode {
     }
 
     /// The usage of the node and its tasks.
-    fn usage(&self, id: u64) -> ToManager {
+    fn usage(&self, UsageRequest { id, query }: UsageRequest) -> ToManager {
         let host = Usage { nano_cpus: 250_000_000, memory: 64 << 20, ..Usage::default() };
         let tasks = self.running.iter().map(|task| (*task, host)).collect();
         let at = self.env.clock.now();
-        let reading = NodeUsage { at, host, tasks, ..NodeUsage::default() };
+        let mut reading = NodeUsage { at, host, tasks, ..NodeUsage::default() };
+        UsageQuery::try_from(query.unwrap()).unwrap().select(&mut reading);
         ToManager::Usage(UsageReport { id, reading: Some((&reading).into()), end: true })
     }
 
@@ -279,7 +282,7 @@ impl SimulatedNode {
     /// Handles a message, and returns the reply to it.
     fn handle_message(&mut self, message: FromManager) -> Option<ToManager> {
         match message {
-            FromManager::Usage(ask) => return Some(self.usage(ask.id)),
+            FromManager::Usage(ask) => return Some(self.usage(ask)),
             FromManager::Assignments(diff) => self.assign(diff),
             FromManager::Slice(slice) => {
                 self.slices.extend_from_slice(&slice.data);

@@ -6,6 +6,7 @@
 use std::time::Duration;
 
 use swarm_transport::PING_INTERVAL;
+use tonic::Status;
 
 use super::AgentSession;
 
@@ -17,6 +18,12 @@ impl AgentSession {
     /// The time until the node's lease expires, unless a message arrives.
     pub(super) fn lease_left(&self) -> Duration {
         self.timing.lease.saturating_sub(self.silent_for())
+    }
+
+    /// Returns the time until the next check, or an error if the lease has expired.
+    pub(super) fn check_lease(&self) -> Result<Duration, Status> {
+        let left = Some(self.lease_left()).filter(|it| !it.is_zero());
+        left.ok_or_else(|| Status::deadline_exceeded("the agent's heartbeat timed out"))
     }
 
     /// Stops reporting an agent that has missed heartbeats, when this manager has lost its leader. The agent's host may have
