@@ -9,6 +9,7 @@ mod network;
 mod node;
 mod secrets_and_configs;
 mod service;
+mod service_summary;
 mod task;
 
 pub(crate) use self::secrets_and_configs::{config, secret};
@@ -22,6 +23,7 @@ pub(crate) use node::NodeConverter;
 pub(crate) use service::{
     created_service, service, service_status, show_new_rollback, show_obstacle, spec_json,
 };
+pub(crate) use service_summary::ServiceSummary;
 pub(crate) use task::{add_eviction, add_restart_info, task, task_error, task_name};
 
 use serde::Serialize;

@@ -38,34 +38,39 @@ pub(crate) async fn list(
     let with_status = req.params.strict_bool("status")?;
     let read = ctx.read(&req).await?;
     let hides_canaries = !with_status && selects_one_stack(&filters);
-    let (conflicts, images) =
-        (&RouteConflictWarnings::new(&read.view), &LocalImageIndex::new(&read.view));
     let zones = ctx.deps.env.time_zones.database();
-    let names =
-        selects_one_stack(&filters).then(|| AmbiguousNameWarnings::new(&read.view, &req.by.caller));
-    let shown = read
+    let selected = read
         .view
         .services
         .values()
         .filter(|service| !service.removing && matches(&read.view, service, &filters))
-        .filter(|service| !hides_canaries || !is_managed_canary(&read.view, service))
-        .map(|service| {
-            let mut shown = convert::service(&read.view, service, conflicts, images, &zones);
-            if req.is_own_client && selects_one_stack(&filters) {
-                convert::show_obstacle(&mut shown, &read.view, service, ctx.deps.env.clock.now());
+        .filter(|service| !hides_canaries || !is_managed_canary(&read.view, service));
+    if req.params.strict_bool("summary")? {
+        return Ok(read.json_array(
+            selected.filter_map(|it| convert::ServiceSummary::of(&read.view, it, &zones)),
+        ));
+    }
+    let (conflicts, images) =
+        (&RouteConflictWarnings::new(&read.view), &LocalImageIndex::new(&read.view));
+    let names =
+        selects_one_stack(&filters).then(|| AmbiguousNameWarnings::new(&read.view, &req.by.caller));
+    let shown = selected.map(|service| {
+        let mut shown = convert::service(&read.view, service, conflicts, images, &zones);
+        if req.is_own_client && selects_one_stack(&filters) {
+            convert::show_obstacle(&mut shown, &read.view, service, ctx.deps.env.clock.now());
+        }
+        for warning in names.iter().flat_map(|it| it.of(&service.name)) {
+            match shown["Warnings"].as_array_mut() {
+                Some(all) => all.push(warning.into()),
+                None => shown["Warnings"] = json!([warning]),
             }
-            for warning in names.iter().flat_map(|it| it.of(&service.name)) {
-                match shown["Warnings"].as_array_mut() {
-                    Some(all) => all.push(warning.into()),
-                    None => shown["Warnings"] = json!([warning]),
-                }
-            }
-            if with_status {
-                shown["ServiceStatus"] = convert::service_status(&read.view, service);
-                shown["Progress"] = progress(&read.view, service).to_string().into();
-            }
-            shown
-        });
+        }
+        if with_status {
+            shown["ServiceStatus"] = convert::service_status(&read.view, service);
+            shown["Progress"] = progress(&read.view, service).to_string().into();
+        }
+        shown
+    });
     Ok(read.json_array(shown))
 }
 

@@ -3,7 +3,6 @@
 use axum::response::{IntoResponse, Response};
 use http::{HeaderValue, StatusCode, header};
 use serde::{Serialize, Serializer as _};
-use serde_json::Value;
 use swarm_app::{ReadConsistency, RequestStateSnapshot};
 
 /// Responses to reads, whose headers say which state was read.
@@ -12,7 +11,7 @@ pub(crate) trait SnapshotResponse {
     fn json(&self, value: &impl Serialize) -> Response;
 
     /// The same for an array, whose elements are encoded one by one: as a whole, the values of a large list take gigabytes.
-    fn json_array(&self, elements: impl Iterator<Item = Value>) -> Response;
+    fn json_array(&self, elements: impl Iterator<Item: Serialize>) -> Response;
 }
 
 impl SnapshotResponse for RequestStateSnapshot {
@@ -20,7 +19,7 @@ impl SnapshotResponse for RequestStateSnapshot {
         with_snapshot_headers(self, json(StatusCode::OK, value))
     }
 
-    fn json_array(&self, elements: impl Iterator<Item = Value>) -> Response {
+    fn json_array(&self, elements: impl Iterator<Item: Serialize>) -> Response {
         let mut body = Vec::new();
         // Neither a value nor a vector can fail.
         serde_json::Serializer::new(&mut body).collect_seq(elements).ok();
@@ -52,6 +51,7 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
             (StatusCode::INTERNAL_SERVER_ERROR, serde_json::json!({ "message": message }))
         }
     };
-    let body = format!("{value}\n");
+    let mut body = serde_json::to_vec(&value).unwrap_or_default();
+    body.push(b'\n');
     (status, [(header::CONTENT_TYPE, "application/json")], body).into_response()
 }

@@ -11,12 +11,13 @@ use axum::middleware::from_fn_with_state;
 use axum::response::{IntoResponse, Response};
 use axum::routing::{MethodRouter, any};
 use http::{HeaderValue, Method, Request, StatusCode, Uri};
-use swarm_env::{ApiRequestClass, Env, StatusClass};
+use swarm_env::{ApiRequestClass, StatusClass};
 use tower::ServiceExt;
 
 use super::lifecycle::ServerLifecycle;
 use super::route_entry::ApiRoute;
 use super::{access, table};
+use crate::ApiDependencies;
 use crate::context::HandlerContext;
 use crate::docker::account_exec::{self, ExecSessionRequest};
 use crate::docker::container_list::TaskContainerQuery;
@@ -38,14 +39,14 @@ pub(crate) struct ApiHttpService {
     router: Router,
     /// The paths of all routes; all other paths are forwarded to the engine.
     paths: Arc<[&'static str]>,
-    env: Env,
+    deps: Arc<ApiDependencies>,
     engine: LocalEngineClient,
     pub(crate) lifecycle: ServerLifecycle,
 }
 
 impl ApiHttpService {
     pub(crate) fn new(ctx: HandlerContext) -> Self {
-        let (env, engine) = (ctx.deps.env.clone(), ctx.engine.clone());
+        let (deps, engine) = (Arc::clone(&ctx.deps), ctx.engine.clone());
         let lifecycle = ServerLifecycle::new(Arc::clone(&ctx.deps));
         let routes = LocallyHandledRoutes::all();
         let paths = routes.paths();
@@ -57,28 +58,33 @@ impl ApiHttpService {
             .layer(axum::Extension(table::all()))
             .layer(DefaultBodyLimit::max(MAX_BODY_BYTES))
             .with_state(ctx);
-        Self { router, paths, env, engine, lifecycle }
+        Self { router, paths, deps, engine, lifecycle }
     }
 
     /// Creates an API with only the metrics and health routes, for unauthenticated listeners.
     pub(crate) fn monitoring(ctx: HandlerContext) -> Self {
-        let (env, engine) = (ctx.deps.env.clone(), ctx.engine.clone());
+        let (deps, engine) = (Arc::clone(&ctx.deps), ctx.engine.clone());
         let lifecycle = ServerLifecycle::new(Arc::clone(&ctx.deps));
         let nothing = async || Error::no_route();
         let routes = LocallyHandledRoutes::monitored();
         let paths = routes.paths();
         let router =
             routes.into_router(&ctx).method_not_allowed_fallback(nothing).fallback(nothing);
-        Self { router: router.with_state(ctx), paths, env, engine, lifecycle }
+        Self { router: router.with_state(ctx), paths, deps, engine, lifecycle }
     }
 
     /// Handles a request and records its metrics.
     pub(crate) async fn handle(&self, request: Request<Body>) -> Response {
         let kind = request_kind(&self.paths, request.method(), request.uri().path());
-        let began = self.env.clock.instant();
-        let response = self.route(request).await;
-        let meters = &self.env.metrics;
-        meters.api.with_label(kind).observe(self.env.clock.instant().since(began));
+        let began = self.deps.env.clock.instant();
+        let routed = std::pin::pin!(self.route(request));
+        let store = self.deps.store.borrow().clone();
+        let response = match store {
+            Some(store) => store.offload(routed).await,
+            None => routed.await,
+        };
+        let meters = &self.deps.env.metrics;
+        meters.api.with_label(kind).observe(self.deps.env.clock.instant().since(began));
         meters.api_responses.with_label(status_class(response.status())).inc();
         response
     }

@@ -64,7 +64,7 @@ const SERVICE_LIST: ListDefinition = ListDefinition {
 /// Lists services.
 pub(crate) async fn list(ctx: &mut CommandContext, args: &ListArgs) -> anyhow::Result<()> {
     let query = args.preferring_format().query(SERVICE_LIST)?;
-    let mut services = ctx.client.list_services_with_status(&query.daemon_filters()).await?;
+    let mut services = ctx.client.list_service_summaries(&query.daemon_filters()).await?;
     services.dyn_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let now = crate::os::now();
     query.print(&mut ctx.out, services.iter().map(|service| row(service, now)))

@@ -39,6 +39,20 @@ impl Client {
         self.get(&ApiPath::new(["services"]).filters(filters).query("status", "true")).await
     }
 
+    /// As [`Self::list_services_with_status`], but only the fields that `swarm service ls` shows are certain to be set.
+    pub async fn list_service_summaries(
+        &self,
+        filters: &FilterArgs,
+    ) -> anyhow::Result<Vec<reply::ApiService>> {
+        self.get(
+            &ApiPath::new(["services"])
+                .filters(filters)
+                .query("status", "true")
+                .query("summary", "true"),
+        )
+        .await
+    }
+
     /// Returns a service by name or ID.
     pub async fn inspect_service(&self, service: &str) -> anyhow::Result<reply::ApiService> {
         self.get(&ApiPath::new(["services", service])).await

@@ -6,16 +6,15 @@ use serde_json::{Map, Value, json};
 /// Adds the defaults that Docker always shows in the task template of a service or a task. Docker stores specs as protobuf,
 /// where the fields of a message that is present always have a value.
 pub(super) fn fill_in_task_template(template: &mut Value) {
-    let selinux = json!({"Disable": false, "User": "", "Role": "", "Type": "", "Level": ""});
-    for (pointer, defaults) in [
-        ("/RestartPolicy", json!({"Condition": "any", "MaxAttempts": 0})),
-        ("/ContainerSpec", json!({"Isolation": "default"})),
-        ("/ContainerSpec/Privileges", json!({"CredentialSpec": null, "SELinuxContext": null})),
-        ("/ContainerSpec/Privileges/SELinuxContext", selinux),
-    ] {
-        if let Some(object) = template.pointer_mut(pointer) {
-            merge(object, defaults);
-        }
+    if let Some(policy) = template.get_mut("RestartPolicy") {
+        merge(policy, json!({"Condition": "any", "MaxAttempts": 0}));
+    }
+    let Some(container) = template.get_mut("ContainerSpec") else { return };
+    merge(container, json!({"Isolation": "default"}));
+    let Some(privileges) = container.get_mut("Privileges") else { return };
+    merge(privileges, json!({"CredentialSpec": null, "SELinuxContext": null}));
+    if let Some(selinux) = privileges.get_mut("SELinuxContext") {
+        merge(selinux, json!({"Disable": false, "User": "", "Role": "", "Type": "", "Level": ""}));
     }
 }
 
