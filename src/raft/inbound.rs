@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use bytes::Bytes;
-use futures::future::BoxFuture;
+use futures::future::{BoxFuture, join, join_all};
 use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::entry::RaftEntry;
@@ -18,6 +18,7 @@ use swarm_wire::manager::{ProposeReply, ProposeRequest, propose_reply};
 use tokio::sync::watch;
 
 use super::codec::{self, CodecError};
+use super::forwarder::failure_reply;
 use super::peer::{PeerError, VoteOrPreVoteRequest};
 use super::replica::{LocalReplica, read_index};
 use super::space::DiskSpaceMonitor;
@@ -155,6 +156,23 @@ impl InboundRpcHandler {
     /// [`PeerError`]; after `Refused` and `NoSpace` nothing was written.
     pub fn propose(
         &self,
+        mut request: ProposeRequest,
+    ) -> BoxFuture<'_, Result<ProposeReply, PeerError>> {
+        let more = std::mem::take(&mut request.more);
+        let first = self.propose_one(request);
+        if more.is_empty() {
+            return first;
+        }
+        Box::pin(async move {
+            let more = join_all(more.into_iter().map(|it| self.propose_one(it)));
+            let (first, more) = join(first, more).await;
+            let more = more.into_iter().map(|it| it.unwrap_or_else(failure_reply)).collect();
+            Ok(ProposeReply { more, ..first.unwrap_or_else(failure_reply) })
+        })
+    }
+
+    fn propose_one(
+        &self,
         request: ProposeRequest,
     ) -> BoxFuture<'_, Result<ProposeReply, PeerError>> {
         Box::pin(async move {
@@ -179,7 +197,7 @@ impl InboundRpcHandler {
                     return Err(PeerError::Other(error.to_string()));
                 }
             };
-            Ok(ProposeReply { outcome: Some(outcome) })
+            Ok(ProposeReply { outcome: Some(outcome), more: Vec::new() })
         })
     }
 

@@ -16,6 +16,7 @@ mod entry_clock;
 mod error;
 mod fitness;
 mod floor;
+mod forwarder;
 mod freshness;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;

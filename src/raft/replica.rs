@@ -8,12 +8,15 @@ use std::time::Duration;
 use async_trait::async_trait;
 use bytes::Bytes;
 use openraft::ReadPolicy;
+use prost::Message as _;
 use swarm_domain::{RaftId, RequestId, Revision, Timestamp};
 use swarm_env::{Env, InjectedBug, Instant};
 use swarm_state::{Change, Event, View};
-use swarm_wire::manager::{ProposeReply, ProposeRequest, propose_reply};
+use swarm_wire::manager::propose_reply::Outcome;
+use swarm_wire::manager::{ProposeReply, ProposeRequest};
 use tokio::sync::{broadcast, mpsc, oneshot, watch};
 
+use super::forwarder::{ForwardedProposal, MAX_BATCHED_BYTES, failure_reply};
 use super::machine::StateMachine;
 use super::peer::{PeerError, PeerTransport, RaftPeer};
 use super::proposer::{Proposal, measure};
@@ -43,6 +46,7 @@ pub(super) struct LocalReplica {
     pub(super) leadership: watch::Sender<Leadership>,
     pub(super) clock_lag: watch::Sender<Duration>,
     pub(super) proposals: mpsc::Sender<Proposal>,
+    pub(super) forwarded: mpsc::Sender<ForwardedProposal>,
     pub(super) reads: mpsc::Sender<ReadWaiter>,
 }
 
@@ -90,30 +94,41 @@ impl LocalReplica {
         request: ProposeRequest,
         limit: Duration,
     ) -> Result<Revision, ProposalAttemptError> {
-        match self.link.propose(to, request, limit).await {
-            Ok(ProposeReply { outcome: Some(propose_reply::Outcome::Revision(revision)) }) => {
-                Ok(Revision(revision))
+        let reply = self.env.clock.timeout(limit, self.send_proposal(to, request, limit)).await;
+        let error = match reply.ok().and_then(|it| it.unwrap_or_else(failure_reply).outcome) {
+            Some(Outcome::Revision(revision)) => return Ok(Revision(revision)),
+            Some(Outcome::Refused(_)) => return Err(ProposalAttemptError::Retryable),
+            Some(Outcome::Rejection(rejection)) => {
+                ProposeError::Rejected(decode_rejection(rejection))
             }
-            Ok(ProposeReply { outcome: Some(propose_reply::Outcome::Rejection(rejection)) }) => {
-                Err(ProposalAttemptError::Fatal(ProposeError::Rejected(decode_rejection(
-                    rejection,
-                ))))
+            Some(Outcome::NoSpace(reason)) => ProposeError::NoSpace(reason),
+            None if self.env.faults.has(InjectedBug::UnknownIsRefused) => {
+                return Err(ProposalAttemptError::Retryable);
             }
-            Err(PeerError::Timeout | PeerError::Other(_))
-                if self.env.faults.has(InjectedBug::UnknownIsRefused) =>
-            {
-                Err(ProposalAttemptError::Retryable)
-            }
-            Ok(ProposeReply { outcome: None }) | Err(PeerError::Timeout | PeerError::Other(_)) => {
-                Err(ProposalAttemptError::Fatal(ProposeError::Unknown))
-            }
-            Err(PeerError::NoSpace(reason)) => {
-                Err(ProposalAttemptError::Fatal(ProposeError::NoSpace(reason)))
-            }
-            Err(PeerError::Unreachable { .. } | PeerError::Refused(_)) => {
-                Err(ProposalAttemptError::Retryable)
-            }
+            None => ProposeError::Unknown,
+        };
+        Err(ProposalAttemptError::Fatal(error))
+    }
+
+    /// Sends a proposal together with others if possible, and otherwise alone.
+    async fn send_proposal(
+        &self,
+        to: RaftPeer,
+        request: ProposeRequest,
+        limit: Duration,
+    ) -> Result<ProposeReply, PeerError> {
+        let (reply, replied) = oneshot::channel();
+        if request.encoded_len() <= MAX_BATCHED_BYTES
+            && self
+                .forwarded
+                .send(ForwardedProposal { to, request: request.clone(), reply })
+                .await
+                .is_ok()
+            && let Some(outcome) = replied.await.map_err(|_| PeerError::Timeout)?
+        {
+            return outcome;
         }
+        self.link.propose(to, request, limit).await
     }
 
     /// Finds the Raft leader and sends it the proposal. Retries only after failures that certainly wrote nothing to the
@@ -147,6 +162,7 @@ impl LocalReplica {
                             .unwrap_or_default(),
                         changes: changes.iter().map(Change::to_message).collect(),
                         deadline_ms: u32::try_from(left.as_millis()).unwrap_or(u32::MAX),
+                        more: Vec::new(),
                     };
                     match self.forward_proposal(RaftPeer { id, addr }, message, left).await {
                         Ok(revision) => return Ok(revision),

@@ -29,7 +29,7 @@ use super::store::{Leadership, Store};
 use super::types::{Executor, Raft};
 use super::watchdog::LeaderHealthWatchdog;
 use super::watcher::{FastFailover, RaftMembershipStatus, RaftMetricsWatcher};
-use super::{Error, codec, log_writer};
+use super::{Error, codec, forwarder, log_writer};
 
 /// The ratio of the heartbeat interval that openraft is configured with to the interval at which this crate itself sends
 /// Raft heartbeats. openraft's longer interval suffices, because openraft uses it only to check for an election timeout,
@@ -81,7 +81,9 @@ pub async fn start(
     elect_if_alone(&raft, settings.raft_id).await;
     let (proposals, proposal_queue) = mpsc::channel(proposer::QUEUE_CAPACITY);
     let (reads, read_queue) = mpsc::channel(replica::READ_QUEUE_CAPACITY);
+    let forwarded = forwarder::start(&env, &link, &scope);
     let local = Arc::new(LocalReplica {
+        forwarded,
         me: settings.raft_id,
         env: env.clone(),
         machine,

@@ -202,6 +202,7 @@ impl Managers {
                 let mut client =
                     ProposalsClient::new(self.channels.channel_for(*addr, TrafficClass::Control));
                 let request = ProposeRequest {
+                    more: Vec::new(),
                     request: bytes::Bytes::new(),
                     changes: vec![change(number).to_message()],
                     deadline_ms: 2_000,

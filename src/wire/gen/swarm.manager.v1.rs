@@ -26,10 +26,15 @@ pub struct ProposeRequest {
     pub changes: ::prost::alloc::vec::Vec<super::super::types::v1::Change>,
     #[prost(uint32, tag = "3")]
     pub deadline_ms: u32,
+    /// independent proposals; an earlier release ignores them
+    #[prost(message, repeated, tag = "4")]
+    pub more: ::prost::alloc::vec::Vec<ProposeRequest>,
 }
-#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+#[derive(Clone, PartialEq, ::prost::Message)]
 pub struct ProposeReply {
-    #[prost(oneof = "propose_reply::Outcome", tags = "1, 2")]
+    #[prost(message, repeated, tag = "5")]
+    pub more: ::prost::alloc::vec::Vec<ProposeReply>,
+    #[prost(oneof = "propose_reply::Outcome", tags = "1, 2, 3, 4")]
     pub outcome: ::core::option::Option<propose_reply::Outcome>,
 }
 /// Nested message and enum types in `ProposeReply`.
@@ -40,6 +45,12 @@ pub mod propose_reply {
         Revision(u64),
         #[prost(message, tag = "2")]
         Rejection(super::super::super::types::v1::Rejection),
+        /// in place of an error status, if the request had `more`
+        #[prost(string, tag = "3")]
+        Refused(::prost::alloc::string::String),
+        /// likewise
+        #[prost(string, tag = "4")]
+        NoSpace(::prost::alloc::string::String),
     }
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
