@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use swarm_domain::ServiceSpec;
 use swarm_domain::access::stack_of;
 use swarm_domain::network::ambiguous_names::{AmbiguousName, SharedNames};
+use swarm_domain::{ServiceId, ServiceSpec};
 use swarm_state::State;
 
 use super::Caller;
@@ -20,9 +20,16 @@ pub struct AmbiguousNameWarnings<'a> {
 }
 
 impl<'a> AmbiguousNameWarnings<'a> {
-    /// Indexes the names of all services.
-    pub fn new(state: &'a State, caller: &'a Caller) -> Self {
-        let services = state.services.values().filter(|it| !it.removing);
+    /// Prepares the warnings for the services with these names.
+    pub fn new(state: &'a State, caller: &'a Caller, names: &[&str]) -> Self {
+        let services = names.iter().filter_map(|it| Some(state.service_named(it)?.id)).collect();
+        // Their neighbours may look them up, and find their own neighbours instead.
+        Self::among(state, caller, &state.with_neighbours(&state.with_neighbours(&services)))
+    }
+
+    fn among(state: &'a State, caller: &'a Caller, services: &BTreeSet<ServiceId>) -> Self {
+        let services =
+            services.iter().filter_map(|id| state.service(*id)).filter(|it| !it.removing);
         let specs = services.filter_map(|it| state.current_spec(it)).map(|it| &**it);
         let network_name = |target: &'a str| {
             let network = state.network_by_target(target).and_then(|id| state.networks.get(&id));
@@ -91,7 +98,7 @@ pub(super) fn of_change(
     caller: &Caller,
     spec: &ServiceSpec,
 ) -> Vec<String> {
-    let ambiguous = |state| AmbiguousNameWarnings::new(state, caller).of(&spec.name);
+    let ambiguous = |state| AmbiguousNameWarnings::new(state, caller, &[&spec.name]).of(&spec.name);
     let Some(old) = before.service_named(&spec.name).and_then(|it| before.current_spec(it)) else {
         // The rest of a stack may not exist yet. Its deployment gets the warnings with the stack's list of services.
         return if stack_of(&spec.labels).is_empty() { ambiguous(after) } else { Vec::new() };

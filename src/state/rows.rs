@@ -181,8 +181,10 @@ impl State {
             }
             ObjectKey::SpecVersion(id, number) => {
                 self.one_off_versions.remove(&(*id, *number));
-                self.spec_features.remove(*id, *number);
                 let old = self.specs.remove(&(*id, *number));
+                if let Some(old) = &old {
+                    self.spec_features.remove(old);
+                }
                 self.port_holders.replace_version(old.as_deref(), None);
                 if let Some(key) = old.and_then(|old| canary::index_key(&old)) {
                     self.canary_versions.remove(&key);

@@ -134,17 +134,6 @@ impl State {
         target.parse().ok().filter(|id| self.networks.get(id).is_some())
     }
 
-    /// The services that have a spec version that names a network. They are all that a new network can concern.
-    pub fn services_naming(&self, network: &Network) -> impl Iterator<Item = ServiceId> {
-        let id = network.id.to_string();
-        let names = move |version: &&Arc<SpecVersion>| {
-            let mut joined =
-                version.spec.task_template.networks.iter().chain(&version.spec.networks);
-            joined.any(|it| it.target == id || it.target == network.name)
-        };
-        self.specs.values().filter(names).map(|version| version.service)
-    }
-
     /// Whether a network with this name or id exists and is not being removed, so that services may
     /// join.
     #[must_use]

@@ -52,9 +52,12 @@ pub(crate) async fn list(
     }
     let (conflicts, images) =
         (&RouteConflictWarnings::new(&read.view), &LocalImageIndex::new(&read.view));
-    let names =
-        selects_one_stack(&filters).then(|| AmbiguousNameWarnings::new(&read.view, &req.by.caller));
-    let shown = selected.map(|service| {
+    let selected: Vec<_> = selected.collect();
+    let names = selects_one_stack(&filters).then(|| {
+        let names: Vec<_> = selected.iter().map(|it| it.name.as_str()).collect();
+        AmbiguousNameWarnings::new(&read.view, &req.by.caller, &names)
+    });
+    let shown = selected.into_iter().map(|service| {
         let mut shown = convert::service(&read.view, service, conflicts, images, &zones);
         if req.is_own_client && selects_one_stack(&filters) {
             convert::show_obstacle(&mut shown, &read.view, service, ctx.deps.env.clock.now());

@@ -68,7 +68,8 @@ pub(crate) async fn check(
         }
     }
     let after = app.read_to_change().await?.view;
-    let ambiguous = AmbiguousNameWarnings::new(&after, &by.caller);
+    let ambiguous =
+        AmbiguousNameWarnings::new(&after, &by.caller, &Vec::from_iter(names.iter().copied()));
     for name in names.into_iter().filter(|it| by.caller.sees_service_named(&after, it)) {
         let warning = |message| DeployStepWarning { name: name.to_owned(), message };
         warnings.extend(ambiguous.of(name).into_iter().map(warning));

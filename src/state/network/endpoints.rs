@@ -337,6 +337,15 @@ fn is_started(task: &Task) -> bool {
         && (task.desired == TaskState::Running || task.status.state >= TaskState::Starting)
 }
 
+/// Whether a task that served in an earlier state must get no more traffic.
+#[must_use]
+pub fn has_withdrawn_task(view: &View, before: &View) -> bool {
+    let serves = |task: Option<&Arc<Task>>| task.is_some_and(|it| is_eligible_for_traffic(it));
+    view.tasks_by_service
+        .changes_since(&before.tasks_by_service)
+        .any(|it| serves(it.before) && !serves(it.now))
+}
+
 fn is_eligible_for_traffic(task: &Task) -> bool {
     task.status.serves() && task.desired == TaskState::Running && !task.paused
 }

@@ -31,7 +31,9 @@ impl State {
         if grown.is_empty() {
             return Ok(());
         }
-        let others = self.services.values().filter(|it| !ids.contains(&it.id));
+        let networks = grown.keys().filter_map(|id| self.networks.get(id));
+        let members: BTreeSet<_> = networks.flat_map(|it| self.services_naming(it)).collect();
+        let others = members.difference(&ids).filter_map(|id| self.service(*id));
         let others = self.tasks_by_network(others.filter_map(|it| self.with_spec(it)));
         for (id, count) in grown {
             let total = count.saturating_add(others.get(&id).copied().unwrap_or_default());

@@ -51,12 +51,15 @@ impl ServiceCapacity {
     fn for_spec(state: &State, service: ServiceId, spec: &Arc<ServiceSpec>, enough: u64) -> Self {
         let mut fit = CapacityEstimator::for_spec(state, service, spec);
         let (mut room, mut more) = (Self::default(), 0_u64);
-        for node in state.nodes.values() {
-            let own = fit.own.get(&node.id).copied().unwrap_or_default();
-            let found = if more < enough { fit.on(node) } else { own };
+        for (_, found) in fit.own.iter().filter(|(id, _)| state.node(**id).is_some()) {
             room.running += found.running;
             room.total += found.own;
-            more = more.saturating_add(found.more);
+        }
+        for node in state.nodes.values() {
+            if more >= enough {
+                break;
+            }
+            more = more.saturating_add(fit.on(node).more);
         }
         let addresses =
             fit.requirements.networks.iter().map(|network| state.free_addresses(*network));
@@ -135,7 +138,7 @@ impl<'a> CapacityEstimator<'a> {
         let found = self.own.get(&node.id).copied().unwrap_or_default();
         let (affinity, zones) = self.others.get_or_insert_with(|| {
             let own = |node: &NodeId| self.own.get(node).map_or(0, |found| found.own);
-            let nodes = self.state.nodes.values().map(|node| (node.as_ref(), own(&node.id)));
+            let nodes = self.state.nodes.iter().map(|(id, node)| (node.as_ref(), own(id)));
             (
                 ServiceAffinity::of(self.state),
                 TopologySpread::new(&self.requirements, &nodes.collect::<Vec<_>>()),
