@@ -15,6 +15,7 @@ use swarm_domain::{Node, NodeId, TaskState};
 use swarm_env::{AsyncTaskScope, Clock, Env, Instant};
 use swarm_raft::Store;
 use swarm_state::assignment::{AssignmentIndex, SharedItems};
+use swarm_state::network::endpoints::has_withdrawn_task;
 use swarm_state::{State, View};
 use swarm_wire::node::ManagerAddr;
 use tokio::sync::watch;
@@ -30,6 +31,10 @@ const MAX_ENDPOINT_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_ENDPOINT_INTERVAL: Duration = Duration::from_millis(20);
 /// The minimum time between two rounds, for each open session. It leaves CPU time for Raft, and lets commits be batched.
 const DELAY_PER_SESSION: Duration = Duration::from_micros(250);
+/// After a slow round, the next one waits for this multiple of its duration, so that rounds do not take all CPU time.
+const PAUSE_PER_ROUND_TIME: u32 = 3;
+/// It is short enough for an agent that connects with a later state, and waits for the next round.
+const MAX_PAUSE: Duration = Duration::from_secs(3);
 /// With fewer sessions, the next round comes so soon that an extra update would only cost the node another disk write.
 const MIN_SESSIONS_TO_EXPEDITE: usize = 20;
 /// The number of nodes that may be updated out of turn between two rounds.
@@ -141,11 +146,16 @@ impl Publisher {
                     tracing::debug!(index, waited, "endpoints have changed");
                 }
             }
-            let sessions = self.updates.push_all();
+            let (sessions, started) = (self.updates.push_all(), self.clock.instant());
             cooldown = DELAY_PER_SESSION * u32::try_from(sessions).unwrap_or(u32::MAX);
-            let limit = if sessions < MIN_SESSIONS_TO_EXPEDITE { 0 } else { MAX_EXPEDITED_NODES };
-            self.expedite(changed_nodes, limit);
-            changed_nodes = self.await_next_round(cooldown, limit).await?;
+            let nodes = std::mem::take(&mut changed_nodes);
+            if sessions >= MIN_SESSIONS_TO_EXPEDITE && extent == Extent::All {
+                self.expedite(nodes, MAX_EXPEDITED_NODES);
+                changed_nodes = self.pause_after_round(cooldown).await?;
+            }
+            self.clock.sleep(started.after(cooldown).since(self.clock.instant())).await;
+            // On a busy manager, this makes for fewer and larger snapshots, and sessions that share one diff.
+            self.updates.wait_for_queued().await;
         }
     }
 
@@ -180,29 +190,38 @@ impl Publisher {
         }
     }
 
-    /// Waits for the cooldown and for all queued sessions, so that a busy manager sends fewer and larger diffs. Expedites up to
-    /// `limit` nodes meanwhile, and returns them, since they may still need a network.
-    async fn await_next_round(
-        &self,
-        cooldown: Duration,
-        mut limit: usize,
-    ) -> Option<BTreeSet<NodeId>> {
+    /// Waits until a round is over and its pause has passed, or until a task must be taken out of load balancing. Expedites some
+    /// nodes meanwhile, and returns them, since they may still need a network.
+    async fn pause_after_round(&self, cooldown: Duration) -> Option<BTreeSet<NodeId>> {
         let (mut views, mut changed_nodes) = (self.views.clone(), BTreeSet::new());
-        let mut round = pin!(async {
-            self.clock.sleep(cooldown).await;
+        let (mut before, mut limit) =
+            (self.sender.borrow().index.view().clone(), MAX_EXPEDITED_NODES);
+        let mut pause = pin!(async {
+            let started = self.clock.instant();
             self.updates.wait_for_queued().await;
+            let took = self.clock.instant().since(started);
+            self.clock
+                .sleep(
+                    MAX_PAUSE.min(took * PAUSE_PER_ROUND_TIME).max(cooldown.saturating_sub(took)),
+                )
+                .await;
         });
         loop {
             tokio::select! {
                 biased;
-                () = &mut round => return Some(changed_nodes),
-                changed = views.changed(), if limit > 0 => changed.ok()?,
+                () = &mut pause => return Some(changed_nodes),
+                changed = views.changed() => changed.ok()?,
             }
             let view = views.borrow_and_update().clone();
-            let nodes = self.publish(view, Extent::OwnItems).await?;
-            changed_nodes.extend(&nodes);
-            let left = limit.saturating_sub(nodes.len());
-            self.expedite(nodes, std::mem::replace(&mut limit, left));
+            if has_withdrawn_task(&view, &std::mem::replace(&mut before, view.clone())) {
+                return Some(changed_nodes);
+            }
+            if limit > 0 {
+                let nodes = self.publish(view, Extent::OwnItems).await?;
+                changed_nodes.extend(&nodes);
+                let left = limit.saturating_sub(nodes.len());
+                self.expedite(nodes, std::mem::replace(&mut limit, left));
+            }
         }
     }
 }

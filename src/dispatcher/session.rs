@@ -78,6 +78,8 @@ pub(super) struct AgentSession {
     confirmations: AppliedAssignmentsTracker,
     /// Whether a task of the node is waiting to be removed from load balancing before it stops.
     drains: bool,
+    /// Whether the node has tasks that it stops unless its heartbeats are acknowledged.
+    has_fenced_tasks: bool,
     managers: Arc<[ManagerAddr]>,
     role_sent: Option<Role>,
     trust: TrustBundleSync,
@@ -114,6 +116,7 @@ impl AgentSession {
             delivery: AssignmentDelivery::new(&Hello::default()),
             confirmations: AppliedAssignmentsTracker::default(),
             drains: false,
+            has_fenced_tasks: false,
             is_withheld: false,
             managers: Arc::default(),
             role_sent: None,

@@ -29,6 +29,8 @@ use super::tunnels::{NodeTunnels, SendOutcome};
 /// from disk.
 const CURRENT_USAGE_TIMEOUT: Duration = Duration::from_millis(1_000);
 const HISTORY_TIMEOUT: Duration = Duration::from_secs(5);
+/// A query of thousands of nodes gets more time.
+const TIMEOUT_PER_NODE: Duration = Duration::from_millis(1);
 /// Time added to the timeout of a resource usage query that is relayed through another manager.
 const RELAY_TIMEOUT_MARGIN: Duration = Duration::from_millis(300);
 /// Capacity of the queue of resource usage samples for one query; agent sessions wait when the queue is full.
@@ -90,12 +92,22 @@ impl ClusterUsageCollector {
         here
     }
 
+    fn timeout(&self, query: &UsageQuery) -> Duration {
+        let nodes = match query.tasks.len() {
+            _ if query.node.is_some() => 1,
+            0 => self.store.view().nodes.len(),
+            tasks => tasks.min(self.store.view().nodes.len()),
+        };
+        let least = if query.since.is_some() { HISTORY_TIMEOUT } else { CURRENT_USAGE_TIMEOUT };
+        least.max(TIMEOUT_PER_NODE * u32::try_from(nodes).unwrap_or(u32::MAX))
+    }
+
     /// Queries resource usage from the agents that are connected to this manager.
     async fn query_local(&self, query: &UsageQuery) -> Vec<NodeUsage> {
         let (responses, mut reports) = mpsc::channel(QUEUE_CAPACITY);
         let id = self.env.entropy.number();
         let mut pending = self.send(id, query, responses);
-        let limit = if query.since.is_some() { HISTORY_TIMEOUT } else { CURRENT_USAGE_TIMEOUT };
+        let limit = self.timeout(query);
         let mut readings = Vec::new();
         let collect = async {
             while !pending.is_empty()
@@ -146,8 +158,7 @@ impl ClusterUsageCollector {
 
     /// Queries the other managers for the resource usage of the nodes whose agents are connected to them.
     async fn query_remote(&self, query: &UsageQuery) -> Vec<NodeUsage> {
-        let limit = RELAY_TIMEOUT_MARGIN
-            + if query.since.is_some() { HISTORY_TIMEOUT } else { CURRENT_USAGE_TIMEOUT };
+        let limit = RELAY_TIMEOUT_MARGIN + self.timeout(query);
         let ask = |addr| async move {
             let mut client =
                 UsageClient::new((self.dial)(addr)).max_decoding_message_size(MAX_REPLY_BYTES);

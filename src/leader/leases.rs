@@ -94,6 +94,8 @@ pub struct LeaseTable {
 struct LeaseTableState {
     /// How long a node's liveness lease lasts. A renewal that arrives after a longer gap wakes the leader's control loop.
     lease: Duration,
+    /// The time between two heartbeats of an agent.
+    heartbeat_interval: Mutex<Duration>,
     /// `None` while this manager is not the leader. The lock is held for map operations only.
     table: Mutex<Option<TermLeases>>,
     changed: Notify,
@@ -126,13 +128,32 @@ impl LeaseTable {
     pub fn new(lease: Duration) -> Self {
         let table = Mutex::new(None);
         let changed = Notify::new();
-        let inner = LeaseTableState { lease, table, changed, lacks_quorum: AtomicBool::new(false) };
+        let inner = LeaseTableState {
+            lease,
+            heartbeat_interval: Mutex::default(),
+            table,
+            changed,
+            lacks_quorum: AtomicBool::new(false),
+        };
         Self { inner: Arc::new(inner) }
     }
 
     fn table(&self) -> MutexGuard<'_, Option<TermLeases>> {
         // The map is consistent after every operation, so a poisoned lock is harmless.
         self.inner.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn heartbeat_interval(&self) -> MutexGuard<'_, Duration> {
+        self.inner.heartbeat_interval.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn set_heartbeat_interval(&self, interval: Duration) {
+        *self.heartbeat_interval() = interval;
+    }
+
+    /// The time for which a renewal shows that a node is connected.
+    fn lease(&self) -> Duration {
+        self.inner.lease.max(*self.heartbeat_interval() * 2)
     }
 
     pub(super) fn open(&self) {
@@ -183,10 +204,9 @@ impl LeaseTable {
     /// leader.
     #[must_use]
     pub fn formats(&self, now: Instant) -> Option<BTreeMap<NodeId, Format>> {
-        let table = self.table();
-        let is_valid = |entry: &LeaseEntry| {
-            entry.closed_at.is_none() && now.since(entry.renewed_at) < self.inner.lease
-        };
+        let (lease, table) = (self.lease(), self.table());
+        let is_valid =
+            |entry: &LeaseEntry| entry.closed_at.is_none() && now.since(entry.renewed_at) < lease;
         let valid = table.as_ref()?.entries.iter().filter(|(_, entry)| is_valid(entry));
         Some(valid.map(|(node, entry)| (*node, entry.format)).collect_map())
     }
@@ -196,13 +216,12 @@ impl LeaseTable {
     /// revision.
     #[must_use]
     pub fn settled(&self, now: Instant) -> Revision {
-        let table = self.table();
-        let is_valid = |entry: &&LeaseEntry| {
-            entry.closed_at.is_none() && now.since(entry.renewed_at) < self.inner.lease
-        };
+        let (lease, table) = (self.lease(), self.table());
+        let is_valid =
+            |entry: &&LeaseEntry| entry.closed_at.is_none() && now.since(entry.renewed_at) < lease;
         let valid = || table.iter().flat_map(|it| it.entries.values()).filter(is_valid);
         // A new leader has the leases of all nodes only after one lease duration.
-        let has_all = valid().any(|entry| now.since(entry.since) >= self.inner.lease);
+        let has_all = valid().any(|entry| now.since(entry.since) >= lease);
         let least = valid().map(|entry| entry.applied).min();
         least.filter(|_| has_all).unwrap_or_default()
     }
@@ -224,9 +243,9 @@ impl LeaseTable {
         let mut table = self.table();
         let Some(table) = table.as_mut() else { return false };
         table.tick(now);
-        let mut is_significant = false;
+        let (lease, mut is_significant) = (self.lease(), false);
         for renewal in batch {
-            is_significant |= merge(table, *renewal, now, self.inner.lease);
+            is_significant |= merge(table, *renewal, now, lease);
         }
         if is_significant {
             self.inner.changed.notify_one();

@@ -61,6 +61,9 @@ const PROPOSE_TIMEOUT: Duration = Duration::from_secs(5);
 const PLAN_EXECUTION_TIMEOUT: Duration = Duration::from_secs(1);
 /// A plan that took long is proposed for this multiple of its time, so that a large backlog is not mostly planned in vain.
 const EXECUTION_TO_PLANNING_RATIO: u32 = 4;
+/// The bounds of the pause after a pass that has found nothing to do. The pause is as long as the pass.
+const MIN_PAUSE_AFTER_EMPTY_PLAN: Duration = Duration::from_millis(30);
+const MAX_PAUSE_AFTER_EMPTY_PLAN: Duration = Duration::from_millis(250);
 /// Timeout for a change of the Raft group's membership or leadership; after it, the leader plans again.
 const RAFT_GROUP_CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a manager that has stopped acting as the leader waits for Raft to report a new leader. During a leadership
@@ -203,7 +206,7 @@ impl LeaderLoop {
             let address = LeaderAddress::of(&group, &self.env);
             observations.record_address(now, address);
             let (at, plan) = self.pass(&mut planner, &mut observations, &dirty, group).await;
-            timers.renew(&plan.timers);
+            timers.renew(&plan.timers, plan.wake_at);
             let (has_one_batch, took) =
                 (plan.changes.len() <= 1, self.env.clock.instant().since(now));
             let outcome = self.execute(ProposalOrigin { term, at }, plan, took).await;
@@ -291,6 +294,7 @@ impl LeaderLoop {
         let leases = self.leases.snapshot(now);
         observations.advance_to(now, view.clock);
         let mut observed = observations.observed(now, self.timing(&view), &leases, members);
+        self.leases.set_heartbeat_interval(observed.timing.agent_heartbeat);
         observed.seed = self.env.entropy.key();
         observed.loads = observations.loads(&self.loads.snapshot());
         observed.time_zones = self.env.time_zones.database();
@@ -350,6 +354,10 @@ impl LeaderLoop {
         planning_time: Duration,
     ) -> PlanOutcome {
         let limit = PLAN_EXECUTION_TIMEOUT.max(planning_time * EXECUTION_TO_PLANNING_RATIO);
+        if plan.is_empty() && planning_time > MIN_PAUSE_AFTER_EMPTY_PLAN {
+            // A stream of reports that need no decision must not keep a core busy.
+            self.env.clock.sleep(planning_time.min(MAX_PAUSE_AFTER_EMPTY_PLAN)).await;
+        }
         let mut outcome = PlanOutcome::Applied;
         let meters = &self.env.metrics;
         let started = self.env.clock.instant();

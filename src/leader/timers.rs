@@ -11,11 +11,14 @@ use swarm_state::ObjectKey;
 #[derive(Debug, Default)]
 pub(super) struct ReplanTimers {
     by_object: BTreeMap<ObjectKey, BTreeSet<Timestamp>>,
+    /// The time by which the last plan wants another pass, even if no object is due.
+    wake_at: Option<Timestamp>,
 }
 
 impl ReplanTimers {
     /// Replaces the timers of each object for which the planner has returned new ones.
-    pub(super) fn renew(&mut self, timers: &[(Timestamp, ObjectKey)]) {
+    pub(super) fn renew(&mut self, timers: &[(Timestamp, ObjectKey)], wake_at: Option<Timestamp>) {
+        self.wake_at = wake_at;
         for (_, object) in timers {
             self.by_object.remove(object);
         }
@@ -26,7 +29,7 @@ impl ReplanTimers {
 
     /// Returns the earliest time at which the planner must examine an object again.
     pub(super) fn first(&self) -> Option<Timestamp> {
-        self.by_object.values().filter_map(BTreeSet::first).min().copied()
+        self.by_object.values().filter_map(BTreeSet::first).chain(&self.wake_at).min().copied()
     }
 
     /// Removes the expired timers, and returns the objects that the planner must now examine again.
@@ -54,13 +57,14 @@ mod tests {
         let service = ObjectKey::Service(ServiceId::from_bytes([1; 16]));
         let node = ObjectKey::Node(NodeId::from_bytes([2; 16]));
         let mut timers = ReplanTimers::default();
-        timers.renew(&[(Timestamp(5), service), (Timestamp(9), service), (Timestamp(7), node)]);
+        timers
+            .renew(&[(Timestamp(5), service), (Timestamp(9), service), (Timestamp(7), node)], None);
         assert_eq!(timers.first(), Some(Timestamp(5)));
         let mut expected = ObjectsToReplan::none();
         expected.mark(service);
         assert_eq!(timers.due(Timestamp(6)), expected);
         assert_eq!(timers.first(), Some(Timestamp(7)));
-        timers.renew(&[(Timestamp(20), node)]);
+        timers.renew(&[(Timestamp(20), node)], None);
         assert_eq!(timers.first(), Some(Timestamp(9)));
         assert_eq!(timers.due(Timestamp(30)), {
             expected.mark(node);

@@ -294,7 +294,8 @@ pub(super) fn message(
 /// Builds an attribute: length, type, content, and zeros up to a multiple of four bytes.
 pub(super) fn encode(kind: u16, content: &[u8]) -> Vec<u8> {
     let length = u16::try_from(4 + content.len()).unwrap_or(u16::MAX);
-    let mut attribute = [length.to_ne_bytes(), kind.to_ne_bytes()].concat();
+    let mut attribute = Vec::with_capacity((4 + content.len()).next_multiple_of(4));
+    attribute.extend([length.to_ne_bytes(), kind.to_ne_bytes()].as_flattened());
     attribute.extend(content);
     attribute.resize(attribute.len().next_multiple_of(4), 0);
     attribute

@@ -226,7 +226,7 @@ pub struct Plan {
     pub effect: Option<RaftMembershipOrLeaderChange>,
     /// Messages for users about decisions that could not be carried out.
     pub notes: Vec<(ObjectKey, String)>,
-    /// The time at which the planner must run again even if nothing changes: that of the plan's earliest timer.
+    /// The time at which the planner must run again even if nothing changes: that of the earliest timer or lease.
     pub wake_at: Option<Timestamp>,
     /// The times at which objects must be examined again. A due timer marks its object dirty: [`ObjectsToReplan::due`].
     pub timers: Vec<(Timestamp, ObjectKey)>,

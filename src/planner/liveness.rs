@@ -71,7 +71,11 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>) {
         }
     }
     if let Some((at, id)) = next {
-        pass.wake(at, ObjectKey::Node(id));
+        pass.next_lease_check = Some(at);
+        // With the node, the next pass examines all tasks of its services, and those of every global service.
+        if !pass.view.is_large() {
+            pass.wake(at, ObjectKey::Node(id));
+        }
     }
     holds::decide(pass, &changes);
 }

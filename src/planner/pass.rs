@@ -113,6 +113,8 @@ pub(super) struct PlanningPass<'a> {
     stacks: OnceCell<BTreeMap<&'a str, Timestamp>>,
     notes: Vec<(ObjectKey, String)>,
     timers: Vec<(Timestamp, ObjectKey)>,
+    /// The time at which the first node's lease expires.
+    pub(super) next_lease_check: Option<Timestamp>,
     touches: u32,
 }
 
@@ -156,10 +158,11 @@ impl<'a> PlanningPass<'a> {
             reached_silent_nodes: OnceCell::new(),
             notes: Vec::new(),
             timers: Vec::new(),
+            next_lease_check: None,
             touches: 0,
         };
         // A cache that is not updated for a long time would keep an old state snapshot in memory.
-        if pass.is_full_pass && pass.cache.tasks.is_initialized() {
+        if pass.cache.tasks.is_initialized() {
             pass.update_task_cache();
         }
         pass
@@ -354,7 +357,13 @@ impl<'a> PlanningPass<'a> {
             changes: batches.done,
             effect: self.effect,
             notes: self.notes,
-            wake_at: self.timers.first().map(|(at, _)| *at),
+            wake_at: self
+                .timers
+                .first()
+                .map(|(at, _)| *at)
+                .into_iter()
+                .chain(self.next_lease_check)
+                .min(),
             timers: self.timers,
         }
     }

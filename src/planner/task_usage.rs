@@ -76,11 +76,11 @@ impl TaskUsageCache {
                 (Ok(_), Some(_)) | (Err(_), None) => {}
             }
         }
-        for id in view.tasks.differences(&before.tasks) {
-            if let Some(task) = before.tasks.get(id) {
+        for change in view.tasks_by_service.changes_since(&before.tasks_by_service) {
+            if let Some(task) = change.before {
                 self.remove_task(&mut then, task);
             }
-            if let Some(task) = view.tasks.get(id) {
+            if let Some(task) = change.now {
                 self.add_task(&mut needs, task);
             }
         }

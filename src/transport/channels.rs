@@ -296,7 +296,7 @@ fn endpoint(class: TrafficClass) -> Endpoint {
     let (endpoint, window, streams) = match class {
         // The session itself detects a manager that hangs (`echo`), unless that manager is of an earlier release.
         TrafficClass::Session => {
-            (pings(Duration::from_secs(4), Duration::from_secs(4)), 1 << 20, 2)
+            (pings(Duration::from_secs(7), Duration::from_secs(7)), 1 << 20, 2)
         }
         TrafficClass::Control => {
             let pings = pings(Duration::from_millis(500), Duration::from_millis(1_000));

@@ -33,7 +33,7 @@ const TCP_USER_TIMEOUT: Duration = Duration::from_millis(1_500);
 /// has.
 const KEEP_ALIVE_SECONDS: u32 = 1;
 /// The idle time before the first probe on an agent's connection, whose heartbeats do the same job.
-const SESSION_IDLE_SECONDS: u32 = 3;
+const SESSION_IDLE_SECONDS: u32 = 4;
 /// How many times a manager's port is probed after its connection closed, to find out whether it now refuses connections.
 /// Several probes are needed because a dying process may close its connections before its port. The delay between probes
 /// doubles each time.

@@ -50,7 +50,7 @@ mod tests {
     #[test]
     fn a_hanging_manager_is_detected_within_the_lease_at_every_size() {
         for Timing { agent_heartbeat, lease, .. } in
-            [3, 500, 5_000].map(|it| Timing::DEFAULT.for_nodes(it))
+            [3, 500, 2_500, 5_000].map(|it| Timing::DEFAULT.for_nodes(it))
         {
             let mut timer = EchoTimer::new(Instant::default());
             let requests = [1, 2, 3]

@@ -8,7 +8,7 @@
 
 mod workload;
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::process::Command;
@@ -21,6 +21,9 @@ use crate::crowd::{self, Crowd, INGRESS_LABEL};
 use crate::lab::{IMAGE, Lab, program, socket};
 
 const MANAGERS: [usize; 3] = [1, 2, 3];
+/// The simulated nodes have no overlay network, so each manager's host answers its own probes for them.
+const ANSWER_PROBES: &str = "table ip crowd { chain output { type nat hook output priority -150; \
+     oifname \"ov*\" ip protocol icmp redirect; }; }";
 /// How long a phase may take.
 const PHASE_TIMEOUT: Duration = Duration::from_secs(600);
 
@@ -57,6 +60,9 @@ struct Expected {
     removed_tasks: usize,
 }
 
+/// The bytes that each manager has sent, and the term.
+type Totals = ([usize; 3], usize);
+
 struct Storm<'a> {
     lab: &'a Lab,
     crowd: &'a Crowd,
@@ -64,6 +70,8 @@ struct Storm<'a> {
     workload: Workload,
     /// Whether the whole promise is tested.
     is_strict: bool,
+    /// The values at the end of the last phase.
+    totals: Cell<Option<Totals>>,
     /// The parts of the promise that were broken so far.
     violations: RefCell<Vec<String>>,
 }
@@ -117,16 +125,20 @@ impl Storm<'_> {
         let totals = || {
             let sent =
                 MANAGERS.map(|it| self.metric(it, "swarm_dispatcher_assignment_bytes_total"));
-            let ticks = MANAGERS.map(|it| self.process_field(it, "stat", "{print $14 + $15}"));
-            (sent, ticks, self.metric(1, "swarm_raft_term"))
+            let term = self.metric(1, "swarm_raft_term");
+            (sent, term)
         };
-        let (before, began) = (totals(), Instant::now());
+        let ticks = || MANAGERS.map(|it| self.process_field(it, "stat", "{print $14 + $15}"));
+        let (before, ticks_before, began) =
+            (self.totals.take().unwrap_or_else(totals), ticks(), Instant::now());
         run();
-        let (seconds, after) = (began.elapsed().as_secs_f64(), totals());
+        let (seconds, ticks_after, after) = (began.elapsed().as_secs_f64(), ticks(), totals());
+        self.totals.set(Some(after));
         // The counters of a manager that was restarted begin at zero.
         let growth = |before: usize, after: usize| after.checked_sub(before).unwrap_or(after);
         let sent = (0..3).map(|it| growth(before.0[it], after.0[it])).sum::<usize>() / 1_000_000;
-        let cpu = [0, 1, 2].map(|it| (growth(before.1[it], after.1[it]) as f64 / seconds).round());
+        let cpu = [0, 1, 2]
+            .map(|it| (growth(ticks_before[it], ticks_after[it]) as f64 / seconds).round());
         let memory =
             MANAGERS.map(|it| self.process_field(it, "status", "/^VmHWM/ {print $2}") >> 10);
         let mut reasons = BTreeMap::<String, usize>::new();
@@ -138,7 +150,7 @@ impl Storm<'_> {
         let Crowd { attempts, stopped, removed, .. } = self.crowd;
         let [attempts, stopped, removed] =
             [attempts, stopped, removed].map(|it| it.swap(0, Ordering::Relaxed));
-        let (lost, elections) = (reasons.values().sum(), growth(before.2, after.2));
+        let (lost, elections) = (reasons.values().sum(), growth(before.1, after.1));
         println!(
             "| {name} | {seconds:.1} | {cpu:?} | {memory:?} | {sent} | {attempts} | {lost} | {stopped} | {removed} | {elections} |"
         );
@@ -214,18 +226,16 @@ impl Storm<'_> {
     }
 
     fn kill_the_leader(&self, leader: usize) {
-        let other = leader % 3 + 1;
         self.lab.act(&["kill", &leader.to_string(), "daemon"]);
         self.wait("the other managers have all sessions", || {
-            let others = MANAGERS.into_iter().filter(|it| *it != leader);
-            let sessions = others.map(|it| self.metric(it, "swarm_dispatcher_sessions"));
-            count(&self.crowd.connected) == self.nodes && sessions.sum::<usize>() >= self.nodes
+            count(&self.crowd.connected) == self.nodes
+                && !self.crowd.lost.lock().unwrap().is_empty()
         });
         self.lab.act(&["start", &leader.to_string(), "daemon"]);
-        let index = self.metric(other, "swarm_raft_applied_index");
+        // A write returns when the manager that took it has applied it.
+        let write = ["node", "update", "--label-add", "restarted=true", "host-1"];
         self.wait("it has caught up", || {
-            self.metric(leader, "swarm_raft_applied_index") >= index
-                && self.ready(leader) == self.nodes + 3
+            swarm(leader, &write).is_some() && self.ready(leader) == self.nodes + 3
         });
     }
 
@@ -293,6 +303,7 @@ fn a_storm_of_reports_moves_no_leader() {
     for host in MANAGERS {
         let name = lab.exec(host, &["hostname"]).out;
         lab.swarm(1, &["node", "update", "--availability", "drain", &name]);
+        assert!(lab.exec(host, &["nft", ANSWER_PROBES]).ok);
     }
     let token = lab.swarm(1, &["join-token", "--quiet", "worker"]);
     let managers = MANAGERS.map(address);
@@ -314,6 +325,7 @@ fn a_storm_of_reports_moves_no_leader() {
             nodes: nodes.into(),
             workload,
             is_strict,
+            totals: Cell::default(),
             violations: RefCell::default(),
         }
         .run();

@@ -23,6 +23,9 @@ use crate::node_control::NodeDiagnostics;
 /// The interval between two checks of this node's alarms. It is short enough for users to see alarms promptly, and long
 /// enough to use little CPU.
 const CHECK_INTERVAL: Duration = Duration::from_secs(3);
+/// In a large cluster, the interval is this multiple of the time that a check takes, up to the maximum.
+const INTERVAL_PER_CHECK_TIME: u32 = 100;
+const MAX_CHECK_INTERVAL: Duration = Duration::from_secs(20);
 /// The event type under which alarms appear in Docker's event stream.
 const KIND: &str = "alarm";
 
@@ -105,8 +108,13 @@ pub(crate) async fn run(
         deps.env.clock.tick(CHECK_INTERVAL).await;
         let is_large = deps.store.borrow().as_ref().is_some_and(|it| it.view().is_large());
         if is_large {
-            let context = context.clone();
+            let (context, began) = (context.clone(), deps.env.clock.instant());
             scope.blocking(move || drop(check(&context))).await;
+            let interval = deps.env.clock.instant().since(began) * INTERVAL_PER_CHECK_TIME;
+            deps.env
+                .clock
+                .sleep(interval.min(MAX_CHECK_INTERVAL).saturating_sub(CHECK_INTERVAL))
+                .await;
         } else {
             check(&context);
         }

@@ -168,6 +168,15 @@ fn request_kind(ours: &[&str], method: &Method, path: &str) -> ApiRequestClass {
 
 /// Whether a path matches a route pattern such as `/services/{id}`.
 fn matches_route(route: &str, path: &str) -> bool {
+    // Most routes differ before their first parameter.
+    if route
+        .bytes()
+        .zip(path.bytes())
+        .take_while(|(it, _)| *it != b'{')
+        .any(|(it, other)| it != other)
+    {
+        return false;
+    }
     let mut words = path.split('/');
     for part in route.split('/') {
         let Some(word) = words.next() else { return false };

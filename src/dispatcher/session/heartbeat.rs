@@ -2,18 +2,24 @@
 
 use std::time::Duration;
 
+use swarm_domain::cluster::timing::MAX_FENCED_HEARTBEAT;
 use swarm_wire::node::{Echo, Heard, Heartbeat, Welcome};
 use tonic::Status;
 
 use super::{AgentSession, ToAgent};
 
 impl AgentSession {
+    fn heartbeat_interval(&self) -> Duration {
+        let interval = self.timing.agent_heartbeat;
+        if self.has_fenced_tasks { interval.min(MAX_FENCED_HEARTBEAT) } else { interval }
+    }
+
     /// Accepts the session, or tells the agent new timings.
     pub(super) async fn send_welcome(&self) -> Result<(), Status> {
         let millis = |it: Duration| u32::try_from(it.as_millis()).unwrap_or(u32::MAX);
         self.send(ToAgent::Welcome(Welcome {
             session: self.id.encode(),
-            heartbeat_ms: millis(self.timing.agent_heartbeat),
+            heartbeat_ms: millis(self.heartbeat_interval()),
             reconnect_ms: millis(self.timing.reconnect_delay),
             hears: true,
             echoes: true,
@@ -46,6 +52,11 @@ impl AgentSession {
             if let Some(sent_ms) = acked.filter(|_| is_informed) {
                 self.send(ToAgent::Heard(Heard { sent_ms })).await?;
             }
+        }
+        let interval = self.heartbeat_interval();
+        self.has_fenced_tasks = heartbeat.sent_ms > 0;
+        if self.heartbeat_interval() != interval {
+            self.send_welcome().await?;
         }
         if heartbeat.echo {
             self.send(ToAgent::Echo(Echo {})).await?;

@@ -196,3 +196,21 @@ async fn no_heartbeat_is_acknowledged_before_the_first_assignments() {
     assert!(is_acknowledged(&mut session).await);
     scope.shutdown(TIMEOUT).await;
 }
+
+#[tokio::test]
+async fn a_node_with_fenced_tasks_keeps_frequent_heartbeats_in_a_large_cluster() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let shared = alone(&env, &Store::in_memory(env.clone()), &scope).shared;
+    let (outbox, mut messages) = mpsc::channel(9);
+    let mut session = AgentSession::new(shared, worker(node_id(1)), outbox);
+    session.timing = Timing::DEFAULT.for_nodes(5_000);
+    for (sent_ms, expected) in [(0, None), (1, Some(1_024)), (2, None), (0, Some(3_072))] {
+        session.handle_heartbeat(Heartbeat { sent_ms, ..Heartbeat::default() }).await.unwrap();
+        let told = match messages.try_recv().ok().and_then(|it| it.unwrap().kind) {
+            Some(ToAgent::Welcome(welcome)) => Some(welcome.heartbeat_ms),
+            _ => None,
+        };
+        assert_eq!(told, expected);
+    }
+    scope.shutdown(TIMEOUT).await;
+}

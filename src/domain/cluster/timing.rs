@@ -8,8 +8,9 @@ use std::time::Duration;
 
 /// The number of heartbeat periods without a heartbeat after which a node is down, as in Docker.
 const PERIODS_PER_LEASE: u32 = 3;
-/// The longest time between two heartbeats of an agent. Draining and fencing depend on them, whatever the period.
-const MAX_AGENT_HEARTBEAT: Duration = Duration::from_millis(1_024);
+/// The longest time between two heartbeats of a node whose tasks are fenced without them. A chosen period gives no longer one
+/// either, since draining waits for heartbeats.
+pub const MAX_FENCED_HEARTBEAT: Duration = Duration::from_millis(1_024);
 /// The longest time from the expiry of a volume's lease until its writers are paused.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -92,15 +93,22 @@ impl Timing {
             251..=500 => 1,
             _ => 3,
         };
-        let reconnect_steps = if nodes > 2_500 { 5 } else { steps };
-        Self {
-            reconnect_delay: self.reconnect_delay + Duration::from_millis(320) * reconnect_steps,
+        let timing = Self {
+            reconnect_delay: self.reconnect_delay + Duration::from_millis(320) * steps,
             agent_heartbeat: self.agent_heartbeat * (1 + steps),
             leaderless_max: self.leaderless_max + Duration::from_secs(1) * steps,
             lease: self.lease + Duration::from_millis(1_200) * steps,
             new_leader_grace: self.new_leader_grace + Duration::from_secs(2) * steps,
             restart_grace: self.restart_grace + Duration::from_secs(2) * steps,
             ..self
+        };
+        if nodes <= 2_500 {
+            return timing;
+        }
+        Self {
+            agent_heartbeat: timing.agent_heartbeat * 3,
+            reconnect_delay: timing.reconnect_delay * 3,
+            ..timing.with_heartbeat_period(Duration::from_secs(5))
         }
     }
 
@@ -109,7 +117,7 @@ impl Timing {
     pub fn with_heartbeat_period(self, period: Duration) -> Self {
         let extension = period.saturating_mul(PERIODS_PER_LEASE).saturating_sub(self.lease);
         Self {
-            agent_heartbeat: self.agent_heartbeat.max(period.min(MAX_AGENT_HEARTBEAT)),
+            agent_heartbeat: self.agent_heartbeat.max(period.min(MAX_FENCED_HEARTBEAT)),
             lease: self.lease.saturating_add(extension),
             new_leader_grace: self.new_leader_grace.saturating_add(extension),
             restart_grace: self.restart_grace.saturating_add(extension),
@@ -147,13 +155,15 @@ impl Timing {
             && self.election_min < self.election_max
             && self.leaderless_max < self.lease
             && self.agent_heartbeat + self.reconnect_delay * 2 < self.lease
-&& self.drain < self.drain_max
+            && self.drain < self.drain_max
             && self.drain_max < self.lease
             && self.lease < self.new_leader_grace
             && self.new_leader_grace < self.restart_grace
             // Managers without heartbeat acknowledgements rely on this, and they do not scale their timings.
             && Self::DEFAULT.leaderless_max * 2 < self.stale_confirmation_window
-            && self.lease + self.election_max * 2 + self.new_leader_grace < self.fence_timeout
+            // A node with fenced tasks finds another manager as fast in the largest clusters as in smaller ones.
+            && (self.agent_heartbeat > MAX_FENCED_HEARTBEAT
+                || self.lease + self.election_max * 2 + self.new_leader_grace < self.fence_timeout)
             && self.fence_timeout + self.kill_timeout + self.stale_confirmation_window
                 < self.fencing_delay(Duration::ZERO)
     }
@@ -176,7 +186,11 @@ mod tests {
     #[test]
     fn times_are_in_order_at_every_size() {
         assert_eq!(Timing::DEFAULT.for_nodes(250), Timing::DEFAULT);
-        assert!([1, 500, 5_000].iter().all(|nodes| Timing::DEFAULT.for_nodes(*nodes).is_ordered()));
+        assert!(
+            [1, 500, 2_500, 5_000]
+                .iter()
+                .all(|nodes| Timing::DEFAULT.for_nodes(*nodes).is_ordered())
+        );
     }
 
     #[test]
@@ -186,7 +200,7 @@ mod tests {
         let slow = with(5_000);
         assert_eq!(
             (slow.lease, slow.agent_heartbeat),
-            (Duration::from_secs(15), MAX_AGENT_HEARTBEAT)
+            (Duration::from_secs(15), MAX_FENCED_HEARTBEAT)
         );
         assert!(slow.lease < slow.new_leader_grace && slow.new_leader_grace < slow.restart_grace);
         assert_eq!(
