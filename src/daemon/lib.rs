@@ -3,8 +3,6 @@
 //! `run` is the lifecycle of a node process. The API starts first, because it must respond before any cluster exists.
 //! Then `node` starts the components that this node's membership requires.
 
-#[cfg(target_env = "gnu")]
-mod allocator;
 mod background;
 mod guarded;
 mod harden;
@@ -68,8 +66,6 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 }
 
 fn run(args: &DaemonArgs) -> anyhow::Result<()> {
-    #[cfg(target_env = "gnu")]
-    allocator::configure();
     let settings = Settings::load(args)?;
     if args.background {
         let executor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -154,8 +150,6 @@ async fn serve(settings: Settings, env: Env) -> anyhow::Result<()> {
     harden::shared_dir(&settings.run_dir)
         .with_context(|| format!("cannot use the run directory {}", settings.run_dir.display()))?;
     watch_time_zones(&env, &scope).await;
-    #[cfg(target_env = "gnu")]
-    scope.spawn("allocator", allocator::trim_periodically(env.clone(), scope.clone()));
     let node = swarm_node::start(settings.for_node(), env.clone(), &scope);
     let deps = api_dependencies(&node, &settings, &env, &scope);
     let listen = swarm_api::ApiSettings {
