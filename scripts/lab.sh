@@ -48,7 +48,7 @@
 # `cloud` is one-to-one NAT from 198.51.100.K to 172.30.0.5),
 # LAB_ENGINE_HOSTS (hosts that run the engine of tool.sh dockerd with the containerd image store, such as "2 4"),
 # LAB_FAULT (a name for the partitions, losses and firewalls of a command; `heal` with that name ends only these),
-# LAB_LOW_PRIORITY=1 (hosts other than bare ones run at nice 15, so that a load generator on this machine gets enough CPU time).
+# LAB_LOW_PRIORITY=1 (hosts other than bare ones run at nice 5, so that a load generator on this machine gets enough CPU time).
 #
 # Bare hosts and the laptop have a private overlay as their root file system; they share only LAB_STATE, and can read this
 # repository. The laptop is host 99. It has an engine, `swarm`, and a key for ssh://root@host-K. `kill K`, `stop K` and `start K`

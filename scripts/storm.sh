@@ -1,7 +1,8 @@
 #!/bin/bash
 # Load test: three real managers in the lab carry simulated nodes, which use the agents' protocol but have no engine. Many small
 # stacks and three large services are deployed, all tasks are reported, the leader is killed, and a tenth of the nodes fails. The
-# test fails if load causes an election, a healthy task is replaced, or a manager needs more than 1 GiB (1.5 above 1,000 nodes).
+# test fails if load causes an election or ends a session, a healthy task gets a replacement, or a manager needs more than 1 GiB
+# (1.5 above 1,000 nodes).
 #
 #   scripts/storm.sh [NODES] [SECONDS] [TASKS]   1000 nodes; each task is reported every SECONDS (default 1); 30 tasks a node
 #

@@ -4,7 +4,7 @@
 set -euo pipefail
 host=$1 cgroup=$2 dir=$3
 hostname "$host"
-[ -z "${LAB_LOW_PRIORITY:-}" ] || renice -n 15 $$ >/dev/null
+[ -z "${LAB_LOW_PRIORITY:-}" ] || renice -n 5 $$ >/dev/null
 mount -t proc proc /proc
 if [ -n "$LAB_CGROUP2" ]; then
     mount -t cgroup2 -o "$LAB_CGROUP2" cgroup2 /sys/fs/cgroup

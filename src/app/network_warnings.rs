@@ -122,3 +122,43 @@ pub(super) fn of_change(
         )
     }))
 }
+
+#[cfg(test)]
+mod tests {
+    use proptest::collection::vec;
+    use proptest::prelude::*;
+    use swarm_domain::access::STACK;
+    use swarm_domain::network::NetworkAttachmentSpec;
+    use swarm_state::fixtures::{commit, create, network, service, small, version};
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn the_neighbours_of_a_service_give_the_same_warnings_as_all_services(
+            services in vec((0..6_usize, vec((2..9_u8, any::<bool>(), 0..2_u8), 0..3)), 1..12),
+        ) {
+            let mut state = small();
+            let mut changes: Vec<_> = (2..9).map(|it| create(network(it))).collect();
+            for (number, (stack, networks)) in (2..).zip(services) {
+                let mut spec = ServiceSpec { name: service(number, 1).name, ..ServiceSpec::default() };
+                spec.labels.insert(STACK.to_owned(), "s".repeat(stack));
+                for (joined, is_by_id, alias) in networks {
+                    let joined = network(joined);
+                    spec.task_template.networks.push(NetworkAttachmentSpec {
+                        target: if is_by_id { joined.id.to_string() } else { joined.name },
+                        aliases: vec![format!("db{alias}")],
+                        ..NetworkAttachmentSpec::default()
+                    });
+                }
+                changes.extend([create(service(number, 1)), create(version(number, 1, spec))]);
+            }
+            commit(&mut state, changes).0.unwrap();
+            let (caller, ids) = (Caller::Root, state.services.values().map(|it| it.id).collect());
+            let all = AmbiguousNameWarnings::among(&state, &caller, &ids);
+            for name in state.services.values().map(|it| it.name.as_str()) {
+                prop_assert_eq!(AmbiguousNameWarnings::new(&state, &caller, &[name]).of(name), all.of(name));
+            }
+        }
+    }
+}

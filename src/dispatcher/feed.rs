@@ -33,8 +33,8 @@ const MIN_ENDPOINT_INTERVAL: Duration = Duration::from_millis(20);
 const DELAY_PER_SESSION: Duration = Duration::from_micros(250);
 /// After a slow round, the next one waits for this multiple of its duration, so that rounds do not take all CPU time.
 const PAUSE_PER_ROUND_TIME: u32 = 3;
-/// It is short enough for an agent that connects with a later state, and waits for the next round.
-const MAX_PAUSE: Duration = Duration::from_secs(3);
+/// No pause puts two rounds further apart, since an agent that connects with a later state waits for the next one.
+const MAX_ROUND_INTERVAL: Duration = Duration::from_secs(4);
 /// With fewer sessions, the next round comes so soon that an extra update would only cost the node another disk write.
 const MIN_SESSIONS_TO_EXPEDITE: usize = 20;
 /// The number of nodes that may be updated out of turn between two rounds.
@@ -56,10 +56,10 @@ impl StateFeedSnapshot {
         let is_same = *self.managers == *managers;
         let managers = if is_same { Arc::clone(&self.managers) } else { managers.into() };
         let (before, now) = (self.index.shared(), index.shared());
-        let shared_diffs = if Arc::ptr_eq(before, now) {
+        let shared_diffs = if now.is_unchanged_since(before) {
             Arc::clone(&self.shared_diffs)
         } else {
-            Arc::new(self.shared_diffs.next(before, now))
+            Arc::new(self.shared_diffs.next(now))
         };
         Self { index, managers, shared_diffs }
     }
@@ -140,7 +140,7 @@ impl Publisher {
             if extent == Extent::All {
                 oldest = None;
                 // The commit before a task's shutdown often changes no endpoint.
-                if !self.shared_items().differences(&shared).is_empty() {
+                if !self.shared_items().is_unchanged_since(&shared) {
                     updated_at = now;
                     let waited = now.since(committed).as_micros();
                     tracing::debug!(index, waited, "endpoints have changed");
@@ -202,7 +202,7 @@ impl Publisher {
             let took = self.clock.instant().since(started);
             self.clock
                 .sleep(
-                    MAX_PAUSE.min(took * PAUSE_PER_ROUND_TIME).max(cooldown.saturating_sub(took)),
+                    MAX_ROUND_INTERVAL.saturating_sub(took).min(took * PAUSE_PER_ROUND_TIME).max(cooldown.saturating_sub(took)),
                 )
                 .await;
         });

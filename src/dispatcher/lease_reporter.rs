@@ -197,6 +197,16 @@ impl LeaseReporter {
         self.has_leader.clone()
     }
 
+    /// Completes when [`Self::has_leader`] has been false for some time, or the dispatcher has stopped.
+    pub(crate) async fn leaderless_for(mut self, time: Duration) {
+        while self.has_leader.wait_for(|it| !*it).await.is_ok() && !time.is_zero() {
+            let has_returned = async { self.has_leader.wait_for(|it| *it).await.is_ok() };
+            if self.inner.env.clock.timeout(time, has_returned).await != Ok(true) {
+                return;
+            }
+        }
+    }
+
     pub(super) fn batch(&self, now: Instant) -> Vec<LeaseRenewal> {
         let reported_until = self.reported_until();
         let table = self.inner.table();

@@ -69,7 +69,7 @@ use swarm_wire::node::dispatcher_server::{self, DispatcherServer};
 use swarm_wire::node::lines_server::LinesServer;
 use swarm_wire::node::logs_server::LogsServer;
 use swarm_wire::node::{AgentMessage, ManagerMessage};
-use tokio::sync::mpsc;
+use tokio::sync::{Semaphore, mpsc};
 use tokio_stream::Stream;
 use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
@@ -88,6 +88,7 @@ const MAX_ATTACH_MESSAGE_BYTES: usize = 1 << 20;
 /// Maximum number of agent sessions of one node that may be in their handshake at once, because the opening Hello message
 /// can take much memory. A further session replaces the oldest one.
 const MAX_HANDSHAKES_PER_NODE: usize = 4;
+const MAX_ENCODERS: usize = 2;
 
 /// Resources that all sessions of this manager share.
 #[derive(Clone, Debug)]
@@ -102,6 +103,8 @@ pub(crate) struct SessionContext {
     /// The agent sessions, by node, that have not sent their opening Hello message yet.
     pub(crate) handshakes: Arc<KeyedConnectionLimiter<NodeId>>,
     pub(crate) transfers: transfer_budget::TransferBudget,
+    /// Limits the threads that encode large diffs.
+    pub(crate) encoders: Arc<Semaphore>,
     pub(crate) updates: update_turns::UpdateQueue,
     pub(crate) tunnels: NodeTunnels,
     pub(crate) logs: LogBroker,
@@ -169,6 +172,7 @@ pub fn start(
             &CancellationToken::new(),
         )),
         transfers: transfer_budget::TransferBudget::default(),
+        encoders: Arc::new(Semaphore::new(MAX_ENCODERS)),
         updates,
         node,
         usage,

@@ -329,23 +329,25 @@ impl AgentSession {
         inbox: &mut impl AgentMessageStream,
         frames: &watch::Receiver<StateFeedSnapshot>,
     ) -> Result<(), Status> {
-        let mut has_leader = self.shared.reporter.has_leader();
+        let mut grace = self.leaderless_grace();
         let mut committed = self.committed.subscribe();
         let mut settled = self.shared.reporter.settled();
         let mut freshness = self.shared.store.freshness().watch();
         // These two outlive an iteration, since registering them for every message costs more than handling it.
-        let mut leaderless = pin!(async { has_leader.wait_for(|it| !*it).await.map(drop) });
+        let mut leaderless = pin!(self.shared.reporter.clone().leaderless_for(grace));
         let mut lease_timer = self.shared.env.clock.sleep(self.lease_left());
         let (turns, mut has_turn) = (self.shared.updates.register(self.peer, self.id), false);
         turns.request();
         loop {
+            if std::mem::replace(&mut grace, self.leaderless_grace()) != grace {
+                leaderless.set(self.shared.reporter.clone().leaderless_for(grace));
+            }
             if !self.shared.reporter.is_current(self.peer.node, self.id) {
                 return Err(Status::aborted("a newer session of this node took over"));
             }
             tokio::select! {
                 biased;
-                lost = &mut leaderless => {
-                    lost.map_err(|_| Status::unavailable("this manager is stopping"))?;
+                () = &mut leaderless => {
                     self.drop_if_unresponsive();
                     return Err(Status::unavailable(LEADERLESS));
                 }
@@ -369,8 +371,8 @@ impl AgentSession {
                     let acked = *committed.borrow_and_update();
                     self.update(&frame, acked).await?;
                 }
-                Some(message) = self.delivery.next_message() => {
-                    self.send(message).await?;
+                Some(step) = self.delivery.next_step() => {
+                    self.take_delivery_step(step).await?;
                     if !self.delivery.is_busy() {
                         turns.request();
                     }

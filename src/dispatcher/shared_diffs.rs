@@ -1,6 +1,6 @@
 //! Encodes the assignment items that nodes share, and their changes, once for all agent sessions that need them.
 
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 
 use swarm_state::assignment::{NetworkWideAssignments, SectionDiffCache, SharedItems};
 use swarm_wire::assignment::shards::EncodedShard;
@@ -10,7 +10,7 @@ pub(super) type EncodedSection = Arc<[EncodedShard]>;
 
 /// The encoded diffs that lead to one version of the shared assignment items.
 #[derive(Debug, Default)]
-pub(super) struct EncodedSharedDiffs(Mutex<SectionDiffCache<EncodedSection>>);
+pub(super) struct EncodedSharedDiffs(SectionDiffCache<EncodedSection>);
 
 impl EncodedSharedDiffs {
     /// Returns the diff between the shared items that a session has already sent and the current ones; empty if they are equal.
@@ -22,16 +22,11 @@ impl EncodedSharedDiffs {
         if earlier == Some(now) {
             return Vec::new();
         }
-        // Sessions that need a diff during its computation wait for the lock instead of computing it again.
-        self.cache().diffs(now, earlier, |diff| EncodedShard::all_of(diff).into())
+        self.0.diffs(now, earlier, |diff| EncodedShard::all_of(diff).into())
     }
 
     /// Returns the cache for the next version of the shared items, which takes over the sections that have not changed.
-    pub(super) fn next(&self, before: &SharedItems, now: &SharedItems) -> Self {
-        Self(Mutex::new(self.cache().take_unchanged(before, now)))
-    }
-
-    fn cache(&self) -> MutexGuard<'_, SectionDiffCache<EncodedSection>> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    pub(super) fn next(&self, now: &SharedItems) -> Self {
+        Self(self.0.next(now))
     }
 }

@@ -15,8 +15,11 @@ use tokio_util::sync::PollSemaphore;
 const BUDGET_BYTES: u32 = 16 << 20;
 /// A diff counts as at most this large, so that one agent does not hold up all others.
 const MAX_SHARE_BYTES: u32 = BUDGET_BYTES / 4;
-/// After this time, the transfer to a slow agent goes on without counting against the budget.
-const MAX_TURN: Duration = Duration::from_secs(1);
+/// And as at least this large, since a heartbeat may wait behind a slice of each transfer.
+const MIN_SHARE_BYTES: u32 = BUDGET_BYTES / 64;
+/// After this time, the transfer to a slow agent goes on without counting against the budget. A manager that sends
+/// less than its budget in this time would start transfers faster than it finishes them.
+const MAX_TURN: Duration = Duration::from_secs(8);
 
 /// The bytes that all sessions of a manager may have in flight. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -65,7 +68,8 @@ impl BudgetShare {
             *sent = Some(to);
             return true;
         }
-        let bytes = u32::try_from(bytes).unwrap_or(u32::MAX).min(MAX_SHARE_BYTES);
+        let bytes =
+            u32::try_from(bytes).unwrap_or(u32::MAX).clamp(MIN_SHARE_BYTES, MAX_SHARE_BYTES);
         self.state = match self.budget.clone_inner().try_acquire_many_owned(bytes) {
             Ok(share) => ShareState::admitted(share, now, Some(to)),
             Err(_) => ShareState::Waiting { bytes },

@@ -15,7 +15,7 @@ use tokio::runtime::Handle;
 use tokio::sync::Notify;
 
 /// The number of sessions that are woken before the runtime reads from the network again.
-const SESSIONS_PER_BATCH: usize = 16;
+const SESSIONS_PER_BATCH: usize = 8;
 
 /// The sessions of a manager, and the order of their turns. Cheap to clone.
 #[derive(Clone, Debug)]

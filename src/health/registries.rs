@@ -44,7 +44,11 @@ fn may_be_denied(state: &State, service: &Service) -> bool {
     state.tasks_of(service.id).any(|task| {
         let TaskStatus { state, error, message, .. } = &task.status;
         match error.is_empty() {
-            true => *state < TaskState::Running && is_auth_error(message),
+            true => {
+                *state > TaskState::Assigned
+                    && *state < TaskState::Running
+                    && is_auth_error(message)
+            }
             false => is_auth_error(error),
         }
     })

@@ -233,9 +233,7 @@ impl State {
             ObjectKey::ClusterVolume(id) => drop(self.cluster_volumes.remove(id)),
             ObjectKey::Stack(id) => drop(self.stacks.remove(id)),
             ObjectKey::StackContent(stack, id) => drop(self.stack_contents.remove(&(*stack, *id))),
-            ObjectKey::Audit(number) => {
-                self.audit.remove(number);
-            }
+            ObjectKey::Audit(number) => drop(self.audit.remove(number)),
         }
     }
 

@@ -1,4 +1,4 @@
-//! An index of the spec versions that use certain features, networks or stacks, so that finding them takes no scan of all services.
+//! An index of the spec versions by their features, networks and stacks, so that finding them takes no scan of all services.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

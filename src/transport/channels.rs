@@ -208,6 +208,11 @@ impl ManagerChannelPool {
         }
     }
 
+    /// Closes a connection once its running calls have ended.
+    pub(super) fn release(&self, addr: SocketAddr, class: TrafficClass) {
+        self.with_entry(addr, class, |entry| entry.channel = None);
+    }
+
     /// Drops the channels to an address, such as a removed manager's. Running calls continue.
     pub fn forget(&self, addr: SocketAddr) {
         let mut entries = self.pool.entries.lock().unwrap_or_else(PoisonError::into_inner);
@@ -296,7 +301,12 @@ fn endpoint(class: TrafficClass) -> Endpoint {
     let (endpoint, window, streams) = match class {
         // The session itself detects a manager that hangs (`echo`), unless that manager is of an earlier release.
         TrafficClass::Session => {
-            (pings(Duration::from_secs(7), Duration::from_secs(7)), 1 << 20, 2)
+            // A slice of assignments fits into one frame, and so takes one system call.
+            (
+                pings(Duration::from_secs(7), Duration::from_secs(7)).max_frame_size(48_u32 << 10),
+                1 << 20,
+                2,
+            )
         }
         TrafficClass::Control => {
             let pings = pings(Duration::from_millis(500), Duration::from_millis(1_000));

@@ -23,8 +23,8 @@ use super::channels::{AddressOverrides, ConnectionState, TrafficClass};
 const CONNECT_TIMEOUT: Duration = Duration::from_millis(1_000);
 /// The timeout of the TLS handshake.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_millis(2_000);
-/// The same for an agent's session, which may be queued behind thousands of others, and would start at the end again.
-pub(super) const SESSION_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(7);
+/// The same for sessions and for Raft, which may be queued behind thousands of agents, and would start at the end again.
+pub(super) const QUEUED_HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(7);
 /// How long sent data may stay unacknowledged before the kernel closes the connection (`TCP_USER_TIMEOUT`). An
 /// unresponsive manager must be detected before the node's lease (heartbeat timeout) expires, so that the agent can
 /// switch to another manager in time.
@@ -181,8 +181,9 @@ async fn connect_for(
     env: &Env,
 ) -> io::Result<TlsStream<TcpStream>> {
     let (handshake_timeout, idle_seconds) = match class {
-        TrafficClass::Session => (SESSION_HANDSHAKE_TIMEOUT, SESSION_IDLE_SECONDS),
-        TrafficClass::Control | TrafficClass::Raft | TrafficClass::Bulk => {
+        TrafficClass::Session => (QUEUED_HANDSHAKE_TIMEOUT, SESSION_IDLE_SECONDS),
+        TrafficClass::Raft => (QUEUED_HANDSHAKE_TIMEOUT, KEEP_ALIVE_SECONDS),
+TrafficClass::Control | TrafficClass::Bulk => {
             (HANDSHAKE_TIMEOUT, KEEP_ALIVE_SECONDS)
         }
     };

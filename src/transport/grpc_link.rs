@@ -15,7 +15,7 @@ use tonic::transport::Channel;
 use tonic::{Response, Status, Streaming};
 
 use super::channels::{ConnectionState, ManagerChannelPool, TrafficClass};
-use super::dial::SESSION_HANDSHAKE_TIMEOUT;
+use super::dial::QUEUED_HANDSHAKE_TIMEOUT;
 use super::{
     AgentSessionStreams, DirectTunnelConnector, LinkError, MAX_GRPC_MESSAGE_BYTES, ManagerLink,
     TUNNEL_QUEUE_CAPACITY, Tunnel, TunnelFrames,
@@ -24,7 +24,7 @@ use super::{
 /// The timeout for opening a connection, including its handshake.
 const OPEN_TIMEOUT: Duration = Duration::from_millis(3_500);
 const SESSION_OPEN_TIMEOUT: Duration =
-    SESSION_HANDSHAKE_TIMEOUT.saturating_add(Duration::from_millis(1_500));
+    QUEUED_HANDSHAKE_TIMEOUT.saturating_add(Duration::from_millis(1_500));
 /// The maximum number of messages that are queued in each direction of an agent's gRPC stream to a manager.
 const QUEUE_CAPACITY: usize = 64;
 
@@ -150,12 +150,13 @@ impl ManagerLink for GrpcManagerLink {
         let (replies, incoming) = mpsc::channel(QUEUE_CAPACITY);
         let (begun, mut outcome) = oneshot::channel();
         let mut connection = self.channels.connection(addr, TrafficClass::Session);
-        let link = self.clone();
+        let (link, channels) = (self.clone(), self.channels.clone());
         let gone = replies.clone();
         self.scope.spawn("session", async move {
             tokio::select! {
                 () = link.session(addr, requests, replies, begun) => {}
-                () = gone.closed() => {}
+                // The agent has chosen another manager. An idle connection would cost this one memory and pings.
+                () = gone.closed() => channels.release(addr, TrafficClass::Session),
             }
         });
         let established = async {

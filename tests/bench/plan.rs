@@ -333,7 +333,7 @@ fn compute_assignments(
     };
     let next: AssignmentsByNode = state.nodes.iter().map(|(id, _)| (*id, compute(id))).collect();
     // As in the dispatcher, each section of the shared items is computed once.
-    let (mut sections, shared, mut own) = (SectionDiffCache::default(), Cell::new(0), 0);
+    let (sections, shared, mut own) = (SectionDiffCache::default(), Cell::new(0), 0);
     let count = |diff: NetworkWideAssignmentDiff| {
         shared.set(shared.get() + diff.put.len() + diff.endpoints.len());
     };

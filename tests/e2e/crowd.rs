@@ -285,11 +285,13 @@ impl SimulatedNode {
             FromManager::Usage(ask) => return Some(self.usage(ask)),
             FromManager::Assignments(diff) => self.assign(diff),
             FromManager::Slice(slice) => {
-                self.slices.extend_from_slice(&slice.data);
+                if self.is_witness() || assignments::own_length(&self.slices).is_none() {
+                    self.slices.extend_from_slice(&slice.data);
+                }
                 let bytes = Bytes::from(slice.last.then(|| std::mem::take(&mut self.slices))?);
                 self.assign(match self.is_witness() {
                     true => prost::Message::decode(bytes).unwrap(),
-                    false => assignments::decode_tasks(bytes),
+                    false => assignments::decode_tasks(&bytes),
                 });
                 return self.position.map(ToManager::Received);
             }

@@ -3,16 +3,18 @@
 //! A small diff is sent at once. A large one waits for its share of the [budget](crate::transfer_budget), and is then sent
 //! in slices between the session's other messages. The next diff is computed when the last slice is queued, so a slow agent
 //! gets fewer and larger diffs.
+//!
+//! The diff for a node in many networks takes long to encode. Another thread does that, while the session answers heartbeats.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
 use prost::Message as _;
-use swarm_domain::Revision;
 use swarm_domain::node::assignment::{
     AssignmentDiff, AssignmentItem, AssignmentItemKey, NetworkWideAssignmentDiff,
 };
+use swarm_domain::{Position, Revision};
 use swarm_env::InjectedBug;
 use swarm_state::State;
 use swarm_state::assignment::{self, Assignments};
@@ -20,7 +22,7 @@ use swarm_wire::assignment::shards::{ShardDigest, decode_digests};
 use swarm_wire::assignment::slices::{DiffSlicer, SLICE_BYTES};
 use swarm_wire::node::{AssignmentSlice, Hello};
 use swarm_wire::types;
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio::sync::{OwnedSemaphorePermit, Semaphore, oneshot};
 use tonic::Status;
 
 use super::{AgentSession, ToAgent};
@@ -28,6 +30,8 @@ use crate::feed::StateFeedSnapshot;
 
 /// How many slices a session's queue holds. The whole diff for an agent that takes no slices counts as one.
 const QUEUED_SLICES: usize = 2;
+/// The number of networks up to which a session encodes its diffs itself.
+const MAX_INLINE_NETWORKS: usize = 100;
 
 /// The forms of diffs that an agent understands.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -58,6 +62,24 @@ impl EncodedDiff {
     }
 }
 
+/// An update of a node's assignments that is ready to be sent.
+#[derive(Debug)]
+struct EncodedUpdate {
+    next: Assignments,
+    /// `None` if nothing has changed.
+    diff: Option<EncodedDiff>,
+    position: Position,
+    /// The revision of the shared items.
+    revision: Revision,
+}
+
+/// What a session must do next to deliver assignments.
+pub(super) enum DeliveryStep {
+    Send(ToAgent),
+    /// The snapshot's cache now has the diffs that the node needs.
+    Assign(Box<StateFeedSnapshot>),
+}
+
 /// A large diff that is not entirely in the session's queue yet.
 #[derive(Debug)]
 enum UnqueuedDiff {
@@ -84,6 +106,10 @@ pub(super) struct AssignmentDelivery {
     /// The shards that the agent has from earlier sessions, until the first diff is sent.
     known_shards: BTreeSet<ShardDigest>,
     sent: Option<Assignments>,
+    /// The snapshot whose diffs another thread encodes.
+    encoding: Option<oneshot::Receiver<Box<StateFeedSnapshot>>>,
+    /// An update that waits for the budget, and would take too long to encode again.
+    held: Option<EncodedUpdate>,
     unqueued: Option<UnqueuedDiff>,
     queue: Arc<Semaphore>,
     is_synchronized: bool,
@@ -100,6 +126,8 @@ impl AssignmentDelivery {
             support,
             known_shards: decode_digests(&hello.shards),
             sent: None,
+            encoding: None,
+            held: None,
             unqueued: None,
             queue: Arc::new(Semaphore::new(QUEUED_SLICES)),
             is_synchronized: false,
@@ -116,8 +144,18 @@ impl AssignmentDelivery {
         self.support == DiffSupport::Sliced
     }
 
-    /// Returns the next message of a large diff when the session's queue has room for it. Cancel safe.
-    pub(super) async fn next_message(&mut self) -> Option<ToAgent> {
+    /// Waits for the next step; `None` if no delivery is under way. Cancel safe.
+    pub(super) async fn next_step(&mut self) -> Option<DeliveryStep> {
+        let Some(encoding) = &mut self.encoding else {
+            return self.next_message().await.map(DeliveryStep::Send);
+        };
+        let frame = encoding.await.ok();
+        self.encoding = None;
+        frame.map(DeliveryStep::Assign)
+    }
+
+    /// Returns the next message of a large diff when the session's queue has room for it.
+    async fn next_message(&mut self) -> Option<ToAgent> {
         self.unqueued.as_ref()?;
         let place = Arc::clone(&self.queue).acquire_owned().await.ok()?;
         let queued = |bytes| Bytes::from_owner(QueuedBytes { bytes, _place: place });
@@ -136,9 +174,9 @@ impl AssignmentDelivery {
         Some(message)
     }
 
-    /// Whether a large diff is being sent.
+    /// Whether a large diff is being encoded or sent.
     pub(super) const fn is_busy(&self) -> bool {
-        self.unqueued.is_some()
+        self.unqueued.is_some() || self.encoding.is_some()
     }
 }
 
@@ -148,13 +186,70 @@ impl AgentSession {
         if self.delivery.is_busy() || self.budget_share.is_waiting() {
             return Ok(());
         }
-        let position = frame.index.view().position;
-        let revision = Revision(frame.index.shared().position.index);
-        let next = match &self.delivery.sent {
+        if let Some(update) = self.delivery.held.take() {
+            return self.deliver(update).await;
+        }
+        let next = self.next_assignments(frame);
+        let sent = self.delivery.sent.as_ref().map(Assignments::shared);
+        if has_many_networks(&next) && sent != Some(next.shared()) {
+            self.encode_in_background(&next, frame.clone());
+            return Ok(());
+        }
+        self.deliver(self.encode_update(next, frame)).await
+    }
+
+    pub(super) async fn take_delivery_step(&mut self, step: DeliveryStep) -> Result<(), Status> {
+        match step {
+            DeliveryStep::Send(message) => self.send(message).await,
+            DeliveryStep::Assign(frame) => {
+                self.deliver(self.encode_update(self.next_assignments(&frame), &frame)).await
+            }
+        }
+    }
+
+    /// Whether the node could fence its tasks while it waits, since no heartbeat is acknowledged before the first diff.
+pub(super) const fn is_exempt_from_budget(&self) -> bool { self.has_fenced_tasks && !self.delivery.is_synchronized }
+
+fn next_assignments(&self, frame: &StateFeedSnapshot) -> Assignments {
+        match &self.delivery.sent {
             Some(sent) => sent.updated(&frame.index),
             None => assignment::for_node(self.peer.node, &frame.index),
+        }
+    }
+
+    fn encode_update(&self, next: Assignments, frame: &StateFeedSnapshot) -> EncodedUpdate {
+        let revision = Revision(frame.index.shared().position.index);
+        EncodedUpdate {
+            diff: self.encode(&next, frame),
+            next,
+            position: frame.index.view().position,
+            revision,
+        }
+    }
+
+    fn encode_in_background(&mut self, next: &Assignments, frame: StateFeedSnapshot) {
+        let (sent, next) =
+            (self.delivery.sent.as_ref().map(|it| it.shared().clone()), next.shared().clone());
+        let (done, encoding) = oneshot::channel();
+        self.delivery.encoding = Some(encoding);
+        let encode = move || {
+            let sections = frame.shared_diffs.between(sent.as_ref(), &next);
+            // The first diff is compared with the shards that the agent has.
+            for shard in sections.iter().filter(|_| sent.is_none()).flat_map(|it| it.iter()) {
+                let _digest = shard.digest();
+            }
+            done.send(Box::new(frame)).ok();
         };
-        let Some(diff) = self.encode(&next, frame) else {
+        let shared = Arc::clone(&self.shared);
+        self.shared.scope.spawn("encode", async move {
+            let _permit = shared.encoders.acquire().await;
+            shared.scope.blocking(encode).await;
+        });
+    }
+
+    async fn deliver(&mut self, update: EncodedUpdate) -> Result<(), Status> {
+        let EncodedUpdate { next, diff, position, revision } = update;
+        let Some(diff) = diff else {
             self.budget_share.release_unused();
             self.confirmations.record_no_change(revision);
             // The sent assignments now refer to the newest shared items, so that no older ones stay in memory.
@@ -166,7 +261,13 @@ impl AgentSession {
             self.budget_share.release_unused();
             self.send(ToAgent::Assignments(diff.joined())).await?;
             self.delivery.is_synchronized = true;
-        } else if !self.budget_share.admit(bytes, position, self.shared.env.clock.instant()) {
+        } else if !self.is_exempt_from_budget() && !self.budget_share.admit(bytes, position, self.shared.env.clock.instant()) {
+            self.delivery.held = has_many_networks(&next).then_some(EncodedUpdate {
+                next,
+                diff: Some(diff),
+                position,
+                revision,
+            });
             return Ok(());
         } else if self.delivery.support == DiffSupport::Sliced {
             let slicer = DiffSlicer::new(&diff.own, diff.shards);
@@ -229,6 +330,10 @@ impl AgentSession {
         }
         diff
     }
+}
+
+fn has_many_networks(assignments: &Assignments) -> bool {
+    assignments.shared().network_count() > MAX_INLINE_NETWORKS
 }
 
 #[cfg(test)]

@@ -6,7 +6,7 @@ use swarm_domain::cluster::timing::MAX_FENCED_HEARTBEAT;
 use swarm_wire::node::{Echo, Heard, Heartbeat, Welcome};
 use tonic::Status;
 
-use super::{AgentSession, ToAgent};
+use super::{AgentSession, BudgetShare, ToAgent};
 
 impl AgentSession {
     fn heartbeat_interval(&self) -> Duration {
@@ -58,7 +58,12 @@ impl AgentSession {
         if self.heartbeat_interval() != interval {
             self.send_welcome().await?;
         }
-        if heartbeat.echo {
+        if self.is_exempt_from_budget() && self.budget_share.is_waiting() {
+self.budget_share = BudgetShare::new(&self.shared.transfers);
+let frame = self.shared.feed.watch().borrow().clone();
+self.update(&frame, self.acked).await?;
+}
+if heartbeat.echo {
             self.send(ToAgent::Echo(Echo {})).await?;
         }
         self.amend().await;

@@ -26,6 +26,12 @@ impl AgentSession {
         left.ok_or_else(|| Status::deadline_exceeded("the agent's heartbeat timed out"))
     }
 
+    /// How much longer the session stays open once the manager counts as having no leader. In a large cluster, the cause may be
+    /// load, to which thousands of new sessions would add.
+    pub(super) fn leaderless_grace(&self) -> Duration {
+        if self.has_fenced_tasks { Duration::ZERO } else { self.timing.reconnect_delay * 3 }
+    }
+
     /// Stops reporting an agent that has missed heartbeats, when this manager has lost its leader. The agent's host may have
     /// failed together with the leader.
     pub(super) fn drop_if_unresponsive(&self) {

@@ -11,6 +11,8 @@ const PERIODS_PER_LEASE: u32 = 3;
 /// The longest time between two heartbeats of a node whose tasks are fenced without them. A chosen period gives no longer one
 /// either, since draining waits for heartbeats.
 pub const MAX_FENCED_HEARTBEAT: Duration = Duration::from_millis(1_024);
+/// In a larger cluster, heartbeats are further apart than [`MAX_FENCED_HEARTBEAT`].
+pub const MAX_NODES_WITH_FAST_HEARTBEATS: usize = 2_500;
 /// The longest time from the expiry of a volume's lease until its writers are paused.
 const PAUSE_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -102,7 +104,7 @@ impl Timing {
             restart_grace: self.restart_grace + Duration::from_secs(2) * steps,
             ..self
         };
-        if nodes <= 2_500 {
+        if nodes <= MAX_NODES_WITH_FAST_HEARTBEATS {
             return timing;
         }
         Self {

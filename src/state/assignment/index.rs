@@ -91,7 +91,7 @@ impl AssignmentIndex {
     /// Advances the items that nodes share to the snapshot of [`Self::view`].
     pub fn update_endpoints(&mut self) {
         let next = Arc::new(endpoints::all(&self.view, Some(&self.endpoints)));
-        self.shared = Arc::new(SharedItems::of(&next));
+        self.shared = Arc::new(self.shared.next(&next));
         let before = std::mem::replace(&mut self.endpoints, next);
         for (node, networks) in changed_memberships(&self.endpoints, &before) {
             let membership = self.membership_of(node).updated(node, networks, &self.endpoints);

@@ -1,9 +1,8 @@
 //! The assignment items that several nodes share. They are divided into sections, such as one for each network, so that a
 //! change is compared and encoded once, whichever combinations of networks the nodes are in.
 
-use std::cell::OnceCell;
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 
 use swarm_domain::node::assignment::{
     AssignmentItem, AssignmentItemKey, NetworkWideAssignmentDiff,
@@ -21,29 +20,25 @@ pub struct NetworkWideAssignments {
     pub(super) index: Arc<SharedItems>,
 }
 
-/// The diffs that lead to one version of the shared items, each in its encoded form `E`.
+/// Diffs between versions of sections, each in its encoded form `E`. A diff is encoded when a node first needs it, and only the
+/// threads that need the same one wait for that.
 #[derive(Debug, Default)]
-pub struct SectionDiffCache<E> {
-    /// The position of that version of the shared items.
-    position: Position,
-    /// All items of the sections that are new to some node.
-    complete: BTreeMap<AssignmentSection, E>,
-    /// The sections that have changed, by the position of the earlier version.
-    changes: BTreeMap<Position, BTreeMap<AssignmentSection, SectionChange<E>>>,
-}
+pub struct SectionDiffCache<E>(Mutex<CachedDiffs<E>>);
 
-/// The change of a section since an earlier version. It is encoded when a node first needs it: lagging sessions start from
-/// many different versions, and each needs only a few of the sections.
-#[derive(Debug)]
-struct SectionChange<E> {
-    keys: Vec<AssignmentItemKey>,
-    /// `None` inside if the items turn out to be the same.
-    encoded: OnceCell<Option<E>>,
+/// A diff is `None` if the items turn out to be the same.
+type CachedDiffs<E> = BTreeMap<SectionDiffKey, Arc<OnceLock<Option<E>>>>;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+struct SectionDiffKey {
+    section: AssignmentSection,
+    /// `None` for all items of the section.
+    from: Option<Position>,
+    to: Option<Position>,
 }
 
 /// A part of the shared assignment items that a node gets either whole or not at all.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-enum AssignmentSection {
+pub(super) enum AssignmentSection {
     /// The reverse proxy's secrets and error pages.
     ReverseProxy,
     /// All nodes, so that the network policy can distinguish hosts from external addresses.
@@ -57,26 +52,13 @@ enum AssignmentSection {
 impl<E: Clone> SectionDiffCache<E> {
     /// Returns the encoded diffs that together turn a node's `earlier` shared items into those of `now`.
     pub fn diffs(
-        &mut self,
+        &self,
         now: &NetworkWideAssignments,
         earlier: Option<&NetworkWideAssignments>,
         encode: impl Fn(NetworkWideAssignmentDiff) -> E,
     ) -> Vec<E> {
-        if self.position != now.position() {
-            let (complete, changes) = (BTreeMap::new(), BTreeMap::new());
-            *self = Self { position: now.position(), complete, changes };
-        }
         let mut diffs = Vec::new();
         if let Some(earlier) = earlier {
-            let changes = self.changes.entry(earlier.position());
-            let changes = changes.or_insert_with(|| changed_sections(&earlier.index, &now.index));
-            for section in now.sections() {
-                let Some(change) = changes.get(&section).filter(|_| earlier.has(section)) else {
-                    continue;
-                };
-                let diff = || section.diff(&earlier.index, &now.index, &change.keys);
-                diffs.extend(change.encoded.get_or_init(|| diff().map(&encode)).clone());
-            }
             let left = earlier.sections().filter(|it| !now.has(*it));
             let keys = left.flat_map(|section| section.items(&earlier.index)).map(|it| it.key());
             let remove: Vec<_> = keys.filter(|key| now.item(key).is_none()).collect();
@@ -84,38 +66,44 @@ impl<E: Clone> SectionDiffCache<E> {
                 diffs.push(encode(NetworkWideAssignmentDiff { remove, ..Default::default() }));
             }
         }
-        for section in now.sections().filter(|it| earlier.is_none_or(|earlier| !earlier.has(*it))) {
-            let complete = self.complete.entry(section).or_insert_with(|| {
-                encode(NetworkWideAssignmentDiff {
+        for section in now.sections() {
+            let known = earlier.filter(|it| it.has(section));
+            let (from, to) =
+                (known.and_then(|it| it.index.version_of(section)), now.index.version_of(section));
+            if from == to {
+                continue;
+            }
+            let diff = || match known {
+                Some(known) => section.diff(&known.index, &now.index),
+                None => Some(NetworkWideAssignmentDiff {
                     put: section.items(&now.index),
                     ..Default::default()
-                })
-            });
-            diffs.push(complete.clone());
+                }),
+            };
+            let cached =
+                Arc::clone(self.entries().entry(SectionDiffKey { section, from, to }).or_default());
+            diffs.extend(cached.get_or_init(|| diff().map(&encode)).clone());
         }
         diffs
     }
 
-    /// Returns the cache for a later version of the shared items, and moves the unchanged sections into it.
+    /// Returns the cache for a later version of the shared items, with the complete sections that have not changed.
     #[must_use]
-    pub fn take_unchanged(&mut self, before: &SharedItems, now: &SharedItems) -> Self {
-        let mut complete = std::mem::take(&mut self.complete);
-        if self.position != before.position {
-            complete.clear();
-        }
-        if !complete.is_empty() {
-            for section in before.differences(now).iter().flat_map(AssignmentSection::of) {
-                complete.remove(&section);
-            }
-        }
-        Self { position: now.position, complete, changes: BTreeMap::new() }
+    pub fn next(&self, now: &SharedItems) -> Self {
+        let mut entries = self.entries().clone();
+        entries.retain(|it, _| it.from.is_none() && it.to == now.version_of(it.section));
+        Self(Mutex::new(entries))
+    }
+
+    fn entries(&self) -> MutexGuard<'_, CachedDiffs<E>> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-/// Two values are equal if they have the same sections, and their state snapshots have the same Raft log position.
+/// Two values are equal if they have the same sections, and no shared item has changed between them.
 impl PartialEq for NetworkWideAssignments {
     fn eq(&self, other: &Self) -> bool {
-        self.position() == other.position() && self.membership == other.membership
+        self.index.is_unchanged_since(&other.index) && self.membership == other.membership
     }
 }
 
@@ -136,8 +124,10 @@ impl NetworkWideAssignments {
         AssignmentSection::of(key).find(|it| self.has(*it))?.item(&self.index, key)
     }
 
-    fn position(&self) -> Position {
-        self.index.position
+    /// The number of networks that the node is in.
+    #[must_use]
+    pub fn network_count(&self) -> usize {
+        self.membership.networks.len()
     }
 
     fn sections(&self) -> impl Iterator<Item = AssignmentSection> {
@@ -159,7 +149,7 @@ impl NetworkWideAssignments {
 
 impl AssignmentSection {
     /// The sections that may have an item with this key. A node gets at most one of them.
-    fn of(key: &AssignmentItemKey) -> impl Iterator<Item = Self> {
+    pub(super) fn of(key: &AssignmentItemKey) -> impl Iterator<Item = Self> {
         let sections = match *key {
             AssignmentItemKey::Task(_)
             | AssignmentItemKey::SpecVersion(..)
@@ -220,16 +210,11 @@ impl AssignmentSection {
         }
     }
 
-    /// Compares some of the section's items in two versions of the shared items; `None` if they are the same. If only the
+    /// Compares the section's items in two versions of the shared items; `None` if they are the same. If only the
     /// tasks of an endpoint set changed, the diff holds just that incremental change.
-    fn diff(
-        self,
-        before: &SharedItems,
-        now: &SharedItems,
-        keys: &[AssignmentItemKey],
-    ) -> Option<NetworkWideAssignmentDiff> {
+    fn diff(self, before: &SharedItems, now: &SharedItems) -> Option<NetworkWideAssignmentDiff> {
         let mut diff = NetworkWideAssignmentDiff::default();
-        for key in keys {
+        for key in &now.differences_in(before, self) {
             match (self.item(before, key), self.item(now, key)) {
                 (Some(item), Some(new)) if item.same(&new) => {}
                 (Some(AssignmentItem::Endpoints(set)), Some(AssignmentItem::Endpoints(new))) => {
@@ -250,19 +235,4 @@ impl AssignmentSection {
         self == Self::PeersWithoutNat
             && matches!(item, AssignmentItem::Peer(it) if it.nat.is_some() && it.key.is_some())
     }
-}
-
-/// Finds the sections that may differ between two versions of the shared items.
-fn changed_sections<E>(
-    before: &SharedItems,
-    now: &SharedItems,
-) -> BTreeMap<AssignmentSection, SectionChange<E>> {
-    let mut changes = BTreeMap::new();
-    for key in before.differences(now) {
-        for section in AssignmentSection::of(&key) {
-            let empty = || SectionChange { keys: Vec::new(), encoded: OnceCell::new() };
-            changes.entry(section).or_insert_with(empty).keys.push(key);
-        }
-    }
-    changes
 }

@@ -2,6 +2,7 @@
 //! no state snapshot: otherwise each lagging session would keep all tasks of its time in memory.
 
 use std::collections::BTreeSet;
+use std::ops::RangeInclusive;
 use std::sync::Arc;
 
 use swarm_domain::network::endpoint::EndpointSet;
@@ -11,6 +12,7 @@ use swarm_domain::{
     ServiceId,
 };
 
+use super::shared::AssignmentSection;
 use crate::Table;
 use crate::network::endpoints::EndpointIndex;
 
@@ -26,11 +28,14 @@ pub struct SharedItems {
     pub(crate) peers: Table<NodeId, OverlayPeer>,
     pub(super) proxy_secrets: Table<SecretId, Secret>,
     pub(super) pages: Table<ConfigId, Config>,
+    /// The position at which each section last changed. A section without one is empty, or belongs to no network.
+    pub(super) versions: Table<AssignmentSection, Position>,
 }
 
 impl SharedItems {
-    pub(crate) fn of(index: &EndpointIndex) -> Self {
-        Self {
+    /// Returns the version that follows this one.
+    pub(crate) fn next(&self, index: &EndpointIndex) -> Self {
+        let mut next = Self {
             position: index.view.position,
             gateways: index.view.network_nodes.clone(),
             sets: index.sets.clone(),
@@ -38,6 +43,64 @@ impl SharedItems {
             peers: index.peers.clone(),
             proxy_secrets: index.proxy_secrets.clone(),
             pages: index.pages.clone(),
+            versions: self.versions.clone(),
+        };
+        let mut sections: Vec<_> =
+            next.differences(self).iter().flat_map(AssignmentSection::of).collect();
+        sections.dedup();
+        for section in sections {
+            let is_gone = matches!(section, AssignmentSection::Network(id) if next.networks.get(&id).is_none());
+            next.versions.set(section, (!is_gone).then_some(next.position));
+        }
+        next
+    }
+
+    pub(super) fn version_of(&self, section: AssignmentSection) -> Option<Position> {
+        self.versions.get(&section).map(|it| **it)
+    }
+
+    /// Whether no item has changed since an earlier version.
+    #[must_use]
+    pub fn is_unchanged_since(&self, earlier: &Self) -> bool {
+        self.versions == earlier.versions
+    }
+
+    /// Returns the keys of a section's items that may differ between two versions. The time does not depend on other sections.
+    pub(super) fn differences_in(
+        &self,
+        other: &Self,
+        section: AssignmentSection,
+    ) -> Vec<AssignmentItemKey> {
+        use AssignmentItemKey as Key;
+        match section {
+            AssignmentSection::ReverseProxy => {
+                let secrets = self
+                    .proxy_secrets
+                    .changes_since(&other.proxy_secrets)
+                    .map(|it| Key::Secret(*it.key));
+                secrets
+                    .chain(self.pages.changes_since(&other.pages).map(|it| Key::Config(*it.key)))
+                    .collect()
+            }
+            AssignmentSection::Peers | AssignmentSection::PeersWithoutNat => {
+                self.peers.changes_since(&other.peers).map(|it| Key::Peer(*it.key)).collect()
+            }
+            AssignmentSection::Network(id) => {
+                let gateways = differences_in(
+                    &self.gateways,
+                    &other.gateways,
+                    (id, NodeId::MIN)..=(id, NodeId::MAX),
+                );
+                let sets = differences_in(
+                    &self.sets,
+                    &other.sets,
+                    (id, ServiceId::MIN)..=(id, ServiceId::MAX),
+                );
+                let mut keys = vec![Key::Network(id)];
+                keys.extend(gateways.into_iter().map(|(_, node)| Key::NetworkNode(id, node)));
+                keys.extend(sets.into_iter().map(|(_, service)| Key::Endpoints(id, service)));
+                keys
+            }
         }
     }
 
@@ -78,4 +141,23 @@ impl SharedItems {
         keys.extend(sets.into_iter().map(|(network, id)| Key::Endpoints(*network, *id)));
         keys
     }
+}
+
+/// The keys in a range whose rows are not the same in two tables.
+fn differences_in<K: Ord + Copy, V>(
+    one: &Table<K, V>,
+    other: &Table<K, V>,
+    range: RangeInclusive<K>,
+) -> Vec<K> {
+    let (mut others, mut keys) = (other.range(range.clone()).peekable(), Vec::new());
+    for (key, row) in one.range(range) {
+        while let Some((only_there, _)) = others.next_if(|it| it.0 < key) {
+            keys.push(*only_there);
+        }
+        if others.next_if(|it| it.0 == key).is_none_or(|it| !Arc::ptr_eq(it.1, row)) {
+            keys.push(*key);
+        }
+    }
+    keys.extend(others.map(|it| *it.0));
+    keys
 }

@@ -94,6 +94,22 @@ impl AsyncWrite for AcceptedTlsConnection {
         Pin::new(&mut self.tls).poll_write(cx, bytes)
     }
 
+    /// Lets the header of an HTTP/2 frame share a packet with its data.
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        slices: &[io::IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        if self.is_lost {
+            return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));
+        }
+        Pin::new(&mut self.tls).poll_write_vectored(cx, slices)
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        self.tls.is_write_vectored()
+    }
+
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         if self.is_lost {
             return Poll::Ready(Err(io::ErrorKind::ConnectionAborted.into()));

@@ -51,7 +51,13 @@ impl EncodedShard {
     }
 
     fn of(items: &[AssignmentItem]) -> Self {
-        let put = items.iter().map(types::Item::from).collect();
+        let mut put: Vec<_> = items.iter().map(types::Item::from).collect();
+        for item in &mut put {
+            // No node reads a gateway's times and revisions, which are almost half of its bytes.
+            if let Some(types::item::Kind::NetworkNode(gateway)) = &mut item.kind {
+                gateway.meta = None;
+            }
+        }
         Self::new(&types::AssignmentDiff { put, ..types::AssignmentDiff::default() })
     }
 

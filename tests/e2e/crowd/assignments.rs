@@ -7,22 +7,10 @@ use std::sync::Mutex;
 
 use bytes::Bytes;
 use prost::Message as _;
-use swarm_domain::node::assignment::{AssignmentItem, AssignmentItemKey};
+use swarm_domain::node::assignment::{AssignmentItem, AssignmentItemKey as Key};
 use swarm_domain::{AssignmentSet, NetworkId, Position};
 use swarm_wire::assignment::shards::KnownShards;
 use swarm_wire::types;
-
-/// The first byte of an `Item` message that holds a task.
-const TASK_TAG: u8 = 0x0a;
-
-/// An `AssignmentDiff` whose items are not decoded.
-#[derive(prost::Message)]
-struct ShallowDiff {
-    #[prost(message, optional, tag = "2")]
-    to: Option<types::Position>,
-    #[prost(bytes = "bytes", repeated, tag = "3")]
-    put: Vec<Bytes>,
-}
 
 /// The assignments of the witness.
 #[derive(Debug, Default)]
@@ -39,7 +27,7 @@ impl Witness {
         let compute = |group: &Option<NetworkId>| {
             let items: Vec<_> = match *group {
                 None => set.peers().cloned().map(AssignmentItem::Peer).collect(),
-                Some(id) => (set.items.get(&AssignmentItemKey::Network(id)).cloned().into_iter())
+                Some(id) => (set.items.get(&Key::Network(id)).cloned().into_iter())
                     .chain(set.gateways_in(id).cloned().map(AssignmentItem::NetworkNode))
                     .chain(set.endpoints_in(id).cloned().map(AssignmentItem::Endpoints))
                     .collect(),
@@ -52,15 +40,42 @@ impl Witness {
 
     pub(super) fn apply(&self, diff: types::AssignmentDiff, shards: KnownShards) {
         let diff = shards.complete(diff).unwrap();
-        self.assignments.lock().unwrap().apply(diff).unwrap();
-        self.digests.lock().unwrap().clear();
+        let (mut set, mut known) = (self.assignments.lock().unwrap(), self.digests.lock().unwrap());
+        let changed = diff.endpoints.iter().map(|it| Key::Network(it.network));
+        for key in diff
+            .put
+            .iter()
+            .map(AssignmentItem::key)
+            .chain(diff.remove.iter().copied())
+            .chain(changed)
+        {
+            match key {
+                Key::Peer(_) => known.remove(&None),
+                Key::Network(id) | Key::NetworkNode(id, _) | Key::Endpoints(id, _) => {
+                    known.remove(&Some(id))
+                }
+                _ => None,
+            };
+        }
+        set.apply(diff).unwrap();
+    }
+}
+
+/// The length of the fields of an encoded diff that precede the shared items; `None` if none of these is there yet.
+pub(super) fn own_length(diff: &[u8]) -> Option<usize> {
+    let mut rest = diff;
+    loop {
+        let (&tag, mut after_tag) = rest.split_first()?;
+        let length = prost::decode_length_delimiter(&mut after_tag).ok()?;
+        // Field 3 holds the items, of which kinds 1 to 4 belong to tasks. The positions come before it.
+        if tag >> 3 > 3 || tag >> 3 == 3 && after_tag.first()? >> 3 > 4 {
+            return Some(diff.len() - rest.len());
+        }
+        rest = after_tag.get(length..)?;
     }
 }
 
 /// Decodes the position of a diff and its tasks.
-pub(super) fn decode_tasks(bytes: Bytes) -> types::AssignmentDiff {
-    let ShallowDiff { to, put } = ShallowDiff::decode(bytes).unwrap();
-    let tasks = put.iter().filter(|item| item.first() == Some(&TASK_TAG));
-    let put = tasks.map(|item| types::Item::decode(&item[..]).unwrap()).collect();
-    types::AssignmentDiff { to, put, ..types::AssignmentDiff::default() }
+pub(super) fn decode_tasks(diff: &[u8]) -> types::AssignmentDiff {
+    types::AssignmentDiff::decode(&diff[..own_length(diff).unwrap_or(diff.len())]).unwrap()
 }

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
-use swarm_domain::AssignmentSet;
+use swarm_domain::{AssignmentSet, ServiceSpec, TaskState};
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_raft::Store;
-use swarm_state::fixtures::{cluster, create, network, node, node_id, part};
+use swarm_state::fixtures::{cluster, create, network, node, node_id, part, placed, service, version};
 use swarm_state::{Change, Object, ObjectKey, Precondition};
 use swarm_wire::assignment::shards::KnownShards;
 use swarm_wire::assignment::slices::DiffAssembler;
@@ -16,7 +16,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 use super::*;
 use crate::Dispatcher;
-use crate::fuzz::{alone, with_authority, worker};
+use crate::fuzz::{alone, leaderless_after, with_authority, worker};
 
 const TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -36,16 +36,18 @@ async fn large_cluster(env: &Env) -> Store {
 }
 
 struct Agent {
-    _outgoing: mpsc::Sender<Result<AgentMessage, Status>>,
+    outgoing: mpsc::Sender<Result<AgentMessage, Status>>,
     incoming: mpsc::Receiver<Result<ManagerMessage, Status>>,
 }
 
 impl Agent {
-    async fn connect(dispatcher: &Dispatcher, hello: Hello) -> Self {
+    async fn connect(dispatcher: &Dispatcher, hello: Hello) -> Self { Self::connect_as(1, dispatcher, hello).await }
+
+async fn connect_as(node: u8, dispatcher: &Dispatcher, hello: Hello) -> Self {
         let (outgoing, inbox) = mpsc::channel(1);
         outgoing.send(Ok(AgentMessage { kind: Some(FromAgent::Hello(hello)) })).await.unwrap();
-        let incoming = dispatcher.accept(worker(node_id(1)), ReceiverStream::new(inbox));
-        Self { _outgoing: outgoing, incoming }
+        let incoming = dispatcher.accept(worker(node_id(node)), ReceiverStream::new(inbox));
+        Self { outgoing, incoming }
     }
 
     /// Returns the next diff, and the sizes of its messages.
@@ -93,7 +95,9 @@ async fn agents_of_all_releases_get_the_same_assignments() {
     for shared in [true, false] {
         let hello = Hello { shared, ..Hello::default() };
         let (set, sizes) = synchronize(&env, &store, none(), hello).await;
-        assert_eq!((&set, sizes.len()), (&expected, 1));
+        // The digests leave out the gateways' times, which only the earliest agents are sent.
+assert_eq!(KnownShards::of(&set).digests(), KnownShards::of(&expected).digests());
+assert_eq!((set.position, set.items.len(), sizes.len()), (expected.position, expected.items.len(), 1));
     }
 }
 
@@ -122,5 +126,42 @@ async fn an_agent_that_does_not_read_has_two_slices_queued() {
     let queued: Vec<_> = std::iter::from_fn(|| agent.incoming.try_recv().ok()).collect();
     let slices = queued.iter().flatten().filter(|it| matches!(it.kind, Some(ToAgent::Slice(_))));
     assert_eq!(slices.count(), QUEUED_SLICES);
+    scope.shutdown(TIMEOUT).await;
+}
+
+/// The agents are more than the budget admits, and enough to be updated out of turn. Every tenth is in many networks.
+#[tokio::test(start_paused = true)]
+async fn all_agents_end_with_the_assignments_of_a_new_session() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let (store, none) = (large_cluster(&env).await, KnownShards::default);
+    let mut changes = vec![create(service(1, 1)), create(version(1, 1, ServiceSpec::default()))];
+    for number in 2..=120 {
+        changes.push(create(network(number)));
+        changes.extend((1..=8).map(|node| create(part(number, node * 10))));
+    }
+    store.propose(None, changes, TIMEOUT).await.unwrap();
+    let dispatcher = leaderless_after(Duration::from_secs(3600), &env, &store, &scope);
+let follow = async |node: u8| {
+        let mut agent = Agent::connect_as(node, &dispatcher, hello(&none())).await;
+        let mut set = AssignmentSet::default();
+        while let Ok((diff, _)) = env.clock.timeout(Duration::from_millis(400), agent.receive()).await {
+            env.clock.sleep(Duration::from_millis(node.into())).await;
+            let kind = diff.to.map(FromAgent::Received);
+            agent.outgoing.send(Ok(AgentMessage { kind })).await.unwrap();
+            set.apply(diff.try_into().unwrap()).unwrap();
+        }
+        (set.items, set.endpoints)
+    };
+    let deploy = async {
+        for node in (5..=80).step_by(5) {
+            let changes = vec![create(placed(node, 1, node, TaskState::Assigned)), create(part(node, node - 1))];
+            store.propose(None, changes, TIMEOUT).await.unwrap();
+            env.clock.sleep(Duration::from_millis(7)).await;
+        }
+    };
+    let (followed, ()) = tokio::join!(futures::future::join_all((1..=80).map(&follow)), deploy);
+    let fresh = futures::future::join_all((1..=80).map(&follow)).await;
+    assert!(fresh.iter().all(|(items, _)| items.len() > 500));
+    assert!(followed == fresh);
     scope.shutdown(TIMEOUT).await;
 }
