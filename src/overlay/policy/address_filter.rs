@@ -1,5 +1,5 @@
-//! Builds an nftables chain that allows or rejects packets by address and port. It needs at most three lookups, however
-//! many rules there are: address and port, address, and port.
+//! Builds an nftables chain that allows or rejects packets by address and port. It needs three lookups, however
+//! many rules there are: address and port, address, and port. Each large range with ports of its own adds one.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv4Addr;
@@ -8,7 +8,7 @@ use swarm_domain::network::rule::RulePort;
 use swarm_domain::network::{DualStackSubnets, Subnet};
 
 /// The size of the largest IP address range that a network policy filter expands into individual addresses.
-const MAX_EXPANDED_RANGE: usize = 4_096;
+const MAX_EXPANDED_RANGE: u32 = 4_096;
 
 /// The first and the last address of a range.
 type AddressRange = (Ipv4Addr, Ipv4Addr);
@@ -125,34 +125,40 @@ impl AddressFilter {
     fn render(&self, field: &str, span: &dyn Fn(AddressRange) -> Option<String>) -> String {
         let verdict = |is_open: bool| if is_open { "return" } else { "goto refuse" };
         let rest = &self.rest;
-        // Linux supports ranges in concatenated keys only since 5.6, so host ranges are expanded into single addresses.
+        // Ranges in concatenated keys need Linux 5.6, and nft 1.0.6 encodes them wrongly together with `meta l4proto`. So small
+        // ranges are expanded into single addresses, and each large one gets a rule.
+        let (large, small): (Vec<_>, Vec<_>) =
+            self.spans.iter().filter(|(_, it)| !it.ports.is_empty()).partition(
+                |((first, last), _)| u32::from(*last) - u32::from(*first) >= MAX_EXPANDED_RANGE,
+            );
         let each = |(first, last): &AddressRange| -> Vec<String> {
             let all = u32::from(*first)..=u32::from(*last);
-            if all.size_hint().0 > MAX_EXPANDED_RANGE {
-                return span((*first, *last)).into_iter().collect();
-            }
             all.map(Ipv4Addr::from).filter_map(|addr| span((addr, addr))).collect()
         };
-        let exact = self.spans.iter().flat_map(|(at, it)| {
+        let exact = small.into_iter().flat_map(|(at, it)| {
             let verdict = verdict(!it.allows_by_default);
-            let addresses = if it.ports.is_empty() { Vec::new() } else { each(at) };
-            addresses.into_iter().flat_map(move |address| {
+            each(at).into_iter().flat_map(move |address| {
                 it.ports.iter().map(move |port| format!("{address} . {} : {verdict}", text(*port)))
             })
         });
         let broad = self.spans.iter().filter_map(|(at, it)| {
             Some(format!("{} : {}", span(*at)?, verdict(it.allows_by_default)))
         });
-        let ports = rest
-            .ports
-            .iter()
-            .map(|it| format!("{} : {}", text(*it), verdict(!rest.allows_by_default)));
+        let ports = |of: &PortFilterRules| -> Vec<_> {
+            of.ports
+                .iter()
+                .map(|it| format!("{} : {}", text(*it), verdict(!of.allows_by_default)))
+                .collect()
+        };
+        let large = large.into_iter().filter_map(|(at, it)| {
+            Some((format!("{field} {} meta l4proto . th dport", span(*at)?), ports(it)))
+        });
         let mut rules = String::new();
-        for (key, entries) in [
-            (format!("{field} . meta l4proto . th dport"), exact.collect::<Vec<_>>()),
+        for (key, entries) in large.chain([
+            (format!("{field} . meta l4proto . th dport"), exact.collect()),
             (field.to_owned(), broad.collect()),
-            ("meta l4proto . th dport".to_owned(), ports.collect()),
-        ] {
+            ("meta l4proto . th dport".to_owned(), ports(rest)),
+        ]) {
             if !entries.is_empty() {
                 rules += &format!("{key} vmap {{ {} }}\n", entries.join(", "));
             }
@@ -167,4 +173,23 @@ impl AddressFilter {
 /// Formats a port as an nftables concatenation key.
 pub(super) fn text((protocol, port): RulePort) -> String {
     format!("{} . {port}", protocol.as_str())
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_domain::service::Protocol;
+
+    use super::*;
+
+    #[test]
+    fn a_large_range_is_not_part_of_a_concatenated_key() {
+        let mut filter = AddressFilter::new("ip daddr", PortFilterRules::allow_all());
+        let ports = PortFilterRules::new(|port| port.is_none(), [(Protocol::Tcp, 25)].into_iter());
+        filter.add(([10, 0, 0, 0].into(), [10, 0, 255, 255].into()), ports);
+        assert_eq!(
+            filter.text(),
+            "ip daddr 10.0.0.0-10.0.255.255 meta l4proto . th dport vmap { tcp . 25 : goto refuse }\n\
+             ip daddr vmap { 10.0.0.0-10.0.255.255 : return }\n"
+        );
+    }
 }
