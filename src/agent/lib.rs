@@ -282,12 +282,11 @@ impl AgentHandle {
             instance: env.entropy.number(),
             usage,
         };
-        let folder = settings.data_dir.clone();
         let meter = usage::UsageCollector::new(
             env.clone(),
             Arc::clone(shared),
             settings.node,
-            folder,
+            settings.data_dir.clone(),
             overlay,
         );
         let images = images::run(env.clone(), Arc::clone(shared), Arc::clone(&runtime));

@@ -202,7 +202,10 @@ impl Publisher {
             let took = self.clock.instant().since(started);
             self.clock
                 .sleep(
-                    MAX_ROUND_INTERVAL.saturating_sub(took).min(took * PAUSE_PER_ROUND_TIME).max(cooldown.saturating_sub(took)),
+                    MAX_ROUND_INTERVAL
+                        .saturating_sub(took)
+                        .min(took * PAUSE_PER_ROUND_TIME)
+                        .max(cooldown.saturating_sub(took)),
                 )
                 .await;
         });

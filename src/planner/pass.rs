@@ -353,17 +353,12 @@ impl<'a> PlanningPass<'a> {
         }
         self.timers.sort_unstable();
         self.timers.dedup();
+        let first_timer = self.timers.first().map(|(at, _)| *at);
         Plan {
             changes: batches.done,
             effect: self.effect,
             notes: self.notes,
-            wake_at: self
-                .timers
-                .first()
-                .map(|(at, _)| *at)
-                .into_iter()
-                .chain(self.next_lease_check)
-                .min(),
+            wake_at: first_timer.into_iter().chain(self.next_lease_check).min(),
             timers: self.timers,
         }
     }

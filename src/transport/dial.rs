@@ -183,9 +183,7 @@ async fn connect_for(
     let (handshake_timeout, idle_seconds) = match class {
         TrafficClass::Session => (QUEUED_HANDSHAKE_TIMEOUT, SESSION_IDLE_SECONDS),
         TrafficClass::Raft => (QUEUED_HANDSHAKE_TIMEOUT, KEEP_ALIVE_SECONDS),
-TrafficClass::Control | TrafficClass::Bulk => {
-            (HANDSHAKE_TIMEOUT, KEEP_ALIVE_SECONDS)
-        }
+        TrafficClass::Control | TrafficClass::Bulk => (HANDSHAKE_TIMEOUT, KEEP_ALIVE_SECONDS),
     };
     let timed_out = |what: &str| io::Error::new(io::ErrorKind::TimedOut, what.to_owned());
     let tcp = env

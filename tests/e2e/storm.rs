@@ -152,7 +152,8 @@ impl Storm<'_> {
             [attempts, stopped, removed].map(|it| it.swap(0, Ordering::Relaxed));
         let (lost, elections) = (reasons.values().sum(), growth(before.1, after.1));
         println!(
-            "| {name} | {seconds:.1} | {cpu:?} | {memory:?} | {sent} | {attempts} | {lost} | {stopped} | {removed} | {elections} |"
+            "| {name} | {seconds:.1} | {cpu:?} | {memory:?} | {sent} | {attempts} | {lost} | {stopped} | {removed} \
+             | {elections} |"
         );
         reasons.iter().for_each(|(reason, count)| println!("{count} sessions: {reason}"));
         let check = |what, count, limit| self.check(&format!("{name}: {what}"), count, limit);

@@ -144,9 +144,9 @@ impl TestCluster {
     }
 
     /// Starts the managers anew with another state.
-    pub(super) fn replace_state(&self, state: State) {
+    pub(super) fn replace_state(&self, mut state: State) {
         // The caller has edited the tables without their indexes.
-        let state = State::restore(state.position, state.clock, state.objects());
+        state = State::restore(state.position, state.clock, state.objects());
         *self.store.lock().unwrap() = Store::in_memory_with_state(self.env.clone(), state);
         self.elect();
     }

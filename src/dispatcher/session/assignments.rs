@@ -75,7 +75,7 @@ struct EncodedUpdate {
 
 /// What a session must do next to deliver assignments.
 pub(super) enum DeliveryStep {
-    Send(ToAgent),
+    Send(Box<ToAgent>),
     /// The snapshot's cache now has the diffs that the node needs.
     Assign(Box<StateFeedSnapshot>),
 }
@@ -147,7 +147,7 @@ impl AssignmentDelivery {
     /// Waits for the next step; `None` if no delivery is under way. Cancel safe.
     pub(super) async fn next_step(&mut self) -> Option<DeliveryStep> {
         let Some(encoding) = &mut self.encoding else {
-            return self.next_message().await.map(DeliveryStep::Send);
+            return self.next_message().await.map(Box::new).map(DeliveryStep::Send);
         };
         let frame = encoding.await.ok();
         self.encoding = None;
@@ -200,7 +200,7 @@ impl AgentSession {
 
     pub(super) async fn take_delivery_step(&mut self, step: DeliveryStep) -> Result<(), Status> {
         match step {
-            DeliveryStep::Send(message) => self.send(message).await,
+            DeliveryStep::Send(message) => self.send(*message).await,
             DeliveryStep::Assign(frame) => {
                 self.deliver(self.encode_update(self.next_assignments(&frame), &frame)).await
             }
@@ -208,9 +208,11 @@ impl AgentSession {
     }
 
     /// Whether the node could fence its tasks while it waits, since no heartbeat is acknowledged before the first diff.
-pub(super) const fn is_exempt_from_budget(&self) -> bool { self.has_fenced_tasks && !self.delivery.is_synchronized }
+    pub(super) const fn is_exempt_from_budget(&self) -> bool {
+        self.has_fenced_tasks && !self.delivery.is_synchronized
+    }
 
-fn next_assignments(&self, frame: &StateFeedSnapshot) -> Assignments {
+    fn next_assignments(&self, frame: &StateFeedSnapshot) -> Assignments {
         match &self.delivery.sent {
             Some(sent) => sent.updated(&frame.index),
             None => assignment::for_node(self.peer.node, &frame.index),
@@ -261,7 +263,9 @@ fn next_assignments(&self, frame: &StateFeedSnapshot) -> Assignments {
             self.budget_share.release_unused();
             self.send(ToAgent::Assignments(diff.joined())).await?;
             self.delivery.is_synchronized = true;
-        } else if !self.is_exempt_from_budget() && !self.budget_share.admit(bytes, position, self.shared.env.clock.instant()) {
+        } else if !self.is_exempt_from_budget()
+            && !self.budget_share.admit(bytes, position, self.shared.env.clock.instant())
+        {
             self.delivery.held = has_many_networks(&next).then_some(EncodedUpdate {
                 next,
                 diff: Some(diff),

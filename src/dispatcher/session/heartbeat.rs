@@ -59,11 +59,11 @@ impl AgentSession {
             self.send_welcome().await?;
         }
         if self.is_exempt_from_budget() && self.budget_share.is_waiting() {
-self.budget_share = BudgetShare::new(&self.shared.transfers);
-let frame = self.shared.feed.watch().borrow().clone();
-self.update(&frame, self.acked).await?;
-}
-if heartbeat.echo {
+            self.budget_share = BudgetShare::new(&self.shared.transfers);
+            let frame = self.shared.feed.watch().borrow().clone();
+            self.update(&frame, self.acked).await?;
+        }
+        if heartbeat.echo {
             self.send(ToAgent::Echo(Echo {})).await?;
         }
         self.amend().await;

@@ -154,8 +154,8 @@ impl Format {
     pub const REPLACEMENT_HOLDS: Self = Self(7);
     /// The first data format version that tells a heartbeat period of five seconds from Docker's default.
     pub const EXPLICIT_HEARTBEAT: Self = Self(7);
-/// Every leader allows for the slow heartbeats of the largest clusters.
-pub const SLOW_HEARTBEATS: Self = Self(8);
+    /// Every leader allows for the slow heartbeats of the largest clusters.
+    pub const SLOW_HEARTBEATS: Self = Self(8);
     /// The first data format version in which the writer of a local volume outlives the managers, and whose agents renew
     /// its lease with the standby node.
     pub const VOLUME_LEASES: Self = Self(7);

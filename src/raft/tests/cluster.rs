@@ -458,15 +458,24 @@ super::over_both! {
 #[tokio::test]
 async fn concurrent_proposals_of_a_follower_each_get_their_own_outcome() {
     for ignores_batches in [false, true] {
-        let cluster = Cluster::over(LogStorageFormat::default(), Net { ignores_batches, ..Net::default() });
+        let cluster =
+            Cluster::over(LogStorageFormat::default(), Net { ignores_batches, ..Net::default() });
         let [_first, second, _third] = cluster.three().await;
         let (store, before) = (second.store(), configs(&second.store().view()));
         let propose = async |number: u8| {
             // Every third one expects a config that does not exist.
-            let expect = if number.is_multiple_of(3) { swarm_state::Precondition::Present } else { swarm_state::Precondition::Absent };
+            let expect = if number.is_multiple_of(3) {
+                swarm_state::Precondition::Present
+            } else {
+                swarm_state::Precondition::Absent
+            };
             let change = swarm_state::fixtures::put(swarm_state::fixtures::config(number), expect);
             let outcome = store.propose(None, vec![change], Duration::from_secs(30)).await;
-            assert_eq!(matches!(outcome, Err(ProposeError::Rejected(_))), number.is_multiple_of(3), "{outcome:?}");
+            assert_eq!(
+                matches!(outcome, Err(ProposeError::Rejected(_))),
+                number.is_multiple_of(3),
+                "{outcome:?}"
+            );
         };
         futures::future::join_all((1..=150).map(propose)).await;
         assert_eq!(configs(&store.view()), before + 100);

@@ -21,8 +21,8 @@ pub(super) struct Net {
     pub(super) changes: watch::Sender<u64>,
     /// Whether members see the end of a process, as on a network that resets connections.
     pub(super) tells_of_ends: bool,
-/// Whether members ignore all but the first proposal of a call, as earlier releases do.
-pub(super) ignores_batches: bool,
+    /// Whether members ignore all but the first proposal of a call, as earlier releases do.
+    pub(super) ignores_batches: bool,
 }
 
 impl Net {
@@ -118,8 +118,10 @@ impl PeerTransport for MemoryTransport {
         mut request: ProposeRequest,
         limit: Duration,
     ) -> Result<ProposeReply, PeerError> {
-        if self.net.ignores_batches { request.more.clear(); }
-self.find(to, limit).await?.propose(request).await
+        if self.net.ignores_batches {
+            request.more.clear();
+        }
+        self.find(to, limit).await?.propose(request).await
     }
 
     async fn read_index(&self, to: RaftPeer, limit: Duration) -> Result<u64, PeerError> {

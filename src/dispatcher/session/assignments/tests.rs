@@ -5,7 +5,9 @@ use std::time::Duration;
 use swarm_domain::{AssignmentSet, ServiceSpec, TaskState};
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_raft::Store;
-use swarm_state::fixtures::{cluster, create, network, node, node_id, part, placed, service, version};
+use swarm_state::fixtures::{
+    cluster, create, network, node, node_id, part, placed, service, version,
+};
 use swarm_state::{Change, Object, ObjectKey, Precondition};
 use swarm_wire::assignment::shards::KnownShards;
 use swarm_wire::assignment::slices::DiffAssembler;
@@ -41,9 +43,11 @@ struct Agent {
 }
 
 impl Agent {
-    async fn connect(dispatcher: &Dispatcher, hello: Hello) -> Self { Self::connect_as(1, dispatcher, hello).await }
+    async fn connect(dispatcher: &Dispatcher, hello: Hello) -> Self {
+        Self::connect_as(1, dispatcher, hello).await
+    }
 
-async fn connect_as(node: u8, dispatcher: &Dispatcher, hello: Hello) -> Self {
+    async fn connect_as(node: u8, dispatcher: &Dispatcher, hello: Hello) -> Self {
         let (outgoing, inbox) = mpsc::channel(1);
         outgoing.send(Ok(AgentMessage { kind: Some(FromAgent::Hello(hello)) })).await.unwrap();
         let incoming = dispatcher.accept(worker(node_id(node)), ReceiverStream::new(inbox));
@@ -96,8 +100,11 @@ async fn agents_of_all_releases_get_the_same_assignments() {
         let hello = Hello { shared, ..Hello::default() };
         let (set, sizes) = synchronize(&env, &store, none(), hello).await;
         // The digests leave out the gateways' times, which only the earliest agents are sent.
-assert_eq!(KnownShards::of(&set).digests(), KnownShards::of(&expected).digests());
-assert_eq!((set.position, set.items.len(), sizes.len()), (expected.position, expected.items.len(), 1));
+        assert_eq!(KnownShards::of(&set).digests(), KnownShards::of(&expected).digests());
+        assert_eq!(
+            (set.position, set.items.len(), sizes.len()),
+            (expected.position, expected.items.len(), 1)
+        );
     }
 }
 
@@ -141,10 +148,12 @@ async fn all_agents_end_with_the_assignments_of_a_new_session() {
     }
     store.propose(None, changes, TIMEOUT).await.unwrap();
     let dispatcher = leaderless_after(Duration::from_secs(3600), &env, &store, &scope);
-let follow = async |node: u8| {
+    let follow = async |node: u8| {
         let mut agent = Agent::connect_as(node, &dispatcher, hello(&none())).await;
         let mut set = AssignmentSet::default();
-        while let Ok((diff, _)) = env.clock.timeout(Duration::from_millis(400), agent.receive()).await {
+        while let Ok((diff, _)) =
+            env.clock.timeout(Duration::from_millis(400), agent.receive()).await
+        {
             env.clock.sleep(Duration::from_millis(node.into())).await;
             let kind = diff.to.map(FromAgent::Received);
             agent.outgoing.send(Ok(AgentMessage { kind })).await.unwrap();
@@ -154,7 +163,10 @@ let follow = async |node: u8| {
     };
     let deploy = async {
         for node in (5..=80).step_by(5) {
-            let changes = vec![create(placed(node, 1, node, TaskState::Assigned)), create(part(node, node - 1))];
+            let changes = vec![
+                create(placed(node, 1, node, TaskState::Assigned)),
+                create(part(node, node - 1)),
+            ];
             store.propose(None, changes, TIMEOUT).await.unwrap();
             env.clock.sleep(Duration::from_millis(7)).await;
         }
