@@ -5,7 +5,7 @@ mod any;
 use proptest::collection::vec;
 use proptest::prelude::*;
 use prost::Message as _;
-use swarm_domain::node::assignment::{AssignmentDiff, NetworkWideAssignmentDiff};
+use swarm_domain::node::assignment::{AssignmentDiff, AssignmentItem, NetworkWideAssignmentDiff};
 use swarm_raft::object::{
     decode_change, decode_object, decode_rejection, encode_change, encode_object, encode_rejection,
 };
@@ -46,6 +46,13 @@ proptest! {
             diff.put.sort_by_key(|it| it.key());
             diff
         };
+        // Only the times and revisions of gateways are left out.
+        let mut diff = diff;
+        for item in &mut diff.put {
+            if let AssignmentItem::NetworkNode(gateway) = item {
+                std::sync::Arc::make_mut(gateway).meta = swarm_domain::Meta::default();
+            }
+        }
         for message in [whole, sliced.unwrap()] {
             prop_assert_eq!(AssignmentDiff::try_from(message).map(sorted), Ok(sorted(diff.clone())));
         }
