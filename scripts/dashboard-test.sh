@@ -21,6 +21,9 @@ install_npm
 install_browser
 NODE_PATH=$(./scripts/tool.sh node-modules)
 export NODE_PATH
+# No package can be installed from the lab's network.
+export DASHBOARD_IMAGES="mariadb postgres redis"
+for image in $DASHBOARD_IMAGES; do INSTALL_ONLY=1 tests/e2e/examples/images.sh "$image:latest"; done
 unset HTTPS_PROXY HTTP_PROXY https_proxy http_proxy
 # nsenter keeps the mount namespace, in which lab.sh finds the hosts.
 exec nsenter --net="/run/netns/$LAB_NAME-ul" node "$@"

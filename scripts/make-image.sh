@@ -1,6 +1,7 @@
 #!/bin/sh
 # Writes the root file system of a small image (one static busybox) to standard output, for `docker import`: the tests need no
 # registry. Installs busybox-static if it is missing. Arguments name Debian packages whose files are added to the image.
+# With INSTALL_ONLY=1, it only installs these.
 set -eu
 case $(ldd "$(command -v busybox || echo /nonexistent)" 2>&1) in
 *"not a dynamic"*) ;;
@@ -20,6 +21,7 @@ if [ $# -gt 0 ]; then
         flock 9
         dpkg -L "$@" >/dev/null 2>&1 || RUNLEVEL=1 apt-get install --yes --quiet --no-install-recommends "$@" >&2 9>&-
     } 9>/run/lock/swarm-make-image
+    [ -z "${INSTALL_ONLY:-}" ] || exit 0
     dpkg -L "$@" | grep '^/' | grep -Ev '/(doc|man|locale|bitcode)/|llvm' | while read -r file; do
         [ -d "$file" ] || echo "$file"
     done | xargs --delimiter="\n" cp --no-dereference --parents --target-directory="$tree"

@@ -36,8 +36,11 @@ export async function swarm(...args) {
 export const lab = (...args) => promisify(execFile)(new URL("../../scripts/lab.sh", import.meta.url).pathname, args.map(String));
 
 /** Gives the lab's first host a stand-in for an official image such as postgres:17, unless it has it. */
-export const importImage = (name) => lab("exec", 1, "docker", "-H", "unix:///run/docker.sock", "image", "inspect", name)
-  .catch(() => promisify(execFile)(new URL("../e2e/examples/images.sh", import.meta.url).pathname, [name], { maxBuffer: Infinity }));
+export async function importImage(name) {
+  assert(process.env.DASHBOARD_IMAGES.split(" ").includes(name.split(":")[0]), `add ${name} to scripts/dashboard-test.sh`);
+  await lab("exec", 1, "docker", "-H", "unix:///run/docker.sock", "image", "inspect", name)
+    .catch(() => promisify(execFile)(new URL("../e2e/examples/images.sh", import.meta.url).pathname, [name], { maxBuffer: Infinity }));
+}
 
 /** Waits until `check` returns something truthy, and returns that. */
 export async function until(what, check) {

@@ -1,6 +1,7 @@
 #!/bin/bash
 # Imports a stand-in for an official image into host 1 of the lab: the same programs from Debian's packages, with the paths,
 # entrypoint and settings of the official image on which docs/examples relies. Argument: the image's name.
+# With INSTALL_ONLY=1, it only installs the packages on this machine.
 set -euo pipefail
 image=${1:?missing image name}
 here=$(cd "$(dirname "$0")" && pwd)
@@ -12,7 +13,10 @@ mkdir "$work/root"
 cd "$work/root"
 
 engine() { "$scripts/lab.sh" exec 1 docker -H unix:///run/docker.sock "$@"; }
-unpack() { "$scripts/make-image.sh" "$@" | tar -x; } # package…
+unpack() { # package…
+    [ -z "${INSTALL_ONLY:-}" ] || { "$scripts/make-image.sh" "$@" >/dev/null; exit; }
+    "$scripts/make-image.sh" "$@" | tar -x
+}
 add_user() { # name id
     echo "$1:x:$2:$2::/:/bin/sh" >>etc/passwd
     echo "$1:x:$2:" >>etc/group
