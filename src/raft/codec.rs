@@ -236,6 +236,16 @@ struct SnapshotHeader {
     objects: u64,
 }
 
+impl SnapshotHeader {
+    fn into_meta(self) -> Result<SnapshotMeta, CodecError> {
+        let membership = decode_membership(self.members)?;
+        Ok(SnapshotMeta {
+            last_log_id: self.last.map(LogId::from),
+            last_membership: StoredMembership::new(self.membership_at.map(LogId::from), membership),
+        })
+    }
+}
+
 /// Encodes the cluster state as a Raft snapshot, together with openraft's snapshot metadata.
 pub(super) fn encode_snapshot(meta: &SnapshotMeta, state: &State) -> Result<Bytes, CodecError> {
     let mut out = Vec::new();
@@ -275,6 +285,12 @@ pub(super) fn check_snapshot(bytes: &[u8]) -> Result<SnapshotMeta, CodecError> {
     read_snapshot(bytes, drop).map(|(meta, ..)| meta)
 }
 
+/// Decodes only the header of a snapshot, and does not check its digest.
+pub(super) fn snapshot_meta(bytes: &[u8]) -> Result<SnapshotMeta, CodecError> {
+    const WHAT: &str = "a snapshot";
+    get::<SnapshotHeader>(open_format(bytes, NEWEST_FORMAT, WHAT)?.1, WHAT)?.0.into_meta()
+}
+
 fn read_snapshot(
     bytes: &[u8],
     mut take: impl FnMut(Object),
@@ -295,13 +311,8 @@ fn read_snapshot(
     if !rest.is_empty() {
         return Err(damaged(WHAT, "it has trailing bytes"));
     }
-    let membership = decode_membership(head.members)?;
-    let meta = SnapshotMeta {
-        last_log_id: head.last.map(LogId::from),
-        last_membership: StoredMembership::new(head.membership_at.map(LogId::from), membership),
-    };
-    let (term, index) = head.position;
-    Ok((meta, Position { term, index }, Timestamp(head.clock)))
+    let ((term, index), clock) = (head.position, Timestamp(head.clock));
+    Ok((head.into_meta()?, Position { term, index }, clock))
 }
 
 /// Encodes a message of openraft, or another small serde value.

@@ -4,18 +4,17 @@
 //! The state lives in memory; a restart rebuilds it from the newest snapshot and the log.
 //! `swarm_state::apply` defines the effect of each command.
 
-use std::borrow::Cow;
 use std::io;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 use bytes::Bytes;
-use futures::TryStreamExt;
+use futures::{StreamExt as _, TryStreamExt as _};
 use openraft::entry::RaftEntry;
 use openraft::storage::{EntryResponder, RaftStateMachine};
 use openraft::{EntryPayload, OptionalSend, RaftSnapshotBuilder};
 use swarm_domain::{Format, Timestamp};
 use swarm_env::{AsyncTaskScope, Env, Failpoint, InjectedBug};
-use swarm_state::{Command, Event, EventKind, Object, State, View};
+use swarm_state::{CommandSequence, Event, EventKind, Object, State, View};
 use tokio::sync::{broadcast, watch};
 
 use super::Error;
@@ -26,8 +25,12 @@ use super::types::{
     CommandOutcomes, Entry, LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig,
 };
 
-/// In a large state, an entry with more changes is applied on a blocking thread, since it would delay heartbeats.
+/// In a large state, more changes are applied on a blocking thread, since they would delay heartbeats.
 const MAX_INLINE_CHANGES: usize = 64;
+
+/// The number of changes at which a member that catches up stops adding entries to a group. Each published state makes the next
+/// changes copy parts of the tables.
+const MAX_GROUP_CHANGES: usize = 10_000;
 
 /// The replicated state machine, to which Raft applies committed entries. Cheap to clone.
 #[derive(Clone, Debug)]
@@ -40,6 +43,8 @@ struct StateMachineInner {
     snapshots: SnapshotStore,
     scope: AsyncTaskScope,
     env: Env,
+    /// The last entry of the snapshot that was decoded at startup.
+    opened_at: Option<LogId>,
     applied: Mutex<AppliedState>,
     views: watch::Sender<View>,
     events: broadcast::Sender<Arc<Vec<Event>>>,
@@ -74,12 +79,13 @@ impl StateMachine {
             after: applied.state.clock,
             events: events.subscribe(),
         }));
-        let applied = Mutex::new(applied);
+        let (opened_at, applied) = (applied.last, Mutex::new(applied));
         Ok(Self {
             inner: Arc::new(StateMachineInner {
                 snapshots,
                 scope,
                 env,
+                opened_at,
                 applied,
                 views,
                 events,
@@ -119,54 +125,53 @@ impl StateMachine {
         self.inner.applied.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn apply_entry(&self, entry: Entry) -> CommandOutcomes {
-        let (env, id) = (&self.inner.env, entry.log_id());
+    /// Applies consecutive entries, and publishes the state after the last one.
+    pub(super) fn apply_entries(&self, mut entries: Vec<Entry>) -> Vec<CommandOutcomes> {
+        let env = &self.inner.env;
         let began = env.clock.instant();
-        let position = position(&id);
-        let mut outcomes = CommandOutcomes::default();
-        let mut events = Vec::new();
+        if env.faults.has(InjectedBug::ApplyDiverges) {
+            entries.iter_mut().for_each(|entry| set_time(entry, env.clock.now()));
+        }
         // Readers of the applied state must not wait for a large entry. Only one writer runs at a time.
-        let mut applied = self.applied().clone();
-        match entry.payload {
-            EntryPayload::Blank => {}
-            EntryPayload::Normal(batch) => {
-                for command in batch.commands.iter() {
-                    let command = &self.as_proposed(command);
-                    let (outcome, caused) =
-                        swarm_state::apply(&mut applied.state, command, position);
-                    outcomes.0.push(outcome);
-                    events.extend(caused);
+        let AppliedState { mut state, mut last, mut membership } = self.applied().clone();
+        let mut sequence = CommandSequence::new(&mut state);
+        let apply = |entry| {
+            let id = Entry::log_id(entry);
+            let (mut outcomes, mut events) = (CommandOutcomes::default(), Vec::new());
+            match &entry.payload {
+                EntryPayload::Blank => {}
+                EntryPayload::Normal(batch) => {
+                    for command in batch.commands.iter() {
+                        let (outcome, caused) = sequence.apply(command, position(&id));
+                        outcomes.0.push(outcome);
+                        events.extend(caused);
+                    }
+                }
+                EntryPayload::Membership(members) => {
+                    membership = StoredMembership::new(Some(id), members.clone())
                 }
             }
-            EntryPayload::Membership(membership) => {
-                applied.membership = StoredMembership::new(Some(id), membership);
-            }
-        }
-        applied.state.position = position;
-        applied.last = Some(id);
-        let view = View::new(applied.state.clone());
-        *self.applied() = applied;
-        self.publish(view, events);
+            last = Some(id);
+            (outcomes, (id.index, events))
+        };
+        let (outcomes, events) = entries.iter().map(apply).unzip();
+        state.position = last.as_ref().map_or(state.position, position);
+        *self.applied() = AppliedState { state: state.clone(), last, membership };
+        self.publish(View::new(state), events);
         env.metrics.raft_apply.observe(env.clock.instant().since(began));
         outcomes
     }
 
-    fn as_proposed<'a>(&self, command: &'a Command) -> Cow<'a, Command> {
-        if self.inner.env.faults.has(InjectedBug::ApplyDiverges) {
-            let proposed_at = self.inner.env.clock.now();
-            return Cow::Owned(Command { proposed_at, ..command.clone() });
-        }
-        Cow::Borrowed(command)
-    }
-
-    /// Publishes the new cluster state and then its events. In this order, a subscriber that receives an event always
-    /// finds the change in the state.
-    fn publish(&self, view: View, events: Vec<Event>) {
-        let index = view.position.index;
+    /// Publishes the new cluster state and then the events of each log index. In this order, a subscriber that receives an event
+    /// always finds the change in the state.
+    fn publish(&self, view: View, events: Vec<(u64, Vec<Event>)>) {
         self.inner.views.send_replace(view);
-        let is_lost = self.inner.env.faults.has(InjectedBug::EventLost) && index.is_multiple_of(16);
-        if !events.is_empty() && !is_lost {
-            self.inner.events.send(Arc::new(events)).ok(); // fails if no reader is subscribed
+        for (index, events) in events {
+            let is_lost =
+                self.inner.env.faults.has(InjectedBug::EventLost) && index.is_multiple_of(16);
+            if !events.is_empty() && !is_lost {
+                self.inner.events.send(Arc::new(events)).ok(); // fails if no reader is subscribed
+            }
         }
     }
 
@@ -218,25 +223,37 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         Ok((applied.last, applied.membership.clone()))
     }
 
-    async fn apply<S>(&mut self, mut entries: S) -> Result<(), io::Error>
+    async fn apply<S>(&mut self, entries: S) -> Result<(), io::Error>
     where
         S: futures::Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>>
             + Unpin
             + OptionalSend,
     {
-        while let Some((entry, responder)) = entries.try_next().await? {
-            let outcomes =
-                if change_count(&entry) > MAX_INLINE_CHANGES && self.applied().state.is_large() {
-                    let machine = self.clone();
-                    self.blocking(move || Ok(machine.apply_entry(entry))).await?
-                } else {
-                    self.apply_entry(entry)
-                };
-            if let Some(responder) = responder {
-                responder.send(outcomes);
+        let mut entries = entries.fuse();
+        loop {
+            let (mut group, mut responders, mut changes) = (Vec::new(), Vec::new(), 0);
+            while changes < MAX_GROUP_CHANGES
+                && let Some((entry, responder)) = entries.try_next().await?
+            {
+                changes += change_count(&entry);
+                group.push(entry);
+                responders.push(responder);
+            }
+            if group.is_empty() {
+                return Ok(());
+            }
+            let outcomes = if changes > MAX_INLINE_CHANGES && self.applied().state.is_large() {
+                let machine = self.clone();
+                self.blocking(move || Ok(machine.apply_entries(group))).await?
+            } else {
+                self.apply_entries(group)
+            };
+            for (responder, outcomes) in responders.into_iter().zip(outcomes) {
+                if let Some(responder) = responder {
+                    responder.send(outcomes);
+                }
             }
         }
-        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
@@ -272,16 +289,27 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             );
             (View::new(applied.state.clone()), before)
         };
-        let after = view.clone();
+        let (after, index) = (view.clone(), view.position.index);
         let events = self.blocking(move || Ok(difference(&before.state, &after))).await?;
-        self.publish(view, events);
+        self.publish(view, vec![(index, events)]);
         Ok(())
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
         let snapshots = self.inner.snapshots.clone();
-        let read = move || snapshots.read_newest(codec::check_snapshot).map_err(io::Error::other);
+        let opened_at = self.inner.opened_at;
+        let check = move |bytes: &[u8]| match codec::snapshot_meta(bytes)? {
+            meta if meta.last_log_id == opened_at => Ok(meta),
+            _ => codec::check_snapshot(bytes),
+        };
+        let read = move || snapshots.read_newest(&check).map_err(io::Error::other);
         Ok(self.blocking(read).await?.map(|(meta, snapshot)| Snapshot { meta, snapshot }))
+    }
+}
+
+fn set_time(entry: &mut Entry, time: Timestamp) {
+    if let EntryPayload::Normal(batch) = &mut entry.payload {
+        Arc::make_mut(&mut batch.commands).iter_mut().for_each(|it| it.proposed_at = time);
     }
 }
 

@@ -98,9 +98,7 @@ async fn replay(
         let until = end.min(next.saturating_add(REPLAY_BATCH_SIZE));
         let mut reader = log.clone();
         let entries = openraft::RaftLogReader::try_get_log_entries(&mut reader, next..until);
-        for entry in entries.await.map_err(failed)? {
-            machine.apply_entry(entry);
-        }
+        machine.apply_entries(entries.await.map_err(failed)?);
         next = until;
     }
     let view = machine.views().borrow().clone();

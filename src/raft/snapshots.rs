@@ -39,7 +39,7 @@ pub(super) struct LoadedSnapshot {
     pub(super) state: State,
 }
 
-type Decoder<T> = fn(&[u8]) -> Result<T, CodecError>;
+type Decoder<'a, T> = &'a dyn Fn(&[u8]) -> Result<T, CodecError>;
 
 impl SnapshotStore {
     /// Opens a directory of snapshots; creates it if it does not exist.
@@ -83,12 +83,15 @@ impl SnapshotStore {
 
     /// The newest snapshot that is not damaged.
     pub(super) fn newest(&self) -> Result<Option<LoadedSnapshot>, Error> {
-        let newest = self.read_newest(codec::decode_snapshot)?;
+        let newest = self.read_newest(&codec::decode_snapshot)?;
         Ok(newest.map(|((meta, state), _)| LoadedSnapshot { meta, state }))
     }
 
     /// The content of the newest snapshot that is not damaged, and the result of `decode` for it.
-    pub(super) fn read_newest<T>(&self, decode: Decoder<T>) -> Result<Option<(T, Bytes)>, Error> {
+    pub(super) fn read_newest<T>(
+        &self,
+        decode: Decoder<'_, T>,
+    ) -> Result<Option<(T, Bytes)>, Error> {
         let failed = |error| Error::io("a snapshot", error);
         let device = &self.env.device;
         let mut all = device.list(&self.dir, "snap-").map_err(failed)?;
@@ -115,7 +118,7 @@ impl SnapshotStore {
         &self,
         path: &Path,
         content: &[u8],
-        decode: Decoder<T>,
+        decode: Decoder<'_, T>,
     ) -> Result<(T, Bytes), Error> {
         let (name, dir) = (path.display(), self.dir.clone());
         let Some(bytes) = self.open_file(content) else {

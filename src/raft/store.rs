@@ -151,7 +151,7 @@ impl Store {
         self.replica.views().borrow().clone()
     }
 
-    /// Returns a watch channel with the newest cluster state, which is updated after each applied entry.
+    /// Returns a watch channel with the newest cluster state. Entries that are applied together cause one update.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<View> {
         self.replica.views()

@@ -1,8 +1,8 @@
 //! The only code that writes the replicated state. It handles every input, is deterministic and atomic, and makes no
 //! policy decisions.
 //!
-//! A command is applied to a clone (O(1)) that replaces the state only if every change succeeded. The Raft log position
-//! and the cluster clock advance either way.
+//! A command that is rejected halfway is undone by returning to an earlier clone of the state. The Raft log position and the
+//! cluster clock advance either way.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -24,41 +24,78 @@ use super::{
 /// On success, the outcome is the log index at which the command took effect, with an event for every object that
 /// actually changed. On a rejection, only the Raft log position and the cluster clock change.
 pub fn apply(state: &mut State, command: &Command, position: Position) -> (Outcome, Vec<Event>) {
-    state.position = position;
-    state.clock = state.clock.max(command.proposed_at);
-    let revision = Revision(position.index);
-    let is_audit_only = command.changes.iter().all(|it| matches!(it, Change::Note { .. }));
-    let mut draft = ClusterStateWorkingCopy {
-        state: state.clone(),
-        revision,
-        events: Vec::new(),
-        is_audit_only,
-    };
-    let outcome = command
-        .changes
-        .iter()
-        .try_for_each(|change| draft.change(change))
-        .and_then(|()| rules::check_references(&draft.state, &draft.events));
-    match outcome {
-        Ok(()) => {
-            *state = draft.state;
-            (Ok(revision), draft.events)
+    CommandSequence::new(state).apply(command, position)
+}
+
+/// Applies several commands with the same results as [`apply`], but copies each part of the tables only once for all of them.
+#[derive(Debug)]
+pub struct CommandSequence<'a> {
+    state: &'a mut State,
+    checkpoint: State,
+    /// The commands that lead from the checkpoint to the state.
+    accepted: Vec<(&'a Command, Position)>,
+}
+
+impl<'a> CommandSequence<'a> {
+    /// Begins a sequence that changes the state.
+    pub fn new(state: &'a mut State) -> Self {
+        Self { checkpoint: state.clone(), state, accepted: Vec::new() }
+    }
+
+    /// Applies the next command. A rejection repeats the commands since the last one, so none is applied more than twice.
+    pub fn apply(&mut self, command: &'a Command, position: Position) -> (Outcome, Vec<Event>) {
+        match apply_in_place(self.state, command, position) {
+            Ok(events) => {
+                self.accepted.push((command, position));
+                (Ok(Revision(position.index)), events)
+            }
+            Err(rejection) => {
+                for (command, position) in self.accepted.drain(..) {
+                    let repeated = apply_in_place(&mut self.checkpoint, command, position);
+                    debug_assert!(repeated.is_ok(), "commands are deterministic");
+                }
+                advance(&mut self.checkpoint, command, position);
+                self.state.clone_from(&self.checkpoint);
+                (Err(rejection), Vec::new())
+            }
         }
-        Err(rejection) => (Err(rejection), Vec::new()),
     }
 }
 
-/// A working copy of the cluster state to which a command's changes are applied, with the events so far. It replaces the
-/// state only if every change succeeds.
-struct ClusterStateWorkingCopy {
-    state: State,
+fn advance(state: &mut State, command: &Command, position: Position) {
+    state.position = position;
+    state.clock = state.clock.max(command.proposed_at);
+}
+
+/// After an error, the state may have some of the command's changes, and must be discarded.
+fn apply_in_place(
+    state: &mut State,
+    command: &Command,
+    position: Position,
+) -> Result<Vec<Event>, Rejection> {
+    advance(state, command, position);
+    let is_audit_only = command.changes.iter().all(|it| matches!(it, Change::Note { .. }));
+    let mut writer = CommandWriter {
+        state,
+        revision: Revision(position.index),
+        events: Vec::new(),
+        is_audit_only,
+    };
+    command.changes.iter().try_for_each(|change| writer.change(change))?;
+    rules::check_references(writer.state, &writer.events)?;
+    Ok(writer.events)
+}
+
+/// Writes one command's changes to the state, and collects their events.
+struct CommandWriter<'a> {
+    state: &'a mut State,
     revision: Revision,
     events: Vec<Event>,
     /// Whether the command contains only audit records.
     is_audit_only: bool,
 }
 
-impl ClusterStateWorkingCopy {
+impl CommandWriter<'_> {
     fn change(&mut self, change: &Change) -> Result<(), Rejection> {
         match change {
             Change::Put { object, expect } => self.put(object, *expect),
@@ -205,7 +242,7 @@ impl ClusterStateWorkingCopy {
     /// Stores an object whose precondition holds: validates it against the state's invariants, sets its timestamps and
     /// revisions, and records the change event.
     fn write(&mut self, object: &Object, current: Option<Object>) -> Result<(), Rejection> {
-        rules::check(&self.state, object, current.as_ref())?;
+        rules::check(self.state, object, current.as_ref())?;
         let now = self.state.clock;
         let meta = match current.as_ref().and_then(Object::meta) {
             None => Meta {

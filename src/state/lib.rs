@@ -48,7 +48,7 @@ pub use crate::scheduling::builders::BuilderNode;
 pub use crate::secret_and_config_consumers::SecretOrConfigConsumer;
 pub use crate::secret_or_config::SecretOrConfig;
 pub use access::VolumeOperation;
-pub use apply::apply;
+pub use apply::{CommandSequence, apply};
 pub use audit_events::changed_spec_fields;
 pub use change::{
     Change, Command, Event, EventKind, Object, ObjectKey, Outcome, Precondition, Rejection,

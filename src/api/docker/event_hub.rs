@@ -102,7 +102,7 @@ impl EventHub {
 
     async fn follow_one(&self, store: &Store, faults: InjectedFaults) {
         let mut backlog = store.events_with_backlog();
-        let mut earlier = store.view();
+        let (mut earlier, mut next) = (store.view(), store.view());
         self.replayed.send_replace(Some(ReplayedEvents::read(&mut backlog, &earlier)));
         loop {
             match backlog.events.recv().await {
@@ -112,9 +112,12 @@ impl EventHub {
                     if is_lost && faults.has(InjectedBug::ApiEventLost) {
                         continue;
                     }
+                    // A view may be several entries ahead of its first events.
+                    if batch.iter().any(|event| event.revision.0 > next.position.index) {
+                        earlier = std::mem::replace(&mut next, view.clone());
+                    }
                     let messages = messages(&batch, &view, &earlier);
                     messages.into_iter().for_each(|message| self.publish(Arc::new(message)));
-                    earlier = view;
                 }
                 Err(broadcast::error::RecvError::Lagged(missed)) => {
                     tracing::warn!(

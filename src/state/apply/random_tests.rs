@@ -173,6 +173,23 @@ proptest! {
         prop_assert!(state.objects().eq(replica.objects()));
     }
 
+    #[test]
+    fn a_sequence_equals_its_single_commands(log in vec(vec(any_change(), 1..3), 1..60)) {
+        let (mut state, mut expected) = (small(), small());
+        let command = |(changes, step)| {
+            let position = Position { term: 1, index: state.position.index + step / 3 };
+            (Command { proposed_at: Timestamp(state.clock.0 + step), request: None, changes }, position)
+        };
+        let log: Vec<_> = log.into_iter().zip(3..).map(command).collect();
+        let mut sequence = CommandSequence::new(&mut state);
+        for (command, position) in &log {
+            prop_assert_eq!(sequence.apply(command, *position), apply(&mut expected, command, *position));
+        }
+        assert_indexes(&state);
+        prop_assert!(state.objects().eq(expected.objects()));
+        prop_assert_eq!((state.position, state.clock), (expected.position, expected.clock));
+    }
+
     /// Checks that an incrementally updated endpoint index equals one computed from scratch, and that the diffs sent to
     /// agents lead to the same assignments.
     #[test]
