@@ -28,6 +28,9 @@ use super::types::{Entry, LogId, TypeConfig, Vote};
 
 /// The maximum encoded size of the entries that are cached in memory. Decoded, they take about five times as much.
 const MAX_CACHED_BYTES: usize = 4 << 20;
+
+/// The maximum number of cached entries. Small entries that stay for long fragment the heap.
+const MAX_CACHED_ENTRIES: usize = 256;
 /// The maximum size of the entries in one message to a peer; a single entry may be larger.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;
 /// The maximum number of jobs that may queue for the log's writer thread.
@@ -212,7 +215,7 @@ impl RaftLogCache {
     }
 
     fn evict(&mut self) {
-        while self.cached_bytes > MAX_CACHED_BYTES
+        while (self.cached_bytes > MAX_CACHED_BYTES || self.cached.len() > MAX_CACHED_ENTRIES)
             && let Some(first) = self.cached.first_entry()
             && *first.key() <= self.durable
         {

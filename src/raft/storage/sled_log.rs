@@ -66,7 +66,8 @@ impl SledLogStorage {
         }
         let db = sled::Config::new()
             .path(dir)
-            .cache_capacity(16 << 20)
+            // Reads go to the journal, except at startup.
+            .cache_capacity(2 << 20)
             // An existing database opens only with the segment size of its creation, so this value
             // must never change.
             .segment_size(4 << 20)
