@@ -58,7 +58,8 @@ pub(super) fn allocate_gateways(pass: &mut PlanningPass<'_>, plans: &mut [Servic
         return;
     }
     let mut exhausted = BTreeSet::new();
-    for gateway_key in occupied(pass, plans) {
+    let missing: BTreeSet<_> = occupied(pass, plans).filter(|it| !has_gateway(pass, *it)).collect();
+    for gateway_key in missing {
         ensure_gateway(pass, gateway_key);
         if !has_gateway(pass, gateway_key) {
             exhausted.insert(gateway_key);
@@ -76,16 +77,20 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plans: &[ServicePlan]) {
         return;
     }
     let ingress = ingress_networks(pass, plans);
+    let candidates = removal_candidates(pass, plans, &ingress);
+    if candidates.is_empty() {
+        return;
+    }
     let mut found = NetworkGatewayUsage {
         ingress,
         members: IngressMembers::new(pass.view, plans),
-        occupied: occupied(pass, plans),
+        occupied: occupied(pass, plans).filter(|it| candidates.contains(it)).collect(),
         ..NetworkGatewayUsage::default()
     };
     for member in plans.iter().flat_map(|plan| &plan.members).filter(|it| it.deleted) {
         found.gone.insert(member.task.id);
     }
-    for gateway_key in removal_candidates(pass, plans, &found.ingress) {
+    for gateway_key in candidates {
         let part = pass.view.network_nodes.get(&gateway_key).map(|part| part.meta.revision);
         if let Some(revision) = part.filter(|_| !found.needs(pass, gateway_key)) {
             pass.deleted_gateways.insert(gateway_key, revision);
@@ -153,14 +158,14 @@ pub(super) fn has_gateways_in(
 
 /// Returns each pair of network and node in which an unfinished task of the given services has an IP address. The default
 /// network is left out.
-fn occupied(pass: &PlanningPass<'_>, plans: &[ServicePlan]) -> BTreeSet<GatewayKey> {
+fn occupied(pass: &PlanningPass<'_>, plans: &[ServicePlan]) -> impl Iterator<Item = GatewayKey> {
     let default = pass.default_network();
     let members = plans.iter().flat_map(|plan| &plan.members);
     let tasks = members.filter(|it| !it.deleted && !it.task.status.state.is_terminal());
     let gateway_keys = tasks.filter_map(|it| Some((it.task.node?, &it.task.addresses)));
     let gateway_keys =
         gateway_keys.flat_map(|(node, all)| all.iter().map(move |it| (it.network, node)));
-    gateway_keys.filter(|(network, _)| Some(*network) != default).collect()
+    gateway_keys.filter(move |(network, _)| Some(*network) != default)
 }
 
 /// Allocates a gateway for a node in a network, if it has none.
