@@ -34,7 +34,19 @@ pub(super) use swarm_app::RequestStateSnapshot;
 
 /// The context that every handler gets. Cheap to clone.
 #[derive(Clone, Debug)]
-pub(super) struct HandlerContext {
+pub(super) struct HandlerContext(pub(super) Arc<HandlerState>);
+
+impl std::ops::Deref for HandlerContext {
+    type Target = HandlerState;
+
+    fn deref(&self) -> &HandlerState {
+        &self.0
+    }
+}
+
+/// The content of a [`HandlerContext`], which the router clones many times for each request.
+#[derive(Clone, Debug)]
+pub(super) struct HandlerState {
     pub(super) app: App,
     pub(super) deps: Arc<ApiDependencies>,
     pub(super) engine: LocalEngineClient,
@@ -87,7 +99,7 @@ impl HandlerContext {
         };
         let (execs, rate_limiters) =
             (ExecSessions::default(), RateLimiters::new(Arc::clone(&deps.env.clock)));
-        let ctx = Self {
+        let ctx = Self(Arc::new(HandlerState {
             app,
             deps,
             engine,
@@ -102,7 +114,7 @@ impl HandlerContext {
             tried_builders: Arc::default(),
             stack_jobs: StackJobs::default(),
             scope,
-        };
+        }));
         ctx.scope.spawn("alarms", alarms::run(ctx.clone(), ctx.scope.clone()));
         ctx
     }

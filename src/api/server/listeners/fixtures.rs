@@ -35,7 +35,8 @@ impl RemoteApi {
             guarded: Default::default(),
         };
         let (scope, clock) = (app.scope.child("api"), Arc::clone(&app.env.clock));
-        let ctx = HandlerContext { app, ..HandlerContext::start(deps, scope.clone()) };
+        let mut ctx = HandlerContext::start(deps, scope.clone());
+        Arc::make_mut(&mut ctx.0).app = app;
         let api = ApiHttpService::new(ctx.clone());
         scope.spawn("accept", accept(socket, api.clone(), clock, scope.clone()));
         Self { api, ctx, scope }
