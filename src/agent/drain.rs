@@ -20,10 +20,10 @@ const PROXY_DRAIN_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Waits until a task of `service`, whose shutdown was just assigned to this node, is drained.
 pub(super) async fn wait(shared: &SharedState, env: &Env, timing: &Timing, service: ServiceId) {
-    let (withdrawn, is_proxied) = {
+    let (withdrawn, is_proxied, timing) = {
         let set = shared.assignments.borrow();
         let is_proxied = set.reverse_proxy_backends().any(|it| it.service == service);
-        (set.position.index, is_proxied)
+        (set.position.index, is_proxied, timing.for_nodes(set.peers().count()))
     };
     let mut settled = shared.settled.subscribe();
     shared.draining.send_modify(|count| *count += 1);

@@ -87,7 +87,7 @@ impl Timing {
     };
 
     /// Returns the timings for a cluster of some size. A large one has fewer heartbeats, keeps its sessions open during an
-    /// election, and leaves a manager's many agents more time to move to other managers.
+    /// election, and leaves its many agents more time to move to other managers, and to remove a task from load balancing.
     #[must_use]
     pub fn for_nodes(self, nodes: usize) -> Self {
         let steps: u32 = match nodes {
@@ -100,6 +100,7 @@ impl Timing {
             agent_heartbeat: self.agent_heartbeat * (1 + steps),
             leaderless_max: self.leaderless_max + Duration::from_secs(1) * steps,
             lease: self.lease + Duration::from_millis(1_200) * steps,
+            drain_max: self.drain_max + Duration::from_secs(1) * steps,
             new_leader_grace: self.new_leader_grace + Duration::from_secs(2) * steps,
             restart_grace: self.restart_grace + Duration::from_secs(2) * steps,
             ..self
