@@ -66,7 +66,7 @@ storage() {
 # Compares the reverse proxy with HAProxy, nginx and Traefik, where they are available.
 proxy() {
     local table missing=() package
-    for package in haproxy nginx-light:nginx nghttp2-client:h2load; do
+    for package in haproxy nginx-light:nginx nghttp2-client:h2load wrk; do
         command -v "${package#*:}" >/dev/null || missing+=("${package%:*}")
     done
     if [ ${#missing[@]} != 0 ]; then

@@ -49,6 +49,15 @@ const PROTOCOLS: [(&str, &[&str]); 3] = [
     ("HTTP/2 with TLS", &["-c8", "-m4"]),
 ];
 
+/// Makes HAProxy add the headers that our proxy and Traefik always add.
+const FORWARDED_HEADERS: [&str; 5] = [
+    "x-forwarded-proto http",
+    "x-forwarded-port 80",
+    "x-forwarded-host %[req.hdr(host)]",
+    "x-forwarded-server host-1",
+    "x-real-ip %[src]",
+];
+
 /// A proxy that listens.
 struct Proxy {
     name: &'static str,
@@ -114,6 +123,21 @@ impl Proxy {
             line.split_whitespace().next()?.parse().ok()
         };
         self.processes().iter().filter_map(|(path, _)| of(path)).sum::<u32>() / 1_024
+    }
+
+    /// Runs `wrk`, whose requests have no header but `Host`; returns their number.
+    fn load_with_wrk(&self) -> u32 {
+        let mut load = Command::new("wrk");
+        load.args(["-t1", "-c32", &format!("-d{WINDOW}s"), "-H", &format!("Host: {HOST}")]);
+        let output = load.arg(format!("http://127.0.0.1:{}/page", self.ports[0])).output();
+        let output =
+            String::from_utf8(output.unwrap_or_else(|error| panic!("wrk: {error}")).stdout)
+                .unwrap();
+        let count =
+            output.lines().find_map(|line| line.trim().split_once(" requests in ")?.0.parse().ok());
+        count
+            .filter(|_| !output.contains("Non-2xx"))
+            .unwrap_or_else(|| panic!("{}: {output}", self.name))
     }
 
     /// Runs `h2load` against it; returns the requests that were answered with a page.
@@ -208,15 +232,19 @@ fn swarm(task: u16, dir: &Path) -> Proxy {
     start_swarm(|_| orders)
 }
 
-fn haproxy(task: u16, dir: &Path) -> Option<Proxy> {
-    let (ports, file) = (free_ports(), dir.join("haproxy.cfg"));
-    let (routes, pem) = (dir.join("hosts.map"), dir.join("tls.pem"));
+fn haproxy(name: &'static str, headers: &[&str], task: u16, dir: &Path) -> Option<Proxy> {
+    let folder = dir.join(format!("haproxy-{}", headers.len()));
+    std::fs::create_dir(&folder).unwrap();
+    let (ports, file) = (free_ports(), folder.join("haproxy.cfg"));
+    let mut rules = String::new();
+    headers.iter().for_each(|header| writeln!(rules, " http-request set-header {header}").unwrap());
+    let (routes, pem) = (folder.join("hosts.map"), dir.join("tls.pem"));
     let mut hosts = String::new();
     (0..ROUTES).for_each(|number| writeln!(hosts, "site-{number}.test b").unwrap());
     std::fs::write(&routes, hosts).unwrap();
     let config = format!(
         "defaults\n mode http\n timeout connect 2s\n timeout client 60s\n timeout server 60s\n option forwardfor\n \
-         http-reuse always\nfrontend f\n bind 127.0.0.1:{}\n bind 127.0.0.1:{} ssl crt {} alpn h2,http/1.1\n \
+         http-reuse always\nfrontend f\n bind 127.0.0.1:{}\n bind 127.0.0.1:{} ssl crt {} alpn h2,http/1.1\n{rules} \
          use_backend %[req.hdr(host),lower,map({})]\nbackend b\n server s 127.0.0.1:{task}\n",
         ports[0],
         ports[1],
@@ -224,7 +252,7 @@ fn haproxy(task: u16, dir: &Path) -> Option<Proxy> {
         routes.display()
     );
     std::fs::write(&file, config).unwrap();
-    Proxy::start("HAProxy", ports, Command::new("haproxy").arg("-db").arg("-f").arg(file))
+    Proxy::start(name, ports, Command::new("haproxy").arg("-db").arg("-f").arg(file))
 }
 
 fn nginx(task: u16, dir: &Path) -> Option<Proxy> {
@@ -347,44 +375,40 @@ fn costs(proxies: &[Proxy]) -> f64 {
         proxies.iter().map(|it| it.name).collect::<Vec<_>>().join(" | ")
     );
     println!("|---|{}", "---:|".repeat(proxies.len()));
-    let mut rate = 0.0;
-    for (protocol, (what, _)) in PROTOCOLS.iter().enumerate() {
-        let mut costs = vec![Vec::new(); proxies.len()];
-        for _ in 0..ROUNDS {
-            for (proxy, costs) in proxies.iter().zip(&mut costs) {
-                let before = proxy.cpu_time();
-                let answers = f64::from(proxy.load(protocol, &["-D", &WINDOW.to_string()]));
-                costs.push((proxy.cpu_time() - before) / answers * 1e6);
-                if protocol == 0 && proxy.name == proxies[0].name {
-                    rate = answers / f64::from(WINDOW);
-                }
+    let proxies: Vec<_> = proxies.iter().collect();
+    let window = ["-D", &WINDOW.to_string()];
+    let rates = [0, 1, 2].map(|protocol| {
+        cost_row(PROTOCOLS[protocol].0, &proxies, &|it| it.load(protocol, &window))
+    });
+    cost_row("HTTP/1.1 from wrk", &proxies, &Proxy::load_with_wrk);
+    rates[0]
+}
+
+/// Prints each proxy's processor time for a request of a load. Returns the requests per second of the first one.
+fn cost_row(what: &str, proxies: &[&Proxy], load: &dyn Fn(&Proxy) -> u32) -> f64 {
+    let (mut costs, mut rates) = (vec![Vec::new(); proxies.len()], Vec::new());
+    for _ in 0..ROUNDS {
+        for (proxy, costs) in proxies.iter().zip(&mut costs) {
+            let before = proxy.cpu_time();
+            let answers = f64::from(load(proxy));
+            costs.push((proxy.cpu_time() - before) / answers * 1e6);
+            if proxy.name == proxies[0].name {
+                rates.push(answers / f64::from(WINDOW));
             }
         }
-        let cells = costs
-            .iter()
-            .map(|own| format!("{:.0} µs ({:.2})", median(own.clone()), ratio(own, &costs[0])));
-        println!("| {what} | {} |", cells.collect::<Vec<_>>().join(" | "));
     }
-    rate
+    let cells = costs
+        .iter()
+        .map(|own| format!("{:.0} µs ({:.2})", median(own.clone()), ratio(own, &costs[0])));
+    println!("| {what} | {} |", cells.collect::<Vec<_>>().join(" | "));
+    median(rates)
 }
 
 /// Compares the processor time for a call between services with that of another proxy for a plain request.
 fn costs_between_services(other: &Proxy, own: &Proxy) {
-    let mut costs = [Vec::new(), Vec::new()];
-    for _ in 0..ROUNDS {
-        for (proxy, costs) in [other, own].into_iter().zip(&mut costs) {
-            let before = proxy.cpu_time();
-            let answers = f64::from(proxy.load(0, &["-D", &WINDOW.to_string()]));
-            costs.push((proxy.cpu_time() - before) / answers * 1e6);
-        }
-    }
-    let [other_cost, own_cost] = costs.clone().map(median);
     println!("\n| processor time for a call between services | {} | {} |", other.name, own.name);
     println!("|---|---:|---:|");
-    println!(
-        "| HTTP/1.1 | {other_cost:.0} µs | {own_cost:.0} µs ({:.2}) |",
-        ratio(&costs[1], &costs[0])
-    );
+    cost_row("HTTP/1.1", &[other, own], &|it| it.load(0, &["-D", &WINDOW.to_string()]));
 }
 
 /// Measures the latency of requests at a constant rate.
@@ -455,7 +479,12 @@ async fn main() {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).await.unwrap();
     let task = listener.local_addr().unwrap().port();
     tokio::spawn(serve(listener));
-    let others = [haproxy(task, dir.path()), traefik(task, dir.path()), nginx(task, dir.path())];
+    let others = [
+        haproxy("HAProxy", &[], task, dir.path()),
+        haproxy("HAProxy with our headers", &FORWARDED_HEADERS, task, dir.path()),
+        traefik(task, dir.path()),
+        nginx(task, dir.path()),
+    ];
     let ours = swarm(task, dir.path());
     let proxies: Vec<Proxy> = others.into_iter().flatten().chain([ours]).collect();
     for port in proxies.iter().flat_map(|it| it.ports) {

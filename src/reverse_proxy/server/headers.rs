@@ -147,8 +147,11 @@ pub(super) fn forwarded_client_ip(
 
 /// Removes the hop-by-hop headers. Returns the protocol that the request or response upgrades to, if any.
 pub(super) fn remove_hop_by_hop(headers: &mut HeaderMap) -> Option<HeaderValue> {
-    // Fast path: most messages have few headers and none of these.
-    if !headers.keys().any(|name| HOP_BY_HOP_HEADERS.contains(&name.as_str())) {
+    // Fast path: most messages have none of these, or only `Connection: keep-alive`.
+    let mut found = headers.iter().filter(|(name, _)| HOP_BY_HOP_HEADERS.contains(&name.as_str()));
+    let (name, value) = found.next()?;
+    if name == CONNECTION && value == "keep-alive" && found.next().is_none() {
+        headers.remove(CONNECTION);
         return None;
     }
     let upgrade = headers.remove(UPGRADE);
@@ -311,5 +314,14 @@ mod tests {
         assert_eq!(remove_hop_by_hop(&mut sent).unwrap(), "websocket");
         assert_eq!(sent, header_map(&[("host", "a.test"), ("te", "trailers")]));
         assert_eq!(remove_hop_by_hop(&mut header_map(&[("upgrade", "h2c")])), None);
+        for more in [None, Some(("keep-alive", "timeout=5")), Some(("connection", "close"))] {
+            let all: Vec<_> = [("connection", "keep-alive"), ("host", "a.test")]
+                .into_iter()
+                .chain(more)
+                .collect();
+            let mut sent = header_map(&all);
+            assert_eq!(remove_hop_by_hop(&mut sent), None);
+            assert_eq!(sent, header_map(&[("host", "a.test")]));
+        }
     }
 }
