@@ -12,6 +12,7 @@
 
 pub mod archive;
 mod codec;
+mod compaction;
 mod entry_clock;
 mod error;
 mod fitness;

@@ -46,6 +46,7 @@ struct StateMachineInner {
     /// The last entry of the snapshot that was decoded at startup.
     opened_at: Option<LogId>,
     applied: Mutex<AppliedState>,
+    built_snapshots: watch::Sender<u64>,
     views: watch::Sender<View>,
     events: broadcast::Sender<Arc<Vec<Event>>>,
     backlog: Mutex<Option<EventBacklog>>,
@@ -87,6 +88,7 @@ impl StateMachine {
                 env,
                 opened_at,
                 applied,
+                built_snapshots: watch::Sender::default(),
                 views,
                 events,
                 backlog,
@@ -96,6 +98,11 @@ impl StateMachine {
 
     pub(super) fn views(&self) -> watch::Receiver<View> {
         self.inner.views.subscribe()
+    }
+
+    /// The index of the last snapshot that this member has taken since its start.
+    pub(super) fn built_snapshots(&self) -> watch::Receiver<u64> {
+        self.inner.built_snapshots.subscribe()
     }
 
     pub(super) fn events(&self) -> broadcast::Receiver<Arc<Vec<Event>>> {
@@ -210,6 +217,7 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
         self.pass(Failpoint::RaftSnapshot).await;
         let index = meta.last_log_id.map_or(0, |id| id.index);
         self.save(index, content.clone()).await?;
+        self.inner.built_snapshots.send_replace(index);
         Ok(Snapshot { meta, snapshot: content })
     }
 }

@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures::FutureExt as _;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::storage::RaftLogStorage;
 use openraft::{Config, SnapshotPolicy};
@@ -29,7 +30,7 @@ use super::store::{Leadership, Store};
 use super::types::{Executor, Raft};
 use super::watchdog::LeaderHealthWatchdog;
 use super::watcher::{FastFailover, RaftMembershipStatus, RaftMetricsWatcher};
-use super::{Error, codec, forwarder, log_writer};
+use super::{Error, codec, compaction, forwarder, log_writer};
 
 /// The ratio of the heartbeat interval that openraft is configured with to the interval at which this crate itself sends
 /// Raft heartbeats. openraft's longer interval suffices, because openraft uses it only to check for an election timeout,
@@ -100,7 +101,14 @@ pub async fn start(
     let queues =
         RaftMemberTaskChannels { proposals: proposal_queue, reads: read_queue, members, stalls };
     spawn(&inbound, queues, &settings, &scope);
-    scope.spawn("compact", compact(raft, log.clone(), env, settings.compaction.bytes));
+    let compact = compaction::run(
+        raft,
+        log.clone(),
+        local.machine.built_snapshots(),
+        settings.compaction,
+        env,
+    );
+    scope.spawn("compact", compact.map(drop));
     let store = Store::new(local).with_freshness(freshness);
     scope.spawn("freshness", recorder.run(store.clone(), members_seen.clone()));
     Ok(RaftMemberHandle::new(settings, (store, inbound), members_seen, scope, log, closed))
@@ -248,31 +256,6 @@ pub(super) async fn open_log(
     }
 }
 
-/// Takes a snapshot and purges the Raft log whenever its entries exceed `limit` bytes. openraft's own compaction only
-/// counts entries.
-async fn compact(raft: Raft, log: RaftLog, env: Env, limit: usize) {
-    let mut requested_at = 0;
-    loop {
-        env.clock.tick(Duration::from_secs(1)).await;
-        let bytes = log.bytes();
-        if bytes < limit {
-            requested_at = 0;
-            continue;
-        }
-        let snapshot = raft.metrics().borrow_watched().snapshot.map_or(0, |id| id.index);
-        let purged = log.purged().map_or(0, |id| id.index);
-        let done = if snapshot > purged && requested_at != 0 {
-            raft.trigger().purge_log(snapshot).await
-        } else {
-            requested_at = bytes;
-            raft.trigger().snapshot().await
-        };
-        if done.is_err() {
-            return;
-        }
-    }
-}
-
 /// Builds openraft's configuration. This crate sends the Raft heartbeats itself (`heartbeater`), so `heartbeat_interval`
 /// only sets the pace of openraft's timers, which are checked five times per interval.
 ///
@@ -291,8 +274,8 @@ fn config(settings: &RaftSettings) -> Result<Config, Error> {
         install_snapshot_timeout: 60_000,
         max_payload_entries: 256,
         snapshot_policy: SnapshotPolicy::LogsSinceLast(compaction.entries),
-        max_in_snapshot_log_to_keep: compaction.kept,
-        purge_batch_size: 256,
+        // Only the module `compaction` purges.
+        max_in_snapshot_log_to_keep: u64::MAX,
         enable_pre_vote: Some(true),
         enable_leader_restore: Some(false),
         ..Config::default()

@@ -1,5 +1,6 @@
 //! Tests of groups with one and with three members.
 
+mod compaction;
 mod failover;
 
 use std::net::SocketAddr;
@@ -29,6 +30,7 @@ struct Cluster {
     net: Arc<Net>,
     env: Env,
     scope: AsyncTaskScope,
+    compaction: CompactionPolicy,
 }
 
 fn addr(number: u8) -> SocketAddr {
@@ -55,12 +57,19 @@ impl Cluster {
     fn over(kind: LogStorageFormat, net: Net) -> Self {
         let dir = tempfile::tempdir().unwrap();
         let env = Env { device: Arc::new(FileSystemStorage::new(kind)), ..Env::system() };
-        Self { dir, net: Arc::new(net), env, scope: AsyncTaskScope::root("test") }
+        Self {
+            dir,
+            net: Arc::new(net),
+            env,
+            scope: AsyncTaskScope::root("test"),
+            compaction: CompactionPolicy::DEFAULT,
+        }
     }
 
     async fn start(&self, number: u8) -> RaftMemberHandle {
         let link = self.net.link(addr(number));
-        let settings = settings(self.dir.path(), number);
+        let settings =
+            RaftSettings { compaction: self.compaction, ..settings(self.dir.path(), number) };
         let handle = start(settings, self.env.clone(), link, &self.scope).await.unwrap();
         self.net.add(addr(number), handle.inbound());
         handle
