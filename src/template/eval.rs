@@ -66,8 +66,8 @@ impl Template {
         budget: &RenderBudget,
     ) -> EvalResult<String> {
         budget.spend(|| size_of_value(data))?;
-        let variables = vec![(String::new(), data.clone())];
-        let mut scope = VariableScope { variables, absent, functions, budget };
+        let mut scope =
+            VariableScope { root: data, variables: Vec::new(), absent, functions, budget };
         let mut out = String::new();
         scope.nodes(&self.0, data, &mut out)?;
         Ok(out)
@@ -75,6 +75,8 @@ impl Template {
 }
 
 struct VariableScope<'a> {
+    /// The value of `$`.
+    root: &'a Value,
     variables: Vec<(String, Value)>,
     absent: MissingFieldBehavior,
     functions: Functions<'a>,
@@ -199,20 +201,20 @@ impl VariableScope<'_> {
 
     fn term(&mut self, term: &TemplateOperand, dot: &Value) -> EvalResult<Option<Value>> {
         match term {
-            TemplateOperand::Literal(value) => self.fields(Some(value.clone()), &[]),
-            TemplateOperand::Field(chain) => self.fields(Some(dot.clone()), chain),
+            TemplateOperand::Literal(value) => self.fields(Some(value), &[]),
+            TemplateOperand::Field(chain) => self.fields(Some(dot), chain),
             TemplateOperand::Variable(name, chain) => {
-                self.budget.spend(|| self.variables.len() * (name.len() + 1))?;
+                self.budget.spend(|| (self.variables.len() + 1) * (name.len() + 1))?;
                 let known = self.variables.iter().rev().find(|(known, _)| known == name);
-                let Some((_, value)) = known else {
+                let root = name.is_empty().then_some(self.root);
+                let Some(value) = known.map(|(_, value)| value).or(root) else {
                     return Err(TemplateError(format!("undefined variable \"${name}\"")));
                 };
-                let value = value.clone();
                 self.fields(Some(value), chain)
             }
             TemplateOperand::Group(pipe, chain) => {
                 let value = self.pipe(pipe, dot)?;
-                self.fields(value, chain)
+                self.fields(value.as_ref(), chain)
             }
             TemplateOperand::Call(name) => self.call(name, &[]).map(Some),
         }
@@ -223,31 +225,29 @@ impl VariableScope<'_> {
         (self.functions)(name, arguments).unwrap_or_else(|| call(name, arguments))
     }
 
-    fn fields(&self, value: Option<Value>, chain: &[String]) -> EvalResult<Option<Value>> {
-        self.budget.spend(|| value.as_ref().map_or(0, size_of_value))?;
-        let mut value = value;
+    fn fields(&self, mut value: Option<&Value>, chain: &[String]) -> EvalResult<Option<Value>> {
+        self.budget.spend(|| value.map_or(0, size_of_value))?;
         for name in chain {
-            let next = value.as_ref().and_then(|value| member(value, name));
+            let next = value.and_then(|value| member(value, name));
             if next.is_none() && self.absent == MissingFieldBehavior::Refused {
-                return Err(TemplateError(unknown_field(name, value.as_ref())));
+                return Err(TemplateError(unknown_field(name, value)));
             }
             value = next;
         }
-        Ok(value)
+        Ok(value.cloned())
     }
 }
 
-fn member(value: &Value, name: &str) -> Option<Value> {
+fn member<'a>(value: &'a Value, name: &str) -> Option<&'a Value> {
     let object = value.as_object()?;
-    let found = object.get(name).cloned().or_else(|| {
-        let same = |(key, _): &(&String, &Value)| key.eq_ignore_ascii_case(name);
-        object.iter().find(same).map(|(_, value)| value.clone())
+    let found = object.get(name).or_else(|| {
+        object.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
     });
     let found = found.or_else(|| {
         let empty = object.get(OMITTED).and_then(|omitted| omitted.get(name));
-        empty.filter(|empty| !empty.is_array() && !empty.is_object()).cloned()
+        empty.filter(|empty| !empty.is_array() && !empty.is_object())
     });
-    found.or_else(|| object.get(ELSE).cloned())
+    found.or_else(|| object.get(ELSE))
 }
 
 fn unknown_field(name: &str, value: Option<&Value>) -> String {

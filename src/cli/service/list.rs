@@ -61,13 +61,27 @@ const SERVICE_LIST: ListDefinition = ListDefinition {
     ],
 };
 
+/// A service that is reduced to its row as soon as it is parsed: a whole one takes several kilobytes.
+#[derive(serde::Deserialize)]
+#[serde(from = "reply::ApiService")]
+struct ListedService {
+    name: String,
+    row: OutputRow,
+}
+
+impl From<reply::ApiService> for ListedService {
+    fn from(service: reply::ApiService) -> Self {
+        Self { row: row(&service, crate::os::now()), name: service.spec.name }
+    }
+}
+
 /// Lists services.
 pub(crate) async fn list(ctx: &mut CommandContext, args: &ListArgs) -> anyhow::Result<()> {
     let query = args.preferring_format().query(SERVICE_LIST)?;
-    let mut services = ctx.client.list_service_summaries(&query.daemon_filters()).await?;
-    services.dyn_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
-    let now = crate::os::now();
-    query.print(&mut ctx.out, services.iter().map(|service| row(service, now)))
+    let mut services: Vec<ListedService> =
+        ctx.client.list_service_summaries(&query.daemon_filters()).await?;
+    services.dyn_sort_by(|a, b| a.name.cmp(&b.name));
+    query.print(&mut ctx.out, services.into_iter().map(|it| it.row))
 }
 
 fn row(service: &reply::ApiService, now: Timestamp) -> OutputRow {

@@ -39,11 +39,12 @@ impl Client {
         self.get(&ApiPath::new(["services"]).filters(filters).query("status", "true")).await
     }
 
-    /// As [`Self::list_services_with_status`], but only the fields that `swarm service ls` shows are certain to be set.
-    pub async fn list_service_summaries(
+    /// As [`Self::list_services_with_status`], but only the fields that `swarm service ls` shows are certain to be set. `T` is
+    /// [`reply::ApiService`], or a smaller type that is deserialized from it.
+    pub async fn list_service_summaries<T: serde::de::DeserializeOwned>(
         &self,
         filters: &FilterArgs,
-    ) -> anyhow::Result<Vec<reply::ApiService>> {
+    ) -> anyhow::Result<Vec<T>> {
         self.get(
             &ApiPath::new(["services"])
                 .filters(filters)
