@@ -214,7 +214,11 @@ docker -H "unix://$(sock 4 docker)" swarm init --advertise-addr 10.99.0.4 >/dev/
 docker -H "unix://$(sock 4 docker)" network create --driver overlay bench >/dev/null
 beside=$("$program" compare --ours "$(sock 1 swarm)" "$(sock 1 docker)" --theirs "$(sock 4 docker)" "$(sock 4 docker)" \
     --log "$LAB_STATE/tap.log" --image swarm/bench --network bench --runs "$runs")
-echo "$beside"
+print_section "## Starting containers
+
+\`scripts/bench.sh $runs\`; $(machine), Docker Engine $(docker -H "unix://$(sock 1 docker)" version --format '{{.Server.Version}}'). Medians of $runs runs.
+
+$beside"
 
 echo "idle and failover with three managers" >&2
 # Docker Swarm stops here, because its CPU time would count as ours.
@@ -231,7 +235,7 @@ settle() {
 }
 leading() { swarm 1 node ls --format '{{.Hostname}} {{.ManagerStatus}}' | awk '$2 == "Leader" {print $1}'; }
 settle
-idle=$(idle)
+section=$(idle); print_section "$section"
 failover=()
 for run in $(seq "$faults"); do
     leader=$(leading); leader=${leader##*[!0-9]}
@@ -262,11 +266,6 @@ for run in $(seq "$runs"); do
     swarm $other service rm probe >/dev/null
 done
 
-print_section "## Starting containers
-
-\`scripts/bench.sh $runs\`; $(machine), Docker Engine $(docker -H "unix://$(sock 1 docker)" version --format '{{.Server.Version}}'). Medians of $runs runs.
-
-$beside"
 print_section "## Failover and size
 
 \`scripts/bench.sh $runs $faults\`; $(machine).
@@ -276,6 +275,5 @@ print_section "## Failover and size
 | leader killed (\`kill -9\`) to next write acknowledged, client start included: median, 99th percentile, worst of $faults | $(printf '%s\n' "${failover[@]}" | median) ms, $(printf '%s\n' "${failover[@]}" | p99) ms, $(printf '%s\n' "${failover[@]}" | worst) ms |
 | host disconnected to replacement task running (host network), as a client sees it: median, worst of $runs | $(printf '%s\n' "${replaced[@]}" | median) ms, $(printf '%s\n' "${replaced[@]}" | worst) ms |
 | release binary | $(awk -v b="$(stat -c %s "$SWARM_BIN")" 'BEGIN {printf "%.1f MB", b/1e6}') |"
-print_section "$idle"
 section=$(plan); print_section "$section"
 section=$(storage); print_section "$section"

@@ -37,6 +37,7 @@ lint_python() {
     check mypy "$mypy" "${options[@]}" "${own[@]}"
     # The packages that the examples import are installed only in their images.
     check "mypy, examples" "$mypy" "${options[@]}" --no-site-packages --ignore-missing-imports --allow-untyped-decorators "${examples[@]}"
+    check chart ./scripts/bench/chart.py --check
 }
 
 lint_javascript() {
