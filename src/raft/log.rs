@@ -29,7 +29,7 @@ use super::types::{Entry, LogId, TypeConfig, Vote};
 /// The maximum encoded size of the entries that are cached in memory. Decoded, they take about five times as much.
 const MAX_CACHED_BYTES: usize = 4 << 20;
 
-/// The maximum number of cached entries. Small entries that stay for long fragment the heap.
+/// The maximum number of cached entries. A follower that lags further is served from the disk.
 const MAX_CACHED_ENTRIES: usize = 256;
 /// The maximum size of the entries in one message to a peer; a single entry may be larger.
 const MAX_MESSAGE_BYTES: usize = 1 << 20;

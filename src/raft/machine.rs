@@ -32,6 +32,9 @@ const MAX_INLINE_CHANGES: usize = 64;
 /// changes copy parts of the tables.
 const MAX_GROUP_CHANGES: usize = 10_000;
 
+/// A group's events are sent at once, and must not overflow their buffer.
+const MAX_GROUP_ENTRIES: usize = EVENT_BUFFER_SIZE / 16;
+
 /// The replicated state machine, to which Raft applies committed entries. Cheap to clone.
 #[derive(Clone, Debug)]
 pub(super) struct StateMachine {
@@ -217,7 +220,8 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
         self.pass(Failpoint::RaftSnapshot).await;
         let index = meta.last_log_id.map_or(0, |id| id.index);
         self.save(index, content.clone()).await?;
-        self.inner.built_snapshots.send_replace(index);
+        // The same snapshot again must not wake the compaction, which would ask for another at once.
+        self.inner.built_snapshots.send_if_modified(|last| std::mem::replace(last, index) != index);
         Ok(Snapshot { meta, snapshot: content })
     }
 }
@@ -241,6 +245,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         loop {
             let (mut group, mut responders, mut changes) = (Vec::new(), Vec::new(), 0);
             while changes < MAX_GROUP_CHANGES
+                && group.len() < MAX_GROUP_ENTRIES
                 && let Some((entry, responder)) = entries.try_next().await?
             {
                 changes += change_count(&entry);
