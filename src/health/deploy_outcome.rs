@@ -97,8 +97,10 @@ fn service_convergence(
     if let Some(update) = service.update.as_ref().filter(|_| is_changed) {
         match update.state {
             UpdateState::Updating | UpdateState::RollbackStarted => {
-                let stuck =
-                    stuck_update(state, service, now).filter(|_| waited >= PROGRESS_TIMEOUT);
+                if waited < PROGRESS_TIMEOUT {
+                    return DeployConvergence::Pending;
+                }
+                let stuck = stuck_update(state, &state.reached_silent_nodes(), service, now);
                 return stuck.map_or(DeployConvergence::Pending, |reason| failed(&reason));
             }
             UpdateState::Completed => {}

@@ -245,11 +245,12 @@ pub(super) fn summarize(
     summary.quorum = summary.managers / 2 + 1;
     let mut routes = RouteDiagnostics::of(state, now);
     let hints = ServiceHints::new(state);
+    let silent = state.reached_silent_nodes();
     let mut hints_per_kind: BTreeMap<StatusHintKind, usize> = BTreeMap::new();
     for service in state.user_services().filter(|service| is_included(service.id)) {
         summary.services += 1;
         let behind = service_health(state, service);
-        let description = problem(state, service, now, zones);
+        let description = problem(state, &silent, service, now, zones);
         summary.wanted += behind.progress.wanted;
         summary.running += behind.progress.running;
         summary.self_fencing.add_service(state, service);

@@ -12,6 +12,7 @@ use swarm_domain::service::progress::{ReplicaCounts, ReplicaState};
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::{Service, Task, TaskState, Timestamp};
 use swarm_state::State;
+use swarm_state::network::silent_nodes::ReachedSilentNodes;
 use swarm_state::volumes::group::{VolumeGroupMember, refusal_to_run};
 
 use super::progress::progress_with_slots;
@@ -134,6 +135,7 @@ pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
 /// Describes a problem that a service may have even if enough of its tasks run, and the command that helps.
 pub(super) fn problem(
     state: &State,
+    silent: &ReachedSilentNodes,
     service: &Service,
     now: Timestamp,
     zones: &TimeZoneDatabase,
@@ -143,8 +145,8 @@ pub(super) fn problem(
             .or_else(|| stalled_job(state, service));
     }
     let problems = [
-        stuck_update(state, service, now),
-        waiting_drain(state, service),
+        stuck_update(state, silent, service, now),
+        waiting_drain(state, silent, service),
         crash_loop(state, service, now),
     ];
     problems.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
@@ -165,7 +167,12 @@ pub(super) fn crash_loop(state: &State, service: &Service, now: Timestamp) -> Op
 }
 
 /// Returns the message for a rolling update that has failed, hangs, or has left outdated tasks behind.
-pub(super) fn stuck_update(state: &State, service: &Service, now: Timestamp) -> Option<String> {
+pub(super) fn stuck_update(
+    state: &State,
+    silent: &ReachedSilentNodes,
+    service: &Service,
+    now: Timestamp,
+) -> Option<String> {
     let name = &service.name;
     let update = service.update.as_ref().filter(|it| it.target == service.current);
     let is_outdated = |task: &Task| state.is_outdated(service, task);
@@ -178,7 +185,7 @@ pub(super) fn stuck_update(state: &State, service: &Service, now: Timestamp) -> 
             Some(format!("{message}: fix it with `swarm service update`"))
         }
         Some((UpdateState::Updating | UpdateState::RollbackStarted, _)) => {
-            waiting_update(state, service)
+            waiting_update(state, silent, service)
                 .or_else(|| hanging_update(state, service, now))
                 .or_else(|| failing_replacements(state, service))
         }
@@ -200,18 +207,20 @@ pub(super) fn stuck_update(state: &State, service: &Service, now: Timestamp) -> 
 /// Returns the reason why some tasks of a service are not stopped, if that is a silent node.
 fn silent_node_wait(
     state: &State,
+    silent: &ReachedSilentNodes,
     service: &Service,
     must_stop: &dyn Fn(&Task) -> bool,
 ) -> Option<String> {
-    let mut tasks =
-        state.tasks_of(service.id).filter(|it| it.is_live() && must_stop(it)).peekable();
-    tasks.peek()?;
-    let silent = state.reached_silent_nodes();
+    // Usually there is none, and no task has to be read.
+    if *silent == ReachedSilentNodes::default() {
+        return None;
+    }
+    let mut tasks = state.tasks_of(service.id).filter(|it| it.is_live() && must_stop(it));
     let node = tasks.find_map(|task| silent.awaited_by(state, task))?;
     Some(state.silent_node_wait_message(node))
 }
 
-fn waiting_update(state: &State, service: &Service) -> Option<String> {
+fn waiting_update(state: &State, silent: &ReachedSilentNodes, service: &Service) -> Option<String> {
     // An update passes over a task on a silent node once that task has a replacement.
     let is_superseded = |task: &Task| {
         let mut live = state.tasks_of(service.id).filter(|it| it.is_live());
@@ -219,15 +228,15 @@ fn waiting_update(state: &State, service: &Service) -> Option<String> {
             && live.any(|it| it.slot == task.slot && it.id != task.id)
     };
     let is_due = |task: &Task| state.is_outdated(service, task) && !is_superseded(task);
-    silent_node_wait(state, service, &is_due).map(|reason| format!("its update {reason}"))
+    silent_node_wait(state, silent, service, &is_due).map(|reason| format!("its update {reason}"))
 }
 
-fn waiting_drain(state: &State, service: &Service) -> Option<String> {
+fn waiting_drain(state: &State, silent: &ReachedSilentNodes, service: &Service) -> Option<String> {
     let is_drained = |task: &Task| {
         let node = task.node.and_then(|id| state.node(id));
         node.is_some_and(|it| it.spec.availability == Availability::Drain)
     };
-    silent_node_wait(state, service, &is_drained).map(|reason| format!("a drain {reason}"))
+    silent_node_wait(state, silent, service, &is_drained).map(|reason| format!("a drain {reason}"))
 }
 
 /// Returns the message for an update with a task that does not start.
