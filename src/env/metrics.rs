@@ -116,7 +116,7 @@ pub struct Metrics {
     pub raft_sync: Histogram,
     /// Time from the proposal of an entry to its outcome, on the leader.
     pub raft_commit: Histogram,
-    /// Time to apply a Raft log entry to the cluster state.
+    /// Time to apply a group of Raft log entries to the cluster state.
     pub raft_apply: Histogram,
     /// The number of Raft proposals made on this manager, by outcome.
     pub raft_proposals: MetricFamily<ProposalOutcome, Counter>,
@@ -187,7 +187,7 @@ impl Metrics {
         );
         page.write_histogram(
             "swarm_raft_apply_duration_seconds",
-            "Time to apply an entry.",
+            "Time to apply a group of entries.",
             &self.raft_apply,
         );
         page.write_counter_family(

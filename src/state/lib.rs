@@ -1,7 +1,8 @@
 //! The replicated state machine, as a pure value.
 //!
-//! [`State`] holds the data that all managers agree on. [`apply()`] is the only function that writes it; it handles every
-//! input, is deterministic, and makes no policy decisions. A [`View`] is an O(1) snapshot of the state for readers.
+//! [`State`] holds the data that all managers agree on. Only [`apply()`] and, for several commands, [`CommandSequence`] write
+//! it. They handle every input, are deterministic, and make no policy decisions.
+//! A [`View`] is an O(1) snapshot of the state for readers.
 //!
 //! Determinism: `apply` computes from the state, the command and its log position alone. No clock
 //! (time is `Command::proposed_at`, made monotonic by `clock`), no randomness, no hash order.

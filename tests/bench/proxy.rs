@@ -1,6 +1,6 @@
 //! Compares the reverse proxy with HAProxy, nginx and Traefik: `cargo bench --profile dist --bench proxy`.
 //!
-//! Each proxy in turn forwards the same `h2load` requests to the same backend, on loopback. Proxies that are not
+//! Each proxy in turn forwards the same requests of `h2load` and `wrk` to one backend, on loopback. Proxies that are not
 //! installed are skipped. `SWARM_BIN` selects another build of ours. The argument `between-services` runs only the
 //! case of calls between services.
 //!
