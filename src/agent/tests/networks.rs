@@ -4,7 +4,7 @@ use std::sync::atomic::Ordering;
 
 use swarm_domain::network::endpoint::{BalanceAlgorithm, EndpointSet};
 use swarm_domain::network::{NetworkNode, Subnet};
-use swarm_domain::node::assignment::AssignmentItemKey;
+use swarm_domain::node::assignment::{AssignmentItemKey, OverlayPeer};
 use swarm_domain::service::EndpointMode;
 use swarm_domain::task::TaskAddress;
 use swarm_domain::{Labels, Network, NetworkId};
@@ -158,6 +158,55 @@ async fn task_is_stopped_once_all_nodes_have_drained_it() {
     manager.send(ToAgent::Settled(Settled { index: 7 })).await;
     world.until("it is stopped", ends).await;
     life.kill().await;
+}
+
+fn peer(number: u32) -> AssignmentItem {
+    AssignmentItem::Peer(Arc::new(OverlayPeer {
+        node: swarm_domain::NodeId::from_bytes(u128::from(number).to_be_bytes()),
+        hostname: format!("host-{number}"),
+        addr: IpAddr::V4((0x0a63_0000 + number).into()),
+        port: 4789,
+        others: Vec::new(),
+        key: None,
+        next_key: None,
+        nat: None,
+        local_addr: None,
+        relay: None,
+        guards: false,
+        serves_ingress: false,
+        mounts_node_socket: false,
+        is_open_to_tasks: false,
+    }))
+}
+
+#[tokio::test(start_paused = true)]
+async fn larger_cluster_has_more_time_to_drain_a_task() {
+    for (nodes, extra_seconds) in [(250, 0), (251, 1), (501, 3)] {
+        let world = TestNode::new();
+        let mut life = world.start().await;
+        let mut manager = life.manager().await;
+        let assignments = |index, desired| {
+            let (id, mut set) = joined(index, &[1, 2]);
+            let task = Task { desired, ..(**set.task(id).unwrap()).clone() };
+            set.insert(AssignmentItem::Task(Arc::new(task)));
+            for number in 1..=nodes {
+                set.insert(peer(number));
+            }
+            set
+        };
+        manager.assign(assignments(5, TaskState::Running)).await;
+        manager.until(&world.env, task(1, TaskState::Running).id, TaskState::Running).await;
+        manager.send(ToAgent::Settled(Settled { index: 6 })).await;
+        manager.assign(assignments(7, TaskState::Shutdown)).await;
+        let began = world.env.clock.instant();
+        let waited = || world.env.clock.instant().since(began);
+        let is_stop = |call: &RecordedEngineCall| matches!(call, RecordedEngineCall::Stop(..));
+        while !world.engine.calls().iter().any(is_stop) && waited() < LONG * 2 {
+            manager.receive(&world.env).await;
+        }
+        assert_eq!(waited().as_secs(), LONG.as_secs() + extra_seconds, "{nodes} nodes");
+        life.kill().await;
+    }
 }
 
 #[tokio::test]
