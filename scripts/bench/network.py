@@ -3,7 +3,7 @@
 
   first OURS THEIRS IMAGE RUNS    time to create a network and start its first task, alternating between two Engine API sockets
   watch                           on a host: logs each change to the DNS records of `tasks.web` and to the load balancing rules
-  withdraw LAB STATE RUNS KILLS   time until a task that was shut down is gone from DNS and load balancing on the lab's hosts
+  withdraw LAB STATE RUNS CUTS    time until a task that was shut down is gone from DNS and load balancing on the lab's hosts
 """
 import datetime
 import http.client
@@ -209,14 +209,19 @@ class Lab:
                         found += [at - int(waited) / 1e6] if at > since else []
         return min(found)
 
-    def delays(self, since: float, hosts: Sequence[int] = HOSTS) -> Delays:
-        """Returns the milliseconds from the first commit after `since` until each host has changed its DNS records and rules."""
+    def delays(self, since: float, hosts: Sequence[int]) -> Delays:
+        """Returns the milliseconds from `since` until each host has changed its DNS records and rules."""
         found: dict[str, list[float]] = {"names": [], "rules": []}
         for host in hosts:
             for kind, times in found.items():
                 times.append(wait_until(f"host {host} has changed its {kind}", partial(self.first_change, host, kind, since)))
-        committed = self.commit_time(since)
-        return {kind: [(at - committed) * 1000 for at in times] for kind, times in found.items()}
+        return {kind: [(at - since) * 1000 for at in times] for kind, times in found.items()}
+
+    def delays_from_commit(self, since: float) -> Delays:
+        """Returns the delays of all hosts, counted from the first commit after `since`."""
+        delays = self.delays(since, HOSTS)
+        before_commit = (self.commit_time(since) - since) * 1000
+        return {kind: [delay - before_commit for delay in values] for kind, values in delays.items()}
 
     def docker(self, host: int, *arguments: str) -> str:
         command = ["docker", "-H", "unix://" + self.socket(host, "docker"), *arguments]
@@ -224,7 +229,7 @@ class Lab:
 
     def scale_down(self) -> Delays:
         """Measures the removal of a task by scaling down."""
-        delays = self.delays(self.scale(2))
+        delays = self.delays_from_commit(self.scale(2))
         self.wait_for_records(2)
         self.scale(3)
         self.wait_for_records(3)
@@ -238,18 +243,18 @@ class Lab:
         _, host, container = min(found)
         began = time.time()
         self.docker(host, "exec", container, "rm", "/tmp/healthy")
-        delays = self.delays(began)
+        delays = self.delays_from_commit(began)
         self.wait_for_records(3)
         return delays
 
-    def kill_host(self) -> Delays:
-        """Measures the removal of a task whose host is killed."""
+    def cut_power(self) -> Delays:
+        """Measures the removal of a task from the power cut of its host: the other hosts' probes may fail before any commit."""
         while not self.docker(3, "ps", "-q", "--filter", LABEL):   # The host must have a task.
             for count in (2, 3):
                 self.scale(count)
                 self.wait_for_records(count)
         began = time.time()
-        subprocess.run(["./scripts/lab.sh", "kill", "3"], check=True)
+        subprocess.run(["./scripts/lab.sh", "stop", "3"], check=True)
         delays = self.delays(began, (1, 2))
         subprocess.run(["./scripts/lab.sh", "start", "3"], check=True)
         self.watchers[3].wait()
@@ -258,13 +263,13 @@ class Lab:
         return delays
 
 
-def measure_removals(name: str, state: str, runs: str, kills: str) -> None:
+def measure_removals(name: str, state: str, runs: str, cuts: str) -> None:
     lab = Lab(name, state)
     lab.wait_for_records(3)
     rows = [
         ("a task is stopped", lab.scale_down, runs),
         ("a task becomes unhealthy", lab.fail_health_check, runs),
-        ("a host is killed", lab.kill_host, kills),
+        ("a host loses power, counted from the power cut", lab.cut_power, cuts),
     ]
     for description, fault, count in rows:
         all_delays = [fault() for _ in range(int(count))]
@@ -282,7 +287,7 @@ match sys.argv[1:]:
         compare_first_task(our_socket, their_socket, image, runs)
     case ["watch"]:
         watch()
-    case ["withdraw", name, state, runs, kills]:
-        measure_removals(name, state, runs, kills)
+    case ["withdraw", name, state, runs, cuts]:
+        measure_removals(name, state, runs, cuts)
     case _:
         sys.exit(__doc__)
