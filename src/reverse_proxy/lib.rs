@@ -13,7 +13,7 @@
 //!
 //! `protocol`: the messages between agent and proxy · `config`, `service_ports` (pure): assignments → commands ·
 //! `process`: supervises the proxy process · `pid_files`: finds and signals earlier ones · `dashboard_socket`: the proxy's
-//! way to the managers · `server`: the code that runs in that process.
+//! way to the managers · `traffic`: request totals · `server`: the code that runs in that process.
 
 mod config;
 mod dashboard_socket;
@@ -22,6 +22,7 @@ mod process;
 mod protocol;
 pub mod server;
 mod service_ports;
+mod traffic;
 
 pub use dashboard_socket::DashboardConnection;
 pub use pid_files::{record_for_downgrade, stop_leftover_process};
@@ -152,8 +153,15 @@ pub fn start(
     let (applied_position, applied_position_receiver) = watch::channel(None);
     let (traffic, traffic_receiver) = watch::channel(Arc::default());
     let (status, status_receiver) = watch::channel(ProxyStatus::default());
-    let supervisor =
-        process::ProxySupervisor { settings, env, sources, applied_position, traffic, status };
+    let supervisor = process::ProxySupervisor {
+        settings,
+        env,
+        sources,
+        applied_position,
+        traffic,
+        traffic_expiry: traffic::TrafficExpiry::default(),
+        status,
+    };
     scope.spawn("reverse proxy", supervisor.run());
     ReverseProxyHandle {
         applied_position: applied_position_receiver,

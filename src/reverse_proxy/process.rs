@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures::future::BoxFuture;
 use swarm_domain::Position;
 use swarm_domain::node::connectivity::ProxyStatus;
-use swarm_domain::node::usage::{ProxyTraffic, RouteTraffic};
+use swarm_domain::node::usage::ProxyTraffic;
 use swarm_env::helper_process::{self, HelperProcess, NOBODY};
 use swarm_env::{Clock, Env, ExponentialBackoff};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
@@ -23,7 +23,8 @@ use tokio::sync::watch;
 use super::config::ProxyConfig;
 use super::dashboard_socket::DashboardSocket;
 use super::pid_files;
-use super::protocol::{MetricsSubject, ProxyCommand, ProxyReport, RouteMetricsReport};
+use super::protocol::{ProxyCommand, ProxyReport};
+use super::traffic::{TrafficExpiry, add_usage};
 use super::{ProxyConfigSources, ReverseProxySettings};
 
 /// The backoff between restarts of a failing proxy process.
@@ -47,6 +48,7 @@ pub(super) struct ProxySupervisor {
     pub(super) sources: ProxyConfigSources,
     pub(super) applied_position: watch::Sender<Option<Position>>,
     pub(super) traffic: watch::Sender<Arc<ProxyTraffic>>,
+    pub(super) traffic_expiry: TrafficExpiry,
     pub(super) status: watch::Sender<ProxyStatus>,
 }
 
@@ -147,13 +149,20 @@ impl ProxySupervisor {
     }
 
     /// Handles a report from the proxy process. Any report also counts as proof that the process is alive.
-    fn handle_report(&self, proxy: &mut ProxyProcess, report: ProxyReport) {
+    fn handle_report(&mut self, proxy: &mut ProxyProcess, report: ProxyReport) {
         self.set_error(None);
         proxy.silent_intervals = 0;
         proxy.watchdog = Box::pin(std::future::pending());
         match report {
             ProxyReport::Usage(usage) => {
-                self.traffic.send_modify(|all| add_usage(Arc::make_mut(all), &usage));
+                let set = Arc::clone(&self.sources.assignments.borrow());
+                let services = set.endpoints.values().map(|it| &*it.name);
+                let routes = proxy.sent_config.routes.routes.iter().map(|it| &*it.name);
+                self.traffic.send_modify(|all| {
+                    let all = Arc::make_mut(all);
+                    add_usage(all, &usage);
+                    self.traffic_expiry.expire(all, routes, services, self.env.clock.instant());
+                });
             }
             ProxyReport::Ready => {
                 self.status.send_modify(|status| status.unhealthy_tasks.clear());
@@ -286,29 +295,6 @@ impl ProxySupervisor {
 
     fn position(&self) -> Position {
         self.sources.assignments.borrow().position
-    }
-}
-
-/// Adds a metrics report from the proxy to the totals.
-fn add_usage(all: &mut ProxyTraffic, usage: &[RouteMetricsReport]) {
-    for it in usage {
-        let (received, sent) = it.bytes;
-        let RouteMetricsReport { statuses, times, total_us, .. } = *it;
-        let more = RouteTraffic { statuses, times, total_us, received, sent };
-        match &it.subject {
-            MetricsSubject::Unrouted => {}
-            MetricsSubject::Route(route) => {
-                all.routes.entry((route.clone(), it.service.clone())).or_default().add(&more);
-            }
-            MetricsSubject::Call { caller, called } => {
-                // An error that the proxy has generated itself counts for the called service.
-                let service = if it.service.is_empty() { called } else { &it.service };
-                all.calls.entry((caller.clone(), service.clone())).or_default().add(&more);
-            }
-        }
-        if !it.service.is_empty() {
-            *all.services.entry(it.service.clone()).or_default() += more.requests();
-        }
     }
 }
 

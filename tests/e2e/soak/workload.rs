@@ -101,6 +101,13 @@ fn deploy<const TEAM: usize>(lab: &Lab, round: usize) -> Result<(), String> {
         &format!("cd site{TEAM}; swarm stack deploy --resolve-image never site{number}"),
     )?;
     if (round + 1).is_multiple_of(DEPLOYS_PER_STACK) {
+        // A route has metrics only once it has had a request.
+        let options = "-fsS -m 20 --retry 2";
+        run(
+            lab,
+            round,
+            &format!("curl {options} -H 'Host: site{number}.test' http://10.99.0.1/passwd"),
+        )?;
         run(lab, round, &format!("swarm stack rm site{number}"))?;
     }
     Ok(())
