@@ -75,10 +75,11 @@ async fn manage_certificates(acme_client: AcmeClient) {
 
 async fn manage_in_term(mut acme_client: AcmeClient, schedule: &Mutex<AcmeRequestPacing>) {
     let (env, store) = (acme_client.env.clone(), acme_client.store.clone());
-    let mut events = store.events();
     let mut schedule = schedule.lock().await;
     let AcmeRequestPacing { hints, sweep } = &mut *schedule;
     loop {
+        // The view covers all earlier events, which an older subscription would keep in memory.
+        let mut events = store.events();
         let view = store.view();
         acme_client.acme =
             view.cluster.as_ref().and_then(|it| it.spec.acme.clone()).unwrap_or_default();

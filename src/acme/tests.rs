@@ -196,6 +196,27 @@ async fn certificates_are_issued_and_renewed_and_failures_are_reported() {
     assert!(scope.shutdown(TEST_TIMEOUT).await);
 }
 
+#[tokio::test]
+async fn events_of_a_burst_of_changes_are_released() {
+    let (scope, store) = (AsyncTaskScope::root("test"), Store::in_memory(Env::system()));
+    let acme = AcmeSpec { off: true, ..AcmeSpec::default() };
+    let acme_client = create_cluster(store.clone(), acme, &[]).await;
+    let clock = Arc::clone(&acme_client.env.clock);
+    scope.spawn("certificates", manage_certificates(acme_client));
+    let (mut events, mut batches) = (store.events(), Vec::new());
+    for number in 1..=250 {
+        store.propose(None, vec![create(fixtures::secret(number))], TEST_TIMEOUT).await.unwrap();
+        batches.push(Arc::downgrade(&events.recv().await.unwrap()));
+        tokio::task::yield_now().await;
+    }
+    let retained = || batches.iter().filter(|it| it.strong_count() > 0).count();
+    for _ in 0..4 {
+        clock.sleep(DEBOUNCE_DELAY).await;
+    }
+    assert_eq!(retained(), 0);
+    assert!(scope.shutdown(TEST_TIMEOUT).await);
+}
+
 /// Starts an order, and abandons it as soon as its URL is stored.
 async fn order_once(acme_client: &AcmeClient, wanted: &[String]) {
     let has_order =
