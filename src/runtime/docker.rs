@@ -286,6 +286,7 @@ impl DockerRuntime {
     }
 
     fn forget(&self, task: TaskId) {
+        self.started.lock().unwrap_or_else(PoisonError::into_inner).remove(&task);
         self.ids.lock().unwrap_or_else(PoisonError::into_inner).remove(&task);
     }
 

@@ -255,6 +255,7 @@ impl Runtime for DockerRuntime {
 
     fn remove_network<'a>(&'a self, name: &'a str) -> BoxFuture<'a, Result<(), Error>> {
         Box::pin(async move {
+            self.swept.lock().unwrap_or_else(PoisonError::into_inner).remove(name);
             let name = name.to_owned();
             let removed = self
                 .call(Act::Network, SLOW_REQUEST_TIMEOUT, |docker| async move {
