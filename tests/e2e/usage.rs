@@ -39,6 +39,8 @@ fn service_autoscales_up_under_load_and_back_down() {
     let lab = Lab::cluster(1, 1);
     lab.web(1, "web", 1, &[]);
     let policy = ["--max", "2", "--cpu", "5", "--up-cooldown", "0s", "--down-cooldown", "2s"];
+    // Otherwise the usage of the new task would be ignored for most of the measured time.
+    let policy = [&policy[..], &["--start-period", "1s"]].concat();
     let autoscale = ["service", "autoscale", "web"];
     let dry = lab.swarm(1, &[&autoscale[..], &policy, &["--dry-run"]].concat());
     assert!(dry.starts_with("web: 1 replicas now, 1 desired; CPU at "), "{dry}");
