@@ -3,6 +3,7 @@
 //! The containers of both clusters have the same node and service IDs in their labels, so a repeated command skips the hosts that
 //! have joined the new one.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::{Context as _, bail};
@@ -83,11 +84,23 @@ pub(super) async fn stop_docker_swarm(
         standalone::run_step(record, node, host, AttachmentStep::LeaveOld).await
     };
     on_each(hosts.members(), disconnect).await?;
+    // All hosts are asked while there is a quorum. Without one, a manager's engine takes 20 s for `/info`, and cannot leave meanwhile.
+    let remaining = on_each(hosts.members(), async |node, host| {
+        Ok(is_outside(host).await?.then(|| node.id.clone()))
+    });
+    let remaining: BTreeSet<_> = remaining.await?.into_iter().flatten().collect();
+    let leave = async |node: &RecordedNode, host: &SurveyedHost| {
+        if remaining.contains(&node.id) {
+            leave_engine_swarm(record, node, host).await
+        } else {
+            Ok(None)
+        }
+    };
     // An engine waits 5 s if its peers are gone before they have its gossip message, so one of them stays until the end.
     let (last, last_host) = hosts.first_manager()?;
     let others = hosts.members().filter(|(node, _)| node.id != last.id);
-    let mut warnings = on_each(others, async |node, host| leave(record, node, host).await).await?;
-    warnings.push(leave(record, last, last_host).await.with_context(|| last.hostname.clone())?);
+    let mut warnings = on_each(others, &leave).await?;
+    warnings.push(leave(last, last_host).await.with_context(|| last.hostname.clone())?);
     Ok(warnings.iter().flatten().try_for_each(|it| out.note(format_args!("WARNING: {it}")))?)
 }
 
@@ -112,9 +125,15 @@ pub(super) async fn leave(
     node: &RecordedNode,
     host: &SurveyedHost,
 ) -> anyhow::Result<Option<String>> {
-    if !is_outside(host).await? {
-        return Ok(None);
-    }
+    if is_outside(host).await? { leave_engine_swarm(record, node, host).await } else { Ok(None) }
+}
+
+/// Like [`leave`], for a host that is known not to have joined the new cluster.
+async fn leave_engine_swarm(
+    record: &MigrationRecord,
+    node: &RecordedNode,
+    host: &SurveyedHost,
+) -> anyhow::Result<Option<String>> {
     let words =
         ["leave_docker_swarm", &node.engine_root, &node.id, &record.data_path_port.to_string()];
     let output = host.session.call(&words).await.context("cannot leave Docker Swarm")?;
