@@ -84,7 +84,8 @@ pub(super) async fn stop_docker_swarm(
         standalone::run_step(record, node, host, AttachmentStep::LeaveOld).await
     };
     on_each(hosts.members(), disconnect).await?;
-    // All hosts are asked while there is a quorum. Without one, a manager's engine takes 20 s for `/info`, and cannot leave meanwhile.
+    // All hosts are asked while there is a quorum. Without one, a manager's engine takes 20 s for `/info`, and cannot
+    // leave meanwhile.
     let remaining = on_each(hosts.members(), async |node, host| {
         Ok(is_outside(host).await?.then(|| node.id.clone()))
     });
