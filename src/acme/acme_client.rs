@@ -222,7 +222,7 @@ impl AcmeClient {
     }
 
     /// Returns the ACME account, and registers one if there is none.
-    async fn account(&self) -> Result<Account, AcmeError> {
+    pub(super) async fn account(&self) -> Result<Account, AcmeError> {
         let server = self.acme.directory();
         let contact = format!("mailto:{}", self.acme.email);
         let contact = if self.acme.email.is_empty() { vec![] } else { vec![contact.as_str()] };

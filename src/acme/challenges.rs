@@ -13,7 +13,7 @@ use swarm_domain::certificate::{ACME, ACME_RECORDS, StoredAcmeRecordKind};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::secret::Sensitive;
 
-use super::acme_client::{AcmeClient, AcmeError, put};
+use super::acme_client::{AcmeClient, AcmeError, is_transient, put};
 use super::cleanup;
 use super::records::DnsRecordWriter;
 
@@ -242,6 +242,7 @@ async fn request_validation(
     kind: ChallengeType,
     is_selected: impl Fn(&str) -> bool,
 ) -> Result<(), AcmeError> {
+    let mut refused = BTreeMap::new();
     let mut authorizations = order.authorizations();
     while let Some(authorization) = authorizations.next().await {
         let mut authorization = authorization?;
@@ -251,7 +252,27 @@ async fn request_validation(
         }
         let challenge = authorization.challenge(kind.clone());
         if let Some(mut challenge) = challenge.filter(|it| it.status == ChallengeStatus::Pending) {
-            challenge.set_ready().await?;
+            match challenge.set_ready().await {
+                Err(instant_acme::Error::Api(problem)) if !is_transient(&problem) => {
+                    refused.insert(name, problem);
+                }
+                result => result?,
+            }
+        }
+    }
+    // A CA may refuse a second request, and that of the previous leader can take effect after the challenge's status was read.
+    let mut authorizations = order.authorizations();
+    while let Some(authorization) = authorizations.next().await {
+        let mut authorization = authorization?;
+        let Some(problem) = refused.remove(&authorization.identifier().to_string()) else {
+            continue;
+        };
+        let challenges = &authorization.refresh().await?.challenges;
+        if !challenges
+            .iter()
+            .any(|it| matches!(it.status, ChallengeStatus::Processing | ChallengeStatus::Valid))
+        {
+            return Err(instant_acme::Error::Api(problem).into());
         }
     }
     Ok(())

@@ -247,6 +247,31 @@ async fn leader_changes_do_not_duplicate_an_order() {
 }
 
 #[tokio::test]
+async fn validation_that_the_previous_leader_requested_is_no_failure() {
+    let scope = AsyncTaskScope::root("test");
+    let (_pebble, acme_client) = begin(&scope).await;
+    let wanted = names(&[SHOP]);
+    order_once(&acme_client, &wanted).await;
+    let view = acme_client.store.view();
+    let secret = view.certificates().order(&wanted).unwrap().secret;
+    let url = &view.secrets.get(&secret).unwrap().spec.labels[ACME_URL];
+    let Ok(account) = acme_client.account().await else { panic!("there is no account") };
+    let mut orders = Vec::new();
+    for leader in ["previous", "next"] {
+        let mut order = account.order(url.clone()).await.unwrap();
+        let status = order.authorizations().next().await.unwrap().unwrap().status;
+        assert_eq!(status, instant_acme::AuthorizationStatus::Pending);
+        orders.push((leader, order));
+    }
+    for (leader, mut order) in orders {
+        assert!(acme_client.solve_challenges(&mut order, secret).await.is_ok(), "{leader} leader");
+        let status = order.poll_ready(&acme_client::ORDER_POLL_POLICY).await.unwrap();
+        assert_eq!(status, instant_acme::OrderStatus::Ready);
+    }
+    assert!(scope.shutdown(TEST_TIMEOUT).await);
+}
+
+#[tokio::test]
 async fn order_without_a_stored_url_is_found_at_the_ca() {
     let scope = AsyncTaskScope::root("test");
     let (pebble, acme_client) = begin(&scope).await;
