@@ -191,7 +191,7 @@ async fn handle_remote_request(
         let (status, from) = (response.status().as_u16(), connection.addr);
         tracing::info!(account = account.name, %method, path = uri.path(), status, %from, "handled a remote API request");
     }
-    if account.is_admin() || method == Method::HEAD {
+    if !redaction::applies_to(&account) || method == Method::HEAD {
         return response;
     }
     with_role(&account, redaction::redact_response(&account, &view, rule, &id, response).await)
@@ -262,7 +262,7 @@ async fn handle_local_request(
     set_caller(&mut parts, &account);
     // All containers with this role share the name, so their streams are not counted.
     let response = run_audited(ctx, path, actor, Request::from_parts(parts, body), next).await;
-    if account.is_admin() && account.origin != AccountOrigin::Containers {
+    if !redaction::applies_to(&account) {
         return response;
     }
     with_role(&account, redaction::redact_response(&account, &view, rule, &id, response).await)
@@ -292,7 +292,10 @@ async fn run_audited(
     mut request: Request<Body>,
     next: Next,
 ) -> Response {
-    let call = AuditedRequest::new(request.method().clone(), path, request.uri().clone());
+    let mut call = AuditedRequest::new(request.method().clone(), path, request.uri().clone());
+    if let Some(Caller::Account(account)) = request.extensions().get() {
+        call.is_redacted = redaction::applies_to(account);
+    }
     let progress = match ctx.audit_before(&actor, &call).await {
         Ok(progress) => progress,
         Err(error) => return error.into_response(),

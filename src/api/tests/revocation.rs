@@ -161,3 +161,22 @@ async fn port_forwards_and_reads_of_logs_are_audited() {
     let [read] = &api.audit_events("logs")[..] else { panic!("duplicates are suppressed") };
     assert_eq!([&read.who, &read.name, &read.stack], ["anna", "shop_db", "shop"]);
 }
+
+#[tokio::test]
+async fn only_a_caller_that_gets_the_join_tokens_is_audited_as_having_seen_them() {
+    let api = TestApi::manager().await;
+    let mut views = api.store().watch();
+    for (name, role) in [("vera", "viewer"), ("dora", "deployer"), ("anna", "admin")] {
+        let token = api.account(name, json!({"Role": role})).await;
+        let cluster = api.remote_request(&token, Method::GET, "/swarm", &Value::Null).await.json();
+        let is_shown = cluster["JoinTokens"]["Worker"].as_str().unwrap().starts_with("SWMTKN");
+        assert_eq!(is_shown, role == "admin");
+    }
+    let readers = || api.audit_events("see").into_iter().map(|it| it.who).collect::<Vec<_>>();
+    // Records are written in the order of the requests.
+    while !readers().contains(&"anna".to_owned()) {
+        let changed = api.control.env.clock.timeout(Duration::from_secs(10), views.changed());
+        changed.await.unwrap().unwrap();
+    }
+    assert!(readers().iter().all(|it| it != "vera" && it != "dora"), "{:?}", readers());
+}

@@ -38,6 +38,8 @@ pub(crate) struct AuditedRequest {
     /// The API route pattern that the audited request matched; "" for requests that are forwarded to the Docker Engine.
     route: &'static str,
     uri: Uri,
+    /// Whether the caller gets a redacted response, in which the join tokens are masked.
+    pub(crate) is_redacted: bool,
 }
 
 fn new_event(action: &str, what: &str, name: &str) -> AuditEvent {
@@ -64,7 +66,7 @@ fn container_event(view: Option<&View>, action: &str, name: &str) -> AuditEvent 
 
 impl AuditedRequest {
     pub(crate) const fn new(method: Method, route: &'static str, uri: Uri) -> Self {
-        Self { method, route, uri }
+        Self { method, route, uri, is_redacted: false }
     }
 
     fn is_read(&self) -> bool {
@@ -138,7 +140,7 @@ impl AuditedRequest {
             return None;
         }
         match self.route {
-            "/swarm" => Some(new_event("see", "join token", "")),
+            "/swarm" if !self.is_redacted => Some(new_event("see", "join token", "")),
             "/swarm/unlockkey" => Some(new_event("see", "unlock key", "")),
             "/x/v1/audit" => Some(new_event("see", "audit", "")),
             "/services/{id}/logs" | "/tasks/{id}/logs" => {

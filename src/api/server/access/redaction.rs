@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 use serde_json::{Map, Value};
 use swarm_app::authorization::{self, PermissionScope, ResourceKind};
-use swarm_domain::access::{Account, NO_LABELS, Permission};
+use swarm_domain::access::{Account, AccountOrigin, NO_LABELS, Permission};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::secret::masking::{HIDDEN, masked_label, masked_variable};
 use swarm_domain::{Labels, ServiceId};
@@ -40,6 +40,11 @@ const PUBLIC_CLUSTER_SPEC_FIELDS: [&str; 8] = [
     "EncryptionConfig",
     "Policy",
 ];
+
+/// Whether the responses to an account are redacted. Those to containers always are, also with the admin role.
+pub(super) fn applies_to(account: &Account) -> bool {
+    !account.is_admin() || account.origin == AccountOrigin::Containers
+}
 
 /// Removes from an API response the values that the caller's account may not see. Streams and plain text contain no
 /// sensitive values and pass unchanged.
