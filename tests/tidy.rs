@@ -446,9 +446,10 @@ fn pure_members_stay_pure() {
 
 /// The compiler's `forbid` cannot be lifted in one place, so the lint only denies.
 #[test]
-fn code_is_safe_outside_of_the_library_for_c() {
+fn code_is_safe_outside_of_the_library_for_c_and_the_allocator_setting() {
     let mut problems = Vec::new();
-    for (name, text) in library().iter().filter(|(name, _)| !name.starts_with("c/")) {
+    let is_exempt = |name: &str| name.starts_with("c/") || name == "daemon/allocator.rs";
+    for (name, text) in library().iter().filter(|(name, _)| !is_exempt(name)) {
         for (number, line) in text.lines().enumerate() {
             // The keywords of a Content Security Policy have a hyphen.
             if code(line).replace("unsafe-", "").contains("unsafe") {
