@@ -3,6 +3,8 @@
 //! `run` is the lifecycle of a node process. The API starts first, because it must respond before any cluster exists.
 //! Then `node` starts the components that this node's membership requires.
 
+#[cfg(target_env = "gnu")]
+mod allocator;
 mod background;
 mod guarded;
 mod harden;
@@ -66,6 +68,8 @@ pub fn main(arguments: Vec<OsString>) -> ExitCode {
 }
 
 fn run(args: &DaemonArgs) -> anyhow::Result<()> {
+    #[cfg(target_env = "gnu")]
+    allocator::limit_arenas();
     let settings = Settings::load(args)?;
     if args.background {
         let executor = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
