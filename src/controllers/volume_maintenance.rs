@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use swarm_app::App;
-use swarm_app::volumes::maintenance::{end, is_lost, mark_superseded};
+use swarm_app::volumes::maintenance::{end, is_lost, mark_superseded, unmark_if_current};
 use swarm_app::volumes::moves;
 use swarm_domain::node::Role;
 use swarm_domain::volume::claim::{MaintenanceOperation, SupersededCopy, VolumeMaintenance};
@@ -57,7 +57,11 @@ pub(crate) async fn run(app: App) {
                 };
                 let (own, volume, copy) = (app.clone(), claim.volume.clone(), *copy);
                 app.scope.spawn("superseded-copy", async move {
-                    if !mark_superseded(&own, &volume, copy).await {
+                    let is_marked = mark_superseded(&own, &volume, copy).await;
+                    if let Err(error) = unmark_if_current(&own, copy.node, &volume).await {
+                        tracing::debug!(volume, %error, "failed to check a marked copy of a volume");
+                    }
+                    if !is_marked {
                         own.env.clock.sleep(MARK_RETRY_DELAY).await;
                     }
                     drop(lock);

@@ -70,6 +70,8 @@ pub(super) struct Host {
     /// Whether the agent is of format 4, which writes every copy in place.
     pub(super) ignores_staging: bool,
     pub(super) defect: Option<HostDefect>,
+    /// How long the agent takes to find a volume that it is to mark as superseded.
+    pub(super) marking_delay: Duration,
     /// Data that an agent has kept under another name.
     pub(super) kept: Vec<Content>,
     /// The histories of volumes that the engine has removed.

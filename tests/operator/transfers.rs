@@ -27,6 +27,8 @@ use super::oracle::{Content, Standing};
 
 /// How long each piece of work takes, so that other things happen meanwhile.
 const WORK_TIME: Duration = Duration::from_millis(60);
+/// How long a restore takes to keep the former data in a new volume: the leader's controllers run meanwhile.
+const KEEP_TIME: Duration = Duration::from_millis(1500);
 /// How long the last pass waits for containers to stop using a volume, as in the real agent.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -292,6 +294,8 @@ impl VolumeAgent {
     }
 
     async fn supersede(&self, wanted: &VolumeSupersession, line: &mut Tunnel) -> Served {
+        let delay = self.world().hosts[self.host].marking_delay;
+        self.env.clock.sleep(delay).await;
         if self.volume(&wanted.volume).is_some_and(|it| it.marker.is_none()) {
             let (as_of, data_set) = (Timestamp(wanted.until), wanted.data_set.parse().ok());
             let marker =
@@ -416,7 +420,9 @@ impl VolumeAgent {
             );
             world.hosts[self.host].kept.push(former.content);
         }
+        self.world().hosts[self.host].is_report_due = true;
         self.changed.notify_one();
+        self.env.clock.sleep(KEEP_TIME).await;
         self.work().await;
         send(line, Frame::Archive(VolumeArchive::default())).await
     }

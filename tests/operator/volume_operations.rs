@@ -134,3 +134,24 @@ fn the_plan_of_a_restore_names_the_services_and_where_the_old_data_stays() {
         assert!(refusal.message.contains("is down"), "{refusal}");
     });
 }
+
+/// Until the restore has ended, the claim lists the restored copy as superseded, and the leader has it marked.
+#[test]
+fn a_service_runs_on_data_that_is_restored_on_its_former_host() {
+    for millis in [0, 500, 1_000, 1_500, 2_000, 4_000] {
+        play(ServiceOption::Once, async |mut operator| {
+            let former = writer(&operator);
+            let present = (former + 1) % HOSTS;
+            begin_move(&operator, present).detach();
+            assert!(has_succeeded(&mut operator).await);
+            assert!(operator.step(Action::Backup(present, VOLUME.to_owned())).await.unwrap());
+
+            operator.cluster.world().hosts[former].marking_delay = Duration::from_millis(millis);
+            assert!(operator.step(Action::Restore(former, VOLUME.to_owned())).await.unwrap());
+            operator.step(Action::Plain(Command::Wait)).await.unwrap();
+            let host = &operator.cluster.world().hosts[former];
+            assert_eq!(host.volumes[VOLUME].marker, None, "marked after {millis} ms");
+            assert!(host.is_in_use(VOLUME), "marked after {millis} ms");
+        });
+    }
+}

@@ -8,6 +8,7 @@ use std::collections::BTreeSet;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
+use swarm_dispatcher::VolumeCopyRole;
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::claim::{MaintenanceOperation, SupersededCopy, VolumeMaintenance};
 use swarm_domain::volume::mount::VolumeAffinity;
@@ -195,6 +196,19 @@ pub async fn mark_superseded(app: &App, volume: &str, copy: SupersededCopy) -> b
             |error| tracing::debug!(volume, %error, "failed to mark an outdated copy of a volume"),
         )
         .is_ok()
+}
+
+/// Takes back [`mark_superseded`] if a command has made the copy current meanwhile: the node may have written the marker after
+/// that command had it removed.
+///
+/// # Errors
+/// If the state cannot be read, or the node does not answer.
+pub async fn unmark_if_current(app: &App, node: NodeId, volume: &str) -> Result<(), Error> {
+    let copy = app.read_to_change().await?.view.data().claimed_copy(node, volume);
+    if copy.is_some_and(|it| !it.is_in_maintenance()) {
+        app.tunnels()?.adopt(node, volume, VolumeCopyRole::Active).await?;
+    }
+    Ok(())
 }
 
 #[cfg(test)]

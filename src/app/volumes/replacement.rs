@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_dispatcher::StagedRestore;
+use swarm_dispatcher::{StagedRestore, VolumeCopyRole};
 use swarm_domain::volume::claim::{MaintenanceOperation, VolumeExistenceCertainty};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::{Format, NodeId, VolumeClaim};
@@ -125,6 +125,8 @@ pub(super) async fn replace(
         let decide =
             |state: &State| Ok(put_claims(state, arriving_claims(state, volume, node, data_set)?));
         app.change(&ChangeOrigin::daemon(), |read| decide(&read.view)).await?;
+        // The leader may have had the restored data marked as superseded, as the claims had it until now.
+        app.tunnels()?.adopt(node, volume, VolumeCopyRole::Active).await?;
         former
     };
     let view = app.read_to_change().await?.view;

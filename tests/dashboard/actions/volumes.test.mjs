@@ -18,7 +18,8 @@ const FILES_STACK = `
   volumes: {uploads-of-all-customers: {}}`;
 
 const shell = (service, script) => swarm("exec", service, "sh", "-c", script);
-const hasNote = (service, note) => until(`the note is ${note}`, async () => await shell(service, "cat /data/note").catch(() => "") === note);
+const hasNote = (service, note) => until(`the note is ${note}`, async () => await shell(service, "cat /data/note").catch(() => "") === note)
+  .catch(async (error) => assert.fail(`${error.message}\n${await swarm("service", "ps", "--no-trunc", service)}\n${await swarm("volume", "ls")}`));
 const hostOf = (volume, copy = "current") => swarm("volume", "ls", "--filter", `name=${volume}`, "--filter", `copy=${copy}`, "--format", "{{.Node}}");
 
 /** Deploys a stack with a backup location, and returns that directory. Its volumes are removed at the end of the test. */
