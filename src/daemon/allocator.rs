@@ -3,13 +3,13 @@
 
 use nix::libc;
 
-/// glibc's default is eight for each core.
-const MAX_ARENAS: libc::c_int = 2;
-
-/// Sets the limit, unless glibc has read one from its own variable. Must be called before any thread is started.
+/// Sets the limit to one arena for each core, unless glibc has read one from its own variable. Must be called before any thread
+/// is started.
 pub(super) fn limit_arenas() {
     if std::env::var_os("MALLOC_ARENA_MAX").is_none() {
+        let cores = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
+        let arenas = libc::c_int::try_from(cores).unwrap_or(libc::c_int::MAX);
         // SAFETY: The function takes no pointer, and no other thread uses the allocator.
-        unsafe { libc::mallopt(libc::M_ARENA_MAX, MAX_ARENAS) };
+        unsafe { libc::mallopt(libc::M_ARENA_MAX, arenas) };
     }
 }
