@@ -231,7 +231,7 @@ run_tier() {
     SWARM_TEST_PRIORITY=normal run unit 20 || { failed=1; return; }
     # Without nextest, the tests would wait for cargo's lock.
     [ -s "$notes/e2e.json" ] || { wait $background || failed=1; background=; }
-    SWARM_TEST_PRIORITY=normal run e2e 150 || failed=1
+    SWARM_TEST_PRIORITY=normal run e2e "$(if tier short; then echo 70; else echo 150; fi)" || failed=1
     [ -z "$background" ] || wait "$background" || failed=1
     cat "$notes/background.log"
     ! tier short || return 0
@@ -305,7 +305,7 @@ parts)
     run build 60
     for part in "$@"; do run_part "$part"; done ;;
 stages)
-    for stage in "$@"; do run "$stage" 210 || failed=1; done ;;
+    for stage in "$@"; do run "$stage" "$(if [ "$stage" = today ]; then echo 210; else echo 120; fi)" || failed=1; done ;;
 esac
 printf '\nstage         min:s  processor  result\n'
 cat "$notes/table"
