@@ -126,11 +126,11 @@ impl WatchdogSupervisor {
             config.acked_at = self.acked_at;
             let idle = clock.aligned_interval(INTERVAL);
             let began = clock.instant();
-            let is_configured = self.configure(config).await;
+            let is_needed = !config.is_empty();
+            self.configure(config).await;
             let pause = self.table.check_interval(self.agent.deps.watchdog.now(), idle);
-            let is_settled = is_configured
-                && self.suspension_need(&self.table.config) != SuspensionNeed::UntilHeard;
-            self.due_at = began.after(if is_settled { pause } else { pause.min(idle) });
+            // Only a call shows that the watchdog has failed, so it is also called while no task has a deadline.
+            self.due_at = began.after(if is_needed { pause.min(idle) } else { pause });
         }
         self.publish(&set);
     }
@@ -162,8 +162,7 @@ impl WatchdogSupervisor {
         }
     }
 
-    /// Returns whether the configuration is in force.
-    async fn configure(&mut self, config: LeaseConfig) -> bool {
+    async fn configure(&mut self, config: LeaseConfig) {
         let link = Arc::clone(&self.agent.deps.watchdog);
         let is_needed = !config.is_empty();
         // The task runners must know of a promise before the source does.
@@ -189,7 +188,6 @@ impl WatchdogSupervisor {
         {
             tracing::warn!(error, "the lease watchdog is impaired");
         }
-        self.is_running == is_needed
     }
 
     /// Sends the configuration to the watchdog, or else to a new one.

@@ -5,6 +5,23 @@ use std::time::Duration;
 
 use super::databases::{cluster, read};
 use super::{create, swarm};
+use crate::lab::Lab;
+
+#[test]
+fn a_watchdog_is_replaced_although_no_task_has_a_deadline() {
+    let lab = Lab::cluster(1, 1);
+    create(&lab, "--name lock --once", "exec sleep inf");
+    let before = lab.containers(1, "lock");
+    let pid = || lab.exec(1, &["pgrep", "-f", "^[^ ]+ lease-watchdog"]).out;
+    for signal in ["KILL", "STOP"] {
+        // A change of its configuration would replace it too.
+        sleep(Duration::from_secs(5));
+        let old = pid();
+        lab.act(&["signal", "1", "watchdog", signal]);
+        lab.until("another watchdog runs", || ![old.as_str(), ""].contains(&pid().as_str()));
+    }
+    assert_eq!(lab.containers(1, "lock"), before);
+}
 
 mod full {
     use super::*;
