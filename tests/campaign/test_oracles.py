@@ -113,6 +113,11 @@ class NeverWorse(unittest.TestCase):
         records = writes(OLD) + runs(APP_1, 0, 10) + runs(APP_2) + answers(APP_1, 0, 10) + answers(APP_2)
         self.assertEqual(verdict(3, made_up(records, fault("host-killed", 1))), [])
 
+    def test_only_a_killed_task_may_stop_just_after_the_end_of_its_fault(self) -> None:
+        for kind, last, expected in ("tasks-killed", 11, []), ("tasks-killed", 12, VIOLATION), ("host-hung", 11, VIOLATION):
+            records = writes(OLD, 0, last) + writes(NEW, 20)
+            self.assertEqual(verdict(3, made_up(records, fault(kind, 2, 10, 10))), expected, (kind, last))
+
     def test_a_drain_may_take_a_replica_from_a_host_only_before_that_is_down(self) -> None:
         for end, expected in (20, [Limit.UNNOTICED_FAULT]), (40, VIOLATION):
             records = writes(OLD) + runs(APP_1, 0, end) + runs(APP_2) + answers(APP_1, 0, end) + answers(APP_2)

@@ -22,8 +22,7 @@ def check(history: History) -> Iterator[Finding]:
     for entry in range(1, history.hosts + 1):
         yield from _lost_replicas(history, activity, entry)
     for slot, outage in activity.outages():
-        is_fault = Truth(history, outage.start, outage.start + MAX_GAP_SECONDS).has(outage.task.host, STOPS_TASKS)
-        if outage.end - outage.start > GRACE_SECONDS and not is_fault and not _is_requested(history, slot, outage):
+        if outage.end - outage.start > GRACE_SECONDS and not _is_fault(history, outage) and not _is_requested(history, slot, outage):
             yield Finding(f"{slot} confirms no write from {history.at(outage.start)} to {history.at(outage.end)}, although no fault has "
                           f"stopped {outage.task}", _fencing_limit(history, slot, outage))
 
@@ -67,6 +66,12 @@ def _limit(history: History, activity: Activity, sample: list[Request], lost: se
     notice = NOTICE_SECONDS + Truth(history, sample[0].start).detection_delay(entry)
     is_early = all(Truth(history, history.start, ends[it] - notice).reaches_leader(entry) for it in lost)
     return Limit.UNNOTICED_FAULT if history.commands and is_cut_off and is_early else None
+
+
+def _is_fault(history: History, outage: Period) -> bool:
+    """Whether a fault has stopped the task. A client may record the last write of a killed task after `kill` has returned."""
+    is_killed = Truth(history, outage.start - MAX_GAP_SECONDS, outage.start).has(outage.task.host, {"tasks-killed"})
+    return is_killed or Truth(history, outage.start, outage.start + MAX_GAP_SECONDS).has(outage.task.host, STOPS_TASKS)
 
 
 def _is_requested(history: History, slot: str, outage: Period) -> bool:
