@@ -36,9 +36,8 @@ impl OverlayHandle {
     /// Deletes the conntrack entries that have become stale through service changes since the last scan. Returns whether
     /// there were such changes. If the deletion fails, the entries expire later on their own.
     pub(super) async fn scan_connections(&self) -> bool {
-        let Some((delta, local)) = self.pending_scan().take() else { return false };
-        let ended =
-            self.inner.scope.blocking(move || conntrack::delete_stale(&delta, &local)).await;
+        let Some(scan) = self.pending_scan().take() else { return false };
+        let ended = self.inner.scope.blocking(move || conntrack::delete_stale(&scan)).await;
         match ended {
             Some(Ok(0)) | None => {}
             Some(Ok(count)) => tracing::debug!(count, "deleted conntrack entries of removed tasks"),

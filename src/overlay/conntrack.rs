@@ -1,7 +1,7 @@
 //! Deletes conntrack entries that point to tasks that no longer exist.
 //!
 //! The client of such a task gets a reset, and a client that sends datagrams from one socket reaches
-//! another task.
+//! another task. So does a client that still waits for its connection to a task that gets no new ones.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -28,11 +28,19 @@ pub(super) struct LocalAddresses {
 /// up to ten milliseconds even without any connections.
 pub(super) const MIN_SCAN_INTERVAL: Duration = Duration::from_millis(250);
 
+/// What one scan of the conntrack table looks for.
+#[derive(Debug, Default)]
+pub(super) struct ConntrackScan {
+    changes: EndpointChanges,
+    /// The tasks that the previous scan found draining. Those that work have had time to answer their last connections.
+    drained: BTreeSet<Ipv4Addr>,
+    local: LocalAddresses,
+}
+
 /// The service changes for which the conntrack table has not been scanned yet.
 #[derive(Debug, Default)]
 pub(super) struct PendingConntrackScan {
-    changes: EndpointChanges,
-    local: LocalAddresses,
+    next: ConntrackScan,
     /// Whether a conntrack scan is running, or `MIN_SCAN_INTERVAL` has not yet elapsed since the last one.
     is_busy: bool,
 }
@@ -41,26 +49,37 @@ impl PendingConntrackScan {
     /// Queues a service change for a conntrack scan. Returns whether the caller must start the scan now; otherwise, a
     /// scan follows when the minimum interval has elapsed.
     pub(super) fn add(&mut self, change: EndpointChanges, local: LocalAddresses) -> bool {
-        if !concerns_connections(&change) && self.changes == EndpointChanges::default() {
+        if !concerns_connections(&change) && !self.next.is_needed() {
             return false;
         }
         let EndpointChanges { gone, draining, newly_served_ports, serving_again } = change;
-        let known = &mut self.changes;
+        let known = &mut self.next.changes;
+        self.next.drained.retain(|addr| !serving_again.contains(addr));
         known.gone.retain(|addr| !serving_again.contains(addr));
         known.draining.retain(|addr| !serving_again.contains(addr));
         known.gone.extend(gone);
         known.draining.extend(draining);
         known.newly_served_ports.extend(newly_served_ports);
-        self.local = local;
+        self.next.local = local;
         !std::mem::replace(&mut self.is_busy, true)
     }
 
     /// Takes the queued changes for the next conntrack scan. Returns `None` if no change needs a scan; the next change is
     /// then scanned immediately.
-    pub(super) fn take(&mut self) -> Option<(EndpointChanges, LocalAddresses)> {
-        let changes = std::mem::take(&mut self.changes);
-        self.is_busy = concerns_connections(&changes);
-        self.is_busy.then(|| (changes, std::mem::take(&mut self.local)))
+    pub(super) fn take(&mut self) -> Option<ConntrackScan> {
+        let scan = std::mem::take(&mut self.next);
+        if !scan.changes.draining.is_empty() {
+            self.next.drained.clone_from(&scan.changes.draining);
+            self.next.local.clone_from(&scan.local);
+        }
+        self.is_busy = scan.is_needed();
+        self.is_busy.then_some(scan)
+    }
+}
+
+impl ConntrackScan {
+    fn is_needed(&self) -> bool {
+        concerns_connections(&self.changes) || !self.drained.is_empty()
     }
 }
 
@@ -70,18 +89,19 @@ fn concerns_connections(change: &EndpointChanges) -> bool {
 
 /// Deletes the conntrack entries that changes of service endpoints have made stale, and returns their number. Blocks
 /// while the kernel lists all tracked connections.
-pub(super) fn delete_stale(delta: &EndpointChanges, local: &LocalAddresses) -> io::Result<usize> {
-    let stale = flows(&local.nets, |flow| is_stale(flow, delta, local))?;
+pub(super) fn delete_stale(scan: &ConntrackScan) -> io::Result<usize> {
+    let ConntrackScan { changes: delta, local, .. } = scan;
+    let stale = flows(&local.nets, |flow| is_stale(flow, scan))?;
     for flow in &stale {
         delete_flow(flow)?;
     }
     let waiting = stale.iter().filter(|flow| needs_reset(flow, delta, local)).filter_map(|flow| {
         let ipv6 = |addr| local.nets.iter().find_map(|net| net.ipv6_of(addr)).map(IpAddr::V6);
-        let delete_stale = |(addr, port)| {
+        let socket_addr = |(addr, port)| {
             let addr = if flow.is_ipv6 { ipv6(addr)? } else { IpAddr::V4(addr) };
             Some(SocketAddr::new(addr, port))
         };
-        Some((delete_stale(flow.client)?, delete_stale(flow.original_dst)?))
+        Some((socket_addr(flow.client)?, socket_addr(flow.original_dst)?))
     });
     let waiting: Vec<_> = waiting.collect();
     if !waiting.is_empty() {
@@ -91,18 +111,22 @@ pub(super) fn delete_stale(delta: &EndpointChanges, local: &LocalAddresses) -> i
 }
 
 /// Whether a conntrack entry points to a destination that is no longer valid after a change of service endpoints.
-fn is_stale(flow: &ConntrackEntry, delta: &EndpointChanges, local: &LocalAddresses) -> bool {
+fn is_stale(flow: &ConntrackEntry, scan: &ConntrackScan) -> bool {
+    let ConntrackScan { changes: delta, drained, local } = scan;
     let ConntrackEntry { protocol, original_dst: (original_dst, port), reply_src, .. } = flow;
     let Some(protocol) = protocol else { return false };
     // A TCP connection stays with a task that is merely draining; UDP flows can move to any task.
     let is_idle = || *protocol == Protocol::Udp && delta.draining.contains(reply_src.ip());
+    // For two minutes, the entry would direct the client's retries, and each later connection from the same port.
+    let is_waiting = || flow.is_unanswered && drained.contains(reply_src.ip());
     // The client started sending before the published port had a task; the kernel keeps that decision for as long as the
     // client keeps sending.
     let was_unrouted = || {
         local.host.contains(&IpAddr::V4(*original_dst))
             && delta.newly_served_ports.contains(&(*protocol, *port))
     };
-    delta.gone.contains(reply_src.ip()) || if is_dnat(flow) { is_idle() } else { was_unrouted() }
+    delta.gone.contains(reply_src.ip())
+        || if is_dnat(flow) { is_idle() || is_waiting() } else { was_unrouted() }
 }
 
 /// Whether this node must reset a stale connection, because its client may be waiting for a task that exited without
@@ -136,11 +160,23 @@ mod tests {
         let mut backlog = PendingConntrackScan::default();
         assert!(!add(&mut backlog, &[], &[1]), "new tasks make no connection stale");
         assert!(add(&mut backlog, &[1], &[]), "the first change is not kept waiting");
-        assert_eq!(backlog.take().map(|it| it.0), Some(change(&[1], &[])));
+        assert_eq!(backlog.take().map(|it| it.changes), Some(change(&[1], &[])));
         assert!(!add(&mut backlog, &[2, 3], &[]));
         assert!(!add(&mut backlog, &[4], &[3]), "another task has got the address");
-        assert_eq!(backlog.take().map(|it| it.0), Some(change(&[2, 4], &[])));
-        assert_eq!(backlog.take().map(|it| it.0), None, "the pause is over");
+        assert_eq!(backlog.take().map(|it| it.changes), Some(change(&[2, 4], &[])));
+        assert_eq!(backlog.take().map(|it| it.changes), None, "the pause is over");
         assert!(add(&mut backlog, &[5], &[]));
+    }
+
+    #[test]
+    fn a_draining_task_has_one_interval_to_answer_its_last_connections() {
+        let mut backlog = PendingConntrackScan::default();
+        let draining = change(&[1, 2], &[]).gone;
+        let drain = EndpointChanges { draining, ..EndpointChanges::default() };
+        assert!(backlog.add(drain, LocalAddresses::default()));
+        assert_eq!(backlog.take().map(|it| it.drained), Some(BTreeSet::new()));
+        assert!(!add(&mut backlog, &[], &[2]), "a task serves again");
+        assert_eq!(backlog.take().map(|it| it.drained), Some(change(&[1], &[]).gone));
+        assert!(backlog.take().is_none());
     }
 }

@@ -49,6 +49,8 @@ const PROTO_SRC_PORT: u16 = 2;
 const PROTO_DST_PORT: u16 = 3;
 const TCP_INFO: u16 = 1;
 const TCP_STATE: u16 = 1;
+/// The conntrack state of a TCP connection whose server has not responded: `TCP_CONNTRACK_SYN_SENT`.
+const SYN_SENT: u8 = 1;
 /// The conntrack state of an established TCP connection: `TCP_CONNTRACK_ESTABLISHED`.
 const ESTABLISHED: u8 = 3;
 /// Families of tables and connections: `NFPROTO_INET`, `NFPROTO_IPV4`.
@@ -84,6 +86,8 @@ pub(super) struct ConntrackEntry {
     pub(super) original_dst: (Ipv4Addr, u16),
     /// The address and port of the actual server, after destination NAT.
     pub(super) reply_src: SocketAddrV4,
+    /// Whether it is a TCP connection whose server has not responded to the first packet.
+    pub(super) is_unanswered: bool,
     /// Whether it is a TCP connection that neither side has begun to close.
     pub(super) is_established: bool,
     pub(super) is_ipv6: bool,
@@ -372,6 +376,7 @@ fn read_flow(message: &[u8], family: u8, nets: &[DualStackSubnets]) -> Option<Co
             addr(reply, IP_V4_SRC)?,
             port(attribute(reply, TUPLE_PROTO)?, PROTO_SRC_PORT),
         ),
+        is_unanswered: state.and_then(<[u8]>::first) == Some(&SYN_SENT),
         is_established: state.and_then(<[u8]>::first) == Some(&ESTABLISHED),
         is_ipv6,
         name,

@@ -47,3 +47,26 @@ fn traffic_goes_only_to_tasks_that_the_sender_reaches() {
     wait_for_routes(&lab, "a task that ends while its daemon hangs is left out", &[2]);
     lab.act(&["resume", "3"]);
 }
+
+#[test]
+fn a_connection_that_waits_for_a_silent_task_reaches_another() {
+    let lab = Lab::cluster(3, 1);
+    lab.web(1, "web", 3, &[&SITE_FLAGS[..], &["--no-resolve-image"]].concat());
+    wait_until_served(&lab, 3);
+    let connects = |port: u16, seconds: u8| {
+        let line =
+            format!("curl --connect-timeout {seconds} --local-port {port} http://10.99.0.2:8080/");
+        lab.outside(&line.split(' ').collect::<Vec<_>>()).ok
+    };
+
+    // Without its daemon, host 2 does not notice the fault.
+    lab.act(&["pause", "2"]);
+    lab.act(&["oneway", "3", "2"]);
+    let port = (20_000..20_006).find(|it| !connects(*it, 1)).expect("host 3 gets a connection");
+    std::thread::scope(|scope| {
+        // The port's conntrack entry leads to host 3. After about 15 s, all entries of that host are deleted anyway.
+        let waiting = scope.spawn(|| connects(port, 10));
+        lab.act(&["resume", "2"]);
+        assert!(waiting.join().unwrap());
+    });
+}
