@@ -205,7 +205,7 @@ impl Rules {
 
     /// I22: no other task had the addresses of a new task until shortly before, as far as records
     /// exist. (A record is deleted only after the node has reported that nothing of the task is
-    /// left.)
+    /// left.) A retained failure counts as deleted: it is kept only for its status and logs.
     fn check_address_quarantine(&mut self, task: &Task, view: &View) {
         let rest = Timing::DEFAULT.address_quarantine - CLOCK_TOLERANCE;
         let mine = seen(task, view).addresses;
@@ -213,7 +213,7 @@ impl Rules {
             let is_young = other.ended_at.is_some_and(|at| view.clock < at.after(rest));
             **id != task.id
                 && is_young
-                && view.task(**id).is_some()
+                && view.task(**id).is_some_and(|it| !it.is_retained)
                 && mine.iter().any(|it| other.addresses.contains(it))
         });
         let problem = other.map(|(id, other)| {
