@@ -1,7 +1,7 @@
 //! Allocates the addresses of a network one by one.
 //!
 //! Next-fit: the search continues after the last allocated address, so that a freed address stays unused for as long as
-//! possible. It is also quarantined for a minimum time (see `Timing`) while the record of its last task exists.
+//! possible. It is also quarantined for a minimum time (see `Timing`) while its last task is in its slot's history.
 
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;

@@ -11,7 +11,7 @@
 //! | I17 | an update takes no more slots out of service than its policy permits, and ends |
 //! | I18 | an agent's assignments never go back to an older state, not even by restarts and power cuts |
 //! | I21 | two running containers never share an address |
-//! | I22 | an address is not assigned again while its last task has a record, nor shortly after |
+//! | I22 | an address is not assigned again while its last task is in its slot's history, nor shortly after |
 //! | I26 | a node has the secrets of its own tasks only |
 //! | I28 | a removed node receives nothing that is newer than its removal |
 //!
