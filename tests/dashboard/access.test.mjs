@@ -1,14 +1,14 @@
 // The pages for secrets, configs, activity and access.
 
 import assert from "node:assert/strict";
-import { accessibilityProblems, browserTest, openDashboard, screenshot, swarm, visit } from "./support.mjs";
+import { accessibilityProblems, browserTest, dialogRemoved, openDashboard, screenshot, swarm, visit } from "./support.mjs";
 
 const click = (scope, name) => scope.getByRole("button", { name, exact: true }).click();
 
 /** Confirms the open dialog, and waits until it has closed. */
 async function confirm(page, label) {
   await click(page.getByRole("dialog"), label);
-  await page.getByRole("dialog").waitFor({ state: "hidden" });
+  await dialogRemoved(page);
 }
 
 browserTest("secrets and configs show their consumers, and are created and removed with events and audit records", async (t) => {

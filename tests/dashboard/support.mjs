@@ -144,6 +144,9 @@ export async function accessibilityProblems(page) {
 
 export const button = (scope, name) => scope.getByRole("button", { name, exact: true });
 
+/** Waits until the dialog has left the document. It is hidden before that, and from then on `getByRole` does not find it. */
+export const dialogRemoved = (page) => page.locator("dialog").waitFor({ state: "detached" });
+
 /** The editor of the page's first stack file. `fill` selects by keyboard, since Playwright's own selects only the visible lines. */
 export const fileEditor = (page) => Object.assign(page.locator(".file-text-area").first().getByRole("textbox").first(), {
   async fill(text) {

@@ -4,7 +4,7 @@ import assert from "node:assert/strict";
 import { once } from "node:events";
 import { createServer } from "node:http";
 import { TEST_ADDRESS, busyboxArchive, fillRepository, startGitServer } from "../git-support.mjs";
-import { IMAGE, browserTest, button, checkView, createAccount, deployStack, openDashboard, swarm, until, visit } from "../support.mjs";
+import { IMAGE, browserTest, button, checkView, createAccount, deployStack, dialogRemoved, openDashboard, swarm, until, visit } from "../support.mjs";
 
 const inspect = async (stack) => JSON.parse(await swarm("stack", "git", "inspect", "--format", "json", stack));
 const environmentOf = (service) => swarm("service", "inspect", "--format", "{{json .Spec.TaskTemplate.ContainerSpec.Env}}", service);
@@ -15,7 +15,7 @@ async function act(page, opener, confirmLabel = opener, fields = {}) {
   await button(page, opener).click();
   for (const [label, value] of Object.entries(fields)) await dialog.getByLabel(label, { exact: true }).fill(value);
   await button(dialog, confirmLabel).click();
-  await dialog.waitFor({ state: "detached" });
+  await dialogRemoved(page);
 }
 
 /** Starts a server that responds only after `open`, so that a build waits for the test. */
@@ -82,7 +82,7 @@ volumes: {data: {labels: {swarm.backup.schedule: 0 3 * * *, swarm.backup.to: ${b
   await checkView(admin, "git-limits");
   await adminDialog.getByLabel("Backup locations").fill("");
   await button(adminDialog, "Save").click();
-  await adminDialog.waitFor({ state: "detached" });
+  await dialogRemoved(admin);
 
   await button(dialog, "Deploy").click();
   await page.getByText("The repository cannot be read").waitFor();

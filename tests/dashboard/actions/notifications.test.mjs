@@ -3,7 +3,7 @@
 import assert from "node:assert/strict";
 
 import { startChat } from "../chat-support.mjs";
-import { browserTest, button, checkView, createAccount, deployStack, IMAGE, openDashboard, swarm, until, visit } from "../support.mjs";
+import { browserTest, button, checkView, createAccount, deployStack, dialogRemoved, IMAGE, openDashboard, swarm, until, visit } from "../support.mjs";
 
 const stackFile = ({ web = "httpd -f", labels = "{}" } = {}) => `
 services:
@@ -29,7 +29,7 @@ const precautions = (page) => page.getByRole("region", { name: "Precautions" });
 
 async function confirm(page, label) {
   await button(page.getByRole("dialog"), label).click();
-  await page.getByRole("dialog").waitFor({ state: "detached" });
+  await dialogRemoved(page);
 }
 
 /** After every change of the overview, records whether each of its signs says that something fails. */

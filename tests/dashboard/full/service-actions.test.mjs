@@ -1,7 +1,7 @@
 // The actions on the page of a service, each on a stack of the test's own.
 
 import assert from "node:assert/strict";
-import { IMAGE, accessibilityProblems, browserTest, createAccount, deployStack, openDashboard, screenshot, swarm, until } from "../support.mjs";
+import { IMAGE, accessibilityProblems, browserTest, createAccount, deployStack, dialogRemoved, openDashboard, screenshot, swarm, until } from "../support.mjs";
 
 const inspect = async (name) => JSON.parse(await swarm("service", "inspect", name))[0];
 const variables = async (name) => (await inspect(name)).Spec.TaskTemplate.ContainerSpec.Env.toSorted();
@@ -23,7 +23,7 @@ async function act(page, button, expected, fill = async () => {}) {
   await dialog.getByText(expected).waitFor();
   await screenshot(page, `service-${button}`);
   await dialog.locator("button.primary").click();
-  await dialog.waitFor({ state: "detached" });
+  await dialogRemoved(page);
 }
 
 browserTest("a deployer scales, stops, starts and removes a service", async (t) => {

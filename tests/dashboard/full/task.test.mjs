@@ -2,7 +2,7 @@
 
 import assert from "node:assert/strict";
 
-import { browserTest, createAccount, deployStack, IMAGE, openDashboard, screenshot, swarm, until, visit } from "../support.mjs";
+import { browserTest, createAccount, deployStack, dialogRemoved, IMAGE, openDashboard, screenshot, swarm, until, visit } from "../support.mjs";
 import { connect, enter, processes, shows } from "../terminal-support.mjs";
 
 // In the main container, `bash` is a script that runs busybox's shell. The sidecar has no shell.
@@ -27,7 +27,7 @@ async function act(page, label) {
   await page.getByRole("button", { name: label, exact: true }).click();
   const dialog = page.getByRole("dialog"), command = await dialog.locator(".command-line code").innerText();
   await dialog.getByRole("button", { name: label, exact: true }).click();
-  await dialog.waitFor({ state: "hidden" });
+  await dialogRemoved(page);
   return command;
 }
 
