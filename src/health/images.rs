@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use swarm_domain::node::{LocalImage, LocalImages, Reachability};
-use swarm_domain::{Node, Service};
+use swarm_domain::{Node, Service, TaskState};
 use swarm_state::State;
 
 use super::facts::name_of;
@@ -48,16 +48,37 @@ impl<'a> LocalImageIndex<'a> {
         images.filter(|_| may_differ(self.state, service)).into_iter().flatten().copied()
     }
 
+    /// Returns the nodes that have a newer image for a service than the one that their tasks run.
+    ///
+    /// A node's report lags behind its tasks. It counts only while the node has a task that is at least as old as the report,
+    /// or an update would replace the tasks that the previous update has just started.
+    fn nodes_with_newer_image(&self, service: &Service) -> Vec<&'a Node> {
+        let outdated = self.of(service).filter(|(_, image)| image.is_outdated);
+        let mut nodes: Vec<&Node> = outdated.map(|(node, _)| node).collect();
+        if nodes.is_empty() {
+            return nodes;
+        }
+        let mut oldest_tasks = BTreeMap::new();
+        for task in self.state.tasks_of(service.id).filter(|it| it.desired <= TaskState::Running) {
+            let oldest = oldest_tasks.entry(task.node).or_insert(task.meta.created_at);
+            *oldest = task.meta.created_at.min(*oldest);
+        }
+        nodes.retain(|node| {
+            oldest_tasks.get(&Some(node.id)).is_some_and(|oldest| *oldest <= node.meta.updated_at)
+        });
+        nodes
+    }
+
     /// Whether some node has a newer image for a service than the one that its tasks run.
     #[must_use]
     pub fn has_newer_image(&self, service: &Service) -> bool {
-        self.of(service).any(|(_, image)| image.is_outdated)
+        !self.nodes_with_newer_image(service).is_empty()
     }
 
     /// Returns advice for the health report if a service's tasks do not all run the latest build of their image.
     pub(super) fn newer_image_hint(&self, service: &Service) -> Option<String> {
-        let outdated = self.of(service).filter(|(_, image)| image.is_outdated);
-        let newer: Vec<String> = outdated.map(|(node, _)| name_of(node)).collect();
+        let newer: Vec<String> =
+            self.nodes_with_newer_image(service).into_iter().map(name_of).collect();
         if newer.is_empty() {
             return None;
         }
@@ -108,13 +129,13 @@ fn may_differ(state: &State, service: &Service) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use swarm_domain::ServiceSpec;
-    use swarm_state::fixtures::{commit, node, put, small, version};
+    use swarm_domain::{ServiceSpec, Task};
+    use swarm_state::fixtures::{commit, node, placed, put, small, version};
     use swarm_state::{Precondition, State};
 
     use super::*;
 
-    /// A service with the image `app:1`, and nodes with these images of that name.
+    /// A service with the image `app:1`, and nodes that have one of its tasks and these images of that name.
     fn state(images: &[(u8, &str, bool)]) -> State {
         let mut state = small();
         let mut spec = ServiceSpec::default();
@@ -128,6 +149,7 @@ mod tests {
             let description = node.description.get_or_insert_default();
             description.local_images.insert("web1".to_owned(), image);
             changes.push(put(node, Precondition::Any));
+            changes.push(put(placed(*number, 1, *number, TaskState::Running), Precondition::Any));
         }
         commit(&mut state, changes).0.unwrap();
         state
@@ -148,5 +170,24 @@ mod tests {
         assert!(newer.starts_with("n1 got a newer image app:1"), "{newer}");
         let different = said(&[(1, "b", false), (2, "a", false)]).unwrap();
         assert!(different.contains("(a on n2; b on n1)"), "{different}");
+    }
+
+    #[test]
+    fn a_report_does_not_apply_to_tasks_that_were_created_after_it() {
+        let mut state = state(&[(1, "b", true), (2, "b", true)]);
+        let mut replace_task = |node: u8| {
+            let old = placed(node, 1, node, TaskState::Running);
+            let old = Task { desired: TaskState::Shutdown, ..old };
+            let new = placed(10 + node, 1, node, TaskState::Running);
+            commit(&mut state, [old, new].map(|it| put(it, Precondition::Any)).into()).0.unwrap();
+            let (index, service) =
+                (LocalImageIndex::new(&state), state.service_named("web1").unwrap());
+            let hint = index.newer_image_hint(service);
+            assert_eq!(index.has_newer_image(service), hint.is_some());
+            hint
+        };
+        let hint = replace_task(1).unwrap();
+        assert!(hint.starts_with("n2 got a newer image"), "{hint}");
+        assert_eq!(replace_task(2), None);
     }
 }

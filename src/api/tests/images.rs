@@ -20,7 +20,8 @@ async fn built(api: &TestApi, images: &[(u8, &str, bool)]) {
 #[tokio::test]
 async fn new_local_build_replaces_tasks_after_a_registry_lookup() {
     let api = TestApi::manager().await;
-    api.web().await;
+    let task = running(&*api.web().await, 1);
+    put(&api.store(), vec![Object::Task(Arc::new(task))]).await;
     built(&api, &[(1, "new", true)]).await;
     let update = async |asks: bool| {
         let shown = api.get("/services/web").await.json();
