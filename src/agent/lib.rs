@@ -387,7 +387,15 @@ impl AgentHandle {
     /// Sets a new address at which other nodes reach this node, and the host's own if one-to-one NAT maps that to it.
     pub fn set_address(&self, addr: IpAddr, local_addr: Option<IpAddr>) {
         self.shared.local_addr.send_replace(local_addr);
-        self.shared.addr.send_if_modified(|known| std::mem::replace(known, addr) != addr);
+        if self.shared.addr.send_if_modified(|known| std::mem::replace(known, addr) != addr) {
+            self.shared.committed_addr.send_replace(None);
+        }
+    }
+
+    /// Watches the address of this node that the managers have committed; `None` until they have acknowledged it.
+    #[must_use]
+    pub fn committed_address(&self) -> watch::Receiver<Option<IpAddr>> {
+        self.shared.committed_addr.subscribe()
     }
 
     /// Adds a manager's address to the known managers, unless it is there already. The next manager list that a manager

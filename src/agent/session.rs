@@ -463,6 +463,7 @@ impl<'a> ManagerSession<'a> {
             Some(FromManager::Ack(ack)) => {
                 self.committed = ack.reports.min(self.sent);
                 // The manager counts the Hello message as the first report.
+                publish_if_changed(&shared.committed_addr, Some(self.own));
                 if let Some(described) = self.described.as_ref().filter(|_| ack.reports > self.sent)
                 {
                     let at = described.volume_leases.suspended_at;

@@ -85,6 +85,8 @@ pub(super) struct SharedState {
     pub(super) addr: watch::Sender<IpAddr>,
     /// The host's own address, if one-to-one NAT maps `addr` to it.
     pub(super) local_addr: watch::Sender<Option<IpAddr>>,
+    /// The value of `addr` that the managers have committed; `None` until they have acknowledged it.
+    pub(super) committed_addr: watch::Sender<Option<IpAddr>>,
     pub(super) role: watch::Sender<Option<Role>>,
     /// Digest of the root CA certificates that the managers require this node to trust.
     pub(super) desired_trust: watch::Sender<Option<[u8; 32]>>,
@@ -212,6 +214,7 @@ impl SharedState {
             managers: watch::Sender::new(with_configured_managers(&known, managers)),
             addr: watch::Sender::new(addr),
             local_addr: watch::Sender::default(),
+            committed_addr: watch::Sender::default(),
             role: watch::Sender::default(),
             desired_trust: watch::Sender::default(),
             trusted: watch::Sender::default(),

@@ -110,7 +110,7 @@ impl NodeHandle {
     }
 
     /// Makes this node advertise another address, given as `--advertise-addr` takes it. An address that the host lacks is
-    /// taken to be translated to the host's current one. On a manager, waits until the cluster state has the address.
+    /// taken to be translated to the host's current one. Waits until the cluster state has the address.
     pub(super) async fn advertise(
         &self,
         request: &AdvertiseRequest,
@@ -143,17 +143,23 @@ impl NodeHandle {
         tracing::info!(from = %running.record.advertise, to = %to.addr, "advertising another address");
         self.relocate(running, to).await;
         let node = running.record.node;
-        let Some(mut views) = running.manager.as_ref().map(|it| it.store().watch()) else {
-            return Ok(());
-        };
+        let views = running.manager.as_ref().map(|it| it.store().watch());
+        let committed = running.worker.as_ref().map(|it| it.agent().committed_address());
         // The report of the address needs the lock.
         drop(slot);
-        let recorded = views.wait_for(|view| {
-            view.node(node).is_none_or(|it| {
-                it.manager.is_none_or(|it| it.addr == to.addr)
-                    && it.status.addr == Some(to.addr.ip())
-            })
-        });
+        let recorded = async {
+            if let Some(mut views) = views {
+                let has_address = views.wait_for(|view| {
+                    view.node(node).is_none_or(|it| {
+                        it.manager.is_none_or(|it| it.addr == to.addr)
+                            && it.status.addr == Some(to.addr.ip())
+                    })
+                });
+                drop(has_address.await);
+            } else if let Some(mut committed) = committed {
+                drop(committed.wait_for(|it| *it == Some(to.addr.ip())).await);
+            }
+        };
         // Without a quorum the address is recorded later, and changing it may be the way to regain one.
         self.inner.env.clock.timeout(RECORD_TIMEOUT, recorded).await.ok();
         Ok(())

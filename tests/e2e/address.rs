@@ -111,6 +111,22 @@ fn managers_reconnect_when_one_address_changes_and_need_recover_when_all_do() {
 }
 
 #[test]
+fn the_cluster_has_an_advertised_address_when_the_command_ends() {
+    let lab = Lab::cluster(2, 1);
+    for host in [2, 1] {
+        ip(&lab, host, &format!("address add 10.99.0.10{host}/24 dev eth0"));
+        let (first, second) = (format!("10.99.0.{host}"), format!("10.99.0.10{host}"));
+        for address in [&second, &first, &second, &second, &first] {
+            lab.swarm(host, &["node", "advertise", address]);
+            let name = format!("host-{host}");
+            let recorded =
+                lab.swarm(1, &["node", "inspect", "--format", "{{.Status.Addr}}", &name]);
+            assert_eq!(&recorded, address);
+        }
+    }
+}
+
+#[test]
 fn no_node_is_marked_down_while_the_leader_has_no_address() {
     let lab = Lab::cluster(3, 1);
     lab.web(1, "web", 6, &[]);
