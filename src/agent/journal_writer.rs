@@ -7,6 +7,8 @@ use tokio::sync::{mpsc, oneshot, watch};
 
 use super::journal::{AssignmentJournal, JournalEntry};
 
+/// Capacity of the queue of journal entries; writers wait while the queue is full.
+const QUEUE_CAPACITY: usize = 1024;
 /// Delay before a failed journal write is retried.
 const RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Maximum number of journal entries that are written with one flush.
@@ -15,9 +17,21 @@ const MAX_BATCH_SIZE: usize = 256;
 /// A journal entry, and the channel to a caller that waits until the entry is on disk.
 pub(super) type PendingJournalEntry = (JournalEntry, Option<oneshot::Sender<Result<(), String>>>);
 
+/// Starts the writer. Returns its queue, and the error of its last write, which is empty after a success.
+pub(super) fn start(
+    journal: AssignmentJournal,
+    scope: &AsyncTaskScope,
+) -> (mpsc::Sender<PendingJournalEntry>, watch::Sender<String>) {
+    let (entries, receiver) = mpsc::channel(QUEUE_CAPACITY);
+    let (writer, error) = (scope.clone(), watch::Sender::default());
+    let failed = error.clone();
+    scope.spawn("journal", async move { write_journal(journal, receiver, failed, &writer).await });
+    (entries, error)
+}
+
 /// Writes queued entries to the assignment journal in batches: all entries that arrived during the previous write share
 /// one disk flush.
-pub(super) async fn write_journal(
+async fn write_journal(
     journal: AssignmentJournal,
     mut entries: mpsc::Receiver<PendingJournalEntry>,
     failed: watch::Sender<String>,

@@ -31,14 +31,11 @@ pub(super) use self::leases::{
 pub(super) use self::mtu::MtuLimits;
 pub(super) use self::networks::{NetworkStatus, UnusableNetwork};
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
-use super::journal_writer::{PendingJournalEntry, write_journal};
+use super::journal_writer::{self, PendingJournalEntry};
 use super::routing::{ProbeResults, Routing};
 use super::volume::digest_cache::DigestCaches;
 use super::volume::lost_engine::SentVolumes;
 use super::volume::pause::ContainerPauses;
-
-/// Capacity of the queue of journal entries; writers wait while the queue is full.
-const JOURNAL_QUEUE_CAPACITY: usize = 1024;
 
 /// What a node reports about its CSI plugins and cluster volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -196,11 +193,7 @@ impl SharedState {
     ) -> Arc<Self> {
         let JournalContent { set, statuses, managers: known } = journal.content().clone();
         let are_certificates_pending = watch::Sender::new(journal.has_lost_certificates());
-        let (entries, receiver) = mpsc::channel(JOURNAL_QUEUE_CAPACITY);
-        let (writer, journal_error) = (scope.clone(), watch::Sender::default());
-        let failed = journal_error.clone();
-        let writes = async move { write_journal(journal, receiver, failed, &writer).await };
-        scope.spawn("journal", writes);
+        let (entries, journal_error) = journal_writer::start(journal, scope);
         let shared = Arc::new(Self {
             assignments: watch::Sender::default(),
             routes: watch::Sender::default(),

@@ -20,8 +20,8 @@ use swarm_domain::node::assignment::AssignmentItem;
 use swarm_domain::secret::{SecretOrConfigSpec, Sensitive};
 use swarm_domain::task::{CrashLoopState, Slot};
 use swarm_domain::{
-    Meta, Position, Secret, SecretId, ServiceId, ServiceSpec, SpecVersion, Task, TaskState,
-    TaskStatus, Timestamp,
+    AssignmentSet, Meta, Position, Secret, SecretId, ServiceId, ServiceSpec, SpecVersion, Task,
+    TaskId, TaskState, TaskStatus, Timestamp,
 };
 use swarm_runtime::model::{EngineAvailability, RecordedEngineCall};
 use swarm_runtime::{
