@@ -58,7 +58,7 @@ impl NodeAddArgs {
 #[derive(Args, Clone, Debug)]
 #[command(after_help = "Examples:
   swarm upgrade                                     install this program on all nodes
-  swarm upgrade --dry-run --release ./v0.8.0        check the nodes and print the order
+  swarm upgrade --dry-run --release ./v0.9.0        check the nodes and print the order
   swarm upgrade --ssh host-4=ssh://root@10.0.0.4    for a node that was joined by hand
 
 Takes a backup, then upgrades one worker, the other workers in batches, and the managers one at a

@@ -35,7 +35,7 @@ use crate::object::Protobuf as _;
 pub(super) const FORMAT: u8 = 1;
 /// The newest data format version of log entries and snapshots that this release can read. They are written in the
 /// version that the cluster currently uses.
-pub(super) const NEWEST_FORMAT: u8 = 8;
+pub(super) const NEWEST_FORMAT: u8 = 9;
 
 const DECODE_LIMIT: usize = 64 << 20;
 const CONFIG: bincode::config::Configuration<

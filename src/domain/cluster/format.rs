@@ -210,7 +210,7 @@ impl Format {
     /// The value of a secret or config can be replaced.
     pub const SET_VALUES: Self = Self(8);
     /// The newest data format version that this release supports.
-    pub const NEWEST: Self = Self(8);
+    pub const NEWEST: Self = Self(9);
 
     /// Whether this data format version includes a feature.
     #[must_use]
