@@ -8,6 +8,7 @@ pub mod hex;
 pub mod media_type;
 pub mod pattern;
 pub mod printable;
+pub mod search;
 pub mod shell;
 pub mod spelling;
 pub mod units;

@@ -6,11 +6,14 @@ use std::time::Duration;
 use swarm_dispatcher::{LogBroker, TaskLogSelection};
 use swarm_domain::TaskId;
 use swarm_domain::text::printable::printable_line;
+use swarm_domain::text::units::ellipsis;
 use swarm_env::Env;
 use swarm_state::View;
 
 const MAX_LINES: usize = 15;
 const MAX_LINE_CHARS: usize = 300;
+/// How much of a line is masked. It is more than is shown, so that a value at the end of the shown part is still whole.
+const MAX_UNMASKED_CHARS: usize = 4_096;
 /// How long a message waits for the output, whose node may be unresponsive.
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -28,11 +31,15 @@ pub(super) async fn last_lines(
     let (mut items, mut lines) = (logs.subscribe(selection), VecDeque::new());
     let read = async {
         while let Some(item) = items.recv().await {
-            let received = mask.apply(&String::from_utf8_lossy(&item.message.data));
-            lines.extend(received.lines().map(|it| printable_line(it.as_bytes(), MAX_LINE_CHARS)));
+            let received = String::from_utf8_lossy(&item.message.data);
+            let last = Vec::from_iter(received.lines().rev().take(MAX_LINES));
+            lines.extend(
+                last.iter().rev().map(|it| printable_line(it.as_bytes(), MAX_UNMASKED_CHARS)),
+            );
             lines.drain(..lines.len().saturating_sub(MAX_LINES));
         }
     };
     env.clock.timeout(READ_TIMEOUT, read).await.ok();
-    lines.into()
+    let masked = mask.apply(&Vec::from(lines).join("\n"));
+    masked.lines().map(|it| ellipsis(it, MAX_LINE_CHARS)).collect()
 }

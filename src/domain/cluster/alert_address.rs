@@ -6,7 +6,7 @@ use std::fmt;
 
 use http::Uri;
 
-use crate::collections::DynSort as _;
+use crate::text::search::replace_words;
 use crate::text::url;
 
 /// What the API shows instead of an address, before the name of its format.
@@ -228,9 +228,7 @@ impl AlertAddress {
         );
         parts.extend(self.recipients());
         parts.push(self.host().to_owned());
-        parts.retain(|it| !it.is_empty());
-        parts.dyn_sort_by_key(|it| std::cmp::Reverse(it.len()));
-        parts.iter().fold(error.to_owned(), |text, part| text.replace(part, "***"))
+        replace_words(error, &parts, "***")
     }
 }
 

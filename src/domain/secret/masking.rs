@@ -2,9 +2,9 @@
 
 use serde_json::Value;
 
-use crate::collections::DynSort as _;
 use crate::container::hook::{HookActionSpec, HookKind};
 use crate::labels::{HOOK_PREFIX, PROBE_PREFIX, ROUTE_PASSWORD, ROUTE_PREFIX};
+use crate::text::search::replace_words;
 use crate::{ServiceSpec, TaskCondition, TaskStatus};
 
 /// The placeholder for a masked value.
@@ -43,7 +43,7 @@ impl TaskStatus {
 
 fn mask_error(text: &str, credentials: &[String]) -> String {
     let text = mask_url_passwords(&mask_mount_options(text));
-    credentials.iter().fold(text, |text, credential| text.replace(credential, HIDDEN))
+    replace_words(&text, credentials, HIDDEN)
 }
 
 /// Masks the volume options in the engine's error message for a failed mount. Everything from the first credential up to
@@ -82,7 +82,7 @@ pub fn mask_url_passwords(text: &str) -> String {
     masked
 }
 
-/// The values in a spec whose names suggest a credential, longest first, so that none is masked only in part.
+/// The values in a spec whose names suggest a credential.
 fn credentials(spec: &ServiceSpec) -> Vec<String> {
     let template = &spec.task_template;
     let hooks = HookKind::ALL.into_iter().filter_map(|kind| spec.labels.get(&kind.label()));
@@ -105,7 +105,6 @@ fn credentials(spec: &ServiceSpec) -> Vec<String> {
         }
     }
     named.retain(|(name, value)| is_credential_name(name) && value.len() >= MIN_CREDENTIAL_BYTES);
-    named.dyn_sort_by_key(|(_, value)| std::cmp::Reverse(value.len()));
     named.into_iter().map(|(_, value)| value.to_owned()).collect()
 }
 

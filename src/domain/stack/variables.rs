@@ -1,16 +1,17 @@
 //! The variables that the cluster stores for a stack, and that each of its deployments reads.
 
-use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use crate::collections::DynSort as _;
+use crate::task::check_output::as_one_line;
+use crate::text::search::{Match, WordSet, replace_matches};
 
 /// The maximum total size of the names and values of a stack's variables.
 const MAX_TOTAL_BYTES: usize = 64 << 10;
 /// The length below which a value is not masked, because it would match unrelated text.
 const MIN_MASKED_BYTES: usize = 4;
-/// The length from which the beginning of a value is masked at the end of a line, which may have been truncated.
+/// The length from which a part of a value is masked where a text may have been cut: at the end of a line, and beside `…`.
 const MIN_TRUNCATED_BYTES: usize = 12;
 
 /// The stored variables of a stack, by name. Values may be credentials, so `Debug` omits them.
@@ -64,39 +65,39 @@ impl VariableMask {
         self
     }
 
-    /// Replaces the value of each variable in a message with `${NAME}`, also where it is quoted with escapes.
+    /// Replaces the value of each variable in a message with `${NAME}`, also where it is quoted with escapes, or is part of a
+    /// check's output.
     #[must_use]
     pub fn apply(&self, message: &str) -> String {
+        let placeholders = Vec::from_iter(self.0.iter().map(|(name, _)| format!("${{{name}}}")));
         let mut forms = Vec::new();
-        for (name, value) in &self.0 {
-            let quoted = format!("{value:?}");
-            let escaped = &quoted[1..quoted.len() - 1];
-            let all = [value.as_str(), escaped].into_iter().chain(value.lines().map(str::trim));
-            forms.extend(
-                all.filter(|it| it.len() >= MIN_MASKED_BYTES).map(|it| (name, it.to_owned())),
-            );
+        for (placeholder, (_, value)) in placeholders.iter().zip(&self.0) {
+            let (quoted, joined) = (format!("{value:?}"), as_one_line(value));
+            let whole = [value.as_str(), &quoted[1..quoted.len() - 1], &joined];
+            let all = whole.into_iter().chain(value.lines().map(str::trim));
+            let long = all.filter(|it| it.len() >= MIN_MASKED_BYTES);
+            forms.extend(long.map(|it| (placeholder.as_str(), it.to_owned())));
         }
-        // A value may contain a shorter one.
-        forms.dyn_sort_by_key(|(_, form)| Reverse(form.len()));
-        let (mut masked, mut rest) = (String::new(), message);
-        while let Some(next) = rest.chars().next() {
-            let end = rest.split('\n').next().filter(|it| it.len() >= MIN_TRUNCATED_BYTES);
-            let whole =
-                forms.iter().find(|it| rest.starts_with(&it.1)).map(|it| (it.0, it.1.len()));
-            let truncated = || {
-                end.and_then(|end| {
-                    Some((forms.iter().find(|it| it.1.starts_with(end))?.0, end.len()))
-                })
+        let is_cut_after = |end: usize, length: usize| {
+            let next = || message.get(end..).map(|it| it.chars().next());
+            length >= MIN_TRUNCATED_BYTES && matches!(next(), Some(None | Some('\n' | '\r' | '…')))
+        };
+        let set = WordSet::new(forms.iter().map(|it| it.1.bytes()));
+        let mut found: Vec<Match> = set.find(message.bytes(), is_cut_after).collect();
+        if message.contains('…') {
+            let mirror = |at: usize| message.len() - at;
+            let is_cut_before = |end: usize, length: usize| {
+                length >= MIN_TRUNCATED_BYTES
+                    && message.get(..mirror(end)).is_some_and(|it| it.ends_with('…'))
             };
-            if let Some((name, length)) = whole.or_else(truncated) {
-                masked.extend(["${", name.as_str(), "}"]);
-                rest = &rest[length..];
-            } else {
-                masked.push(next);
-                rest = &rest[next.len_utf8()..];
-            }
+            let set = WordSet::new(forms.iter().map(|it| it.1.bytes().rev()));
+            let ends = set.find(message.bytes().rev(), is_cut_before);
+            found.extend(
+                ends.map(|it| Match { range: mirror(it.range.end)..mirror(it.range.start), ..it }),
+            );
+            found.dyn_sort_by_key(|it| it.range.end);
         }
-        masked
+        replace_matches(message, found, |word| forms[word].0)
     }
 }
 
@@ -118,5 +119,7 @@ mod tests {
         assert_eq!(mask.apply(&message), "línea 1: ${PORT}, ${A}, \"${E}\", ${E}");
         let long = VariableMask([("KEY".to_owned(), "0123456789abcdef".to_owned())].into());
         assert_eq!(long.apply("cut: 0123456789abc\n0123"), "cut: ${KEY}\n0123");
+        assert_eq!(long.apply("a 0123456789abc…3456789abcdef b"), "a ${KEY}…${KEY} b");
+        assert_eq!(long.apply("0123456789abc 3456789abcdef"), "0123456789abc 3456789abcdef");
     }
 }

@@ -37,13 +37,16 @@ impl From<String> for CheckFailure {
 #[must_use]
 pub fn excerpt(output: &[u8]) -> String {
     let lines = output.split(|byte| *byte == b'\n').map(|line| printable_line(line, usize::MAX));
-    let text = lines.collect::<Vec<_>>().join(" ").replace('`', "'");
-    let mut chars: Vec<char> =
-        text.split_whitespace().collect::<Vec<_>>().join(" ").chars().collect();
+    let mut chars: Vec<char> = as_one_line(&lines.collect::<Vec<_>>().join(" ")).chars().collect();
     if chars.len() > HEAD_CHARS + TAIL_CHARS {
         chars.splice(HEAD_CHARS..=chars.len() - TAIL_CHARS, ['…']);
     }
     chars.into_iter().collect()
+}
+
+/// Returns a text with the spaces and quotes that it has in an [`excerpt`].
+pub(crate) fn as_one_line(text: &str) -> String {
+    text.split_whitespace().collect::<Vec<_>>().join(" ").replace('`', "'")
 }
 
 /// Joins a reason and an output, either of which may be empty.
