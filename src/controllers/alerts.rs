@@ -7,6 +7,7 @@
 //! The queue of messages is part of the replicated state. That bounds it, and a new leader sends those that the old one has
 //! not. A message may be sent twice if the old leader could not record that it was sent.
 
+mod address_pause;
 mod heartbeats;
 mod sender;
 mod task_output;

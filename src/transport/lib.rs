@@ -35,7 +35,7 @@ mod tests;
 
 pub use accept::{ConnectionLimits, PING_INTERVAL, ServerConfig, serve};
 pub use acme::{acme_account, acme_identifier, acme_open_order};
-pub use alerts::deliver_alert;
+pub use alerts::{DeliveryError, DeliveryErrorKind, attempt_delivery, deliver_alert};
 pub use authorization::{
     AuthenticatedPeer, ClusterMembershipLookup, MembershipStatus, PeerIdentity, peer,
 };

@@ -8,8 +8,9 @@ use swarm_domain::cluster::alert::Alert;
 use swarm_domain::cluster::notification::{AlertChannel, AlertPayload};
 use swarm_env::Instant;
 use swarm_raft::Store;
-use swarm_transport::deliver_alert;
+use swarm_transport::attempt_delivery;
 
+use super::address_pause::MAX_RETRY_AFTER;
 use super::write;
 use crate::periodic::run_while_leading;
 
@@ -36,18 +37,23 @@ async fn send_in_term(app: &App, store: Store) {
         if due.is_empty() || !can_store_incidents(app).await {
             continue;
         }
-        let requests =
-            due.iter().map(|it| deliver_alert(&app.env, &it.heartbeat, &AlertPayload::Heartbeat));
+        let requests = due
+            .iter()
+            .map(|it| attempt_delivery(&app.env, &it.heartbeat, &AlertPayload::Heartbeat));
         let outcomes = futures::future::join_all(requests).await;
         for (alert, outcome) in due.iter().zip(outcomes) {
-            let at = app.env.clock.now();
+            let asked = outcome.as_ref().err().and_then(|it| it.retry_after).unwrap_or_default();
+            let (at, outcome) = (app.env.clock.now(), outcome.map_err(|it| it.message));
             let is_stored = write(&store, &store.view(), |it| {
                 it.record_delivery(alert, AlertChannel::Heartbeat, &outcome, at)
             })
             .await;
             let pause =
                 if outcome.is_ok() && is_stored { HEARTBEAT_INTERVAL } else { RETRY_INTERVAL };
-            not_before.insert(key(alert), now.after(pause));
+            // A heartbeat is sent up to one poll before it is due.
+            let earliest =
+                app.env.clock.instant().after(asked.min(MAX_RETRY_AFTER) + POLL_INTERVAL);
+            not_before.insert(key(alert), now.after(pause).max(earliest));
         }
     }
 }

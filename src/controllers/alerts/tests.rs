@@ -135,3 +135,34 @@ async fn neither_a_silent_receiver_nor_a_refused_message_blocks_another() {
     assert_eq!(has_failed(&store.view(), 1), Some(false));
     scope.shutdown(TEST_TIMEOUT).await;
 }
+
+#[tokio::test]
+async fn a_rate_limit_holds_back_all_messages_and_is_no_failed_delivery() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let webhook = format!("http://{}/hook?a=b", listener.local_addr().unwrap());
+    let busy = Alert { name: "busy".to_owned(), cpu: Some(90), webhook, ..Alert::default() };
+    let mut founded = cluster();
+    (founded.format, founded.spec.alerts) = (Format::NOTIFICATIONS, Some(vec![busy.clone()]));
+    for node in ["a", "b"] {
+        let cause = AlertKey { id: node.to_owned(), ..firing().cause };
+        founded.firing.push(FiringAlert { cause, ..firing() });
+    }
+    let store = Store::in_memory(env.clone());
+    let network = swarm_state::fixtures::network(1);
+    let changes = vec![put(founded, Precondition::Absent), put(network, Precondition::Absent)];
+    store.propose(None, changes, TEST_TIMEOUT).await.unwrap();
+    let began = env.clock.instant();
+    scope.spawn("webhooks", send_notifications(env.clone(), store.clone(), None));
+
+    take(&listener, "429 Too Many Requests\r\nRetry-After: 3").await;
+    take(&listener, "200 OK").await;
+    assert!(env.clock.instant().since(began) >= Duration::from_secs(3));
+    let cluster = store.view().cluster.clone().unwrap();
+    assert_eq!(
+        cluster.last_delivery(&busy, AlertChannel::Messages).and_then(|it| it.error.clone()),
+        None
+    );
+    take(&listener, "200 OK").await;
+    scope.shutdown(TEST_TIMEOUT).await;
+}

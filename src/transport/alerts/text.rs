@@ -3,7 +3,8 @@
 use swarm_domain::cluster::notification::{Notification, NotificationItem};
 use swarm_domain::text::printable::printable_line;
 
-const MAX_TITLE_CHARS: usize = 160;
+const MAX_SUMMARY_CHARS: usize = 140;
+const MAX_CLUSTER_CHARS: usize = 64;
 /// The longest line that stands for one of several incidents.
 const MAX_LISTED_CHARS: usize = 240;
 /// The line that stands for those that did not fit.
@@ -25,7 +26,10 @@ pub(super) fn title(message: &Notification) -> String {
         [only] => headline(only),
         several => format!("{} problems", several.len()),
     };
-    one_line(&format!("[{}] {}: {what}", status(message), message.cluster_name), MAX_TITLE_CHARS)
+    // A cluster is named after a host, which would read as the subject if it came first.
+    let cluster = one_line(&message.cluster_name, MAX_CLUSTER_CHARS);
+    let what = one_line(&format!("[{}] {what}", status(message)), MAX_SUMMARY_CHARS);
+    format!("{what} (cluster {cluster})")
 }
 
 fn one_line(text: &str, max_chars: usize) -> String {

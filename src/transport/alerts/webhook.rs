@@ -1,11 +1,15 @@
 //! Sends the HTTP request of an alert, and explains a refusal.
 
+use std::time::{Duration, UNIX_EPOCH};
+
 use bytes::Bytes;
-use http::Request;
+use http::{Request, StatusCode, header};
 use serde_json::Value;
+use swarm_domain::Timestamp;
 use swarm_domain::cluster::alert_address::WebhookFormat;
 use swarm_env::Env;
 
+use super::{DeliveryError, DeliveryErrorKind};
 use crate::http_client::{TrustedRoots, send_with_roots};
 
 /// Any status other than 2xx is an error.
@@ -14,7 +18,7 @@ pub(super) async fn send(
     request: Request<Bytes>,
     format: WebhookFormat,
     roots: TrustedRoots<'_>,
-) -> Result<(), String> {
+) -> Result<(), DeliveryError> {
     let mut response = send_with_roots(env, request, roots).await?;
     if response.status.is_success() && format != WebhookFormat::Teams {
         return Ok(());
@@ -24,15 +28,39 @@ pub(super) async fn send(
         return check_teams_response(&String::from_utf8_lossy(&body));
     }
     let reason = reason(format, &body).map(|it| format!(": {it}")).unwrap_or_default();
-    Err(format!("the server responded with {}{reason}", response.status))
+    let asked = response.headers.get(header::RETRY_AFTER).and_then(|it| it.to_str().ok());
+    Err(DeliveryError {
+        message: format!("the server responded with {}{reason}", response.status),
+        kind: error_kind(response.status),
+        retry_after: asked.and_then(|it| retry_after(it, env.clock.now())),
+    })
+}
+
+const fn error_kind(status: StatusCode) -> DeliveryErrorKind {
+    match status {
+        StatusCode::TOO_MANY_REQUESTS => DeliveryErrorKind::Throttled,
+        StatusCode::NOT_FOUND | StatusCode::GONE => DeliveryErrorKind::NotFound,
+        _ => DeliveryErrorKind::Other,
+    }
+}
+
+/// Parses seconds, which Discord may send with a fraction, or a date.
+fn retry_after(value: &str, now: Timestamp) -> Option<Duration> {
+    if let Ok(seconds) = value.parse() {
+        return Duration::try_from_secs_f64(seconds).ok();
+    }
+    let date = httpdate::parse_http_date(value).ok()?.duration_since(UNIX_EPOCH).ok()?;
+    Some(date.saturating_sub(Duration::from_nanos(now.0)))
 }
 
 /// The connectors of Teams report an error in the body of a response with the status 200.
-fn check_teams_response(body: &str) -> Result<(), String> {
-    match body.split_once("Microsoft Teams endpoint returned HTTP error ") {
-        Some((_, status)) => Err(format!("Teams responded with {status:.3}")),
-        None => Ok(()),
-    }
+fn check_teams_response(body: &str) -> Result<(), DeliveryError> {
+    let Some((_, rest)) = body.split_once("Microsoft Teams endpoint returned HTTP error ") else {
+        return Ok(());
+    };
+    let status = format!("{rest:.3}");
+    let kind = status.parse().map(error_kind).unwrap_or_default();
+    Err(DeliveryError { kind, ..format!("Teams responded with {status}").into() })
 }
 
 /// Reads the error of a known service. Other responses are not shown, since they may quote the address or the message.
@@ -95,8 +123,21 @@ mod tests {
             check_teams_response("Microsoft Teams endpoint returned HTTP error 429 with a context");
         assert_eq!(
             [check_teams_response("1"), throttled],
-            [Ok(()), Err("Teams responded with 429".to_owned())]
+            [
+                Ok(()),
+                Err(DeliveryError {
+                    kind: DeliveryErrorKind::Throttled,
+                    .."Teams responded with 429".to_owned().into()
+                })
+            ]
         );
+    }
+
+    #[test]
+    fn retry_after_is_a_number_of_seconds_or_a_date() {
+        let millis = |value| retry_after(value, Timestamp(10_000_000_000)).map(|it| it.as_millis());
+        let values = ["40", "1.5", "Thu, 01 Jan 1970 00:01:00 GMT", "-1", "inf", "soon"];
+        assert_eq!(values.map(millis), [Some(40_000), Some(1_500), Some(50_000), None, None, None]);
     }
 
     #[tokio::test]
@@ -115,7 +156,7 @@ mod tests {
             send(&env, request(), WebhookFormat::Json, TrustedRoots::Files(&others)),
             serve(&listener)
         );
-        let refused = posted.unwrap_err();
+        let refused = posted.unwrap_err().message;
         assert!(refused.contains("update-ca-certificates"), "{refused}");
     }
 }
