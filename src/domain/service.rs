@@ -26,6 +26,7 @@ pub mod stateful;
 pub mod supersession;
 pub mod time_zone;
 pub mod versions;
+pub mod worker;
 
 use std::sync::Arc;
 

@@ -1,7 +1,9 @@
 //! The service that an alarm is about, which decides whether accounts with a role for one stack see the alarm.
 
 use swarm_domain::ServiceId;
+use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::cluster::alert::AlertSubject;
+use swarm_domain::service::policy::RestartCondition;
 use swarm_state::State;
 
 use super::{Alarm, AlarmName};
@@ -34,7 +36,7 @@ impl Alarm {
             | AlarmName::CopyOld
             | AlarmName::FailedOver
             | AlarmName::FailoverUnready => {
-                state.service_mounting(self.subject.rsplit_once('/')?.1)
+                owner_of_volume(state, self.subject.rsplit_once('/')?.1)
             }
             AlarmName::GitDeployFailed | AlarmName::GitUnreachable | AlarmName::GitSuspended => {
                 let mut services = state.user_services().map(|service| service.id);
@@ -61,4 +63,16 @@ impl Alarm {
             _ => None,
         }
     }
+}
+
+/// Of the services that mount a volume, prefers one that backs it up, then one that keeps running, then one that writes to it.
+fn owner_of_volume(state: &State, volume: &str) -> Option<ServiceId> {
+    let rank = |&(id, is_writer): &(ServiceId, bool)| {
+        let spec = state.current_spec(state.service(id)?)?;
+        let backs_up = BackupPlan::all(spec).any(|it| it.0 == volume || it.0.contains("{{"));
+        let keeps_running =
+            spec.restart_policy().condition.unwrap_or_default() == RestartCondition::Any;
+        Some((backs_up, keeps_running, is_writer))
+    };
+    state.services_mounting(volume).into_iter().rev().max_by_key(rank).map(|it| it.0)
 }

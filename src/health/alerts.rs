@@ -18,8 +18,9 @@ use swarm_state::State;
 
 use super::alarm::{Alarm, AlarmName};
 use super::facts::name_of;
+use super::reasons::join;
 use super::reported;
-use super::services::{crash_loop, service_health};
+use super::services::{crash_loop, service_health_at};
 
 /// The maximum number of alerts that fire at a time; more would add no information.
 const MAX_FIRING: usize = 200;
@@ -216,15 +217,14 @@ fn of_service(
     };
     let mut found = Vec::new();
     if alert.unhealthy {
-        let status = service_health(state, service);
+        let status = service_health_at(state, service, now);
         let mut text =
             format!("{} of {} tasks run", status.progress.running, status.progress.wanted);
         if !status.reason.is_empty() {
             // Writing to a string cannot fail.
             let _infallible = write!(text, ": {}", status.reason);
         }
-        let problem =
-            status.lacks_tasks().then_some(text).or_else(|| crash_loop(state, service, now));
+        let problem = join([status.lacks_tasks().then_some(text), crash_loop(state, service, now)]);
         found.push(finding(AlertMetric::Health, problem));
     }
     let load = measured.services.get(&service.id).filter(|load| load.tasks > 0);

@@ -3,6 +3,7 @@
 //! An incident is a problem of the health report, or a failed deployment. Incidents are replicated, so that a new leader
 //! repeats none. Only the delays before a beginning or an end are in the leader's memory.
 
+mod deploy_effects;
 mod deploys;
 mod observation;
 mod problems;

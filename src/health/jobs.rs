@@ -8,6 +8,7 @@ use swarm_domain::{Service, Timestamp};
 use swarm_state::State;
 
 use super::alarm::{Alarm, AlarmName};
+use super::reasons::join;
 
 /// The time after its scheduled start at which a cron job run that has not started counts as overdue.
 const START_TIMEOUT: Duration = Duration::from_secs(120);
@@ -23,7 +24,7 @@ pub(super) fn alarms(
     })
 }
 
-/// Describes the problem with a cron job's runs, and what to do; `None` if there is none or the service has no schedule.
+/// Describes the problems with a cron job's runs, and what to do; `None` if there is none or the service has no schedule.
 pub(super) fn problem(
     state: &State,
     service: &Service,
@@ -32,15 +33,35 @@ pub(super) fn problem(
 ) -> Option<String> {
     let spec = state.current_spec(service).filter(|it| it.runs_by_clock(state.format()))?;
     let (log, name) = (&service.cron_history, &service.name);
-    if let Some(run) = log.active_runs().find(|run| run.skipped > 1) {
+    let hanging = log.active_runs().find(|run| run.skipped > 1).map(|run| {
         let (began, count) = (run.began.brief(), run.skipped);
-        return Some(format!(
+        format!(
             "the run started at {began} is still active, and {count} later runs were skipped: \
              see `swarm service ps {name}`; --time-limit stops tasks that hang, --overlap queues \
              runs"
-        ));
-    }
-    let schedule = JobSchedule::of(spec).ok().flatten()?;
+        )
+    });
+    let late =
+        JobSchedule::of(spec).ok().flatten().and_then(|it| late_run(service, &it, now, zones));
+    let last = log.runs.iter().rfind(|run| !run.is_active()).filter(|run| !run.error.is_empty());
+    let failed = last.map(|last| {
+        format!(
+            "the run started at {} failed ({}): see `swarm service logs {name}`; to run it again: \
+             `swarm service run {name}`",
+            last.began.brief(),
+            last.error
+        )
+    });
+    join([hanging, late, failed])
+}
+
+fn late_run(
+    service: &Service,
+    schedule: &JobSchedule,
+    now: Timestamp,
+    zones: &TimeZoneDatabase,
+) -> Option<String> {
+    let log = &service.cron_history;
     if let Some(zone) = schedule.times.zone().filter(|zone| !zones.contains(zone)) {
         return Some(format!(
             "this manager has no rules for the time zone {zone}, and starts no runs while it is the \
@@ -49,21 +70,8 @@ pub(super) fn problem(
     }
     let next =
         schedule.next(log.last_scheduled, zones).filter(|_| log.active_runs().next().is_none());
-    if let Some(due) =
-        next.filter(|due| log.last_scheduled.0 > 0 && now.since(*due) > START_TIMEOUT)
-    {
-        return Some(format!(
-            "the run scheduled for {} has not started: see `swarm status`",
-            due.brief()
-        ));
-    }
-    let last = log.runs.iter().rfind(|run| !run.is_active()).filter(|run| !run.error.is_empty())?;
-    Some(format!(
-        "the run started at {} failed ({}): see `swarm service logs {name}`; to run it again: \
-         `swarm service run {name}`",
-        last.began.brief(),
-        last.error
-    ))
+    let due = next.filter(|due| log.last_scheduled.0 > 0 && now.since(*due) > START_TIMEOUT)?;
+    Some(format!("the run scheduled for {} has not started: see `swarm status`", due.brief()))
 }
 
 #[cfg(test)]
@@ -112,6 +120,8 @@ mod tests {
         assert!(told(vec![done.clone()], 123).contains("02:00:00Z has not started"));
         let failed = CronJobRun { error: "exit 1".into(), ..done.clone() };
         assert!(told(vec![failed.clone()], 119).contains("failed (exit 1)"));
+        let both = told(vec![failed.clone()], 123);
+        assert!(both.contains("has not started") && both.contains("failed (exit 1)"), "{both}");
         let open = CronJobRun { number: 2, ..CronJobRun::default() };
         assert!(told(vec![failed, open.clone()], 119).contains("failed (exit 1)"));
         assert!(told(vec![done, CronJobRun { skipped: 2, ..open }], 300).contains("2 later runs"));

@@ -36,6 +36,7 @@ pub mod precautions;
 pub mod problems;
 pub mod progress;
 mod quorum;
+pub mod reasons;
 pub mod registries;
 pub mod report;
 mod reported;
@@ -52,6 +53,7 @@ mod unmounted_data;
 pub mod volumes;
 pub mod waits;
 mod web_ports;
+mod workers;
 
 #[cfg(test)]
 mod tests;

@@ -1,7 +1,8 @@
 //! Groups the alarms and the services that are not in their desired state by cause.
 //!
 //! Every raised alarm is a finding of exactly one problem. `causes` decides of which, from the state and the alarm's name and
-//! subject, never from a message. An alarm without a known cause belongs to its service, or else is a problem of its own.
+//! subject, never from a message. An alarm without a known cause belongs to the service that it is about, or else is a problem of
+//! its own.
 
 mod causes;
 mod wording;
@@ -13,10 +14,11 @@ use swarm_domain::{NodeId, Timestamp};
 
 use self::causes::Causes;
 pub use self::causes::{Cause, NodeFault};
-pub(crate) use self::wording::{activate, title_of_alarm};
+pub(crate) use self::wording::{activate, title, title_of_alarm};
 use super::alarm::{Alarm, Severity};
 use super::data::unavailable::UnavailableVolume;
 use super::facts::HealthInputs;
+use super::reasons::{ReasonKind, join};
 use super::report::{ClusterSummary, MAX_LISTED_SERVICES};
 use super::services::ServiceHealth;
 use super::task_failures::check_output;
@@ -99,8 +101,8 @@ pub(super) fn group(
         facts,
         causes: &causes,
         cluster,
-        behind: behind.iter().map(|it| (it.service.as_str(), it)).collect_map(),
-        described: BTreeSet::new(),
+        waiting_for_volumes: BTreeSet::new(),
+        alarm_texts: BTreeSet::new(),
         problems: BTreeMap::new(),
     };
     if causes.has_no_leader() {
@@ -109,6 +111,10 @@ pub(super) fn group(
     raised.iter().for_each(|alarm| grouping.add_alarm(alarm));
     behind.iter().for_each(|health| grouping.add_service(health));
     let mut problems: Vec<_> = grouping.problems.into_values().map(arrange).collect();
+    let behind = behind.iter().map(|it| (it.service.as_str(), it)).collect_map();
+    for problem in &mut problems {
+        problem.title = title(facts.state, problem, behind.get(problem.cause.subject()).copied());
+    }
     problems.dyn_sort_by_key(|problem| (problem.severity.is_none(), problem.severity));
     problems
 }
@@ -118,23 +124,23 @@ struct Grouping<'a> {
     facts: &'a HealthInputs<'a>,
     causes: &'a Causes<'a>,
     cluster: Option<&'a ClusterSummary>,
-    behind: BTreeMap<&'a str, &'a ServiceHealth>,
-    /// The services whose condition the finding of an alarm has described.
-    described: BTreeSet<String>,
+    /// The services whose alarm has said which volumes they wait for.
+    waiting_for_volumes: BTreeSet<String>,
+    /// The service and the message of each alarm, which a reason of that service may repeat.
+    alarm_texts: BTreeSet<(String, String)>,
     problems: BTreeMap<Cause, Problem>,
 }
 
 impl Grouping<'_> {
     /// Returns the problem with a cause, and raises its severity to at least the given one.
     fn problem(&mut self, cause: Cause, severity: Option<Severity>) -> &mut Problem {
-        let (causes, behind, state) = (self.causes, &self.behind, self.facts.state);
+        let (causes, state) = (self.causes, self.facts.state);
         let problem = self.problems.entry(cause).or_insert_with_key(|cause| {
             let node = causes.node_of(cause);
             let is_down = matches!(cause, Cause::Node(NodeFault::Down, _));
-            let health = behind.get(cause.subject());
             Problem {
                 cause: cause.clone(),
-                title: wording::title(cause, health.map(|it| wording::condition(state, it))),
+                title: String::new(),
                 severity,
                 node: node.map(|node| node.id),
                 since: node.filter(|_| is_down).map(|node| node.status.since).filter(|it| it.0 > 0),
@@ -166,10 +172,10 @@ impl Grouping<'_> {
         let (alarm, causes) = (&raised.alarm, self.causes);
         let (cause, service) = causes.of_alarm(alarm);
         let volumes = causes.volumes_of(alarm);
-        let health = service.as_deref().and_then(|name| self.behind.get(name).copied());
-        if !volumes.is_empty() || health.is_some_and(|it| it.reason == alarm.text) {
-            self.described.extend(service.clone());
+        if !volumes.is_empty() {
+            self.waiting_for_volumes.extend(service.clone());
         }
+        self.alarm_texts.extend(service.clone().map(|it| (it, alarm.text.clone())));
         let is_outage = service.is_some() && matches!(cause, Cause::Node(NodeFault::Down, _));
         let severity = if is_outage { Severity::Critical } else { alarm.name.severity() };
         let managers = self.cluster.filter(|_| !causes.has_no_leader());
@@ -198,16 +204,26 @@ impl Grouping<'_> {
 
     fn add_service(&mut self, health: &ServiceHealth) {
         let (name, state) = (&health.service, self.facts.state);
-        let (own, is_described) = (Cause::Service(name.clone()), self.described.contains(name));
+        let (own, waits) = (Cause::Service(name.clone()), self.waiting_for_volumes.contains(name));
+        // The alarm about its volumes says why the first of its tasks is missing.
+        let is_first_known =
+            waits && health.reasons.first().is_some_and(|it| it.kind == ReasonKind::MissingTasks);
+        let texts =
+            health.reasons.iter().skip(usize::from(is_first_known)).map(|it| it.text.clone());
+        let (repeated, mut texts): (Vec<_>, Vec<_>) =
+            texts.partition(|it| self.alarm_texts.contains(&(name.clone(), it.clone())));
+        let is_described = waits || !repeated.is_empty();
         // A critical alarm about the service itself explains more than the node on which it last ran.
         let is_explained = is_described
             || self.problems.get(&own).is_some_and(|it| it.severity == Some(Severity::Critical));
         let cause = if is_explained && !is_described { own } else { self.causes.of_service(name) };
-        let text = match (&cause, health.reason.as_str()) {
-            (Cause::Service(_), reason) => reason.to_owned(),
-            (_, "") => wording::condition(state, health),
-            (_, reason) => format!("{}: {reason}", wording::condition(state, health)),
-        };
+        if !matches!(cause, Cause::Service(_)) {
+            let condition = wording::condition(state, health);
+            texts = match join(texts.into_iter().map(Some)) {
+                Some(reasons) => vec![format!("{condition}: {reasons}")],
+                None => Vec::from_iter((!is_described).then_some(condition)),
+            };
+        }
         let needs_advice = health.is_failing && health.lacks_tasks() && !is_explained;
         let advice = (needs_advice && matches!(cause, Cause::Service(_)))
             .then(|| wording::how_to_investigate(state?, name));
@@ -216,9 +232,7 @@ impl Grouping<'_> {
             .and_then(|state| check_output(state, name, self.facts.now));
         let problem = self.problem(cause, health.is_failing.then_some(Severity::Critical));
         problem.remedies.extend(advice.flatten());
-        for text in
-            Some(text).filter(|it| !is_described && !it.is_empty()).into_iter().chain(output)
-        {
+        for text in texts.into_iter().chain(output) {
             problem.findings.push(Finding { text, service: Some(name.clone()), alarm: None });
         }
     }
@@ -228,13 +242,15 @@ impl Grouping<'_> {
 fn arrange(mut problem: Problem) -> Problem {
     // A finding about the cause itself comes before the effects on services.
     problem.findings.dyn_sort_by_key(|finding| finding.service.is_some());
-    let (mut listed, total) = (0, problem.findings.len());
+    let mut services = BTreeSet::new();
     problem.findings.retain(|finding| {
-        let is_optional = finding.service.is_some() && finding.alarm.is_none();
-        listed += usize::from(is_optional);
-        !is_optional || listed <= MAX_LISTED_SERVICES
+        let Some(service) = finding.service.clone().filter(|_| finding.alarm.is_none()) else {
+            return true;
+        };
+        services.insert(service);
+        services.len() <= MAX_LISTED_SERVICES
     });
-    problem.omitted_services = total - problem.findings.len();
+    problem.omitted_services = services.len().saturating_sub(MAX_LISTED_SERVICES);
     let mut seen = BTreeSet::new();
     problem.remedies.retain(|remedy| seen.insert(remedy.text.clone()));
     problem.remedies.dyn_sort_by_key(|remedy| remedy.risk);

@@ -15,8 +15,9 @@ use super::facts::{HealthInputs, NodeLifecyclePhase, name_of};
 use super::hints::{ServiceHints, StatusHintKind};
 use super::problems::{self, Problem};
 use super::quorum::SelfFencingTasks;
+use super::reasons::{ReasonKind, diagnose};
 use super::route_findings::RouteDiagnostics;
-use super::services::{ServiceHealth, problem, service_health};
+use super::services::ServiceHealth;
 use super::tracker::RaisedAlarm;
 use super::tunnels::encryption;
 
@@ -249,21 +250,16 @@ pub(super) fn summarize(
     let mut hints_per_kind: BTreeMap<StatusHintKind, usize> = BTreeMap::new();
     for service in state.user_services().filter(|service| is_included(service.id)) {
         summary.services += 1;
-        let behind = service_health(state, service);
-        let description = problem(state, &silent, service, now, zones);
-        summary.wanted += behind.progress.wanted;
-        summary.running += behind.progress.running;
-        summary.self_fencing.add_service(state, service);
-        let is_converged = !behind.lacks_tasks() && description.is_none();
         let findings = routes.remove(&service.name).unwrap_or_default();
-        if !is_converged || !findings.problems.is_empty() {
-            let is_failing =
-                behind.is_failing || description.is_some() || !findings.problems.is_empty();
-            let reason = Some(description.unwrap_or(behind.reason)).filter(|it| !it.is_empty());
-            let reasons: Vec<_> = reason.into_iter().chain(findings.problems).collect();
-            let behind = ServiceHealth { reason: reasons.join("; "), is_failing, ..behind };
+        let health = diagnose(state, &silent, service, findings.problems, now, zones);
+        summary.wanted += health.progress.wanted;
+        summary.running += health.progress.running;
+        summary.self_fencing.add_service(state, service);
+        let is_converged =
+            !health.lacks_tasks() && health.reasons.iter().all(|it| it.kind == ReasonKind::Route);
+        if health.lacks_tasks() || health.is_failing {
             summary.behind_count += 1;
-            summary.behind.push(behind);
+            summary.behind.push(health);
         }
         let pauses = findings.pauses.into_iter().map(|text| (StatusHintKind::PausedHost, text));
         let of_routes = findings.hints.into_iter().map(|text| (StatusHintKind::Route, text));

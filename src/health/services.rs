@@ -1,29 +1,33 @@
 //! Checks whether a service is in its desired state, and advises what to do if it is not.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use swarm_domain::collections::CollectMap as _;
+use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::Availability;
 use swarm_domain::service::UpdateState;
 use swarm_domain::service::instance::InstanceHealth;
 use swarm_domain::service::progress::{ReplicaCounts, ReplicaState};
-use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::task::Slot;
 use swarm_domain::{Service, Task, TaskState, Timestamp};
 use swarm_state::State;
 use swarm_state::network::silent_nodes::ReachedSilentNodes;
 use swarm_state::volumes::group::{VolumeGroupMember, refusal_to_run};
 
 use super::progress::progress_with_slots;
+use super::reasons::{Reason, ReasonKind, join};
+use super::workers::{has_finished_run, slots_between_runs};
 
 /// A new task that is not running after this time counts as blocking its update; pulling large
 /// images takes a while.
-const TASK_START_TIMEOUT: Duration = Duration::from_secs(120);
+pub(super) const TASK_START_TIMEOUT: Duration = Duration::from_secs(120);
 
 /// The number of consecutive failures of replacement tasks after which an update or a drain counts as stuck, while the
 /// old task keeps running.
 const STUCK_FAILURE_THRESHOLD: usize = 2;
+
+/// The maximum number of reasons for a service's missing tasks. Each task may have an error of its own.
+const MAX_TASK_REASONS: usize = 5;
 
 /// A service's progress towards its desired state, and the reason why tasks are missing.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -32,8 +36,11 @@ pub struct ServiceHealth {
     pub service: String,
     /// The service's task counts.
     pub progress: ReplicaCounts,
-    /// The reason why one of the service's missing tasks is not running; may be empty.
+    /// The reason why one of the service's missing tasks is not running; may be empty. In a health report, it has the texts of
+    /// all `reasons`.
     pub reason: String,
+    /// The distinct reasons of all missing tasks, beginning with `reason`. A health report adds those of other kinds.
+    pub reasons: Vec<Reason>,
     /// Whether a missing task has failed or cannot start, rather than still starting. In a health report, any other
     /// problem of the service counts too.
     pub is_failing: bool,
@@ -44,6 +51,18 @@ impl ServiceHealth {
     #[must_use]
     pub const fn lacks_tasks(&self) -> bool {
         self.progress.running < self.progress.wanted
+    }
+
+    fn with_reasons(mut self, first: String, others: impl Iterator<Item = String>) -> Self {
+        for text in std::iter::once(first.clone()).chain(others).filter(|it| !it.is_empty()) {
+            if self.reasons.len() == MAX_TASK_REASONS {
+                break;
+            }
+            if self.reasons.iter().all(|it| it.text != text) {
+                self.reasons.push(Reason { kind: ReasonKind::MissingTasks, text });
+            }
+        }
+        Self { reason: first, ..self }
     }
 }
 
@@ -84,28 +103,73 @@ pub(super) fn waits_for_admin(state: &State, task: &Task) -> bool {
     })
 }
 
-/// Returns a service's progress, with the reason why tasks are missing.
+/// Returns a service's progress, with the reasons why tasks are missing.
 #[must_use]
 pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
+    health_without(state, service, BTreeSet::new)
+}
+
+/// Like [`service_health`], but wants no task in the slots of a worker that are between two runs.
+#[must_use]
+pub fn service_health_at(state: &State, service: &Service, now: Timestamp) -> ServiceHealth {
+    health_without(state, service, || slots_between_runs(state, service, now))
+}
+
+fn health_without(
+    state: &State,
+    service: &Service,
+    idle_slots: impl FnOnce() -> BTreeSet<Slot>,
+) -> ServiceHealth {
     let (progress, slots) = progress_with_slots(state, service);
-    let known = ServiceHealth { service: service.name.clone(), progress, ..Default::default() };
+    let mut known = ServiceHealth { service: service.name.clone(), progress, ..Default::default() };
+    if !known.lacks_tasks() {
+        return known;
+    }
+    let mut idle = idle_slots();
+    idle.retain(|it| matches!(slots.get(it), Some(ReplicaState::Starting | ReplicaState::Vacant)));
+    let busy = progress.wanted.saturating_sub(u64::try_from(idle.len()).unwrap_or(u64::MAX));
+    known.progress.wanted = busy.max(progress.running);
     if !known.lacks_tasks() {
         return known;
     }
     if service.is_external() {
-        let unhealthy = service.instances.iter().find(|it| it.health == InstanceHealth::Unhealthy);
-        let reason = unhealthy.map(|it| format!("{}: {}", it.at, it.message)).unwrap_or_default();
-        return ServiceHealth { reason, is_failing: unhealthy.is_some(), ..known };
+        let unhealthy =
+            service.instances.iter().filter(|it| it.health == InstanceHealth::Unhealthy);
+        let mut texts = unhealthy.map(|it| format!("{}: {}", it.at, it.message));
+        let first = texts.next();
+        known.is_failing = first.is_some();
+        return known.with_reasons(first.unwrap_or_default(), texts);
     }
+    let is_missing = |task: &&Task| {
+        slots.get(&task.slot) != Some(&ReplicaState::Running) && !idle.contains(&task.slot)
+    };
+    let mut missing: Vec<&Task> =
+        state.tasks_of(service.id).map(|it| &**it).filter(is_missing).collect();
+    let (first, is_failing) = why_missing(state, &missing);
+    missing.dyn_sort_by_key(|task| task.slot);
+    // The alarm of a service names all volumes that it waits for.
+    let others = missing.chunk_by(|a, b| a.slot == b.slot).filter(|tasks| {
+        matches!(
+            slots.get(&tasks[0].slot),
+            Some(ReplicaState::Starting | ReplicaState::Vacant | ReplicaState::GivenUp(_))
+        ) && tasks.iter().all(|task| state.data_away(task).is_none())
+    });
+    let others = others.map(|tasks| why_missing(state, tasks)).filter(|it| it.1).map(|it| it.0);
+    ServiceHealth { is_failing, ..known }.with_reasons(first, others)
+}
+
+/// Returns the main reason why the slots of some tasks have no running one, and whether that is a failure.
+fn why_missing(state: &State, tasks: &[&Task]) -> (String, bool) {
     let (mut waiting, mut failed, mut lost) = (None, None, None);
-    let is_missing = |task: &&Arc<Task>| slots.get(&task.slot) != Some(&ReplicaState::Running);
-    let is_lost = |task: &&Arc<Task>| lost_task_note(state, task).is_some();
-    let lost_since = state
-        .tasks_of(service.id)
-        .filter(is_lost)
-        .map(|it| (it.slot, it.meta.created_at))
-        .collect_map();
-    for task in state.tasks_of(service.id).filter(is_missing) {
+    // A failure from before a lost task or a worker's finished run is not why its slot is vacant.
+    let ends_history =
+        |task: &&&Task| lost_task_note(state, task).is_some() || has_finished_run(state, task);
+    let mut history_ends: BTreeMap<Slot, Timestamp> = BTreeMap::new();
+    for task in tasks.iter().filter(ends_history) {
+        let end = history_ends.entry(task.slot).or_default();
+        *end = task.meta.created_at.max(*end);
+    }
+    for task in tasks {
         let status = &task.status;
         if let Some(note) = lost_task_note(state, task) {
             lost = Some(note);
@@ -114,42 +178,19 @@ pub fn service_health(state: &State, service: &Service) -> ServiceHealth {
             waiting = waiting.max(Some((!status.error.is_empty(), status.at, text)));
         }
         if let Some((claim, away)) = state.data_away(task) {
-            let reason = away.text(&claim.host, None);
-            return ServiceHealth { reason, is_failing: true, ..known };
+            return (away.text(&claim.host, None), true);
         }
-        // A failure from before a lost task is not why its slot is vacant.
-        let is_past = lost_since.get(&task.slot).is_some_and(|it| task.meta.created_at < *it);
+        let is_past = history_ends.get(&task.slot).is_some_and(|it| task.meta.created_at < *it);
         if matches!(status.state, TaskState::Failed | TaskState::Rejected) && !is_past {
             failed = failed.max(Some((status.at, &status.error)));
         }
     }
     // A task that waits to start has no reason, so use the error of the task before it.
-    let (reason, is_failing) = match (waiting, failed) {
+    match (waiting, failed) {
         (Some((true, _, text)), _) | (_, Some((_, text))) => (text.clone(), true),
         (Some((false, _, text)), None) => (text.clone(), false),
         (None, None) => lost.map_or((String::new(), false), |note| (note, true)),
-    };
-    ServiceHealth { reason, is_failing, ..known }
-}
-
-/// Describes a problem that a service may have even if enough of its tasks run, and the command that helps.
-pub(super) fn problem(
-    state: &State,
-    silent: &ReachedSilentNodes,
-    service: &Service,
-    now: Timestamp,
-    zones: &TimeZoneDatabase,
-) -> Option<String> {
-    if service.job.is_some() {
-        return super::jobs::problem(state, service, now, zones)
-            .or_else(|| stalled_job(state, service));
     }
-    let problems = [
-        stuck_update(state, silent, service, now),
-        waiting_drain(state, silent, service),
-        crash_loop(state, service, now),
-    ];
-    problems.into_iter().flatten().reduce(|first, second| format!("{first}; {second}"))
 }
 
 /// Returns the message for a service in a crash loop, even if its task is running at the moment.
@@ -184,11 +225,11 @@ pub(super) fn stuck_update(
         Some((UpdateState::Paused | UpdateState::RollbackPaused, message)) => {
             Some(format!("{message}: fix it with `swarm service update`"))
         }
-        Some((UpdateState::Updating | UpdateState::RollbackStarted, _)) => {
-            waiting_update(state, silent, service)
-                .or_else(|| hanging_update(state, service, now))
-                .or_else(|| failing_replacements(state, service))
-        }
+        Some((UpdateState::Updating | UpdateState::RollbackStarted, _)) => join([
+            waiting_update(state, silent, service),
+            hanging_update(state, service, now),
+            failing_replacements(state, service),
+        ]),
         Some((UpdateState::Completed | UpdateState::RollbackCompleted, _)) | None => {
             let tasks = state.tasks_of(service.id);
             // Tasks on a paused node are not replaced.
@@ -196,10 +237,10 @@ pub(super) fn stuck_update(
                 task.node.and_then(|id| state.node(id)).is_some_and(|node| node.takes_tasks())
             };
             let old = tasks.filter(|it| it.is_live() && is_outdated(it) && takes(it)).count();
-            (old > 0).then(|| {
+            let outdated = (old > 0).then(|| {
                 format!("{old} of its tasks run an earlier version: `swarm service update --force {name}`")
-            })
-            .or_else(|| failing_replacements(state, service))
+            });
+            join([outdated, failing_replacements(state, service)])
         }
     }
 }
@@ -231,7 +272,11 @@ fn waiting_update(state: &State, silent: &ReachedSilentNodes, service: &Service)
     silent_node_wait(state, silent, service, &is_due).map(|reason| format!("its update {reason}"))
 }
 
-fn waiting_drain(state: &State, silent: &ReachedSilentNodes, service: &Service) -> Option<String> {
+pub(super) fn waiting_drain(
+    state: &State,
+    silent: &ReachedSilentNodes,
+    service: &Service,
+) -> Option<String> {
     let is_drained = |task: &Task| {
         let node = task.node.and_then(|id| state.node(id));
         node.is_some_and(|it| it.spec.availability == Availability::Drain)
@@ -302,7 +347,7 @@ fn failing_replacements(state: &State, service: &Service) -> Option<String> {
 }
 
 /// Returns the message for a job with failed tasks that are not restarted.
-fn stalled_job(state: &State, service: &Service) -> Option<String> {
+pub(super) fn stalled_job(state: &State, service: &Service) -> Option<String> {
     if service.cron_history.active_runs().next().is_none() && !service.cron_history.runs.is_empty()
     {
         return None;
@@ -332,7 +377,6 @@ fn stalled_job(state: &State, service: &Service) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use swarm_domain::node::Reachability;
-    use swarm_domain::task::Slot;
     use swarm_state::Precondition;
     use swarm_state::fixtures::{commit, create, node, placed, put, small};
 

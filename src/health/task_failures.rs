@@ -7,13 +7,15 @@ use swarm_domain::task::Slot;
 use swarm_domain::{Service, Task, TaskState, Timestamp};
 use swarm_state::State;
 
+use super::workers::has_finished_run;
+
 /// Returns the ended tasks that explain why slots of a service do not work now: at most one for each slot, newest first.
 pub fn current_failures<'a>(state: &'a State, service: &Service, now: Timestamp) -> Vec<&'a Task> {
     let mut slots: BTreeMap<Slot, Vec<&Task>> = BTreeMap::new();
     for task in state.tasks_of(service.id).filter(|task| task.desired < TaskState::Remove) {
         slots.entry(task.slot).or_default().push(task);
     }
-    let failures = slots.values().filter_map(|tasks| failure_of_slot(service, tasks, now));
+    let failures = slots.values().filter_map(|tasks| failure_of_slot(state, service, tasks, now));
     let mut failures: Vec<&Task> = failures.filter(|it| !state.is_outdated(service, it)).collect();
     failures.dyn_sort_by_key(|task| std::cmp::Reverse(task.status_time()));
     failures
@@ -30,7 +32,12 @@ pub(crate) fn check_output(state: &State, name: &str, now: Timestamp) -> Option<
     Some(format!("{name}.{} reports: {}", task.slot, task.status.check_output))
 }
 
-fn failure_of_slot<'a>(service: &Service, tasks: &[&'a Task], now: Timestamp) -> Option<&'a Task> {
+fn failure_of_slot<'a>(
+    state: &State,
+    service: &Service,
+    tasks: &[&'a Task],
+    now: Timestamp,
+) -> Option<&'a Task> {
     let is_job = service.job.is_some();
     // A container that keeps exiting with status 0 is in a crash loop too.
     let is_exit_failure = !is_job && tasks.iter().any(|task| task.is_restarting(now));
@@ -44,7 +51,7 @@ fn failure_of_slot<'a>(service: &Service, tasks: &[&'a Task], now: Timestamp) ->
         let works = if is_job {
             task.status.state == TaskState::Complete
         } else {
-            task.status.serves() && !task.is_restarting(now)
+            task.status.serves() && !task.is_restarting(now) || has_finished_run(state, task)
         };
         works && task.meta.created_at > failed.meta.created_at
     });

@@ -16,6 +16,7 @@ use swarm_state::fixtures::{
 };
 use swarm_state::{Precondition, State};
 
+use super::reasons::{Reason, ReasonKind};
 use super::report::{DataFormatUpgrade, DataFormatUpgradeBlocker};
 use super::services::service_health;
 use super::*;
@@ -336,6 +337,7 @@ fn unhealthy_service_is_listed_with_its_reason() {
         service: "web1".into(),
         progress: ReplicaCounts { running: 1, wanted: 2, total: 2, ..ReplicaCounts::default() },
         reason: "no suitable node".into(),
+        reasons: vec![Reason { kind: ReasonKind::MissingTasks, text: "no suitable node".into() }],
         is_failing: true,
     };
     assert_eq!(report.cluster.unwrap().behind, [behind]);

@@ -16,6 +16,7 @@ use std::time::Duration;
 use swarm_domain::access::stack_of;
 use swarm_domain::cluster_volume::ClusterVolume;
 use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::worker::is_finished_run;
 use swarm_domain::task::CrashLoopState;
 use swarm_domain::{
     Cluster, ClusterVolumeId, Format, NetworkId, NetworkNode, NodeId, Revision, ServiceId,
@@ -248,9 +249,11 @@ impl<'a> PlanningPass<'a> {
         stacks.get(stack).copied().unwrap_or_default()
     }
 
-    /// Returns the restart counters with which the replacement of a task starts.
+    /// Returns the restart counters with which the replacement of a task starts. A worker's finished run resets them.
     pub(super) fn restarts_after(&self, task: &Task) -> CrashLoopState {
-        if self.format().has(Format::RESTARTS) {
+        let version = self.view.spec(task.service, task.spec);
+        let has_worked = version.is_some_and(|it| is_finished_run(&it.spec, task));
+        if self.format().has(Format::RESTARTS) && !has_worked {
             task.restarts_after()
         } else {
             CrashLoopState::default()

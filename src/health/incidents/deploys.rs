@@ -7,16 +7,20 @@ use swarm_domain::cluster::alert::Alert;
 use swarm_domain::cluster::notification::Incident;
 use swarm_domain::service::UpdateState;
 use swarm_domain::service::supersession::RollbackOrigin;
-use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::stack::{DeployOutcome, DeployRecord, DeploySource};
 use swarm_domain::{Service, TaskState, Timestamp};
 use swarm_state::State;
 
+use super::deploy_effects::{
+    has_lost_tasks, is_being_deployed, is_left_unfinished, is_unfinished, serves_fully,
+};
 use super::observation::{Observation, cause, service_cause};
 use crate::AlarmName;
 
 const DEPLOY_FAILED: &str = "deploy-failed";
-/// For how long the problems of a stack's services wait for the outcome of its running deployment.
+/// For how long a failed deployment is an incident although all services work, so that a new leader still reports it.
+const MIN_DURATION: Duration = Duration::from_secs(120);
+/// For how long the problems of the services that a running deployment has changed wait for its outcome.
 const OUTCOME_TIMEOUT: Duration = Duration::from_secs(180);
 
 pub(super) fn observe(state: &State, alert: &Alert, now: Timestamp, seen: &mut Observation) {
@@ -25,14 +29,20 @@ pub(super) fn observe(state: &State, alert: &Alert, now: Timestamp, seen: &mut O
     let stacks: BTreeSet<&str> =
         state.stacks.values().map(|it| it.name.as_str()).chain(followed).collect();
     for stack in stacks.into_iter().filter(|it| is_covered(it)) {
-        if let Some(failure) = newest_failure(state, stack) {
+        let failed = failed_deployment(state, stack);
+        let current = failed.filter(|it| is_current(state, stack, it, now));
+        if let Some(failure) = newest_failure(state, stack, current) {
             seen.add(failure, Duration::ZERO);
+        } else if failed.is_some()
+            && state.stack_services(stack).any(|it| is_unfinished(state, it.0))
+        {
+            seen.continuing.insert(cause(DEPLOY_FAILED, stack));
         }
     }
     for service in state.user_services().filter(|it| is_covered(state.stack_of_service(it.id))) {
         let records = history(state, state.stack_of_service(service.id));
-        if records.last().is_some_and(|it| explains(state, it, service, now)) {
-            seen.inhibited.insert(service_cause(&service.name));
+        if let Some(record) = records.last() {
+            cover_service(state, record, service, now, seen);
         }
         observe_update(state, service, records, seen);
     }
@@ -46,26 +56,48 @@ const fn has_failed(record: &DeployRecord) -> bool {
     matches!(record.outcome, DeployOutcome::Failed | DeployOutcome::RolledBack)
 }
 
-/// Whether the message about a deployment covers the problems of a service. A version that has worked fails for another reason.
-fn explains(state: &State, record: &DeployRecord, service: &Service, now: Timestamp) -> bool {
-    if record.outcome == DeployOutcome::Running {
-        return now.since(record.started_at) < OUTCOME_TIMEOUT;
-    }
-    let is_unfinished = service.update.as_ref().is_some_and(|it| {
-        !matches!(it.state, UpdateState::Completed | UpdateState::RollbackCompleted)
-    });
-    has_failed(record)
-        && match service.job {
-            Some(_) => {
-                state.current_spec(service).is_some_and(|it| !it.runs_by_clock(state.format()))
-            }
-            None => is_unfinished || service.trial != ServiceVersionHealth::Passed,
-        }
+/// Keeps the problems that a deployment has caused from being reported a second time.
+fn cover_service(
+    state: &State,
+    record: &DeployRecord,
+    service: &Service,
+    now: Timestamp,
+    seen: &mut Observation,
+) {
+    let is_covered = if record.outcome == DeployOutcome::Running {
+        now.since(record.started_at) < OUTCOME_TIMEOUT && is_being_deployed(record, service)
+    } else if !has_failed(record) || !is_left_unfinished(state, record, service) {
+        false
+    } else if serves_fully(state, service, now) {
+        seen.still_serving.insert(service.name.clone());
+        false
+    } else {
+        !has_lost_tasks(state, record, service)
+    };
+    seen.inhibited.extend(is_covered.then(|| service_cause(&service.name)));
+}
+
+/// Returns the newest deployment with a known outcome, if that has failed.
+fn failed_deployment<'a>(state: &'a State, stack: &str) -> Option<&'a DeployRecord> {
+    let is_decided = |it: &&DeployRecord| has_failed(it) || it.outcome == DeployOutcome::Succeeded;
+    let record = history(state, stack).iter().rfind(is_decided).filter(|it| has_failed(it))?;
+    // A commit that reverts to what still runs gets no record.
+    let commit = state.git_source(stack).and_then(|it| it.status.finished.as_ref());
+    let is_reverted =
+        commit.is_some_and(|it| it.error.is_none() && Some(it.at) > record.finished_at);
+    (!is_reverted).then_some(record)
+}
+
+/// Whether a failed deployment is reported, if it has not been yet. Once the services have worked, it never is again.
+fn is_current(state: &State, stack: &str, record: &DeployRecord, now: Timestamp) -> bool {
+    let is_last = history(state, stack).last().is_some_and(|it| it.number == record.number);
+    record.finished_at.is_some_and(|at| now.since(at) < MIN_DURATION)
+        || is_last && state.stack_services(stack).any(|it| is_left_unfinished(state, record, it.0))
 }
 
 /// A commit that fails after it has changed the stack is both in the history and in the git source's status.
-fn newest_failure(state: &State, stack: &str) -> Option<Incident> {
-    match (failed_record(state, stack), failed_commit(state, stack)) {
+fn newest_failure(state: &State, stack: &str, record: Option<&DeployRecord>) -> Option<Incident> {
+    match (record.map(|it| of_record(state, stack, it)), failed_commit(state, stack)) {
         (Some(record), Some(commit)) if record.attempt == commit.attempt => {
             Some(Incident { task: record.task, ..commit })
         }
@@ -73,14 +105,7 @@ fn newest_failure(state: &State, stack: &str) -> Option<Incident> {
     }
 }
 
-fn failed_record(state: &State, stack: &str) -> Option<Incident> {
-    let is_decided = |it: &&DeployRecord| has_failed(it) || it.outcome == DeployOutcome::Succeeded;
-    let record = history(state, stack).iter().rfind(is_decided).filter(|it| has_failed(it))?;
-    // A commit that reverts to what still runs gets no record.
-    let commit = state.git_source(stack).and_then(|it| it.status.finished.as_ref());
-    if commit.is_some_and(|it| it.error.is_none() && Some(it.at) > record.finished_at) {
-        return None;
-    }
+fn of_record(state: &State, stack: &str, record: &DeployRecord) -> Incident {
     let DeployRecord { number, author, source, .. } = record;
     let attempt = match source {
         DeploySource::Git { commit, .. } => format!("{commit:.12}"),
@@ -88,7 +113,7 @@ fn failed_record(state: &State, stack: &str) -> Option<Incident> {
     };
     let undone =
         if record.outcome == DeployOutcome::RolledBack { ", and was rolled back" } else { "" };
-    Some(Incident {
+    Incident {
         cause: cause(DEPLOY_FAILED, stack),
         attempt,
         title: format!("deployment {number} of {stack} has failed{undone}"),
@@ -107,7 +132,7 @@ fn failed_record(state: &State, stack: &str) -> Option<Incident> {
         ),
         since: record.finished_at.unwrap_or_default(),
         ..Incident::default()
-    })
+    }
 }
 
 fn failed_commit(state: &State, stack: &str) -> Option<Incident> {
@@ -158,7 +183,9 @@ fn observe_update(
         cause,
         attempt: update.target.to_string(),
         title: format!("the update of {name} has failed, and was rolled back"),
-        findings: vec![update.message.clone()],
+        findings: vec![
+            state.variable_mask(state.stack_of_service(service.id)).apply(&update.message),
+        ],
         remedies: vec![format!(
             "fix the cause and update again; see `swarm service ps --no-trunc {name}`"
         )],

@@ -17,6 +17,8 @@ pub(super) struct Observation {
     found: BTreeMap<IncidentCause, (Incident, Duration)>,
     /// The causes that a deployment explains. Their incidents do not begin.
     pub(super) inhibited: BTreeSet<IncidentCause>,
+    /// The services that serve as before, and whose stuck update a failed deployment has reported.
+    pub(super) still_serving: BTreeSet<String>,
     /// The causes that are now part of another problem, or whose outcome is open. Their incidents do not end.
     pub(super) continuing: BTreeSet<IncidentCause>,
     /// The names of the nodes that are down. Their other incidents do not end, since nothing is known about them.

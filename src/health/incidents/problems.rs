@@ -7,10 +7,11 @@ use swarm_domain::cluster::notification::{Incident, IncidentCause};
 use swarm_state::State;
 
 use super::observation::{Observation, cause, service_cause};
-use crate::problems::{Cause, Finding, NodeFault, Problem, group, title_of_alarm};
+use crate::problems::{Cause, Finding, NodeFault, Problem, group, title, title_of_alarm};
+use crate::reasons::ReasonKind;
 use crate::report::summarize;
 use crate::task_failures::current_failures;
-use crate::{Alarm, AlarmName, HealthInputs, RaisedAlarm, Severity};
+use crate::{Alarm, AlarmName, HealthInputs, RaisedAlarm, ServiceHealth, Severity};
 
 /// `conditions` includes the alarms whose delay has not passed, so that a new leader takes no incident for ended.
 pub(super) fn observe(
@@ -27,19 +28,26 @@ pub(super) fn observe(
         Vec::from_iter(others.into_iter().map(|alarm| RaisedAlarm { alarm, since: facts.now }));
     let is_included =
         |service| alert.stack.is_empty() || state.stack_of_service(service) == alert.stack;
-    let summary = summarize(state, facts.now, &facts.local.time_zones, &is_included);
+    let mut summary = summarize(state, facts.now, &facts.local.time_zones, &is_included);
+    let is_reported = |it: &ServiceHealth| {
+        let mut kinds = it.reasons.iter().map(|it| it.kind);
+        seen.still_serving.contains(&it.service)
+            && kinds.all(|it| matches!(it, ReasonKind::Update | ReasonKind::CrashLoop))
+    };
+    summary.behind.retain(|it| !is_reported(it));
     for mut problem in group(facts, &raised, Some(&summary)) {
         match &problem.cause {
             Cause::Service(name) => {
                 let health = summary.behind.iter().find(|it| it.service == *name);
                 for alarm in take_independent_alarms(&mut problem.findings) {
-                    seen.add(of_alarm(&alarm), delay(alert, Some(&alarm)));
+                    seen.add(of_alarm(state, name, &alarm), delay(alert, Some(&alarm)));
                 }
                 if !health.is_some_and(|it| it.is_failing)
                     && problem.findings.iter().all(|it| it.alarm.is_none())
                 {
                     continue;
                 }
+                problem.title = title(Some(state), &problem, health);
             }
             Cause::Node(NodeFault::Down, name) => {
                 seen.lost_nodes.insert(name.clone());
@@ -118,18 +126,29 @@ fn alarm_cause(alarm: &Alarm) -> IncidentCause {
     cause(alarm.name.as_str(), &alarm.subject)
 }
 
-fn of_alarm(alarm: &Alarm) -> Incident {
+/// Replaces the values of stored variables in a finding about a service, which may quote what a task has printed.
+fn masked(state: &State, service: Option<&str>, text: &str) -> String {
+    let Some(service) = service.and_then(|it| state.service_named(it)) else {
+        return text.to_owned();
+    };
+    let mut mask = state.variable_mask(state.stack_of_service(service.id));
+    // The advised commands need the service's name.
+    mask.0.retain(|(_, value)| !service.name.contains(value.as_str()));
+    mask.apply(text)
+}
+
+fn of_alarm(state: &State, service: &str, alarm: &Alarm) -> Incident {
     let title = title_of_alarm(alarm.name, &alarm.subject);
     Incident {
         cause: alarm_cause(alarm),
         title,
-        findings: vec![alarm.text.clone()],
+        findings: vec![masked(state, Some(service), &alarm.text)],
         ..Incident::default()
     }
 }
 
 fn of_problem(facts: &HealthInputs<'_>, state: &State, problem: &Problem) -> Incident {
-    let (mut title, mut task) = (problem.title.clone(), None);
+    let mut task = None;
     let cause = match &problem.cause {
         Cause::Alarm(name, subject) => cause(name.as_str(), subject),
         // A lost node passes through these conditions.
@@ -137,14 +156,6 @@ fn of_problem(facts: &HealthInputs<'_>, state: &State, problem: &Problem) -> Inc
             cause(AlarmName::NodeDown.as_str(), name)
         }
         Cause::Service(name) => {
-            if problem
-                .findings
-                .iter()
-                .flat_map(|it| &it.alarm)
-                .any(|it| it.name == AlarmName::JobFailed)
-            {
-                title = title_of_alarm(AlarmName::JobFailed, name);
-            }
             let failures =
                 state.service_named(name).map(|it| current_failures(state, it, facts.now));
             task = failures.unwrap_or_default().first().map(|it| it.id.to_string());
@@ -152,13 +163,14 @@ fn of_problem(facts: &HealthInputs<'_>, state: &State, problem: &Problem) -> Inc
         }
         other => cause(other.kind(), other.subject()),
     };
+    let findings = problem.findings.iter().map(|it| masked(state, it.service.as_deref(), &it.text));
     let omitted = problem.omitted_services;
     let more = (omitted > 0).then(|| format!("{omitted} more services are affected"));
     Incident {
         cause,
-        title,
+        title: problem.title.clone(),
         is_critical: problem.severity == Some(Severity::Critical),
-        findings: problem.findings.iter().map(|it| it.text.clone()).chain(more).collect(),
+        findings: findings.chain(more).collect(),
         remedies: problem.remedies.iter().map(|it| it.text.clone()).collect(),
         task,
         ..Incident::default()

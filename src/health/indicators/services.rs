@@ -41,7 +41,7 @@ pub(super) fn of_services(
             _ if has_no_leader && summary.self_fencing.services.contains(&service.name) => {
                 Indicator::new(Warning, "stops without a leader")
             }
-            _ => without_problem(state, service),
+            health => without_problem(state, service, health.copied()),
         };
         (
             service.id,
@@ -64,7 +64,8 @@ fn failure_label(service: &Service, health: &ServiceHealth) -> &'static str {
     }
 }
 
-fn without_problem(state: &State, service: &Service) -> Indicator {
+/// `behind` is the service's entry in the report, which it has while it lacks tasks.
+fn without_problem(state: &State, service: &Service, behind: Option<&ServiceHealth>) -> Indicator {
     let counts = progress(state, service);
     let has_schedule = state.labels_of_service(service.id).contains_key(LABEL_SCHEDULE);
     let replicas = state.current_spec(service).and_then(|spec| service.replicas(spec));
@@ -72,7 +73,8 @@ fn without_problem(state: &State, service: &Service) -> Indicator {
         Some(UpdateState::Updating) => (Progressing, "updating"),
         Some(UpdateState::RollbackStarted) => (Progressing, "rolling back"),
         _ if counts.is_job && counts.running > 0 => (Progressing, "running"),
-        _ if counts.running < counts.wanted => (Progressing, "starting"),
+        _ if behind.is_some() => (Progressing, "starting"),
+        _ if counts.running < counts.wanted => (Healthy, "between runs"),
         _ if counts.is_job => (Healthy, if has_schedule { "scheduled" } else { "complete" }),
         _ if counts.wanted > 0 => (Healthy, "healthy"),
         _ if replicas == Some(0) || counts.stopped > 0 => (Inactive, "stopped"),

@@ -160,10 +160,19 @@ impl<'a> Causes<'a> {
             alarm.name,
             AlarmName::Alert | AlarmName::JobFailed | AlarmName::ClusterVolumeStuck
         );
+        // The alarm of a volume or a host name belongs to a service, but is headed by its own subject.
+        let is_about_service = !matches!(
+            alarm.name,
+            AlarmName::VolumeBackup
+                | AlarmName::CopyOld
+                | AlarmName::FailedOver
+                | AlarmName::FailoverUnready
+                | AlarmName::CertificateMissing
+        );
         let cause = self.known_cause(alarm).unwrap_or_else(|| match &service {
             Some(name) if follows_tasks => self.of_service(name),
-            Some(name) => Cause::Service(name.clone()),
-            None => Cause::Alarm(alarm.name, alarm.subject.clone()),
+            Some(name) if is_about_service => Cause::Service(name.clone()),
+            Some(_) | None => Cause::Alarm(alarm.name, alarm.subject.clone()),
         });
         (cause, service)
     }

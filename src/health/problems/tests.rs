@@ -2,17 +2,21 @@
 
 mod incidents;
 mod indicators;
+mod reasons;
+mod workers;
 
 use std::sync::Arc;
 
 use serde_json::{Value, json};
 use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::versions::ServiceVersionHealth;
+use swarm_domain::service::{UpdateState, UpdateStatus};
 use swarm_domain::task::{CrashLoopState, Slot};
 use swarm_domain::volume::ReportedVolume;
 use swarm_domain::volume::claim::{StandbyCopy, VolumeExistenceCertainty};
 use swarm_domain::volume::copy::{InactiveVolumeCopyKind, NonCurrentCopyMarker};
 use swarm_domain::volume::failover::FailoverRecord;
-use swarm_domain::{ClaimId, Node, Task, TaskState, VolumeClaim};
+use swarm_domain::{ClaimId, Node, Service, Task, TaskState, VolumeClaim};
 use swarm_state::fixtures::{
     cluster_image, commit, create, node, node_id, placed, put, service, service_id, task, version,
 };
@@ -65,6 +69,29 @@ impl Fixture {
         edit(&mut claim);
         let object = Object::Claim(Arc::new(claim));
         self.commit(vec![Change::Put { object, expect: Precondition::Any }]);
+    }
+
+    /// Starts an update of a service to version 2, which has paused.
+    fn pause_update(&mut self, number: u8) {
+        let mut spec = self.state.spec(service_id(number), 1).unwrap().spec.as_ref().clone();
+        spec.task_template.container_spec.image = "new".into();
+        let (state, message) = (UpdateState::Paused, "update paused".to_owned());
+        let update = Some(UpdateStatus {
+            state,
+            message,
+            target: 2,
+            started_at: at(90),
+            completed_at: None,
+        });
+        let (trial, previous) = (ServiceVersionHealth::Failed, Some(1));
+        let service = Service { update, trial, previous, ..service(number, 2) };
+        self.commit(vec![create(version(number, 2, spec)), put(service, Precondition::Any)]);
+    }
+
+    fn edit_task(&mut self, number: u8, edit: impl FnOnce(&mut Task)) {
+        let mut task = self.state.task(task(number, 1).id).unwrap().as_ref().clone();
+        edit(&mut task);
+        self.commit(vec![put(task, Precondition::Any)]);
     }
 
     fn edit_node(&mut self, number: u8, edit: impl FnOnce(&mut Node)) {
@@ -213,7 +240,14 @@ fn alarms_about_copies_and_images_belong_to_the_lost_host() {
     let image = cluster_image("shop/web", "1", &[1, 3]);
     fixture.state.cluster_images.insert(image.id(), Arc::new(image));
     let more = [(AlarmName::FailoverUnready, "n2/db"), (AlarmName::ImageSingleCopy, "")];
-    assert_eq!(fixture.titles(&more), ["some images have only one copy", "web2 needs attention"]);
+    assert_eq!(
+        fixture.titles(&more),
+        [
+            "some images have only one copy",
+            "the volume n2/db has failed over",
+            "the volume n2/db cannot fail over"
+        ]
+    );
     fixture.lose(3);
     let problem = fixture.only_problem(&more);
     assert_eq!(
@@ -284,7 +318,7 @@ fn full_disk_explains_the_failures_on_its_node_only() {
     fixture.local.unfit_reasons.push("its disk is full".into());
     fixture.crash(2, [1, 1]);
     fixture.crash(3, [2, 1]);
-    assert_eq!(fixture.titles(&[]), ["n1 has a full disk", "web3 needs attention"]);
+    assert_eq!(fixture.titles(&[]), ["n1 has a full disk", "web3 is in a crash loop"]);
     let problem = fixture.report(&[]).problems.remove(0);
     assert_eq!(problem.findings.len(), 3, "{problem:?}");
     assert_eq!(problem.findings[2].service.as_deref(), Some("web2"));
@@ -315,7 +349,7 @@ fn symptoms_of_one_service_are_one_problem_and_other_alarms_are_their_own() {
     assert_eq!(problems[0].title, "web1 runs 0 of 1 task");
     assert_eq!(texts(&problems[0]), ["its message", "no suitable node"]);
     assert_eq!(commands(&problems[0]), [(Risk::Safe, "swarm service explain web1")]);
-    assert_eq!(problems[2].title, "n2 needs attention");
+    assert_eq!(problems[2].title, "n2 has returned with an expired certificate");
     assert_eq!(texts(&problems[2]), ["its message"]);
 }
 

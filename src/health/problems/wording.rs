@@ -7,19 +7,24 @@ use swarm_domain::{Node, TaskState};
 use swarm_state::State;
 use swarm_state::references::removal_command;
 
-use super::{Cause, NodeFault, Remedy, Risk};
-use crate::alarm::{Alarm, AlarmName};
+use super::{Cause, Finding, NodeFault, Problem, Remedy, Risk};
+use crate::alarm::{Alarm, AlarmName, Severity};
 use crate::data::unavailable::UnavailableVolume;
 use crate::nodes::{in_parentheses, is_voter};
+use crate::reasons::ReasonKind;
 use crate::report::ClusterSummary;
 use crate::services::ServiceHealth;
 
 pub(super) const NO_CHANGES: &str =
     "nothing can be changed, and failed tasks and nodes are not replaced";
 
-/// Returns the title of a problem. `condition` describes the service that is the cause, if it is not in its desired state.
-pub(super) fn title(cause: &Cause, condition: Option<String>) -> String {
-    match cause {
+/// Returns the title of a problem. `health` is that of the service that is the cause, if it is not in its desired state.
+pub(crate) fn title(
+    state: Option<&State>,
+    problem: &Problem,
+    health: Option<&ServiceHealth>,
+) -> String {
+    match &problem.cause {
         Cause::NoLeader => "the swarm does not have a leader".to_owned(),
         Cause::Node(NodeFault::Down, node) => format!("{node} is down"),
         Cause::Node(NodeFault::Removed, node) => format!("{node} was removed from the swarm"),
@@ -29,7 +34,43 @@ pub(super) fn title(cause: &Cause, condition: Option<String>) -> String {
         Cause::Node(NodeFault::Drained, node) => format!("{node} is drained"),
         Cause::Node(NodeFault::Paused, node) => format!("{node} is paused"),
         Cause::Alarm(name, subject) => title_of_alarm(*name, subject),
-        Cause::Service(name) => condition.unwrap_or_else(|| format!("{name} needs attention")),
+        Cause::Service(name) => title_of_service(state, name, &problem.findings, health),
+    }
+}
+
+/// Names the worst that is wrong with a service.
+fn title_of_service(
+    state: Option<&State>,
+    name: &str,
+    findings: &[Finding],
+    health: Option<&ServiceHealth>,
+) -> String {
+    let alarms = || findings.iter().filter_map(|it| it.alarm.as_ref());
+    let of_alarm = |alarm: &Alarm| title_of_alarm(alarm.name, &alarm.subject);
+    if let Some(job) = alarms().find(|it| it.name == AlarmName::JobFailed) {
+        return of_alarm(job);
+    }
+    if let Some(health) = health.filter(|it| it.lacks_tasks()) {
+        return condition(state, health);
+    }
+    let reason = health.and_then(|it| it.reasons.first());
+    let alarm = alarms().min_by_key(|it| it.name);
+    match (alarm.filter(|it| reason.is_none() || it.name.severity() == Severity::Critical), reason)
+    {
+        (Some(alarm), _) => of_alarm(alarm),
+        (None, Some(reason)) => title_of_reason(reason.kind, name),
+        (None, None) => format!("{name} needs attention"),
+    }
+}
+
+fn title_of_reason(kind: ReasonKind, service: &str) -> String {
+    match kind {
+        ReasonKind::MissingTasks => format!("{service} lacks tasks"),
+        ReasonKind::Update => format!("the update of {service} is stuck"),
+        ReasonKind::Drain => format!("{service} cannot leave a drained node"),
+        ReasonKind::CrashLoop => format!("{service} is in a crash loop"),
+        ReasonKind::Job => format!("the job {service} has failed"),
+        ReasonKind::Route => format!("requests to {service} fail"),
     }
 }
 
@@ -67,8 +108,29 @@ pub(crate) fn title_of_alarm(name: AlarmName, subject: &str) -> String {
         AlarmName::RegistryRefuses => format!("the registry {subject} rejects credentials"),
         AlarmName::AccessSuspended => "access to the cluster is suspended".to_owned(),
         AlarmName::RotationStuck => "the rotation of the root certificate is stuck".to_owned(),
-        _ if subject.is_empty() => "the swarm needs attention".to_owned(),
-        _ => format!("{subject} needs attention"),
+        AlarmName::NoQuorum => "the swarm does not have a leader".to_owned(),
+        AlarmName::DiskFull => format!("{subject} has a full disk"),
+        AlarmName::ReplacementsHeld => "the tasks of lost nodes are not replaced yet".to_owned(),
+        AlarmName::DataAway | AlarmName::DataDrained => format!("{subject} waits for its data"),
+        AlarmName::DataMissing => format!("a volume of {subject} is missing"),
+        AlarmName::DataBlocked => format!("{subject} cannot run where its data is"),
+        AlarmName::DataUnmounted => format!("{subject} no longer mounts its data"),
+        AlarmName::ImageMissing => format!("no node has the image of {subject}"),
+        AlarmName::ImageVolume => format!("{subject} writes to a volume of its image"),
+        AlarmName::IngressDown => "no ingress node is up".to_owned(),
+        AlarmName::RouteUnreachable => format!("the reverse proxy does not reach {subject}"),
+        AlarmName::RouteConflict => format!("a route of {subject} is not served"),
+        AlarmName::ManagerUnreachable | AlarmName::NodeDown => {
+            format!("{subject} does not respond")
+        }
+        AlarmName::ClusterVolumeStuck => format!("the cluster volume {subject} is stuck"),
+        AlarmName::CsiPluginDown => format!("the CSI plugin {subject} does not respond"),
+        AlarmName::NodeDegraded => format!("{subject} is degraded"),
+        AlarmName::PortTaken => format!("there is a port conflict on {subject}"),
+        AlarmName::VisitorsDropped => format!("the firewall of {subject} blocks published ports"),
+        AlarmName::NetworkClosed => format!("a network does not work on {subject}"),
+        AlarmName::RegistryClosed => format!("some nodes do not reach the registry {subject}"),
+        AlarmName::NodeReturned => format!("{subject} has returned with an expired certificate"),
     }
 }
 
@@ -164,7 +226,7 @@ pub(super) fn condition(state: Option<&State>, health: &ServiceHealth) -> String
         state.and_then(|it| it.service_named(name)).is_some_and(|it| it.is_external());
     let plural = if *wanted == 1 { "" } else { "s" };
     if !health.lacks_tasks() {
-        format!("{name} needs attention")
+        format!("{name} is affected")
     } else if is_external {
         format!("{name} has {running} of {wanted} instance{plural} healthy")
     } else if *is_job {

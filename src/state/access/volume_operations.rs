@@ -42,12 +42,6 @@ impl State {
         self.check_volume_owner(account, Permission::Read, volume).is_ok()
     }
 
-    /// Returns a service that mounts a volume.
-    #[must_use]
-    pub fn service_mounting(&self, volume: &str) -> Option<ServiceId> {
-        self.mounting_services(volume).first().map(|it| it.id)
-    }
-
     /// Returns the services that mount a volume, each with whether it may write to the volume.
     #[must_use]
     pub fn services_mounting(&self, volume: &str) -> Vec<(ServiceId, bool)> {

@@ -2,10 +2,8 @@
 
 use swarm_domain::cluster::notification::AlertChannel;
 use swarm_domain::git_source::GitSource;
-use swarm_domain::service::versions::ServiceVersionHealth;
-use swarm_domain::service::{UpdateState, UpdateStatus};
 use swarm_domain::stack::{DeployOutcome, DeployRecord, DeploySource, Stack};
-use swarm_domain::{Cluster, Format, GitSourceId, Meta, Service};
+use swarm_domain::{Cluster, Format, GitSourceId, Meta};
 
 use super::*;
 use crate::incidents::IncidentTracker;
@@ -217,4 +215,73 @@ fn an_automatic_rollback_is_reported_unless_a_deployment_covers_it() {
     }
     fixture.record_deploy(10, DeploySource::CommandLine, DeployOutcome::Failed);
     assert_eq!(fixture.messages(0), ["shop + deployment 10 of shop has failed"]);
+}
+
+/// Returns a cluster in which a deployment of `web2` has failed and was reported, while its old task serves on.
+fn after_failed_deployment() -> Fixture {
+    let mut fixture = Fixture::new().with_alerts(&["shop"]);
+    fixture.deploy(2, 2, in_shop());
+    fixture.pause_update(2);
+    fixture.record_deploy(1, DeploySource::CommandLine, DeployOutcome::Failed);
+    assert_eq!(fixture.messages(300), ["shop + deployment 1 of shop has failed"]);
+    fixture
+}
+
+#[test]
+fn each_outage_after_a_failed_deployment_is_reported() {
+    let mut fixture = after_failed_deployment();
+    for (old, new) in [(2, 3), (3, 4)] {
+        fixture.edit_task(old, |it| {
+            (it.desired, it.status.state, it.status.at) =
+                (TaskState::Shutdown, TaskState::Failed, at(95));
+        });
+        assert_eq!(fixture.messages(30), ["shop + web2 runs 0 of 1 task"]);
+        fixture.commit(vec![create(Task {
+            slot: Slot::Number(1),
+            ..placed(new, 2, 2, TaskState::Running)
+        })]);
+        assert_eq!(fixture.messages(30), ["shop - web2 runs 0 of 1 task"]);
+    }
+}
+
+#[test]
+fn a_failed_deployment_is_over_once_the_services_work_and_does_not_return() {
+    let mut fixture = after_failed_deployment();
+    let mut repairing = fixture.state.service(service_id(2)).unwrap().as_ref().clone();
+    let update = repairing.update.as_mut().unwrap();
+    (update.state, update.started_at) = (UpdateState::Updating, at(99));
+    fixture.commit(vec![put(repairing.clone(), Precondition::Any)]);
+    assert_eq!(fixture.messages(300), NOTHING);
+    fixture.commit(vec![put(Service { previous: Some(2), ..service(2, 1) }, Precondition::Any)]);
+    assert_eq!(fixture.messages(300), ["shop - deployment 1 of shop has failed"]);
+    fixture.commit(vec![put(repairing, Precondition::Any)]);
+    let log =
+        IncidentTracker::default().evaluate(&HealthInputs { now: at(900), ..fixture.facts() });
+    assert_eq!(log.incidents, []);
+}
+
+#[test]
+fn a_running_deployment_delays_no_message_about_a_service_that_it_has_not_changed() {
+    let mut fixture = Fixture::new().with_alerts(&["shop"]);
+    fixture.deploy(2, 2, in_shop());
+    fixture.replace_task(2);
+    fixture.record_deploy(1, DeploySource::CommandLine, DeployOutcome::Running);
+    assert_eq!(fixture.messages(30), ["shop + web2 runs 0 of 1 task"]);
+}
+
+#[test]
+fn a_stored_variable_in_the_output_of_a_check_is_masked() {
+    let mut fixture = Fixture::new().with_alerts(&["shop"]);
+    let mut stack = Stack::new("shop");
+    stack.variables.0 =
+        [("LICENSE", "abc-123"), ("NAME", "web2")].map(|it| (it.0.into(), it.1.into())).into();
+    fixture.commit(vec![put(Object::Stack(Arc::new(stack)), Precondition::Any)]);
+    fixture.deploy(2, 2, in_shop());
+    fixture.edit_task(2, |it| {
+        (it.status.state, it.status.error) = (TaskState::Failed, "unhealthy".into());
+        it.status.check_output = "abc-123 has expired".into();
+    });
+    fixture.watch(30);
+    let incidents = &fixture.state.cluster.as_ref().unwrap().notifications.incidents;
+    assert_eq!(incidents[0].findings, ["unhealthy", "web2.1 reports: ${LICENSE} has expired"]);
 }

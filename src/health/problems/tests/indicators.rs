@@ -6,7 +6,7 @@ use crate::indicators::{HealthLevel, Indicators};
 use crate::precautions::{services_without_alert, volumes_without_backup};
 
 impl Fixture {
-    fn indicators(&self, more: &[(AlarmName, &str)]) -> Indicators {
+    pub(super) fn indicators(&self, more: &[(AlarmName, &str)]) -> Indicators {
         Indicators::new(&self.facts(), &self.raised(more), &self.report(more), &|_| true)
     }
 
