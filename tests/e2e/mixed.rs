@@ -134,11 +134,11 @@ fn upgrade_and_downgrade(it: &mut Upgrade, previous: &Path) {
     let programs = [(followers[0], new), (followers[1], previous), (old, previous)];
     it.make_leader(followers[0], &programs);
     it.upgrade_host(followers[1], HELD);
-    assert_eq!(format(&it.lab, followers[0]), Some(7), "one manager does not know format 8");
+    assert_eq!(format(&it.lab, followers[0]), Some(8), "one manager does not know format 9");
     it.upgrade_host(old, HELD);
     // All managers are new, but the format is held back: any of them may return to the previous
     // release.
-    assert_eq!(format(&it.lab, 1), Some(7));
+    assert_eq!(format(&it.lab, 1), Some(8));
     it.downgrade_host(followers[1]);
     it.upgrade_host(followers[1], HELD);
     // Every manager gets the setting that permits the new format; the leader's setting counts.
@@ -146,7 +146,7 @@ fn upgrade_and_downgrade(it: &mut Upgrade, previous: &Path) {
         it.lab.replace_daemon(host, new, FREE);
         it.check_cluster_works();
     }
-    it.lab.until("the format is raised", || (1..=3).all(|host| format(&it.lab, host) == Some(8)));
+    it.lab.until("the format is raised", || (1..=3).all(|host| format(&it.lab, host) == Some(9)));
     it.check_cluster_works();
     let lab = &it.lab;
 
@@ -156,7 +156,7 @@ fn upgrade_and_downgrade(it: &mut Upgrade, previous: &Path) {
     lab.replace_daemon(downgrade_host, previous, NONE);
     lab.until("the old release says why it cannot", || {
         // The old release detects the format in the state or in the log, whichever it reads first.
-        let words = ["version 0.8 is not known to this program", "has format 8, and this release"];
+        let words = ["version 0.9 is not known to this program", "has format 9, and this release"];
         words.iter().any(|words| lab.log(downgrade_host).contains(words))
     });
     let by = followers[0];
@@ -170,7 +170,7 @@ fn upgrade_and_downgrade(it: &mut Upgrade, previous: &Path) {
     lab.until("the worker is back", || lab.ready() == 4);
     lab.swarm(1, &["node", "promote", "host-4"]);
     lab.until("it is told which release is needed", || {
-        lab.log(4).contains("the cluster version is 0.8, but this node runs 0.7")
+        lab.log(4).contains("the cluster version is 0.9, but this node runs 0.8")
     });
     lab.replace_daemon(4, new, FREE);
     lab.until("it is a manager as soon as it is upgraded", || {
@@ -213,7 +213,7 @@ fn moved_volume_and_its_backup_survive_an_upgrade() {
     for host in [3, 2, 1] {
         lab.replace_daemon(host, Path::new(crate::lab::program()), FREE);
     }
-    lab.until("the format is raised", || lab.ready() == 3 && format(&lab, 1) == Some(8));
+    lab.until("the format is raised", || lab.ready() == 3 && format(&lab, 1) == Some(9));
     lab.until("the copies are told apart", || {
         let listed = swarm("volume ls --format {{.Node}}:{{.Copy}}").out;
         listed.contains("host-2:superseded") && listed.contains("host-3:current")
@@ -241,7 +241,7 @@ fn a_volume_of_an_older_agent_fails_over_only_after_that_has_fenced_itself() {
     for host in [1, 3] {
         lab.replace_daemon(host, Path::new(crate::lab::program()), FREE);
     }
-    lab.until("the format is raised", || lab.ready() == 3 && format(&lab, 1) == Some(8));
+    lab.until("the format is raised", || lab.ready() == 3 && format(&lab, 1) == Some(9));
     let swarm = |line: &str| lab.swarm(1, &line.split(' ').collect::<Vec<_>>());
     swarm("node update --availability pause host-1");
     swarm("node update --availability pause host-3");
@@ -278,6 +278,6 @@ fn the_advised_command_ends_the_wait_of_an_upgrade_for_a_lost_manager() {
     });
     let mut pasted = crate::pasted_advice::PastedCommands::default();
     lab.swarm(1, &Vec::from_iter(pasted.take(&line, "node replace").split(' ').skip(1)));
-    lab.until("the format is raised", || format(&lab, 1) == Some(8));
+    lab.until("the format is raised", || format(&lab, 1) == Some(9));
     pasted.assert_listed("upgrade");
 }

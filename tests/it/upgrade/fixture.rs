@@ -18,13 +18,14 @@ use swarm_state::View;
 use swarm_wire::manager::{ProposeReply, ProposeRequest};
 
 /// State directories, each with the commit whose binary wrote it, and the format of its state.
-const FIXTURES: [(&str, Format, &[u8]); 6] = [
+const FIXTURES: [(&str, Format, &[u8]); 7] = [
     ("9e678f097c8f", Format::FIRST, include_bytes!("state-9e678f097c8f.tar.gz")),
     ("ebdc58306625", Format(3), include_bytes!("state-ebdc58306625.tar.gz")),
     ("2d53dc57365b", Format(4), include_bytes!("state-2d53dc57365b.tar.gz")),
     ("2ad97cf790c3", Format(5), include_bytes!("state-2ad97cf790c3.tar.gz")),
     ("43aefb8fa9fa", Format(6), include_bytes!("state-43aefb8fa9fa.tar.gz")),
     ("71fe475a8846", Format(7), include_bytes!("state-71fe475a8846.tar.gz")),
+    ("eabf023404be", Format(8), include_bytes!("state-eabf023404be.tar.gz")),
 ];
 
 /// The passphrase of the fixtures' backups.
