@@ -9,7 +9,9 @@ use serde_json::Value;
 
 use super::budget::{RenderBudget, call_cost, size_of_value};
 use super::functions::{capital, pad, printf, slice};
-use super::{Template, TemplateError, TemplateNode, TemplateOperand, TemplatePipeline};
+use super::{
+    Template, TemplateError, TemplateErrorKind, TemplateNode, TemplateOperand, TemplatePipeline,
+};
 
 /// A reserved key in template data. Its value holds the empty fields that the object's JSON form omits. Templates can
 /// read these fields, but the key itself is never printed.
@@ -192,9 +194,8 @@ impl VariableScope<'_> {
                 let label = dot.get("$labels").and_then(|labels| labels.get(&key));
                 Ok(Some(label.cloned().unwrap_or_else(|| "".into())))
             }
-            _ if !arguments.is_empty() => Err(TemplateError(
-                "cannot pass arguments to a value that is not a function".to_owned(),
-            )),
+            _ if !arguments.is_empty() => Err(TemplateErrorKind::UnknownName
+                .because("cannot pass arguments to a value that is not a function")),
             _ => self.term(first, dot),
         }
     }
@@ -208,7 +209,8 @@ impl VariableScope<'_> {
                 let known = self.variables.iter().rev().find(|(known, _)| known == name);
                 let root = name.is_empty().then_some(self.root);
                 let Some(value) = known.map(|(_, value)| value).or(root) else {
-                    return Err(TemplateError(format!("undefined variable \"${name}\"")));
+                    return Err(TemplateErrorKind::UnknownName
+                        .because(format!("undefined variable \"${name}\"")));
                 };
                 self.fields(Some(value), chain)
             }
@@ -230,7 +232,7 @@ impl VariableScope<'_> {
         for name in chain {
             let next = value.and_then(|value| member(value, name));
             if next.is_none() && self.absent == MissingFieldBehavior::Refused {
-                return Err(TemplateError(unknown_field(name, value)));
+                return Err(TemplateErrorKind::UnknownField.because(unknown_field(name, value)));
             }
             value = next;
         }
@@ -353,8 +355,16 @@ fn call(name: &str, arguments: &[Value]) -> EvalResult<Value> {
             | "slice" | "truncate" | "index" | "not" | "and" | "or" | "eq" | "ne" | "lt" | "le"
             | "gt" | "ge",
             _,
-        ) => return Err(TemplateError(format!("wrong arguments of {name}"))),
-        _ => return Err(TemplateError(format!("function \"{name}\" not defined"))),
+        ) => {
+            return Err(
+                TemplateErrorKind::WrongArguments.because(format!("wrong arguments of {name}"))
+            );
+        }
+        _ => {
+            return Err(
+                TemplateErrorKind::UnknownName.because(format!("function \"{name}\" not defined"))
+            );
+        }
     };
     Ok(value)
 }
@@ -394,7 +404,9 @@ fn index(whole: &Value, key: &Value) -> EvalResult<Value> {
         (Value::Null, Value::String(_)) => return Ok("".into()),
         _ => None,
     };
-    found.flatten().ok_or_else(|| TemplateError(format!("index out of range: {}", print(key))))
+    found.flatten().ok_or_else(|| {
+        TemplateErrorKind::Other.because(format!("index out of range: {}", print(key)))
+    })
 }
 
 fn order(a: &Value, b: &Value) -> Option<Ordering> {

@@ -128,7 +128,7 @@ pub(super) fn slice(whole: &Value, ends: &[Value]) -> Result<Value, TemplateErro
         }
         _ => return fail(format!("slice: {} is neither a list nor a string", print(whole))),
     };
-    part.ok_or_else(|| TemplateError("slice: index out of range".to_owned()))
+    part.map_or_else(|| fail("slice: index out of range"), Ok)
 }
 
 /// The word with its first letter in upper case: `Running`.

@@ -56,13 +56,41 @@ enum TemplateOperand {
 
 /// A template that cannot be parsed or evaluated.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("template parsing error: {0}")]
-pub struct TemplateError(pub String);
+#[error("template parsing error: {reason}")]
+pub struct TemplateError {
+    pub kind: TemplateErrorKind,
+    pub reason: String,
+}
+
+/// What is wrong with a template.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum TemplateErrorKind {
+    /// An action, a parenthesis or a raw string does not end.
+    Unclosed,
+    UnknownField,
+    /// A function or variable does not exist, or a value is called like a function.
+    UnknownName,
+    /// A function does not take these values.
+    WrongArguments,
+    /// A function takes no values of this type.
+    WrongType,
+    /// The file with this name, which the template includes, does not exist.
+    MissingFile(String),
+    NotText,
+    Other,
+}
+
+impl TemplateErrorKind {
+    /// Returns the error of this kind with a reason for users.
+    pub fn because(self, reason: impl Into<String>) -> TemplateError {
+        TemplateError { kind: self, reason: reason.into() }
+    }
+}
 
 type ParseResult<T> = Result<T, TemplateError>;
 
 fn fail<T>(reason: impl Into<String>) -> ParseResult<T> {
-    Err(TemplateError(reason.into()))
+    Err(TemplateErrorKind::Other.because(reason))
 }
 
 /// A part of the template's source: text or an action. Trim markers are applied already.
@@ -169,7 +197,7 @@ fn action_end(inner: &str) -> ParseResult<usize> {
             None => {}
         }
     }
-    fail("unclosed action: }} is missing")
+    Err(TemplateErrorKind::Unclosed.because("unclosed action: }} is missing"))
 }
 
 fn tokens(action: &str) -> ParseResult<Vec<TemplateToken>> {
@@ -205,7 +233,9 @@ fn words(action: &str) -> ParseResult<Vec<TemplateToken>> {
                 push(&mut tokens, TemplateToken::Literal(text.into()), end + 1)
             }
             '`' => {
-                let Some(end) = rest[1..].find('`') else { return fail("unclosed raw string") };
+                let Some(end) = rest[1..].find('`') else {
+                    return Err(TemplateErrorKind::Unclosed.because("unclosed raw string"));
+                };
                 push(&mut tokens, TemplateToken::Literal(rest[1..=end].into()), end + 2)
             }
             '0'..='9' | '-' => {
@@ -369,7 +399,7 @@ fn pipe_until(tokens: &[TemplateToken], position: &mut usize) -> ParseResult<Tem
                 *position += 1;
                 let inner = pipe_until(tokens, position)?;
                 if tokens.get(*position) != Some(&TemplateToken::Close) {
-                    return fail("unclosed left parenthesis");
+                    return Err(TemplateErrorKind::Unclosed.because("unclosed left parenthesis"));
                 }
                 let chain = match tokens.get(*position + 1) {
                     Some(TemplateToken::Word(word)) if word.starts_with('.') && word.len() > 1 => {

@@ -3,7 +3,9 @@
 //! An unknown field is an error, so that no task runs with a wrong value.
 
 use serde_json::Value;
-use swarm_template::{MissingFieldBehavior, RenderBudget, Template, TemplateError};
+use swarm_template::{
+    MissingFieldBehavior, RenderBudget, Template, TemplateError, TemplateErrorKind,
+};
 
 use super::template::function;
 use crate::container::{ContainerSpec, FileTarget};
@@ -18,6 +20,7 @@ pub struct InvalidTemplate {
     pub text: String,
     /// The reason why the template cannot be expanded.
     pub reason: String,
+    pub(crate) kind: TemplateErrorKind,
 }
 
 /// How to write braces that are no template.
@@ -28,29 +31,21 @@ impl InvalidTemplate {
     /// is left out if it could quote the template or a value.
     #[must_use]
     pub fn redacted(self, name: &str) -> Self {
-        let reason = if PUBLIC_REASONS.iter().any(|start| self.reason.starts_with(start)) {
-            self.reason
-        } else {
-            format!(
+        let reason = match self.kind {
+            // These quote at most the name of a field or a file.
+            TemplateErrorKind::Unclosed
+            | TemplateErrorKind::UnknownField
+            | TemplateErrorKind::WrongArguments
+            | TemplateErrorKind::WrongType
+            | TemplateErrorKind::MissingFile(_)
+            | TemplateErrorKind::NotText => self.reason,
+            TemplateErrorKind::UnknownName | TemplateErrorKind::Other => format!(
                 "it has a syntax error, an unknown function or an invalid argument; {LITERAL_BRACES}"
-            )
+            ),
         };
-        Self { text: name.to_owned(), reason }
+        Self { text: name.to_owned(), reason, kind: self.kind }
     }
 }
-
-/// Prefixes of the template error reasons that are safe to show unredacted, because they quote at most the name of a
-/// field or a file.
-const PUBLIC_REASONS: [&str; 8] = [
-    "there is no field",
-    "unclosed ",
-    "wrong arguments of",
-    "only .Service.Labels",
-    "join takes",
-    "secret target",
-    "config target",
-    "it is not valid UTF-8",
-];
 
 /// A secret or config whose content a templated file includes.
 #[derive(Clone, Copy, Debug)]
@@ -81,9 +76,9 @@ impl TemplateExpander {
         let render = |it: Template| {
             it.render_within(&self.values, MissingFieldBehavior::Refused, &function, &self.budget)
         };
-        self.parse(text)
-            .and_then(render)
-            .map_err(|TemplateError(reason)| InvalidTemplate { text: text.to_owned(), reason })
+        self.parse(text).and_then(render).map_err(|TemplateError { kind, reason }| {
+            InvalidTemplate { text: text.to_owned(), reason, kind }
+        })
     }
 
     /// Expands a templated secret or config, which can include the other files and the variables of its container.
@@ -105,9 +100,12 @@ impl TemplateExpander {
                     container.env.iter().find_map(|it| it.strip_prefix(name)?.strip_prefix('='));
                 return self
                     .field(value.unwrap_or_default())
-                    .map_err(|it| TemplateError(it.reason));
+                    .map_err(|it| it.kind.because(it.reason));
             }
-            let missing = || TemplateError(format!("{kind} target {name} not found"));
+            let missing = || {
+                TemplateErrorKind::MissingFile(name.to_owned())
+                    .because(format!("{kind} target {name} not found"))
+            };
             utf8(included_file(container, kind, name).and_then(read).ok_or_else(missing)?)
                 .map(str::to_owned)
         };
@@ -121,7 +119,11 @@ impl TemplateExpander {
             it.render_within(&self.values, MissingFieldBehavior::Refused, &functions, &self.budget)
         };
         let expanded = utf8(data).and_then(|text| self.parse(text)).and_then(render);
-        expanded.map_err(|TemplateError(reason)| InvalidTemplate { text: String::new(), reason })
+        expanded.map_err(|TemplateError { kind, reason }| InvalidTemplate {
+            text: String::new(),
+            reason,
+            kind,
+        })
     }
 
     fn parse(&self, text: &str) -> Result<Template, TemplateError> {
@@ -148,6 +150,7 @@ fn included_file(container: &ContainerSpec, kind: &str, target: &str) -> Option<
 }
 
 fn utf8(data: &[u8]) -> Result<&str, TemplateError> {
-    std::str::from_utf8(data)
-        .map_err(|error| TemplateError(format!("it is not valid UTF-8: {error}")))
+    std::str::from_utf8(data).map_err(|error| {
+        TemplateErrorKind::NotText.because(format!("it is not valid UTF-8: {error}"))
+    })
 }

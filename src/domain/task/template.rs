@@ -3,7 +3,7 @@
 use std::net::Ipv4Addr;
 
 use serde_json::{Value, json};
-use swarm_template::{ELSE, MissingFieldBehavior, Template, TemplateError};
+use swarm_template::{ELSE, MissingFieldBehavior, Template, TemplateError, TemplateErrorKind};
 
 use super::Slot;
 use crate::container::resources::Resources;
@@ -50,9 +50,8 @@ pub fn function(name: &str, arguments: &[Value]) -> Option<Result<Value, Templat
         ("join", [Value::String(between), parts @ ..]) => {
             let parts: Option<Vec<_>> = parts.iter().map(Value::as_str).collect();
             let wrong = || {
-                TemplateError(
-                    "join takes only strings, the first of which is the separator".to_owned(),
-                )
+                TemplateErrorKind::WrongType
+                    .because("join takes only strings, the first of which is the separator")
             };
             Some(parts.map(|parts| parts.join(between).into()).ok_or_else(wrong))
         }
@@ -60,14 +59,13 @@ pub fn function(name: &str, arguments: &[Value]) -> Option<Result<Value, Templat
             let numbers: Option<Vec<u64>> = arguments.iter().map(Value::as_u64).collect();
             Some(match numbers.as_deref() {
                 Some(&[amount, divisor]) if divisor > 0 => Ok(amount.div_ceil(divisor).into()),
-                _ => Err(TemplateError(
-                    "wrong arguments of divCeil: expected two positive integers".to_owned(),
-                )),
+                _ => Err(TemplateErrorKind::WrongArguments
+                    .because("wrong arguments of divCeil: expected two positive integers")),
             })
         }
         // Labels are the only map in the template context.
         ("index", [Value::Object(members), ..]) if !members.contains_key(ELSE) => {
-            Some(Err(TemplateError("only .Service.Labels can be indexed".to_owned())))
+            Some(Err(TemplateErrorKind::WrongType.because("only .Service.Labels can be indexed")))
         }
         _ => None,
     }

@@ -2,7 +2,7 @@
 
 use std::net::Ipv4Addr;
 
-use swarm_template::{RenderBudget, Template};
+use swarm_template::{RenderBudget, Template, TemplateErrorKind};
 
 use crate::container::ContainerSpec;
 use crate::container::resources::Resources;
@@ -17,15 +17,6 @@ use crate::{NetworkId, NodeId, Service, ServiceId, ServiceSpec, Task, TaskId, Ti
 const BUDGET_BYTES: usize = 16 << 20;
 /// A template without these words, in lower case, has the same result for all tasks.
 const VARYING_WORDS: [&str; 6] = [".node", ".task", ".id", "secret", "config", "env"];
-/// The beginnings of the errors that no value of a task or node can cause.
-const STRUCTURAL_ERRORS: [&str; 6] = [
-    "there is no field",
-    "function ",
-    "undefined variable",
-    "cannot pass arguments",
-    "only .Service.Labels",
-    "join takes",
-];
 
 /// A task with short values, so that what is too long for it is too long for the others.
 pub(super) struct SampleTask(TemplateExpander);
@@ -110,15 +101,21 @@ impl SampleTask {
             return false;
         }
         let Ok(template) = Template::parse(text) else { return true };
-        let begins = |start: &&str| error.reason.starts_with(start);
-        // A template may choose the file that it includes by a condition, or compute its name.
-        let missing_file =
-            error.reason.strip_suffix(" not found").and_then(|it| it.split_once(" target "));
-        let lacks_file =
-            missing_file.is_some_and(|(_, name)| text.contains(&format!("\"{name}\"")));
-        !may_vary(text)
-            || STRUCTURAL_ERRORS.iter().any(begins)
-            || lacks_file && !template.has_branches()
+        match &error.kind {
+            _ if !may_vary(text) => true,
+            // No value of a task or node can cause these.
+            TemplateErrorKind::UnknownField
+            | TemplateErrorKind::UnknownName
+            | TemplateErrorKind::WrongType => true,
+            // A template may choose the file that it includes by a condition, or compute its name.
+            TemplateErrorKind::MissingFile(name) => {
+                text.contains(&format!("\"{name}\"")) && !template.has_branches()
+            }
+            TemplateErrorKind::Unclosed
+            | TemplateErrorKind::WrongArguments
+            | TemplateErrorKind::NotText
+            | TemplateErrorKind::Other => false,
+        }
     }
 }
 
@@ -127,9 +124,9 @@ fn may_vary(text: &str) -> bool {
     VARYING_WORDS.iter().any(|word| actions.contains(word))
 }
 
-fn invalid(field: &str, InvalidTemplate { text, reason }: &InvalidTemplate) -> InvalidField {
+fn invalid(field: &str, InvalidTemplate { text, reason, kind }: &InvalidTemplate) -> InvalidField {
     let reason = reason.trim_end_matches(LITERAL_BRACES).trim_end_matches("; ");
-    let advice = if reason.ends_with(" not found") {
+    let advice = if matches!(kind, TemplateErrorKind::MissingFile(_)) {
         "add it to the service with that target"
     } else {
         LITERAL_BRACES
