@@ -377,7 +377,7 @@ impl NetworkReconciler {
             }
             match created {
                 Ok(()) => drop(ensured.insert(*id, plan.clone())),
-                Err(Error::Permanent(reason)) if !reason.starts_with(ENGINE_RULES_REMOVED) => {
+                Err(Error::Permanent(reason)) => {
                     unusable.insert(*id, UnusableNetwork { name: network.name.clone(), reason });
                 }
                 Err(error) => return Err(format!("network {}: {error}", network.name)),

@@ -10,7 +10,7 @@ mod cluster_volume;
 mod command;
 pub mod csi_plugins;
 mod devices;
-mod errors;
+pub(crate) mod errors;
 mod exec;
 mod fence;
 pub mod freezer;

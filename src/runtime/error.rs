@@ -26,15 +26,6 @@ pub enum Error {
     DeviceInUse(String),
 }
 
-impl Error {
-    /// Whether this error means that an engine network has disappeared, as after `docker network prune`, and must be
-    /// created again before the call is retried.
-    #[must_use]
-    pub fn is_lost_network(&self) -> bool {
-        matches!(self, Self::Transient(text) if text.contains("network") && text.contains("not found"))
-    }
-}
-
 /// The message for an engine whose chains of iptables are gone.
 pub const ENGINE_RULES_REMOVED: &str = "another program has removed the container engine's firewall rules, so it cannot create \
     networks or publish ports: restart the engine (`systemctl restart docker`)";

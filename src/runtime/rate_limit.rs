@@ -8,17 +8,13 @@ use swarm_domain::container::RegistryAuth;
 use swarm_domain::container::registry::{display_name, registry_of};
 use swarm_env::{ExponentialBackoff, Instant, crypto};
 
+use crate::docker::errors::is_rate_limit_error;
+
 /// The delay before a node asks a registry again that has refused a pull because of its rate limit.
 const BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_secs(30), Duration::from_secs(600));
 /// How long the record of a rate-limited image pull is kept after its backoff has ended, if the pull is not retried.
 const RETENTION: Duration = Duration::from_secs(3600);
-
-/// Whether an engine error means that a registry has responded with status 429.
-pub(super) fn is_rate_limit_error(error: &str) -> bool {
-    let error = error.to_lowercase();
-    ["toomanyrequests", "too many requests"].iter().any(|words| error.contains(words))
-}
 
 /// Adds advice for the user to the error message of an image pull that exceeded a registry's rate limit.
 pub(super) fn explain(image: &str, error: &str) -> String {

@@ -1,9 +1,49 @@
-//! Translates the engine's errors: whether a request may be retried, and how often.
+//! Translates the engine's errors: whether a request may be retried, and what has happened. The engine has no error codes, so
+//! its texts are matched, and only here.
 
 use bollard::errors::Error as EngineError;
 
 use super::Act;
 use crate::{ENGINE_RULES_REMOVED, Error};
+
+/// A refusal of the engine to which a caller reacts in its own way.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum Refusal {
+    NameInUse,
+    RemovalInProgress,
+    AlreadyConnected,
+    AlreadyPaused,
+    NotPaused,
+    NotRunning,
+}
+
+impl Error {
+    /// Whether the engine has refused a call for this reason.
+    pub(super) fn is(&self, refusal: Refusal) -> bool {
+        let words = match refusal {
+            Refusal::NameInUse => "is already in use by container",
+            Refusal::RemovalInProgress => "already in progress",
+            Refusal::AlreadyConnected => "already exists in network",
+            Refusal::AlreadyPaused => "already paused",
+            Refusal::NotPaused => "is not paused",
+            Refusal::NotRunning => "not running",
+        };
+        matches!(self, Self::Transient(text) | Self::Permanent(text) if text.contains(words))
+    }
+
+    /// Whether this error means that an engine network has disappeared, as after `docker network prune`, and must be
+    /// created again before the call is retried.
+    #[must_use]
+    pub fn is_lost_network(&self) -> bool {
+        matches!(self, Self::Transient(text) if text.contains("network") && text.contains("not found"))
+    }
+}
+
+/// Whether an engine error means that a registry has responded with status 429.
+pub(crate) fn is_rate_limit_error(error: &str) -> bool {
+    let error = error.to_lowercase();
+    ["toomanyrequests", "too many requests"].iter().any(|words| error.contains(words))
+}
 
 /// The innermost cause of an error; the outer layers only say that something failed.
 pub(super) fn cause(error: &EngineError) -> String {
@@ -48,7 +88,9 @@ pub(crate) fn classify_response(status: u16, message: &str, operation: Act) -> E
         409 if operation == Act::Network => Error::Transient(text),
         409 | 503 => Error::Transient(text),
         _ if has(&["No chain/target/match by that name"]) && has(&[" DOCKER"]) => {
-            Error::Permanent(format!("{ENGINE_RULES_REMOVED}; the engine says: {text}"))
+            let text = format!("{ENGINE_RULES_REMOVED}; the engine says: {text}");
+            // Nothing is wrong with the network itself, which can be created once the engine has restarted.
+            if operation == Act::Network { Error::Transient(text) } else { Error::Permanent(text) }
         }
         _ if has(&["port is already allocated"]) => Error::PortInUse(text),
         _ if has(&["bind: address already in use"]) => Error::PortInUse(text),

@@ -6,12 +6,14 @@ use bollard::query_parameters::KillContainerOptions;
 use futures::future::join_all;
 use swarm_domain::TaskId;
 
+use super::errors::Refusal;
 use super::freezer::{self, Freezer};
 use super::{Act, DockerRuntime, SLOW_REQUEST_TIMEOUT};
 use crate::{Error, FenceAction, PauseState};
 
 /// The engine's answers for a container that needs no change.
-const NOTHING_TO_DO: [&str; 3] = ["is already paused", "is not paused", "is not running"];
+const NOTHING_TO_DO: [Refusal; 3] =
+    [Refusal::AlreadyPaused, Refusal::NotPaused, Refusal::NotRunning];
 /// How long the engine may take to pause a fenced container. The lease of a volume allows one second in all.
 const PAUSE_TIMEOUT: Duration = Duration::from_millis(800);
 /// How long the engine may take to unpause a container before it counts as deadlocked.
@@ -108,9 +110,7 @@ impl DockerRuntime {
 
 fn unless_needless(answer: Result<(), Error>) -> Result<(), Error> {
     match answer {
-        Err(Error::Transient(reason)) if NOTHING_TO_DO.iter().any(|it| reason.contains(it)) => {
-            Ok(())
-        }
+        Err(error @ Error::Transient(_)) if NOTHING_TO_DO.iter().any(|it| error.is(*it)) => Ok(()),
         other => other,
     }
 }

@@ -10,6 +10,7 @@ use swarm_domain::volume::LABEL_DATA;
 use swarm_domain::volume::mount::VolumeAffinity;
 use tokio::sync::mpsc;
 
+use super::errors::Refusal;
 use super::{Act, DockerRuntime, MAX_GRACE_PERIOD, SLOW_REQUEST_TIMEOUT, START_TIMEOUT, classify};
 use crate::{
     AuxiliaryContainer, Container, ContainerCreationInput, ContainerLogOptions, ContainerPhase,
@@ -64,12 +65,12 @@ impl DockerRuntime {
             }
             // An earlier attempt to create this task's container may hold the name, as its label shows. A container that
             // the engine is still creating is not listed yet, so the caller must wait for it.
-            Err(Error::Transient(reason)) if reason.contains("is already in use by container") => {
+            Err(error) if error.is(Refusal::NameInUse) => {
                 match self.find(task).await {
                     Ok(_) | Err(Error::Missing) => {}
                     Err(error) => return Err(error),
                 }
-                self.part(task, &plan.part).ok_or(Error::Unreachable(reason))
+                self.part(task, &plan.part).ok_or_else(|| Error::Unreachable(error.to_string()))
             }
             Err(error) => Err(error),
         }
@@ -244,7 +245,7 @@ impl DockerRuntime {
             })
             .await;
         match removed {
-            Err(Error::Transient(reason)) if reason.contains("already in progress") => Ok(()),
+            Err(error) if error.is(Refusal::RemovalInProgress) => Ok(()),
             other => other,
         }
     }

@@ -72,7 +72,7 @@ impl DockerRuntime {
             // No registry has the image for this platform. Creating the container from the stored
             // image gives the better error.
             Err(_) if stored == ImageContentAvailability::WrongPlatform => Ok(()),
-            Err(other) if rate_limit::is_rate_limit_error(&other.to_string()) => {
+            Err(other) if super::errors::is_rate_limit_error(&other.to_string()) => {
                 Err(failed(&rate_limit::explain(image, &other.to_string())))
             }
             Err(other) => Err(failed(&other.to_string())),

@@ -10,6 +10,7 @@ use bollard::query_parameters as query;
 use swarm_domain::Task;
 use swarm_domain::network::BRIDGE_LABEL;
 
+use super::errors::Refusal;
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT};
 use crate::{DesiredBridgeNetwork, Error, StandaloneContainer, spec};
 
@@ -88,11 +89,7 @@ impl DockerRuntime {
             })
             .await;
         match joined {
-            Err(Error::Permanent(text) | Error::Transient(text))
-                if text.contains("already exists in network") =>
-            {
-                Ok(())
-            }
+            Err(error) if error.is(Refusal::AlreadyConnected) => Ok(()),
             other => other,
         }
     }

@@ -24,6 +24,7 @@ use tokio::net::UnixStream;
 use tokio::process::Child;
 use tokio::signal::unix::{SignalKind, signal};
 
+use super::errors::Refusal;
 use super::{Act, DockerRuntime, DockerRuntimeSettings, FAST_REQUEST_TIMEOUT};
 use crate::{Error, TemporaryPause, TemporaryPauseStatus};
 
@@ -121,7 +122,7 @@ impl DockerRuntime {
         let pause = |docker: bollard::Docker| async move { docker.pause_container(id).await };
         match self.call(Act::Stop, FAST_REQUEST_TIMEOUT, pause).await {
             Ok(()) => PauseReport::Paused,
-            Err(error) if says(&error, "already paused") => PauseReport::AlreadyPaused,
+            Err(error) if error.is(Refusal::AlreadyPaused) => PauseReport::AlreadyPaused,
             Err(error) if has_exited(&error) => PauseReport::NotRunning,
             Err(error) => PauseReport::Failed(error.to_string()),
         }
@@ -190,12 +191,8 @@ impl DockerRuntime {
     }
 }
 
-fn says(error: &Error, words: &str) -> bool {
-    matches!(error, Error::Transient(text) | Error::Permanent(text) if text.contains(words))
-}
-
 fn has_exited(error: &Error) -> bool {
-    *error == Error::Missing || says(error, "not running")
+    *error == Error::Missing || error.is(Refusal::NotRunning)
 }
 
 #[cfg(test)]

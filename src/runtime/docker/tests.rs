@@ -32,6 +32,9 @@ fn error_responses_are_classified() {
     assert!(matches!(classified(404, "get x: no such volume", Act::Start), Error::Transient(_)));
     let exec = "OCI runtime create failed: exec: \"nope\": executable file not found in $PATH";
     assert!(matches!(classified(400, exec, Act::Start), Error::Permanent(_)));
+    let rules = "iptables -t nat -I DOCKER: iptables: No chain/target/match by that name.";
+    assert!(matches!(classified(500, rules, Act::Start), Error::Permanent(_)));
+    assert!(matches!(classified(500, rules, Act::Network), Error::Transient(_)));
     assert!(matches!(classified(500, "strange", Act::Query), Error::Transient(_)));
 }
 
