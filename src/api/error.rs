@@ -1,4 +1,4 @@
-//! The API's errors in the form that Docker's clients expect: a status and `{"message": …}`.
+//! The API's errors in the form that Docker's clients expect: a status and `{"message": …}`, with our `code` beside it.
 //!
 //! Texts and codes are those of the Docker Engine where it has them (clients compare texts, such as
 //! "update out of sequence"); errors that come from swarmkit's gRPC in Docker keep their `rpc
@@ -6,6 +6,7 @@
 
 use axum::response::{IntoResponse, Response};
 use http::StatusCode;
+use swarm_api_types::errors::{ErrorCode, ErrorResponse};
 use swarm_app::ErrorKind;
 use swarm_app::node_control::NodeControlError;
 use swarm_dispatcher::TunnelError;
@@ -17,8 +18,12 @@ pub(super) use swarm_app::GrpcStatusCode;
 /// Returns the gRPC name of a status code, and the HTTP status to which Docker maps it.
 const fn name_and_status(code: GrpcStatusCode) -> (&'static str, StatusCode) {
     match code {
-        GrpcStatusCode::InvalidArgument => ("InvalidArgument", StatusCode::BAD_REQUEST),
-        GrpcStatusCode::FailedPrecondition => ("FailedPrecondition", StatusCode::BAD_REQUEST),
+        GrpcStatusCode::InvalidArgument | GrpcStatusCode::ContentImmutable => {
+            ("InvalidArgument", StatusCode::BAD_REQUEST)
+        }
+        GrpcStatusCode::FailedPrecondition | GrpcStatusCode::NodeIsManager => {
+            ("FailedPrecondition", StatusCode::BAD_REQUEST)
+        }
         GrpcStatusCode::PermissionDenied => ("PermissionDenied", StatusCode::FORBIDDEN),
         GrpcStatusCode::AlreadyExists => ("AlreadyExists", StatusCode::CONFLICT),
         GrpcStatusCode::Unimplemented => ("Unimplemented", StatusCode::NOT_IMPLEMENTED),
@@ -35,17 +40,30 @@ pub(super) struct Error {
     pub(super) status: StatusCode,
     /// The message for the user.
     pub(super) message: String,
+    code: ErrorCode,
 }
 
 impl Error {
     pub(super) fn new(status: StatusCode, message: impl Into<String>) -> Self {
-        Self { status, message: message.into() }
+        Self { status, message: message.into(), code: ErrorCode::of_status(status.as_u16()) }
     }
 
     /// Creates an error in the format in which Docker reports SwarmKit's gRPC errors.
     pub(super) fn rpc(code: GrpcStatusCode, text: impl std::fmt::Display) -> Self {
         let (name, status) = name_and_status(code);
-        Self::new(status, format!("rpc error: code = {name} desc = {text}"))
+        let error = Self::new(status, format!("rpc error: code = {name} desc = {text}"));
+        let code = match code {
+            GrpcStatusCode::AlreadyExists => ErrorCode::AlreadyExists,
+            GrpcStatusCode::OutOfSequence => ErrorCode::OutOfSequence,
+            GrpcStatusCode::ContentImmutable => ErrorCode::ContentImmutable,
+            GrpcStatusCode::NodeIsManager => ErrorCode::NodeIsManager,
+            GrpcStatusCode::InvalidArgument
+            | GrpcStatusCode::FailedPrecondition
+            | GrpcStatusCode::PermissionDenied
+            | GrpcStatusCode::Unimplemented
+            | GrpcStatusCode::Unavailable => error.code,
+        };
+        Self { code, ..error }
     }
 
     pub(super) fn bad_request(message: impl Into<String>) -> Self {
@@ -70,7 +88,7 @@ impl Error {
     }
 
     pub(super) fn no_route() -> Self {
-        Self::new(StatusCode::NOT_FOUND, "page not found")
+        Self { code: ErrorCode::UnknownRoute, ..Self::new(StatusCode::NOT_FOUND, "page not found") }
     }
 
     pub(super) fn no_leader() -> Self {
@@ -85,7 +103,8 @@ impl Error {
 impl IntoResponse for Error {
     fn into_response(self) -> Response {
         tracing::debug!(status = self.status.as_u16(), message = %self.message, "request failed");
-        let body = format!("{}\n", serde_json::json!({ "message": self.message }));
+        let body = ErrorResponse { message: self.message, code: Some(self.code) };
+        let body = format!("{}\n", serde_json::json!(body));
         (self.status, [(http::header::CONTENT_TYPE, "application/json")], body).into_response()
     }
 }

@@ -11,6 +11,7 @@ pub mod browser;
 pub mod cluster_backups;
 pub mod cluster_images;
 pub mod cluster_volumes;
+pub mod errors;
 pub mod events;
 pub mod git_sources;
 pub mod health;

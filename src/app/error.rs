@@ -9,7 +9,8 @@ use super::node_control::NodeControlError;
 /// Docker's error message for a cluster without a leader.
 const NO_LEADER: &str = "The swarm does not have a leader. It's possible that too few managers are online. Make sure more than half of the managers are online.";
 
-/// The gRPC status codes of SwarmKit's control API. Docker clients see these codes in error messages.
+/// The gRPC status codes of SwarmKit's control API. Docker clients see these codes in error messages. The cases that our
+/// own clients tell apart have their own variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum GrpcStatusCode {
     InvalidArgument,
@@ -21,6 +22,10 @@ pub enum GrpcStatusCode {
     /// The update conflicts because another client has changed the object since it was read. Clients see this error with
     /// the gRPC status code `Unknown`.
     OutOfSequence,
+    /// An `InvalidArgument`: the update of a secret or config has other content.
+    ContentImmutable,
+    /// A `FailedPrecondition`: the node to remove is a manager.
+    NodeIsManager,
 }
 
 /// The category of an [`Error`], which determines the HTTP status code.

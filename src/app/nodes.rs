@@ -226,7 +226,7 @@ fn check_removal(node: &Node, removal: NodeRemovalMode) -> Result<(), Error> {
             "node {} is a cluster manager and is a member of the raft cluster. It must be demoted to worker before removal",
             node.id
         );
-        return Err(Error::control(GrpcStatusCode::FailedPrecondition, text));
+        return Err(Error::control(GrpcStatusCode::NodeIsManager, text));
     }
     if removal == NodeRemovalMode::IfDown && node.status.reachability == Reachability::Reachable {
         let text = format!("node {} is not down and can't be removed", node.id);

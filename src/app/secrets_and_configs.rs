@@ -66,7 +66,7 @@ impl SecretOrConfigRequest {
         let same_rest = wanted.extra.is_empty() || wanted.extra == current.extra;
         if !(same_name && same_data && same_rest) {
             let text = "only updates to Labels are allowed";
-            return Err(Error::control(GrpcStatusCode::InvalidArgument, text));
+            return Err(Error::control(GrpcStatusCode::ContentImmutable, text));
         }
         Ok((SecretOrConfigSpec { labels: wanted.labels, ..current }, set_value))
     }

@@ -157,7 +157,14 @@ mod tests {
     fn existing_objects_are_printed_when_others_are_missing() {
         let mut found = found(&["{}"]);
         let message = "no such service: web".to_owned();
-        found.add(Err(ApiError { status: 404, message }.into())).unwrap();
+        found
+            .add(Err(ApiError {
+                status: 404,
+                message,
+                code: swarm_api_types::errors::ErrorCode::NotFound,
+            }
+            .into()))
+            .unwrap();
         assert_eq!(found.text(Some("json")).unwrap(), "[{}]");
         let error = found.end().unwrap_err().to_string();
         assert_eq!(error, "Error response from daemon: no such service: web");

@@ -71,7 +71,8 @@ mod tests {
 
     #[test]
     fn error_kind_is_preserved_under_added_context() {
-        let refusal = ApiError { status: 404, message: "service web not found".to_owned() };
+        let code = swarm_api_types::errors::ErrorCode::NotFound;
+        let refusal = ApiError { status: 404, message: "service web not found".to_owned(), code };
         let error = Error::from(Err::<(), _>(refusal).context("updating service web").unwrap_err());
         assert!(error.is_not_found());
         assert_eq!(error.to_string(), "service web not found");

@@ -24,6 +24,7 @@ pub mod filters;
 pub mod follow;
 pub mod forward;
 pub mod image;
+mod legacy_texts;
 pub mod log_frames;
 pub mod observer;
 pub mod os;
@@ -49,6 +50,7 @@ use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
+use swarm_api_types::errors::{ErrorCode, ErrorResponse};
 
 use address::Address;
 use api_path::ApiPath;
@@ -87,6 +89,8 @@ pub struct ApiError {
     pub status: u16,
     /// The message of the response.
     pub message: String,
+    /// The kind of the error.
+    pub code: ErrorCode,
 }
 
 /// The error for a request that the daemon did not respond to in time.
@@ -421,31 +425,33 @@ fn without_grpc_status(message: &str) -> &str {
 /// Parses the daemon's error response. The daemon's messages name Docker's commands, such as `docker swarm init`; they
 /// are rewritten to this program's, such as `swarm init`.
 fn parse_error_response(status: StatusCode, body: &[u8]) -> ApiError {
-    #[derive(serde::Deserialize)]
-    struct Message {
-        message: String,
-    }
-    let message = serde_json::from_slice::<Message>(body).map_or_else(
-        |_| {
-            let text = String::from_utf8_lossy(body).trim().to_owned();
-            if text.is_empty() { format!("HTTP status {status} with an empty body") } else { text }
-        },
-        |body| body.message,
-    );
+    let ErrorResponse { message, code } = serde_json::from_slice(body).unwrap_or_else(|_| {
+        let text = String::from_utf8_lossy(body).trim().to_owned();
+        let message =
+            if text.is_empty() { format!("HTTP status {status} with an empty body") } else { text };
+        ErrorResponse { message, code: None }
+    });
+    let code = code.unwrap_or_else(|| legacy_texts::error_code(status.as_u16(), &message));
     let message = message
         .replace("docker swarm ", "swarm ")
         .replace("docker node ", "swarm node ")
         .replace("docker service ", "swarm service ")
         .replace("docker info", "swarm info");
-    ApiError { status: status.as_u16(), message }
+    ApiError { status: status.as_u16(), message, code }
 }
 
 /// Replaces an older daemon's error for a route that it lacks with advice.
 pub(crate) fn explain_unknown_route(error: anyhow::Error) -> anyhow::Error {
-    match error.downcast_ref::<ApiError>().is_some_and(|it| it.message == "page not found") {
+    match has_code(&error, ErrorCode::UnknownRoute) {
         true => anyhow::anyhow!("the manager's version does not have this command: upgrade it"),
         false => error,
     }
+}
+
+/// Whether an error is a response of the daemon with this code.
+#[doc(hidden)]
+pub fn has_code(error: &anyhow::Error, code: ErrorCode) -> bool {
+    error.downcast_ref::<ApiError>().is_some_and(|it| it.code == code)
 }
 
 /// Whether an error is the daemon's status 404, "not found".
@@ -471,5 +477,16 @@ mod tests {
         assert_eq!(told("Use \"docker swarm leave\""), "Use \"swarm leave\"");
         let engines = "run `docker -H unix:///var/run/docker.sock swarm leave --force` first";
         assert_eq!(told(engines), engines);
+    }
+
+    #[test]
+    fn the_text_of_an_error_counts_only_without_a_code() {
+        let code = |body: &str| parse_error_response(StatusCode::NOT_FOUND, body.as_bytes()).code;
+        assert_eq!(
+            code(r#"{"message": "page not found", "code": "not-found"}"#),
+            ErrorCode::NotFound
+        );
+        assert_eq!(code(r#"{"message": "page not found"}"#), ErrorCode::UnknownRoute);
+        assert_eq!(code(r#"{"message": "x", "code": "of-a-later-release"}"#), ErrorCode::Unknown);
     }
 }

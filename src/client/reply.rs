@@ -1,5 +1,8 @@
 //! The daemon's response types, limited to the fields that the client uses. Specs use the types of `domain`.
 
+mod task_status;
+
+pub use self::task_status::ApiTaskStatus;
 use serde::Deserialize;
 use swarm_api_types::status::{RouteFailure, ServiceObstacle};
 use swarm_domain::cluster::ClusterSpec;
@@ -378,31 +381,6 @@ pub struct TaskContainer {
     pub image: String,
     #[serde(rename = "TTY")]
     pub tty: bool,
-}
-
-/// The state of a task.
-#[derive(Clone, Debug, Default, Deserialize)]
-#[serde(default, rename_all = "PascalCase")]
-pub struct ApiTaskStatus {
-    pub timestamp: String,
-    pub state: String,
-    pub message: String,
-    pub err: String,
-    /// The output of a failed health check, probe or hook, with which `err` ends.
-    pub check_output: String,
-    /// The name of the reason for which the task was evicted; empty if the task was not evicted.
-    pub eviction: String,
-    pub port_status: Option<PortStatus>,
-}
-
-impl ApiTaskStatus {
-    /// Returns the task's error message without its retry countdown, which changes from one response to the next.
-    pub fn reason(&self) -> &str {
-        match self.err.strip_prefix("next try in ") {
-            Some(rest) => rest.split_once(": ").map_or("", |(_, reason)| reason),
-            None => &self.err,
-        }
-    }
 }
 
 /// The ports that the engine has published on the task's node.

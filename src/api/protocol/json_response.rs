@@ -48,7 +48,9 @@ pub(crate) fn json(status: StatusCode, value: &impl Serialize) -> Response {
         Ok(value) => (status, value),
         Err(error) => {
             let message = format!("the response could not be encoded as JSON: {error}");
-            (StatusCode::INTERNAL_SERVER_ERROR, serde_json::json!({ "message": message }))
+            let code = Some(swarm_api_types::errors::ErrorCode::Internal);
+            let body = swarm_api_types::errors::ErrorResponse { message, code };
+            (StatusCode::INTERNAL_SERVER_ERROR, serde_json::json!(body))
         }
     };
     let mut body = serde_json::to_vec(&value).unwrap_or_default();

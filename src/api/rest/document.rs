@@ -31,7 +31,7 @@ pub(super) fn document(table: ApiRouteTable) -> Value {
     }
     let failed = json!({
         "description": "An error message that says what went wrong and how to fix it",
-        "content": content(&json!({ "message": "service web not found" })),
+        "content": content(&json!({ "code": "not-found", "message": "service web not found" })),
     });
     json!({
         "openapi": VERSION,

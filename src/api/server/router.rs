@@ -206,7 +206,8 @@ async fn pass_through(
     axum::Extension(RequestedVersion(version)): axum::Extension<RequestedVersion>,
     mut request: Request<Body>,
 ) -> Result<Response, Error> {
-    if is_swarm_mode_path(request.uri().path()) {
+    // The engine's error would have no code.
+    if is_swarm_mode_path(request.uri().path()) || request.uri().path().starts_with("/x/v1/") {
         return Err(Error::no_route());
     }
     let caller = caller_of(request.extensions());

@@ -215,3 +215,22 @@ async fn an_eighth_manager_and_a_lost_quorum_are_refused() {
         response.message()
     );
 }
+
+#[tokio::test]
+async fn every_error_has_a_code() {
+    let api = TestApi::manager().await;
+    let secret = |data: &str| json!({"Name": "key", "Data": data});
+    api.post("/secrets/create", &secret("YQ==")).await;
+    let manager = api.get("/nodes").await.json()[0]["ID"].as_str().unwrap().to_owned();
+    for (response, code) in [
+        (api.get("/services/web").await, "not-found"),
+        (api.get("/x/v1/nothing").await, "unknown-route"),
+        (api.post("/services/create", &json!([])).await, "invalid"),
+        (api.post("/secrets/create", &secret("YQ==")).await, "already-exists"),
+        (api.post("/secrets/key/update?version=0", &secret("YQ==")).await, "out-of-sequence"),
+        (api.post("/secrets/key/update?version=0", &secret("Yg==")).await, "content-immutable"),
+        (api.delete(&format!("/nodes/{manager}")).await, "node-is-manager"),
+    ] {
+        assert_eq!(response.json()["code"], code, "{response:?}");
+    }
+}

@@ -7,6 +7,7 @@ use std::time::Duration;
 
 use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
+use swarm_api_types::errors::ErrorCode;
 use swarm_api_types::one_off::{CONTROL_STREAM, OneOffEvent, RunOneOffRequest, STDIN_STREAM};
 use swarm_client::ApiError;
 use swarm_values::UsageError;
@@ -111,7 +112,7 @@ impl RunOneOffArgs {
 
 fn explain_old_daemon(error: anyhow::Error) -> anyhow::Error {
     match error.downcast_ref::<ApiError>() {
-        Some(refusal) if refusal.message == "page not found" => {
+        Some(refusal) if refusal.code == ErrorCode::UnknownRoute => {
             anyhow!(
                 "the manager runs an older release of swarm, which has no `swarm run`: upgrade it first"
             )

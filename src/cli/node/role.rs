@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use anyhow::bail;
+use swarm_api_types::errors::ErrorCode;
 use swarm_client::filters::FilterArgs;
 use swarm_client::observer::note_if_slow;
 use swarm_client::{Client, reply};
@@ -115,7 +116,7 @@ async fn remove_demoted(client: &Client, id: &str) -> anyhow::Result<()> {
         match client.remove_node(id, true).await {
             // The demoted node is still a member of the managers' Raft group.
             Err(error)
-                if error.to_string().contains("must be demoted")
+                if swarm_client::has_code(&error, ErrorCode::NodeIsManager)
                     && since.elapsed() < RAFT_REMOVAL_TIMEOUT => {}
             result => return result,
         }

@@ -2,9 +2,10 @@
 
 use anyhow::bail;
 use clap::Args;
+use swarm_api_types::errors::ErrorCode;
 use swarm_api_types::volumes::VolumeCreateRequest;
 use swarm_client::extensions::volumes::VolumeOnNode;
-use swarm_client::is_not_found;
+use swarm_client::has_code;
 use swarm_values::UsageError;
 use swarm_values::env::pairs;
 
@@ -67,7 +68,7 @@ pub(super) async fn run(ctx: &mut CommandContext, args: &VolumeCreateArgs) -> an
     }
     let created = match ctx.client.create_volume(name, &request).await {
         // A manager of an earlier release lacks the route.
-        Err(error) if is_not_found(&error) && error.to_string().contains("page not found") => {
+        Err(error) if has_code(&error, ErrorCode::UnknownRoute) => {
             bail!(
                 "cannot create volume {name}: upgrade the manager, or run `docker volume create` on a node"
             )

@@ -5,6 +5,7 @@ use swarm_api_types::cluster_volumes::{
     ApiClusterVolume, ClusterVolumeAdoption, ClusterVolumeAdoptionRequest,
     ClusterVolumeUpdateRequest, StuckDetachPolicy,
 };
+use swarm_api_types::errors::ErrorCode;
 use swarm_domain::cluster_volume::SnapshotReference;
 use swarm_domain::cluster_volume::spec::VolumeAvailability;
 use swarm_domain::cluster_volume::storage_class::StorageClass;
@@ -37,7 +38,7 @@ fn is_unknown(error: &anyhow::Error) -> bool {
 }
 
 fn explain_missing_route(error: anyhow::Error) -> anyhow::Error {
-    match is_unknown(&error) && error.to_string().contains("page not found") {
+    match crate::has_code(&error, ErrorCode::UnknownRoute) {
         true => anyhow::anyhow!("the manager's version cannot adopt or forget volumes: upgrade it"),
         false => error,
     }

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::Context as _;
 use serde_json::{Value, json};
+use swarm_api_types::errors::ErrorCode;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::set_value::name_in_stack;
 use swarm_domain::text::base64;
@@ -14,7 +15,7 @@ use super::plan::{self, DeployedStackState, LABEL_VERSION_OF, ObjectKind};
 use super::{follow, list_with_canaries, wildcard};
 use crate::filters::FilterArgs;
 use crate::follow::ObservedServiceState;
-use crate::{ApiError, Client, reply};
+use crate::{Client, has_code, reply};
 
 /// Reads the existing services, networks, secrets and configs that the stack's deployment plan is computed against.
 pub(super) async fn read_current_state(
@@ -160,18 +161,9 @@ async fn matches_content(
     data: &[u8],
 ) -> anyhow::Result<bool> {
     let body = json!({"Labels": object.spec.labels, "Data": base64::encode(data)});
-    let response = client.update_object(kind, (&object.id, 0), &body).await;
-    let error = match response {
-        Ok(()) => return Ok(true),
-        Err(error) => error,
-    };
-    let words =
-        error.downcast_ref::<ApiError>().map(|refusal| refusal.message.clone()).unwrap_or_default();
-    if words.contains("only updates to Labels are allowed") {
-        Ok(false)
-    } else if words.contains("update out of sequence") {
-        Ok(true)
-    } else {
-        Err(error)
+    match client.update_object(kind, (&object.id, 0), &body).await {
+        Err(error) if has_code(&error, ErrorCode::ContentImmutable) => Ok(false),
+        Err(error) if has_code(&error, ErrorCode::OutOfSequence) => Ok(true),
+        response => response.map(|()| true),
     }
 }

@@ -83,7 +83,11 @@ pub(crate) fn add_restart_info(shown: &mut Value, state: &State, task: &Task, no
     });
     let reason = reason.map(|error| format!(": {error}")).unwrap_or_default();
     if let Some(Value::Object(status)) = shown.get_mut("Status") {
-        status.insert("Err".to_owned(), format!("{}{reason}", parts.join(", ")).into());
+        let summary = parts.join(", ");
+        status.insert("Err".to_owned(), format!("{summary}{reason}").into());
+        if waits {
+            status.insert("Countdown".to_owned(), summary.into());
+        }
     }
 }
 
