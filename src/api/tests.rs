@@ -29,6 +29,7 @@ mod network_rules;
 mod networks;
 mod node_updates;
 mod objects;
+mod plan_warnings;
 mod policy;
 mod revocation;
 mod route_owners;

@@ -63,7 +63,7 @@ pub struct RecentDeploy {
 #[serde(rename_all = "PascalCase")]
 pub struct DeploySummary {
     pub number: DeployNumber,
-    /// The account or local user who deployed; empty for changes that were made without a deployment.
+    /// Who or what made the change: accounts, local users, a git source or `update policy`. It is empty if that is not known.
     pub author: String,
     /// When the deployment began, in RFC 3339.
     pub started_at: String,

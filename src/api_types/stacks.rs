@@ -14,6 +14,9 @@ pub const MAX_CHECK_BYTES: usize = 16 << 20;
 #[serde(rename_all = "PascalCase")]
 pub struct DeployCheckRequest {
     pub steps: Vec<DeployStep>,
+    /// The stack that the steps change. Its other services get their warnings too.
+    #[serde(default)]
+    pub stack: Option<String>,
 }
 
 /// One step of a stack deployment: a change to one network, secret, config or service.
@@ -23,6 +26,9 @@ pub struct DeployStep {
     /// The name of the network, secret, config or service.
     pub name: String,
     pub change: DeployChange,
+    /// Whether the update of a service returns to its previous spec, instead of storing the given one.
+    #[serde(default)]
+    pub is_rollback: bool,
 }
 
 /// The change that one step of a stack deployment makes to a network, secret, config or service. A JSON value in a
@@ -53,11 +59,11 @@ pub struct DeployCheckResponse {
     pub warnings: Vec<DeployStepWarning>,
 }
 
-/// A warning about a step of a deployment: from an admission webhook, or about data that a service would not mount.
+/// A warning that a deployment would print about a service.
 #[derive(Clone, Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
 pub struct DeployStepWarning {
-    /// The name of the service that the step would create or update.
+    /// The name of the service.
     pub name: String,
     pub message: String,
 }

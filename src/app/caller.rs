@@ -156,4 +156,9 @@ impl ChangeOrigin {
     pub fn daemon() -> Self {
         Self { caller: Caller::Root, ..Self::default() }
     }
+
+    /// Returns the name under which the audit log knows the caller.
+    pub(crate) fn author(&self) -> &str {
+        self.actor.as_ref().map_or_else(|| self.caller.name(), |actor| &actor.who)
+    }
 }

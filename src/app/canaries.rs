@@ -17,11 +17,31 @@ pub(super) fn removal(state: &State, primary: &Service) -> Option<Change> {
     state.managed_canary(&primary.name).map(|canary| services::removal(canary))
 }
 
-/// Returns a warning that rolling a service back also removes the canary service which the cluster manages for it, if
-/// there is one.
-pub(super) fn rollback_warning(state: &State, primary: &Service) -> Option<String> {
-    let canary = state.managed_canary(&primary.name)?;
-    Some(format!("the rollback of {} has removed its canary {}", primary.name, canary.name))
+/// What the rollback of a service does to the canary that the cluster manages for it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum CanaryAfterRollback {
+    Removed,
+    /// The canary stays, as in an update.
+    Kept,
+}
+
+impl CanaryAfterRollback {
+    /// Returns the changes to the canary of a service that returns to the spec `restored`, and a warning if it is removed.
+    pub(super) fn changes(
+        self,
+        target: &services::ServiceBeforeUpdate,
+        restored: &ServiceSpec,
+    ) -> Result<(Vec<Change>, Option<String>), Error> {
+        let name = &target.service.name;
+        match (self, target.read.view.managed_canary(name)) {
+            (Self::Removed, Some(canary)) => {
+                let warning =
+                    format!("the rollback of {name} has removed its canary {}", canary.name);
+                Ok((vec![services::removal(canary)], Some(warning)))
+            }
+            _ => Ok((privilege_changes(&target.read, target.spec(), restored)?, None)),
+        }
+    }
 }
 
 /// Whether a name or an ID refers to a managed canary that is being removed together with its primary service. A client

@@ -100,11 +100,4 @@ impl App {
             DryRunState { view: Arc::new(Mutex::new(view)), webhook_results: Arc::default() };
         Ok(Self { dry_run: Some(state), ..self.clone() })
     }
-
-    /// Returns the warnings that the admission webhooks have given in this dry run since the last call.
-    pub fn take_webhook_warnings(&self) -> Vec<String> {
-        let taken =
-            self.dry_run.as_ref().map(|it| std::mem::take(&mut it.webhook_results().warnings));
-        taken.unwrap_or_default()
-    }
 }

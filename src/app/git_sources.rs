@@ -76,7 +76,7 @@ pub async fn follow(
         let mut status = old.map_or_else(GitSourceStatus::default, |it| it.status.clone());
         (status.paused, status.fetch_error) = (None, None);
         status.end_running();
-        status.request_deploy();
+        request_deploy(view, by, &mut status);
         check = status.requested_check;
         let source = GitSource {
             id: GitSourceId::from_bytes(id),
@@ -147,7 +147,7 @@ pub async fn resume(app: &App, by: &ChangeOrigin, stack: &str) -> Result<u64, Er
         match source.status.paused.take() {
             // The stack no longer runs the commit that was deployed last.
             Some(GitPauseReason::Rollback | GitPauseReason::Restore) => {
-                source.status.request_deploy()
+                request_deploy(state, by, &mut source.status);
             }
             Some(GitPauseReason::User) | None => source.status.request_check(),
         }
@@ -167,7 +167,7 @@ pub async fn check(
         require_active(state, source)?;
         match kind {
             GitCheckKind::NewCommit => source.status.request_check(),
-            GitCheckKind::Forced => source.status.request_deploy(),
+            GitCheckKind::Forced => request_deploy(state, by, &mut source.status),
         }
         Ok(())
     });
@@ -188,7 +188,7 @@ pub async fn allow(
         require_format(view, Format::STACK_PERMISSIONS, "permissions for commits")?;
         let mut source = GitSource::clone(find(view, stack)?);
         require_active(view, &source)?;
-        source.status.request_deploy();
+        request_deploy(view, by, &mut source.status);
         check = source.status.requested_check;
         let mut changes = edit_cluster(view, |spec| {
             spec.set_stack_limits(view.stack_limits(stack).with_permissions(permissions));
@@ -200,6 +200,14 @@ pub async fn allow(
     })
     .await?;
     Ok(check)
+}
+
+/// Asks the leader to deploy the branch's commit, and notes for the stack's history who has asked.
+fn request_deploy(state: &State, by: &ChangeOrigin, status: &mut GitSourceStatus) {
+    status.request_deploy();
+    if state.format().has(Format::GIT_REQUESTERS) {
+        by.author().clone_into(&mut status.forced_by);
+    }
 }
 
 fn require_active(state: &State, source: &GitSource) -> Result<(), Error> {

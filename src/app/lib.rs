@@ -52,6 +52,7 @@ pub mod scaling;
 pub mod secrets_and_configs;
 pub mod service_actions;
 mod service_import;
+pub mod service_warnings;
 pub mod services;
 pub mod set_values;
 pub mod slots;

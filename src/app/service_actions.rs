@@ -85,7 +85,14 @@ pub async fn apply(
         ServiceAction::Remove => services::remove(app, by, &id).await?,
         ServiceAction::AbortCanary => canary::abort(app, by, &view, service).await?,
         ServiceAction::Rollback => {
-            return Ok(services::roll_back_at_revision(app, by, &target).await?.warnings);
+            return Ok(services::roll_back_at_revision(
+                app,
+                by,
+                &target,
+                services::CanaryAfterRollback::Removed,
+            )
+            .await?
+            .warnings);
         }
         ServiceAction::Run => {
             let mut spec = target.spec().clone();

@@ -9,19 +9,20 @@ use swarm_domain::container::RegistryAuth;
 use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use swarm_domain::service::{Service, ServiceSpec, VersionNumber};
 use swarm_domain::{Revision, ServiceId, SpecVersion};
-use swarm_health::{LocalImageIndex, RouteConflictWarnings, mount_change_warnings};
+use swarm_health::LocalImageIndex;
 use swarm_raft::Store;
 use swarm_state::scheduling::fit::ServiceCapacity;
 use swarm_state::{Change, Object, ObjectKey, Precondition, State};
 
 use super::admission_webhooks::SpecAdmission;
+pub use super::canaries::CanaryAfterRollback;
 use super::error::{Error, GrpcStatusCode};
 pub use super::service_import::ServiceImport;
 use super::service_import::import_service;
 use super::{
-    App, Caller, ChangeOrigin, RequestStateSnapshot, admit, canaries, image_volumes, imported_ids,
-    instances, lookup, names, network_rules, network_warnings, one_off, retry_write_conflicts,
-    runnable, socket_mounts, spec_resolution, volumes,
+    App, Caller, ChangeOrigin, RequestStateSnapshot, admit, canaries, imported_ids, instances,
+    lookup, names, network_rules, one_off, retry_write_conflicts, runnable, service_warnings,
+    socket_mounts, spec_resolution, volumes,
 };
 
 /// How long to wait for removed tasks to disappear, in addition to their stop grace period.
@@ -119,13 +120,8 @@ async fn admit_and_create(
         .map_or(Ok(Vec::new()), |it| import_service(app, view, &mut service, &spec, it))?;
     let changes = creation(service, version, leads).into_iter().chain(imported).collect();
     app.propose_with_admission(store, by, changes, admission).await?;
-    warnings.extend(image_volumes::warnings(app, view, &spec).await);
-    warnings.extend(swarm_health::web_port_conflicts(&store.view(), &spec));
-    warnings.extend(RouteConflictWarnings::new(&store.view()).of(&spec));
-    warnings.extend(volumes::admission::warnings(&store.view(), &spec));
     let after = app.proposal_view(store);
-    warnings.extend(mount_change_warnings(view, &after, &spec.name));
-    warnings.extend(network_warnings::of_change(view, &after, &by.caller, &spec));
+    warnings.extend(service_warnings::of_change(app, view, &after, &by.caller, &spec).await);
     Ok(StoredSpec { spec, warnings })
 }
 
@@ -327,14 +323,14 @@ fn force_update_for_newer_build(
 }
 
 /// Rolls a service back to its previous spec, unless the service has changed since the revision at which it was read.
-/// Also removes the canary service that the cluster manages for it.
 pub async fn roll_back_at_revision(
     app: &App,
     by: &ChangeOrigin,
     target: &ServiceBeforeUpdate,
+    canary: CanaryAfterRollback,
 ) -> Result<StoredSpec, Error> {
     let mut admission = SpecAdmission::of_rollback(by);
-    let result = Box::pin(admit_and_roll_back(app, &mut admission, target)).await;
+    let result = Box::pin(admit_and_roll_back(app, &mut admission, target, canary)).await;
     admission.finish(result)
 }
 
@@ -342,11 +338,11 @@ async fn admit_and_roll_back(
     app: &App,
     admission: &mut SpecAdmission<'_>,
     target: &ServiceBeforeUpdate,
+    canary: CanaryAfterRollback,
 ) -> Result<StoredSpec, Error> {
     let (next, version) = rolled_back(app, admission, target).await?;
-    let (view, service) = (&target.read.view, &target.service);
-    let warnings = canaries::rollback_warning(view, service).into_iter().collect();
-    let of_canary = canaries::removal(view, service).into_iter().collect();
+    let (of_canary, warning) = canary.changes(target, &version.spec)?;
+    let warnings = Vec::from_iter(warning);
     commit_update(app, admission, target, next, version, warnings, of_canary).await
 }
 
@@ -373,13 +369,8 @@ async fn commit_update(
     }
     changes.extend(canary_changes);
     app.propose_with_admission(&read.store, admission.by, changes, admission).await?;
-    warnings.extend(image_volumes::warnings(app, &read.view, &spec).await);
-    warnings.extend(swarm_health::web_port_conflicts(&read.store.view(), &spec));
-    warnings.extend(RouteConflictWarnings::new(&read.store.view()).of(&spec));
-    warnings.extend(volumes::admission::warnings(&read.store.view(), &spec));
-    let after = app.proposal_view(&read.store);
-    warnings.extend(mount_change_warnings(&read.view, &after, &spec.name));
-    warnings.extend(network_warnings::of_change(&read.view, &after, &admission.by.caller, &spec));
+    let (after, caller) = (app.proposal_view(&read.store), &admission.by.caller);
+    warnings.extend(service_warnings::of_change(app, &read.view, &after, caller, &spec).await);
     Ok(StoredSpec { spec, warnings })
 }
 
@@ -388,7 +379,7 @@ async fn commit_update(
 pub async fn roll_back(app: &App, by: &ChangeOrigin, text: &str) -> Result<(), Error> {
     retry_write_conflicts(|| async move {
         let target = ServiceBeforeUpdate::read(app, text).await?;
-        roll_back_at_revision(app, by, &target).await.map(drop)
+        roll_back_at_revision(app, by, &target, CanaryAfterRollback::Removed).await.map(drop)
     })
     .await
 }

@@ -46,7 +46,7 @@ pub async fn begin_deploy(
             *url = mask_url_passwords(url);
         }
     }
-    edit_history(app, stack, |edit, now| decisions::begin(edit, author(by), &new, now)).await
+    edit_history(app, stack, |edit, now| decisions::begin(edit, by.author(), &new, now)).await
 }
 
 /// Records what the client of a running deployment reports.
@@ -60,7 +60,7 @@ pub async fn report_progress(
     authorize(by, stack)?;
     edit_history(app, stack, |edit, now| {
         let record = find(edit, number)?;
-        if record.author != author(by) {
+        if record.author != by.author() {
             let text = format!("only the author of deployment {number} may report its progress");
             return Err(Error::forbidden(text));
         }
@@ -200,11 +200,6 @@ pub(super) fn authorize(by: &ChangeOrigin, stack: &str) -> Result<(), Error> {
     by.caller.authorize_account(|account| {
         account.may_in_stack(Permission::Deploy, stack).map_err(|denied| denied.to_string())
     })
-}
-
-/// Returns the name under which the audit log knows the caller.
-fn author(by: &ChangeOrigin) -> &str {
-    by.actor.as_ref().map_or_else(|| by.caller.name(), |actor| &actor.who)
 }
 
 pub(super) fn check_text(field: &str, text: &str) -> Result<(), Error> {

@@ -57,6 +57,9 @@ pub struct GitSourceStatus {
     pub completed_check: u64,
     /// The number of the latest request that deploys the branch's commit even if that commit was tried before.
     pub forced_check: u64,
+    /// The user who has made that request.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub forced_by: String,
     /// The reason why the repository could not be read at the latest attempt.
     pub fetch_error: Option<String>,
     /// The deployment that has begun and has no outcome yet.
@@ -160,6 +163,14 @@ impl GitSourceStatus {
     pub const fn request_deploy(&mut self) {
         self.request_check();
         self.forced_check = self.requested_check;
+    }
+
+    /// Returns the user whose request the running deployment answers; `None` if polling or a webhook has caused it.
+    #[must_use]
+    pub fn requester(&self) -> Option<&str> {
+        let answered = self.completed_check + 1..=self.running.as_ref()?.check;
+        Some(self.forced_by.as_str())
+            .filter(|it| !it.is_empty() && answered.contains(&self.forced_check))
     }
 
     /// Pauses the git source. Unless a user has asked for just that, a running deployment is cancelled.
@@ -280,6 +291,19 @@ mod tests {
         status.request_deploy();
         assert_eq!([tries(&mut status, "a"), tries(&mut status, "a")], [true, false]);
         assert!(tries(&mut status, "b") && status.deployed.is_none());
+    }
+
+    #[test]
+    fn only_the_deployment_that_a_user_has_asked_for_has_a_requester() {
+        let mut status =
+            GitSourceStatus { forced_by: "anna".to_owned(), ..GitSourceStatus::default() };
+        status.request_deploy();
+        status.record_tip(commit("a"), status.requested_check, Revision(1));
+        assert_eq!(status.requester(), Some("anna"));
+        assert!(tries(&mut status, "a"));
+        status.request_check();
+        status.record_tip(commit("b"), status.requested_check, Revision(2));
+        assert_eq!(status.requester(), None);
     }
 
     #[test]

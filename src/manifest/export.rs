@@ -20,7 +20,7 @@ use swarm_domain::secret::SecretOrConfigSpec;
 use swarm_domain::service::DEPENDS_ON;
 use swarm_domain::service::autoscale::Autoscale;
 use swarm_domain::service::changes::changes;
-use swarm_domain::stack::labels::BOOKKEEPING_LABELS;
+use swarm_domain::stack::labels::{BOOKKEEPING_LABELS, LABEL_DEPENDENCY_CONDITIONS};
 
 use self::objects::ObjectDeclarations;
 use crate::compose::spec_patch;
@@ -57,18 +57,20 @@ impl RunningStack {
         for (spec, autoscale) in &self.services {
             let key = &keys[&*spec.name];
             let needed: Option<Vec<_>> = spec.dependencies().map(|name| keys.get(name)).collect();
+            let conditions = needed.as_ref().and_then(|_| conditions(spec, &keys));
             let mut spec = spec.clone();
             // A deployment sets these itself, or keeps them.
             spec.labels.retain(|name, _| {
                 !BOOKKEEPING_LABELS.contains(&name.as_str())
-                    && (name != DEPENDS_ON || needed.is_none())
+                    && (![DEPENDS_ON, LABEL_DEPENDENCY_CONDITIONS].contains(&name.as_str())
+                        || needed.is_none())
             });
             spec.task_template.force_update = 0;
             spec.task_template.placement.iter_mut().for_each(|it| it.platforms.clear());
             spec.extra.clear();
             objects.use_first_version_names(&mut spec);
             services[key] = service::write(key, &spec, &mut objects);
-            let more = json!({"depends_on": needed, extensions::AUTOSCALE: autoscale.as_ref().map(service::autoscale)});
+            let more = json!({"depends_on": needed, extensions::DEPENDS_ON: conditions, extensions::AUTOSCALE: autoscale.as_ref().map(service::autoscale)});
             spec_patch::merge(&mut services[key], &service::without_defaults(more));
             wanted.insert(key, spec);
         }
@@ -85,6 +87,16 @@ impl RunningStack {
         file["name"] = json!(self.name);
         Ok(render::yaml(&render::tree(&file)))
     }
+}
+
+/// Returns the value of `x-depends-on`; `None` if the service waits for no other. `keys` has the services' names in the file.
+fn conditions(spec: &ServiceSpec, keys: &BTreeMap<&str, String>) -> Option<serde_json::Value> {
+    let mut stored = crate::DependencyCondition::read_label(spec);
+    stored.retain(|_, it| *it != crate::DependencyCondition::Started);
+    let entries = stored.iter().filter_map(|(name, condition)| {
+        Some((keys.get(name)?.clone(), json!({"condition": condition.as_str()})))
+    });
+    (!stored.is_empty()).then(|| serde_json::Value::Object(entries.collect()))
 }
 
 fn read_back(stack: &str, text: &str) -> anyhow::Result<Stack> {

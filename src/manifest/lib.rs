@@ -6,6 +6,7 @@
 mod build_spec;
 mod compose;
 mod decode;
+mod dependency_conditions;
 mod deploy_hook;
 mod diagnostics;
 pub mod export;
@@ -32,6 +33,7 @@ use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
+pub use self::dependency_conditions::DependencyCondition;
 pub(crate) use build_spec::BuildSecret;
 pub use build_spec::{BuildContext, BuildSpec, DockerfileSource};
 use compose::ProjectInputs;
@@ -151,6 +153,15 @@ impl Stack {
         let awaited = dependencies.filter(|(_, it)| it.condition == DependencyCondition::Completed);
         awaited.filter_map(|(name, _)| self.services.get(name))
     }
+
+    /// Returns the full names of the services that a service depends on, each with its condition.
+    #[must_use]
+    pub fn dependencies_of(&self, service: &StackService) -> Vec<(String, DependencyCondition)> {
+        let named = |(key, dependency): (&String, &Dependency)| {
+            Some((self.services.get(key)?.spec.name.clone(), dependency.condition))
+        };
+        service.depends_on.iter().filter_map(named).collect()
+    }
 }
 
 /// A service that the files describe.
@@ -183,18 +194,6 @@ pub struct Dependency {
     pub condition: DependencyCondition,
     is_required: bool,
     position: SourcePosition,
-}
-
-/// The state that a service must reach before the services that depend on it are deployed (`condition` in `depends_on`).
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub enum DependencyCondition {
-    /// The service that is depended on only has to be created.
-    #[default]
-    Started,
-    /// The service's tasks run, and are healthy where they have a health check.
-    Healthy,
-    /// The service's tasks have completed successfully.
-    Completed,
 }
 
 /// Reads the stack files. Errors are collected in the diagnostics.

@@ -1,5 +1,6 @@
 //! Reads the history of stacks, and takes snapshots of stacks as they are now.
 
+mod authors;
 mod edit;
 mod obstacles;
 mod secrets_and_configs;

@@ -61,3 +61,50 @@ fn a_rollback_without_files_restores_a_removed_service_on_its_data() {
     let drift = lab.try_swarm(1, &["stack", "diff", "--exit-code", "shop"]);
     assert!(!drift.ok && drift.out.contains("Labels.by: (none) → hand"), "{drift:?}");
 }
+
+/// `store` starts slowly and keeps its first password, as PostgreSQL does. `migrate` is not retried.
+const TIERS: &str = "
+x-common: &common
+  image: IMAGE
+  environment: {PASSWORD: THE_PASSWORD}
+  stop_grace_period: 1s
+  deploy: {update_config: {monitor: 1s}, rollback_config: {monitor: 1s}}
+services:
+  store:
+    <<: *common
+    command: [sh, -c, 'sleep 4; mkdir -p /data; echo first >/data/index.html; exec httpd -f -p 80 -h /data']
+    healthcheck: {test: [CMD, wget, -qO, /dev/null, 'http://127.0.0.1/'], interval: 1s, start_period: 1m}
+  migrate:
+    <<: *common
+    command: [sh, -c, 'known=$$(timeout 2 wget -qO- http://store/) || exit 2; [ $$known = $$PASSWORD ]']
+    depends_on: {store: {condition: service_healthy}}
+  app:
+    <<: *common
+    command: [sleep, '1000']
+    depends_on: {migrate: {condition: service_completed_successfully}}
+";
+
+#[test]
+fn a_rollback_runs_the_migration_only_when_its_database_is_back() {
+    let lab = Lab::cluster(1, 1);
+    let folder = tempfile::tempdir().unwrap();
+    let file = folder.path().join("stack.yml").display().to_string();
+    let deploy = |password: &str| {
+        std::fs::write(&file, TIERS.replace("IMAGE", IMAGE).replace("THE_PASSWORD", password))
+            .unwrap();
+        lab.try_swarm(
+            1,
+            &["stack", "deploy", "--atomic", "--resolve-image", "never", "-c", &file, "shop"],
+        )
+    };
+    let first = deploy("first");
+    assert!(first.ok, "{}", first.err);
+    let second = deploy("second");
+    let outcomes = lab.swarm(1, &["stack", "history", "--format", "{{.Outcome}}", "shop"]);
+    assert_eq!(outcomes, "succeeded\nrolled back", "{}\n{}", second.out, second.err);
+    let tasks = lab.swarm(1, &["service", "ps", "--no-trunc", "shop_migrate"]);
+    assert!(tasks.contains("exit (1)") && !tasks.contains("exit (2)"), "{tasks}");
+    assert!(tasks.lines().nth(1).is_some_and(|it| it.contains("Complete")), "{tasks}");
+    let again = deploy("first");
+    assert!(again.ok && again.out.contains("is up to date"), "{}\n{}", again.out, again.err);
+}

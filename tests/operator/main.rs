@@ -47,6 +47,7 @@ mod set_values;
 mod shortages;
 mod stack;
 mod stack_history;
+mod stack_rollbacks;
 mod stack_settings;
 mod standby;
 mod superseded_waits;

@@ -66,9 +66,14 @@ impl Operator {
         let app = self.cluster.app();
         let revision = self.cluster.view().service_named("db").unwrap().meta.spec_revision;
         let target = services::read_for_update(&app, "db", revision).await.unwrap();
-        let warnings = services::roll_back_at_revision(&app, &ChangeOrigin::daemon(), &target)
-            .await
-            .map(|it| it.warnings);
+        let warnings = services::roll_back_at_revision(
+            &app,
+            &ChangeOrigin::daemon(),
+            &target,
+            services::CanaryAfterRollback::Removed,
+        )
+        .await
+        .map(|it| it.warnings);
         self.settle().await.unwrap();
         warnings.unwrap_or_default().join("\n")
     }

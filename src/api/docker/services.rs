@@ -192,7 +192,13 @@ pub(crate) async fn update(
             }
             update_or_scale(&ctx.app, &req.by, &service, update).await?
         }
-        Some("previous") => services::roll_back_at_revision(&ctx.app, &req.by, &service).await?,
+        Some("previous") => {
+            let canary = match req.params.strict_bool("keepCanary")? {
+                true => services::CanaryAfterRollback::Kept,
+                false => services::CanaryAfterRollback::Removed,
+            };
+            services::roll_back_at_revision(&ctx.app, &req.by, &service, canary).await?
+        }
         Some(other) => {
             let text = format!("unrecognized rollback option {other}");
             return Err(Error::bad_request(text));

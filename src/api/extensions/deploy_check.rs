@@ -3,6 +3,8 @@
 //!
 //! The ordinary use cases run on a copy of the state (`app/dry_run`), so no rule is repeated here.
 
+use std::collections::BTreeSet;
+
 use axum::body::Bytes;
 use axum::extract::State;
 use axum::response::Response;
@@ -16,9 +18,10 @@ use swarm_app::network_warnings::AmbiguousNameWarnings;
 use swarm_app::secrets_and_configs::{
     create_config, create_secret, update_config_labels, update_secret_labels,
 };
-use swarm_app::services::{self, PullCredentials, ServiceUpdate};
-use swarm_app::{App, ChangeOrigin, cluster_volumes, networks, scaling};
+use swarm_app::services::{self, CanaryAfterRollback, PullCredentials, ServiceUpdate};
+use swarm_app::{App, ChangeOrigin, cluster_volumes, networks, scaling, service_warnings};
 use swarm_domain::ServiceSpec;
+use swarm_health::RouteConflictWarnings;
 use swarm_state::View;
 
 use crate::context::HandlerContext;
@@ -37,7 +40,7 @@ pub(crate) async fn check(
     body: Bytes,
 ) -> Result<Response, Error> {
     let request: DeployCheckRequest = extract::decode_named(&body, "deployment")?;
-    let names = request.steps.iter().map(|step| step.name.as_str()).collect();
+    let names: BTreeSet<&str> = request.steps.iter().map(|step| step.name.as_str()).collect();
     let app = ctx.app.for_dry_run(&names).await?;
     // With an idempotency key, all objects of a kind would get the same ID.
     let by = ChangeOrigin { key: None, ..req.by };
@@ -47,37 +50,40 @@ pub(crate) async fn check(
         if rejections.last().is_some_and(|last| last.name == step.name) {
             continue;
         }
-        let before = app.read_to_change().await?.view;
-        let result = Box::pin(try_step(&app, &by, step)).await;
         let warning = |message| DeployStepWarning { name: step.name.clone(), message };
-        warnings.extend(app.take_webhook_warnings().into_iter().map(warning));
-        let is_service =
-            matches!(step.change, DeployChange::CreateService(_) | DeployChange::UpdateService(_));
-        let Err(error) = result else {
-            if is_service {
-                let after = app.read_to_change().await?.view;
-                let found = swarm_health::mount_change_warnings(&before, &after, &step.name);
+        let error = match Box::pin(try_step(&app, &by, step)).await {
+            Ok(found) => {
                 warnings.extend(found.into_iter().map(warning));
+                continue;
             }
-            continue;
+            Err(error) => error,
         };
         rejections.push(DeployStepRejection { name: step.name.clone(), message: error.message });
         // Later steps may need a network, secret or config, but never another service.
-        if !is_service {
+        if !matches!(step.change, DeployChange::CreateService(_) | DeployChange::UpdateService(_)) {
             break;
         }
     }
     let after = app.read_to_change().await?.view;
-    let ambiguous =
-        AmbiguousNameWarnings::new(&after, &by.caller, &Vec::from_iter(names.iter().copied()));
+    let others = request.stack.iter().flat_map(|stack| after.stack_services(stack));
+    let names: Vec<&str> =
+        (&names | &others.map(|(it, _)| it.name.as_str()).collect()).into_iter().collect();
+    let ambiguous = AmbiguousNameWarnings::new(&after, &by.caller, &names);
+    let conflicts = RouteConflictWarnings::new(&after);
     for name in names.into_iter().filter(|it| by.caller.sees_service_named(&after, it)) {
-        let warning = |message| DeployStepWarning { name: name.to_owned(), message };
-        warnings.extend(ambiguous.of(name).into_iter().map(warning));
+        let Some(service) = after.service_named(name).filter(|it| !it.removing) else { continue };
+        let found = service_warnings::lasting(&after, service, &conflicts)
+            .into_iter()
+            .chain(ambiguous.of(name));
+        warnings.extend(found.map(|message| DeployStepWarning { name: name.to_owned(), message }));
     }
+    let mut seen = BTreeSet::new();
+    warnings.retain(|it| seen.insert((it.name.clone(), it.message.clone())));
     Ok(json(StatusCode::OK, &DeployCheckResponse { rejections, warnings }))
 }
 
-async fn try_step(app: &App, by: &ChangeOrigin, step: &DeployStep) -> Result<(), Error> {
+/// Makes the change of a step in a dry run, and returns the warnings that its request would get.
+async fn try_step(app: &App, by: &ChangeOrigin, step: &DeployStep) -> Result<Vec<String>, Error> {
     let (name, view) = (step.name.as_str(), app.read_to_change().await?.view);
     let secret_or_config = |body: &Value| secrets_and_configs::decode(body.to_string().as_bytes());
     match &step.change {
@@ -108,17 +114,26 @@ async fn try_step(app: &App, by: &ChangeOrigin, step: &DeployStep) -> Result<(),
         DeployChange::CreateService(body) => {
             let draft = services::draft(app, by).await?;
             let spec = decode_spec(&view, body)?;
-            services::create(app, by, &draft, spec).await?;
+            return Ok(services::create(app, by, &draft, spec).await?.warnings);
         }
         DeployChange::UpdateService(body) => {
             let at = lookup::service(&view, name)?.meta.spec_revision;
             let service = services::read_for_update(app, name, at).await?;
+            if step.is_rollback {
+                let canary = CanaryAfterRollback::Kept;
+                return Ok(services::roll_back_at_revision(app, by, &service, canary)
+                    .await?
+                    .warnings);
+            }
+            let spec = decode_spec(&view, body)?;
+            let use_latest_build =
+                app.has_recent_failed_lookup(&spec.task_template.container_spec.image);
             let update = ServiceUpdate {
-                spec: decode_spec(&view, body)?,
+                spec,
                 credentials: PullCredentials::FromCurrentSpec,
-                use_latest_build: false,
+                use_latest_build,
             };
-            services::update(app, by, &service, update).await?;
+            return Ok(scaling::update_or_scale(app, by, &service, update).await?.warnings);
         }
         DeployChange::SetAutoscaling(Some(policy)) => {
             scaling::enable_autoscaling(app, by, name, policy.clone()).await?;
@@ -128,7 +143,7 @@ async fn try_step(app: &App, by: &ChangeOrigin, step: &DeployStep) -> Result<(),
         }
         DeployChange::RemoveService => services::remove(app, by, name).await?,
     }
-    Ok(())
+    Ok(Vec::new())
 }
 
 /// Decodes a service spec and fills in the IDs of its secrets and configs, which earlier steps of the dry-run deployment

@@ -178,10 +178,10 @@ pub(crate) async fn files(
 
 pub(crate) fn summary(record: DeployRecord) -> DeploySummary {
     DeploySummary {
+        author: record.made_by().to_owned(),
         is_applying: record.is_applying(),
         has_files: matches!(record.files, RecordedFiles::Stored(_)),
         number: record.number,
-        author: record.author,
         started_at: record.started_at.to_string(),
         finished_at: record.finished_at.map(|at| at.to_string()),
         source: record.source,

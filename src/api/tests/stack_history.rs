@@ -279,7 +279,7 @@ async fn a_stack_of_another_client_is_taken_over_and_its_drift_is_recorded() {
         .header("host", "docker")
         .header("x-registry-auth", "c2VjcmV0");
     api.send_and_read(request.body(Body::from(spec.to_string())).unwrap()).await;
-    assert_eq!(api.sources().await, ["1 taken over"]);
+    assert_eq!(api.sources().await, ["1 taken over root"]);
     assert!(api.store().view().stacks.is_empty(), "reading the history writes nothing");
     api.deploy_shop(SHOP, "one").await;
     let stored = format!("{:?}", api.store().view().stack_contents.values().collect::<Vec<_>>());
@@ -299,7 +299,7 @@ async fn a_stack_of_another_client_is_taken_over_and_its_drift_is_recorded() {
     );
     api.restore_shop(1).await.unwrap();
     assert_eq!([api.image_of("shop_web"), api.image_of("shop_worker")], ["web:0", ""]);
-    assert_eq!(api.sources().await[2], "3 external change");
+    assert_eq!(api.sources().await[2], "3 external change root");
     api.restore_shop(3).await.unwrap();
     assert_eq!(api.spec_of("shop_worker").unwrap().replicas(), Some(4));
 }
@@ -321,7 +321,7 @@ async fn a_change_by_hand_is_drift_for_every_role_until_a_deployment_has_it() {
     let begin = json!({"Source": {"Kind": "command-line"}, "Files": [], "PlannedAfter": 1});
     api.post("/x/v1/stacks/shop/deploy", &begin).await;
     api.post("/x/v1/stacks/shop/history/3", &json!({"Event": "rolled-back", "Reason": ""})).await;
-    assert_eq!(api.sources().await[1], "2 external change");
+    assert_eq!(api.sources().await[1], "2 external change root");
     assert!(drift().await.contains("Env.LITERAL: written-value → by-hand"));
 
     let viewer = api.account("viewer", json!({"Role": "viewer"})).await;

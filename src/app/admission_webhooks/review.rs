@@ -29,8 +29,6 @@ const MAX_WARNINGS: usize = 10;
 /// What the admission webhooks have answered during a dry run, which may cover many services.
 #[derive(Debug, Default)]
 pub(crate) struct DryRunWebhookResults {
-    /// The warnings that the client has not been given yet.
-    pub(crate) warnings: Vec<String>,
     /// The errors of the webhooks that gave no response, by name. A dry run waits for each of them only once.
     unresponsive: BTreeMap<String, WebhookCallError>,
 }
@@ -226,12 +224,9 @@ impl<'a> SpecAdmission<'a> {
         let (error, refusal) = match response {
             Ok(AdmissionVerdict::Allowed { spec, warnings }) => {
                 for warning in warnings.iter().take(MAX_WARNINGS).map(|it| single_line(it)) {
-                    self.warn(
-                        app,
-                        format!(
-                            "admission webhook {name} warns about service {service}: {warning}"
-                        ),
-                    );
+                    self.warnings.push(format!(
+                        "admission webhook {name} warns about service {service}: {warning}"
+                    ));
                 }
                 return Ok(spec.map(|it| *it).filter(|it| *it != review.spec));
             }
@@ -242,7 +237,7 @@ impl<'a> SpecAdmission<'a> {
             }
             Err(error) if webhook.failure_policy == WebhookFailurePolicy::Ignore => {
                 let reason = single_line(&error.to_string());
-                self.warn(app, format!("admission webhook {name} failed and was skipped for service {service}: {reason}"));
+                self.warnings.push(format!("admission webhook {name} failed and was skipped for service {service}: {reason}"));
                 self.audit_events.push(event("skipped", reason));
                 return Ok(None);
             }
@@ -259,13 +254,6 @@ impl<'a> SpecAdmission<'a> {
             app.audit_webhook_refusal(actor, refusal);
         }
         Err(error)
-    }
-
-    fn warn(&mut self, app: &App, warning: String) {
-        if let Some(dry_run) = &app.dry_run {
-            dry_run.webhook_results().warnings.push(warning.clone());
-        }
-        self.warnings.push(warning);
     }
 }
 

@@ -65,11 +65,18 @@ pub(super) fn begin(
     let number = edit.stack.next_number();
     edit.push(DeployRecord {
         author: author.to_owned(),
+        requester: requester(state, &edit.stack.name, author),
         files,
         lease_expires_at: Some(now.after(DEPLOY_LEASE)),
         ..DeployRecord::new(number, new.source.clone(), now)
     });
     Ok(number)
+}
+
+/// Returns the user who has asked for a deployment, if its author is the stack's git source.
+fn requester(state: &State, stack: &str, author: &str) -> Option<String> {
+    let source = state.git_source(stack).filter(|it| it.deployer_account().name == author)?;
+    source.status.requester().map(str::to_owned)
 }
 
 /// Records what the client of the stack's newest deployment reports. A deployment that has ended stays as it is.
@@ -205,9 +212,11 @@ fn record_found_state(
     }
     let changed_at = state.stack_services(&name).map(|(it, _)| it.meta.updated_at).max();
     let previous_at = edit.stack.deploys.last().map(|it| it.started_at);
+    let changes = known.map(|known| found.changes_since(&known)).unwrap_or_default();
     edit.push(DeployRecord {
+        author: state.authors_of_changes(&name, &changes, edit.stack.deploys.last()),
         snapshot,
-        changes: known.map(|known| found.changes_since(&known)).unwrap_or_default(),
+        changes,
         outcome: DeployOutcome::Unknown,
         ..DeployRecord::new(number, source, changed_at.max(previous_at).unwrap_or(state.clock))
     });

@@ -77,8 +77,7 @@ impl StackRollbackArgs {
         }
         self.confirm_removals(ctx, &planned.plan).await?;
         super::git::pause_for_rollback(ctx, stack).await?;
-        // The plan has shown the notes.
-        planned.plan.steps.iter_mut().for_each(|step| step.notes.clear());
+        planned.is_shown = true;
         let screen = (!self.quiet).then(|| ctx.out.screen());
         let mut console = ConsoleObserver::new(&mut ctx.out, screen);
         let mut session = ClientWithOutputObserver { client: &ctx.client, out: &mut console };

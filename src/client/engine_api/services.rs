@@ -98,6 +98,18 @@ impl Client {
         self.post_for(&route, spec, options.registry_auth).await
     }
 
+    /// Returns a service to its previous spec, and leaves its canary running. A manager of version 0.8 removes the canary.
+    pub(crate) async fn roll_back_beside_canary(
+        &self,
+        id: &str,
+        version: u64,
+        current: &ServiceSpec,
+    ) -> anyhow::Result<reply::UpdateResponse> {
+        let route = ApiPath::new(["services", id, "update"]).query("version", &version.to_string());
+        let route = route.query("rollback", "previous").query("keepCanary", "true");
+        self.post_for(&route, current, None).await
+    }
+
     /// Rejects requests for CDI devices in a cluster with an older data format. A manager of an earlier release would store
     /// them as an unknown field, and run the tasks without their devices.
     pub(crate) async fn check_device_support(&self, spec: &ServiceSpec) -> anyhow::Result<()> {

@@ -9,10 +9,10 @@ use anyhow::Context;
 use serde_json::Value;
 use swarm_api_types::stack_jobs::KeptStackInput;
 use swarm_domain::ServiceSpec;
-use swarm_domain::stack::{DeployProgress, DeploySource};
+use swarm_domain::stack::{DeployProgress, DeploySource, RecordedService};
 use swarm_manifest::{DependencyCondition, DeployHookPhase, Stack};
 
-use super::follow::{self, WaitCondition};
+use super::follow::{self, DeployInterrupted, WaitCondition};
 use super::history::{DeployRecorder, HistoryHead};
 use super::next_step::with_next_step;
 use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan};
@@ -58,8 +58,12 @@ pub struct PlannedDeploy {
     pub(super) unfinished: BTreeSet<String>,
     /// All services that superseded or interrupted deployments have changed. Their running jobs get time to finish.
     pub(super) inherited: BTreeSet<String>,
+    /// The services that those deployments have created, which a rollback may remove.
+    pub(super) created_earlier: BTreeSet<String>,
     /// The images with the files of relative paths, which are pushed before the plan is applied.
     pub(super) images: Vec<DirectoryImage>,
+    /// Whether the user has seen the plan, so that its notes are not printed again.
+    pub is_shown: bool,
     /// The inputs from the stack's folder that stay as they are deployed.
     pub(super) kept_inputs: Vec<KeptStackInput>,
 }
@@ -82,7 +86,9 @@ impl PlannedDeploy {
             history_head,
             unfinished: BTreeSet::new(),
             inherited: BTreeSet::new(),
+            created_earlier: BTreeSet::new(),
             images: Vec::new(),
+            is_shown: false,
             kept_inputs: Vec::new(),
         }
     }
@@ -99,10 +105,8 @@ impl PlannedDeploy {
         relative_paths::upload(session, &self.plan.paths, std::mem::take(&mut self.images)).await?;
         let Self { stack, plan, source, history_head, unfinished, .. } = &*self;
         let name = &stack.name;
-        for step in &plan.steps {
-            for note in &step.notes {
-                session.out.note(format_args!("{} {}: {note}", step.kind.as_str(), step.name))?;
-            }
+        if !self.is_shown {
+            print_notes(session, plan)?;
         }
         if plan.changing_steps().next().is_none() {
             session.out.line(format_args!("stack {name} is up to date"))?;
@@ -121,12 +125,15 @@ impl PlannedDeploy {
             recorder: &recorder,
             versions: DeployedVersions::new(plan, self.planned_with.clone(), recorder.number()),
             source,
+            planned_with: &self.planned_with,
             unfinished,
             inherited: &self.inherited,
+            created_earlier: &self.created_earlier,
             options,
             timeout: options.timeout.map(DeployTimeout::start),
             stack,
             created: BTreeMap::new(),
+            removed: Vec::new(),
             warned: plan.notes(),
             completed: BTreeSet::new(),
         };
@@ -148,18 +155,36 @@ impl PlannedDeploy {
     }
 }
 
+fn print_notes(
+    session: &mut ClientWithOutputObserver<'_>,
+    plan: &StackPlan,
+) -> std::io::Result<()> {
+    for step in &plan.steps {
+        let subject = format!("{} {}: ", step.kind.as_str(), step.name);
+        for note in &step.notes {
+            let subject = if note.starts_with(&subject) { "" } else { &subject };
+            session.out.note(format_args!("{subject}{note}"))?;
+        }
+    }
+    Ok(())
+}
+
 /// The state of a deployment in progress.
 struct DeploymentInProgress<'a> {
     recorder: &'a DeployRecorder,
     versions: DeployedVersions,
     source: &'a DeploySource,
+    planned_with: &'a [reply::ApiService],
     unfinished: &'a BTreeSet<String>,
     inherited: &'a BTreeSet<String>,
+    created_earlier: &'a BTreeSet<String>,
     options: DeployOptions,
     timeout: Option<DeployTimeout>,
     stack: &'a Stack,
     /// The IDs of the objects that this deployment has created, by kind and name.
     created: BTreeMap<(ObjectKind, String), String>,
+    /// The services that this deployment has removed, if it is atomic.
+    removed: Vec<RecordedService>,
     /// The warnings that this stack deployment has already printed, each with the name of its service, so that none is
     /// repeated.
     warned: BTreeSet<(String, String)>,
@@ -175,7 +200,8 @@ impl DeploymentInProgress<'_> {
         plan: &StackPlan,
     ) -> anyhow::Result<()> {
         let (mut applied, mut has_waited_for_services) = (BTreeSet::new(), false);
-        let changed = &plan.changed_services() | self.unfinished;
+        let (mut postponed, mut unmet_dependency) = (Vec::new(), None);
+        let changed = &(&plan.changed_services() | self.unfinished) - &plan.unawaited;
         for step in &plan.steps {
             let hook = plan.hooks.get(&step.name).filter(|_| step.kind == ObjectKind::Service);
             if let Some(phase) = hook.filter(|it| **it >= DeployHookPhase::Post)
@@ -187,6 +213,17 @@ impl DeploymentInProgress<'_> {
             if self.inherited.contains(&step.name) {
                 super::unfinished::let_job_finish(session, self.stack, step).await?;
             }
+            if self.prepare_removal(session.client, step).await? {
+                postponed.push(step);
+                continue;
+            }
+            match self.wait_for_dependencies(session, plan, step).await {
+                // Stopping here would leave the service in the version that has failed.
+                Err(error) if self.restores_despite(&error) => {
+                    unmet_dependency.get_or_insert(error);
+                }
+                met => met?,
+            }
             self.apply_step(session, step).await?;
             if hook.is_some() {
                 let completed =
@@ -197,12 +234,14 @@ impl DeploymentInProgress<'_> {
                 applied.insert(step.name.clone());
             }
         }
+        if let Some(error) = unmet_dependency {
+            return Err(error);
+        }
         if !self.options.detach {
             self.recorder.report(&DeployProgress::Applied).await;
             // The services that depend on these may all be unchanged, so that no step has waited for them.
-            let stack = self.stack;
-            for service in stack.awaited_services().filter(|it| changed.contains(&it.spec.name)) {
-                self.wait(session, &WaitCondition::Completed(service.spec.name.clone())).await?;
+            for name in plan.awaited_jobs().filter(|it| changed.contains(*it)) {
+                self.wait(session, &WaitCondition::Completed(name.clone())).await?;
             }
             let until = if *self.source == (DeploySource::Rollback { to: None }) {
                 WaitCondition::RolledBack(changed)
@@ -211,10 +250,20 @@ impl DeploymentInProgress<'_> {
             };
             self.wait(session, &until).await?;
         }
+        for step in postponed {
+            self.apply_step(session, step).await?;
+        }
         // Warnings are fetched again: nodes may have only just pulled an image, and unchanged services had no response to
         // carry a warning.
         let services = session.client.list_services(&stack_filter(&self.stack.name)).await?;
         services.into_iter().try_for_each(|it| self.warn(session, &it.spec.name, it.warnings))
+    }
+
+    /// Whether this is a rollback that goes on after a wait has ended with this error.
+    fn restores_despite(&self, error: &anyhow::Error) -> bool {
+        matches!(self.source, DeploySource::Rollback { .. })
+            && !error.is::<SupersededError>()
+            && !error.is::<DeployInterrupted>()
     }
 
     /// Waits for services of the stack, within the deployment's timeout.
@@ -297,10 +346,9 @@ impl DeploymentInProgress<'_> {
             DesiredStackObject::Nothing => self.remove(session.client, step).await,
             DesiredStackObject::Body(body) => self.put(session.client, step, body).await,
             DesiredStackObject::Service(spec) => {
-                self.wait_for_dependencies(session, name).await?;
                 self.put_service(session, step, (**spec).clone()).await
             }
-            DesiredStackObject::PreviousSpec { current } => {
+            DesiredStackObject::PreviousSpec { current, .. } => {
                 self.send_service(session, step, current, None).await
             }
         };
@@ -366,8 +414,13 @@ impl DeploymentInProgress<'_> {
                 created.warnings
             }
             Some((id, version)) => {
-                let options = ServiceUpdateOptions { rollback: step.is_rollback(), registry_auth };
-                let updated = client.update_service_at(id, *version, spec, options).await?;
+                let updated = if step.keeps_canary() {
+                    client.roll_back_beside_canary(id, *version, spec).await?
+                } else {
+                    let options =
+                        ServiceUpdateOptions { rollback: step.is_rollback(), registry_auth };
+                    client.update_service_at(id, *version, spec, options).await?
+                };
                 self.versions.record_update(step, &updated);
                 updated.warnings
             }
@@ -401,24 +454,27 @@ impl DeploymentInProgress<'_> {
     async fn wait_for_dependencies(
         &mut self,
         session: &mut ClientWithOutputObserver<'_>,
-        name: &str,
+        plan: &StackPlan,
+        step: &PlanStep,
     ) -> anyhow::Result<()> {
-        let stack = self.stack;
-        let service = stack.services.values().find(|service| service.spec.name == name);
-        let depends_on = service.map(|service| &service.depends_on);
-        for (other, dependency) in depends_on.into_iter().flatten() {
-            let Some(other) = stack.services.get(other) else { continue };
-            let until = match dependency.condition {
+        let name = &step.name;
+        let is_deployed =
+            step.action != PlanAction::Keep && (step.spec().is_some() || step.is_rollback());
+        for (other, condition) in
+            plan.dependencies.get(name).filter(|_| is_deployed).into_iter().flatten()
+        {
+            let until = match condition {
                 DependencyCondition::Started => continue,
-                DependencyCondition::Healthy => WaitCondition::Running(other.spec.name.clone()),
-                DependencyCondition::Completed => WaitCondition::Completed(other.spec.name.clone()),
+                DependencyCondition::Healthy => WaitCondition::Running(other.clone()),
+                DependencyCondition::Completed => WaitCondition::Completed(other.clone()),
             };
             let met = self.wait(session, &until).await;
+            if matches!(self.source, DeploySource::Rollback { .. }) {
+                met?;
+                continue;
+            }
             met.with_context(|| {
-                format!(
-                    "service {name} was not deployed, because it depends on {}",
-                    other.spec.name
-                )
+                format!("service {name} was not deployed, because it depends on {other}")
             })?;
         }
         Ok(())

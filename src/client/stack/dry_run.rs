@@ -6,11 +6,12 @@ use swarm_api_types::stacks::{DeployChange, DeployCheckRequest, DeployStep, Depl
 use swarm_domain::Format;
 use swarm_manifest::StackFormat;
 
-use super::plan::{DesiredStackObject, ObjectKind, PlanStep, StackPlan};
+use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan};
+use super::stack_filter;
 use crate::{Client, without_grpc_status};
 
 /// Sends the requests of a stack's deployment plan to the daemon as a dry run, to check whether the daemon would reject
-/// any. The warnings of admission webhooks and about unmounted data become notes of the plan's steps.
+/// any. The warnings that the requests would get, and those of the stack's other services, become notes of the plan's steps.
 ///
 /// # Errors
 /// The error lists the steps that the daemon would reject.
@@ -21,21 +22,31 @@ pub(super) async fn check(
 ) -> anyhow::Result<()> {
     let steps: Vec<_> = plan.changing_steps().flat_map(requests).collect();
     if steps.is_empty() {
+        for service in client.list_services(&stack_filter(stack)).await? {
+            service.warnings.into_iter().for_each(|it| add_warning(plan, &service.spec.name, it));
+        }
         return Ok(());
     }
-    let response = client.check_deploy(&DeployCheckRequest { steps }).await?;
-    let response = response.unwrap_or_default();
+    let request = DeployCheckRequest { steps, stack: Some(stack.to_owned()) };
+    let response = client.check_deploy(&request).await?.unwrap_or_default();
     ensure_no_rejections(stack, plan.format, &response.rejections)?;
-    for warning in response.warnings {
-        let mut services = plan.steps.iter_mut().filter(|it| it.kind == ObjectKind::Service);
-        if let Some(step) = services.find(|it| it.name == warning.name) {
-            step.notes.push(warning.message);
-        }
-    }
+    response.warnings.into_iter().for_each(|it| add_warning(plan, &it.name, it.message));
     for spec in plan.changing_steps().filter_map(PlanStep::spec) {
         client.check_device_support(spec).await?;
     }
     check_subpath_support(stack, plan, client.cluster_format()).await
+}
+
+/// Adds a warning to the step of a service. A rollback has no steps yet for the services that it leaves alone.
+fn add_warning(plan: &mut StackPlan, service: &str, warning: String) {
+    match plan.steps.iter_mut().find(|it| it.kind == ObjectKind::Service && it.name == service) {
+        Some(step) if step.notes.contains(&warning) => {}
+        Some(step) => step.notes.push(warning),
+        None => {
+            let step = PlanStep::new(ObjectKind::Service, service, PlanAction::Keep);
+            plan.steps.push(PlanStep { notes: vec![warning], ..step });
+        }
+    }
 }
 
 /// Turns the steps that the daemon would reject into one error.
@@ -86,9 +97,8 @@ fn requests(step: &PlanStep) -> impl Iterator<Item = DeployStep> {
     let body = match &step.wanted {
         DesiredStackObject::Nothing => None,
         DesiredStackObject::Body(body) => Some(body.clone()),
-        DesiredStackObject::Service(spec) | DesiredStackObject::PreviousSpec { current: spec } => {
-            Some(json!(spec))
-        }
+        DesiredStackObject::Service(spec)
+        | DesiredStackObject::PreviousSpec { current: spec, .. } => Some(json!(spec)),
     };
     let change = match (step.kind, body, step.present.is_some()) {
         (ObjectKind::Service, None, _) => Some(DeployChange::RemoveService),
@@ -103,5 +113,9 @@ fn requests(step: &PlanStep) -> impl Iterator<Item = DeployStep> {
         (ObjectKind::Service, Some(body), true) => Some(DeployChange::UpdateService(body)),
     };
     let scaling = step.scaling.as_ref().map(|it| DeployChange::SetAutoscaling(it.to.clone()));
-    change.into_iter().chain(scaling).map(|change| DeployStep { name: step.name.clone(), change })
+    change.into_iter().chain(scaling).map(|change| DeployStep {
+        name: step.name.clone(),
+        change,
+        is_rollback: step.is_rollback(),
+    })
 }

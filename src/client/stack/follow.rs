@@ -72,7 +72,9 @@ impl WaitCondition {
                     && !changed.contains(name)
                     && !reverted.contains(name)
             }
-            Self::Running(_) | Self::Updated(_) | Self::Completed(_) => false,
+            Self::Running(_) | Self::Updated(_) | Self::Completed(_) => {
+                service.rollback_origin().is_some() && !reverted.contains(name)
+            }
         };
         if is_rollback { AwaitedServiceChange::Rollback } else { AwaitedServiceChange::Update }
     }

@@ -83,10 +83,6 @@ impl DeployRecorder {
             HistoryHead::Deploy(newest) => newest.number,
         };
         let files = DeployFile::fit_in_history(files).then(|| files.to_vec());
-        if files.is_none() {
-            let text = "the stack files are too large to be stored in the stack's history";
-            session.out.note(format_args!("{text}"))?;
-        }
         let request = BeginDeployRequest { source, files, planned_after };
         match session.client.begin_deploy(stack, &request).await {
             Ok(number) => {

@@ -271,8 +271,7 @@ async fn apply(
             return Ok(StackJobEvent::Succeeded);
         }
     };
-    // The plan has shown the notes.
-    deploy.plan.steps.iter_mut().for_each(|step| step.notes.clear());
+    deploy.is_shown = true;
     let timeout = Some(CONVERGENCE_TIMEOUT);
     let options = DeployOptions { detach, atomic, with_registry_auth: false, timeout };
     let outcome = Box::pin(deploy.apply(session, options)).await.map_err(|error| {

@@ -13,7 +13,6 @@ use swarm_api_types::cluster_volumes::ApiClusterVolume;
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::ConfigReference;
 use swarm_domain::secret::reference::SecretOrConfigReference;
-use swarm_domain::service::DEPENDS_ON;
 
 use super::external_values::ExternalValues;
 use super::preserve::preserve_external_changes;
@@ -26,7 +25,7 @@ pub(super) use swarm_domain::stack::labels::{
     LABEL_FILE_REPLICAS, LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_VERSION_OF,
 };
 use swarm_domain::{ConfigId, Labels, SecretId, ServiceSpec};
-use swarm_manifest::{DeployHookPhase, NAMESPACE, Stack};
+use swarm_manifest::{DependencyCondition, DeployHookPhase, NAMESPACE, Stack};
 use swarm_values::files::SecretOrConfigRef;
 
 /// The existing cluster objects that a stack's plan is computed against.
@@ -58,6 +57,10 @@ pub struct StackPlan {
     /// The Helm-style hook jobs whose completion the deployment waits for, by service name, each with the deployment
     /// phase in which it runs.
     pub hooks: BTreeMap<String, DeployHookPhase>,
+    /// The services that must reach a state before a service is changed, by the name of that service.
+    pub dependencies: BTreeMap<String, Vec<(String, DependencyCondition)>>,
+    /// The services that return to a version that has never worked, and are therefore not waited for.
+    pub unawaited: BTreeSet<String>,
     /// What the relative paths of the stack's bind mounts become.
     pub paths: Vec<RelativePathOutcome>,
     pub variables: swarm_manifest::VariablesBySource,
@@ -84,6 +87,12 @@ impl StackPlan {
     pub(super) fn changed_services(&self) -> BTreeSet<String> {
         let steps = self.changing_steps().filter(|it| it.action != PlanAction::Remove);
         steps.filter(|it| it.kind == ObjectKind::Service).map(|it| it.name.clone()).collect()
+    }
+
+    /// Returns the services that must complete before others are changed, once for each such dependency.
+    pub(super) fn awaited_jobs(&self) -> impl Iterator<Item = &String> {
+        let all = self.dependencies.values().flatten();
+        all.filter(|(_, it)| *it == DependencyCondition::Completed).map(|(name, _)| name)
     }
 
     /// Returns the notes of all steps, each with the name of its step's object.
@@ -169,18 +178,19 @@ pub(super) fn plan_objects(
         config_names,
         deploy,
     };
+    let mut dependencies = BTreeMap::new();
     // An order always exists, because validation of the files rejects circular dependencies.
     for key in swarm_manifest::order(&stack.services).unwrap_or_default() {
         let Some(service) = stack.services.get(&key) else { continue };
-        let needed = service.depends_on.keys().filter_map(|other| stack.services.get(other));
-        let needed: Vec<&str> = needed.map(|other| other.spec.name.as_str()).collect();
-        steps.push(known.service(service, &needed.join(" ")));
+        let needed = stack.dependencies_of(service);
+        steps.push(known.service(service, &needed));
+        dependencies.insert(service.spec.name.clone(), needed);
     }
     let mut removals = orphaned_service_steps(stack, present, orphans);
     removals.extend(outdated_version_steps(&steps, present));
     steps.extend(removals);
-    canaries::add_notes(&mut steps, &present.services, |action| action == PlanAction::Remove);
-    Ok(StackPlan { steps, deploy, format: stack.format, ..StackPlan::default() })
+    canaries::add_notes(&mut steps, &present.services, |it| it.action == PlanAction::Remove);
+    Ok(StackPlan { steps, deploy, dependencies, format: stack.format, ..StackPlan::default() })
 }
 
 /// Returns the sequence number with which the next deployment labels the services that it changes.
@@ -240,7 +250,11 @@ struct ExistingObjectIndex<'a> {
 }
 
 impl ExistingObjectIndex<'_> {
-    fn service(&self, service: &swarm_manifest::StackService, needed: &str) -> PlanStep {
+    fn service(
+        &self,
+        service: &swarm_manifest::StackService,
+        needed: &[(String, DependencyCondition)],
+    ) -> PlanStep {
         let mut spec = service.spec.clone();
         let present = self.services.get(spec.name.as_str()).copied();
         self.resolve_references(&mut spec, service);
@@ -257,9 +271,7 @@ impl ExistingObjectIndex<'_> {
             present.map_or(Some(&deploy), |present| present.spec.labels.get(LABEL_FIRST_DEPLOY));
         spec.labels.extend(since.map(|number| (LABEL_FIRST_DEPLOY.to_owned(), number.clone())));
         spec.labels.insert(LABEL_LAST_DEPLOY.to_owned(), deploy);
-        if !needed.is_empty() {
-            spec.labels.insert(DEPENDS_ON.to_owned(), needed.to_owned());
-        }
+        DependencyCondition::write_labels(&mut spec, needed);
         let scaling = AutoscalePolicyChange::between(present, service);
         scaling::record_in_labels(&mut spec, service.autoscale.as_ref(), scaling.as_ref());
         if let Some(present) = present {

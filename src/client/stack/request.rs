@@ -8,7 +8,7 @@ use swarm_api_types::stack_jobs::{KeptStackInput, KeptStackInputKind};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::RegistryAuth;
 use swarm_domain::git_source::UnfinishedDeploys;
-use swarm_domain::stack::DeploySource;
+use swarm_domain::stack::{DeployFile, DeploySource};
 use swarm_domain::{ServiceSpec, SpecPolicy};
 use swarm_manifest::{IMAGE, Stack};
 
@@ -117,6 +117,12 @@ impl DeployRequest {
         checks::check_policy(&plan, &policy)?;
         dry_run::check(client, &stack.name, &mut plan).await?;
         routes::add_route_notes(client, &mut plan).await?;
+        if !matches!(history_head, HistoryHead::Unavailable)
+            && !DeployFile::fit_in_history(&stack.source_files)
+        {
+            let text = "the stack files are too large to be stored in the stack's history";
+            session.out.note(format_args!("{text}"))?;
+        }
         let is_unfinished = |name: &&String| {
             stack.services.values().any(|it| it.spec.name == **name)
                 && plan.changing_steps().all(|step| step.name != **name)
@@ -124,8 +130,10 @@ impl DeployRequest {
         Ok(PlannedDeploy {
             unfinished: changed_services.iter().filter(is_unfinished).cloned().collect(),
             inherited: changed_services,
+            created_earlier: created_services,
             has_new_files: restore_to.is_some(),
             images: paths.images,
+            is_shown: false,
             kept_inputs,
             planned_with: present.services,
             stack,

@@ -21,6 +21,8 @@ use crate::os::{self, MonotonicInstant};
 const JOB_GRACE_PERIOD: Duration = Duration::from_secs(10 * 60);
 /// The same for a job that gets another command or environment or is removed, which may be the fix for a run that hangs.
 const CORRECTED_JOB_GRACE_PERIOD: Duration = Duration::from_secs(60);
+/// The total time for which the return to an earlier deployment waits for the dependencies of services.
+const RESTORE_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 
 /// Makes a plan remove those of the `created` services that are no longer in the files, as a rollback would have.
 pub(super) fn remove_abandoned(plan: &mut StackPlan, stack: &Stack, created: &BTreeSet<String>) {
@@ -108,6 +110,7 @@ pub async fn restore(
     );
     let mut planned = Box::pin(plan_rollback(session, stack, Some(to))).await?;
     planned.inherited = changed;
-    Box::pin(planned.apply(session, DeployOptions { detach: true, ..DeployOptions::default() }))
-        .await
+    let options =
+        DeployOptions { detach: true, timeout: Some(RESTORE_TIMEOUT), ..DeployOptions::default() };
+    Box::pin(planned.apply(session, options)).await
 }

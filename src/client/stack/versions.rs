@@ -60,12 +60,6 @@ impl DeployedVersions {
         self.changed.insert(step.name.clone());
     }
 
-    /// Whether the deployment has created a service.
-    pub(super) fn has_created(&self, service: &ApiService) -> bool {
-        self.changed.contains(&service.spec.name)
-            && self.planned_with.iter().all(|it| it.id != service.id)
-    }
-
     /// Compares the versions with the stack's services. Returns the names of those that their update policies have reverted.
     ///
     /// # Errors

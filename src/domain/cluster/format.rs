@@ -209,6 +209,10 @@ impl Format {
     pub const GIT_PROGRESS: Self = Self(8);
     /// The value of a secret or config can be replaced.
     pub const SET_VALUES: Self = Self(8);
+    /// A git source and the history of its stack name the user who has asked for a deployment.
+    pub const GIT_REQUESTERS: Self = Self(9);
+    /// All managers can try the rollback of a service in a dry run.
+    pub const CHECKED_ROLLBACKS: Self = Self(9);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(9);
 

@@ -11,7 +11,7 @@ use crate::collections::DynSort as _;
 use crate::secret::masking::is_credential_name;
 use crate::service::DEPENDS_ON;
 use crate::service::policy::UpdatePolicy;
-use crate::stack::labels::{BOOKKEEPING_LABELS, LABEL_LAST_DEPLOY};
+use crate::stack::labels::{BOOKKEEPING_LABELS, LABEL_DEPENDENCY_CONDITIONS, LABEL_LAST_DEPLOY};
 use crate::text::units;
 
 /// A field of a service spec that a deployment changes, with its old and new value. A value is `None` where the field is
@@ -43,9 +43,16 @@ pub fn changes(
 ) -> Vec<FieldChange> {
     // Docker's client drops labels that are not in the file, so their absence after its deployment is not a change.
     let is_ours = from.labels.contains_key(LABEL_LAST_DEPLOY);
-    let (from, mut to) = (normalized(from), normalized(to));
+    let (mut from, mut to) = (normalized(from), normalized(to));
     if !is_ours {
         to.labels.remove(DEPENDS_ON);
+    }
+    // Version 0.8 stores no conditions, and other dependencies show in their own label.
+    if from.labels.get(DEPENDS_ON) != to.labels.get(DEPENDS_ON)
+        || [&from, &to].iter().any(|it| !it.labels.contains_key(LABEL_DEPENDENCY_CONDITIONS))
+    {
+        from.labels.remove(LABEL_DEPENDENCY_CONDITIONS);
+        to.labels.remove(LABEL_DEPENDENCY_CONDITIONS);
     }
     // Most services of a stack are unchanged, and comparing specs is much faster than comparing their fields.
     if from == to {

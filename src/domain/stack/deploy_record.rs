@@ -20,8 +20,11 @@ pub const DEPLOY_LEASE: Duration = Duration::from_secs(20);
 pub struct DeployRecord {
     /// The deployment's number in the history of its stack.
     pub number: DeployNumber,
-    /// The authenticated account or local user who deployed; empty for changes that were made without a deployment.
+    /// The authenticated account or local user who deployed. For changes without a deployment, all who made them, with commas.
     pub author: String,
+    /// The user who has asked the author, a git source, for this deployment.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub requester: Option<String>,
     /// When the deployment began.
     pub started_at: Timestamp,
     /// When the deployment's outcome became known.
@@ -52,6 +55,7 @@ impl DeployRecord {
         Self {
             number,
             author: String::new(),
+            requester: None,
             started_at: now,
             finished_at: None,
             source,
@@ -63,6 +67,12 @@ impl DeployRecord {
             lease_expires_at: None,
             removed_variables: BTreeSet::new(),
         }
+    }
+
+    /// Returns who or what has made the change, as users read it.
+    #[must_use]
+    pub fn made_by(&self) -> &str {
+        self.requester.as_deref().unwrap_or(&self.author)
     }
 
     /// Whether the deployment's client has not made all its changes yet.

@@ -15,6 +15,9 @@ pub const LABEL_AUTOSCALE: &str = "com.docker.stack.autoscale";
 /// The service label that stores the autoscaling policy from before a stack deployment changed it, for use in a rollback.
 /// An empty value means that there was no policy.
 pub const LABEL_PREVIOUS_AUTOSCALE: &str = "com.docker.stack.autoscale-before";
+/// The service label that holds the condition of each entry of `depends_on`, such as `shop_db=service_healthy`, so that
+/// a rollback, which has no files, waits as a deployment does.
+pub const LABEL_DEPENDENCY_CONDITIONS: &str = "com.docker.stack.depends-on-conditions";
 /// The label on a secret or config that a deployment has created because the content changed, such as `app_page-2`. It
 /// holds the name of the original object, such as `app_page`.
 pub const LABEL_VERSION_OF: &str = "com.docker.stack.version-of";

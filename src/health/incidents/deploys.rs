@@ -106,7 +106,7 @@ fn newest_failure(state: &State, stack: &str, record: Option<&DeployRecord>) -> 
 }
 
 fn of_record(state: &State, stack: &str, record: &DeployRecord) -> Incident {
-    let DeployRecord { number, author, source, .. } = record;
+    let DeployRecord { number, source, .. } = record;
     let attempt = match source {
         DeploySource::Git { commit, .. } => format!("{commit:.12}"),
         _ => number.to_string(),
@@ -120,7 +120,7 @@ fn of_record(state: &State, stack: &str, record: &DeployRecord) -> Incident {
         is_critical: record.outcome == DeployOutcome::Failed,
         findings: vec![
             state.variable_mask(stack).apply(&record.reason),
-            format!("started by {author} ({source})"),
+            format!("started by {} ({source})", record.made_by()),
         ],
         remedies: vec![format!(
             "fix the cause and deploy again; see `swarm stack history {stack}`"

@@ -339,14 +339,13 @@ fn dependencies(fields: &YamlMappingReader<'_>) -> BTreeMap<String, Dependency> 
     let read = |(name, member): (&String, &crate::tree::MappingEntry)| {
         let path = format!("{}.{name}", fields.path_of("depends_on"));
         let one = YamlMappingReader::new(&member.node, path, fields.log);
-        let condition = one.parsed("condition", |text| match text {
-            "service_started" => Ok(DependencyCondition::Started),
-            "service_healthy" => Ok(DependencyCondition::Healthy),
-            "service_completed_successfully" => Ok(DependencyCondition::Completed),
-            _ => Err(format!(
-                "{text:?} is not one of service_started, service_healthy or \
-                 service_completed_successfully"
-            )),
+        let condition = one.parsed("condition", |text| {
+            DependencyCondition::parse(text).ok_or_else(|| {
+                format!(
+                    "{text:?} is not one of service_started, service_healthy or \
+                     service_completed_successfully"
+                )
+            })
         });
         let is_required = one.flag("required").unwrap_or(true);
         one.report_unconverted(unconverted::DEPENDENCY);

@@ -147,6 +147,19 @@ async fn the_fix_supersedes_a_commit_whose_tasks_never_become_ready() {
 }
 
 #[tokio::test(start_paused = true)]
+async fn the_history_names_the_user_who_has_asked_for_a_deployment() {
+    let git = BuildingGit::start().await;
+    let actor = AuditActor::new("anna".to_owned(), String::new(), "socket".to_owned());
+    let anna = ChangeOrigin { actor: Some(actor), ..ChangeOrigin::daemon() };
+    let app = git.operator.cluster.app();
+    git_sources::check(&app, &anna, "shop", GitCheckKind::Forced).await.unwrap();
+    git.wait(10).await;
+    git.push_and_check(2).await;
+    let history = stack_history::deploys(&git.operator.cluster.view(), "shop").unwrap();
+    assert_eq!([history[1].made_by(), history[2].made_by()], ["anna", "git:shop"]);
+}
+
+#[tokio::test(start_paused = true)]
 async fn the_fix_does_not_wait_for_the_stuck_deployments_of_other_stacks() {
     let git = BuildingGit::start().await;
     git.push_and_check(STUCK).await;

@@ -89,14 +89,8 @@ pub(crate) fn service(
         let sources = unmounted.iter().map(|it| it.location.source.as_str());
         put(&mut members, "UnmountedSources", sources.collect());
     }
-    let warnings = state.current_spec(service).map(|spec| {
-        let mut warnings = swarm_health::image_volume_warnings(state, spec);
-        warnings.extend(spec.label_warnings());
-        warnings.extend(swarm_health::unmounted_data_warning(state, service));
-        warnings.extend(route_conflicts.of(spec));
-        warnings
-    });
-    if let Some(warnings) = warnings.filter(|all| !all.is_empty()) {
+    let warnings = swarm_app::service_warnings::lasting(state, service, route_conflicts);
+    if !warnings.is_empty() {
         put(&mut members, "Warnings", warnings.into());
     }
     if service.is_external() {

@@ -1,19 +1,20 @@
 //! Rolls back a failed deployment with `--atomic`, unless that would undo what others have changed since.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use anyhow::{anyhow, bail};
-use swarm_domain::stack::DeployProgress;
+use swarm_domain::stack::{DeployProgress, DeploySource};
 
-use super::DeploymentInProgress;
+use super::{DeployOptions, DeploymentInProgress, print_notes};
 use crate::Client;
 use crate::awaited_version::{SupersededError, describe_deploy};
 use crate::observer::ClientWithOutputObserver;
 use crate::reply::ApiService;
-use crate::stack::follow::{self, WaitCondition};
-use crate::stack::plan::{LABEL_LAST_DEPLOY, StackPlan};
+use crate::stack::history::is_history_unavailable;
+use crate::stack::plan::{ObjectKind, PlanAction, PlanStep, StackPlan};
 use crate::stack::rollback::DeployRolledBack;
-use crate::stack::rollback::previous::undo_step;
+use crate::stack::rollback::failed::FailedDeploy;
 use crate::stack::timeout::DeployTimeout;
 use crate::stack::versions::DeployedVersions;
 use crate::stack::{scaling, stack_filter};
@@ -75,37 +76,77 @@ impl DeploymentInProgress<'_> {
         Ok(services)
     }
 
+    /// Records a service that a step is about to remove, so that a rollback can create it again. Returns whether the step must
+    /// wait until the deployment has succeeded instead, because creating a job again would run it.
+    pub(super) async fn prepare_removal(
+        &mut self,
+        client: &Client,
+        step: &PlanStep,
+    ) -> anyhow::Result<bool> {
+        if !self.options.atomic
+            || (step.kind, step.action) != (ObjectKind::Service, PlanAction::Remove)
+        {
+            return Ok(false);
+        }
+        let stack = match client.current_snapshot(&self.stack.name).await {
+            Err(error) if is_history_unavailable(&error) => return Ok(true),
+            stack => stack?,
+        };
+        let service = stack.services.get(&step.name);
+        let Some(service) = service.filter(|_| !self.created_earlier.contains(&step.name)) else {
+            return Ok(false);
+        };
+        if service.runs_once || service.is_hook() {
+            return Ok(true);
+        }
+        self.removed.push((**service).clone());
+        Ok(false)
+    }
+
+    /// Undoes the deployment by a plan that is applied like its own.
     async fn roll_back(
         &mut self,
         session: &mut ClientWithOutputObserver<'_>,
         plan: &StackPlan,
-        mut services: Vec<ApiService>,
+        services: Vec<ApiService>,
     ) -> anyhow::Result<()> {
-        // A service that this deployment did not reach, or that its own update policy has rolled back, has an earlier number.
-        services.retain(|service| {
-            service.spec.labels.get(LABEL_LAST_DEPLOY) == Some(&plan.deploy.to_string())
-                || self.unfinished.contains(&service.spec.name)
-        });
-        // Scaling or a restart gives a new service a previous spec, which is this deployment's too.
-        for service in services.iter_mut().filter(|it| self.versions.has_created(it)) {
-            service.previous_spec = None;
-        }
-        let undo =
-            StackPlan { steps: services.iter().map(undo_step).collect(), ..StackPlan::default() };
-        self.versions = DeployedVersions::new(&undo, services, self.recorder.number());
-        for step in &undo.steps {
-            self.apply_step(session, step).await?;
-        }
-        for step in plan.steps.iter().filter(|step| step.present.is_some()) {
-            if let Some(change) = &step.scaling {
-                scaling::set(session.client, &step.name, change.from.as_ref()).await?;
+        self.removed.retain(|removed| services.iter().all(|it| it.spec.name != removed.spec.name));
+        let failed = FailedDeploy {
+            plan,
+            before: self.planned_with,
+            removed: &self.removed,
+            unfinished: self.unfinished,
+            created_earlier: self.created_earlier,
+        };
+        let undo = failed.undo_plan(&services);
+        print_notes(session, &undo)?;
+        // An update policy restores a spec, but not the autoscaling policy.
+        let changed = undo.changed_services();
+        for step in
+            plan.steps.iter().filter(|it| it.scaling.is_some() && !changed.contains(&it.name))
+        {
+            if let Some(change) = failed.scaling_undone(&step.name) {
+                scaling::set(session.client, &step.name, change.to.as_ref()).await?;
             }
         }
-        let timeout =
-            self.options.timeout.map(|it| DeployTimeout::start(it.max(MIN_ROLLBACK_TIMEOUT)));
-        let until = WaitCondition::RolledBack(undo.changed_services());
-        follow::wait_for_stack(session, &self.stack.name, &until, &mut self.versions, timeout)
-            .await?;
+        let (none, timeout) = (BTreeSet::new(), self.options.timeout);
+        let mut rollback = DeploymentInProgress {
+            recorder: self.recorder,
+            versions: DeployedVersions::new(&undo, services.clone(), self.recorder.number()),
+            source: &DeploySource::Rollback { to: None },
+            planned_with: &services,
+            unfinished: &none,
+            inherited: &none,
+            created_earlier: &none,
+            options: DeployOptions { atomic: false, detach: false, ..self.options },
+            timeout: timeout.map(|it| DeployTimeout::start(it.max(MIN_ROLLBACK_TIMEOUT))),
+            stack: self.stack,
+            created: BTreeMap::new(),
+            removed: Vec::new(),
+            warned: std::mem::take(&mut self.warned),
+            completed: BTreeSet::new(),
+        };
+        Box::pin(rollback.apply_plan(session, &undo)).await?;
         for ((kind, name), id) in self.created.iter().rev() {
             // A database may have stored a generated password in its volume.
             if plan

@@ -95,6 +95,11 @@ impl PlanStep {
         matches!(self.wanted, DesiredStackObject::PreviousSpec { .. })
     }
 
+    /// Whether the step is a rollback that leaves the service's canary running.
+    pub(in crate::stack) const fn keeps_canary(&self) -> bool {
+        matches!(self.wanted, DesiredStackObject::PreviousSpec { keeps_canary: true, .. })
+    }
+
     /// Returns the desired service spec of this deployment plan step; `None` if the step is not about a service, or has
     /// no spec to apply, as for a removal.
     pub fn spec(&self) -> Option<&ServiceSpec> {
@@ -118,5 +123,7 @@ pub enum DesiredStackObject {
     /// The previous spec of a service, which the daemon restores. The request for that carries the current spec.
     PreviousSpec {
         current: Box<ServiceSpec>,
+        /// Whether the service's canary stays, because it is older than the change that is undone.
+        keeps_canary: bool,
     },
 }

@@ -9,15 +9,19 @@ use anyhow::{bail, ensure};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::{Format, ServiceSpec};
 
-use super::{deploy_number, keep_job};
+use super::{deploy_number, keep_job, order};
 use crate::follow::ObservedServiceState;
 use crate::stack::plan::{
     DeployedStackState, DesiredStackObject, LABEL_FIRST_DEPLOY, ObjectKind, PlanAction, PlanStep,
     StackPlan,
 };
 use crate::stack::scaling::AutoscalePolicyChange;
-use crate::stack::{canaries, follow, hooks, show};
+use crate::stack::{canaries, dry_run, follow, hooks, show};
 use crate::{Client, reply};
+
+/// The note for a service that was there before the deployment, and has no previous spec.
+pub(super) const NO_WORKING_VERSION: &str =
+    "not rolled back, because no earlier version of it has worked";
 
 /// Plans the rollback of a stack's last deployment.
 pub(super) async fn plan(
@@ -28,7 +32,11 @@ pub(super) async fn plan(
     ensure!(!present.services.is_empty(), "nothing found in stack: {stack}");
     let observed = follow::fetch_snapshots(client, stack).await?;
     let completed = observed.into_iter().filter(ObservedServiceState::has_completed);
-    undo_plan(stack, present, &completed.map(|it| it.service.spec.name).collect())
+    let mut plan = undo_plan(stack, present, &completed.map(|it| it.service.spec.name).collect())?;
+    if client.cluster_format().await?.is_some_and(|it| it.has(Format::CHECKED_ROLLBACKS)) {
+        dry_run::check(client, stack, &mut plan).await?;
+    }
+    Ok(plan)
 }
 
 /// Computes the steps that roll back the last deployment, or reapply it if it was already rolled back. `completed` names the
@@ -41,7 +49,7 @@ pub(in crate::stack) fn undo_plan(
     present: &DeployedStackState,
     completed: &BTreeSet<String>,
 ) -> anyhow::Result<StackPlan> {
-    let (services, _) = canaries::partition(&present.services);
+    let (services, managed) = canaries::partition(&present.services);
     let previous = |service: &reply::ApiService| service.previous_spec.as_ref().map(deploy_number);
     let numbers = |service: &reply::ApiService| {
         [deploy_number(&service.spec), previous(service).unwrap_or_default()]
@@ -74,10 +82,17 @@ pub(in crate::stack) fn undo_plan(
     let networks = present.networks.iter().map(|it| (&*it.id, &*it.name)).collect_map();
     let steps = of_last.map(|service| step(service, last, &networks));
     let jobs = jobs.into_iter().filter(|job| deploy_number(&job.spec) == last);
-    let steps = steps.chain(jobs.map(|job| Ok(keep_job(&undo_step(job)))));
+    let steps = steps.chain(jobs.map(|job| Ok(keep_job(&rollback_step(job)))));
     let steps = steps.collect::<anyhow::Result<_>>()?;
     let mut plan = StackPlan { steps, deploy: last, ..StackPlan::default() };
-    canaries::add_notes(&mut plan.steps, &present.services, |action| action != PlanAction::Keep);
+    // A canary has the number that its service had when the canary was started.
+    let older = managed.iter().filter(|it| deploy_number(&it.spec) < last);
+    let older: BTreeSet<_> = older.filter_map(|it| it.spec.managed_canary_of()).collect();
+    plan.steps.iter_mut().filter(|it| older.contains(&it.name)).for_each(keep_canary);
+    canaries::add_notes(&mut plan.steps, &present.services, |it| {
+        it.action != PlanAction::Keep && !it.keeps_canary()
+    });
+    order::schedule(&mut plan, &present.services);
     if plan.changing_steps().next().is_none() {
         bail!("stack {stack} was not rolled back:\n{}", show::text(&plan));
     }
@@ -110,16 +125,14 @@ fn step(
     let (spec, name) = (&service.spec, &service.spec.name);
     let since = spec.labels.get(LABEL_FIRST_DEPLOY).and_then(|number| number.parse().ok());
     let note = match &service.previous_spec {
-        None if since.is_some_and(|since: u64| since < last) => {
-            "not rolled back, because no earlier version of it has worked".to_owned()
-        }
-        None => return Ok(undo_step(service)),
+        None if since == Some(last) => return Ok(removal_step(service)),
+        None => NO_WORKING_VERSION.to_owned(),
         Some(_) if has_nothing_before(service, last) => format!(
             "not rolled back, because it was changed after the last deployment: use `swarm \
              service rollback {name}` to undo that change"
         ),
         Some(previous) => {
-            let mut step = undo_step(service);
+            let mut step = rollback_step(service);
             step.scaling = AutoscalePolicyChange::for_rollback(service)?;
             step.compare(spec, previous, networks);
             // The deployment's number changes even if no other field does.
@@ -132,16 +145,28 @@ fn step(
     Ok(PlanStep { notes: vec![note], ..PlanStep::new(ObjectKind::Service, name, PlanAction::Keep) })
 }
 
-/// Returns the step that gives a service its previous spec, or removes the service if it has none. A hook is removed too,
-/// since its previous spec would run it again.
-pub(in crate::stack) fn undo_step(service: &reply::ApiService) -> PlanStep {
-    let mut step = PlanStep::new(ObjectKind::Service, &service.spec.name, PlanAction::Remove);
-    step.present = Some((service.id.clone(), service.version.index));
-    if service.previous_spec.is_some() && !hooks::is_hook(&service.spec) {
-        step.action = PlanAction::Update;
-        step.wanted = DesiredStackObject::PreviousSpec { current: Box::new(service.spec.clone()) };
+/// Returns the step that gives a service its previous spec.
+pub(super) fn rollback_step(service: &reply::ApiService) -> PlanStep {
+    let current = Box::new(service.spec.clone());
+    PlanStep {
+        action: PlanAction::Update,
+        wanted: DesiredStackObject::PreviousSpec { current, keeps_canary: false },
+        ..removal_step(service)
     }
-    step
+}
+
+pub(super) fn removal_step(service: &reply::ApiService) -> PlanStep {
+    PlanStep {
+        present: Some((service.id.clone(), service.version.index)),
+        ..PlanStep::new(ObjectKind::Service, &service.spec.name, PlanAction::Remove)
+    }
+}
+
+/// Makes the rollback of a service leave its canary running.
+pub(super) fn keep_canary(step: &mut PlanStep) {
+    if let DesiredStackObject::PreviousSpec { keeps_canary, .. } = &mut step.wanted {
+        *keeps_canary = true;
+    }
 }
 
 #[cfg(test)]
@@ -153,7 +178,12 @@ mod tests {
     fn service(name: &str, now: u64, before: u64) -> reply::ApiService {
         let spec = |deploy: u64| ServiceSpec {
             name: name.to_owned(),
-            labels: [(LABEL_LAST_DEPLOY.to_owned(), deploy.to_string())].into(),
+            labels: [
+                (LABEL_LAST_DEPLOY, deploy),
+                (LABEL_FIRST_DEPLOY, if before > 0 { 1 } else { now }),
+            ]
+            .map(|(key, number)| (key.to_owned(), number.to_string()))
+            .into(),
             ..ServiceSpec::default()
         };
         reply::ApiService {
@@ -184,11 +214,14 @@ mod tests {
         // A service that its own update policy has rolled back is left alone.
         assert_eq!(planned(&[service("web", 1, 2), service("db", 2, 1)]), "update db;");
         // A service that was changed manually afterwards has no spec from before the deployment.
-        assert_eq!(planned(&[service("web", 2, 2), service("db", 2, 1)]), "keep web;update db;");
+        assert_eq!(planned(&[service("web", 2, 2), service("db", 2, 1)]), "update db;keep web;");
         // A service whose earlier versions have all failed has none to roll back to, and is not removed.
         let mut mended = service("web", 2, 0);
         mended.spec.labels.insert(LABEL_FIRST_DEPLOY.to_owned(), "1".to_owned());
-        assert_eq!(planned(&[mended, service("db", 2, 1)]), "keep web;update db;");
+        assert_eq!(planned(&[mended.clone(), service("db", 2, 1)]), "update db;keep web;");
+        // Nor is one that another client has created.
+        mended.spec.labels.remove(LABEL_FIRST_DEPLOY);
+        assert_eq!(planned(&[mended, service("db", 2, 1)]), "update db;keep web;");
         let told = planned(&[service("web", 2, 2), service("db", 1, 0)]);
         assert!(told.contains("`swarm service rollback web`"), "{told}");
     }
@@ -196,12 +229,12 @@ mod tests {
     #[test]
     fn a_completed_migration_stays_unless_the_last_deploy_created_it() {
         let migrate = service("migrate", 2, 1);
-        assert_eq!(planned(&[migrate.clone(), service("web", 2, 1)]), "update web;keep migrate;");
+        assert_eq!(planned(&[migrate.clone(), service("web", 2, 1)]), "keep migrate;update web;");
         // The migration does not keep a second rollback from reapplying the deployment.
-        assert_eq!(planned(&[migrate.clone(), service("web", 1, 2)]), "update web;keep migrate;");
+        assert_eq!(planned(&[migrate.clone(), service("web", 1, 2)]), "keep migrate;update web;");
         assert!(planned(&[migrate, service("web", 1, 0)]).contains("would run the job again"));
         let created = [service("migrate", 2, 0), service("web", 2, 1)];
-        assert_eq!(planned(&created), "remove migrate;update web;");
+        assert_eq!(planned(&created), "update web;remove migrate;");
     }
 
     #[test]

@@ -8,17 +8,16 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use serde_json::json;
-use swarm_api_types::stack_history::StackSnapshotResponse;
+use swarm_api_types::stack_history::{DeploySummary, StackSnapshotResponse};
 use swarm_domain::ServiceSpec;
 use swarm_domain::access::stack_of;
 use swarm_domain::collections::CollectMap as _;
-use swarm_domain::service::DEPENDS_ON;
 use swarm_domain::stack::labels::{
     LABEL_FIRST_DEPLOY, LABEL_LAST_DEPLOY, LABEL_PREVIOUS_AUTOSCALE,
 };
 use swarm_domain::stack::{DeployNumber, RecordedNetwork, RecordedService, StackSnapshot};
 
-use super::keep_job;
+use super::{keep_job, manual_rule_notes, order};
 use crate::filters::FilterArgs;
 use crate::observer::ClientWithOutputObserver;
 use crate::stack::plan::{
@@ -38,6 +37,7 @@ pub(super) async fn plan(
     stack: &str,
     number: DeployNumber,
     mut present: DeployedStackState,
+    deploys: &[DeploySummary],
 ) -> anyhow::Result<StackPlan> {
     let client = session.client;
     let StackSnapshotResponse { snapshot: mut target, mut obstacles, .. } =
@@ -48,6 +48,9 @@ pub(super) async fn plan(
     let specs = target.services.values_mut().map(|it| &mut Arc::make_mut(it).spec);
     preserve::keep_admin_labels(session, specs.collect(), &present.services).await?;
     let mut plan = restore_plan(&target, &current, &present);
+    let began = deploys.iter().find(|it| it.number == number).map(|it| it.started_at.as_str());
+    let older = canaries::created_before(&present.services, began.unwrap_or_default());
+    plan.steps.retain(|it| it.kind != ObjectKind::Service || !older.contains(it.name.as_str()));
     let mut reasons = Vec::new();
     for step in plan.steps.iter().filter(|it| it.action != PlanAction::Keep) {
         let Some(spec) = step.spec() else { continue };
@@ -105,19 +108,17 @@ pub fn restore_plan(
         .services
         .iter()
         .filter(|(name, it)| !target.services.contains_key(*name) && !it.is_hook());
-    // A service that was added since serves until the others are restored, unless one of them may need its ports.
-    let (first, last): (Vec<_>, Vec<_>) =
-        added.partition(|(_, it)| it.spec.endpoint_spec.iter().any(|it| !it.ports.is_empty()));
-    steps.extend(first.iter().map(|(name, _)| removal(name)));
-    for recorded in in_dependency_order(target) {
+    steps.extend(added.map(|(name, _)| removal(name)));
+    for recorded in target.services.values() {
         let name = &recorded.spec.name;
         let now = current.services.get(name).map(AsRef::as_ref);
         let mut step = service_step(recorded, now, present, deploy);
         step.present = existing.get(name.as_str()).map(|it| (it.id.clone(), it.version.index));
         steps.push(step);
     }
-    steps.extend(last.iter().map(|(name, _)| removal(name)));
-    StackPlan { steps, deploy, ..StackPlan::default() }
+    let mut plan = StackPlan { steps, deploy, ..StackPlan::default() };
+    order::schedule(&mut plan, &present.services);
+    plan
 }
 
 fn network_step(network: &RecordedNetwork) -> PlanStep {
@@ -156,10 +157,7 @@ fn service_step(
         wanted.spec.task_template.force_update = now.spec.task_template.force_update;
         notes.extend(mount_notes::notes(&now.spec, &wanted.spec));
     } else {
-        let rules = recorded.manual_rules.iter();
-        notes.extend(rules.map(|rule| {
-            format!("a rule that was added by hand is not restored: `swarm network {rule}`")
-        }));
+        notes.extend(manual_rule_notes(recorded));
     }
     let mut step = diff::service_step(now, &wanted);
     let runs_once = |it: &RecordedService| it.runs_once || it.is_hook();
@@ -205,28 +203,4 @@ fn resolve_secrets_and_configs(
         }
     }
     notes.into_iter().collect()
-}
-
-/// Returns the services of a snapshot, each after those that it depends on. Canaries come after their primary services.
-fn in_dependency_order(snapshot: &StackSnapshot) -> Vec<&RecordedService> {
-    let (mut left, mut ordered): (Vec<&RecordedService>, _) =
-        (snapshot.services.values().map(AsRef::as_ref).collect(), Vec::new());
-    while !left.is_empty() {
-        let waiting: BTreeSet<&str> = left.iter().map(|it| it.spec.name.as_str()).collect();
-        let is_ready = |service: &&RecordedService| {
-            let mut needed =
-                service.spec.labels.get(DEPENDS_ON).into_iter().flat_map(|it| it.split(' '));
-            !needed.any(|name| waiting.contains(name))
-                && service.spec.canary().is_none_or(|it| !waiting.contains(it.of.as_str()))
-        };
-        let (ready, rest): (Vec<_>, Vec<_>) = left.iter().copied().partition(is_ready);
-        // Services that depend on each other start in any order.
-        if ready.is_empty() {
-            ordered.extend(rest);
-            break;
-        }
-        ordered.extend(ready);
-        left = rest;
-    }
-    ordered
 }
