@@ -23,12 +23,15 @@ struct Step {
     is_shown: bool,
     /// Whether the command is meant to fail.
     fails: bool,
+    /// Whether the command is repeated until it succeeds, which it must.
+    is_awaited: bool,
     /// The words of the manual that describe how the outputs differ.
     documented: Vec<&'static str>,
 }
 
-/// Parses a script with one command per line. After `- `, the command only prepares others; after `! `, it is meant to fail. A
-/// line that begins with `= ` allows the command above to differ, and quotes the manual's list of differences.
+/// Parses a script with one command per line. After `- `, the command only prepares others; after `! `, it is meant to fail; after
+/// `~ `, it waits for a state that the next commands read. A line that begins with `= ` allows the command above to differ, and
+/// quotes the manual's list of differences.
 fn steps(script: &'static str) -> Vec<Step> {
     let differences = MANUAL.split_once("\n## Differences\n").unwrap().1;
     let differences = Vec::from_iter(differences.split_whitespace()).join(" ");
@@ -43,11 +46,13 @@ fn steps(script: &'static str) -> Vec<Step> {
             continue;
         }
         let (hidden, failing) = (line.strip_prefix("- "), line.strip_prefix("! "));
-        let command = hidden.or(failing).unwrap_or(line);
+        let awaited = line.strip_prefix("~ ");
+        let command = hidden.or(failing).or(awaited).unwrap_or(line);
         steps.push(Step {
             command,
-            is_shown: hidden.is_none(),
+            is_shown: hidden.or(awaited).is_none(),
             fails: failing.is_some(),
+            is_awaited: awaited.is_some(),
             documented: Vec::new(),
         });
     }
@@ -81,14 +86,17 @@ fn run(client: &str, host: usize, api: &Path) -> Vec<(Step, Vec<String>)> {
         line.replace("{ip}", &format!("10.99.0.{host}")).replace("{host}", &format!("host-{host}"))
     };
     let run = |step: Step| {
-        let Step { command: line, is_shown, .. } = step;
+        let Step { command: line, is_shown, is_awaited, .. } = step;
         let command = format!("{docker} {}", own(line).replace("$(docker", &format!("$({docker}")));
+        let command =
+            if is_awaited { format!("until {command}; do sleep 0.1; done") } else { command };
         let mut shell = Command::new("timeout");
         shell.args(["60", "sh", "-c", &command]).current_dir(state());
         let said = shell.env("DOCKER_CONFIG", state().join("no-config")).output().unwrap();
         let text = [said.stdout, said.stderr].concat();
         let text = String::from_utf8_lossy(&text).into_owned();
         let status = said.status.code().unwrap_or(-1);
+        assert!(status == 0 || !is_awaited, "host {host} never passed `{line}`:\n{text}");
         let mut lines = if is_shown { comparable(&text, host) } else { Vec::new() };
         if status != 0 {
             lines.push(format!("exit status {status}"));
