@@ -21,21 +21,32 @@ pub(crate) fn are_manifests(files: &[InputFile]) -> bool {
 fn is_manifest(text: &str) -> bool {
     let is_content = |line: &&str| {
         let line = line.trim();
-        let is_mark = line.starts_with(['#', '%']) || line.starts_with("---");
+        let is_mark = line.starts_with(['#', '%']);
         // Helm templates often begin with a conditional.
         !line.is_empty() && !is_mark && !line.starts_with("{{")
     };
-    let mut lines = text.lines().filter(is_content);
+    let lines = text.lines().map(|line| line.trim_start().strip_prefix("---").unwrap_or(line));
+    let mut lines = lines.filter(is_content);
     let indent = |line: &str| line.len() - line.trim_start().len();
     let Some(first) = lines.next() else { return false };
     if first.trim_start().starts_with(['{', '[']) {
-        return text.contains("\"apiVersion\"");
+        let documents = swarm_yaml::parse(text, 0).documents;
+        // A syntax error is reported by the reader that the file is more likely meant for.
+        return documents.iter().any(has_kubernetes_keys)
+            || documents.is_empty() && text.contains("apiVersion");
     }
     let is_head = |line: &str| {
         let key = line.trim_start().trim_start_matches("- ").trim_start_matches(['"', '\'']);
         indent(line) == indent(first) && (key.starts_with("apiVersion") || key.starts_with("kind"))
     };
     is_head(first) || lines.any(is_head)
+}
+
+fn has_kubernetes_keys(document: &YamlNode) -> bool {
+    match &document.value {
+        YamlValue::List(items) => items.iter().any(has_kubernetes_keys),
+        _ => document.get("apiVersion").or_else(|| document.get("kind")).is_some(),
+    }
 }
 
 /// Reads the documents of all files, and flattens lists into their items.

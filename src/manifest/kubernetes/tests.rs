@@ -300,6 +300,18 @@ fn lists_and_json_are_manifests_too() {
 }
 
 #[test]
+fn manifests_in_flow_style_are_told_from_compose_files() {
+    let pod = "{apiVersion: v1, kind: Pod, metadata: {name: web}, spec: {containers: [{name: a, image: b}]}}";
+    let is_manifest =
+        |text: String| super::are_manifests(&[("a.yml".into(), Ok(text.into_bytes()))]);
+    for text in [pod.to_owned(), format!("--- {pod}"), format!("# a\n---\n[{pod}]")] {
+        assert!(is_manifest(text.clone()), "{text}");
+        assert_eq!(spec(&text)["TaskTemplate"]["ContainerSpec"]["Image"], "b");
+    }
+    assert!(!is_manifest(r#"{"services": {"a": {"labels": {"apiVersion": "1"}}}}"#.to_owned()));
+}
+
+#[test]
 fn lifecycle_hooks_and_registry_credentials_are_converted() {
     let container = "ports: [{name: http, containerPort: 8080}]
 lifecycle:
