@@ -85,7 +85,7 @@ impl DockerRuntime {
         terminated: impl Future<Output = ()>,
     ) -> io::Result<()> {
         let report = match files::replace(record, container.as_bytes()) {
-            Ok(()) => self.pause_container(container).await,
+            Ok(()) => self.pause_with_retry(container).await,
             Err(error) => PauseReport::Failed(format!("{}: {error}", record.display())),
         };
         // The engine may carry out a request that has timed out.
@@ -116,6 +116,17 @@ impl DockerRuntime {
             self.env.clock.sleep(UNPAUSE_RETRY_DELAY).await;
         }
         Err(io::ErrorKind::TimedOut.into())
+    }
+
+    /// Engine 20.10 fails a pause now and then.
+    async fn pause_with_retry(&self, id: &str) -> PauseReport {
+        let first = self.pause_container(id).await;
+        let PauseReport::Failed(_) = first else { return first };
+        match self.pause_container(id).await {
+            // The engine has carried out the first request after all.
+            PauseReport::AlreadyPaused => PauseReport::Paused,
+            second => second,
+        }
     }
 
     async fn pause_container(&self, id: &str) -> PauseReport {

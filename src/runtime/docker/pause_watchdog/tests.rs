@@ -38,7 +38,18 @@ enum End {
     Terminated,
 }
 
-async fn serve_engine(listener: UnixListener, is_paused: Arc<AtomicBool>) {
+/// An error with which the engine responds to the first request to pause.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum FirstPauseError {
+    WithoutEffect,
+    AfterPausing,
+}
+
+async fn serve_engine(
+    listener: UnixListener,
+    is_paused: Arc<AtomicBool>,
+    mut error: Option<FirstPauseError>,
+) {
     while let Ok((mut stream, _)) = listener.accept().await {
         let mut head = Vec::new();
         while !head.ends_with(b"\r\n\r\n") {
@@ -47,6 +58,9 @@ async fn serve_engine(listener: UnixListener, is_paused: Arc<AtomicBool>) {
         let head = String::from_utf8(head).unwrap();
         let (status, body) = if head.contains("/version") {
             ("200 OK", r#"{"ApiVersion": "1.41"}"#)
+        } else if let Some(error) = error.take() {
+            is_paused.store(error == FirstPauseError::AfterPausing, Ordering::SeqCst);
+            ("500 Internal Server Error", r#"{"message": "Cannot pause container db"}"#)
         } else if is_paused.swap(head.contains("/db/pause"), Ordering::SeqCst)
             && head.contains("/db/pause")
         {
@@ -60,11 +74,17 @@ async fn serve_engine(listener: UnixListener, is_paused: Arc<AtomicBool>) {
 }
 
 /// Lets a watchdog pause the container until the given end, and returns its report.
-async fn guard(is_paused: &Arc<AtomicBool>, end: End) -> PauseReport {
+async fn guard(
+    is_paused: &Arc<AtomicBool>,
+    end: End,
+    error: Option<FirstPauseError>,
+) -> PauseReport {
     let (dir, scope) = (tempfile::tempdir().unwrap(), AsyncTaskScope::root("test"));
     let (socket, record) = (dir.path().join("docker.sock"), dir.path().join("paused-db"));
-    scope
-        .spawn("engine", serve_engine(UnixListener::bind(&socket).unwrap(), Arc::clone(is_paused)));
+    scope.spawn(
+        "engine",
+        serve_engine(UnixListener::bind(&socket).unwrap(), Arc::clone(is_paused), error),
+    );
     let (timeout, has_passed) = watch::channel(false);
     let env = Env { clock: Arc::new(ManualClock(has_passed)), ..Env::system() };
     let settings = DockerRuntimeSettings { socket, node: NodeId::default(), pull_record: None };
@@ -96,7 +116,7 @@ async fn guard(is_paused: &Arc<AtomicBool>, end: End) -> PauseReport {
 async fn a_container_is_unpaused_without_the_daemon() {
     for end in [End::DaemonKilled, End::DaemonHangs, End::Terminated] {
         let is_paused = Arc::new(AtomicBool::new(false));
-        assert_eq!(guard(&is_paused, end).await, PauseReport::Paused);
+        assert_eq!(guard(&is_paused, end, None).await, PauseReport::Paused);
         assert!(!is_paused.load(Ordering::SeqCst), "{end:?}");
     }
 }
@@ -104,6 +124,15 @@ async fn a_container_is_unpaused_without_the_daemon() {
 #[tokio::test]
 async fn a_container_that_a_user_has_paused_stays_paused() {
     let is_paused = Arc::new(AtomicBool::new(true));
-    assert_eq!(guard(&is_paused, End::DaemonKilled).await, PauseReport::AlreadyPaused);
+    assert_eq!(guard(&is_paused, End::DaemonKilled, None).await, PauseReport::AlreadyPaused);
     assert!(is_paused.load(Ordering::SeqCst));
+}
+
+#[tokio::test]
+async fn a_failed_pause_is_tried_again_and_ends_like_any_other() {
+    for error in [FirstPauseError::WithoutEffect, FirstPauseError::AfterPausing] {
+        let is_paused = Arc::new(AtomicBool::new(false));
+        assert_eq!(guard(&is_paused, End::DaemonKilled, Some(error)).await, PauseReport::Paused);
+        assert!(!is_paused.load(Ordering::SeqCst), "{error:?}");
+    }
 }
