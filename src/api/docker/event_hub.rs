@@ -11,7 +11,7 @@ use swarm_raft::{EventBacklog, Store};
 use swarm_state::{Event, View};
 use tokio::sync::{broadcast, watch};
 
-use super::convert::event::{self, ApiEventMessage};
+use super::convert::event::{self, ApiEventMessage, SpecsOfEvents};
 use crate::ApiDependencies;
 
 /// The number of cluster events that are kept for `GET /events?since=`, and that can be queued for a slow client. The
@@ -34,8 +34,8 @@ struct ReplayedEvents {
 }
 
 impl ReplayedEvents {
-    fn read(backlog: &mut EventBacklog, view: &View) -> Self {
-        let (mut after, mut kept, mut has_gap) = (backlog.after, Vec::new(), false);
+    fn read(backlog: &mut EventBacklog, view: &View, specs: &mut SpecsOfEvents) -> Self {
+        let (mut after, mut batches, mut has_gap) = (backlog.after, Vec::new(), false);
         loop {
             match backlog.events.try_recv() {
                 Ok(batch) => {
@@ -43,18 +43,23 @@ impl ReplayedEvents {
                     if std::mem::take(&mut has_gap) || view.clock.since(at) > MAX_REPLAYED_AGE {
                         after = at;
                     } else {
-                        kept.extend(messages(&batch, view, view).into_iter().map(Arc::new));
+                        specs.add(&batch);
+                        batches.push(batch);
                     }
                 }
                 Err(broadcast::error::TryRecvError::Lagged(_)) => has_gap = true,
-                Err(_) => return Self { after, messages: kept },
+                Err(_) => break,
             }
         }
+        // The spec of a service that is older than the backlog shows only in its removal, after the service's last event.
+        let kept = batches.iter().flat_map(|it| messages(it, view, specs)).map(Arc::new).collect();
+        batches.iter().for_each(|it| specs.forget_removed(it));
+        Self { after, messages: kept }
     }
 }
 
-fn messages(batch: &[Event], view: &View, earlier: &View) -> Vec<ApiEventMessage> {
-    let changes = batch.iter().filter_map(|it| event::docker_event(it, view, earlier));
+fn messages(batch: &[Event], view: &View, specs: &SpecsOfEvents) -> Vec<ApiEventMessage> {
+    let changes = batch.iter().filter_map(|it| event::docker_event(it, view, specs));
     let mut messages: Vec<_> = changes.chain(event::eviction_events(batch, view)).collect();
     messages.dyn_sort_by_key(|message| message.at);
     messages
@@ -102,8 +107,10 @@ impl EventHub {
 
     async fn follow_one(&self, store: &Store, faults: InjectedFaults) {
         let mut backlog = store.events_with_backlog();
-        let (mut earlier, mut next) = (store.view(), store.view());
-        self.replayed.send_replace(Some(ReplayedEvents::read(&mut backlog, &earlier)));
+        let view = store.view();
+        let mut specs = SpecsOfEvents::new(&view);
+        self.replayed.send_replace(Some(ReplayedEvents::read(&mut backlog, &view, &mut specs)));
+        drop(view);
         loop {
             match backlog.events.recv().await {
                 Ok(batch) => {
@@ -112,14 +119,13 @@ impl EventHub {
                     if is_lost && faults.has(InjectedBug::ApiEventLost) {
                         continue;
                     }
-                    // A view may be several entries ahead of its first events.
-                    if batch.iter().any(|event| event.revision.0 > next.position.index) {
-                        earlier = std::mem::replace(&mut next, view.clone());
-                    }
-                    let messages = messages(&batch, &view, &earlier);
+                    specs.add(&batch);
+                    let messages = messages(&batch, &view, &specs);
+                    specs.forget_removed(&batch);
                     messages.into_iter().for_each(|message| self.publish(Arc::new(message)));
                 }
                 Err(broadcast::error::RecvError::Lagged(missed)) => {
+                    specs = SpecsOfEvents::new(&store.view());
                     tracing::warn!(
                         missed,
                         "the event stream lagged behind and skipped state changes"
@@ -172,5 +178,35 @@ impl EventHub {
             history.iter().filter(|message| message.at >= since).cloned().collect()
         });
         (past, receiver)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use swarm_domain::{Labels, ServiceSpec};
+    use swarm_state::fixtures::{commit, create, service, service_id, small, version};
+    use swarm_state::{Change, ObjectKey, Precondition};
+
+    use super::*;
+
+    #[test]
+    fn the_events_of_a_service_that_is_already_gone_have_its_labels() {
+        let mut state = small();
+        let mut specs = SpecsOfEvents::new(&state);
+        let labels = Labels::from([("com.docker.stack.namespace".to_owned(), "shop".to_owned())]);
+        let spec = ServiceSpec { labels: labels.clone(), ..ServiceSpec::default() };
+        let keys = [ObjectKey::Service(service_id(2)), ObjectKey::SpecVersion(service_id(2), 1)];
+        let batches = [
+            vec![create(service(2, 1)), create(version(2, 1, spec))],
+            keys.map(|key| Change::Delete { key, expect: Precondition::Any }).into(),
+        ];
+        let batches = batches.map(|changes| commit(&mut state, changes).1);
+        let view = View::new(state);
+        for (batch, action) in batches.iter().zip(["create", "remove"]) {
+            specs.add(batch);
+            let [message] = &messages(batch, &view, &specs)[..] else { panic!("{batch:?}") };
+            assert_eq!((message.action, &message.labels), (action, &labels));
+            specs.forget_removed(batch);
+        }
     }
 }

@@ -1,14 +1,16 @@
 //! Conversion of state changes to Docker's events.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use bytes::Bytes;
 use serde_json::json;
 use swarm_app::Caller;
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::Description;
+use swarm_domain::service::VersionNumber;
 use swarm_domain::task::eviction::EvictionReason;
-use swarm_domain::{Labels, Network, Node, Service, Timestamp};
+use swarm_domain::{Labels, Network, Node, Service, ServiceId, ServiceSpec, Timestamp};
 use swarm_state::{Event, EventKind, Object, State};
 
 /// A cluster event in Docker's format.
@@ -43,13 +45,41 @@ impl ApiEventMessage {
     }
 }
 
-/// Returns the labels of the object that a cluster event is about. For a service that was just removed, the labels may
-/// have to be read from the cluster state before the change.
-fn object_labels(object: &Object, state: &State, earlier: &State) -> Option<Labels> {
+/// The services' specs at a position in the stream of events. The state can be ahead of it, and lack a service that is gone.
+#[derive(Debug)]
+pub(crate) struct SpecsOfEvents(BTreeMap<(ServiceId, VersionNumber), Arc<ServiceSpec>>);
+
+impl SpecsOfEvents {
+    pub(crate) fn new(state: &State) -> Self {
+        let versions = state.specs.values();
+        Self(versions.map(|it| ((it.service, it.number), Arc::clone(&it.spec))).collect_map())
+    }
+
+    /// Adds the specs that a batch creates or removes, before the batch is converted.
+    pub(crate) fn add(&mut self, batch: &[Event]) {
+        for event in batch {
+            if let Object::SpecVersion(it) = &event.object {
+                self.0.insert((it.service, it.number), Arc::clone(&it.spec));
+            }
+        }
+    }
+
+    /// Forgets the specs that a batch removes, after the batch is converted.
+    pub(crate) fn forget_removed(&mut self, batch: &[Event]) {
+        for event in batch {
+            if let (EventKind::Removed, Object::SpecVersion(it)) = (event.kind, &event.object) {
+                self.0.remove(&(it.service, it.number));
+            }
+        }
+    }
+}
+
+/// Returns the labels of the object that a cluster event is about.
+fn object_labels(object: &Object, state: &State, specs: &SpecsOfEvents) -> Option<Labels> {
     match object {
         Object::Service(service) => {
-            let spec = state.current_spec(service).or_else(|| earlier.current_spec(service))?;
-            Some(spec.labels.clone())
+            let spec = specs.0.get(&(service.id, service.current));
+            Some(spec.or_else(|| state.current_spec(service))?.labels.clone())
         }
         Object::Secret(secret) => Some(secret.spec.labels.clone()),
         Object::Config(config) => Some(config.spec.labels.clone()),
@@ -58,15 +88,14 @@ fn object_labels(object: &Object, state: &State, earlier: &State) -> Option<Labe
     }
 }
 
-/// Converts a change of the cluster state to the event that Docker would send; `None` where Docker sends none. `earlier`
-/// is a snapshot of the cluster state from before the change.
+/// Converts a change of the cluster state to the event that Docker would send; `None` where Docker sends none.
 pub(crate) fn docker_event(
     event: &Event,
     state: &State,
-    earlier: &State,
+    specs: &SpecsOfEvents,
 ) -> Option<ApiEventMessage> {
     let message = unlabelled_event(event, state)?;
-    let labels = object_labels(&event.object, state, earlier).unwrap_or_default();
+    let labels = object_labels(&event.object, state, specs).unwrap_or_default();
     Some(ApiEventMessage { labels, ..message })
 }
 
@@ -180,9 +209,7 @@ fn service_event(event: &Event, service: &Service, state: &State) -> Option<ApiE
     };
     if let Some(before) = before.filter(|_| action == "update") {
         let (old, new) = (state.current_spec(before), state.current_spec(service));
-        let image = |spec: &std::sync::Arc<swarm_domain::ServiceSpec>| {
-            spec.task_template.container_spec.image.clone()
-        };
+        let image = |spec: &Arc<ServiceSpec>| spec.task_template.container_spec.image.clone();
         if old.is_some() && new.is_some() {
             pair("image", old.map(image), new.map(image));
             let replicas = |it: &Service| {
