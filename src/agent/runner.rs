@@ -95,7 +95,7 @@ pub(super) struct TaskRunner {
     hint: Arc<Notify>,
     status: TaskStatus,
     seen: ObservedContainer,
-    /// What was known of the container when this runner began.
+    /// The first state of the container that this runner has known.
     first_seen: ObservedContainer,
     container: Option<Container>,
     /// The networks that the task had when its secret, config and `resolv.conf` files were written; `None` if these files
@@ -180,6 +180,9 @@ impl TaskRunner {
                 continue;
             }
             self.publish_local(&wanted);
+            if self.first_seen == ObservedContainer::Unknown {
+                self.first_seen = self.seen;
+            }
             let operation = step(&self.facts(&wanted));
             tracing::trace!(task.id = %self.task, ?operation, "step");
             let exit = self.exit_without_engine();

@@ -37,7 +37,6 @@ use super::restart_order;
 use super::service_plan::{ServicePlan, ended_itself};
 use super::update_slots::{
     SlotUpdateState, classify_slots, has_served_long_enough, is_active, is_starting, policy,
-    starts_first,
 };
 
 /// The maximum number of characters of a failed task's error that go into the update's message.
@@ -87,15 +86,11 @@ fn retire_replaced(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots: &
             continue;
         };
         let task = Arc::clone(&plan.members[new].task);
-        // The new task was to start first and found no node, and the user has since chosen
-        // stop-first: the old task makes room.
-        let moves = plan.service.moves_to(slot.slot).is_some();
-        let needs_room = task.node.is_none() && !starts_first(plan) && !moves;
         let may_stop = !slot.has_protected_task(pass, plan);
         if may_stop && has_served_long_enough(pass, plan, &task) {
             retire(pass, plan, &slot.old);
             super::drain::evict_leaving(pass, plan, &slot.leaving);
-        } else if may_stop && needs_room {
+        } else if may_stop && slot.needs_room(plan) {
             // A task that is still on a drained node is there because of its disruption budget.
             retire(pass, plan, &slot.old);
         } else {
@@ -167,12 +162,12 @@ fn failure(plan: &ServicePlan, slots: &[SlotUpdateState]) -> Option<String> {
     let next_turn = |nth: usize| {
         attempts.get(nth.saturating_add(policy.parallelism)).map(|task| task.meta.created_at)
     };
-    let completed = slots.iter().filter(|it| it.has_completed).filter_map(|it| it.attempt);
-    let completed: BTreeSet<_> = completed.map(|index| task(index).id).collect();
+    let excused = slots.iter().filter(|it| it.has_completed || it.is_interrupted(plan));
+    let excused: BTreeSet<_> = excused.filter_map(|it| Some(task(it.attempt?).id)).collect();
     let failed: Vec<&Task> = attempts
         .iter()
         .enumerate()
-        .filter(|(_, task)| !completed.contains(&task.id))
+        .filter(|(_, task)| !excused.contains(&task.id))
         .filter(|(nth, task)| {
             let ended = task.meta.updated_at;
             let watched = next_turn(*nth).map(|next| next.after(policy.monitor));

@@ -12,7 +12,7 @@ use std::time::Duration;
 use swarm_domain::service::UpdateState;
 use swarm_domain::service::policy::{FailureAction, RestartCondition, UpdateOrder, UpdatePolicy};
 use swarm_domain::task::Slot;
-use swarm_domain::{Task, TaskState, Timestamp};
+use swarm_domain::{Task, TaskCondition, TaskState, Timestamp};
 
 use super::drain::is_leaving;
 use super::global::qualifies;
@@ -57,6 +57,20 @@ pub(super) struct SlotUpdateState {
 }
 
 impl SlotUpdateState {
+    /// Whether the attempt has ended with its host or engine, which says nothing about its version, and will be restarted.
+    pub(super) fn is_interrupted(&self, plan: &ServicePlan) -> bool {
+        self.attempt.is_some_and(|it| has_vanished(&plan.members[it].task))
+            && next_attempt_time(plan, self.members.clone()).is_some()
+    }
+
+    /// Whether the new task has found no node beside an old one, and the order is stop-first.
+    pub(super) fn needs_room(&self, plan: &ServicePlan) -> bool {
+        self.new.is_some_and(|it| plan.members[it].task.node.is_none())
+            && !self.old.is_empty()
+            && !starts_first(plan)
+            && plan.service.moves_to(self.slot).is_none()
+    }
+
     /// Whether the slot must wait for a silent node before its tasks are stopped.
     pub(super) fn has_protected_task(&self, pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
         let mut tasks = self.old.iter().chain(&self.leaving).map(|it| &plan.members[*it].task);
@@ -133,6 +147,12 @@ pub(super) fn classify_slots(
         let first = started_at.and_then(|since| attempt(pass, plan, range.clone(), since));
         let attempt = first.filter(|index| plan.members[*index].task.not_before != ADDED);
         let mut slot_update = classify_tasks(pass, plan, slot, range);
+        // A task that an earlier update could not place beside the old one is replaced with it, in the slot's turn.
+        let has_turn = attempt.is_some() && is_active(plan);
+        let attempt = attempt.filter(|_| has_turn || !slot_update.needs_room(plan));
+        if attempt.is_none() && slot_update.needs_room(plan) {
+            slot_update.old.extend(slot_update.new.take());
+        }
         slot_update.attempt = attempt;
         slot_update.has_completed =
             attempt.is_some_and(|it| is_completed_one_shot(plan, slot_update.members.start, it));
@@ -216,19 +236,31 @@ fn classify_tasks(
     }
 }
 
-/// Returns a replica's first task that has the service's current spec and was created since the given time.
+/// Returns a replica's first task that has the service's current spec and was created since the given time. One that has
+/// vanished counts only until it has a successor.
 fn attempt(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     slot: Range<usize>,
     since: Timestamp,
 ) -> Option<usize> {
-    slot.into_iter().find(|index| {
-        let PlannedTask { task, deleted, .. } = &plan.members[*index];
+    let mut found = None;
+    for index in slot {
+        let PlannedTask { task, deleted, .. } = &plan.members[index];
         let (task, gone) = (Arc::clone(task), *deleted);
         let counts = !gone && task.desired < TaskState::Remove && task.meta.created_at >= since;
-        counts && (task.is_live() || ended_itself(&task)) && !plan.is_outdated(pass, &task)
-    })
+        if counts && (task.is_live() || ended_itself(&task)) && !plan.is_outdated(pass, &task) {
+            found = Some(index);
+            if !has_vanished(&task) {
+                break;
+            }
+        }
+    }
+    found
+}
+
+fn has_vanished(task: &Task) -> bool {
+    task.status.state == TaskState::Failed && task.status.condition() == TaskCondition::Vanished
 }
 
 /// Returns what a rolling update needs the task history to keep for a replica (slot): the task whose success or failure

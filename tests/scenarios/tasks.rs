@@ -32,6 +32,7 @@ pub(crate) fn step(world: &mut World, words: &[&str]) {
     }
     let state = match verb {
         "runs" => TaskState::Running,
+        "vanishes" => return world.lose_container(find(world, name, image)),
         "fails" => TaskState::Failed,
         "completes" => TaskState::Complete,
         "rejected" => TaskState::Rejected,

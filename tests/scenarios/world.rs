@@ -377,6 +377,14 @@ impl World {
         self.containers.follow(&self.state, &self.silent, self.now);
     }
 
+    /// Ends a task as a power loss of its host does.
+    pub(crate) fn lose_container(&mut self, task: TaskId) {
+        let task = Arc::clone(self.state.task(task).unwrap());
+        let error = swarm_domain::TaskCondition::Vanished.to_string();
+        self.report(&task, TaskState::Failed, "started", &error);
+        self.containers.follow(&self.state, &self.silent, self.now);
+    }
+
     fn report(&mut self, task: &Task, state: TaskState, message: &str, error: &str) {
         let status = TaskStatus {
             state,

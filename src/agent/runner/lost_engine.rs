@@ -6,7 +6,7 @@ use std::time::Duration;
 use swarm_domain::node::Description;
 use swarm_domain::node::degradation::DegradationKind;
 use swarm_domain::{TaskCondition, TaskState};
-use swarm_runtime::{Error, FenceAction};
+use swarm_runtime::{ContainerPhase, Error, FenceAction};
 
 use super::TaskRunner;
 use crate::step::{DesiredTaskState, ObservedContainer};
@@ -16,8 +16,18 @@ use crate::step::{DesiredTaskState, ObservedContainer};
 const EXIT_CODE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often the kernel is asked about a container's process while the engine does not respond.
 const PROCESS_POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The exit code that a starting engine gives to the containers whose end it has not seen.
+const UNKNOWN_EXIT_CODE: i64 = 255;
 
 impl TaskRunner {
+    /// Whether neither a daemon nor the engine has seen the container end, as in a power loss.
+    pub(super) const fn has_ended_with_host(&self) -> bool {
+        matches!(
+            self.first_seen,
+            ObservedContainer::Present(ContainerPhase::Exited { code: UNKNOWN_EXIT_CODE, .. })
+        )
+    }
+
     /// Whether the process of a running task has exited, according to the kernel: an engine that is stopped stops its
     /// containers too, unless it has `live-restore`.
     pub(super) fn has_vanished(&self) -> bool {

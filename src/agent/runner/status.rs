@@ -87,6 +87,10 @@ impl TaskRunner {
 
     pub(super) async fn report_exit(&mut self, code: i64, cause: Option<&str>) {
         match (code, cause) {
+            _ if self.has_ended_with_host() => {
+                self.finish(TaskState::Failed, swarm_domain::TaskCondition::Vanished.to_string())
+                    .await;
+            }
             (0, None) => self.finish(TaskState::Complete, String::new()).await,
             (0, Some(cause)) => self.finish(TaskState::Failed, cause.to_owned()).await,
             (code, None) => {

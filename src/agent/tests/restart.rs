@@ -102,3 +102,22 @@ async fn containers_keep_running_without_their_engine() {
     assert_eq!(manager.until(&world.env, id, TaskState::Running).await.state, TaskState::Running);
     life.kill().await;
 }
+
+#[tokio::test(start_paused = true)]
+async fn only_an_end_that_nobody_has_seen_is_not_the_containers_own() {
+    let world = TestNode::new();
+    let (life, mut manager, id) = running(&world).await;
+    world.engine.exit(id, 255);
+    let status = manager.until(&world.env, id, TaskState::Failed).await;
+    assert_eq!(status.error, "task: non-zero exit (255)");
+    life.kill().await;
+
+    let world = TestNode::new();
+    let (life, _, id) = running(&world).await;
+    life.kill().await;
+    world.engine.exit(id, 255);
+    let mut life = world.start().await;
+    let status = life.manager().await.until(&world.env, id, TaskState::Failed).await;
+    assert_eq!(status.condition(), swarm_domain::TaskCondition::Vanished);
+    life.kill().await;
+}

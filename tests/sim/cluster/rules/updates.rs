@@ -74,12 +74,8 @@ impl Updates {
                 && task.status.state <= TaskState::Running
                 // A task that changed earlier was stopped by the previous update.
                 && task.meta.updated_at >= update.1;
-            // A start-first update that was replaced halfway leaves two tasks in a slot. If one has no node, the other makes
-            // room out of turn, and the update does not wait: it could otherwise wait for ever.
             let stands_in = |it: &Task| {
-                let needs_room = it.node.is_none() && it.meta.created_at < update.1;
-                let runs = it.status.state == TaskState::Running;
-                it.slot == task.slot && it.is_live() && (runs || needs_room)
+                it.slot == task.slot && it.is_live() && it.status.state == TaskState::Running
             };
             if is_withdrawn
                 && !view.tasks_of(service.id).any(|it| stands_in(it))
