@@ -266,7 +266,8 @@ pub async fn set_availability(
     app.change(by, decide).await
 }
 
-/// Deletes a cluster volume with its data, unless a service needs it, and waits for the plugin.
+/// Deletes a cluster volume with its data, unless a service needs it, and waits for the plugin. The creation of a volume is
+/// cancelled successfully even if the plugin has yet to respond.
 pub async fn remove(
     app: &App,
     by: &ChangeOrigin,
@@ -288,7 +289,8 @@ pub async fn remove(
         Ok(vec![Change::update_cluster_volume(volume)])
     };
     app.change(by, decide).await?;
-    let Some(reason) = wait_for_removal(app, id, |_| true).await? else { return Ok(()) };
+    let exists = |it: &ClusterVolume| it.status.provisioned.is_some();
+    let Some(reason) = wait_for_removal(app, id, |_| true, exists).await? else { return Ok(()) };
     Err(Error::unavailable(format!(
         "cluster volume {name} is not deleted yet ({reason}): the cluster keeps trying; an admin can make it forget the \
          volume with `swarm volume rm --force {name}`"
@@ -313,11 +315,13 @@ fn check_unused(state: &State, caller: &Caller, volume: &ClusterVolume) -> Resul
     })
 }
 
-/// Waits until a volume is gone or `remains` is false for it. Returns the reason if that has not happened in time.
+/// Waits until a volume is gone or `remains` is false for it. Returns the reason if that has not happened in time,
+/// and what is to be removed `exists` in the storage system.
 async fn wait_for_removal(
     app: &App,
     id: ClusterVolumeId,
     remains: impl Fn(&ClusterVolume) -> bool + Send + Sync,
+    exists: impl Fn(&ClusterVolume) -> bool + Send + Sync,
 ) -> Result<Option<String>, Error> {
     let store = app.store()?;
     let is_gone = |view: &View| view.cluster_volumes.get(&id).is_none_or(|it| !remains(it));
@@ -328,7 +332,7 @@ async fn wait_for_removal(
         .await
         .ok();
     let view = store.view();
-    let Some(volume) = view.cluster_volumes.get(&id).filter(|it| remains(it)) else {
+    let Some(volume) = view.cluster_volumes.get(&id).filter(|it| remains(it) && exists(it)) else {
         return Ok(None);
     };
     let problem = view.cluster_volume_problems(volume).into_iter().next();

@@ -162,7 +162,7 @@ pub async fn forget(
     let volume = find(&view, &by.caller, name)?;
     let id = volume.id;
     if !can_forget_now(&view, &by.caller, volume, if_stuck)? {
-        wait_for_removal(app, id, |it| !it.status.attachments.is_empty()).await?;
+        wait_for_removal(app, id, |it| !it.status.attachments.is_empty(), |_| true).await?;
     }
     let decide = |read: &RequestStateSnapshot| {
         let volume = find(&read.view, &by.caller, &id.to_string())?;

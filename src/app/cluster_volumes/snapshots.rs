@@ -77,7 +77,10 @@ pub async fn remove(
     };
     app.change(by, decide).await?;
     let remains = |it: &ClusterVolume| it.status.snapshots.contains_key(&reference.snapshot);
-    wait_for_removal(app, id, remains).await?.map_or(Ok(()), |reason| {
+    let exists = |it: &ClusterVolume| {
+        it.status.snapshots.get(&reference.snapshot).is_some_and(|it| it.provisioned.is_some())
+    };
+    wait_for_removal(app, id, remains, exists).await?.map_or(Ok(()), |reason| {
         Err(Error::unavailable(format!(
             "the snapshot {reference} is not deleted yet ({reason}): the cluster keeps trying"
         )))

@@ -76,7 +76,7 @@ async fn wait_for_plugin(
         if started.elapsed() > PLUGIN_TIMEOUT {
             bail!(
                 "the plugin has not finished, and the cluster keeps trying: see `swarm volume ls --cluster`, or \
-                 cancel with `swarm volume rm {subject}`, which takes effect when the plugin responds again"
+                 cancel with `swarm volume rm {subject}`"
             );
         }
         os::sleep(POLL_INTERVAL).await;

@@ -102,6 +102,12 @@ async fn remove(
             Err(error) if if_missing == MissingVolumePolicy::Ignore && is_not_found(&error) => {}
             result => result?,
         }
+        let left = ctx.client.find_cluster_volume(&snapshot.volume).await?;
+        if left.is_some_and(|it| {
+            it.cluster_volume.snapshots.iter().any(|it| it.name == snapshot.snapshot)
+        }) {
+            return note_cancellation(ctx, volume);
+        }
         let warning = found.map(|it| it.cluster_volume).and_then(|details| {
             let taken = details.snapshots.iter().find(|it| it.name == snapshot.snapshot)?;
             uncertain_creation(volume, &details.id, taken.creation_error.as_ref())
@@ -113,7 +119,10 @@ async fn remove(
             MissingVolumePolicy::Fail => ctx.client.remove_cluster_volume(volume).await?,
             MissingVolumePolicy::Ignore => ctx.client.force_remove_cluster_volume(volume).await?,
         }
-        let details = found.cluster_volume;
+        let (details, left) = (found.cluster_volume, ctx.client.find_cluster_volume(volume).await?);
+        if left.is_some_and(|it| it.cluster_volume.id == details.id) {
+            return note_cancellation(ctx, volume);
+        }
         let warning = uncertain_creation(volume, &details.id, details.creation_error.as_ref());
         return Ok(warning.map_or(Ok(()), |it| ctx.out.note(format_args!("{it}")))?);
     }
@@ -123,6 +132,12 @@ async fn remove(
     };
     let note = || ctx.out.note(format_args!("Waiting for the node to remove {volume}..."));
     note_if_slow(ctx.client.remove_volume(&request), note).await
+}
+
+fn note_cancellation(ctx: &mut CommandContext, name: &str) -> anyhow::Result<()> {
+    Ok(ctx.out.note(format_args!(
+        "The creation of {name} is cancelled. It stays listed until the plugin responds, and what that has created is deleted."
+    ))?)
 }
 
 /// Returns the warning for a removed cluster volume or snapshot whose creation had failed without a clear result.
