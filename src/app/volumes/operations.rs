@@ -3,10 +3,11 @@
 
 use swarm_dispatcher::{DumpOutputChunk, VolumeCopyPassKind, VolumeOperationRegistry};
 use swarm_domain::access::audit::AuditEvent;
+use swarm_domain::volume::claim::MaintenanceOperation;
 use swarm_domain::volume::operation::{
     VolumeOperationKind, VolumeOperationPhase, VolumeOperationRecord,
 };
-use swarm_state::{View, VolumeOperation};
+use swarm_state::{State, View, VolumeOperation};
 use tokio::sync::mpsc;
 
 use super::dumps::unread_download;
@@ -48,22 +49,13 @@ impl OperationTracker {
         events: ProgressReceiver,
     ) -> Result<Self, Error> {
         let RequestedOperation { kind, volume, destination, backup, has_own_command } = request;
+        let (id, started) = (format!("{:016x}", app.env.entropy.number()), app.env.clock.now());
         let record = VolumeOperationRecord {
-            id: format!("{:016x}", app.env.entropy.number()),
-            volume,
-            kind,
             account: by.actor.as_ref().map(|it| it.who.clone()).unwrap_or_default(),
-            started: app.env.clock.now().to_string(),
-            ended: None,
-            phase: VolumeOperationPhase::Starting,
             destination,
             backup,
-            previous_data: None,
-            bytes: 0,
-            total_bytes: None,
-            warnings: Vec::new(),
-            error: None,
             has_own_command,
+            ..VolumeOperationRecord::new(id, volume, kind, started.to_string())
         };
         let registry = app.dispatcher()?.volume_operations();
         registry.put(&record);
@@ -203,6 +195,9 @@ pub async fn list(
     caller.authorize_volume(view, VolumeOperation::ListBackups, volume)?;
     let may_restore = caller.authorize_volume(view, VolumeOperation::Restore, volume).is_ok();
     let mut records = app.dispatcher()?.volume_operations().collect(volume).await;
+    if let Some(resumed) = unrecorded_operation(view, volume, &records) {
+        records.insert(0, resumed);
+    }
     for record in &mut records {
         let may_read_command = caller.is_admin() || record.account == caller.name();
         if !may_restore || record.has_own_command && !may_read_command {
@@ -210,4 +205,71 @@ pub async fn list(
         }
     }
     Ok(records)
+}
+
+/// Derives the record of a running move or restore from the volume's claim, if the manager that began it has lost its own.
+fn unrecorded_operation(
+    state: &State,
+    volume: &str,
+    records: &[VolumeOperationRecord],
+) -> Option<VolumeOperationRecord> {
+    let maintenance = state.claim_table.on_volume(volume).find_map(|claim| claim.maintenance)?;
+    let (kind, phase, to) = match maintenance.work {
+        MaintenanceOperation::Move { to, .. } => {
+            (VolumeOperationKind::Move, VolumeOperationPhase::Finishing, state.node(to))
+        }
+        MaintenanceOperation::Restore => {
+            (VolumeOperationKind::Restore, VolumeOperationPhase::Switching, None)
+        }
+    };
+    let started = maintenance.began.to_string();
+    // The state may be older than a record of the operation's end.
+    let is_later = |time: &String| time.trim_end_matches('Z') >= started.trim_end_matches('Z');
+    if records.iter().any(|it| it.kind == kind && it.ended.as_ref().is_none_or(is_later)) {
+        return None;
+    }
+    Some(VolumeOperationRecord {
+        phase,
+        destination: to.map(|node| node.title()),
+        ..VolumeOperationRecord::new(
+            format!("{:016x}", maintenance.began.0),
+            volume.to_owned(),
+            kind,
+            started,
+        )
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::Arc;
+
+    use swarm_domain::task::Slot;
+    use swarm_domain::volume::claim::VolumeMaintenance;
+    use swarm_domain::{ClaimId, Timestamp, VolumeClaim};
+    use swarm_state::fixtures::{commit, node, node_id, small};
+    use swarm_state::{Change, Object, Precondition};
+
+    use super::*;
+
+    #[test]
+    fn a_move_is_listed_once_whether_or_not_its_manager_has_restarted() {
+        let id = ClaimId::from_bytes([1; 16]);
+        let mut claim = VolumeClaim::new(id, ("web1", Slot::Number(1)), "db", &node(1));
+        let work = MaintenanceOperation::Move { to: node_id(2), rate: 0 };
+        claim.maintenance = Some(VolumeMaintenance { by: node_id(1), began: Timestamp(50), work });
+        let (mut state, object) = (small(), Object::Claim(Arc::new(claim)));
+        assert_eq!(unrecorded_operation(&state, "db", &[]), None);
+        commit(&mut state, vec![Change::Put { object, expect: Precondition::Any }]).0.unwrap();
+        let derived = unrecorded_operation(&state, "db", &[]).unwrap();
+        assert_eq!(
+            (derived.kind, derived.destination.as_deref()),
+            (VolumeOperationKind::Move, Some("n2"))
+        );
+        for (ended, is_derived) in [(None, false), (Some(60), false), (Some(40), true)] {
+            let ended = ended.map(|it| Timestamp(it).to_string());
+            let known = [VolumeOperationRecord { ended, ..derived.clone() }];
+            assert_eq!(unrecorded_operation(&state, "db", &known).is_some(), is_derived);
+        }
+    }
 }

@@ -33,6 +33,35 @@ pub struct VolumeOperationRecord {
     pub has_own_command: bool,
 }
 
+impl VolumeOperationRecord {
+    /// Creates the record of an operation that is starting.
+    #[must_use]
+    pub const fn new(
+        id: String,
+        volume: String,
+        kind: VolumeOperationKind,
+        started: String,
+    ) -> Self {
+        Self {
+            id,
+            volume,
+            kind,
+            account: String::new(),
+            started,
+            ended: None,
+            phase: VolumeOperationPhase::Starting,
+            destination: None,
+            backup: None,
+            previous_data: None,
+            bytes: 0,
+            total_bytes: None,
+            warnings: Vec::new(),
+            error: None,
+            has_own_command: false,
+        }
+    }
+}
+
 /// What an operation does with a volume.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]

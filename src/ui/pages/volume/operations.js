@@ -62,7 +62,7 @@ function OperationProgress({ record }) {
 function OperationNotice({ record, isMissing }) {
   const { Kind, Phase, Ended, Backup, PreviousData, Error: error } = record, hasFailed = Phase === "failed";
   const [running, done, failed] = TITLES[Kind](record.Destination ?? "another node");
-  const origin = html`<span class="muted"><bdi>${record.Account}</bdi>, <${RelativeTime} time=${Ended ?? record.Started} /></span>`;
+  const origin = html`<span class="muted">${record.Account && html`<bdi>${record.Account}</bdi>, `}<${RelativeTime} time=${Ended ?? record.Started} /></span>`;
   return html`
     <${Notice} tone=${isMissing ? "warning" : hasFailed ? "bad" : Ended ? "good" : "busy"} title=${hasFailed ? failed : Ended ? done : running} actions=${origin}>
       ${Backup && html`<p><code class="muted">${Backup}</code></p>`}
