@@ -99,11 +99,11 @@ async fn volumes_of_images(
 /// The active tasks whose images have no digest, with the names of their images and services.
 fn tasks_without_digest(
     set: &AssignmentSet,
-) -> impl Iterator<Item = (swarm_domain::TaskId, &str, &str)> {
+) -> impl Iterator<Item = (&swarm_domain::Task, &str, &str)> {
     set.tasks().filter(|task| task.desired <= TaskState::Running).filter_map(|task| {
         let spec = &set.spec(task.service, task.spec)?.spec;
         let image = spec.task_template.container_spec.image.as_str();
-        (!image.is_empty() && !image.contains('@')).then_some((task.id, image, spec.name.as_str()))
+        (!image.is_empty() && !image.contains('@')).then_some((&**task, image, spec.name.as_str()))
     })
 }
 
@@ -119,7 +119,10 @@ fn compare(set: &AssignmentSet, found: &EngineImageIds) -> LocalImages {
         let Some(id) = found.named.get(image) else { continue };
         let entry = images.entry(service.to_owned()).or_default();
         entry.id.clone_from(id);
-        entry.is_outdated |= found.running.get(&task).is_some_and(|running| running != id);
+        if found.running.get(&task.id).is_some_and(|running| running != id) {
+            entry.is_outdated = true;
+            entry.outdated_until = entry.outdated_until.max(Some(task.meta.created_at));
+        }
     }
     images
 }
@@ -185,6 +188,10 @@ mod tests {
         let found = compare(&set, &EngineImageIds { running: running.into(), named });
         let outdated: Vec<_> = found.iter().map(|(name, it)| (&**name, it.is_outdated)).collect();
         assert_eq!(outdated, [("s1", true), ("s2", false)]);
+        assert_eq!(
+            [found["s1"].outdated_until, found["s2"].outdated_until],
+            [Some(Timestamp(0)), None]
+        );
         assert_eq!(compare(&set, &EngineImageIds::default()), LocalImages::new());
     }
 }

@@ -135,6 +135,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     if !format.has(Format::LOCAL_IMAGES) {
         known.local_images.clear();
     }
+    if !format.has(Format::OUTDATED_IMAGE_TASKS) {
+        known.local_images.values_mut().for_each(|it| it.outdated_until = None);
+    }
     if !format.has(Format::NODE_ALARMS) {
         known.alarms.clear();
     }

@@ -330,6 +330,9 @@ pub struct LocalImage {
     /// Whether a task of the service still runs an earlier image of that name.
     #[serde(rename = "Outdated", skip_serializing_if = "is_false")]
     pub is_outdated: bool,
+    /// When the newest of those tasks was created; absent before data format version 9.
+    #[serde(rename = "OutdatedUntil", skip_serializing_if = "Option::is_none")]
+    pub outdated_until: Option<Timestamp>,
 }
 
 /// Published ports (`22/tcp`, `127.0.0.1:5432/tcp`) that another program already uses on a node, keyed by the name of the

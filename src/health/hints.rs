@@ -90,7 +90,11 @@ mod tests {
             put(service(1, 2), Precondition::Any),
         ];
         for number in [1, 2] {
-            let image = LocalImage { id: format!("sha256:{number}"), is_outdated: number == 1 };
+            let image = LocalImage {
+                id: format!("sha256:{number}"),
+                is_outdated: number == 1,
+                outdated_until: None,
+            };
             let mut node = node(number);
             node.description.as_mut().unwrap().local_images.insert("web1".to_owned(), image);
             changes.push(put(node, Precondition::Any));

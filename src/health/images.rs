@@ -50,23 +50,23 @@ impl<'a> LocalImageIndex<'a> {
 
     /// Returns the nodes that have a newer image for a service than the one that their tasks run.
     ///
-    /// A node's report lags behind its tasks. It counts only while the node has a task that is at least as old as the report,
+    /// A node's report lags behind its tasks. It counts only while the node has a task that is as old as those that it is about,
     /// or an update would replace the tasks that the previous update has just started.
     fn nodes_with_newer_image(&self, service: &Service) -> Vec<&'a Node> {
-        let outdated = self.of(service).filter(|(_, image)| image.is_outdated);
-        let mut nodes: Vec<&Node> = outdated.map(|(node, _)| node).collect();
-        if nodes.is_empty() {
-            return nodes;
+        let mut outdated: Vec<_> = self.of(service).filter(|(_, it)| it.is_outdated).collect();
+        if outdated.is_empty() {
+            return Vec::new();
         }
         let mut oldest_tasks = BTreeMap::new();
         for task in self.state.tasks_of(service.id).filter(|it| it.desired <= TaskState::Running) {
             let oldest = oldest_tasks.entry(task.node).or_insert(task.meta.created_at);
             *oldest = task.meta.created_at.min(*oldest);
         }
-        nodes.retain(|node| {
-            oldest_tasks.get(&Some(node.id)).is_some_and(|oldest| *oldest <= node.meta.updated_at)
+        outdated.retain(|(node, image)| {
+            let until = image.outdated_until.unwrap_or(node.meta.updated_at);
+            oldest_tasks.get(&Some(node.id)).is_some_and(|oldest| *oldest <= until)
         });
-        nodes
+        outdated.into_iter().map(|(node, _)| node).collect()
     }
 
     /// Whether some node has a newer image for a service than the one that its tasks run.
@@ -145,7 +145,11 @@ mod tests {
             vec![put(service, Precondition::Any), put(version(1, 2, spec), Precondition::Absent)];
         for (number, id, is_outdated) in images {
             let mut node = node(*number);
-            let image = LocalImage { id: format!("sha256:{id}"), is_outdated: *is_outdated };
+            let image = LocalImage {
+                id: format!("sha256:{id}"),
+                is_outdated: *is_outdated,
+                outdated_until: None,
+            };
             let description = node.description.get_or_insert_default();
             description.local_images.insert("web1".to_owned(), image);
             changes.push(put(node, Precondition::Any));
@@ -189,5 +193,24 @@ mod tests {
         let hint = replace_task(1).unwrap();
         assert!(hint.starts_with("n2 got a newer image"), "{hint}");
         assert_eq!(replace_task(2), None);
+    }
+
+    #[test]
+    fn a_later_write_of_the_node_does_not_make_its_report_apply_to_new_tasks() {
+        let mut state = state(&[(1, "b", true)]);
+        let old = placed(1, 1, 1, TaskState::Running);
+        let mut reporter = Node::clone(state.node(node(1).id).unwrap());
+        let image = reporter.description.as_mut().unwrap().local_images.get_mut("web1").unwrap();
+        image.outdated_until = Some(state.task(old.id).unwrap().meta.created_at);
+        let mut has_newer_image_after = |changes| {
+            commit(&mut state, changes).0.unwrap();
+            LocalImageIndex::new(&state).has_newer_image(state.service_named("web1").unwrap())
+        };
+        assert!(has_newer_image_after(vec![put(reporter.clone(), Precondition::Any)]));
+        let tasks =
+            [Task { desired: TaskState::Shutdown, ..old }, placed(11, 1, 1, TaskState::Running)];
+        assert!(!has_newer_image_after(tasks.map(|it| put(it, Precondition::Any)).into()));
+        reporter.spec.labels.insert("zone".to_owned(), "a".to_owned());
+        assert!(!has_newer_image_after(vec![put(reporter, Precondition::Any)]));
     }
 }

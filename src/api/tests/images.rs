@@ -10,7 +10,11 @@ use super::*;
 async fn built(api: &TestApi, images: &[(u8, &str, bool)]) {
     let nodes = images.iter().map(|(number, id, is_outdated)| {
         let mut node = node(*number, Role::Manager);
-        let image = LocalImage { id: format!("sha256:{id}"), is_outdated: *is_outdated };
+        let image = LocalImage {
+            id: format!("sha256:{id}"),
+            is_outdated: *is_outdated,
+            outdated_until: None,
+        };
         node.description.as_mut().unwrap().local_images.insert("web".to_owned(), image);
         Object::Node(Arc::new(node))
     });

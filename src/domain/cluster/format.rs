@@ -213,6 +213,8 @@ impl Format {
     pub const GIT_REQUESTERS: Self = Self(9);
     /// All managers can try the rollback of a service in a dry run.
     pub const CHECKED_ROLLBACKS: Self = Self(9);
+    /// A node's report on a local image says which tasks run an earlier one.
+    pub const OUTDATED_IMAGE_TASKS: Self = Self(9);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(9);
 
