@@ -1,6 +1,6 @@
 //! Hints: advice about a service that does not make the swarm unhealthy. A service can have several.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_domain::service::UpdateState;
 use swarm_domain::{Service, ServiceId};
@@ -20,6 +20,7 @@ pub(super) enum StatusHintKind {
     NewerImage,
     DifferentImages,
     StoppedSlots,
+    WaitingDrain,
     Uneven,
 }
 
@@ -28,12 +29,14 @@ pub(super) struct ServiceHints<'a> {
     state: &'a State,
     images: LocalImageIndex<'a>,
     with_backend_failure: BTreeSet<ServiceId>,
+    waiting_drains: BTreeMap<ServiceId, String>,
 }
 
 impl<'a> ServiceHints<'a> {
     pub(super) fn new(state: &'a State) -> Self {
         let with_backend_failure = backends::with_lasting_failure(state);
-        Self { state, images: LocalImageIndex::new(state), with_backend_failure }
+        let waiting_drains = super::drains::budget_hints(state);
+        Self { state, images: LocalImageIndex::new(state), with_backend_failure, waiting_drains }
     }
 
     /// Returns all hints about the tasks of a service.
@@ -48,6 +51,7 @@ impl<'a> ServiceHints<'a> {
             (StatusHintKind::NewerImage, self.images.newer_image_hint(service)),
             (StatusHintKind::DifferentImages, self.images.different_images(service)),
             (StatusHintKind::StoppedSlots, stopped_slots(service)),
+            (StatusHintKind::WaitingDrain, self.waiting_drains.get(&service.id).cloned()),
             (StatusHintKind::Uneven, super::balance::uneven(self.state, service)),
         ];
         hints.into_iter().filter_map(|(kind, text)| Some((kind, text?))).collect()

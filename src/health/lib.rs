@@ -17,6 +17,7 @@ mod dashboard_route;
 pub mod data;
 mod deploy_outcome;
 mod disks;
+mod drains;
 pub mod facts;
 mod failover;
 pub mod git_sources;
