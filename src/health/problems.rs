@@ -5,6 +5,7 @@
 //! its own.
 
 mod causes;
+mod reinstalled;
 mod wording;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -14,6 +15,7 @@ use swarm_domain::{NodeId, Timestamp};
 
 use self::causes::Causes;
 pub use self::causes::{Cause, NodeFault};
+pub(crate) use self::reinstalled::ready_nodes_named;
 pub(crate) use self::wording::{activate, title, title_of_alarm};
 use super::alarm::{Alarm, Severity};
 use super::data::unavailable::UnavailableVolume;
@@ -110,6 +112,9 @@ pub(super) fn group(
     }
     raised.iter().for_each(|alarm| grouping.add_alarm(alarm));
     behind.iter().for_each(|health| grouping.add_service(health));
+    if let Some(state) = facts.state {
+        grouping.problems.values_mut().for_each(|it| reinstalled::advise_removal(state, it));
+    }
     let mut problems: Vec<_> = grouping.problems.into_values().map(arrange).collect();
     let behind = behind.iter().map(|it| (it.service.as_str(), it)).collect_map();
     for problem in &mut problems {

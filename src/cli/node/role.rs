@@ -103,11 +103,25 @@ pub(super) async fn replace(ctx: &mut CommandContext, name: &str) -> anyhow::Res
     change_role(ctx, std::slice::from_ref(&id), Role::Worker).await?;
     let note = || ctx.out.note(format_args!("Waiting for the managers to remove {name}..."));
     note_if_slow(remove_demoted(&ctx.client, &id), note).await?;
+    if ctx.client.list_nodes(&FilterArgs::default()).await?.iter().any(|it| is_successor(it, &node))
+    {
+        let text =
+            format!("Node {id} was removed from the swarm. Its host has already joined again.");
+        return Ok(ctx.out.line(text)?);
+    }
     ctx.out.text(format_args!(
         "Node {id} was removed from the swarm. If its host still exists, run `swarm leave \
          --force` there.\n\n"
     ))?;
     print_join_command(ctx, &me, role).await
+}
+
+/// Whether a node runs on the host of a removed one, which must then not be told to leave.
+fn is_successor(node: &reply::ApiNode, removed: &reply::ApiNode) -> bool {
+    node.id != removed.id
+        && node.status.state == "ready"
+        && node.status.addr == removed.status.addr
+        && node.description.machine.hostname == removed.description.machine.hostname
 }
 
 async fn remove_demoted(client: &Client, id: &str) -> anyhow::Result<()> {
@@ -121,5 +135,26 @@ async fn remove_demoted(client: &Client, id: &str) -> anyhow::Result<()> {
             result => return result,
         }
         os::sleep(REMOVAL_RETRY_DELAY).await;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+
+    #[test]
+    fn only_a_ready_node_with_the_same_name_and_address_is_the_same_host() {
+        let node = |id: &str, state: &str, addr: &str| -> reply::ApiNode {
+            let (status, description) =
+                (json!({"State": state, "Addr": addr}), json!({"Hostname": "h"}));
+            serde_json::from_value(json!({"ID": id, "Status": status, "Description": description}))
+                .unwrap()
+        };
+        let old = node("a", "down", "192.0.2.3");
+        assert!(is_successor(&node("b", "ready", "192.0.2.3"), &old));
+        assert!(!is_successor(&node("b", "ready", "192.0.2.4"), &old));
+        assert!(!is_successor(&node("b", "down", "192.0.2.3"), &old));
     }
 }

@@ -12,7 +12,7 @@ use swarm_state::volumes::placer::VolumePlacementResolver;
 use super::recovery;
 use crate::alarm::{Alarm, AlarmName};
 use crate::failover::FailoverOutlook;
-use crate::problems::{Remedy, activate};
+use crate::problems::{Remedy, activate, ready_nodes_named};
 
 /// The maximum number of nodes for which a service's volumes are described. Finding the remedies for one examines all nodes.
 const MAX_NODES: usize = 5;
@@ -77,7 +77,8 @@ fn describe(
     let (safe, is_lost) = match reason {
         Some(VolumeNodeUnavailableReason::Down(_)) => (Vec::new(), true),
         Some(VolumeNodeUnavailableReason::Removed) => {
-            (vec![format!("let {host} join again")], true)
+            let is_away = ready_nodes_named(data.state, &host).next().is_none();
+            (Vec::from_iter(is_away.then(|| format!("let {host} join again"))), true)
         }
         Some(VolumeNodeUnavailableReason::Drained | VolumeNodeUnavailableReason::Paused) => {
             let command = format!("`swarm volume move {} NODE`", data.title(copy));

@@ -3,6 +3,7 @@
 mod incidents;
 mod indicators;
 mod reasons;
+mod reinstalled;
 mod workers;
 
 use std::sync::Arc;
