@@ -87,6 +87,17 @@ fn healthy_cluster_raises_no_alarm() {
 }
 
 #[test]
+fn a_task_whose_container_ended_with_its_engine_does_not_count_as_running() {
+    let (local, mut state) = (healthy_status(), managers());
+    let mut vanished = placed(1, 1, 1, TaskState::Running);
+    vanished.status.error = swarm_domain::TaskCondition::Vanished.to_string();
+    commit(&mut state, vec![put(vanished, Precondition::Any)]).0.unwrap();
+    let facts = HealthInputs { now: at(100), local: &local, state: Some(&state) };
+    let counts = report(&facts, &[]).cluster.unwrap();
+    assert_eq!((counts.wanted, counts.running), (1, 0));
+}
+
+#[test]
 fn every_local_problem_raises_its_alarm() {
     let of = |change: &dyn Fn(&mut LocalNodeStatus)| {
         let mut local = healthy_status();

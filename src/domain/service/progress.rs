@@ -10,7 +10,7 @@ use std::fmt;
 use super::mode::Mode;
 use super::policy::RestartPolicy;
 use crate::collections::{CollectMap as _, DynSort as _};
-use crate::task::condition::is_listed_as_not_ready;
+use crate::task::condition::{is_listed_as_not_ready, is_listed_as_vanished};
 use crate::{Node, ServiceSpec, TaskState, Timestamp};
 
 /// The number of a service's replicas (task slots) that are running, desired, completed and stopped.
@@ -193,6 +193,7 @@ fn state_of<'a, P>(
     // A task listing may prefix the error with additional text.
     let reached = |task: &ReplicaTaskSummary<'a, P>| match task.state {
         TaskState::Running if is_listed_as_not_ready(task.error) => TaskState::Starting,
+        TaskState::Running if is_listed_as_vanished(task.error) => TaskState::Starting,
         state => state,
     };
     match tasks.iter().filter(is_live).map(reached).max() {

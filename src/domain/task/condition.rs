@@ -57,6 +57,11 @@ pub(crate) fn is_listed_as_not_ready(error: &str) -> bool {
     error.contains(NOT_READY_PREFIX)
 }
 
+/// Whether an error text from the API's task list describes [`TaskCondition::Vanished`].
+pub(crate) fn is_listed_as_vanished(error: &str) -> bool {
+    error.ends_with(VANISHED)
+}
+
 impl fmt::Display for TaskCondition<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
