@@ -244,8 +244,8 @@ impl NodeControl for MockControl {
     fn set_advertised_address(
         &self,
         _: crate::AdvertiseRequest,
-    ) -> BoxFuture<'_, Result<(), NodeControlError>> {
-        Box::pin(async move { Ok(()) })
+    ) -> BoxFuture<'_, Result<bool, NodeControlError>> {
+        Box::pin(async move { Ok(true) })
     }
 
     fn probe_nodes(

@@ -49,3 +49,11 @@ pub struct NodeImportResponse {
     /// The token with which a host joins as the node.
     pub join_token: String,
 }
+
+/// The response to `POST /x/v1/local/address`. Daemons before 0.9 send no body.
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default, rename_all = "PascalCase")]
+pub struct AddressChange {
+    /// Whether the cluster still lacks the address, because the node reaches no leader.
+    pub pending: bool,
+}

@@ -219,7 +219,7 @@ impl NodeControl for FixedManager {
     fn set_advertised_address(
         &self,
         _: AdvertiseRequest,
-    ) -> BoxFuture<'_, Result<(), NodeControlError>> {
+    ) -> BoxFuture<'_, Result<bool, NodeControlError>> {
         unavailable()
     }
 

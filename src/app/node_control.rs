@@ -405,11 +405,11 @@ pub trait NodeControl: Send + Sync + Debug {
         managers: Vec<String>,
     ) -> BoxFuture<'_, Result<(), NodeControlError>>;
 
-    /// Makes this node advertise another address.
+    /// Makes this node advertise another address. Returns whether the cluster has recorded it, which needs a leader.
     fn set_advertised_address(
         &self,
         request: AdvertiseRequest,
-    ) -> BoxFuture<'_, Result<(), NodeControlError>>;
+    ) -> BoxFuture<'_, Result<bool, NodeControlError>>;
 
     /// Probes nodes through the overlay network, and returns those that respond.
     fn probe_nodes(

@@ -12,6 +12,7 @@ use std::time::Duration;
 use swarm_api::{AdvertiseRequest, NodeControlError};
 use swarm_domain::{Format, NodeId};
 use swarm_env::{AsyncTaskScope, Instant, LogThrottle};
+use swarm_health::LocalNodeStatus;
 
 use super::address::{self, AdvertisedAddress, AdvertisedInterface};
 use super::manager::ManagerStartMode;
@@ -110,11 +111,12 @@ impl NodeHandle {
     }
 
     /// Makes this node advertise another address, given as `--advertise-addr` takes it. An address that the host lacks is
-    /// taken to be translated to the host's current one. Waits until the cluster state has the address.
+    /// taken to be translated to the host's current one. Waits until the cluster state has the address, and returns
+    /// whether it has.
     pub(super) async fn advertise(
         &self,
         request: &AdvertiseRequest,
-    ) -> Result<(), NodeControlError> {
+    ) -> Result<bool, NodeControlError> {
         let invalid = |error: address::AddressError| NodeControlError::Invalid(error.to_string());
         let mut slot = self.lock_running().await;
         let running = slot.as_mut().ok_or(NodeControlError::NotInSwarm)?;
@@ -160,9 +162,10 @@ impl NodeHandle {
                 drop(committed.wait_for(|it| *it == Some(to.addr.ip())).await);
             }
         };
-        // Without a quorum the address is recorded later, and changing it may be the way to regain one.
-        self.inner.env.clock.timeout(RECORD_TIMEOUT, recorded).await.ok();
-        Ok(())
+        if self.inner.env.clock.timeout(RECORD_TIMEOUT, recorded).await.is_ok() {
+            return Ok(true);
+        }
+        check_unrecorded(&self.collect_vitals().local, to.addr.ip()).map(|()| false)
     }
 
     /// Stores this node's new advertised address in its membership record (`node.json`), and restarts the listeners on
@@ -265,5 +268,41 @@ impl NodeHandle {
             (record, running.channels.clone())
         };
         self.request_membership(&record, &channels).await.map(drop)
+    }
+}
+
+/// Fails for an address that the cluster lacks although the node reaches a leader. Without a quorum the address is recorded
+/// later, and changing it may be the way to regain one.
+fn check_unrecorded(local: &LocalNodeStatus, addr: IpAddr) -> Result<(), NodeControlError> {
+    // Managers without a leader end their sessions.
+    if local.has_leader.or(local.is_connected) != Some(true) {
+        return Ok(());
+    }
+    Err(NodeControlError::Unavailable(format!(
+        "this node now advertises {addr}, but the cluster has not recorded that within {} s: the node keeps \
+         trying; see its daemon's log",
+        RECORD_TIMEOUT.as_secs()
+    )))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_unrecorded_address_is_an_error_exactly_if_the_node_reaches_a_leader() {
+        for (has_leader, is_connected, fails) in [
+            (Some(true), Some(false), true),
+            (Some(false), Some(true), false),
+            (None, Some(true), true),
+            (None, Some(false), false),
+        ] {
+            let local = LocalNodeStatus { has_leader, is_connected, ..LocalNodeStatus::default() };
+            assert_eq!(
+                check_unrecorded(&local, [192, 0, 2, 1].into()).is_err(),
+                fails,
+                "{local:?}"
+            );
+        }
     }
 }

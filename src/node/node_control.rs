@@ -204,7 +204,7 @@ impl NodeControl for NodeHandle {
     fn set_advertised_address(
         &self,
         request: AdvertiseRequest,
-    ) -> BoxFuture<'_, Result<(), NodeControlError>> {
+    ) -> BoxFuture<'_, Result<bool, NodeControlError>> {
         Box::pin(async move { self.advertise(&request).await })
     }
 

@@ -124,6 +124,9 @@ fn the_cluster_has_an_advertised_address_when_the_command_ends() {
             assert_eq!(&recorded, address);
         }
     }
+    lab.act(&["kill", "1", "daemon"]);
+    let unrecorded = lab.try_swarm(2, &["node", "advertise", "10.99.0.102"]);
+    assert!(unrecorded.ok && unrecorded.err.contains("reaches no leader"), "{unrecorded:?}");
 }
 
 #[test]

@@ -1,8 +1,9 @@
 //! `/x/v1/local/…`: the network of the node that serves the request. Not part of Docker's API.
 
 use axum::extract::State;
-use axum::response::{IntoResponse, Response};
+use axum::response::Response;
 use http::StatusCode;
+use swarm_api_types::membership::AddressChange;
 use swarm_domain::NodeId;
 
 use crate::context::{HandlerContext, json};
@@ -24,8 +25,8 @@ pub(crate) async fn advertise(
         address: address.to_owned(),
         is_forced: req.params.strict_bool("force")?,
     };
-    ctx.deps.control.set_advertised_address(request).await?;
-    Ok(StatusCode::OK.into_response())
+    let is_recorded = ctx.deps.control.set_advertised_address(request).await?;
+    Ok(json(StatusCode::OK, &AddressChange { pending: !is_recorded }))
 }
 
 /// `POST /x/v1/local/probe?nodes=ID,…`: probes nodes through the overlay network, and returns the IDs of those that respond.

@@ -32,8 +32,14 @@ impl NodeAdvertiseArgs {
                     .to_owned()
             ));
         }
-        ctx.client.set_advertised_address(&self.address, self.force).await?;
+        let change = ctx.client.set_advertised_address(&self.address, self.force).await?;
         let address = ctx.client.system_info().await?.swarm.node_addr;
+        if change.pending {
+            return Ok(ctx.out.note(format_args!(
+                "WARNING: this node now advertises {address}, but reaches no leader, so the cluster may not have the \
+                 address yet: see `swarm status`"
+            ))?);
+        }
         Ok(ctx.out.line(format_args!("This node now advertises {address}. Use `swarm status` to check that the others reach it."))?)
     }
 }

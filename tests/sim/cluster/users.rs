@@ -122,7 +122,7 @@ impl NodeControl for Control {
     fn set_advertised_address(
         &self,
         _: swarm_api::AdvertiseRequest,
-    ) -> BoxFuture<'_, Result<(), NodeControlError>> {
+    ) -> BoxFuture<'_, Result<bool, NodeControlError>> {
         Box::pin(async move { unsupported() })
     }
 
