@@ -137,17 +137,8 @@ fn check_demotion(state: &State, leaving: &Node) -> Result<(), Error> {
     if managers <= 1 {
         return refused("attempting to demote the last manager of the swarm");
     }
-    let others = state.nodes.values().filter(|node| {
-        let votes = node.manager.is_some_and(|it| it.membership == Membership::Voter);
-        votes && node.id != leaving.id
-    });
-    let (mut members, mut reachable) = (0usize, 0usize);
-    for node in others {
-        members += 1;
-        reachable += usize::from(node.is_heard_as_manager());
-    }
-    let was_voter = leaving.manager.is_some_and(|it| it.membership == Membership::Voter);
-    if was_voter && reachable < members / 2 + 1 {
+    let left = state.managers_without(leaving);
+    if left.is_some_and(|it| it.reachable_others <= it.total.saturating_sub(1) / 2) {
         return refused("can't remove member from the raft: this would result in a loss of quorum");
     }
     Ok(())

@@ -65,6 +65,18 @@ impl Node {
         !is_silent && self.status.reachability != Reachability::Unreachable
     }
 
+    /// Whether the node has a vote in the Raft group.
+    #[must_use]
+    pub fn is_voter(&self) -> bool {
+        self.manager.is_some_and(|part| part.membership == Membership::Voter)
+    }
+
+    /// Whether the node helps to form a quorum now: it has a vote, and responds.
+    #[must_use]
+    pub fn counts_for_quorum(&self) -> bool {
+        self.is_voter() && self.is_heard_as_manager()
+    }
+
     /// Whether the node is a worker as which no host has connected yet.
     #[must_use]
     pub fn awaits_host(&self) -> bool {
@@ -428,7 +440,7 @@ pub struct ManagerStatus {
     pub addr: SocketAddr,
     /// The manager's membership state in the Raft group, such as learner or voter.
     pub membership: Membership,
-    /// Whether the leader has lost Raft contact with this voter, although its agent may still be connected.
+    /// Whether the leader has lost Raft contact with this voter or learner, although its agent may still be connected.
     pub silent: bool,
 }
 

@@ -114,6 +114,8 @@ names! {
     LeaderUnfit = "manager-unfit", Warning, 0;
     /// A manager does not respond.
     ManagerUnreachable = "manager-unreachable", Warning, 0;
+    /// A node has the role of a manager, but no vote. The delay lets a new manager receive the log.
+    ManagerWithoutVote = "manager-without-vote", Warning, 30;
     /// A node does not respond.
     NodeDown = "node-down", Warning, 0;
     /// A service cannot start because the node with its data is drained or paused.
@@ -132,6 +134,8 @@ names! {
     NodeDegraded = "node-degraded", Warning, 0;
     /// A node's engine is in Docker's own swarm mode.
     EngineSwarmMode = "engine-swarm-mode", Warning, 0;
+    /// Containers mount a socket that was replaced, and cannot be given the new one. The delay lets a container end.
+    SocketStale = "socket-stale", Warning, 10;
     /// Other processes on a node listen on ports that services publish.
     PortTaken = "port-taken", Warning, 0;
     /// A reverse proxy route is not served because its host name belongs to another stack, or is outside the domains
@@ -211,6 +215,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     let mut found = local_alarms(facts);
     if let Some(state) = facts.state {
         found.extend(state.nodes.values().flat_map(|node| super::nodes::alarms(node, facts.now)));
+        found.extend(state.nodes.values().filter_map(|node| super::votes::alarm(state, node)));
         found.extend(super::holds::alarm(state, facts.now));
         found.extend(super::data::alarms(state));
         found.extend(super::copies::alarms(state, facts.now, &facts.local.time_zones));
@@ -321,7 +326,8 @@ pub(super) fn local_alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
     if let Some(text) = local.certificate.and_then(|valid| certificate_problem(valid, *now)) {
         alarm(AlarmName::CertificateExpiring, text);
     }
-    if let Some((name, text)) = super::disks::condition(local) {
+    let conditions = [super::disks::condition, super::votes::old_disk, super::socket_mounts::stale];
+    for (name, text) in conditions.into_iter().filter_map(|condition| condition(local)) {
         alarm(name, text);
     }
     if let Some(text) = super::disks::large_logs(local) {

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
-use swarm_domain::node::Node;
+use swarm_domain::node::{Node, Role};
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::{Format, NodeId, Timestamp};
 use swarm_state::State;
@@ -98,6 +98,10 @@ pub struct LocalNodeStatus {
     pub is_connected: Option<bool>,
     /// Whether the managers report that this node was removed from the swarm.
     pub is_removed: bool,
+    /// The role in which the managers list this node; `None` without a session, when that may be out of date.
+    pub listed_role: Option<Role>,
+    /// The containers that mount a replaced socket, by name, each with the reason why it cannot get the new one.
+    pub stale_socket_mounts: BTreeMap<String, String>,
     /// The node's tasks that it stops when it reaches no leader.
     pub self_fencing: SelfFencingTasks,
     /// Why the node is degraded and with which effect, as the rest of a sentence about it; empty if it is not.

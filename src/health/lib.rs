@@ -52,6 +52,7 @@ pub mod tracker;
 mod tunnels;
 mod unmounted_data;
 pub mod volumes;
+mod votes;
 pub mod waits;
 mod web_ports;
 mod workers;

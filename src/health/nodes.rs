@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use swarm_domain::Timestamp;
 use swarm_domain::cluster::alert::AlertSubject;
-use swarm_domain::node::{Membership, Node, Reachability};
+use swarm_domain::node::{Node, Reachability};
 use swarm_domain::text::advice::CommandHost::ThatNode;
 use swarm_state::references::removal_command;
 
@@ -39,6 +39,7 @@ pub fn raised_alarms_of_node(
     node: &Node,
 ) -> Vec<RaisedAlarm> {
     let mut own: Vec<Alarm> = alarms(node, facts.now).collect();
+    own.extend(facts.state.and_then(|state| super::votes::alarm(state, node)));
     if facts.local.node == Some(node.id) {
         own.extend(local_alarms(facts));
     } else {
@@ -62,15 +63,11 @@ pub fn raised_alarms_of_node(
     raised.iter().filter_map(of_node).collect()
 }
 
-pub(super) fn is_voter(node: &Node) -> bool {
-    node.manager.is_some_and(|part| part.membership == Membership::Voter)
-}
-
 /// Returns the alarm for a node that is unreachable or degraded according to the state.
 fn node_status_alarm(node: &Node, now: Timestamp) -> Option<Alarm> {
     let subject = name_of(node);
     let is_down = node.status.reachability == Reachability::Unreachable;
-    if is_voter(node) && !node.is_heard_as_manager() {
+    if node.is_voter() && !node.is_heard_as_manager() {
         let text = format!(
             "this manager is unreachable{}: check its machine, its daemon (`swarm status` \
              {ThatNode}) and TCP port 2377; if it is permanently lost, run `{}`",

@@ -12,7 +12,6 @@ use swarm_domain::{AssignmentSet, Service, Task};
 use swarm_state::State;
 
 use super::facts::{HealthInputs, name_of};
-use super::nodes::is_voter;
 use super::problems::{Remedy, Risk};
 
 /// The maximum number of services that a message lists by name; the others are only counted.
@@ -104,7 +103,7 @@ pub(super) fn alarm_text(facts: &HealthInputs<'_>) -> String {
 /// Returns the ways to get a leader, the safest first.
 pub(super) fn remedies(facts: &HealthInputs<'_>) -> Vec<Remedy> {
     let nodes = facts.state.iter().flat_map(|state| state.nodes.values());
-    let voters: Vec<_> = nodes.filter(|node| is_voter(node)).map(|node| name_of(node)).collect();
+    let voters: Vec<_> = nodes.filter(|node| node.is_voter()).map(|node| name_of(node)).collect();
     let (count, voters) = (voters.len(), voters.join(", "));
     if let Some(addr) = changed_address(facts) {
         return vec![Remedy::safe(format!(

@@ -71,7 +71,7 @@ pub struct DataFormatUpgradeBlocker {
 pub struct ClusterSummary {
     /// The number of managers that are, or are about to become, Raft voters.
     pub managers: usize,
-    /// The number of managers that are reachable.
+    /// The number of managers that have a vote and are reachable.
     pub managers_reachable: usize,
     /// The number of managers needed for a quorum.
     pub quorum: usize,
@@ -243,7 +243,7 @@ pub(super) fn summarize(
     for node in state.nodes.values() {
         count_node(&mut summary, node);
     }
-    summary.quorum = summary.managers / 2 + 1;
+    summary.quorum = state.voters().count() / 2 + 1;
     let mut routes = RouteDiagnostics::of(state, now);
     let hints = ServiceHints::new(state);
     let silent = state.reached_silent_nodes();
@@ -314,7 +314,7 @@ fn count_node(summary: &mut ClusterSummary, node: &Node) {
     summary.drained += usize::from(node.spec.availability != Availability::Active);
     if node.manager.is_some_and(|it| it.membership != Membership::Removed) {
         summary.managers += 1;
-        summary.managers_reachable += usize::from(node.is_heard_as_manager());
+        summary.managers_reachable += usize::from(node.counts_for_quorum());
     }
 }
 

@@ -8,7 +8,9 @@ use super::facts::{HealthInputs, name_of};
 
 /// The alarms that a node reports to the managers: they endanger data, routes or the node's membership, and cannot be
 /// derived from the replicated state.
-const REPORTED: [AlarmName; 9] = [
+const REPORTED: [AlarmName; 11] = [
+    AlarmName::ManagerWithoutVote,
+    AlarmName::SocketStale,
     AlarmName::EngineSwarmMode,
     AlarmName::ProxyDown,
     AlarmName::NodeBroken,

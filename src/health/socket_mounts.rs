@@ -1,9 +1,23 @@
-//! The hints for mounts of the engine's socket that get something else than an admin would expect.
+//! The alarm and the hints for mounts of the engine's socket that get something else than an admin would expect.
 
 use swarm_domain::access::swarm_api::{LABEL_API, SocketAccess};
+use swarm_domain::node::connectivity::abbreviated_list;
 use swarm_state::State;
 
+use super::alarm::AlarmName;
+use super::facts::LocalNodeStatus;
 use super::report::HealthRecommendation;
+
+/// Returns the alarm for this node's containers that cannot be given the new file of a socket that they mount.
+pub(super) fn stale(local: &LocalNodeStatus) -> Option<(AlarmName, String)> {
+    let (_, reason) = local.stale_socket_mounts.first_key_value()?;
+    let names = Vec::from_iter(local.stale_socket_mounts.keys().cloned());
+    let text = format!(
+        "a socket was replaced, and the new one cannot be mounted in {} ({reason}): restart these containers",
+        abbreviated_list(&names)
+    );
+    Some((AlarmName::SocketStale, text))
+}
 
 /// Returns the hint for the first service that gets only the engine, unless an admin has chosen that.
 pub(super) fn hint(state: &State) -> Option<HealthRecommendation> {

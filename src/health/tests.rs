@@ -115,6 +115,7 @@ fn every_local_problem_raises_its_alarm() {
     one("clock-stepped", &|it| it.has_clock_stepped = true);
     one("state-outdated", &|it| it.nodes_ahead = [node_id(2)].into());
     one("engine-swarm-mode", &|it| it.is_engine_in_swarm_mode = true);
+    one("socket-stale", &|it| it.stale_socket_mounts = [("web".into(), "busy".into())].into());
     one("log-large", &|it| it.large_logs = [("web".to_owned(), 200 << 20)].into());
     for (name, free) in [("disk-low", 5000), ("disk-full", 3)] {
         one(name, &|it| {

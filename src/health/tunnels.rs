@@ -2,7 +2,7 @@
 
 use swarm_domain::Node;
 use swarm_domain::network::tunnel::WireGuardBackend;
-use swarm_domain::node::{Membership, Role};
+use swarm_domain::node::Role;
 use swarm_state::State;
 
 use super::alarm::{Alarm, AlarmName};
@@ -38,8 +38,7 @@ pub(super) fn encryption(state: &State) -> Option<String> {
 pub(super) fn connectivity_alarm(node: &Node) -> Option<Alarm> {
     let described = node.description.as_ref()?;
     // A demoted manager keeps its record of Raft membership.
-    let is_alone = node.spec.role == Role::Manager
-        && node.manager.is_some_and(|part| part.membership != Membership::Voter);
+    let is_alone = node.spec.role == Role::Manager && node.manager.is_some() && !node.is_voter();
     let text = if is_alone && described.nat_addr.is_some() {
         format!(
             "is behind NAT, where the other managers cannot reach it: `swarm node demote {}` makes it a worker",

@@ -134,7 +134,7 @@ fn not_ready_reason(node: &ApiNode) -> Option<String> {
     } else if !degraded.is_empty() {
         Some(format!("the node is degraded: {degraded}"))
     } else if node.spec.role == Role::Manager && !is_voting {
-        Some("the other managers cannot reach the manager".to_owned())
+        Some("the manager has no vote, or the other managers cannot reach it".to_owned())
     } else {
         None
     }

@@ -24,9 +24,11 @@ use swarm_dispatcher::ForwardedApiClient;
 use swarm_domain::NodeId;
 use swarm_domain::access::AccessRole;
 use swarm_domain::access::swarm_api::{ROLES, node_socket, socket};
+use swarm_domain::collections::CollectMap as _;
 use swarm_domain::node::assignment::{AssignmentItem, AssignmentSet};
 use swarm_env::{AsyncTaskScope, files};
 use swarm_raft::Store;
+use swarm_runtime::StaleSocketMounts;
 use swarm_state::spec_index::SpecFeature;
 use tokio::net::{UnixListener, UnixStream};
 
@@ -225,10 +227,13 @@ impl ContainerApiSockets {
         }
     }
 
-    /// Mounts each new file of these sockets, and of the daemon's own, in the containers that have an earlier one.
+    /// Mounts each new file of these sockets, of the daemon's own and of the engine's in the containers that have an earlier
+    /// one. Where that fails, it is tried again until the container ends, and the alarm `socket-stale` reports it.
     async fn renew_mounts(self) {
-        let own = self.node.inner.settings.socket.clone();
-        let paths: Vec<PathBuf> = self.paths().chain([own]).collect();
+        let settings = &self.node.inner.settings;
+        let others = [settings.socket.clone(), settings.engine.clone()];
+        let paths: Vec<PathBuf> = self.paths().chain(others).collect();
+        let mut stale: BTreeMap<&PathBuf, StaleSocketMounts> = BTreeMap::new();
         let engine = self.node.engine(NodeId::default(), &self.scope);
         // The inode of each socket, and how often it was mounted. A second round finds the containers that were just starting.
         let mut renewed: BTreeMap<&PathBuf, (u64, u8)> = BTreeMap::new();
@@ -236,10 +241,17 @@ impl ContainerApiSockets {
             for path in &paths {
                 let Ok(inode) = path.metadata().map(|it| it.ino()) else { continue };
                 let rounds = renewed.get(path).filter(|it| it.0 == inode).map_or(0, |it| it.1);
-                if rounds < 2 && engine.renew_socket_mounts(path).await.is_ok() {
-                    renewed.insert(path, (inode, rounds + 1));
+                let is_due = rounds < 2 || stale.get(path).is_some_and(|it| !it.is_empty());
+                if is_due && let Ok(failed) = engine.renew_socket_mounts(path).await {
+                    renewed.insert(path, (inode, rounds.saturating_add(1)));
+                    stale.insert(path, failed);
                 }
             }
+            // Nothing waits for this value, so the watchers of `parts` are not woken.
+            self.node.inner.parts.send_if_modified(|parts| {
+                parts.stale_socket_mounts = stale.values().flat_map(Clone::clone).collect_map();
+                false
+            });
             self.node.inner.env.clock.tick(REPLACEMENT_CHECK_INTERVAL).await;
         }
     }

@@ -17,8 +17,8 @@ use swarm_domain::cluster::admission_webhook::AdmissionWebhook;
 use swarm_domain::cluster::notification::AlertPayload;
 use swarm_domain::cluster::unlock::UnlockKeyRotation;
 use swarm_domain::cluster::{CertificateAuthority, Cluster, DATA_PATH_PORT, RootRotation};
+use swarm_domain::node::Role;
 use swarm_domain::node::advice::{LEAVE_DOCKER_SWARM, MIGRATE_DOCKER_SWARM, NODE_REMOVED};
-use swarm_domain::node::{Membership, Reachability, Role};
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 use swarm_domain::{Autolock, ClusterId, NetworkId, NodeId, Timestamp, UnlockKey};
 use swarm_identity::{authority, bootstrap_cluster, token};
@@ -448,23 +448,12 @@ fn stopped_manager_error(running: &RunningNode) -> NodeControlError {
 /// Checks whether this node may leave the swarm without `--force`. As with Docker, a manager must be demoted first.
 fn may_leave(store: &Store, node: NodeId) -> Result<(), NodeControlError> {
     let view = store.view();
-    let members: Vec<_> = view
-        .nodes
-        .values()
-        .filter(|node| node.manager.is_some_and(|part| part.membership != Membership::Removed))
-        .collect();
-    if !members.iter().any(|member| member.id == node) {
-        return Ok(());
-    }
-    if members.len() == 1 {
+    let Some((node, _)) = view.managers().find(|(it, _)| it.id == node) else { return Ok(()) };
+    if view.managers().count() == 1 {
         return Err(NodeControlError::LastManager);
     }
-    let reachable = |member: &&&std::sync::Arc<swarm_domain::Node>| {
-        member.id != node && member.status.reachability == Reachability::Reachable
-    };
-    let left = members.iter().filter(reachable).count();
-    if left < members.len() / 2 + 1 {
-        return Err(NodeControlError::QuorumLoss { left, of: members.len() });
+    if let Some(it) = view.managers_without(node).filter(|it| it.reachable_others <= it.total / 2) {
+        return Err(NodeControlError::QuorumLoss { left: it.reachable_others, of: it.total });
     }
     Err(NodeControlError::ManagerLeave)
 }

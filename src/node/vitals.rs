@@ -2,9 +2,12 @@
 //! engine, so the node can respond while those hang.
 
 use swarm_api::NodeDiagnostics;
+use swarm_domain::NodeId;
+use swarm_domain::node::Role;
 use swarm_health::{CertificateValidity, LocalNodeStatus, RaftLogDiskSpace, SelfFencingTasks};
 use swarm_identity::TlsIdentityHandle;
 use swarm_leader::LeaseTable;
+use swarm_runtime::StaleSocketMounts;
 
 use super::backups::overdue;
 use super::membership::NodeHandle;
@@ -23,13 +26,24 @@ pub(super) struct NodeHealthSources {
     pub(super) leases: Option<LeaseTable>,
     pub(super) disks: DiskMeasurements,
     pub(super) is_engine_in_swarm_mode: bool,
+    pub(super) stale_socket_mounts: StaleSocketMounts,
+}
+
+/// Returns the role in which the managers list a node, while it has a session.
+fn listed_role(agent: &swarm_agent::AgentHandle, node: NodeId) -> Option<Role> {
+    let is_listed = agent.managers().borrow().iter().any(|(id, _)| *id == node);
+    agent.connected().borrow().is_some().then_some(if is_listed {
+        Role::Manager
+    } else {
+        Role::Worker
+    })
 }
 
 impl NodeHandle {
     /// Collects the health of all components.
     pub(super) fn collect_vitals(&self) -> NodeDiagnostics {
         let parts = self.inner.parts.borrow().clone();
-        let state = self.inner.local.borrow().clone();
+        let (state, agent) = (self.inner.local.borrow().clone(), parts.agent.as_ref());
         let raft = parts.raft.as_ref().map(swarm_raft::RaftMemberHandle::health);
         let leadership = parts.raft.as_ref().map(|raft| *raft.store().leadership().borrow());
         let (now, wall) = (self.inner.env.clock.instant(), self.inner.env.clock.now());
@@ -44,28 +58,22 @@ impl NodeHandle {
         });
         let mut duplicates = parts.leases.as_ref().map(|it| it.contested(now)).unwrap_or_default();
         duplicates.extend(
-            state.node.filter(|_| {
-                parts.agent.as_ref().is_some_and(swarm_agent::AgentHandle::is_duplicate)
-            }),
+            state.node.filter(|_| agent.is_some_and(swarm_agent::AgentHandle::is_duplicate)),
         );
         let local = LocalNodeStatus {
             node: state.node,
             addr: state.addr,
             phase: state.part(),
             has_leader: leadership.map(|now| now.leader.is_some()),
-            is_connected: parts.agent.as_ref().map(|it| it.connected().borrow().is_some()),
-            is_removed: parts.agent.as_ref().is_some_and(|it| *it.removed().borrow()),
-            self_fencing: parts
-                .agent
-                .as_ref()
+            is_connected: agent.map(|it| it.connected().borrow().is_some()),
+            is_removed: agent.is_some_and(|it| *it.removed().borrow()),
+            listed_role: agent.zip(state.node).and_then(|(agent, node)| listed_role(agent, node)),
+            stale_socket_mounts: parts.stale_socket_mounts,
+            self_fencing: agent
                 .map(|it| SelfFencingTasks::on_node(&it.assignments().borrow()))
                 .unwrap_or_default(),
-            degraded: parts
-                .agent
-                .as_ref()
-                .and_then(|it| it.describe().degradation_message())
-                .unwrap_or_default(),
-            proxy_error: parts.agent.as_ref().and_then(swarm_agent::AgentHandle::proxy_error),
+            degraded: agent.and_then(|it| it.describe().degradation_message()).unwrap_or_default(),
+            proxy_error: agent.and_then(swarm_agent::AgentHandle::proxy_error),
             is_engine_in_swarm_mode: parts.is_engine_in_swarm_mode,
             log_disk,
             data_disk: parts.disks.least_space,
@@ -89,11 +97,9 @@ impl NodeHandle {
             name: state.hostname,
             error: state.error,
         };
-        let tasks =
-            parts.agent.as_ref().map(swarm_agent::AgentHandle::task_counts).unwrap_or_default();
-        let usage = parts.agent.as_ref().map(swarm_agent::AgentHandle::usage).unwrap_or_default();
-        let traffic =
-            parts.agent.as_ref().map(swarm_agent::AgentHandle::traffic).unwrap_or_default();
+        let tasks = agent.map(swarm_agent::AgentHandle::task_counts).unwrap_or_default();
+        let usage = agent.map(swarm_agent::AgentHandle::usage).unwrap_or_default();
+        let traffic = agent.map(swarm_agent::AgentHandle::traffic).unwrap_or_default();
         NodeDiagnostics { local, raft, tasks, usage, traffic }
     }
 }

@@ -114,12 +114,10 @@ fn deadline(
 }
 
 fn is_silent_voter(pass: &PlanningPass<'_>, index: usize) -> bool {
+    let raft = &pass.observed.raft;
+    let is_silent = |id| raft.silent.contains(&id) && raft.voters.contains(&id);
     pass.nodes.summaries()[index].has_manager_status
-        && pass
-            .nodes
-            .at(index)
-            .manager
-            .is_some_and(|it| pass.observed.raft.silent.contains(&it.raft_id))
+        && pass.nodes.at(index).manager.is_some_and(|it| is_silent(it.raft_id))
 }
 
 fn evaluate_lease(

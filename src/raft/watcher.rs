@@ -48,7 +48,7 @@ const CAMPAIGN_RETRY_DELAY: Duration = Duration::from_millis(300);
 /// The maximum number of campaigns after one leader failure; then openraft's election timeout takes over.
 const MAX_CAMPAIGNS: usize = 4;
 
-/// The members of the Raft group. The learners' replication lag and the set of unresponsive voters are available only on
+/// The members of the Raft group. The learners' replication lag and the set of unresponsive members are available only on
 /// the leader; all other data is the same on followers.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RaftMembershipStatus {
@@ -60,7 +60,7 @@ pub struct RaftMembershipStatus {
     pub learners: BTreeMap<RaftId, u64>,
     /// The node and the address of each member.
     pub addrs: BTreeMap<RaftId, (NodeId, SocketAddr)>,
-    /// The voters that have not responded for longer than an election takes; set only on the leader.
+    /// The voters and learners that have not responded for longer than an election takes; set only on the leader.
     pub silent: BTreeSet<RaftId>,
     /// Whether a change of voters is under way, which needs quorums of both the old and the new
     /// voters.
@@ -213,6 +213,7 @@ impl RaftMetricsWatcher {
                 .collect_map(),
             silent: membership
                 .voter_ids()
+                .chain(membership.learner_ids())
                 .filter(|id| *id != self.me.0 && is_silent(id))
                 .map(RaftId)
                 .collect(),

@@ -183,7 +183,7 @@ impl DockerRuntime {
         self.missing_log_options.lock().unwrap_or_else(PoisonError::into_inner).clear();
     }
 
-    /// Restores what a restart of the engine with `live-restore` takes from running containers. Never completes.
+    /// Resumes the health checks that a restart of the engine with `live-restore` takes from running containers. Never completes.
     pub(super) async fn restore_after_restart(&self, hints: &mpsc::Sender<ContainerChangeHint>) {
         let own = format!("{}={}", spec::LABEL_NODE, self.settings.node);
         let filters = || {
@@ -198,10 +198,7 @@ impl DockerRuntime {
                 Err(_) => self.env.clock.sleep(FAST_REQUEST_TIMEOUT).await,
             }
         };
-        tokio::join!(
-            self.remount_socket(&self.settings.socket, &running),
-            self.resume_health_checks(&running, hints)
-        );
+        self.resume_health_checks(&running, hints).await;
         std::future::pending().await
     }
 

@@ -141,6 +141,9 @@ pub enum SwarmMode {
     Active,
 }
 
+/// The containers that keep a replaced socket, by name, each with the reason why the new one cannot be mounted.
+pub type StaleSocketMounts = std::collections::BTreeMap<String, String>;
+
 /// The agent's interface to a container engine. Every call is idempotent by task ID.
 pub trait Runtime: Send + Sync + Debug {
     /// Describes the engine and the machine; fails while no engine responds.
@@ -199,8 +202,8 @@ pub trait Runtime: Send + Sync + Debug {
     fn renew_socket_mounts<'a>(
         &'a self,
         _socket: &'a std::path::Path,
-    ) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move { Ok(()) })
+    ) -> BoxFuture<'a, Result<StaleSocketMounts, Error>> {
+        Box::pin(async move { Ok(StaleSocketMounts::new()) })
     }
 
     /// Returns the image IDs of the tasks' running containers, and the image IDs that the given image names currently

@@ -103,6 +103,11 @@ impl State {
         })
     }
 
+    /// The managers that have a vote, of which a quorum needs more than half.
+    pub fn voters(&self) -> impl Iterator<Item = &Arc<Node>> {
+        self.manager_nodes.values().filter(|node| node.is_voter())
+    }
+
     /// The cluster networks that a spec's tasks join: those that the spec names, as far as they
     /// exist, or the default network if it names none. The engine's own `host` and `none` are left
     /// out.

@@ -474,6 +474,17 @@ async fn degraded_node_shows_its_reason() {
 }
 
 #[tokio::test]
+async fn a_manager_without_a_vote_is_not_shown_as_reachable() {
+    let api = TestApi::manager().await;
+    let mut learner = node(2, Role::Manager);
+    learner.manager.as_mut().unwrap().membership = Membership::Learner;
+    put(&api.store(), vec![Object::Node(Arc::new(learner))]).await;
+    assert_eq!(api.get("/nodes/vm2").await.json()["ManagerStatus"]["Reachability"], "unknown");
+    let counts = api.get("/x/v1/status").await.json()["Cluster"]["Managers"].take();
+    assert_eq!(counts, json!({"Total": 2, "Reachable": 1, "Quorum": 1}));
+}
+
+#[tokio::test]
 async fn a_node_is_labelled_paused_and_promoted() {
     let api = TestApi::manager().await;
     put(&api.store(), vec![Object::Node(Arc::new(node(2, Role::Worker)))]).await;

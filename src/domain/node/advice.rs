@@ -5,6 +5,10 @@
 pub const REPLACE_NODE: &str = "run `swarm node replace NODE` on a working manager, then `swarm leave --force` on the \
     affected node, and join again; the only manager must not leave without a backup, because that deletes the swarm";
 
+/// The fault of a manager whose disk was put back to a time when it was a worker. [`REPLACE_NODE`] is the remedy.
+pub const DISK_BEFORE_PROMOTION: &str = "this node is one of the managers, but has a worker's certificate, so its disk is \
+    older than its promotion";
+
 /// The error for a request of a node that was removed.
 pub const NODE_REMOVED: &str =
     "this node was removed from the swarm; run `swarm leave --force` on it, then join again";

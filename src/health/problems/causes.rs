@@ -17,7 +17,6 @@ use swarm_state::volumes::placer::VolumePlacementResolver;
 use crate::alarm::{Alarm, AlarmName};
 use crate::data::unavailable::{UnavailableVolume, unavailable_volumes};
 use crate::facts::{HealthInputs, NodeLifecyclePhase, name_of};
-use crate::nodes::is_voter;
 use crate::progress::progress_with_slots;
 use crate::services::ServiceHealth;
 use crate::tracker::RaisedAlarm;
@@ -238,7 +237,7 @@ impl<'a> Causes<'a> {
             NodeFault::Removed => false,
             NodeFault::Unresponsive => {
                 node.status.reachability == Reachability::Unknown
-                    || is_voter(node) && !node.is_heard_as_manager()
+                    || node.is_voter() && !node.is_heard_as_manager()
             }
             NodeFault::DiskFull | NodeFault::Degraded => !is_down(node),
             NodeFault::Drained | NodeFault::Paused => {

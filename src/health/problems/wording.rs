@@ -10,7 +10,7 @@ use swarm_state::references::removal_command;
 use super::{Cause, Finding, NodeFault, Problem, Remedy, Risk};
 use crate::alarm::{Alarm, AlarmName, Severity};
 use crate::data::unavailable::UnavailableVolume;
-use crate::nodes::{in_parentheses, is_voter};
+use crate::nodes::in_parentheses;
 use crate::reasons::ReasonKind;
 use crate::report::ClusterSummary;
 use crate::services::ServiceHealth;
@@ -84,6 +84,8 @@ pub(crate) fn title_of_alarm(name: AlarmName, subject: &str) -> String {
         AlarmName::ProxyDown => format!("the reverse proxy on {subject} is down"),
         AlarmName::CertificateExpiring => format!("{subject} needs a new certificate"),
         AlarmName::LeaderUnfit => format!("{subject} is too unhealthy to lead"),
+        AlarmName::ManagerWithoutVote => format!("the manager {subject} has no vote"),
+        AlarmName::SocketStale => format!("containers on {subject} have lost a mounted socket"),
         AlarmName::ImageSingleCopy => "some images have only one copy".to_owned(),
         AlarmName::NoSession => format!("{subject} reaches no manager"),
         AlarmName::Alert => format!("the alert {subject} is firing"),
@@ -187,7 +189,7 @@ fn of_unreachable_node(node: &Node, managers: Option<&ClusterSummary>) -> (Strin
         true => format!("it is unreachable{reason}, so its tasks move to other nodes if they can"),
         false => "it runs its tasks, but does not respond as a manager".to_owned(),
     };
-    if let Some(it) = managers.filter(|_| is_voter(node)) {
+    if let Some(it) = managers.filter(|_| node.is_voter()) {
         let (reachable, total, quorum) = (it.managers_reachable, it.managers, it.quorum);
         text.push_str(&format!(
             "; {reachable} of {total} managers are left, and the swarm needs {quorum}"

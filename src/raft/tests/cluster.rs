@@ -306,9 +306,10 @@ async fn unresponsive_learner_is_not_caught_up(kind: LogStorageFormat) {
     assert_eq!(known.unwrap().learners[&second], u64::MAX, "it would be missed as a voter");
     put(&first, 1).await.unwrap();
     let handle = cluster.start(2).await;
-    members.wait_for(|members| members.learners[&second] < 10).await.unwrap();
+    assert!(members.wait_for(|it| it.learners[&second] < 10).await.unwrap().silent.is_empty());
     cluster.kill(2, handle).await;
-    members.wait_for(|members| members.learners[&second] == u64::MAX).await.unwrap();
+    let lost = members.wait_for(|members| members.learners[&second] == u64::MAX).await;
+    assert_eq!(lost.unwrap().silent, [second].into());
 }
 
 async fn interrupted_joint_consensus_is_completed(kind: LogStorageFormat) {

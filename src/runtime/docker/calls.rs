@@ -115,12 +115,11 @@ impl Runtime for DockerRuntime {
         Box::pin(self.update_resolv_conf(container, server))
     }
 
-    fn renew_socket_mounts<'a>(&'a self, socket: &'a Path) -> BoxFuture<'a, Result<(), Error>> {
-        Box::pin(async move {
-            let states = ["running", "paused"].map(str::to_owned).to_vec();
-            self.remount_socket(socket, &self.containers([("status", states)]).await?).await;
-            Ok(())
-        })
+    fn renew_socket_mounts<'a>(
+        &'a self,
+        socket: &'a Path,
+    ) -> BoxFuture<'a, Result<crate::StaleSocketMounts, Error>> {
+        Box::pin(self.remount_socket(socket))
     }
 
     fn list(&self) -> BoxFuture<'_, Result<Vec<TaskId>, Error>> {

@@ -65,10 +65,12 @@ impl State {
         Some(NodeDrainProgress { tasks, completion })
     }
 
-    fn managers_without(&self, node: &Node) -> Option<RemainingManagerCounts> {
-        let others = self.managers().filter(|(it, _)| it.id != node.id && it.is_heard_as_manager());
-        self.managers().any(|(it, _)| it.id == node.id).then(|| RemainingManagerCounts {
-            total: self.managers().count(),
+    /// Counts the voters that would be left without a node; `None` if it has no vote, so that no quorum needs it.
+    #[must_use]
+    pub fn managers_without(&self, node: &Node) -> Option<RemainingManagerCounts> {
+        let others = self.voters().filter(|it| it.id != node.id && it.counts_for_quorum());
+        node.is_voter().then(|| RemainingManagerCounts {
+            total: self.voters().count(),
             reachable_others: others.count(),
         })
     }

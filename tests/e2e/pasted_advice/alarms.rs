@@ -30,6 +30,7 @@ const fn advises_command(name: AlarmName) -> bool {
         | A::IngressDown
         | A::CertificateExpiring
         | A::ManagerUnreachable
+        | A::ManagerWithoutVote
         | A::NodeDown
         | A::DataDrained
         | A::DataUnmounted
@@ -60,6 +61,7 @@ const fn advises_command(name: AlarmName) -> bool {
         | A::ImageVolume
         | A::ImageSingleCopy
         | A::PortTaken
+        | A::SocketStale
         | A::RouteConflict
         | A::Alert
         | A::EvenManagers

@@ -94,8 +94,9 @@ fn manager_status(node: &Node, leadership: Leadership) -> Option<Value> {
     let reachability = match node.status.reachability {
         _ if leads => "reachable",
         _ if manager.silent => "unreachable",
-        Reachability::Reachable => "reachable",
-        Reachability::Unknown => "unknown",
+        Reachability::Reachable if node.is_voter() => "reachable",
+        // Clients count the reachable managers to know whether they may stop one.
+        Reachability::Reachable | Reachability::Unknown => "unknown",
         Reachability::Unreachable => "unreachable",
     };
     let mut members = Map::new();
