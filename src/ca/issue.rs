@@ -1,13 +1,14 @@
 //! The gRPC service `CertificateAuthority`: the only calls that clients without a certificate may
 //! make.
 
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 use std::sync::Arc;
 
 use async_trait::async_trait;
 use swarm_domain::cluster::MAX_MANAGERS;
-use swarm_domain::node::advice::{NODE_REMOVED, REPLACE_NODE};
-use swarm_domain::node::{Availability, Membership, Role};
+use swarm_domain::network::nat::nat_address;
+use swarm_domain::node::advice::{DISK_BEFORE_PROMOTION, NODE_REMOVED, REPLACE_NODE};
+use swarm_domain::node::{Availability, Description, Membership, Role};
 use swarm_domain::{Cluster, Format, Node, NodeId, Timestamp};
 use swarm_env::{Env, Failpoint};
 use swarm_identity::authority::{self, IssuedCertificate};
@@ -87,6 +88,7 @@ impl CertificateIssuer {
                 return Err(Status::failed_precondition(STATE_OUTDATED));
             }
             check_address(&view, ip)?;
+            check_reachable(role, ip, request)?;
             self.check_clock(&cluster, request, identity)?;
             let trust = cluster.trust.generation;
             let (mut node, expect) = match imported {
@@ -144,9 +146,8 @@ impl CertificateIssuer {
             if manages && peer.role == Role::Worker {
                 // The disk has lost its Raft log, too: under its Raft ID the node could vote twice
                 // in one term.
-                return Err(Status::failed_precondition(format!(
-                    "this node is one of the managers, but has a worker's certificate, so its disk is older than its \
-                     promotion: {REPLACE_NODE}")));
+                let text = format!("{DISK_BEFORE_PROMOTION}: {REPLACE_NODE}");
+                return Err(Status::failed_precondition(text));
             }
             let csr =
                 authority::SigningRequest::from_pem(&request.csr_pem).map_err(|e| invalid(&e))?;
@@ -330,6 +331,25 @@ fn check_address(state: &State, ip: IpAddr) -> Result<(), Status> {
         "this host's address {addr} is in {subnet}, from which the swarm allocates task \
          addresses: give the host another address, or recreate the swarm with `swarm init \
          --default-addr-pool CIDR` and a range without hosts"
+    )))
+}
+
+/// Refuses a manager that the others could not connect to, since it would never get a vote.
+pub(super) fn check_reachable(
+    role: Role,
+    ip: IpAddr,
+    request: &IssueRequest,
+) -> Result<(), Status> {
+    let known = Description {
+        addresses: request.source_addrs.iter().filter_map(|it| it.parse().ok()).collect(),
+        nat_addr: request.is_behind_nat.then_some(ip),
+        ..Description::default()
+    };
+    let seen = nat_address(ip, Ipv4Addr::UNSPECIFIED.into(), &known);
+    let Some(seen) = seen.filter(|_| role == Role::Manager) else { return Ok(()) };
+    Err(Status::failed_precondition(format!(
+        "this host is behind NAT at {seen}, but all nodes must be able to connect to a manager: join \
+         with the worker token, or give an address that they reach with --advertise-addr"
     )))
 }
 

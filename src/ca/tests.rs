@@ -3,6 +3,7 @@
 
 mod imported_nodes;
 mod late;
+mod nat;
 
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -152,7 +153,8 @@ impl Manager {
     async fn enroll(&self, token: &str) -> Result<EnrollmentResult, EnrollError> {
         let managers = vec![self.addr];
         let availability = Availability::Drain;
-        let enrolment = EnrollRequest { token: token.to_owned(), managers, availability };
+        let inbound = swarm_transport::InboundReachability::Declared;
+        let enrolment = EnrollRequest { token: token.to_owned(), managers, availability, inbound };
         soon(enroll(&self.env, &enrolment)).await
     }
 

@@ -7,7 +7,7 @@ use swarm_api::{JoinRequest, NodeControlError};
 use swarm_domain::{Autolock, NodeId};
 use swarm_identity::NodeIdentity;
 use swarm_raft::Store;
-use swarm_transport::{EnrollError, EnrollRequest, enroll};
+use swarm_transport::{EnrollError, EnrollRequest, InboundReachability, enroll};
 
 use super::address::{self, AdvertisedAddress};
 use super::manager::ManagerStartMode;
@@ -42,7 +42,19 @@ impl NodeHandle {
             .then(|| address::advertise(&request.advertise_addr, &host, listen).map_err(invalid))
             .transpose()?;
         let data_path = address::data_path(&request.data_path_addr, &host).map_err(invalid)?;
+        let inbound = match requested_advertise {
+            _ if request.behind_nat => InboundReachability::BehindNat,
+            Some(_) => InboundReachability::Declared,
+            None => {
+                let mut sources = Vec::new();
+                for remote in &remotes {
+                    sources.extend(address::source_address_for(*remote).await.ok());
+                }
+                InboundReachability::AtSourceAddress(sources)
+            }
+        };
         let enrollment = EnrollRequest {
+            inbound,
             token: request.token,
             managers: remotes.clone(),
             availability: request.availability,

@@ -8,7 +8,7 @@
 //! Raft learner until it has caught up (`planner/membership`).
 
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 
@@ -45,6 +45,18 @@ pub struct EnrollRequest {
     pub managers: Vec<SocketAddr>,
     /// The availability (active, pause or drain) with which the node joins.
     pub availability: Availability,
+    pub inbound: InboundReachability,
+}
+
+/// What a joining node knows about whether other nodes can connect to it, which a manager needs.
+#[derive(Clone, Debug)]
+pub enum InboundReachability {
+    /// The user has chosen the address that the node advertises.
+    Declared,
+    /// The user says that the node accepts no connections.
+    BehindNat,
+    /// The node advertises the source address of its connection, which is one of these unless NAT translates it.
+    AtSourceAddress(Vec<IpAddr>),
 }
 
 /// The credentials and manager addresses that a node receives when it joins.
@@ -239,6 +251,13 @@ impl EnrollAttempt<'_> {
             node: self.key.node_id().encode(),
             clock: self.env.clock.now().0,
             format: swarm_domain::Format::NEWEST.0,
+            source_addrs: match &self.enrollment.inbound {
+                InboundReachability::AtSourceAddress(all) => {
+                    all.iter().map(ToString::to_string).collect()
+                }
+                InboundReachability::Declared | InboundReachability::BehindNat => Vec::new(),
+            },
+            is_behind_nat: matches!(self.enrollment.inbound, InboundReachability::BehindNat),
             ..IssueRequest::default()
         };
         let mut client = CertificateAuthorityClient::new(channel);

@@ -43,7 +43,9 @@ pub use blob_frames::{receive_blob_frame, send_blob_frame, send_blob_response};
 pub use channels::{ConnectionState, ManagerAddressOverride, ManagerChannelPool, TrafficClass};
 pub use direct::{DirectTunnelConnector, TunnelListener};
 pub use echo::EchoTimer;
-pub use enroll::{EnrollError, EnrollRequest, EnrollmentResult, enroll, resolve};
+pub use enroll::{
+    EnrollError, EnrollRequest, EnrollmentResult, InboundReachability, enroll, resolve,
+};
 pub use grpc_link::GrpcManagerLink;
 pub use http_client::{
     HttpResponse, fetch_from_admission_webhook, fetch_from_identity_provider, send_request,

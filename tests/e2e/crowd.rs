@@ -124,6 +124,7 @@ pub(crate) fn gather(
             let wish = EnrollRequest {
                 token: token.to_owned(),
                 managers,
+                inbound: swarm_transport::InboundReachability::Declared,
                 availability: Availability::Active,
             };
             let (door, scope) = (Arc::clone(&door), scope.clone());

@@ -11,6 +11,7 @@ fn enrollment(token: &str, managers: &[SocketAddr]) -> EnrollRequest {
         token: token.to_owned(),
         managers: managers.to_vec(),
         availability: Availability::Active,
+        inbound: crate::InboundReachability::Declared,
     }
 }
 

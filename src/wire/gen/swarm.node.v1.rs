@@ -28,6 +28,12 @@ pub struct IssueRequest {
     /// enrolment: the newest data format that the node supports; 0 before format 8
     #[prost(uint32, tag = "7")]
     pub format: u32,
+    /// enrolment: the addresses from which the node connects; empty if its user chose the advertised one
+    #[prost(string, repeated, tag = "8")]
+    pub source_addrs: ::prost::alloc::vec::Vec<::prost::alloc::string::String>,
+    /// enrolment: the node's user says that it accepts no connections
+    #[prost(bool, tag = "9")]
+    pub is_behind_nat: bool,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct IssueReply {
