@@ -179,6 +179,7 @@ pub(super) async fn copy_while_running(
             images: images.take().unwrap_or_default(),
             ..work.transfer(volume)
         };
+        super::stored_backups::warn_of_missing_directory(app, volume, to, steps).await?;
         sessions.push(transfer.live_passes().await?);
     }
     Ok(sessions)

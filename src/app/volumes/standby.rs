@@ -15,6 +15,7 @@ use swarm_state::{Change, State};
 use super::put_claims;
 use super::staging::{changed_meanwhile, install, stage};
 use super::steps::{self, ProgressReceiver, ProgressSender};
+use super::stored_backups::warn_of_missing_directory;
 use super::transfers::{NodeToNodeVolumeTransfer, VolumeTransferRequest, check_route};
 use crate::{App, ChangeOrigin, Error};
 
@@ -48,6 +49,7 @@ pub(super) fn begin(
     }
     Ok(Some(steps::begin(app, |steps| async move {
         if every != Some(0) {
+            warn_of_missing_directory(&own, copy.volume(), standby.node, &steps).await?;
             standby.copied = update(&own, &copy, &standby, steps).await?;
         }
         let Some(every) = every else { return Ok(()) };

@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use bytes::Bytes;
-use swarm_dispatcher::{BackupLocationListing, RestoreOptions};
+use swarm_dispatcher::{BackupLocationListing, RestoreOptions, TunnelError};
 use swarm_domain::NodeId;
 use swarm_domain::admission::MountAccess;
 use swarm_domain::backup::choice::backup_to_restore;
@@ -15,6 +15,7 @@ use swarm_domain::node::Reachability;
 use swarm_domain::volume::data_set::VolumeDataSetId;
 use swarm_domain::volume::volume_name;
 use swarm_health::name_of;
+use swarm_health::volumes::backup_schedules;
 use swarm_state::{View, VolumeOperation};
 
 use super::backups::{
@@ -26,6 +27,8 @@ use crate::{App, Caller, Error};
 
 /// How long a node may take to list backups; shorter than the command line's timeout.
 const LIST_TIMEOUT: Duration = Duration::from_secs(50);
+/// How long a move or copy waits for its destination to list the backup directory.
+const DIRECTORY_CHECK_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The source of a volume restore: a backup, a snapshot, or a location that contains backups. The cluster's security
 /// policy must allow the node to read it. Settings that the user omits come from the volume's labels.
@@ -120,6 +123,34 @@ impl BackupSource {
         };
         Ok(listed.map_err(late)??)
     }
+}
+
+/// Warns if the node that gets a volume cannot read the directory of its scheduled backups. A node knows only the specs of its
+/// own tasks, so it cannot notice that before a backup fails.
+pub(super) async fn warn_of_missing_directory(
+    app: &App,
+    volume: &str,
+    node: NodeId,
+    steps: &ProgressSender,
+) -> Result<(), Error> {
+    let (view, tunnels) = (app.store()?.view(), app.tunnels()?);
+    let plan = backup_schedules(&view).remove(volume).filter(|it| !is_bucket(&it.to));
+    let (Some(plan), Some(host)) = (plan, view.node(node).map(|it| name_of(it))) else {
+        return Ok(());
+    };
+    let listing = tunnels.list_backups(node, volume, &plan.to, Bytes::new());
+    let reason = match app.env.clock.timeout(DIRECTORY_CHECK_TIMEOUT, listing).await {
+        Ok(Err(TunnelError::Refused(reason))) => reason,
+        Err(_) => "it does not respond".to_owned(),
+        // The transfer reports a node that cannot be reached.
+        Ok(Ok(_) | Err(_)) => return Ok(()),
+    };
+    let text = format!(
+        "the scheduled backups of {volume} will fail on {host} ({reason}): create or mount {} there",
+        plan.to
+    );
+    steps.0.send(ProgressEvent::Warning(text)).await.ok();
+    Ok(())
 }
 
 fn bucket(location: &str) -> Option<&str> {
