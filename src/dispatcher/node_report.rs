@@ -289,4 +289,14 @@ mod tests {
         assert_eq!((before.get("Alarms"), before.get("ImageVolumes")), (None, None));
         assert_eq!((&now["Alarms"], &now["ImageVolumes"]), (&alarms, &volumes));
     }
+
+    #[test]
+    fn the_age_of_outdated_tasks_is_stored_only_from_format_9() {
+        let json = r#"{"LocalImages": {"web": {"ID": "a", "Outdated": true, "OutdatedUntil": 5}}}"#;
+        let reported = parse_description(json.as_bytes()).unwrap();
+        for (format, is_stored) in [(Format(8), false), (Format(9), true)] {
+            let stored = serde_json::to_string(&restrict_to_format(format, &reported)).unwrap();
+            assert_eq!(stored.contains("OutdatedUntil"), is_stored, "{stored}");
+        }
+    }
 }

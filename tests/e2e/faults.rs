@@ -6,6 +6,23 @@ use crate::data;
 use crate::lab::{IMAGE, Lab, disk};
 
 #[test]
+fn a_manager_that_the_leader_cannot_reach_is_not_counted_until_it_votes() {
+    let lab = Lab::cluster(2, 1);
+    let closed = "table inet closed { chain in { type filter hook input priority 0; \
+                  iifname eth0 tcp dport 2377 drop; }; }";
+    assert!(lab.exec(2, &["nft", closed]).ok);
+    lab.swarm(1, &["node", "promote", "host-2"]);
+    let status = || lab.try_swarm(1, &["status"]).out;
+    lab.until("there is an alarm", || status().contains("the manager host-2 has no vote"));
+    let text = status();
+    assert!(text.contains("1 of 2 reachable") && text.contains("does not reach it"), "{text}");
+    assert!(lab.swarm(1, &["node", "ls"]).contains("Unreachable"));
+    assert!(lab.exec(2, &["nft", "delete table inet closed"]).ok);
+    lab.until("it votes", || status().contains("2 of 2 reachable, 2 needed"));
+    lab.until("the alarm has ended", || !status().contains("has no vote"));
+}
+
+#[test]
 fn leader_failure_does_not_disrupt_services() {
     let lab = Lab::cluster(4, 3);
     lab.web(1, "web", 4, &[]);

@@ -34,6 +34,9 @@ pub(crate) fn check_join_behind_nat(lab: &Lab) {
     // The service exists first, so that the nodes get their tasks as early as possible.
     for host in [4, 5] {
         lab.add(host, &[("LAB_NAT", "4 5:random")]);
+        let token = lab.swarm(1, &["join-token", "-q", "manager"]);
+        let refused = lab.try_swarm(host, &["join", "--token", &token, "10.99.0.1"]);
+        assert!(!refused.ok && refused.err.contains("behind NAT"), "{refused:?}");
         lab.join(host, "worker");
     }
     for host in [4, 5] {

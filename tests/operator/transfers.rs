@@ -116,7 +116,9 @@ impl VolumeAgent {
             Request::VolumeSupersession(it) => self.supersede(&it, &mut line).await,
             Request::VolumeRemoval(it) => self.remove(&it.volume, &mut line).await,
             Request::VolumeCount(_) => self.count(&mut line).await,
-            Request::BackupListing(it) if it.location == "/missing" => Err(refused("no such file")),
+            Request::BackupListing(it) if it.location == "/mnt/missing" => {
+                Err(refused("no such file"))
+            }
             Request::BackupListing(it) => self.list_backups(&it.volume, &mut line).await,
             Request::VolumeBackup(it) | Request::StrictVolumeBackup(it) => {
                 self.back_up(&it, &mut line).await

@@ -13,7 +13,8 @@ pub(super) fn advise_removal(state: &State, problem: &mut Problem) {
     let Some(old) = problem.node.and_then(|id| state.node(id)) else { return };
     // Two live nodes never share an address, but they may share a name.
     let has_address = |new: &Node| new.status.addr.is_some() && new.status.addr == old.status.addr;
-    let successors = ready_nodes_named(state, hostname(old));
+    let successors = ready_nodes_named(state, hostname(old))
+        .filter(|it| it.meta.created_at > old.meta.created_at);
     let successors =
         successors.filter(|it| has_address(it) || it.meta.created_at > old.status.since);
     let Some(is_same_host) = successors.map(has_address).max() else { return };
