@@ -91,23 +91,31 @@ pub(crate) fn step(world: &mut World, words: &[&str]) -> Vec<String> {
             world.pass();
         }
         ["advance", time] => world.advance(duration(time)),
-        ["show", "nodes"] => return nodes(world),
-        ["show", "service", name] => return service(world, name),
-        ["show", "tasks", name] => return tasks(world, name, |_| true),
-        ["show", "retained", name] => return retained(world, name),
-        ["show", "live", name] => return tasks(world, name, Task::is_live),
-        ["show", "evictions", name] => return super::tasks::evictions(world, name),
-        ["show", "traffic", name] => return super::nodes::traffic(world, name),
-        ["show", "staying"] => return super::tasks::staying(world),
-        ["show", "runs", name] => return super::clock::runs(world, name),
-        ["show", "spread", name] => return spread(world, name),
-        ["show", "addresses"] => return addresses(world),
-        ["show", "managers"] => return managers(world),
-        ["show", "format"] => return format(world),
-        ["show", "versions", name] => return versions(world, name),
+        ["show", ref rest @ ..] => return show(world, rest),
         ref other => panic!("what is {other:?}?"),
     }
     Vec::new()
+}
+
+fn show(world: &mut World, words: &[&str]) -> Vec<String> {
+    match *words {
+        ["nodes"] => nodes(world),
+        ["service", name] => service(world, name),
+        ["tasks", name] => tasks(world, name, |_| true),
+        ["retained", name] => retained(world, name),
+        ["restarts", name] => super::tasks::restarts(world, name),
+        ["live", name] => tasks(world, name, Task::is_live),
+        ["evictions", name] => super::tasks::evictions(world, name),
+        ["traffic", name] => super::nodes::traffic(world, name),
+        ["staying"] => super::tasks::staying(world),
+        ["runs", name] => super::clock::runs(world, name),
+        ["spread", name] => spread(world, name),
+        ["addresses"] => addresses(world),
+        ["managers"] => managers(world),
+        ["format"] => format(world),
+        ["versions", name] => versions(world, name),
+        ref other => panic!("what is {other:?}?"),
+    }
 }
 
 fn autoscale(options: &[&str]) -> Autoscale {

@@ -80,3 +80,9 @@ pub(crate) fn staying(world: &World) -> Vec<String> {
     lines.sort();
     lines
 }
+
+/// The length of the crash loop that each live task of a service continues.
+pub(crate) fn restarts(world: &World, name: &str) -> Vec<String> {
+    let tasks = world.state.tasks_of(world.state.service_named(name).unwrap().id);
+    tasks.filter(|it| it.is_live()).map(|it| format!("{} restarts", it.restarts.count)).collect()
+}
