@@ -6,6 +6,7 @@
 use std::collections::BTreeMap;
 
 use anyhow::{Context, bail};
+use bytes::{Buf as _, BytesMut};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::container::auxiliary::LABEL_CONTAINER;
 use swarm_domain::text::url;
@@ -27,7 +28,9 @@ pub struct LogFrame {
 /// Collects the bytes of a stream until they form complete frames.
 #[derive(Debug, Default)]
 pub struct FrameDecoder {
-    pending: Vec<u8>,
+    pending: BytesMut,
+    /// How many of the pending bytes are known to have no newline.
+    searched: usize,
 }
 
 impl FrameDecoder {
@@ -51,14 +54,16 @@ impl FrameDecoder {
             bail!("{}", String::from_utf8_lossy(payload).trim_end());
         }
         let frame = LogFrame { stream, payload: payload.to_vec() };
-        self.pending.drain(..8 + length);
+        self.pending.advance(8 + length);
         Ok(Some(frame))
     }
 
     /// Returns the next line of a stream without frames, as sent for containers with a TTY.
     pub fn next_line(&mut self) -> Option<LogFrame> {
-        let end = self.pending.iter().position(|byte| *byte == b'\n')?;
-        Some(LogFrame { stream: 1, payload: self.pending.drain(..=end).collect() })
+        let start = std::mem::replace(&mut self.searched, self.pending.len());
+        let end = start + self.pending.get(start..)?.iter().position(|byte| *byte == b'\n')?;
+        self.searched = 0;
+        Some(LogFrame { stream: 1, payload: self.pending.split_to(end + 1).to_vec() })
     }
 
     pub fn end(&self) -> anyhow::Result<()> {

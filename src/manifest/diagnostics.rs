@@ -37,7 +37,7 @@ pub struct LocatedMessage {
 pub(super) struct VariableUse {
     pub(super) name: String,
     /// The key path of the text that uses the variable, such as `services.web.ports.[]`.
-    pub(super) path: String,
+    pub(super) path: Arc<str>,
     /// The text that uses the variable, before interpolation.
     pub(super) text: Arc<str>,
     pub(super) position: SourcePosition,
@@ -50,6 +50,7 @@ pub struct Diagnostics {
     files: RefCell<Vec<(String, String)>>,
     errors: RefCell<Vec<Diagnostic>>,
     warnings: RefCell<Vec<Diagnostic>>,
+    warning_texts: RefCell<BTreeSet<String>>,
     /// Keys that have no effect in a swarm, each with its first position.
     ignored: RefCell<BTreeMap<String, SourcePosition>>,
     /// The line ranges that messages never quote, since they contain secrets.
@@ -88,9 +89,8 @@ impl Diagnostics {
     /// Adds a warning about a setting that has no effect or an unexpected effect. Duplicate warnings are dropped.
     pub(super) fn warn(&self, position: SourcePosition, text: impl Into<String>) {
         let text = text.into();
-        let mut warnings = self.warnings.borrow_mut();
-        if !warnings.iter().any(|note| note.text == text) {
-            warnings.push(Diagnostic { position, text });
+        if self.warning_texts.borrow_mut().insert(text.clone()) {
+            self.warnings.borrow_mut().push(Diagnostic { position, text });
         }
     }
 

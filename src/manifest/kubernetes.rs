@@ -21,6 +21,7 @@ mod pod;
 mod policy;
 mod probe;
 mod quantity;
+mod references;
 mod resource;
 mod route;
 mod scale;

@@ -4,6 +4,7 @@
 //! and [`Diagnostics`] collects all errors, so that the user sees them at once, each with file, line and a caret.
 
 mod build_spec;
+mod byte_budget;
 mod compose;
 mod decode;
 mod dependency_conditions;

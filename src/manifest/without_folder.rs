@@ -14,6 +14,7 @@ mod variables;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 pub use self::editor::ComposeEditor;
 use self::inputs::FolderInputs;
@@ -42,6 +43,9 @@ pub const DEPLOY_FROM_FOLDER: &str =
 const FOLDER: &str = "/.stack-folder/-/-/-/-/-/-/-/-";
 /// The beginning of every path in or near [`FOLDER`].
 const FOLDER_ROOT: &str = "/.stack-folder";
+
+/// The limit for the lengths of the values with variables. A value is interpolated, and counts, once for each of its variables.
+const MAX_COMPARED_BYTES: usize = 32 << 20;
 
 /// What the cluster has of a stack whose files are edited.
 #[derive(Clone, Copy, Debug)]
@@ -74,7 +78,12 @@ pub struct StackWithoutFolder {
 #[derive(Debug, Default)]
 struct ComposeTemplate {
     root: YamlNode,
-    uses: Vec<VariableUse>,
+    /// The uses of variables, by their names.
+    uses: BTreeMap<String, Vec<VariableUse>>,
+    /// The key path and the text of each use.
+    texts: BTreeSet<(Arc<str>, Arc<str>)>,
+    /// Whether the uses are left out, because they exceed [`MAX_COMPARED_BYTES`].
+    has_too_many_uses: bool,
     /// The names of the files that no other file includes or extends.
     top_level: Vec<String>,
 }
@@ -97,7 +106,15 @@ pub fn convert(
     let mut variables = VariableResolver::new(deployed, &before, &after, given, &profiles);
     let log = Diagnostics::default();
     let mut project = load(files, &after.top_level, &profiles, &|it| variables.lookup(it), &log);
-    variables.classify(&log.variable_uses());
+    let uses = log.variable_uses();
+    if before.has_too_many_uses || after.has_too_many_uses || are_too_many(&uses) {
+        let message = format!(
+            "long values have too many variables to be compared with what runs: {DEPLOY_FROM_FOLDER}"
+        );
+        log.error(SourcePosition::default(), message);
+    } else {
+        variables.classify(&uses);
+    }
     let mut inputs = FolderInputs::new(deployed, &before, &after, &mut variables, &log);
     match &mut project {
         Project::Compose(root, project) => inputs.replace(root, project),
@@ -135,11 +152,15 @@ pub fn convert(
     }
 }
 
+fn are_too_many(uses: &[VariableUse]) -> bool {
+    uses.iter().map(|it| it.text.len()).sum::<usize>() > MAX_COMPARED_BYTES
+}
+
 impl ComposeTemplate {
     /// Reads the files that `may_be_top_level` accepts, unless an earlier one includes them.
     fn read(files: &[DeployFile], may_be_top_level: &dyn Fn(&str) -> bool) -> Self {
         let marker = |name: &str| Some(recovery::marker(name));
-        let (mut template, mut read) = (Self::default(), BTreeSet::new());
+        let (mut template, mut read, mut uses) = (Self::default(), BTreeSet::new(), Vec::new());
         for file in files.iter().filter(|it| may_be_top_level(&it.name)) {
             if read.contains(&in_folder(Path::new(&file.name)))
                 || traefik_file::is_traefik_file(&file.text)
@@ -151,14 +172,19 @@ impl ComposeTemplate {
             let project = load(files, &template.top_level, &["*".to_owned()], &marker, &log);
             read.extend(log.files().iter().map(|(name, _)| in_folder(Path::new(name))));
             if let Project::Compose(root, _) = project {
-                (template.root, template.uses) = (root, log.variable_uses());
+                (template.root, uses) = (root, log.variable_uses());
             }
+        }
+        template.has_too_many_uses = are_too_many(&uses);
+        for used in uses.into_iter().filter(|_| !template.has_too_many_uses) {
+            template.texts.insert((Arc::clone(&used.path), Arc::clone(&used.text)));
+            template.uses.entry(used.name.clone()).or_default().push(used);
         }
         template
     }
 
     fn uses_of(&self, name: &str) -> impl Iterator<Item = &VariableUse> {
-        self.uses.iter().filter(move |it| it.name == name)
+        self.uses.get(name).into_iter().flatten()
     }
 
     /// Returns the value below these keys.

@@ -1,6 +1,6 @@
 //! Parses environment variables, labels, host entries and capabilities.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail};
 use swarm_domain::Labels;
@@ -50,16 +50,16 @@ pub fn environment(
     for flag in flags {
         variables.push(variable(flag, lookup)?);
     }
-    let mut kept: Vec<String> = Vec::new();
-    for variable in variables {
-        let name = variable_name(&variable);
-        if kept.contains(&variable) {
-            continue;
+    let mut kept: BTreeMap<&str, usize> = BTreeMap::new();
+    for (index, variable) in variables.iter().enumerate() {
+        let known = kept.entry(variable_name(variable)).or_insert(index);
+        // The repetition of a variable does not move it.
+        if variables[*known] != *variable {
+            *known = index;
         }
-        kept.retain(|known| variable_name(known) != name);
-        kept.push(variable);
     }
-    Ok(kept)
+    let indexes: BTreeSet<usize> = kept.into_values().collect();
+    Ok(indexes.into_iter().map(|index| variables[index].clone()).collect())
 }
 
 /// Parses one `--env`: `NAME=value`, or `NAME` for the caller's value.
@@ -133,6 +133,12 @@ mod tests {
         assert_eq!(variables, ["PATHLIKE=x", "B=2", "A=3", "Z=x", "HOMELESS"]);
         assert!(environment(&[], &["=1".to_owned()], &lookup).is_err());
         assert!(environment(&["/nope".to_owned()], &[], &lookup).is_err());
+    }
+
+    #[test]
+    fn many_variables_take_no_quadratic_time() {
+        let flags = Vec::from_iter((0..200_000).map(|it| format!("A{it}=1")));
+        assert!(environment(&[], &flags, &|_| None).unwrap() == flags);
     }
 
     #[test]

@@ -9,6 +9,8 @@ use super::tree::{Map, MappingEntry, SourcePosition, YamlMergeMode, YamlNode, Ya
 
 /// The maximum nesting depth; Compose files have about ten levels.
 const MAX_DEPTH: usize = 64;
+/// The maximum length of a key in bytes. Readers copy a key into the path of each value below it.
+const MAX_KEY_BYTES: usize = 4_096;
 /// The maximum size of a YAML file after its aliases are expanded, in characters. Each value also has a fixed cost, which
 /// limits a file to a hundred thousand values.
 const MAX_EXPANDED_SIZE: usize = 16 << 20;
@@ -211,6 +213,10 @@ impl<'a, A: Clone> TreeBuilder<'a, A> {
                     return Err(ParseError::Content(node.position, message));
                 }
             };
+            if text.len() > MAX_KEY_BYTES {
+                let message = format!("a key must not exceed {MAX_KEY_BYTES} bytes");
+                return Err(ParseError::Content(node.position, message));
+            }
             open.key = Some((text.to_owned(), node.position));
             return Ok(());
         };

@@ -8,6 +8,7 @@
 #![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 #![expect(clippy::print_stdout, reason = "a long run reports its progress")]
 
+mod linear_time;
 mod mutate;
 mod targets;
 

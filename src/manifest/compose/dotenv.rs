@@ -7,6 +7,7 @@
 use std::collections::BTreeMap;
 
 use super::interpolate::{self, UnsetVariablePolicy, VariableLookup};
+use crate::byte_budget::ByteBudget;
 
 /// The maximum total size of all values in a `.env` file, in bytes.
 const MAX_TOTAL_SIZE: usize = 8 << 20;
@@ -22,6 +23,7 @@ pub(super) fn parse(
     mut variables: BTreeMap<String, String>,
 ) -> Result<BTreeMap<String, String>, (usize, String)> {
     let (mut rest, mut size) = (text, 0);
+    let lookups = ByteBudget::of_bytes(MAX_TOTAL_SIZE);
     while !rest.is_empty() {
         // Computed only on error, because counting lines scans all preceding text.
         let number = || text[..text.len() - rest.len()].matches('\n').count() + 1;
@@ -45,10 +47,11 @@ pub(super) fn parse(
             rest = next;
             continue;
         };
-        let known = |name: &str| lookup(name).or_else(|| variables.get(name).cloned());
+        let known =
+            |name: &str| lookups.look_up(|| lookup(name).or_else(|| variables.get(name).cloned()));
         let (value, after) = parse_value(value, &known).map_err(|message| (number(), message))?;
         size += value.len();
-        if size > MAX_TOTAL_SIZE {
+        if size > MAX_TOTAL_SIZE || lookups.is_exceeded() {
             return Err((number(), "the values exceed 8 MiB in total".to_owned()));
         }
         variables.insert(name.to_owned(), value);

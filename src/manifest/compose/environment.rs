@@ -11,6 +11,7 @@ use swarm_domain::git_source::MissingInput;
 
 use super::interpolate::{self, UnsetVariablePolicy, VariableLookup};
 use super::variables::{ProjectInputs, VariableSource};
+use crate::byte_budget::ByteBudget;
 use crate::decode;
 use crate::diagnostics::{Diagnostics, SourcePosition};
 use crate::fields::YamlMappingReader;
@@ -136,6 +137,8 @@ impl EnvFile {
         variables: &mut FileVariables,
     ) -> Result<(), String> {
         let mut bytes_left = 2 * decode::MAX_FILE_SIZE;
+        // A value is looked up twice: to see whether it is set, and to insert it.
+        let lookups = ByteBudget::of_bytes(2 * bytes_left);
         for (number, line) in (1..).zip(decode::with_unix_line_endings(text).lines()) {
             let line = line.trim_start();
             if line.is_empty() || line.starts_with('#') {
@@ -154,20 +157,27 @@ impl EnvFile {
                     .or_else(|| Some(Some(&variables.get(name)?.0)))
             };
             let lookup = |name: &str| {
-                inputs.variable_if_set(name, self.position).or_else(|| of_service(name)?.cloned())
+                lookups.look_up(|| {
+                    inputs
+                        .variable_if_set(name, self.position)
+                        .or_else(|| of_service(name)?.cloned())
+                })
             };
             let is_declared =
                 |name: &str| inputs.is_declared(name, self.position) || of_service(name).is_some();
+            let too_large = || format!("line {number}: the values exceed 8 MiB in total");
             let source = value.map(|_| inputs.file_source(&self.path));
             let value = match value {
-                None => inputs.variable_if_set(name, self.position),
+                None => lookups.look_up(|| inputs.variable_if_set(name, self.position)),
                 Some(value) if self.is_raw || value.starts_with('\'') => Some(value.to_owned()),
-                Some(value) => {
-                    Some(replace_variables(value, &lookup, &is_declared, bytes_left).ok_or_else(
-                        || format!("line {number}: the values exceed 8 MiB in total"),
-                    )?)
-                }
+                Some(value) => Some(
+                    replace_variables(value, &lookup, &is_declared, bytes_left)
+                        .ok_or_else(too_large)?,
+                ),
             };
+            if lookups.is_exceeded() {
+                return Err(too_large());
+            }
             // A name without a value is omitted if there is no such variable.
             if let Some(value) = value {
                 bytes_left = bytes_left.saturating_sub(value.len());

@@ -9,10 +9,15 @@
 //! or its hash: `docker stack deploy` keeps every `$` in it, and `docker compose` replaces all variables. So a `$` in x
 //! is kept unless it names a variable that is set.
 
+use crate::byte_budget::ByteBudget;
+
 /// The maximum nesting depth of expressions such as `${A:-${B:-…}}`.
 const MAX_DEPTH: usize = 16;
 /// The maximum length of an interpolated string, in bytes.
 const MAX_LENGTH: usize = 1 << 20;
+
+/// How many times the length of a string may be read again after nested expressions that turn out to be literal text.
+const MAX_REREADS: usize = MAX_DEPTH;
 
 /// Returns the value of a variable, if the variable is set.
 pub(crate) type VariableLookup<'a> = &'a dyn Fn(&str) -> Option<String>;
@@ -51,7 +56,8 @@ pub(super) fn expand(
     lookup: VariableLookup<'_>,
     unset: &mut dyn FnMut(&str),
 ) -> Result<String, InterpolationError> {
-    let mut reader = Interpolator { rest: text, lookup, unset };
+    let rereads = ByteBudget::of_bytes(MAX_REREADS * text.len());
+    let mut reader = Interpolator { rest: text, lookup, unset, rereads: &rereads };
     reader.expand_until(None, rule, 0).map_err(|error| match error {
         InterpolationFailure::InvalidSyntax => InterpolationError::Template(text.to_owned()),
         InterpolationFailure::Error(error) => error,
@@ -78,6 +84,7 @@ struct Interpolator<'a, 'b> {
     rest: &'a str,
     lookup: VariableLookup<'b>,
     unset: &'b mut dyn FnMut(&str),
+    rereads: &'b ByteBudget,
 }
 
 impl<'a> Interpolator<'a, '_> {
@@ -171,7 +178,12 @@ impl<'a> Interpolator<'a, '_> {
         } else {
             // The operand is not used; it is parsed only to find its end.
             let lookup = |_: &str| Some(String::from("-"));
-            let mut reader = Interpolator { rest: self.rest, lookup: &lookup, unset: &mut |_| {} };
+            let mut reader = Interpolator {
+                rest: self.rest,
+                lookup: &lookup,
+                unset: &mut |_| {},
+                rereads: self.rereads,
+            };
             reader.operand(depth + 1)?;
             self.rest = reader.rest;
             String::new()
@@ -199,6 +211,11 @@ impl<'a> Interpolator<'a, '_> {
         if let Some(word) = word {
             self.rest = &self.rest[1..];
             return Ok(word);
+        }
+        self.rereads.spend(begin.len() - self.rest.len());
+        if self.rereads.is_exceeded() {
+            let message = "too many `${` are not closed: write a literal `$` as `$$`".to_owned();
+            return Err(InterpolationFailure::Error(InterpolationError::Limit(message)));
         }
         // The nested `${` does not start a valid expression, so it is literal text.
         let (word, rest) = begin.split_once('}').ok_or(InterpolationFailure::InvalidSyntax)?;

@@ -128,9 +128,7 @@ fn merge_node(base: &mut YamlNode, overlay: YamlNode, name: &str) {
         (YamlValue::List(base), YamlValue::List(overlay))
             if !REPLACED_LIST_KEYS.contains(&name) =>
         {
-            for item in overlay {
-                merge_list_item(base, item, name);
-            }
+            merge_lists(base, overlay, name);
         }
         // A later file that has a key without a value changes nothing.
         (YamlValue::Map(_) | YamlValue::List(_), YamlValue::Null) => {}
@@ -159,22 +157,23 @@ fn drivers_differ(base: &Map, overlay: &Map) -> bool {
     matches!((driver(base), driver(overlay)), (Some(base), Some(overlay)) if base != overlay)
 }
 
-/// Adds an item to a list that is being merged, or replaces the existing item that has the same merge key.
-fn merge_list_item(base: &mut Vec<YamlNode>, item: YamlNode, name: &str) {
-    let identity = identity(&item, name);
-    let known = base.iter_mut().find(|known| match &identity {
-        Some(identity) => self::identity(known, name).as_ref() == Some(identity),
-        None => is_same_scalar(known, &item),
-    });
-    match known {
-        Some(known) => *known = item,
-        None => base.push(item),
+/// Appends items to a list. One with the merge key of an earlier item, or without a key and with its text, replaces that item.
+fn merge_lists(base: &mut Vec<YamlNode>, overlay: Vec<YamlNode>, name: &str) {
+    let key = |item: &YamlNode| match identity(item, name) {
+        Some(identity) => Some((Some(identity), None)),
+        None => item.text().map(|text| (None, Some(text.to_owned()))),
+    };
+    let mut indexes = BTreeMap::new();
+    for (index, key) in base.iter().enumerate().filter_map(|(index, it)| Some((index, key(it)?))) {
+        indexes.entry(key).or_insert(index);
     }
-}
-
-/// Whether two nodes are scalars with the same text.
-fn is_same_scalar(one: &YamlNode, other: &YamlNode) -> bool {
-    one.text().is_some() && one.text() == other.text()
+    for item in overlay {
+        let index = key(&item).map(|key| *indexes.entry(key).or_insert(base.len()));
+        match index.and_then(|index| base.get_mut(index)) {
+            Some(known) => *known = item,
+            None => base.push(item),
+        }
+    }
 }
 
 /// Returns the merge key of a list item; an item of a later Compose file replaces the earlier item with the same merge

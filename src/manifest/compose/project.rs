@@ -11,6 +11,7 @@ use super::interpolate::{self, InterpolationError, UnsetVariablePolicy};
 use super::paths::PathResolver;
 use super::variables::{PROFILES_VARIABLE, ProjectVariables, VariableScope};
 use super::{build, merge, portable, ports};
+use crate::byte_budget::ByteBudget;
 use crate::diagnostics::{Diagnostics, SourcePosition, VariableUse};
 use crate::fields::YamlMappingReader;
 use crate::tree::{Map, YamlNode, YamlValue};
@@ -41,6 +42,7 @@ struct ComposeProjectReader<'a> {
     scopes: RefCell<BTreeMap<usize, VariableScope>>,
     files: Cell<usize>,
     interpolated_bytes: Cell<usize>,
+    lookups: ByteBudget,
 }
 
 /// Reads all Compose files of a stack and merges them. Also returns the variables that each file sees.
@@ -59,6 +61,7 @@ pub(crate) fn load(
         scopes: RefCell::default(),
         files: Cell::default(),
         interpolated_bytes: Cell::default(),
+        lookups: ByteBudget::of_bytes(MAX_INTERPOLATED_BYTES),
     };
     let first_dir = if request.has_default_files { outside.dir } else { &dir };
     let stored = VariableScope::of_stored(&request.stored_variables);
@@ -382,6 +385,10 @@ impl ComposeProjectReader<'_> {
         path.truncate(length);
     }
 
+    const fn is_over_limit(&self) -> bool {
+        self.interpolated_bytes.get() > MAX_INTERPOLATED_BYTES || self.lookups.is_exceeded()
+    }
+
     fn expanded(
         &self,
         text: &str,
@@ -393,19 +400,22 @@ impl ComposeProjectReader<'_> {
             let message = "the files exceed 32 MiB after variable interpolation".to_owned();
             Err(InterpolationError::Limit(message))
         };
-        if self.interpolated_bytes.get() > MAX_INTERPOLATED_BYTES {
+        if self.is_over_limit() {
             return too_much();
         }
-        let shared_text: Arc<str> = text.into();
+        let (shared_text, shared_path): (Arc<str>, Arc<str>) = (text.into(), path.into());
+        let recorded = RefCell::new(BTreeSet::new());
         let lookup = |name: &str| {
-            let (text, path) = (Arc::clone(&shared_text), path.to_owned());
-            self.log.record_variable_use(VariableUse {
-                name: name.to_owned(),
-                path,
-                text,
-                position,
-            });
-            self.variable(scope, name)
+            if recorded.borrow_mut().insert(name.to_owned()) {
+                let (text, path) = (Arc::clone(&shared_text), Arc::clone(&shared_path));
+                self.log.record_variable_use(VariableUse {
+                    name: name.to_owned(),
+                    path,
+                    text,
+                    position,
+                });
+            }
+            self.lookups.look_up(|| self.variable(scope, name))
         };
         let mut unset = |name: &str| {
             let message = format!("the variable {name} is not set: using an empty string");
@@ -418,10 +428,6 @@ impl ComposeProjectReader<'_> {
         }
         let expanded = expanded?;
         self.interpolated_bytes.set(self.interpolated_bytes.get() + expanded.len());
-        if self.interpolated_bytes.get() > MAX_INTERPOLATED_BYTES {
-            too_much()
-        } else {
-            Ok(expanded)
-        }
+        if self.is_over_limit() { too_much() } else { Ok(expanded) }
     }
 }

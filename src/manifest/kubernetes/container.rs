@@ -50,6 +50,12 @@ pub(super) fn read(
     let is_redundant =
         is_privileged(fields) && !handle_privileged(fields, pod, role, &mut command, &mut args);
     let mut mounted = volume_mount::mount_all(fields, pod, &variables);
+    if variables.is_too_large() {
+        fields.error(
+            "env",
+            "the values of `$(NAME)` exceed 8 MiB in total: refer to fewer variables",
+        );
+    }
     let environment = variables.finish(pod, fields.position);
     let mut spec = ContainerSpec {
         image,

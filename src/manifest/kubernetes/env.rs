@@ -7,11 +7,16 @@ use swarm_values::files::SecretOrConfigRef;
 
 use super::object::{ALL_KEYS, DataEntries, ObjectStore};
 use super::pod::PodContext;
+use super::references::{VariableExpansionToken, tokenize};
 use super::resource::{self, ResourceFieldValue};
 use super::{indexed_job, statefulset, unused_fields};
+use crate::byte_budget::ByteBudget;
 use crate::diagnostics::SourcePosition;
 use crate::fields::YamlMappingReader;
 use crate::unconverted::kubernetes as unconverted;
+
+/// How much `$(NAME)` may copy in one container. A variable can double the one before it.
+const MAX_EXPANDED_BYTES: usize = 8 << 20;
 
 /// A segment of an environment variable's value: literal text, a downward API value or a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,8 +32,14 @@ enum EnvValueSegment {
 }
 
 /// The environment variables of a container, by name.
-#[derive(Debug, Default)]
-pub(super) struct EnvVariablesByName(BTreeMap<String, Vec<EnvValueSegment>>);
+#[derive(Debug)]
+pub(super) struct EnvVariablesByName(BTreeMap<String, Vec<EnvValueSegment>>, ByteBudget);
+
+impl Default for EnvVariablesByName {
+    fn default() -> Self {
+        Self(BTreeMap::new(), ByteBudget::of_bytes(MAX_EXPANDED_BYTES))
+    }
+}
 
 /// Environment variables in the form that a container spec stores them.
 #[derive(Debug, Default)]
@@ -129,6 +140,27 @@ impl EnvVariablesByName {
         }
     }
 
+    pub(super) const fn is_too_large(&self) -> bool {
+        self.1.is_exceeded()
+    }
+
+    /// Returns the value that `$(NAME)` inserts; nothing once too much was inserted, which is an error.
+    fn referenced(&self, name: &str) -> Option<&[EnvValueSegment]> {
+        let Self(values, budget) = self;
+        let parts = values.get(name)?;
+        if budget.is_exceeded() {
+            return Some(&[]);
+        }
+        let length = |part: &EnvValueSegment| match part {
+            EnvValueSegment::Text(text) | EnvValueSegment::Template(text) => text.len(),
+            EnvValueSegment::Secret { name, data } => {
+                name.len() + data.as_ref().map_or(0, Vec::len)
+            }
+        };
+        budget.spend(parts.iter().map(|it| size_of_val(it) + length(it)).sum());
+        Some(parts)
+    }
+
     /// Replaces `$(NAME)` where the variable is known; `$$` stands for `$`.
     fn expand(&self, text: &str) -> Vec<EnvValueSegment> {
         let mut parts = Vec::new();
@@ -137,7 +169,7 @@ impl EnvVariablesByName {
                 VariableExpansionToken::Text(text) => {
                     parts.push(EnvValueSegment::Text(text.to_owned()))
                 }
-                VariableExpansionToken::Variable(name) => match self.0.get(name) {
+                VariableExpansionToken::Variable(name) => match self.referenced(name) {
                     Some(value) => parts.extend(value.iter().cloned()),
                     None => parts.push(EnvValueSegment::Text(format!("$({name})"))),
                 },
@@ -154,7 +186,7 @@ impl EnvVariablesByName {
         let is_secret = |part: &EnvValueSegment| matches!(part, EnvValueSegment::Secret { .. });
         for token in tokenize(text) {
             if let VariableExpansionToken::Variable(name) = token
-                && self.0.get(name).is_none_or(|parts| parts.iter().any(is_secret))
+                && self.referenced(name).is_none_or(|parts| parts.iter().any(is_secret))
             {
                 return Err(format!(
                     "{name} is not a variable of the container, or holds a secret: set it in `env`"
@@ -167,7 +199,7 @@ impl EnvVariablesByName {
     /// Returns the literal value of a variable: `None` if it is undefined, and `Some(None)` if part of it is known only
     /// at run time.
     fn text(&self, name: &str) -> Option<Option<String>> {
-        let parts = self.0.get(name)?;
+        let parts = self.referenced(name)?;
         let texts = parts.iter().map(|part| match part {
             EnvValueSegment::Text(text) => Some(text.as_str()),
             EnvValueSegment::Template(_) | EnvValueSegment::Secret { .. } => None,
@@ -367,31 +399,6 @@ fn downward_api_value(path: &str, pod: &PodContext<'_>) -> Option<EnvValueSegmen
                 .or_else(|| member(pod.annotations, "metadata.annotations"));
         }
     })
-}
-
-/// A token of a string with `$(NAME)` references.
-enum VariableExpansionToken<'a> {
-    Text(&'a str),
-    Variable(&'a str),
-}
-
-/// Splits a string into literal text and `$(NAME)` references; `$$` stands for `$`.
-fn tokenize(mut text: &str) -> Vec<VariableExpansionToken<'_>> {
-    let mut pieces = Vec::new();
-    while let Some(at) = text.find('$') {
-        let (before, rest) = text.split_at(at);
-        pieces.push(VariableExpansionToken::Text(before));
-        let name = rest.strip_prefix("$(").and_then(|rest| rest.split_once(')'));
-        if let Some((name, after)) = name {
-            pieces.push(VariableExpansionToken::Variable(name));
-            text = after;
-        } else {
-            pieces.push(VariableExpansionToken::Text("$"));
-            text = &rest[if rest.starts_with("$$") { 2 } else { 1 }..];
-        }
-    }
-    pieces.push(VariableExpansionToken::Text(text));
-    pieces
 }
 
 /// The entrypoint and arguments of a container.

@@ -15,6 +15,9 @@ use crate::tree::YamlNode;
 /// The character that encloses the name of a variable in a template. It is for private use, so no stack file has it.
 const MARKER: char = '\u{e000}';
 
+/// The longest chain of variables of which each is known only through the one before it. Users are asked for further ones.
+const MAX_ROUNDS: usize = 32;
+
 /// Returns the text that stands for a variable in a template.
 pub(super) fn marker(name: &str) -> String {
     format!("{MARKER}{name}{MARKER}")
@@ -40,12 +43,12 @@ pub(super) fn recover_variables(
 /// Solves pairs of a template and the text that it has become. Each round uses the values of the earlier rounds.
 fn solve(pairs: &[(String, String)]) -> BTreeMap<String, String> {
     let (mut known, mut contradictory) = (BTreeMap::new(), BTreeSet::new());
-    loop {
+    for _ in 0..MAX_ROUNDS {
         let found = pairs.iter().flat_map(|(template, text)| match_text(template, text, &known));
         let mut found: Vec<_> = found.collect();
         found.retain(|(name, _)| !contradictory.contains(name));
         if found.is_empty() {
-            return known;
+            break;
         }
         for (name, value) in found {
             if *known.entry(name.clone()).or_insert_with(|| value.clone()) != value {
@@ -54,6 +57,7 @@ fn solve(pairs: &[(String, String)]) -> BTreeMap<String, String> {
         }
         known.retain(|name, _| !contradictory.contains(name));
     }
+    known
 }
 
 /// Returns the values of a template's unknown variables, if only one choice of them gives this text.

@@ -1,6 +1,7 @@
 //! Decides where each variable of edited stack files gets its value, so that no default silently replaces a running value.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
 
 use super::recovery::{marker, recover_variables};
 use super::{ComposeTemplate, DeployedStack};
@@ -32,7 +33,12 @@ pub(super) struct VariableResolver<'a> {
     given: &'a BTreeMap<String, Option<String>>,
     recovered: BTreeMap<String, String>,
     /// The beginnings of the key paths of the services whose profiles are not active.
-    inactive: Vec<String>,
+    inactive: BTreeSet<String>,
+    /// The key paths of the texts that have variables, and are as they were deployed.
+    kept_texts: BTreeSet<&'a str>,
+    /// The variables that the edited files use only where that has no effect.
+    irrelevant: BTreeSet<&'a str>,
+    has_extends: bool,
     found: BTreeMap<String, (VariableValue, SourcePosition)>,
 }
 
@@ -52,8 +58,26 @@ impl<'a> VariableResolver<'a> {
         };
         let inactive = after.services().filter(|(_, service)| is_inactive(service));
         let inactive = inactive.map(|(key, _)| format!("services.{key}.")).collect();
-        let (recovered, found) = (BTreeMap::new(), BTreeMap::new());
-        let resolver = Self { deployed, before, after, given, recovered, inactive, found };
+        let mut resolver = Self {
+            deployed,
+            before,
+            after,
+            given,
+            inactive,
+            recovered: BTreeMap::new(),
+            kept_texts: after.texts.iter().map(|it| &*it.0).collect(),
+            irrelevant: BTreeSet::new(),
+            has_extends: deployed.files.iter().any(|it| it.text.contains("extends")),
+            found: BTreeMap::new(),
+        };
+        for used in after.uses.values().flatten() {
+            if !resolver.is_unchanged(used) || resolver.is_replaced(&used.name) {
+                resolver.kept_texts.remove(&*used.path);
+            }
+        }
+        let irrelevant =
+            after.uses.iter().filter(|(_, uses)| uses.iter().all(|it| resolver.has_no_effect(it)));
+        resolver.irrelevant = irrelevant.map(|(name, _)| name.as_str()).collect();
         let mut recovered = recover_variables(deployed, before);
         recovered.retain(|name, value| !resolver.is_edited_default(name, value));
         Self { recovered, ..resolver }
@@ -77,13 +101,13 @@ impl<'a> VariableResolver<'a> {
         if let Some(value) = self.deployed.variables.0.get(name) {
             return Some(value.clone());
         }
-        let uses: Vec<_> = self.after.uses_of(name).collect();
-        let is_irrelevant = !uses.is_empty() && uses.iter().all(|it| self.has_no_effect(it));
+        let is_irrelevant = self.irrelevant.contains(name);
         self.recovered.get(name).cloned().or_else(|| is_irrelevant.then(|| marker(name)))
     }
 
     /// Records what is known about the variables with these uses.
     pub(super) fn classify(&mut self, uses: &[VariableUse]) {
+        let mut with_new_default = BTreeSet::new();
         for used in uses {
             if used.name == "PWD" || self.has_no_effect(used) {
                 continue;
@@ -92,14 +116,17 @@ impl<'a> VariableResolver<'a> {
                 let earlier = || self.before.uses_of(&used.name);
                 if self.is_unchanged(used) {
                     VariableValue::Unverified(self.services_affected_by(used))
-                } else if expand_one(&used.text, &used.name, None).is_some()
-                    && !earlier().any(|it| self.has_no_effect(it))
-                {
+                } else if expand_one(&used.text, &used.name, None).is_none() {
+                    VariableValue::Missing
+                } else if !with_new_default.insert(&used.name) {
+                    // The first such use has recorded what follows from the earlier ones.
+                    VariableValue::Unverified(BTreeSet::new())
+                } else if earlier().any(|it| self.has_no_effect(it)) {
+                    VariableValue::Missing
+                } else {
                     VariableValue::Unverified(
                         earlier().flat_map(|it| self.services_affected_by(it)).collect(),
                     )
-                } else {
-                    VariableValue::Missing
                 }
             });
             self.record(&used.name, value, used.position);
@@ -130,9 +157,7 @@ impl<'a> VariableResolver<'a> {
 
     /// Whether the text at a key path has variables, and is as it was deployed, so that its deployed result can be kept.
     pub(super) fn is_kept_text(&self, path: &str) -> bool {
-        let uses: Vec<_> = self.after.uses.iter().filter(|it| it.path == path).collect();
-        !uses.is_empty()
-            && uses.iter().all(|it| self.is_unchanged(it) && !self.is_replaced(&it.name))
+        self.kept_texts.contains(path)
     }
 
     /// Records what is known about a variable. Of several results for one variable, the least certain one counts.
@@ -167,14 +192,20 @@ impl<'a> VariableResolver<'a> {
     }
 
     fn is_unchanged(&self, used: &VariableUse) -> bool {
-        self.before.uses.iter().any(|it| it.path == used.path && it.text == used.text)
+        self.before.texts.contains(&(Arc::clone(&used.path), Arc::clone(&used.text)))
     }
 
     /// Whether a use is in an inactive service, or in a part of the files whose deployed result is kept.
     fn has_no_effect(&self, used: &VariableUse) -> bool {
         let keys: Vec<&str> = used.path.split('.').collect();
         match keys.as_slice() {
-            _ if self.inactive.iter().any(|it| used.path.starts_with(it.as_str())) => true,
+            _ if used
+                .path
+                .match_indices('.')
+                .any(|(at, _)| self.inactive.contains(&used.path[..=at])) =>
+            {
+                true
+            }
             ["name"]
             | ["services", _, "build" | "env_file", ..]
             | ["secrets" | "configs", .., "file"] => true,
@@ -186,12 +217,11 @@ impl<'a> VariableResolver<'a> {
     /// Returns the names of the running services whose specs a use may affect.
     fn services_affected_by(&self, used: &VariableUse) -> BTreeSet<String> {
         let key = used.path.strip_prefix("services.").and_then(|rest| rest.split('.').next());
-        let is_extended = self.deployed.files.iter().any(|it| it.text.contains("extends"));
-        match key.filter(|_| !is_extended).and_then(|key| self.deployed.container(key)) {
+        let key = key.filter(|_| !self.has_extends);
+        match key.and_then(|key| self.deployed.container(key)) {
             Some((spec, _)) => [spec.name.clone()].into(),
             None => {
-                let own =
-                    key.filter(|_| !is_extended).map(|it| format!("{}_{it}", self.deployed.name));
+                let own = key.map(|it| format!("{}_{it}", self.deployed.name));
                 self.deployed.snapshot.services.keys().cloned().chain(own).collect()
             }
         }
