@@ -17,7 +17,11 @@ impl Shop {
     }
 
     fn deploy(&mut self, services: &str, flags: &str) -> String {
-        self.0.act("file", &format!("shop.yml services: {{{services}}}"));
+        self.deploy_file(&format!("services: {{{services}}}"), flags)
+    }
+
+    fn deploy_file(&mut self, text: &str, flags: &str) -> String {
+        self.0.act("file", &format!("shop.yml {text}"));
         let line =
             format!("swarm stack deploy --resolve-image never -c \"$PWD\"/shop.yml {flags} shop");
         self.0.run("", &line).1
@@ -189,4 +193,39 @@ fn the_history_names_who_or_what_has_changed_a_stack_without_a_deployment() {
     shop.run("bob", "swarm node update --label-add late=yes n2");
     shop.authors();
     assert_eq!(shop.authors(), [&deployer, "anna, bob", "bob", "anna", "update policy"]);
+}
+
+#[test]
+fn an_atomic_rollback_leaves_an_older_hook() {
+    let manifests = |image: &str| {
+        format!(
+            "apiVersion: v1\nkind: Pod\nmetadata: {{name: web}}\nspec: {{containers: [{{name: web, image: '{image}'}}]}}\n---\n\
+             {{apiVersion: batch/v1, kind: Job, metadata: {{name: hook, annotations: {{helm.sh/hook: 'pre-install,pre-upgrade'}}}}, \
+             spec: {{template: {{spec: {{restartPolicy: Never, containers: [{{name: hook, image: 'hook:1'}}]}}}}}}}}"
+        )
+    };
+    let mut shop = Shop(SimulatedTerminal::start());
+    for image in ["web:1", "unready"] {
+        let output = shop.deploy_file(&manifests(image), "--atomic --timeout 60s");
+        assert_eq!(shop.images(), "hook=hook:1 web=web:1", "{output}");
+    }
+}
+
+#[test]
+fn a_condition_is_a_change_of_its_own_and_is_exported() {
+    let file = |condition: &str| {
+        format!(
+            "app: {{image: 'app:1', depends_on: {{store: {{condition: {condition}}}}}}}, store: {{image: 'store:1'}}"
+        )
+    };
+    let mut shop = Shop::with(&file("service_started"));
+    let output = shop.deploy(&file("service_healthy"), "");
+    assert!(output.contains("Updating service shop_app"), "{output}");
+    for services in [file("service_healthy"), three_tiers("app:1", "migrate:1", "store:1")] {
+        shop.deploy(&services, "");
+        let exported = shop.run("", "swarm stack export shop");
+        let exported = exported.split("The images of").next().unwrap();
+        let output = shop.deploy_file(exported, "");
+        assert!(output.contains("is up to date"), "{exported}{output}");
+    }
 }
