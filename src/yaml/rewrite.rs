@@ -9,6 +9,8 @@ mod splice;
 #[cfg(test)]
 mod tests;
 
+use std::collections::BTreeSet;
+
 use self::spans::{Entry, Syntax, SyntaxKind};
 use self::splice::Source;
 use super::parse::parse;
@@ -132,8 +134,8 @@ fn correct_mapping<A>(
     present: &Map<A>,
     wanted: &Map<A>,
 ) -> Option<String> {
-    let index_of = |key: &str| syntax.entries.iter().position(|it| it.key.as_deref() == Some(key));
-    let merge_key = index_of("<<");
+    let written: BTreeSet<_> = syntax.entries.iter().filter_map(|it| it.key.as_deref()).collect();
+    let merge_key = syntax.entries.iter().position(|it| it.key.as_deref() == Some("<<"));
     for (index, entry) in syntax.entries.iter().enumerate() {
         let Some((key, own)) = entry.key.as_ref().and_then(|key| present.get_key_value(key)) else {
             continue;
@@ -150,13 +152,14 @@ fn correct_mapping<A>(
         }
     }
     let is_missing = |(key, node): &(&str, &YamlNode<A>)| {
-        index_of(key).is_none() && present.get(*key).is_none_or(|it| !is_equal(&it.node, node))
+        !written.contains(key) && present.get(*key).is_none_or(|it| !is_equal(&it.node, node))
     };
     if let Some((key, node)) = render::in_order(wanted).into_iter().find(is_missing) {
         return Some(source.append(syntax, Some(key), node));
     }
-    let (key, merged) =
-        present.iter().find(|(key, _)| !wanted.contains_key(*key) && index_of(key).is_none())?;
+    let (key, merged) = present
+        .iter()
+        .find(|(key, _)| !wanted.contains_key(*key) && !written.contains(key.as_str()))?;
     let empty = match merged.node.value {
         YamlValue::Map(_) => YamlValue::<A>::Map(Map::new()),
         YamlValue::List(_) => YamlValue::List(Vec::new()),

@@ -215,3 +215,11 @@ fn a_key_that_is_added_below_an_anchor_does_not_reach_its_aliases() {
 fn an_anchor_in_use_is_not_removed() {
     assert_eq!(rewrite("a: &x 1\nb: *x\n", &documents("b: 1")), None);
 }
+
+/// Nothing is timed: quadratic work would take minutes.
+#[test]
+fn a_key_is_added_to_the_largest_mapping_in_linear_time() {
+    let text = Vec::from_iter((0..40_000).map(|it| format!("{it:064}: a\n"))).concat();
+    let wanted = format!("{text}new: b\n");
+    assert!(rewrite(&text, &documents(&wanted)) == Some(wanted));
+}
