@@ -147,8 +147,14 @@ async fn attempt(
     let alert = alert.clone();
     let Err(error) = outcome else { return Attempted { alert, retry: None, pause } };
     let now = env.clock.instant();
-    let due =
-        pause.as_ref().map_or_else(|| now.after(backoff.advance_with_jitter(env)), |it| it.until);
-    tracing::warn!(alert = alert.name, error, pause = ?due.since(now), "cannot deliver the message of an alert; retrying");
+    // A pause holds the retry back by itself, and may end early.
+    let due = if pause.is_some() { now } else { now.after(backoff.advance_with_jitter(env)) };
+    let wait = pause.as_ref().map_or(due, |it| it.until).since(now);
+    tracing::warn!(
+        alert = alert.name,
+        error,
+        ?wait,
+        "cannot deliver the message of an alert; retrying"
+    );
     Attempted { alert, retry: Some(Retry { job, due, backoff }), pause }
 }

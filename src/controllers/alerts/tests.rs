@@ -166,3 +166,30 @@ async fn a_rate_limit_holds_back_all_messages_and_is_no_failed_delivery() {
     take(&listener, "200 OK").await;
     scope.shutdown(TEST_TIMEOUT).await;
 }
+
+#[tokio::test]
+async fn a_successful_test_message_releases_the_message_that_was_refused() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let webhook = format!("http://{}/hook?a=b", listener.local_addr().unwrap());
+    let busy = Alert { name: "busy".to_owned(), cpu: Some(90), webhook, ..Alert::default() };
+    let mut founded = cluster();
+    (founded.format, founded.spec.alerts) = (Format::NOTIFICATIONS, Some(vec![busy.clone()]));
+    founded.firing.push(firing());
+    let store = Store::in_memory(env.clone());
+    let network = swarm_state::fixtures::network(1);
+    let changes = vec![put(founded, Precondition::Absent), put(network, Precondition::Absent)];
+    store.propose(None, changes, TEST_TIMEOUT).await.unwrap();
+    scope.spawn("webhooks", send_notifications(env.clone(), store.clone(), None));
+
+    take(&listener, "404 Not Found\r\nRetry-After: 3600").await;
+    let has_failed = |cluster: &swarm_domain::Cluster| {
+        cluster.last_delivery(&busy, AlertChannel::Messages).is_some_and(|it| it.error.is_some())
+    };
+    drop(store.watch().wait_for(|view| view.cluster.as_deref().is_some_and(has_failed)).await);
+    let mut cluster = swarm_domain::Cluster::clone(store.view().cluster.as_ref().unwrap());
+    cluster.record_delivery(&busy, AlertChannel::Messages, &Ok(()), env.clock.now());
+    store.propose(None, vec![put(cluster, Precondition::Any)], TEST_TIMEOUT).await.unwrap();
+    env.clock.timeout(TEST_TIMEOUT, take(&listener, "200 OK")).await.unwrap();
+    scope.shutdown(TEST_TIMEOUT).await;
+}
