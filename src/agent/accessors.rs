@@ -7,6 +7,7 @@ use std::sync::Arc;
 use swarm_domain::node::connectivity::ProxyStatus;
 use swarm_domain::node::usage::{ProxyTraffic, Usage};
 use swarm_domain::node::{Description, ReportedAlarm, Role};
+use swarm_domain::route::responses::RouteResponses;
 use swarm_domain::{AssignmentSet, NodeId, Position, TaskId, TaskState};
 use tokio::sync::watch;
 
@@ -141,6 +142,13 @@ impl AgentHandle {
     /// Sets the request counters of the node's reverse proxy.
     pub fn set_proxy_traffic(&self, traffic: Arc<ProxyTraffic>) {
         self.shared.traffic.send_replace(traffic);
+    }
+
+    /// Keeps the responses that the node's reverse proxy has reported, for the leader.
+    pub fn record_responses(&self, reported: &[RouteResponses]) {
+        let routes = Arc::clone(&self.shared.proxy_status.borrow().routes);
+        let now = self.deps.env.clock.instant();
+        self.shared.responses.send_modify(|log| log.record(reported, &routes, now));
     }
 
     /// The number of this agent's tasks in each state.

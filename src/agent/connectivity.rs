@@ -2,10 +2,12 @@
 //!
 //! `backends`: this node's tasks listen on the ports of their routes · `prober`: other nodes and tasks respond through the
 //! overlay network · `peers`: single probes of nodes · `silent_nodes`: reports on the nodes that the managers do not hear ·
-//! `tunnel_port`: other nodes reach the WireGuard port, before all networks are encrypted.
+//! `tunnel_port`: other nodes reach the WireGuard port, before all networks are encrypted ·
+//! `primary_listeners`: servers listen on all addresses of their tasks.
 
 mod backends;
 pub(super) mod peers;
+mod primary_listeners;
 mod prober;
 mod silent_nodes;
 pub(super) mod tunnel_port;
@@ -25,6 +27,7 @@ impl AgentHandle {
         let probes = silent_nodes::run(env.clone(), Arc::clone(&self.deps.overlay), shared(), node);
         work.spawn("silent node probes", probes);
         work.spawn("backend checks", backends::run(env.clone(), shared(), node, work.clone()));
+        work.spawn("listener checks", primary_listeners::run(env.clone(), shared(), work.clone()));
         let overlay = Arc::clone(&self.deps.overlay);
         work.spawn("overlay probes", prober::run(env.clone(), overlay, shared(), node));
     }

@@ -119,6 +119,8 @@ pub(super) struct SharedState {
     pub(super) connectivity: watch::Sender<ConnectivityFailures>,
     /// Request counters of the reverse proxy; written through the agent's `Handle`.
     pub(super) traffic: watch::Sender<Arc<ProxyTraffic>>,
+    /// The responses of the reverse proxy that the leader has not fetched yet; written through the agent's `Handle`.
+    pub(super) responses: watch::Sender<crate::usage::responses::ResponseLog>,
     /// Why this node cannot run tasks although its engine and network work; empty if there is no such problem. Written
     /// through the agent's `Handle`.
     pub(super) node_problem: watch::Sender<String>,
@@ -227,6 +229,7 @@ impl SharedState {
             proxy_status: watch::Sender::default(),
             connectivity: watch::Sender::default(),
             traffic: watch::Sender::default(),
+            responses: watch::Sender::default(),
             node_problem: watch::Sender::default(),
             shortage: watch::Sender::default(),
             leaving: watch::Sender::default(),

@@ -9,6 +9,7 @@ mod files;
 mod history;
 mod kernel;
 mod recent;
+pub(crate) mod responses;
 mod routes;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -222,6 +223,11 @@ impl UsageCollector {
             }
             UsageReportKind::Routes => {
                 return vec![NodeUsage { routes: self.last_minute().routes, ..about }];
+            }
+            UsageReportKind::Responses => {
+                let (mut responses, now) = (Vec::new(), self.env.clock.instant());
+                self.shared.responses.send_modify(|log| responses = log.take(now));
+                return vec![NodeUsage { responses, ..about }];
             }
             UsageReportKind::Series => {
                 let readings = self.recent.after_history(self.history.read(query.series_start()));

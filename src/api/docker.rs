@@ -24,3 +24,4 @@ pub(crate) mod system;
 pub(crate) mod task_containers;
 pub(crate) mod tasks;
 pub(crate) mod translation;
+mod verdict;

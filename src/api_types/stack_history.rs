@@ -72,7 +72,8 @@ pub struct DeploySummary {
     pub source: DeploySource,
     pub changes: ServiceChanges,
     pub outcome: DeployOutcome,
-    /// Why the deployment did not succeed. It is masked for callers who may not deploy the stack.
+    /// Why the deployment did not succeed, or what limits its success. The reason of a failure is masked for callers who may
+    /// not deploy the stack.
     pub reason: String,
     /// Whether the deployment's client has not made all its changes yet.
     pub is_applying: bool,

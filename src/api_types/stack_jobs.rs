@@ -90,6 +90,9 @@ pub struct StackPlanResponse {
     pub missing_secrets: Vec<String>,
     /// The external configs that need a value, by their names within the stack.
     pub missing_configs: Vec<String>,
+    /// Whether a service needs an `env_file` that the cluster does not have.
+    #[serde(default)]
+    pub lacks_env_file: bool,
     pub warnings: Vec<StackFileMessage>,
     /// The reasons why the change cannot be applied.
     pub errors: Vec<StackFileMessage>,

@@ -6,7 +6,6 @@ use std::time::Duration;
 use swarm_domain::access::Permission;
 use swarm_domain::admission::AllowedMountPaths;
 use swarm_domain::container::RegistryAuth;
-use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use swarm_domain::service::{Service, ServiceSpec, VersionNumber};
 use swarm_domain::{Revision, ServiceId, SpecVersion};
 use swarm_health::LocalImageIndex;
@@ -458,9 +457,8 @@ async fn rolled_back(
     let mount_scope = admit::admit(&read.view, &spec, Some(current))?;
     // Objects that only the previous spec used may have been removed meanwhile.
     spec_resolution::resolve(&read.view, &mut spec.clone())?;
-    let message = MANUAL_ROLLBACK_MESSAGE.to_owned();
     let to = (&Arc::new(spec), &*current.spec);
-    let (service, version) = service.rolled_back(to, read.view.clock, message);
+    let (service, version) = service.rolled_back_by_user(to, read.view.clock, read.view.format());
     let volume_limits = previous.volume_limits.clone();
     let route_claims = previous.route_claims.clone();
     Ok((service, SpecVersion { mount_scope, route_claims, volume_limits, ..version }))

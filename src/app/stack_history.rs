@@ -4,7 +4,7 @@
 //! take the author from the request's authentication and the service specs from the cluster state.
 //!
 //! The specs are stored as content-addressed objects (`state/stack_history`). The client renews a lease while it deploys;
-//! without a lease, the leader decides the outcome (`controllers/stack_history`, `health/deploy_outcome`).
+//! without a lease, the leader decides the outcome (`controllers/stack_history`, `health/verdict`).
 
 pub mod decisions;
 

@@ -5,12 +5,11 @@
 use swarm_api_types::stack_history::DeploySummary;
 use swarm_domain::ServiceSpec;
 use swarm_domain::access::stack_of;
-use swarm_domain::service::supersession::{
-    RollbackOrigin, SpecChange, Supersession, VersionStatus,
-};
+use swarm_domain::service::supersession::{SpecChange, Supersession, VersionStatus};
+use swarm_domain::service::update_cause::RollbackOrigin;
 use swarm_domain::stack::{DeployNumber, DeployOutcome, DeploySource};
 
-use crate::follow::{self, AwaitedServiceChange, ObservedServiceState};
+use crate::follow::{self, AwaitedServiceChange, ObservedServiceState, WaitClock};
 use crate::reply::{ApiService, CreateResponse, UpdateResponse};
 use crate::stack::rollback::deploy_number;
 use crate::{Client, is_not_found};
@@ -26,6 +25,7 @@ pub struct AwaitedVersion {
     before: Option<Box<ApiService>>,
     /// The spec that the daemon has stored. If the daemon has not reported it, the first poll supplies it.
     pub(crate) stored: Option<Box<ServiceSpec>>,
+    clock: WaitClock,
 }
 
 /// The error of a command whose version another change has replaced.
@@ -46,6 +46,7 @@ impl AwaitedVersion {
             name: name.to_owned(),
             before: None,
             stored: response.spec.clone(),
+            clock: WaitClock::default(),
         }
     }
 
@@ -66,6 +67,7 @@ impl AwaitedVersion {
             name: service.spec.name.clone(),
             before: Some(Box::new(service.clone())),
             stored: Some(Box::new(service.spec.clone())),
+            clock: WaitClock::default(),
         }
     }
 
@@ -74,7 +76,7 @@ impl AwaitedVersion {
     /// # Errors
     /// Fails if the version was superseded, or the daemon is unreachable.
     pub async fn poll(&mut self, client: &Client) -> anyhow::Result<ObservedServiceState> {
-        let snapshot = match follow::fetch_snapshot(client, &self.id).await {
+        let snapshot = match follow::fetch_snapshot(client, &self.id, &mut self.clock).await {
             Err(error) if is_not_found(&error) => {
                 return Err(self.error(client, Supersession::Removed, None, None).await.into());
             }
@@ -163,7 +165,11 @@ impl AwaitedVersion {
 impl ApiService {
     /// Returns who has started the rollback that has given the service its spec; `None` if no rollback has.
     pub(crate) fn rollback_origin(&self) -> Option<RollbackOrigin> {
-        self.update_status.as_ref().and_then(|it| RollbackOrigin::of(&it.state, &it.message))
+        match (&self.verdict, &self.update_status) {
+            (Some(verdict), _) => verdict.rollback_origin,
+            (None, Some(status)) => RollbackOrigin::of_format_8(&status.state, &status.message),
+            (None, None) => None,
+        }
     }
 }
 

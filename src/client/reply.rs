@@ -13,6 +13,7 @@ use swarm_domain::node::{Description, NodeSpec};
 use swarm_domain::secret::SecretOrConfigSpec;
 use swarm_domain::service::PortConfig;
 use swarm_domain::service::autoscale::Autoscale;
+use swarm_domain::service::verdict::ServiceVerdict;
 use swarm_domain::{Labels, ServiceSpec};
 
 /// The version of an object, for optimistic locking.
@@ -214,6 +215,8 @@ pub struct ApiService {
     pub route_failure: Option<RouteFailure>,
     /// What the service is waiting for.
     pub obstacle: Option<ServiceObstacle>,
+    /// The verdict on the last change, if the request has asked for it. Managers of release 0.8 have none.
+    pub verdict: Option<ServiceVerdict>,
 }
 
 impl ApiService {

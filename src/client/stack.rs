@@ -19,6 +19,7 @@ pub mod diff;
 mod dry_run;
 pub mod export;
 mod external_values;
+mod failure;
 pub mod files;
 mod follow;
 mod history;

@@ -10,7 +10,7 @@
 mod address_pause;
 mod heartbeats;
 mod sender;
-mod task_output;
+pub(crate) mod task_output;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -17,6 +17,7 @@ mod node_usage;
 mod one_off_cleanup;
 mod periodic;
 mod rebalance;
+mod responses;
 mod service_loads;
 mod stack_history;
 mod standby;
@@ -25,6 +26,7 @@ mod volume_maintenance;
 use std::sync::Arc;
 
 use swarm_app::git_sources::job::GitJobRunner;
+use swarm_app::usage::UsageSource;
 use swarm_app::{App, UseCases};
 use swarm_dispatcher::Dispatcher;
 use swarm_domain::cluster::timing::Timing;
@@ -93,6 +95,7 @@ pub fn start_use_cases(use_cases: UseCases) {
     start_volumes(&app);
     start_one_off_cleanup(&app);
     start_stack_history(&app);
+    start_responses(&app, Arc::clone(&usage));
     start_cluster_images(&app);
     app.scope.spawn("rebalance", rebalance::run(app.clone()));
     app.scope.spawn("full-disks", full_disks::collect_garbage(app.clone(), usage));
@@ -110,6 +113,11 @@ pub fn start_volumes(app: &App) {
 /// Starts the controller that decides the outcome of stack deployments, and records changes that were made without one.
 pub fn start_stack_history(app: &App) {
     app.scope.spawn("stack-history", stack_history::run(app.clone()));
+}
+
+/// Starts the controller that judges new versions and sites by the responses that their clients get.
+pub fn start_responses(app: &App, usage: Arc<dyn UsageSource>) {
+    app.scope.spawn("responses", responses::run(app.clone(), usage));
 }
 
 /// Starts the controller that removes one-off tasks whose client or manager is gone.

@@ -5,13 +5,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use swarm_app::App;
-use swarm_app::stack_history::{decisions, edit_history};
+use swarm_app::stack_history::decisions::{self, TaskOutput};
+use swarm_app::stack_history::edit_history;
 use swarm_domain::access::stack_of;
 use swarm_domain::stack::DeployOutcome;
 use swarm_domain::{Format, Timestamp};
 use swarm_raft::Store;
 use swarm_state::{StackHistoryEdit, State, View};
 
+use crate::alerts::task_output::last_lines;
 use crate::periodic::repeat_while_leading;
 
 /// The minimum time between two looks at the cluster state.
@@ -68,7 +70,8 @@ async fn watch_stacks(app: &App, store: Store) {
         let due: Vec<String> =
             changed.iter().filter(is_due).map(|(name, _)| name.clone()).collect();
         for name in &running {
-            maintain(app, &seen, name, decisions::settle).await;
+            let output = output_of_failed_task(app, &seen, name, now).await;
+            maintain(app, &seen, name, |edit, now| decisions::settle(edit, &output, now)).await;
         }
         for name in &due {
             let Some(ChangedStack { before, .. }) = changed.remove(name) else { continue };
@@ -84,6 +87,15 @@ async fn watch_stacks(app: &App, store: Store) {
         }
         app.env.clock.sleep(POLL_INTERVAL).await;
     }
+}
+
+/// Reads the last lines of the task that fails a deployment without a client, if there is one.
+async fn output_of_failed_task(app: &App, view: &View, stack: &str, now: Timestamp) -> TaskOutput {
+    let task = decisions::failed_task(&StackHistoryEdit::new(view, stack), now);
+    let Some((task, dispatcher)) = task.zip(app.dispatcher().ok()) else {
+        return TaskOutput::new();
+    };
+    [(task, last_lines(&app.env, view, &dispatcher.logs(), task).await)].into()
 }
 
 /// Commits a decision about the history of a stack, if the decision changes it in this manager's own cluster state.

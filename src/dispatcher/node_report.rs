@@ -153,6 +153,9 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
     if !format.has(Format::SILENT_NODE_PROBES) {
         known.connectivity.silent_nodes.clear();
     }
+    if !format.has(Format::PRIMARY_LISTENERS) {
+        known.connectivity.primary_listeners.clear();
+    }
     if !format.has(Format::CLUSTER_IMAGES) {
         known.image_prefetches = None;
     }
@@ -218,6 +221,7 @@ pub(super) fn parse_description(json: &[u8]) -> Result<Description, Status> {
     description.local_images.retain(|name, image| is_clean(name) && is_clean(&image.id));
     description.image_volumes.retain(|name, paths| is_clean(name) && paths.iter().all(is_clean));
     description.connectivity.backends.truncate(ConnectivityFailures::MAX_BACKENDS);
+    description.connectivity.primary_listeners.truncate(ConnectivityFailures::MAX_BACKENDS);
     description.connectivity.peers.truncate(ConnectivityFailures::MAX_PEERS);
     description.connectivity.silent_nodes.truncate(SilentNodeProbe::MAX_REPORTED);
     let prefetches = description.image_prefetches.iter_mut().flat_map(|it| it.values_mut());

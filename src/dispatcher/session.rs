@@ -294,6 +294,11 @@ impl AgentSession {
             {
                 container.listens = None;
             }
+            if let Some(container) = &mut status.container
+                && !view.format().has(Format::CONTAINER_START_TIMES)
+            {
+                container.started_at = None;
+            }
             if !view.format().has(Format::CHECK_OUTPUT) {
                 status.check_output.clear();
             }

@@ -22,6 +22,7 @@ mod owner;
 pub mod pause;
 mod proxy_spec;
 mod response_timeout;
+pub mod responses;
 mod rule;
 mod services;
 mod settings;

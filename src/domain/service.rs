@@ -19,12 +19,15 @@ pub mod placement;
 pub mod policy;
 mod ports;
 pub mod progress;
+pub mod responses;
 pub mod scale_risk;
 pub mod scaling_schedule;
 pub mod slot_command;
 pub mod stateful;
 pub mod supersession;
 pub mod time_zone;
+pub mod update_cause;
+pub mod verdict;
 pub mod versions;
 pub mod worker;
 
@@ -39,7 +42,9 @@ pub use self::mode::Mode;
 use self::placement::Placement;
 use self::policy::{RestartCondition, RestartPolicy, UpdatePolicy};
 pub use self::ports::{EndpointMode, EndpointSpec, PortConfig, Protocol, PublishMode};
+use self::responses::ResponseStatus;
 use self::slot_command::ReplicaStopStartCommand;
+use self::update_cause::UpdateCause;
 use self::versions::ServiceVersionHealth;
 use super::admission::{AllowedMountPaths, VolumeLimits};
 use super::container::auxiliary::AuxiliarySpec;
@@ -265,6 +270,8 @@ pub struct Service {
     pub deployer_rules: Vec<NetworkRule>,
     /// The previous version, if the author of the current one may not deploy it. A failed update does not restore it.
     pub denied_rollback: Option<VersionNumber>,
+    /// What the clients of the service's routes get.
+    pub responses: ResponseStatus,
 }
 
 /// One run of a job. It includes all tasks whose spec version is at least the one with which the run began.
@@ -315,6 +322,7 @@ impl Service {
             rules: Vec::new(),
             deployer_rules: Vec::new(),
             denied_rollback: None,
+            responses: ResponseStatus::default(),
         }
     }
 
@@ -345,6 +353,7 @@ pub struct UpdateStatus {
     pub completed_at: Option<Timestamp>,
     /// A human-readable reason for the state.
     pub message: String,
+    pub cause: UpdateCause,
 }
 
 /// State of an update (Docker: `UpdateStatus.State`).

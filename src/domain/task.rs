@@ -7,6 +7,7 @@
 pub mod attachment;
 pub mod check_output;
 pub mod condition;
+pub mod error_line;
 pub mod eviction;
 pub mod exit_status;
 pub mod expansion;
@@ -440,6 +441,8 @@ pub struct ContainerStatus {
     /// The TCP port that the image exposes, if there is exactly one. The reverse proxy uses it unless a route names a
     /// port.
     pub listens: Option<u16>,
+    /// When the node has begun to start the container, by its own clock. Agents of 0.8 do not report it.
+    pub started_at: Option<Timestamp>,
 }
 
 #[cfg(test)]

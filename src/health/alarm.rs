@@ -108,6 +108,8 @@ names! {
     ProxyDown = "proxy-down", Critical, 5;
     /// The reverse proxy cannot deliver the requests of a service's route to any of the service's running tasks.
     RouteUnreachable = "route-unreachable", Critical, 0;
+    /// Most requests for a route of a service have failed for a minute.
+    RouteFailing = "route-failing", Critical, 0;
     /// A certificate should have been renewed long ago.
     CertificateExpiring = "certificate-expiring", Critical, 0;
     /// This manager is not healthy enough to be the Raft leader, for example because of its disk or load.
@@ -226,6 +228,7 @@ pub fn alarms(facts: &HealthInputs<'_>) -> Vec<Alarm> {
         found.extend(super::registries::alarms(state));
         found.extend(super::routes::alarms(state, facts.now));
         found.extend(super::backends::alarms(state));
+        found.extend(super::responses::outage::alarms(state));
         found.extend(super::overlay::alarms(state));
         found.extend(super::ingress::alarms(state));
         found.extend(super::web_ports::alarms(state));

@@ -31,6 +31,7 @@ impl Alarm {
             | AlarmName::ImageMissing
             | AlarmName::ImageVolume
             | AlarmName::RouteUnreachable
+            | AlarmName::RouteFailing
             | AlarmName::JobFailed => named(&self.subject),
             AlarmName::VolumeBackup
             | AlarmName::CopyOld

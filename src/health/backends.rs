@@ -96,6 +96,24 @@ fn reported(node: &Node) -> impl Iterator<Item = &BackendFailure> {
     node.description.iter().filter(move |_| is_up).flat_map(|it| &it.connectivity.backends)
 }
 
+/// Returns the warning for a service whose server listens on only one of its task's addresses. That is no alarm,
+/// since servers that form a cluster do so on purpose.
+#[must_use]
+pub fn primary_listener_warning(state: &State, service: &Service) -> Option<String> {
+    let (task, port) =
+        state.tasks_of(service.id).filter(|it| gets_requests(it)).find_map(|task| {
+            let reported = &state.node(task.node?)?.description.as_ref()?.connectivity;
+            let listener = reported.primary_listeners.iter().find(|it| it.task == task.id)?;
+            (!state.is_outdated(service, task)).then_some((task, listener.port))
+        })?;
+    let network = state.networks.get(&task.addresses.first()?.network)?;
+    Some(format!(
+        "service {} listens on port {port} only at its IPv4 address in {}, so clients that use IPv6 or another network are \
+         refused: make the program listen on all addresses (with Next.js, set HOSTNAME=::)",
+        service.name, network.name
+    ))
+}
+
 /// Returns the services with a task for which a node reports a lasting failure. Only they can have an alarm or a hint.
 pub(super) fn with_lasting_failure(state: &State) -> BTreeSet<ServiceId> {
     let lasting = state.nodes.values().flat_map(|it| reported(it)).filter(|it| it.is_lasting);

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use swarm_domain::service::UpdateState;
+use swarm_domain::service::update_cause::RollbackOrigin;
 use swarm_domain::{Service, ServiceId};
 use swarm_state::State;
 
@@ -60,8 +61,9 @@ impl<'a> ServiceHints<'a> {
 
 fn rolled_back(service: &Service) -> Option<String> {
     let update = service.update.as_ref().filter(|it| it.state == UpdateState::RollbackCompleted)?;
-    let why = update.message.strip_prefix("rollback completed: ")?;
-    Some(format!("{why}: fix it with `swarm service update`"))
+    (update.rollback_origin() == Some(RollbackOrigin::UpdatePolicy)).then(|| {
+        format!("{}: fix it with `swarm service update`", update.message_before_completion())
+    })
 }
 
 fn stopped_slots(service: &Service) -> Option<String> {

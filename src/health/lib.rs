@@ -15,7 +15,6 @@ mod cluster_volumes;
 mod copies;
 mod dashboard_route;
 pub mod data;
-mod deploy_outcome;
 mod disks;
 mod drains;
 pub mod facts;
@@ -41,6 +40,7 @@ pub mod reasons;
 pub mod registries;
 pub mod report;
 mod reported;
+pub mod responses;
 mod route_conflicts;
 mod route_findings;
 pub mod routes;
@@ -51,6 +51,7 @@ pub mod task_failures;
 pub mod tracker;
 mod tunnels;
 mod unmounted_data;
+pub mod verdict;
 pub mod volumes;
 mod votes;
 pub mod waits;
@@ -61,7 +62,6 @@ mod workers;
 mod tests;
 
 pub use alarm::{Alarm, AlarmName, REMOVED, Severity, alarms};
-pub use deploy_outcome::{DeployConvergence, deploy_convergence, deploy_supersession};
 pub use facts::{
     CertificateValidity, DataDiskFreeSpace, HealthInputs, LocalNodeStatus, NodeLifecyclePhase,
     RaftLogDiskSpace, name_of,

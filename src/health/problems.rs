@@ -22,6 +22,7 @@ use super::data::unavailable::UnavailableVolume;
 use super::facts::HealthInputs;
 use super::reasons::{ReasonKind, join};
 use super::report::{ClusterSummary, MAX_LISTED_SERVICES};
+use super::responses::outage;
 use super::services::ServiceHealth;
 use super::task_failures::check_output;
 use super::tracker::RaisedAlarm;
@@ -192,8 +193,10 @@ impl Grouping<'_> {
             (Cause::Node(..), Some(service), None) => format!("{service} is affected: {text}"),
             _ => text,
         };
+        let outage = self.facts.state.and_then(|state| outage::of_alarm(state, alarm));
+        let since = outage.map_or(raised.since, |it| it.since);
         let problem = self.problem(cause, Some(severity));
-        problem.since = problem.since.into_iter().chain([raised.since]).min();
+        problem.since = problem.since.into_iter().chain([since]).min();
         problem.findings.push(Finding { text, service, alarm: Some(alarm.clone()) });
         problem.remedies.extend(remedies);
         volumes.iter().skip(1).for_each(|volume| self.add_volume(alarm, volume));

@@ -29,6 +29,16 @@ pub(super) fn progress_with_slots<'a>(
     state: &'a State,
     service: &Service,
 ) -> (ReplicaCounts, BTreeMap<Slot, ReplicaState<'a>>) {
+    let tasks = state.tasks_of(service.id).map(AsRef::as_ref);
+    progress_of_tasks(state, service, tasks.filter(|task| is_counted(state, service, task)))
+}
+
+/// The same, as if the service had only these tasks.
+pub(super) fn progress_of_tasks<'a>(
+    state: &'a State,
+    service: &Service,
+    tasks: impl Iterator<Item = &'a Task>,
+) -> (ReplicaCounts, BTreeMap<Slot, ReplicaState<'a>>) {
     if service.is_external() {
         let count = |length: usize| u64::try_from(length).unwrap_or(u64::MAX);
         let total = count(service.instances.len());
@@ -37,7 +47,6 @@ pub(super) fn progress_with_slots<'a>(
         return (progress, BTreeMap::new());
     }
     let Some(spec) = state.current_spec(service) else { return Default::default() };
-    let tasks = state.tasks_of(service.id).filter(|task| is_counted(state, service, task));
     let tasks = tasks.map(|task| slot_task(state, task)).collect();
     let states = slot_states(&spec.restart_policy(), service.stopped_slots(), tasks);
     let began = service.job.map(|run| run.started_at).filter(|at| at.0 > 0);

@@ -4,7 +4,10 @@
 
 use std::collections::BTreeSet;
 
+use swarm_domain::service::UpdateState;
+use swarm_domain::service::responses::ResponseCheckState;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::service::verdict::VerdictCause;
 use swarm_domain::{Service, Timestamp};
 use swarm_state::State;
 use swarm_state::network::silent_nodes::ReachedSilentNodes;
@@ -12,6 +15,7 @@ use swarm_state::network::silent_nodes::ReachedSilentNodes;
 use super::services::{
     ServiceHealth, crash_loop, service_health_at, stalled_job, stuck_update, waiting_drain,
 };
+use super::verdict::service_verdict;
 
 /// One reason for which a service is unwell.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -28,6 +32,8 @@ pub enum ReasonKind {
     MissingTasks,
     /// An update is paused, hangs, or has left old tasks.
     Update,
+    /// The current version has responded mostly with server errors since it was deployed.
+    FailedCheck,
     /// A drain waits for a node.
     Drain,
     CrashLoop,
@@ -53,6 +59,7 @@ pub(super) fn diagnose(
         ],
         None => vec![
             (ReasonKind::Update, stuck_update(state, silent, service, now)),
+            (ReasonKind::FailedCheck, failed_check(state, service, now)),
             (ReasonKind::Drain, waiting_drain(state, silent, service)),
             (ReasonKind::CrashLoop, crash_loop(state, service, now)),
         ],
@@ -72,6 +79,20 @@ pub(super) fn diagnose(
     }
     health.reason = join(health.reasons.iter().map(|it| Some(it.text.clone()))).unwrap_or_default();
     health
+}
+
+/// A paused update says the same, and so does the alarm of a failing route.
+fn failed_check(state: &State, service: &Service, now: Timestamp) -> Option<String> {
+    let is_paused = service.update.as_ref().is_some_and(|it| it.state == UpdateState::Paused);
+    if service.response_check_state() != Some(ResponseCheckState::Failed)
+        || is_paused
+        || !service.responses.failing_routes.is_empty()
+    {
+        return None;
+    }
+    let verdict = service_verdict(state, service, now, now).current;
+    (verdict.cause == Some(VerdictCause::ServerErrors))
+        .then(|| format!("{}: see `swarm service logs {}`", verdict.message, service.name))
 }
 
 /// Joins the messages that there are to one line.

@@ -485,6 +485,7 @@ fn update_outcome_is_reported_although_enough_tasks_run() {
             started_at: at(1),
             completed_at: None,
             message: message.into(),
+            cause: Default::default(),
         };
         let mut wanted = ServiceSpec::default();
         wanted.task_template.container_spec.image = "b".into();

@@ -68,6 +68,8 @@ pub struct StackWithoutFolder {
     pub variables: BTreeMap<String, (VariableValue, LocatedMessage)>,
     /// The services that keep the variables of their `env_file`, by their names in the files.
     pub kept_env_files: BTreeSet<String>,
+    /// Whether one of the errors is an `env_file` that the cluster does not have.
+    pub lacks_env_file: bool,
     /// The problems that prevent a deployment.
     pub errors: Vec<LocatedMessage>,
     /// The problems that do not prevent a deployment.
@@ -120,6 +122,7 @@ pub fn convert(
         Project::Compose(root, project) => inputs.replace(root, project),
         Project::Kubernetes(documents) => documents.iter().for_each(|it| refuse_masked(it, &log)),
     }
+    let lacks_env_file = inputs.lacks_env_file;
     let (kept_secrets, kept_configs, kept_env_files) = inputs.finish();
     let mut stack = with_files(files, &|_| None, |outside| {
         let mut stack = project.stack(deployed.name, outside, &log);
@@ -147,6 +150,7 @@ pub fn convert(
         stack,
         variables: variables.collect_map(),
         kept_env_files,
+        lacks_env_file,
         errors,
         warnings,
     }

@@ -280,7 +280,7 @@ fn start_reverse_proxy(
     };
     let proxy = swarm_reverse_proxy::start(settings, env, sources, scope);
     let (mut applied_position, mut traffic) = (proxy.applied_position(), proxy.traffic());
-    let mut status = proxy.status();
+    let (mut status, mut responses) = (proxy.status(), proxy.responses());
     let agent = agent.clone();
     scope.spawn("reverse proxy status", async move {
         loop {
@@ -289,6 +289,7 @@ fn start_reverse_proxy(
                 Ok(()) = traffic.changed() => {
                     agent.set_proxy_traffic(Arc::clone(&traffic.borrow_and_update()));
                 }
+                Ok(()) = responses.changed() => agent.record_responses(&responses.borrow_and_update()),
                 Ok(()) = status.changed() => agent.set_proxy_status(status.borrow_and_update().clone()),
                 else => return,
             }

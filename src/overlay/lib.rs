@@ -67,7 +67,7 @@ use desired::{DesiredNetworkState, LocalNetworkInputs};
 pub use error::Error;
 use firewall_check::FirewallCheck;
 use iptables::EngineRules;
-pub use listeners::other_tcp_listeners;
+pub use listeners::{other_tcp_listeners, tcp_listeners};
 use netlink::RouteSocket;
 use nfnetlink::NetfilterSocket;
 use nft::LoadedRuleset;

@@ -36,12 +36,10 @@ pub(super) fn ports_in_use(wanted: &BTreeSet<HostPort>) -> BTreeSet<HostPort> {
     taken
 }
 
-/// Checks whether a TCP listener in the network namespace of a process accepts connections to the address and port
-/// `wanted`. Returns `None` if one does, and otherwise the TCP listeners that exist in that namespace. A process that
-/// cannot be inspected counts as having no listeners. Blocks briefly.
+/// Returns the TCP listeners in the network namespace of a process; none if that cannot be inspected. Blocks briefly.
 #[must_use]
-pub fn other_tcp_listeners(pid: i64, wanted: SocketAddr) -> Option<Vec<SocketAddr>> {
-    let mut others = Vec::new();
+pub fn tcp_listeners(pid: i64) -> Vec<SocketAddr> {
+    let mut found = Vec::new();
     for (name, protocol, state) in SOCKET_TABLES.into_iter().filter(|it| it.1 == Protocol::Tcp) {
         let Ok(file) = std::fs::File::open(format!("/proc/{pid}/net/{name}")) else { continue };
         // The rest of the table holds the connections, of which a server may have many thousands.
@@ -50,14 +48,18 @@ pub fn other_tcp_listeners(pid: i64, wanted: SocketAddr) -> Option<Vec<SocketAdd
             lines.take_while(|(row, it)| *row == 0 || it.split_whitespace().nth(3) == Some(state));
         let text = head.map(|(_, line)| line).collect::<Vec<_>>().join("\n");
         for (addr, _, port) in listening(&text, protocol, state) {
-            if port == wanted.port() && addr.is_none_or(|addr| addr == wanted.ip()) {
-                return None;
-            }
-            others
-                .push(SocketAddr::new(addr.unwrap_or_else(|| Ipv4Addr::UNSPECIFIED.into()), port));
+            found.push(SocketAddr::new(addr.unwrap_or_else(|| Ipv4Addr::UNSPECIFIED.into()), port));
         }
     }
-    Some(others)
+    found
+}
+
+/// Returns the TCP listeners of a process, unless one of them accepts connections to `wanted`. Blocks briefly.
+#[must_use]
+pub fn other_tcp_listeners(pid: i64, wanted: SocketAddr) -> Option<Vec<SocketAddr>> {
+    let accepts =
+        |it: &SocketAddr| *it == wanted || it.ip().is_unspecified() && it.port() == wanted.port();
+    Some(tcp_listeners(pid)).filter(|all| !all.iter().any(accepts))
 }
 
 /// Whether a listener conflicts with a published port.

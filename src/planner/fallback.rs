@@ -9,7 +9,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use swarm_domain::service::policy::RestartCondition;
-use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
+use swarm_domain::service::update_cause::RollbackOrigin;
 use swarm_domain::service::{UpdateState, UpdateStatus};
 use swarm_domain::{Task, TaskState, Timestamp};
 
@@ -57,7 +57,7 @@ fn update(plan: &ServicePlan) -> Option<&UpdateStatus> {
 /// then not restarted.
 pub(super) fn is_rolling_back_failed_update(plan: &ServicePlan) -> bool {
     update(plan).is_some_and(|it| match it.state {
-        UpdateState::RollbackStarted => it.message != MANUAL_ROLLBACK_MESSAGE,
+        UpdateState::RollbackStarted => it.rollback_origin() != Some(RollbackOrigin::User),
         UpdateState::RollbackPaused | UpdateState::RollbackCompleted => true,
         UpdateState::Updating | UpdateState::Paused | UpdateState::Completed => false,
     })

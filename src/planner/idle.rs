@@ -6,6 +6,7 @@ use std::iter::Peekable;
 use std::sync::Arc;
 
 use swarm_domain::node::{Availability, Reachability};
+use swarm_domain::service::responses::ResponseCheckState;
 use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::service::{EndpointMode, UpdateState, VersionNumber};
 use swarm_domain::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskId, TaskState};
@@ -65,6 +66,7 @@ impl<'a> IdleServiceDetector<'a> {
             && service.instances.is_empty()
             && service.slot_commands.is_empty()
             && service.trial == ServiceVersionHealth::Passed
+            && service.response_check_state() != Some(ResponseCheckState::Failed)
             && spec.replicas() == Some(count)
             && versions == 1 + usize::from(service.previous.is_some())
             && !is_constrained(spec)

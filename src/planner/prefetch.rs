@@ -6,6 +6,7 @@ use swarm_domain::TaskState;
 
 use super::pass::PlanningPass;
 use super::service_plan::ServicePlan;
+use super::update::Failure;
 use super::update_slots::{SlotUpdateState, starts_first};
 
 /// Whether the images that an update needs for a slot have arrived.
@@ -16,7 +17,7 @@ pub(super) enum SlotPrefetchState {
     /// The node of an old task is still fetching the images.
     Running,
     /// The node of an old task cannot fetch the images. The text gives the cause for the update's status message.
-    Failed(String),
+    Failed(Failure),
 }
 
 /// Returns the state of the prefetch for a slot. Only a running task is protected, and only on a node that could run its
@@ -49,9 +50,10 @@ pub(super) fn prefetch_state(
         match node.image_prefetch(task.service, current).map(|it| &it.error) {
             None => return SlotPrefetchState::Running,
             Some(Some(error)) => {
-                let cause =
-                    format!("due to a failed image pull on node {} ({error})", node.title());
-                return SlotPrefetchState::Failed(cause);
+                return SlotPrefetchState::Failed(Failure::of_image_pull(
+                    node.title(),
+                    error.clone(),
+                ));
             }
             Some(None) => {}
         }

@@ -12,20 +12,23 @@
 //! time at which a task began to run is not recorded; the creation of the attempt that followed it is an upper bound.
 //! A one-shot task that exits with status 0 has not failed.
 
+mod failure_action;
+mod server_errors;
+
 use std::cmp::Reverse;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use swarm_domain::network::rule::{LABEL_RULES, copy_rules_label};
 use swarm_domain::service::policy::{FailureAction, UpdateOrder};
-use swarm_domain::service::supersession::ROLLBACK_COMPLETED_MESSAGE;
-use swarm_domain::service::versions::{
-    MANUAL_ROLLBACK_MESSAGE, ServiceVersionHealth, is_one_version,
+use swarm_domain::service::update_cause::{
+    ROLLBACK_COMPLETED_MESSAGE, RollbackOrigin, UpdateCause,
 };
 use swarm_domain::service::{UpdateState, UpdateStatus};
-use swarm_domain::{Format, Service, ServiceSpec, SpecVersion, Task, TaskState, Timestamp};
+use swarm_domain::{Task, TaskState, Timestamp};
 
+use self::failure_action::apply_failure_action;
+pub(super) use self::failure_action::{Failure, check_references_exist};
 use super::data::update_started_message;
 use super::degraded::waits_for_repair;
 use super::fallback::is_fallback_task;
@@ -39,9 +42,6 @@ use super::update_slots::{
     SlotUpdateState, classify_slots, has_served_long_enough, is_active, is_starting, policy,
 };
 
-/// The maximum number of characters of a failed task's error that go into the update's message.
-const MAX_REASON_LENGTH: usize = 300;
-
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     // A job has no tasks to replace: a changed job runs again.
     if plan.service.removing || plan.spec.mode.is_job() {
@@ -51,13 +51,22 @@ pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
         return;
     }
     let mut slots = classify_slots(pass, plan);
-    retire_replaced(pass, plan, &slots);
+    if server_errors::fail_or_recover(pass, plan, &slots) {
+        return;
+    }
+    let is_held = server_errors::holds_update(plan);
+    if !is_held {
+        retire_replaced(pass, plan, &slots);
+    }
     if !begin(pass, plan, &slots) {
         return;
     }
     slots = classify_slots(pass, plan);
-    if let Some(cause) = failure(plan, &slots).or_else(|| prefetch_failure(pass, plan, &slots)) {
-        apply_failure_action(pass, plan, &cause);
+    if let Some(failure) = failure(plan, &slots).or_else(|| prefetch_failure(pass, plan, &slots)) {
+        apply_failure_action(pass, plan, &failure);
+        return;
+    }
+    if is_held {
         return;
     }
     if !restart_order::waits(pass, plan) {
@@ -137,6 +146,7 @@ fn begin(pass: &PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdateSta
             started_at: pass.now,
             completed_at: None,
             message: update_started_message(plan),
+            cause: UpdateCause::default(),
         };
         plan.edit_service(|service| service.update = Some(status));
         return true;
@@ -151,7 +161,7 @@ fn begin(pass: &PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUpdateSta
 
 /// Returns the reason to stop a rolling update if too many new tasks have failed. The reason names the task that failed
 /// first.
-fn failure(plan: &ServicePlan, slots: &[SlotUpdateState]) -> Option<String> {
+fn failure(plan: &ServicePlan, slots: &[SlotUpdateState]) -> Option<Failure> {
     let policy = policy(plan);
     if policy.action == FailureAction::Continue {
         return None;
@@ -182,7 +192,7 @@ fn failure(plan: &ServicePlan, slots: &[SlotUpdateState]) -> Option<String> {
     // to `Shutdown`). Older attempts disappear with the task history, which must not change the outcome.
     let is_new_failure = failed.iter().any(|task| task.desired <= TaskState::Running);
     let first = failed.iter().min_by_key(|task| (task.meta.updated_at, task.id))?;
-    (is_new_failure && failures / total > policy.max_failure_ratio).then(|| cause(first))
+    (is_new_failure && failures / total > policy.max_failure_ratio).then(|| Failure::of_task(first))
 }
 
 /// Returns the reason to stop a rolling update if the new images cannot be fetched for too many slots.
@@ -190,132 +200,20 @@ fn prefetch_failure(
     pass: &PlanningPass<'_>,
     plan: &mut ServicePlan,
     slots: &[SlotUpdateState],
-) -> Option<String> {
+) -> Option<Failure> {
     let policy = policy(plan);
     let causes = slots.iter().filter_map(|slot| match prefetch_state(pass, plan, slot) {
-        SlotPrefetchState::Failed(cause) => Some(cause),
+        SlotPrefetchState::Failed(failure) => Some(failure),
         SlotPrefetchState::Done | SlotPrefetchState::Running => None,
     });
-    let causes: Vec<String> = causes.collect();
+    let causes: Vec<Failure> = causes.collect();
     let total = slots.iter().filter(|it| it.is_due || it.attempt.is_some()).count();
     let is_excessive = as_f64(causes.len()) / as_f64(total) > policy.max_failure_ratio;
     causes.into_iter().next().filter(|_| is_excessive && policy.action != FailureAction::Continue)
 }
 
-/// Describes a failed task and its error, for the status message of a rolling update.
-fn cause(task: &Task) -> String {
-    let error = task.status.error.chars().take(MAX_REASON_LENGTH).collect::<String>();
-    let error = if error.is_empty() { task.status.message.clone() } else { error };
-    let what =
-        if task.status.is_overdue() { "missing readiness" } else { "failure or early termination" };
-    format!("due to {what} of task {} ({error})", task.id)
-}
-
 fn as_f64(count: usize) -> f64 {
     f64::from(u32::try_from(count).unwrap_or(u32::MAX))
-}
-
-/// Carries out the update's failure action, such as pause or rollback, after too many tasks have failed.
-fn apply_failure_action(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, cause: &str) {
-    let rolls_back =
-        plan.service.update.as_ref().is_some_and(|it| it.state == UpdateState::RollbackStarted);
-    match policy(plan).action {
-        FailureAction::Continue => {}
-        _ if rolls_back => {
-            set_status(plan, UpdateState::RollbackPaused, format!("rollback paused {cause}"), None);
-        }
-        FailureAction::Pause => {
-            set_status(plan, UpdateState::Paused, format!("update paused {cause}"), None);
-        }
-        FailureAction::Rollback => match previous(pass, plan) {
-            Ok(spec) => roll_back(pass, plan, &spec, format!("update rolled back {cause}")),
-            Err(why) => {
-                let message = format!("update paused {cause}; cannot roll back: {why}");
-                set_status(plan, UpdateState::Paused, message, None);
-            }
-        },
-    }
-}
-
-/// The previous spec, if it may be restored and everything that it refers to still exists.
-fn previous(pass: &PlanningPass<'_>, plan: &ServicePlan) -> Result<Arc<ServiceSpec>, String> {
-    if is_restart(pass, plan) {
-        return Err(
-            "the update only restarts a spec version that has already run successfully".to_owned()
-        );
-    }
-    let version = plan.service.previous.and_then(|it| pass.view.spec(plan.service.id, it));
-    let mut spec = ServiceSpec::clone(&version.ok_or("there is no previous spec")?.spec);
-    pass.view.keep_set_values(&mut spec, &plan.spec);
-    if plan.service.denied_rollback == plan.service.previous {
-        return Err(format!(
-            "the update's author may not deploy the previous version: deploy a working one, or ask an admin to run \
-             `swarm service rollback {}`",
-            plan.service.name
-        ));
-    }
-    check_references_exist(pass, &spec)?;
-    let without_ports = Service { ports: Vec::new(), ..(*plan.service).clone() };
-    pass.view.ports_of_are_free(&without_ports, &spec)?;
-    Ok(Arc::new(spec))
-}
-
-/// Whether a service update only restarts the tasks, without really changing a spec that is already known to work.
-fn is_restart(pass: &PlanningPass<'_>, plan: &ServicePlan) -> bool {
-    let (id, current) = (plan.service.id, plan.service.current);
-    let before = pass.view.specs.range((id, 0)..=(id, current.saturating_sub(1))).last();
-    pass.format().has(Format::LASTING_UPDATES)
-        && plan.service.trial == ServiceVersionHealth::Passed
-        && before.is_some_and(|(_, before)| is_one_version(&before.spec, &plan.spec))
-}
-
-/// Checks that the secrets, configs and networks of an earlier spec still exist.
-pub(super) fn check_references_exist(
-    pass: &PlanningPass<'_>,
-    spec: &ServiceSpec,
-) -> Result<(), String> {
-    let containers = || spec.task_template.containers();
-    for it in containers().flat_map(|it| &it.secrets) {
-        let known = pass.view.secrets.get(&it.secret_id);
-        known.ok_or_else(|| format!("secret {} is gone", it.secret_name))?;
-    }
-    for it in containers().flat_map(|it| &it.configs) {
-        let known = pass.view.configs.get(&it.config_id);
-        known.ok_or_else(|| format!("config {} is gone", it.config_name))?;
-    }
-    match spec.cluster_networks().find(|it| !pass.view.has_network(it)) {
-        Some(gone) => Err(format!("network {gone} is gone")),
-        None => Ok(()),
-    }
-}
-
-/// Rolls a service back to its previous spec. The spec version that failed is marked, so that no later rollback returns
-/// to it.
-fn roll_back(
-    pass: &mut PlanningPass<'_>,
-    plan: &mut ServicePlan,
-    spec: &Arc<ServiceSpec>,
-    message: String,
-) {
-    plan.edit_service(|service| service.trial = ServiceVersionHealth::Failed);
-    let earlier = plan.service.previous.and_then(|it| pass.view.spec(plan.service.id, it));
-    let mount_scope = earlier.map(|it| it.mount_scope).unwrap_or_default();
-    let volume_limits = earlier.map(|it| it.volume_limits.clone()).unwrap_or_default();
-    let mut spec = Arc::clone(spec);
-    // A deployer can cause a rollback, which must not undo the rules that an admin changed in a version in between.
-    let skips_versions = earlier.is_some_and(|it| it.number + 1 < plan.service.current);
-    if skips_versions && spec.labels.get(LABEL_RULES) != plan.spec.labels.get(LABEL_RULES) {
-        copy_rules_label(&mut Arc::make_mut(&mut spec).labels, &plan.spec.labels);
-    }
-    let (service, version) = plan.service.rolled_back((&spec, &plan.spec), pass.now, message);
-    let route_claims = earlier.map(|it| it.route_claims.clone()).unwrap_or_default();
-    let mut version = SpecVersion { mount_scope, route_claims, volume_limits, ..version };
-    version.restricted_images = earlier.map(|it| it.restricted_images.clone()).unwrap_or_default();
-    version.route_claims = pass.view.route_claims(&version, version.route_claims.author);
-    version.unmounted = pass.view.unmounted_after(version.service, &version.spec);
-    plan.edit_service(|it| *it = service);
-    plan.adopt(pass, &version);
-    pass.versions.push(version);
 }
 
 fn set_status(
@@ -461,20 +359,24 @@ fn complete(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slots: &[SlotUp
     // With start-first, the old tasks still run where the new ones failed too often.
     let left = slots.iter().find(|it| it.new.is_none() && !it.old.is_empty() && !it.has_completed);
     if let Some(attempt) = left.and_then(|it| it.attempt) {
-        let cause = cause(&plan.members[attempt].task);
+        let failure = Failure::of_task(&plan.members[attempt].task);
         let (state, what) = match status.state {
             UpdateState::RollbackStarted => (UpdateState::RollbackPaused, "rollback"),
             _ => (UpdateState::Paused, "update"),
         };
-        set_status(plan, state, format!("{what} paused {cause}; the old tasks go on"), None);
+        set_status(plan, state, format!("{what} paused {failure}; the old tasks go on"), None);
+        failure.record(pass, plan);
         return;
     }
     let (state, message) = match rolls_back {
-        true if status.message == MANUAL_ROLLBACK_MESSAGE => {
+        true if status.rollback_origin() == Some(RollbackOrigin::User) => {
             (UpdateState::RollbackCompleted, ROLLBACK_COMPLETED_MESSAGE.to_owned())
         }
         // The message keeps the reason for the rollback, as the rollback may complete at once.
-        true => (UpdateState::RollbackCompleted, format!("rollback completed: {}", status.message)),
+        true => (
+            UpdateState::RollbackCompleted,
+            format!("{ROLLBACK_COMPLETED_MESSAGE}: {}", status.message),
+        ),
         false => (UpdateState::Completed, "update completed".to_owned()),
     };
     set_status(plan, state, message, Some(pass.now));

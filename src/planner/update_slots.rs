@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use swarm_domain::service::UpdateState;
 use swarm_domain::service::policy::{FailureAction, RestartCondition, UpdateOrder, UpdatePolicy};
+use swarm_domain::service::worker::is_finished_run;
 use swarm_domain::task::Slot;
 use swarm_domain::{Task, TaskCondition, TaskState, Timestamp};
 
@@ -170,7 +171,7 @@ pub(super) fn classify_slots(
     slot_updates
 }
 
-/// Whether the task at index `attempt` has exited with status 0 and is meant to, as a database migration is. `first` is
+/// Whether the task at index `attempt` has exited with status 0 and is meant to, as a migration or a worker is. `first` is
 /// the index of the oldest task of its slot.
 ///
 /// Servers often have the restart condition `on-failure` too. If the attempt replaced a running task, an early exit
@@ -190,7 +191,7 @@ fn is_completed_one_shot(plan: &ServicePlan, first: usize, attempt: usize) -> bo
     match plan.spec.restart_policy().condition.unwrap_or_default() {
         RestartCondition::None => true,
         RestartCondition::OnFailure => !replaces_running_task,
-        RestartCondition::Any => false,
+        RestartCondition::Any => is_finished_run(&plan.spec, task),
     }
 }
 

@@ -1,10 +1,11 @@
-//! Determines from its tasks whether the current version of a service works: a rollback never returns to a version that
-//! has not worked.
+//! Determines from its tasks and their responses whether the current version of a service works: a rollback never returns to a
+//! version that has not worked.
 
 use std::sync::Arc;
 
 use swarm_domain::TaskState;
 use swarm_domain::service::UpdateState;
+use swarm_domain::service::responses::ResponseCheckState;
 use swarm_domain::service::versions::ServiceVersionHealth;
 
 use super::pass::PlanningPass;
@@ -12,11 +13,17 @@ use super::service_plan::ServicePlan;
 use super::update_slots::policy;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
-    if plan.service.removing || plan.service.trial == ServiceVersionHealth::Passed {
+    let responses = plan.service.response_check_state();
+    let has_server_errors = responses == Some(ResponseCheckState::Failed);
+    if plan.service.removing
+        || plan.service.trial == ServiceVersionHealth::Passed && !has_server_errors
+    {
         return;
     }
     let update = plan.service.update.as_ref().filter(|it| it.target == plan.service.current);
     let found = match update.map(|it| it.state) {
+        _ if has_server_errors => ServiceVersionHealth::Failed,
+        _ if responses == Some(ResponseCheckState::Suspect) => ServiceVersionHealth::Open,
         Some(UpdateState::Updating) => ServiceVersionHealth::Open,
         Some(UpdateState::Paused) => ServiceVersionHealth::Failed,
         Some(

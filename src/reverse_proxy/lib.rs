@@ -34,6 +34,7 @@ use std::sync::Arc;
 
 use swarm_domain::node::connectivity::ProxyStatus;
 use swarm_domain::node::usage::ProxyTraffic;
+use swarm_domain::route::responses::RouteResponses;
 use swarm_domain::{AssignmentSet, NodeId, Position, TaskId};
 use swarm_env::{AsyncTaskScope, Env};
 use tokio::sync::{mpsc, watch};
@@ -116,6 +117,7 @@ pub struct ProxyConfigSources {
 pub struct ReverseProxyHandle {
     applied_position: watch::Receiver<Option<Position>>,
     traffic: watch::Receiver<Arc<ProxyTraffic>>,
+    responses: watch::Receiver<Vec<RouteResponses>>,
     status: watch::Receiver<ProxyStatus>,
 }
 
@@ -139,6 +141,11 @@ impl ReverseProxyHandle {
     pub fn traffic(&self) -> watch::Receiver<Arc<ProxyTraffic>> {
         self.traffic.clone()
     }
+
+    /// The responses of the last second in which there were any.
+    pub fn responses(&self) -> watch::Receiver<Vec<RouteResponses>> {
+        self.responses.clone()
+    }
 }
 
 /// Starts supervising the reverse proxy process until the async task scope ends. The process itself keeps running after
@@ -152,6 +159,7 @@ pub fn start(
 ) -> ReverseProxyHandle {
     let (applied_position, applied_position_receiver) = watch::channel(None);
     let (traffic, traffic_receiver) = watch::channel(Arc::default());
+    let (responses, responses_receiver) = watch::channel(Vec::new());
     let (status, status_receiver) = watch::channel(ProxyStatus::default());
     let supervisor = process::ProxySupervisor {
         settings,
@@ -159,6 +167,7 @@ pub fn start(
         sources,
         applied_position,
         traffic,
+        responses,
         traffic_expiry: traffic::TrafficExpiry::default(),
         status,
     };
@@ -166,6 +175,7 @@ pub fn start(
     ReverseProxyHandle {
         applied_position: applied_position_receiver,
         traffic: traffic_receiver,
+        responses: responses_receiver,
         status: status_receiver,
     }
 }

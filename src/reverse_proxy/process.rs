@@ -12,6 +12,7 @@ use futures::future::BoxFuture;
 use swarm_domain::Position;
 use swarm_domain::node::connectivity::ProxyStatus;
 use swarm_domain::node::usage::ProxyTraffic;
+use swarm_domain::route::responses::RouteResponses;
 use swarm_env::helper_process::{self, HelperProcess, NOBODY};
 use swarm_env::{Clock, Env, ExponentialBackoff};
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader, Lines};
@@ -48,6 +49,7 @@ pub(super) struct ProxySupervisor {
     pub(super) sources: ProxyConfigSources,
     pub(super) applied_position: watch::Sender<Option<Position>>,
     pub(super) traffic: watch::Sender<Arc<ProxyTraffic>>,
+    pub(super) responses: watch::Sender<Vec<RouteResponses>>,
     pub(super) traffic_expiry: TrafficExpiry,
     pub(super) status: watch::Sender<ProxyStatus>,
 }
@@ -164,6 +166,7 @@ impl ProxySupervisor {
                     self.traffic_expiry.expire(all, routes, services, self.env.clock.instant());
                 });
             }
+            ProxyReport::Responses(responses) => drop(self.responses.send_replace(responses)),
             ProxyReport::Ready => {
                 self.status.send_modify(|status| status.unhealthy_tasks.clear());
                 self.applied_position.send_replace(proxy.applied_position());
@@ -361,7 +364,10 @@ impl ProxyProcess {
                 tracing::warn!(problem, "the reverse proxy reported an error")
             }
             ProxyReport::Access(request) => tracing::info!(target: "access", "{request}"),
-            ProxyReport::Ready | ProxyReport::Usage(_) | ProxyReport::Unhealthy(_) => {}
+            ProxyReport::Ready
+            | ProxyReport::Usage(_)
+            | ProxyReport::Responses(_)
+            | ProxyReport::Unhealthy(_) => {}
         }
     }
 

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use swarm_domain::network::traffic::RequestPolicy;
 use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
 use swarm_domain::route::RouteTable;
+use swarm_domain::route::responses::RouteResponses;
 
 /// A command from the agent to the proxy process. Each command replaces the configuration that the previous command of
 /// the same kind set; [`Self::Tasks`] replaces only the tasks of one service.
@@ -120,6 +121,8 @@ pub(super) enum ProxyReport {
     Reached(u64),
     /// The request metrics since the last report. Sent once per second while there is traffic.
     Usage(Vec<RouteMetricsReport>),
+    /// What the clients of routes have got since the last report. Sent with the metrics.
+    Responses(Vec<RouteResponses>),
     /// The tasks that receive no new requests but still have requests in flight. Sent on every change, so that no task is
     /// stopped in the middle of a request. WebSockets and server-sent event streams do not count.
     Busy(Vec<String>),

@@ -173,6 +173,7 @@ impl Object {
                     instances: old.instances.clone(),
                     slot_commands: old.slot_commands.clone(),
                     cron_history: old.cron_history.clone(),
+                    responses: old.responses.clone(),
                     ..(**new).clone()
                 }))
             }

@@ -481,6 +481,7 @@ export type GitSourceStatus = {
   RequestedCheck: number;
   CompletedCheck: number;
   ForcedCheck: number;
+  ForcedBy?: string;
   FetchError: string | null;
   Running: RunningGitDeploy | null;
   RunningOutput?: string;
@@ -1206,6 +1207,7 @@ export type StackPlanResponse = {
   Cautions: string[];
   MissingSecrets: string[];
   MissingConfigs: string[];
+  LacksEnvFile: boolean;
   Warnings: StackFileMessage[];
   Errors: StackFileMessage[];
 };

@@ -104,6 +104,18 @@ pub fn json<T: DeserializeOwned>(field: &'static str, bytes: &[u8]) -> Result<T,
     in_field(field, serde_json::from_slice(bytes))
 }
 
+/// Encodes a value as JSON, and its default as no bytes, as releases without the field do.
+pub(crate) fn encode_json_unless_default<T: Serialize + Default + PartialEq>(value: &T) -> Bytes {
+    if *value == T::default() { Bytes::new() } else { encode_json(value) }
+}
+
+pub(crate) fn json_or_default<T: DeserializeOwned + Default>(
+    field: &'static str,
+    bytes: &[u8],
+) -> Result<T, DecodeError> {
+    if bytes.is_empty() { Ok(T::default()) } else { json(field, bytes) }
+}
+
 /// Names the field of a message in the error of a JSON parser.
 pub(crate) fn in_field<T>(
     field: &'static str,

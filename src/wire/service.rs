@@ -20,8 +20,8 @@ use swarm_domain::{
 };
 
 use super::parts::{
-    ProtobufEnum, encode_json, id, id_opt, in_field, json, meta, numbered, parse_all, socket_v4,
-    time_opt,
+    ProtobufEnum, encode_json, encode_json_unless_default, id, id_opt, in_field, json,
+    json_or_default, meta, numbered, parse_all, socket_v4, time_opt,
 };
 use super::task::{addresses, encode_slot, ports, slot};
 use super::{DecodeError, types};
@@ -45,6 +45,7 @@ impl From<&UpdateStatus> for types::UpdateStatus {
             started_at: it.started_at.0,
             completed_at: it.completed_at.unwrap_or_default().0,
             message: it.message.clone(),
+            cause_json: encode_json_unless_default(&it.cause),
             ..Self::default()
         }
     }
@@ -60,6 +61,7 @@ impl TryFrom<types::UpdateStatus> for UpdateStatus {
             started_at: Timestamp(it.started_at),
             completed_at: time_opt(it.completed_at),
             message: it.message,
+            cause: json_or_default("cause_json", &it.cause_json)?,
         })
     }
 }
@@ -248,6 +250,7 @@ impl From<&Service> for types::Service {
                 .then(|| types::JobLog::from(&it.cron_history)),
             rules: it.rules.iter().map(ToString::to_string).collect(),
             denied_rollback: it.denied_rollback.unwrap_or_default(),
+            responses_json: encode_json_unless_default(&it.responses),
             deployer_rules: it.deployer_rules.iter().map(ToString::to_string).collect(),
         }
     }
@@ -278,6 +281,7 @@ impl TryFrom<types::Service> for Service {
             cron_history: it.log.map(CronJobHistory::from).unwrap_or_default(),
             rules: parse_all("rules", &it.rules)?,
             denied_rollback: (it.denied_rollback != 0).then_some(it.denied_rollback),
+            responses: json_or_default("responses_json", &it.responses_json)?,
             deployer_rules: parse_all("deployer_rules", &it.deployer_rules)?,
         })
     }

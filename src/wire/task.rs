@@ -73,6 +73,7 @@ impl From<&ContainerStatus> for types::Container {
             exit_code: it.exit_code.unwrap_or_default(),
             oom_killed: it.oom_killed,
             listens: it.listens.unwrap_or_default().into(),
+            started_at: it.started_at.unwrap_or_default().0,
         }
     }
 }
@@ -85,6 +86,7 @@ impl From<types::Container> for ContainerStatus {
             exit_code: it.exited.then_some(it.exit_code),
             oom_killed: it.oom_killed,
             listens: u16::try_from(it.listens).ok().filter(|port| *port > 0),
+            started_at: (it.started_at > 0).then_some(Timestamp(it.started_at)),
         }
     }
 }

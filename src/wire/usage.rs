@@ -8,12 +8,16 @@ use swarm_domain::node::usage::{
     DataDirectoryKind, DirectoryDiskSpace, Disk, NodeUsage, RouteTraffic, Usage, UsageQuery,
     UsageReportKind, UsageTotals,
 };
+use swarm_domain::route::responses::{
+    ErrorCount, PathHistory, RequestSource, ResponseSample, RouteResponses, SourceResponses,
+};
 use swarm_domain::{NodeId, ServiceId, TaskId, Timestamp};
 
 use super::parts::{ProtobufEnum, id, numbered, time_opt};
 use super::{DecodeError, types};
 
-numbered!(UsageReportKind { Tasks = 0, Nodes = 1, ServiceTotals = 2, Connections = 3, Routes = 4, Refusals = 5, Series = 190 });
+numbered!(UsageReportKind { Tasks = 0, Nodes = 1, ServiceTotals = 2, Connections = 3, Routes = 4, Refusals = 5, Series = 190, Responses = 230 });
+numbered!(PathHistory { Unknown = 0, NeverWorked = 1, Worked = 2 });
 numbered!(DataDirectoryKind { Engine = 0, Volumes = 1, Daemon = 2 });
 
 impl From<&Usage> for types::Usage {
@@ -57,8 +61,37 @@ impl From<&NodeUsage> for types::NodeUsage {
             refused: it.refused.iter().map(refusal).collect(),
             service_requests: it.service_requests.iter().map(service_requests).collect(),
             series: it.series.iter().map(types::UsagePoint::from).collect(),
+            responses: it.responses.iter().map(encode_responses).collect(),
         }
     }
+}
+
+fn encode_responses(it: &RouteResponses) -> types::RouteResponses {
+    let source = |it: &SourceResponses| types::SourceResponses {
+        hash: it.source.hash,
+        path: it.source.path,
+        requests: it.count.requests,
+        errors: it.count.errors,
+        history: it.history.number(),
+    };
+    types::RouteResponses {
+        route: it.route.clone(),
+        task: it.task.map(TaskId::encode).unwrap_or_default(),
+        requests: it.sample.total.requests,
+        errors: it.sample.total.errors,
+        sources: it.sample.sources().iter().map(source).collect(),
+    }
+}
+
+fn decode_responses(it: types::RouteResponses) -> RouteResponses {
+    let source = |it: types::SourceResponses| SourceResponses {
+        source: RequestSource { hash: it.hash, path: it.path },
+        count: ErrorCount { requests: it.requests, errors: it.errors },
+        history: PathHistory::numbered("history", it.history).unwrap_or(PathHistory::Unknown),
+    };
+    let total = ErrorCount { requests: it.requests, errors: it.errors };
+    let sample = ResponseSample::new(total, it.sources.into_iter().map(source));
+    RouteResponses { route: it.route, task: TaskId::from_slice(&it.task), sample }
 }
 
 fn encode_directory(it: &DirectoryDiskSpace) -> types::DirectoryDiskSpace {
@@ -210,6 +243,7 @@ impl TryFrom<types::NodeUsage> for NodeUsage {
             task_versions,
             service_requests: service_requests.collect::<Result<_, DecodeError>>()?,
             series: it.series.into_iter().map(UsagePoint::from).collect(),
+            responses: it.responses.into_iter().map(decode_responses).collect(),
         })
     }
 }

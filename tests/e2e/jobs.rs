@@ -37,7 +37,7 @@ fn job_runs_to_completion_exactly_once() {
     let once = ["--mode", "replicated-job", "--restart-condition", "none"];
     let line = [&["service", "create", "--name", "bad"], &once[..], &[IMAGE, "false"]].concat();
     let said = lab.try_swarm(1, &line);
-    assert!(!said.ok && said.err.contains("0 out of 1 tasks"), "{}", said.err);
+    assert!(!said.ok && said.err.contains("the job bad ended (exit status 1)"), "{}", said.err);
     let said =
         lab.try_swarm(1, &["service", "create", "--mode", "global-job", "--replicas", "2", IMAGE]);
     assert!(!said.ok && said.err.contains("replicated-job mode"), "{}", said.err);
@@ -93,12 +93,13 @@ fn deploy_waits_for_a_migration_but_not_for_a_cron_job() {
     let (ok, web, err) = deploy("2", "echo 2", &[]);
     assert!(ok && web.contains("V=2"), "{web} {err}");
     let (ok, web, err) = deploy("3", "sleep 2; exit 3", &[]);
-    assert!(!ok && web.contains("V=2") && err.contains("exit (3)"), "{web} {err}");
+    assert!(!ok && web.contains("V=2") && err.contains("exit status 3"), "{web} {err}");
+    assert!(err.contains("Deploy 3 failed: the migration t_migrate ended"), "{err}");
     lab.swarm(1, &["stack", "rollback", "t"]);
     let hang = "trap exit TERM; sleep 600 & wait";
     let (ok, web, err) = deploy("4", hang, &["--atomic", "--timeout", "2s"]);
     assert!(!ok && web.contains("V=2") && err.contains("t_migrate is not ready"), "{web} {err}");
-    assert!(err.contains("was rolled back"), "{err}");
+    assert!(err.contains("Deploy 4 runs again"), "{err}");
 
     // Docker's client does not wait for the next run either, and removing the schedule starts none.
     lab.stock(1, &["service", "update", "--no-resolve-image", "--env-add", "A=1", "t_report"]);

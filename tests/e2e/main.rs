@@ -76,6 +76,7 @@ mod reverse_proxy;
 mod rotation;
 mod secret_leaks;
 mod segments;
+mod server_errors;
 mod service_traffic;
 mod shared_host;
 mod silence;

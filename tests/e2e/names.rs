@@ -81,4 +81,6 @@ fn a_server_that_binds_to_its_host_name_gets_every_request() {
         assert_eq!(responses_in(&lab, "site_plain", &addresses[0]), "1", "{name}");
     }
     responds("http://10.99.0.1:8084/");
+    let warning = "site_two listens on port 80 only at its IPv4 address in site_c";
+    lab.until(warning, || lab.swarm(1, &["service", "inspect", "site_two"]).contains(warning));
 }

@@ -76,7 +76,7 @@ services:
     healthcheck: {test: [CMD, wget, -qO, /dev/null, 'http://127.0.0.1/'], interval: 1s, start_period: 1m}
   migrate:
     <<: *common
-    command: [sh, -c, 'known=$$(timeout 2 wget -qO- http://store/) || exit 2; [ $$known = $$PASSWORD ]']
+    command: [sh, -c, 'known=$$(timeout 2 wget -qO- http://store/) || exit 2; [ $$known = $$PASSWORD ] || ! echo wrong password']
     depends_on: {store: {condition: service_healthy}}
   app:
     <<: *common
@@ -102,6 +102,11 @@ fn a_rollback_runs_the_migration_only_when_its_database_is_back() {
     let second = deploy("second");
     let outcomes = lab.swarm(1, &["stack", "history", "--format", "{{.Outcome}}", "shop"]);
     assert_eq!(outcomes, "succeeded\nrolled back", "{}\n{}", second.out, second.err);
+    let cause = r#"Deploy 2 failed: the migration shop_migrate ended with "wrong password""#;
+    assert!(
+        second.err.ends_with(&format!("{cause} (exit status 1). Deploy 1 runs again.")),
+        "{second:?}"
+    );
     let tasks = lab.swarm(1, &["service", "ps", "--no-trunc", "shop_migrate"]);
     assert!(tasks.contains("exit (1)") && !tasks.contains("exit (2)"), "{tasks}");
     assert!(tasks.lines().nth(1).is_some_and(|it| it.contains("Complete")), "{tasks}");

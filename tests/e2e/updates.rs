@@ -19,12 +19,12 @@ fn failed_update_and_drain_stop_no_healthy_task() {
     create(&lab, "app", "3");
     let before = lab.all_containers(&[1, 2], "app");
     assert_eq!(before.len(), 3);
-    for (action, words) in [("pause", "update paused"), ("rollback", "was rolled back")] {
+    for (action, words) in [("pause", "update is paused"), ("rollback", "was rolled back")] {
         let script = "sh -c 'echo last words; sleep 1; exit 3'";
         let broken = ["--args", script, "--update-failure-action", action];
         let said = lab.try_swarm(1, &[&["service", "update"], &broken[..], &["app"]].concat());
         assert!(!said.ok, "{}", said.out);
-        assert!(said.err.contains(words) && said.err.contains("exit (3)"), "{}", said.err);
+        assert!(said.err.contains(words) && said.err.contains("exit status 3"), "{}", said.err);
         assert!(said.err.contains("  | last words"), "{}", said.err);
         lab.until("all old containers go on, and only they", || {
             let now = lab.all_containers(&[1, 2], "app");

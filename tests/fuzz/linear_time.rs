@@ -15,6 +15,7 @@ use swarm_domain::secret::masking::{mask_url_passwords, masked_label};
 use swarm_domain::stack::variables::VariableMask;
 use swarm_domain::stack::{DeployFile, MAX_DEPLOY_FILES_BYTES};
 use swarm_domain::task::check_output::excerpt;
+use swarm_domain::task::error_line::{error_line, last_line};
 use swarm_domain::task::log_lines::MAX_LINE_BYTES;
 use swarm_domain::text::pattern::SearchPattern;
 use swarm_domain::text::printable::printable_line;
@@ -61,6 +62,8 @@ fn lines_of_output() {
             shell::quote(&line),
             url::unescape(&url::escape(&line)),
         ]);
+        let output = std::slice::from_ref(&line);
+        black_box([error_line(output), last_line(output)]);
         black_box((search.is_match(line.as_bytes()), spelling::is_misspelling("name", &line)));
         TaskStatus { error: line.clone(), ..TaskStatus::default() }.mask_credentials(None);
         let mut decoder = FrameDecoder::default();
@@ -89,6 +92,9 @@ fn masks() {
         let has_values = masks.iter().map(|mask| mask.apply(&line).contains("aaaa"));
         assert_eq!(Vec::from_iter(has_values), [true, false, false, true]);
     }
+    // A quadratic search through a line of the usual limit would still end within the time limit.
+    let line = text("«a»", 10 * MAX_LINE_BYTES);
+    assert!(masks[0].apply(&line) == line && !masks[1].apply(&line).contains("aaaa"));
     // This credential is a part of the placeholder.
     let mut spec = ServiceSpec::default();
     spec.task_template.container_spec.env = vec!["KEY=hidde".to_owned(); SPEC_BYTES / 12];

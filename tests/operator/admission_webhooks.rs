@@ -8,7 +8,8 @@ use swarm_app::admission_webhooks::{
 use swarm_app::{ChangeOrigin, Error};
 use swarm_domain::cluster::admission_webhook::{AdmissionWebhook, AdmissionWebhookKind};
 use swarm_domain::service::UpdateState;
-use swarm_domain::service::versions::{MANUAL_ROLLBACK_MESSAGE, TaskSpecDifference};
+use swarm_domain::service::update_cause::RollbackOrigin;
+use swarm_domain::service::versions::TaskSpecDifference;
 use swarm_domain::{Service, ServiceSpec};
 
 use super::commands::{Command, Random, sequence};
@@ -65,7 +66,8 @@ fn is_mutated(spec: &ServiceSpec) -> bool {
 /// Whether the planner has written the current version of a service, by rolling a failed update back.
 fn is_automatic_rollback(service: &Service) -> bool {
     service.update.as_ref().is_some_and(|it| {
-        it.state == UpdateState::RollbackStarted && it.message != MANUAL_ROLLBACK_MESSAGE
+        it.state == UpdateState::RollbackStarted
+            && it.rollback_origin() != Some(RollbackOrigin::User)
     })
 }
 

@@ -41,6 +41,7 @@ mod oracle;
 mod pasted_advice;
 mod player;
 mod pruning;
+mod responses;
 mod restores;
 mod rules;
 mod set_values;

@@ -142,12 +142,13 @@ fn play(pair: &Pair) -> anyhow::Result<()> {
         !output.contains("superseded") || ended_at.since(changed_at) < FAILURE_TIME,
         "it failed late: {output}"
     );
-    if pair.expected.contains("was rolled back") {
+    let is_undone = |text: &str| text.contains("was rolled back") || text.contains("runs again");
+    if is_undone(&pair.expected) {
         return Ok(());
     }
     let view = cluster.view();
     anyhow::ensure!(
-        !output.contains("was rolled back") && spec_revisions(&view) == revisions,
+        !is_undone(&output) && spec_revisions(&view) == revisions,
         "it rolled back: {output}"
     );
     for deploy in view.stack_named("shop").iter().flat_map(|it| &it.deploys) {

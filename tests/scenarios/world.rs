@@ -11,7 +11,6 @@ use swarm_domain::node::{Description, NodeSpec, NodeStatus};
 use swarm_domain::secret::Sensitive;
 use swarm_domain::service::autoscale::{Autoscale, ServiceUsage, scale_down_window};
 use swarm_domain::service::slot_command::ReplicaCommandKind;
-use swarm_domain::service::versions::MANUAL_ROLLBACK_MESSAGE;
 use swarm_domain::task::Slot;
 use swarm_domain::{
     Cluster, ClusterId, Format, Meta, Network, NetworkId, Node, NodeId, Position, RaftId, Service,
@@ -312,8 +311,11 @@ impl World {
         let Some(previous) = service.previous else { return };
         let spec = Arc::clone(&self.state.spec(service.id, previous).unwrap().spec);
         let current = Arc::clone(self.state.current_spec(&service).unwrap());
-        let message = MANUAL_ROLLBACK_MESSAGE.to_owned();
-        self.put_service(service.rolled_back((&spec, &current), self.now, message));
+        self.put_service(service.rolled_back_by_user(
+            (&spec, &current),
+            self.now,
+            self.state.format(),
+        ));
     }
 
     fn put_service(&mut self, (service, version): (Service, SpecVersion)) {

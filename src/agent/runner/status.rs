@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swarm_domain::task::ContainerStatus;
+use swarm_domain::task::exit_status::exit_error;
 use swarm_domain::{TaskState, TaskStatus};
 use swarm_runtime::ContainerPhase;
 
@@ -50,9 +51,12 @@ impl TaskRunner {
         // Of two reports of the same state the later one counts, so `at` must grow even if the host's clock was set back.
         let earliest =
             (state <= self.status.state).then(|| self.status.at.after(Duration::from_nanos(1)));
+        let at = self.context.env.clock.now().max(earliest.unwrap_or_default());
+        let started_at = self.status.container.as_ref().and_then(|it| it.started_at);
+        let started_at = started_at.or_else(|| (state == TaskState::Starting).then_some(at));
         TaskStatus {
             state,
-            at: self.context.env.clock.now().max(earliest.unwrap_or_default()),
+            at,
             message,
             check_output: self.check_output(state, &error),
             error,
@@ -61,7 +65,7 @@ impl TaskRunner {
                 |container| {
                     let (id, pid) = (container.id.clone(), container.pid);
                     let listens = container.listens;
-                    Some(ContainerStatus { id, pid, exit_code, oom_killed, listens })
+                    Some(ContainerStatus { id, pid, exit_code, oom_killed, listens, started_at })
                 },
             ),
             ports: container.map_or_else(Vec::new, |container| container.ports.clone()),
@@ -93,11 +97,9 @@ impl TaskRunner {
             }
             (0, None) => self.finish(TaskState::Complete, String::new()).await,
             (0, Some(cause)) => self.finish(TaskState::Failed, cause.to_owned()).await,
-            (code, None) => {
-                self.finish(TaskState::Failed, format!("task: non-zero exit ({code})")).await;
-            }
+            (code, None) => self.finish(TaskState::Failed, exit_error(code)).await,
             (code, Some(cause)) => {
-                let error = format!("task: non-zero exit ({code}): {cause}");
+                let error = format!("{}: {cause}", exit_error(code));
                 self.finish(TaskState::Failed, error).await;
             }
         }

@@ -19,6 +19,7 @@ use swarm_health::progress::progress;
 use swarm_health::{LocalImageIndex, RouteConflictWarnings};
 use swarm_state::State as Replicated;
 
+use super::verdict::Wait;
 use super::{convert, preserved_fields, service_spec};
 use crate::context::{HandlerContext, json};
 use crate::error::Error;
@@ -53,6 +54,7 @@ pub(crate) async fn list(
     let (conflicts, images) =
         (&RouteConflictWarnings::new(&read.view), &LocalImageIndex::new(&read.view));
     let selected: Vec<_> = selected.collect();
+    let wait = Wait::of(&req, &read.view, ctx.deps.env.clock.now())?;
     let names = selects_one_stack(&filters).then(|| {
         let names: Vec<_> = selected.iter().map(|it| it.name.as_str()).collect();
         AmbiguousNameWarnings::new(&read.view, &req.by.caller, &names)
@@ -61,6 +63,9 @@ pub(crate) async fn list(
         let mut shown = convert::service(&read.view, service, conflicts, images, &zones);
         if req.is_own_client && selects_one_stack(&filters) {
             convert::show_obstacle(&mut shown, &read.view, service, ctx.deps.env.clock.now());
+        }
+        if let Some(wait) = wait {
+            wait.show_verdict(&mut shown, &read.view, service);
         }
         for warning in names.iter().flat_map(|it| it.of(&service.name)) {
             match shown["Warnings"].as_array_mut() {
@@ -125,6 +130,9 @@ pub(crate) async fn inspect(
         convert::show_obstacle(&mut shown, &read.view, service, ctx.deps.env.clock.now());
     } else {
         convert::show_cron_job_update(&mut shown, &read.view, service);
+    }
+    if let Some(wait) = Wait::of(&req, &read.view, ctx.deps.env.clock.now())? {
+        wait.show_verdict(&mut shown, &read.view, service);
     }
     if with_defaults {
         convert::insert_defaults(&mut shown);

@@ -17,7 +17,9 @@ use swarm_domain::access::STACK;
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::secret::masking::HIDDEN;
 use swarm_domain::service::changes::changes;
-use swarm_domain::stack::{DeployNumber, DeployRecord, RecordedFiles, StackSnapshot};
+use swarm_domain::stack::{
+    DeployNumber, DeployOutcome, DeployRecord, RecordedFiles, StackSnapshot,
+};
 use swarm_state::View;
 
 use crate::context::HandlerContext;
@@ -114,7 +116,8 @@ pub(crate) async fn recent(
 
 /// Returns a deployment as a caller may see it. A client's error message may quote any value of a spec.
 fn visible_summary(caller: &Caller, stack: &str, mut record: DeployRecord) -> DeploySummary {
-    if !record.reason.is_empty() && !caller.deploys_stack(stack) {
+    let is_failure = !record.reason.is_empty() && record.outcome != DeployOutcome::Succeeded;
+    if is_failure && !caller.deploys_stack(stack) {
         HIDDEN.clone_into(&mut record.reason);
     }
     summary(record)

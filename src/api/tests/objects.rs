@@ -75,6 +75,7 @@ async fn instant_rollback_is_briefly_shown_as_started() {
             started_at,
             completed_at: Some(started_at),
             message: format!("rollback completed: {reason}"),
+            cause: Default::default(),
         };
         let service = Service { update: Some(status), ..(*web).clone() };
         put(&api.store(), vec![Object::Service(Arc::new(service))]).await;

@@ -1,17 +1,23 @@
 //! The rules of a stack's history, as pure functions: when a deployment may begin, what it records, and how it ends.
 
-use swarm_domain::Timestamp;
+use std::collections::BTreeMap;
+
+use swarm_domain::service::verdict::{Verdict, VerdictState};
 use swarm_domain::stack::{
     DEPLOY_LEASE, DeployFile, DeployNumber, DeployOutcome, DeployProgress, DeployRecord,
     DeploySource, RecordedFiles, RecordedSnapshot, StackSnapshot,
 };
-use swarm_health::{DeployConvergence, deploy_convergence, deploy_supersession};
+use swarm_domain::{TaskId, Timestamp};
+use swarm_health::verdict::deploy_verdict;
 use swarm_state::{StackHistoryEdit, State};
 
 use crate::Error;
 
 /// The maximum length of the reason for a deployment's failure, in characters.
 const MAX_REASON_CHARS: usize = 2_000;
+
+/// The last lines of failed tasks, from which the reason of a failure quotes.
+pub type TaskOutput = BTreeMap<TaskId, Vec<String>>;
 
 /// A deployment that a client is about to make.
 #[derive(Clone, Debug)]
@@ -46,15 +52,15 @@ pub(super) fn begin(
         )));
     }
     if edit.stack.deploys.last().is_some_and(DeployRecord::is_applying) {
-        settle(edit, now);
+        settle(edit, &TaskOutput::new(), now);
     } else if let Some(record) = running(edit) {
         // A client that still monitors its services may yet be superseded.
         let enough = if record.has_live_client(now) {
-            DeployConvergence::Stable
+            VerdictState::Succeeded
         } else {
-            DeployConvergence::Monitoring
+            VerdictState::Monitoring
         };
-        conclude(edit, &enough, now);
+        conclude(edit, enough, &TaskOutput::new(), now);
         let reason =
             format!("the next deployment, by {author}, began before the services had converged");
         end(edit, DeployOutcome::Interrupted, &reason, now);
@@ -97,8 +103,10 @@ pub(super) fn report(edit: &mut StackHistoryEdit<'_>, progress: &DeployProgress,
     }
     match progress {
         DeployProgress::Heartbeat | DeployProgress::Applied | DeployProgress::Detached => {}
-        // The client has monitored the services itself.
-        DeployProgress::Finished => conclude(edit, &DeployConvergence::Monitoring, now),
+        // The client has seen the end of each service's monitor period, which a restart since then does not undo.
+        DeployProgress::Finished => {
+            conclude(edit, VerdictState::Monitoring, &TaskOutput::new(), now)
+        }
         DeployProgress::Interrupted { reason } => {
             end(edit, DeployOutcome::Interrupted, reason, now)
         }
@@ -121,10 +129,10 @@ pub(super) fn interrupt(
 }
 
 /// Decides the outcome of a running deployment whose client has detached or is lost, as soon as it is known.
-pub fn settle(edit: &mut StackHistoryEdit<'_>, now: Timestamp) {
+pub fn settle(edit: &mut StackHistoryEdit<'_>, output: &TaskOutput, now: Timestamp) {
     let Some(record) = running(edit).filter(|it| !it.has_live_client(now)) else { return };
     if !record.is_applying() {
-        conclude(edit, &DeployConvergence::Stable, now);
+        conclude(edit, VerdictState::Succeeded, output, now);
         return;
     }
     let expired_lease = record.lease_expires_at;
@@ -249,21 +257,44 @@ fn take_snapshot(edit: &mut StackHistoryEdit<'_>) {
     }
 }
 
-/// Ends the running deployment if a service was superseded or has failed, or if all have come at least as far as `enough`.
-fn conclude(edit: &mut StackHistoryEdit<'_>, enough: &DeployConvergence, now: Timestamp) {
-    let Some(record) = running(edit) else { return };
+fn verdict(edit: &StackHistoryEdit<'_>, now: Timestamp) -> Option<Verdict> {
+    let record = running(edit)?;
     let before = snapshot_before(edit, record.number).unwrap_or_default();
     let after = edit.snapshot(record).unwrap_or_default();
-    if let Some((service, change)) =
-        deploy_supersession(edit.state, &edit.stack.name, &before, &after)
-    {
-        let reason = format!("superseded by another change: service {service} {change}");
-        return end(edit, DeployOutcome::Interrupted, &reason, now);
-    }
-    match deploy_convergence(edit.state, &edit.stack.name, record, now) {
-        DeployConvergence::Failed(reason) => fail(edit, &reason, now),
-        convergence if convergence <= *enough => end(edit, DeployOutcome::Succeeded, "", now),
-        DeployConvergence::Stable | DeployConvergence::Monitoring | DeployConvergence::Pending => {}
+    Some(deploy_verdict(edit.state, &edit.stack.name, record, (&before, &after), now))
+}
+
+/// Returns the task whose output [`settle`] would quote.
+pub fn failed_task(edit: &StackHistoryEdit<'_>, now: Timestamp) -> Option<TaskId> {
+    running(edit).filter(|it| !it.has_live_client(now) && !it.is_applying())?;
+    Some(verdict(edit, now).filter(Verdict::is_failure)?.task?.id)
+}
+
+/// Ends the running deployment by its verdict, if that is final, or is no worse than `enough` and has no doubt.
+fn conclude(
+    edit: &mut StackHistoryEdit<'_>,
+    enough: VerdictState,
+    output: &TaskOutput,
+    now: Timestamp,
+) {
+    let Some(verdict) = verdict(edit, now) else { return };
+    match verdict.state {
+        VerdictState::Superseded => end(edit, DeployOutcome::Interrupted, &verdict.message, now),
+        VerdictState::Failed | VerdictState::Blocked => {
+            let quoted = verdict.task.as_ref().and_then(|task| {
+                let service = edit.state.service(edit.state.task(task.id)?.service)?;
+                let subject = edit.state.current_spec(service)?.verdict_subject();
+                Some(verdict.describe(&subject, output.get(&task.id)?))
+            });
+            fail(edit, &quoted.unwrap_or(verdict.message), now);
+        }
+        VerdictState::Succeeded => end(edit, DeployOutcome::Succeeded, &verdict.message, now),
+        VerdictState::Monitoring
+            if enough == VerdictState::Monitoring && verdict.cause.is_none() =>
+        {
+            end(edit, DeployOutcome::Succeeded, "", now);
+        }
+        VerdictState::Monitoring | VerdictState::Pending => {}
     }
 }
 

@@ -8,20 +8,20 @@ use std::fmt::Arguments;
 use std::io;
 use std::time::Duration;
 
-use anyhow::anyhow;
+use anyhow::bail;
 use clap::Args;
 use futures::future::BoxFuture;
+use swarm_client::auth;
 use swarm_client::awaited_version::AwaitedVersion;
-use swarm_client::blocked::BlockedError;
-use swarm_client::crash_loop::CrashLoopError;
 use swarm_client::follow::{
-    AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
+    AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceWait, describe_failure,
 };
 use swarm_client::observer::{ByteProgress, Observer};
 use swarm_client::progress::{self, ServiceProgress};
-use swarm_client::{auth, task_output};
+use swarm_client::task_output::TaskOutput;
 use swarm_console::transfer_progress::ERASE_LINE;
 use swarm_domain::service::Mode;
+use swarm_domain::service::verdict::{Convergence, Verdict, VerdictCause, VerdictState};
 use swarm_domain::service::versions::is_one_version;
 use swarm_domain::text::duration;
 use swarm_domain::{Nanos, ServiceSpec};
@@ -90,7 +90,7 @@ pub(crate) async fn wait_for_convergence(
     }
     let mut display = ProgressDisplay::new(if flags.quiet { None } else { Some(ctx.out.screen()) });
     let (id, options) = (version.id.clone(), version.change);
-    let mut follower = ServiceConvergenceTracker::new(options);
+    let mut wait = ServiceWait::new(options);
     let begun = MonotonicInstant::now();
     // One signal listener serves the whole loop, since a Ctrl-C between two listeners would be lost.
     let mut interrupted = std::pin::pin!(os::interrupted());
@@ -116,44 +116,47 @@ pub(crate) async fn wait_for_convergence(
         {
             return Ok(ctx.out.note(schedule::describe_next_run(&step.service, os::now()))?);
         }
-        let done = follower.step(&step);
+        let verdict = wait.verdict(&step);
         // The last state is drawn even after a failure, so that the user sees the tasks' errors.
-        display.draw(&mut ctx.out, &progress_lines(&follower, &step))?;
-        let expired = flags.timeout.filter(|limit| begun.elapsed() >= limit.duration());
-        let error = match (done, expired) {
-            (Ok(true), _) => {
-                display.finish(&mut ctx.out)?;
-                return Ok(step.service.warnings.iter().try_for_each(|it| ctx.out.warn(it))?);
+        display.draw(&mut ctx.out, &progress_lines(&wait, &verdict, &step))?;
+        if verdict.state == VerdictState::Succeeded {
+            display.finish(&mut ctx.out)?;
+            if verdict.cause == Some(VerdictCause::ServerErrors) {
+                ctx.out.warn(&verdict.message)?;
             }
-            (Ok(false), None) => {
-                pause = POLL_INTERVAL;
-                continue;
-            }
-            (Ok(false), Some(limit)) => anyhow!(step.timeout_message(limit.duration())),
-            (Err(error), _) => with_next_step(error, &step, options),
-        };
-        if let Some(output) = task_output::of_failed_task(&ctx.client, &step).await {
-            ctx.out.note(output)?;
+            return Ok(step.service.warnings.iter().try_for_each(|it| ctx.out.warn(it))?);
         }
-        return Err(error);
+        let expired = flags.timeout.filter(|limit| begun.elapsed() >= limit.duration());
+        if !verdict.is_failure() && expired.is_none() {
+            pause = POLL_INTERVAL;
+            continue;
+        }
+        let output = TaskOutput::read(&ctx.client, &step, &verdict).await;
+        output.note().into_iter().try_for_each(|note| ctx.out.note(note))?;
+        if let Some(limit) = expired.filter(|_| !verdict.is_failure()) {
+            bail!(step.timeout_message(limit.duration()));
+        }
+        let failure = describe_failure(&verdict, &step.service, &output);
+        bail!("{failure}{}", next_step(&verdict, &step, options));
     }
 }
 
-/// Adds to the error about a crash loop or a blocked service in which state the command leaves the service, and what to do next.
-fn with_next_step(
-    error: anyhow::Error,
+/// Returns a line that says in which state a failure leaves the service, and what to do next; empty if there is nothing to do.
+fn next_step(
+    verdict: &Verdict,
     snapshot: &ObservedServiceState,
     change: AwaitedServiceChange,
-) -> anyhow::Error {
-    if change == AwaitedServiceChange::NewValue {
-        return error;
-    }
-    let state = if error.is::<CrashLoopError>() {
-        "the swarm keeps restarting the tasks:"
-    } else if error.is::<BlockedError>() {
-        "the change stays in place, and continues once the cause is removed; otherwise"
-    } else {
-        return error;
+) -> String {
+    let state = match verdict.cause {
+        _ if change == AwaitedServiceChange::NewValue => return String::new(),
+        Some(VerdictCause::CrashLoop) => "the swarm keeps restarting the tasks:",
+        Some(VerdictCause::Obstacle) => {
+            "the change stays in place, and continues once the cause is removed; otherwise"
+        }
+        Some(VerdictCause::UpdatePaused | VerdictCause::ServerErrors) => {
+            "the change stays in place:"
+        }
+        _ => return String::new(),
     };
     let (service, name) = (&snapshot.service, &snapshot.service.spec.name);
     let other = match &service.previous_spec {
@@ -161,28 +164,32 @@ fn with_next_step(
         None => format!(", or remove it with `swarm service rm {name}`"),
         // Scaling starts no rolling update. A rollback would keep the count, and undo an earlier change instead.
         Some(previous)
-            if service.update_status.is_some() && !is_one_version(previous, &service.spec) =>
+            if verdict.cause == Some(VerdictCause::UpdatePaused)
+                || service.update_status.is_some() && !is_one_version(previous, &service.spec) =>
         {
             format!(", or revert it with `swarm service rollback {name}`")
         }
         Some(_) => String::new(),
     };
-    anyhow!("{error}\n{state} fix the service with `swarm service update`{other}")
+    format!("\n{state} fix the service with `swarm service update`{other}")
 }
 
 /// Returns the lines that show a service's progress while a command waits for the service to converge. Each line has
 /// a key that identifies the line from one poll of the service to the next.
 fn progress_lines(
-    tracker: &ServiceConvergenceTracker,
+    wait: &ServiceWait,
+    verdict: &Verdict,
     snapshot: &ObservedServiceState,
 ) -> Vec<(String, ProgressLine)> {
     let ServiceProgress { running, wanted, slots, .. } = &snapshot.progress;
-    let rollback = if tracker.rolled_back.is_some() { "rolling back update: " } else { "" };
+    let status = snapshot.service.update_status.as_ref();
+    let rolls_back = status.filter(|it| it.state == "rollback_started");
+    let rollback = if rolls_back.is_some() { "rolling back update: " } else { "" };
     let mut lines = Vec::new();
-    if let Some(message) = tracker.rolled_back.as_ref().filter(|words| !words.is_empty()) {
+    if let Some(message) = rolls_back.map(|it| &it.message).filter(|it| !it.is_empty()) {
         lines.push(("rollback".to_owned(), ProgressLine::Text(format!("rollback: {message}"))));
     }
-    let news = snapshot.service.update_status.as_ref().filter(|it| it.state == "updating");
+    let news = status.filter(|it| it.state == "updating");
     if let Some(status) = news.filter(|it| it.message != GENERIC_UPDATE_MESSAGE) {
         lines
             .push(("update".to_owned(), ProgressLine::Text(format!("update: {}", status.message))));
@@ -205,29 +212,42 @@ fn progress_lines(
     for slot in slots {
         lines.push((slot.label.clone(), ProgressLine::Slot(slot.clone())));
     }
-    if let Some(reason) = tracker.waiting_reason(snapshot) {
+    if let Some(reason) = wait.waiting_reason(snapshot) {
         lines.push(("waiting".to_owned(), ProgressLine::Text(format!("waiting: {reason}"))));
     }
-    if let Some(since) = tracker.converged {
-        let left = snapshot.monitor_period().saturating_sub(since.elapsed());
-        let left = if *wanted == 0 { Duration::ZERO } else { left };
-        let text = if snapshot.service.spec.mode.is_job() {
-            "job complete".to_owned()
-        } else if snapshot.is_updating() {
-            "verify: Waiting for the managers to finish the update...".to_owned()
-        } else if let Some(failure) =
-            snapshot.service.route_failure.as_ref().filter(|_| left.is_zero())
-        {
-            format!("verify: Waiting for the route: {}", failure.message)
-        } else if left.is_zero() {
-            format!("verify: Service {} converged", snapshot.service.spec.name)
-        } else {
-            let seconds = left.as_millis().div_ceil(1_000);
-            format!("verify: Waiting {seconds} seconds to verify that tasks are stable...")
-        };
-        lines.push(("verify".to_owned(), ProgressLine::Text(text)));
+    lines.extend(
+        verify_line(verdict, snapshot).map(|text| ("verify".to_owned(), ProgressLine::Text(text))),
+    );
+    if verdict.cause == Some(VerdictCause::NoRequests) {
+        lines.push((
+            "requests".to_owned(),
+            ProgressLine::Text(format!("verify: {}", verdict.message)),
+        ));
     }
     lines
+}
+
+/// Returns the last line of the progress display, once all replicas run the version.
+fn verify_line(verdict: &Verdict, snapshot: &ObservedServiceState) -> Option<String> {
+    let (spec, left) = (&snapshot.service.spec, verdict.monitor_left.duration());
+    Some(match (verdict.state, verdict.cause) {
+        (VerdictState::Succeeded, _) if spec.mode.is_job() => "job complete".to_owned(),
+        (VerdictState::Succeeded, _) => format!("verify: Service {} converged", spec.name),
+        (state, _) if state != VerdictState::Monitoring => return None,
+        (_, Some(VerdictCause::ServerErrors)) => {
+            format!("verify: Waiting longer, because {}", verdict.message)
+        }
+        _ if verdict.convergence == Convergence::Updating => {
+            "verify: Waiting for the managers to finish the update...".to_owned()
+        }
+        (_, Some(VerdictCause::RouteUnreachable)) if left.is_zero() => {
+            format!("verify: Waiting for the route: {}", verdict.message)
+        }
+        _ => {
+            let seconds = left.as_millis().div_ceil(1_000).max(1);
+            format!("verify: Waiting {seconds} seconds to verify that tasks are stable...")
+        }
+    })
 }
 
 /// A line of the progress display that is shown while a command waits for services to converge.

@@ -6,7 +6,7 @@ use swarm_api_types::stack_history::{DeploySummary, last_in_effect};
 use swarm_client::stack::plan::{PlanAction, StackPlan};
 use swarm_client::stack::{diff, show};
 use swarm_client::{Client, is_not_found, os};
-use swarm_domain::stack::{DeployNumber, DeploySource, ServiceChanges};
+use swarm_domain::stack::{DeployNumber, DeployOutcome, DeploySource, ServiceChanges};
 use swarm_values::units;
 
 use super::PlanHasChangesError;
@@ -225,7 +225,10 @@ fn details(deploy: &DeploySummary) -> String {
         ("Started:", time(&deploy.started_at)),
         ("Finished:", deploy.finished_at.as_deref().map(time).unwrap_or_default()),
         ("Outcome:", deploy.outcome.as_str().to_owned()),
-        ("Reason:", deploy.reason.replace('\n', "\n            ")),
+        (
+            if deploy.outcome == DeployOutcome::Succeeded { "Note:" } else { "Reason:" },
+            deploy.reason.replace('\n', "\n            "),
+        ),
         ("Changes:", changed_services(&deploy.changes)),
     ];
     let lines = fields.iter().filter(|(_, value)| !value.is_empty());

@@ -5,6 +5,7 @@ use swarm_domain::service::instance::Registration;
 use swarm_domain::{Format, ServiceSpec};
 
 use crate::filters::FilterArgs;
+use crate::follow::WaitClock;
 use crate::{ApiPath, Client, reply};
 
 #[derive(Clone, Copy, Default)]
@@ -52,6 +53,29 @@ impl Client {
                 .query("summary", "true"),
         )
         .await
+    }
+
+    /// Lists the services that match the filters, each with its verdict.
+    pub(crate) async fn list_services_with_verdicts(
+        &self,
+        filters: &FilterArgs,
+        clock: &mut WaitClock,
+    ) -> anyhow::Result<Vec<reply::ApiService>> {
+        let path = clock.add_to(ApiPath::new(["services"]).filters(filters));
+        let services: Vec<reply::ApiService> = self.get(&path).await?;
+        services.iter().take(1).for_each(|it| clock.start(it));
+        Ok(services)
+    }
+
+    /// Returns a service with its verdict.
+    pub(crate) async fn inspect_service_with_verdict(
+        &self,
+        service: &str,
+        clock: &mut WaitClock,
+    ) -> anyhow::Result<reply::ApiService> {
+        let service = self.get(&clock.add_to(ApiPath::new(["services", service]))).await?;
+        clock.start(&service);
+        Ok(service)
     }
 
     /// Returns a service by name or ID.

@@ -12,7 +12,8 @@ use swarm_domain::ServiceSpec;
 use swarm_domain::stack::{DeployProgress, DeploySource, RecordedService};
 use swarm_manifest::{DependencyCondition, DeployHookPhase, Stack};
 
-use super::follow::{self, DeployInterrupted, WaitCondition};
+use super::failure::{is_interruption, with_effect, with_heading};
+use super::follow::{self, WaitCondition};
 use super::history::{DeployRecorder, HistoryHead};
 use super::next_step::with_next_step;
 use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan};
@@ -149,7 +150,8 @@ impl PlannedDeploy {
                 };
                 recorder.finish(&outcome, success).await;
                 let Err(error) = outcome else { return Ok(()) };
-                Err(Box::pin(with_next_step(session, error, name, plan, source)).await)
+                let error = Box::pin(with_next_step(session, error, name, plan, source)).await;
+                Err(with_heading(error, recorder.number()))
             }
         }
     }
@@ -228,8 +230,8 @@ impl DeploymentInProgress<'_> {
             if hook.is_some() {
                 let completed =
                     self.wait(session, &WaitCondition::Completed(step.name.clone())).await;
-                completed
-                    .with_context(|| format!("the deployment stopped at hook {}", step.name))?;
+                let effect = format!("the deployment stopped at hook {}", step.name);
+                completed.map_err(|error| with_effect(error, effect))?;
             } else if step.kind == ObjectKind::Service && changed.contains(&step.name) {
                 applied.insert(step.name.clone());
             }
@@ -261,9 +263,7 @@ impl DeploymentInProgress<'_> {
 
     /// Whether this is a rollback that goes on after a wait has ended with this error.
     fn restores_despite(&self, error: &anyhow::Error) -> bool {
-        matches!(self.source, DeploySource::Rollback { .. })
-            && !error.is::<SupersededError>()
-            && !error.is::<DeployInterrupted>()
+        matches!(self.source, DeploySource::Rollback { .. }) && !is_interruption(error)
     }
 
     /// Waits for services of the stack, within the deployment's timeout.
@@ -473,9 +473,8 @@ impl DeploymentInProgress<'_> {
                 met?;
                 continue;
             }
-            met.with_context(|| {
-                format!("service {name} was not deployed, because it depends on {other}")
-            })?;
+            let effect = format!("service {name} was not deployed, because it depends on {other}");
+            met.map_err(|error| with_effect(error, effect))?;
         }
         Ok(())
     }

@@ -1,24 +1,24 @@
-//! Waits for the services of a stack concurrently, with one progress line each and the same rules as for a single
-//! service.
+//! Waits for the services of a stack concurrently, with one progress line each, until the managers have a verdict on them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use swarm_domain::collections::DynSort as _;
+use swarm_domain::service::verdict::{Convergence, Verdict, VerdictCause, VerdictState};
 
+use super::failure::ServicesFailed;
 use super::timeout::{DeployTimeout, unready_reason};
 use super::versions::DeployedVersions;
 use super::{hooks, stack_filter};
-use crate::blocked::BlockedError;
-use crate::crash_loop::{CrashLoopError, OtherServicesState};
 use crate::filters::FilterArgs;
 use crate::follow::{
-    AwaitedServiceChange, ObservedServiceState, POLL_INTERVAL, ServiceConvergenceTracker,
-    UpdatePausedError,
+    AwaitedServiceChange, ObservedServiceState, OtherServicesState, POLL_INTERVAL, ServiceWait,
+    WaitClock, how_to_investigate,
 };
 use crate::observer::ClientWithOutputObserver;
-use crate::{Client, os, reply, task_output};
+use crate::task_output::TaskOutput;
+use crate::{Client, os, reply};
 
 /// The maximum number of services whose output is shown after a failed wait.
 const MAX_SERVICES_WITH_OUTPUT: usize = 5;
@@ -46,9 +46,10 @@ impl WaitCondition {
         let name = &snapshot.service.spec.name;
         match self {
             Self::Stable(changed) => {
-                let is_unready = !snapshot.progress.converged()
-                    || snapshot.is_updating()
-                    || snapshot.service.route_failure.is_some();
+                let is_unready = match &snapshot.service.verdict {
+                    Some(verdict) => verdict.current.concerns_unchanged_service(),
+                    None => snapshot.is_unready_for_release_0_8(),
+                };
                 // A deployment waits for a hook when it runs that hook.
                 (changed.contains(name) || is_unready) && !hooks::is_hook(&snapshot.service.spec)
             }
@@ -79,33 +80,23 @@ impl WaitCondition {
         if is_rollback { AwaitedServiceChange::Rollback } else { AwaitedServiceChange::Update }
     }
 
-    /// Processes the latest polled state of a service, and returns whether the service meets this wait condition.
-    ///
-    /// # Errors
-    /// Fails if the service cannot meet the condition.
-    fn is_met(
-        &self,
-        tracker: &mut ServiceConvergenceTracker,
-        snapshot: &ObservedServiceState,
-        others: OtherServicesState,
-    ) -> anyhow::Result<bool> {
-        // A deployment schedules a cron job, and does not depend on its runs.
-        if snapshot.service.schedule.is_some() {
-            return Ok(true);
+    fn is_met(&self, verdict: &Verdict) -> bool {
+        match self {
+            Self::Stable(_) | Self::RolledBack(_) => verdict.state == VerdictState::Succeeded,
+            Self::Running(_) => verdict.convergence >= Convergence::Updating,
+            Self::Updated(_) => verdict.convergence >= Convergence::Running,
+            Self::Completed(_) => verdict.convergence == Convergence::Completed,
         }
-        let (is_stable, progress) = (tracker.step_in_stack(snapshot, others)?, &snapshot.progress);
-        Ok(match self {
-            Self::Stable(_) | Self::RolledBack(_) => is_stable,
-            Self::Running(_) => progress.converged(),
-            Self::Updated(_) => progress.converged() && !snapshot.is_updating(),
-            Self::Completed(name) if snapshot.is_aborted() => bail!(
-                "a task of service {name} was stopped before it completed: see `swarm service ps \
-                 {name}`, and deploy again to run it again"
-            ),
-            Self::Completed(_) => {
-                progress.converged() && progress.slots.iter().all(|slot| slot.state == "complete")
+    }
+
+    /// Names a service as the subject of a failure's message.
+    fn subject(&self, service: &reply::ApiService) -> String {
+        match self {
+            Self::Completed(name) if !hooks::is_hook(&service.spec) => {
+                format!("the migration {name}")
             }
-        })
+            _ => service.spec.verdict_subject(),
+        }
     }
 }
 
@@ -116,9 +107,17 @@ pub(super) struct DeployInterrupted(String);
 
 /// The state of one service while the client waits for a stack's services to converge.
 struct AwaitedServiceState {
-    follower: ServiceConvergenceTracker,
-    /// The result of waiting for the service to converge; `None` while the client is still waiting.
-    end: Option<anyhow::Result<()>>,
+    wait: ServiceWait,
+    /// The verdict of the last poll before the wait has ended.
+    verdict: Verdict,
+    end: Option<WaitEnd>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum WaitEnd {
+    /// The service has failed in the poll with this number.
+    Failed(u64),
+    Met,
 }
 
 /// Waits for services of a stack.
@@ -126,7 +125,7 @@ struct AwaitedServiceState {
 /// # Errors
 /// Fails if a service does not converge, after the wait for the other services has finished. A crash loop, a service that
 /// needs an operator and the timeout end the wait at once, since the other services may be waiting for the failing one.
-/// So does a change that supersedes one of the `versions`.
+/// So do server errors, which clients get meanwhile, and a change that supersedes one of the `versions`.
 pub(super) async fn wait_for_stack(
     session: &mut ClientWithOutputObserver<'_>,
     name: &str,
@@ -137,13 +136,14 @@ pub(super) async fn wait_for_stack(
     let mut awaited: BTreeMap<String, AwaitedServiceState> = BTreeMap::new();
     // One signal listener serves the whole loop, since a Ctrl-C between two listeners would be lost.
     let mut interrupted = session.out.interrupted();
-    let mut pause = Duration::ZERO;
-    let mut is_first = true;
-    loop {
+    let mut clock = WaitClock::default();
+    for poll in 0.. {
         let client = session.client.clone();
         let next = async {
-            os::sleep(pause).await;
-            fetch_snapshots(&client, name).await
+            os::sleep(if poll == 0 { Duration::ZERO } else { POLL_INTERVAL }).await;
+            let services =
+                client.list_services_with_verdicts(&stack_filter(name), &mut clock).await?;
+            with_tasks(&client, name, services).await
         };
         let snapshots = tokio::select! {
             biased;
@@ -161,7 +161,7 @@ pub(super) async fn wait_for_stack(
                 return Err(error.into());
             }
         };
-        if std::mem::take(&mut is_first) {
+        if poll == 0 {
             for snapshot in snapshots.iter().filter(|snapshot| until.applies_to(snapshot)) {
                 let change = until.awaited_change(&snapshot.service, &reverted);
                 awaited
@@ -178,7 +178,7 @@ pub(super) async fn wait_for_stack(
         };
         for snapshot in &snapshots {
             if let Some(one) = awaited.get_mut(&snapshot.service.spec.name) {
-                one.step(snapshot, until, others);
+                one.step(snapshot, until, others, poll);
             }
         }
         // A removed service that is no part of the deployment is not waited for any more.
@@ -187,24 +187,20 @@ pub(super) async fn wait_for_stack(
         session.out.progress(&lines(&snapshots, &awaited))?;
         let is_finished = awaited.values().all(|one| one.end.is_some());
         let expired = timeout.filter(|it| !is_finished && it.has_expired());
-        let has_crash_loop =
-            awaited.values().any(AwaitedServiceState::failed_with::<CrashLoopError>);
-        let is_blocked = awaited.values().any(AwaitedServiceState::failed_with::<BlockedError>);
-        if is_finished || has_crash_loop || is_blocked || expired.is_some() {
+        if is_finished || expired.is_some() || awaited.values().any(AwaitedServiceState::is_urgent)
+        {
             session.out.wait_finished()?;
-            show_task_output(session, &snapshots, &awaited).await?;
-            let mut failures = failures(&snapshots, &awaited);
-            failures.splice(..0, expired.map(|it| it.message(name)));
-            return outcome(&awaited, &failures);
+            let timeout = expired.map(|it| it.message(name));
+            return outcome(session, until, &snapshots, &awaited, timeout).await;
         }
-        pause = POLL_INTERVAL;
     }
+    Ok(())
 }
 
 /// Waits for reverted services even if they had converged, so that their rollbacks fail the deployment.
 fn await_again(awaited: &mut BTreeMap<String, AwaitedServiceState>, reverted: BTreeSet<String>) {
     for name in reverted {
-        if awaited.get(&name).is_none_or(|it| matches!(it.end, Some(Ok(())))) {
+        if awaited.get(&name).is_none_or(|it| it.end == Some(WaitEnd::Met)) {
             awaited.insert(name, AwaitedServiceState::new(AwaitedServiceChange::Update));
         }
     }
@@ -212,7 +208,7 @@ fn await_again(awaited: &mut BTreeMap<String, AwaitedServiceState>, reverted: BT
 
 impl AwaitedServiceState {
     fn new(change: AwaitedServiceChange) -> Self {
-        Self { follower: ServiceConvergenceTracker::new(change), end: None }
+        Self { wait: ServiceWait::new(change), verdict: Verdict::default(), end: None }
     }
 
     fn step(
@@ -220,70 +216,86 @@ impl AwaitedServiceState {
         snapshot: &ObservedServiceState,
         until: &WaitCondition,
         others: OtherServicesState,
+        poll: u64,
     ) {
         if self.end.is_some() {
             return;
         }
-        self.end = match until.is_met(&mut self.follower, snapshot, others) {
-            Ok(is_met) => is_met.then_some(Ok(())),
-            Err(error) => Some(Err(error)),
-        };
-    }
-
-    fn failed_with<E: std::error::Error + Send + Sync + 'static>(&self) -> bool {
-        matches!(&self.end, Some(Err(error)) if error.is::<E>())
-    }
-}
-
-/// Shows the last output of a failed task for the awaited services that have failed or have not converged.
-async fn show_task_output(
-    session: &mut ClientWithOutputObserver<'_>,
-    snapshots: &[ObservedServiceState],
-    awaited: &BTreeMap<String, AwaitedServiceState>,
-) -> anyhow::Result<()> {
-    let mut outputs = Vec::new();
-    for snapshot in snapshots {
-        let is_failing = awaited.get(&snapshot.service.spec.name).is_some_and(|one| {
-            one.end.as_ref().map_or_else(|| !snapshot.progress.converged(), Result::is_err)
-        });
-        if is_failing && outputs.len() < MAX_SERVICES_WITH_OUTPUT {
-            outputs.extend(task_output::of_failed_task(session.client, snapshot).await);
+        // A deployment schedules a cron job, and does not depend on its runs.
+        if snapshot.service.schedule.is_some() {
+            self.end = Some(WaitEnd::Met);
+            return;
+        }
+        self.verdict = self.wait.verdict_in_stack(snapshot, others);
+        if self.verdict.is_failure() {
+            self.end = Some(WaitEnd::Failed(poll));
+        } else if until.is_met(&self.verdict) {
+            self.end = Some(WaitEnd::Met);
         }
     }
-    Ok(outputs.iter().try_for_each(|output| session.out.note(format_args!("{output}")))?)
+
+    /// Whether the service has failed in a way that ends the wait for the others.
+    fn is_urgent(&self) -> bool {
+        use VerdictCause::{CrashLoop, Obstacle, ServerErrors};
+        self.verdict.is_failure()
+            && matches!(self.verdict.cause, Some(CrashLoop | Obstacle | ServerErrors))
+    }
 }
 
-/// Combines the failures of a wait into one error, whose type decides which next step is advised.
-fn outcome(
-    awaited: &BTreeMap<String, AwaitedServiceState>,
-    failures: &[String],
-) -> anyhow::Result<()> {
-    let has = |failed_with: fn(&AwaitedServiceState) -> bool| awaited.values().any(failed_with);
-    let cause = failures.join("\n");
-    ensure!(!has(AwaitedServiceState::failed_with::<CrashLoopError>), CrashLoopError(cause));
-    ensure!(!has(AwaitedServiceState::failed_with::<BlockedError>), BlockedError(cause));
-    ensure!(
-        !has(AwaitedServiceState::failed_with::<UpdatePausedError>),
-        UpdatePausedError { cause, advice: String::new() }
-    );
-    crate::combine_failures(failures)
-}
-
-/// Returns one message for each awaited service that has failed or is not ready yet.
-fn failures(
+/// Ends a wait: shows the output of failed tasks, and returns the failures in their order, followed by what is not ready yet.
+async fn outcome(
+    session: &mut ClientWithOutputObserver<'_>,
+    until: &WaitCondition,
     snapshots: &[ObservedServiceState],
     awaited: &BTreeMap<String, AwaitedServiceState>,
-) -> Vec<String> {
-    let failure =
-        |snapshot: &ObservedServiceState| match &awaited.get(&snapshot.service.spec.name)?.end {
-            Some(end) => end.as_ref().err().map(|error| {
-                error
-                    .downcast_ref::<UpdatePausedError>()
-                    .map_or_else(|| format!("{error:#}"), |it| it.cause.clone())
-            }),
-            None => Some(unready_reason(snapshot)),
-        };
-    snapshots.iter().filter_map(failure).collect()
+    mut timeout: Option<String>,
+) -> anyhow::Result<()> {
+    let all = snapshots.iter().filter_map(|it| Some((it, awaited.get(&it.service.spec.name)?)));
+    let (met, mut unmet): (Vec<_>, Vec<_>) =
+        all.partition(|(_, one)| one.end == Some(WaitEnd::Met));
+    for (_, AwaitedServiceState { verdict, .. }) in met {
+        if (verdict.state, verdict.cause)
+            == (VerdictState::Succeeded, Some(VerdictCause::ServerErrors))
+        {
+            session.out.note(format_args!("{}", verdict.message))?;
+        }
+    }
+    unmet.dyn_sort_by_key(|(_, one)| (one.end.is_none(), one.end));
+    let (mut failed, mut shown) = (ServicesFailed::default(), 0);
+    for (snapshot, AwaitedServiceState { verdict, end, .. }) in unmet {
+        let mut output = TaskOutput::default();
+        if (end.is_some() || verdict.convergence == Convergence::Partial)
+            && shown < MAX_SERVICES_WITH_OUTPUT
+        {
+            output = TaskOutput::read(session.client, snapshot, verdict).await;
+        }
+        if let Some(note) = output.note() {
+            session.out.note(format_args!("{note}"))?;
+            shown += 1;
+        }
+        if end.is_none() {
+            failed.lines.extend(timeout.take());
+            failed.lines.push(unready_reason(snapshot));
+            continue;
+        }
+        let subject = until.subject(&snapshot.service);
+        failed.lines.push(verdict.describe(&subject, &output.lines));
+        if failed.first_cause.is_none() {
+            failed.first_failure = without_pause(verdict.clone()).describe(&subject, &output.lines);
+            failed.first_cause = verdict.cause;
+            failed.advice = how_to_investigate(verdict, &snapshot.service.spec.name);
+        }
+    }
+    if failed.lines.is_empty() { Ok(()) } else { Err(failed.into()) }
+}
+
+fn without_pause(mut verdict: Verdict) -> Verdict {
+    if let Some(VerdictCause::UpdatePaused | VerdictCause::ServerErrors) = verdict.cause
+        && let Some(task) = &mut verdict.task
+    {
+        task.consequence.clear();
+    }
+    verdict
 }
 
 fn handle_interrupt(
@@ -318,15 +330,17 @@ fn lines(
         }
         let progress = &snapshot.progress;
         let error = progress.slots.iter().find(|slot| !slot.error.is_empty());
-        let more = match (&one.end, one.follower.waiting_reason(snapshot), error) {
-            (Some(Ok(())), ..) => ", done".to_owned(),
-            (Some(Err(_)), ..) => ", failed".to_owned(),
+        let Verdict { cause, message, .. } = &one.verdict;
+        let more = match (one.end, one.wait.waiting_reason(snapshot), error) {
+            (Some(WaitEnd::Met), ..) if *cause == Some(VerdictCause::NoRequests) => {
+                format!(", done: {message}")
+            }
+            (Some(WaitEnd::Met), ..) => ", done".to_owned(),
+            (Some(WaitEnd::Failed(_)), ..) => ", failed".to_owned(),
             (None, Some(reason), _) => format!(", waiting: {reason}"),
             (None, None, Some(slot)) => format!(": {}", slot.error),
-            (None, None, None) => {
-                let failure = snapshot.service.route_failure.as_ref();
-                failure.map(|it| format!(", waiting: {}", it.message)).unwrap_or_default()
-            }
+            (None, None, None) if message.is_empty() => String::new(),
+            (None, None, None) => format!(", waiting: {message}"),
         };
         let text = format!("{name}: {} out of {} tasks{more}", progress.running, progress.wanted);
         Some((name.clone(), text))
@@ -339,9 +353,15 @@ pub(super) async fn fetch_snapshots(
     client: &Client,
     name: &str,
 ) -> anyhow::Result<Vec<ObservedServiceState>> {
-    let mine = stack_filter(name);
-    let mut services = client.list_services(&mine).await?;
-    let tasks = client.list_tasks(&mine.with("_up-to-date", "true")).await?;
+    with_tasks(client, name, client.list_services(&stack_filter(name)).await?).await
+}
+
+async fn with_tasks(
+    client: &Client,
+    name: &str,
+    mut services: Vec<reply::ApiService>,
+) -> anyhow::Result<Vec<ObservedServiceState>> {
+    let tasks = client.list_tasks(&stack_filter(name).with("_up-to-date", "true")).await?;
     let nodes = client.list_nodes(&FilterArgs::default()).await?;
     services.dyn_sort_by(|a, b| a.spec.name.cmp(&b.spec.name));
     let snapshot = |service: reply::ApiService| {

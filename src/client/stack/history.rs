@@ -4,13 +4,12 @@ use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::bail;
-use swarm_api_types::stack_history::{BeginDeployRequest, DeploySummary};
+use swarm_api_types::stack_history::{BeginDeployRequest, DeploySummary, last_in_effect};
 use swarm_domain::stack::{
     DEPLOY_LEASE, DeployFile, DeployNumber, DeployOutcome, DeployProgress, DeploySource,
 };
 
-use super::follow::DeployInterrupted;
-use crate::awaited_version::SupersededError;
+use super::failure::{first_cause, is_interruption};
 use crate::observer::ClientWithOutputObserver;
 use crate::os::{self, MonotonicInstant};
 use crate::{ApiError, Client};
@@ -113,6 +112,15 @@ impl DeployRecorder {
         (!is_own).then_some(newest)
     }
 
+    /// Returns the deployment that was in effect before this one, unless it has failed.
+    pub(super) async fn working_predecessor(&self) -> Option<DeployNumber> {
+        let (client, stack, number) = self.deploy.as_ref()?;
+        let history = client.stack_history(stack).await.ok()?;
+        let before = last_in_effect(&history, *number)?;
+        let outcome = history.iter().find(|it| it.number == before)?.outcome;
+        matches!(outcome, DeployOutcome::Succeeded | DeployOutcome::Unknown).then_some(before)
+    }
+
     /// Runs a part of the deployment, and renews the deployment's lease meanwhile.
     pub(super) async fn with_heartbeats<T>(&self, work: impl Future<Output = T>) -> T {
         tokio::select! {
@@ -146,7 +154,7 @@ impl DeployRecorder {
         self.report(&DeployProgress::Applied).await;
         let result = self.with_heartbeats(rollback).await;
         let progress = match &result {
-            Ok(()) => DeployProgress::RolledBack { reason: format!("{why:#}") },
+            Ok(()) => DeployProgress::RolledBack { reason: first_cause(why) },
             Err(error) => DeployProgress::Failed {
                 reason: format!("{why:#}\nthe rollback failed too: {error:#}"),
             },
@@ -162,7 +170,7 @@ impl DeployRecorder {
         }
         let progress = match result {
             Ok(()) => success,
-            Err(error) if error.is::<DeployInterrupted>() || error.is::<SupersededError>() => {
+            Err(error) if is_interruption(error) => {
                 DeployProgress::Interrupted { reason: format!("{error:#}") }
             }
             Err(error) => DeployProgress::Failed { reason: format!("{error:#}") },

@@ -14,7 +14,7 @@ use std::io::{self, Write};
 use std::path::Path;
 use std::time::Duration;
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, ensure};
 use serde_json::json;
 use swarm_api_types::stack_history::DeploySummary;
 use swarm_api_types::stack_jobs::{
@@ -36,7 +36,7 @@ use super::diff;
 use super::plan::{OrphanedServicePolicy, PlanAction, PlanStep, StackPlan};
 use super::remove::{self, ServiceRemovalOrder};
 use super::request::ImageResolution;
-use super::rollback::{DeployRolledBack, plan_rollback};
+use super::rollback::plan_rollback;
 use crate::Client;
 use crate::address::Address;
 use crate::observer::{ClientWithOutputObserver, Observer};
@@ -274,14 +274,7 @@ async fn apply(
     deploy.is_shown = true;
     let timeout = Some(CONVERGENCE_TIMEOUT);
     let options = DeployOptions { detach, atomic, with_registry_auth: false, timeout };
-    let outcome = Box::pin(deploy.apply(session, options)).await.map_err(|error| {
-        match error.downcast_ref() {
-            Some(DeployRolledBack { reason, .. }) => {
-                anyhow!("stack {stack} was rolled back, because {reason}")
-            }
-            None => error,
-        }
-    });
+    let outcome = Box::pin(deploy.apply(session, options)).await;
     outcome.map_err(|error| variables.explain_failure(error))?;
     Ok(StackJobEvent::Succeeded)
 }

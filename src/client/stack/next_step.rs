@@ -2,13 +2,12 @@
 
 use anyhow::anyhow;
 use swarm_api_types::stack_history::DeploySummary;
+use swarm_domain::service::verdict::VerdictCause;
 use swarm_domain::stack::{DeployOutcome, DeploySource};
 
+use super::failure::ServicesFailed;
 use super::plan::{ObjectKind, PlanAction, StackPlan};
 use super::rollback::plan_rollback;
-use crate::blocked::BlockedError;
-use crate::crash_loop::CrashLoopError;
-use crate::follow::UpdatePausedError;
 use crate::observer::ClientWithOutputObserver;
 
 /// Adds to the error about a failing or blocked service in which state the deployment leaves the stack, and what to do next.
@@ -19,15 +18,19 @@ pub(super) async fn with_next_step(
     plan: &StackPlan,
     source: &DeploySource,
 ) -> anyhow::Error {
-    let next = match source {
-        // A failed deployment from git is always undone.
-        DeploySource::Git { .. } => return error,
-        _ if error.is::<CrashLoopError>() => {
-            ", and the swarm keeps restarting the tasks: deploy a fix"
-        }
-        _ if error.is::<BlockedError>() => ": remove the cause and deploy again",
-        _ if error.is::<UpdatePausedError>() => ": deploy a fix",
-        _ => return error,
+    // A failed deployment from git is always undone.
+    let failed = error
+        .downcast_ref::<ServicesFailed>()
+        .filter(|_| !matches!(source, DeploySource::Git { .. }));
+    let Some(ServicesFailed { first_cause: Some(cause), advice, .. }) = failed else {
+        return error;
+    };
+    let advice = advice.as_ref().map(|it| format!("\n{it}")).unwrap_or_default();
+    let next = match cause {
+        VerdictCause::CrashLoop => ", and the swarm keeps restarting the tasks: deploy a fix",
+        VerdictCause::Obstacle => ": remove the cause and deploy again",
+        VerdictCause::UpdatePaused | VerdictCause::ServerErrors => ": deploy a fix",
+        _ => return anyhow!("{error:#}{advice}"),
     };
     let other = if matches!(source, DeploySource::Rollback { .. }) {
         Some(format!("choose another deployment from `swarm stack history {stack}`"))
@@ -35,7 +38,7 @@ pub(super) async fn with_next_step(
         way_back(session, stack, plan).await
     };
     let other = other.map(|it| format!(", or {it}")).unwrap_or_default();
-    anyhow!("{error:#}\nthe changes so far stay in place{next}{other}")
+    anyhow!("{error:#}{advice}\nthe changes so far stay in place{next}{other}")
 }
 
 /// Advises the removal of a stack that has never worked, or else a rollback that can be planned.

@@ -91,18 +91,3 @@ fn keep_job(step: &PlanStep) -> PlanStep {
 pub(crate) fn deploy_number(spec: &ServiceSpec) -> u64 {
     spec.labels.get(LABEL_LAST_DEPLOY).and_then(|number| number.parse().ok()).unwrap_or_default()
 }
-
-/// The error of an atomic deployment that has failed and was rolled back.
-#[derive(Debug, thiserror::Error)]
-#[error("the deployment failed, and stack {stack} was rolled back")]
-pub struct DeployRolledBack {
-    stack: String,
-    /// The reason why the deployment has failed, which was printed before the rollback.
-    pub reason: String,
-}
-
-impl DeployRolledBack {
-    pub(super) fn new(stack: &str, reason: &anyhow::Error) -> Self {
-        Self { stack: stack.to_owned(), reason: format!("{reason:#}") }
-    }
-}

@@ -1,4 +1,4 @@
-//! Reads the last lines of a failed task for a message. They are never stored in the cluster's state.
+//! Reads the last lines of a failed task for a message, and for the reason of a failed deployment.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,7 +18,7 @@ const MAX_UNMASKED_CHARS: usize = 4_096;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The values of the stack's stored variables are replaced by their names.
-pub(super) async fn last_lines(
+pub(crate) async fn last_lines(
     env: &Env,
     view: &View,
     logs: &LogBroker,

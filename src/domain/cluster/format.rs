@@ -215,6 +215,12 @@ impl Format {
     pub const CHECKED_ROLLBACKS: Self = Self(9);
     /// A node's report on a local image says which tasks run an earlier one.
     pub const OUTDATED_IMAGE_TASKS: Self = Self(9);
+    /// An update stores its cause, and a service the responses that its clients get.
+    pub const VERDICTS: Self = Self(9);
+    /// A node reports the tasks that listen only on their primary address.
+    pub const PRIMARY_LISTENERS: Self = Self(9);
+    /// A task's status says when its container was started.
+    pub const CONTAINER_START_TIMES: Self = Self(9);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(9);
 

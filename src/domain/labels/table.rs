@@ -187,6 +187,7 @@ label_table! {
         ROUTE_CANARY = "swarm.route.canary": "Makes the service a canary that gets a share of another service's traffic, such as `api 10%`.",
         "swarm.route.header.NAME": "Sets a response header; an empty value removes it.",
         "swarm.route.limit": "The rate limit for each client on each node, such as `100/s`.",
+        ROUTE_MONITOR = "swarm.route.monitor": "`false`: server errors neither fail a deployment nor raise an alarm.",
         ROUTE_PAGE = "swarm.route.page": "The config with the error page that is shown while no task is ready, or the host name is paused.",
         ROUTE_PASSWORD = "swarm.route.password": "Basic authentication: `name:hash` entries from `htpasswd -nB`, separated by commas.",
         ROUTE_PORT = "swarm.route.port": "The container port that gets the requests.",

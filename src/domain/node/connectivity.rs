@@ -24,6 +24,16 @@ pub struct ConnectivityFailures {
     /// The nodes that the managers do not hear, and whether they respond. Only a few nodes of each network report them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub silent_nodes: Vec<SilentNodeProbe>,
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub primary_listeners: Vec<PrimaryListener>,
+}
+
+/// A task with several addresses, whose server listens only on the one that its host name stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct PrimaryListener {
+    pub task: TaskId,
+    pub port: u16,
 }
 
 impl ConnectivityFailures {
@@ -35,7 +45,10 @@ impl ConnectivityFailures {
     /// Whether all checks pass.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
-        self.backends.is_empty() && self.peers.is_empty() && self.silent_nodes.is_empty()
+        self.backends.is_empty()
+            && self.peers.is_empty()
+            && self.silent_nodes.is_empty()
+            && self.primary_listeners.is_empty()
     }
 }
 

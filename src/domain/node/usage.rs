@@ -5,6 +5,7 @@ pub mod series;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use crate::route::responses::RouteResponses;
 use crate::service::VersionNumber;
 use crate::{Labels, NodeId, ServiceId, TaskId, Timestamp};
 use series::{RequestCounts, UsagePoint};
@@ -106,6 +107,8 @@ pub struct NodeUsage {
     pub service_requests: BTreeMap<ServiceId, RequestCounts>,
     /// The node's response to a query of the kind [`UsageReportKind::Series`].
     pub series: Vec<UsagePoint>,
+    /// The node's response to a query of the kind [`UsageReportKind::Responses`].
+    pub responses: Vec<RouteResponses>,
 }
 
 /// The reverse proxy's request metrics for one route.
@@ -302,6 +305,8 @@ pub enum UsageReportKind {
     Refusals,
     /// The average usage of one service, task or host in each step since the query's start.
     Series,
+    /// The responses of each route since the last such query. Only the leader asks for them.
+    Responses,
 }
 
 impl UsageQuery {

@@ -23,7 +23,7 @@ pub(super) const ROUTE_AUTH: &str = crate::labels::ROUTE_AUTH;
 pub const ROUTE_PAGE: &str = crate::labels::ROUTE_PAGE;
 
 const KNOWN_SETTINGS: &str = "use port, strip, redirect, password, auth, auth.headers, allow, limit, header.NAME, \
-     request-header.NAME, page, share, sticky, scheme, timeout, raw-path or proxy-protocol";
+     request-header.NAME, page, share, monitor, sticky, scheme, timeout, raw-path or proxy-protocol";
 
 /// Tracks which service of a stack has each route address. On a conflict, the first service by name wins.
 #[derive(Debug)]
@@ -102,6 +102,7 @@ pub(super) fn add<'a>(
         notes.ignore("timeout", error);
     }
     take_bool(&mut settings, "raw-path", &mut notes);
+    take_bool(&mut settings, "monitor", &mut notes);
     if value.is_none() && settings.0.is_empty() {
         return;
     }

@@ -6,14 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use super::ServiceSpec;
 use super::changes::changes;
-use super::versions::{MANUAL_ROLLBACK_MESSAGE, TaskSpecDifference};
-use super::{ServiceSpec, UpdateState};
+use super::update_cause::RollbackOrigin;
+use super::versions::TaskSpecDifference;
 use crate::Format;
 use crate::stack::labels::LABEL_LAST_DEPLOY;
 
-/// The message of a completed rollback. After an automatic one, its reason follows.
-pub const ROLLBACK_COMPLETED_MESSAGE: &str = "rollback completed";
 /// The maximum number of fields that a message names.
 const MAX_NAMED_FIELDS: usize = 4;
 
@@ -47,28 +46,6 @@ pub enum Supersession {
     RunAgain,
     RolledBack,
     Removed,
-}
-
-/// Who has started a rollback.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RollbackOrigin {
-    User,
-    UpdatePolicy,
-}
-
-impl RollbackOrigin {
-    /// Reads an update status in the form of the Engine API. Returns `None` if it describes no rollback.
-    #[must_use]
-    pub fn of(state: &str, message: &str) -> Option<Self> {
-        let rollbacks = [
-            UpdateState::RollbackStarted,
-            UpdateState::RollbackPaused,
-            UpdateState::RollbackCompleted,
-        ];
-        let is_manual = [MANUAL_ROLLBACK_MESSAGE, ROLLBACK_COMPLETED_MESSAGE].contains(&message);
-        let origin = if is_manual { Self::User } else { Self::UpdatePolicy };
-        rollbacks.iter().any(|it| it.as_str() == state).then_some(origin)
-    }
 }
 
 impl SpecChange<'_> {

@@ -9,15 +9,13 @@
 use std::sync::Arc;
 
 use super::policy::UpdatePolicy;
+use super::update_cause::{MANUAL_ROLLBACK_MESSAGE, RollbackOrigin, UpdateCause};
 use super::{JobRun, UpdateState, UpdateStatus, VersionNumber};
 use crate::admission::{AllowedMountPaths, VolumeLimits};
 use crate::backup::labels::with_backup_labels_of;
 use crate::labels::{LabelFamily, TaskReplacementOnLabelChange};
 use crate::route::RouteHostOwnership;
 use crate::{Format, Service, ServiceId, ServiceSpec, SpecVersion, Task, TaskState, Timestamp};
-
-/// The message of a rollback that a user asked for.
-pub const MANUAL_ROLLBACK_MESSAGE: &str = "manually requested rollback";
 
 /// Whether the current version of a service has proved to work, judged by how its tasks ran. A rollback never restores a
 /// version that has not proved to work.
@@ -180,6 +178,7 @@ impl Service {
             started_at: now,
             completed_at: None,
             message,
+            cause: UpdateCause::default(),
         };
         let next = Self {
             trial: ServiceVersionHealth::Passed,
@@ -200,6 +199,20 @@ impl Service {
             self.force_update(Arc::make_mut(&mut spec), current);
         }
         next.with_version(number, spec)
+    }
+
+    /// Like [`Self::rolled_back`], for a rollback that a user has asked for.
+    pub fn rolled_back_by_user(
+        &self,
+        specs: (&Arc<ServiceSpec>, &ServiceSpec),
+        now: Timestamp,
+        format: Format,
+    ) -> (Self, SpecVersion) {
+        let (mut next, version) = self.rolled_back(specs, now, MANUAL_ROLLBACK_MESSAGE.to_owned());
+        if let Some(update) = &mut next.update {
+            update.edit_cause(format, |it| it.origin = Some(RollbackOrigin::User));
+        }
+        (next, version)
     }
 
     /// Increments the `ForceUpdate` counter in the service's new spec, so that all tasks are replaced. The spec of a job
@@ -412,6 +425,7 @@ mod tests {
             started_at: Timestamp(1),
             completed_at: None,
             message: String::new(),
+            cause: Default::default(),
         };
         next.update = Some(status);
         let (third, _) = next.with_spec(spec("c"), &second.spec, Format(2));

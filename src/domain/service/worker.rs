@@ -24,7 +24,15 @@ pub fn is_finished_run(spec: &ServiceSpec, task: &Task) -> bool {
         || spec.endpoint_spec.as_ref().is_some_and(|it| !it.ports.is_empty());
     policy.condition.unwrap_or_default() == RestartCondition::Any
         && !has_clients
-        && (delay >= MIN_INTERVAL || task.meta.updated_at.since(task.began()) >= MIN_RUN_TIME)
+        && (delay >= MIN_INTERVAL || run_time(task) >= MIN_RUN_TIME)
+}
+
+/// If the node has not reported the container's start, this includes the wait for a node and for the image.
+fn run_time(task: &Task) -> Duration {
+    match task.status.container.as_ref().and_then(|it| it.started_at) {
+        Some(started_at) => task.status.at.since(started_at),
+        None => task.meta.updated_at.since(task.began()),
+    }
 }
 
 #[cfg(test)]
@@ -33,6 +41,7 @@ mod tests {
 
     use super::*;
     use crate::fixtures::task;
+    use crate::task::ContainerStatus;
 
     #[test]
     fn only_a_clean_exit_after_some_time_or_before_a_long_delay_is_a_finished_run() {
@@ -56,6 +65,19 @@ mod tests {
             task.meta.updated_at = task.began().after(Duration::from_secs(seconds));
             let found = is_finished_run(&serde_json::from_value(spec.clone()).unwrap(), &task);
             assert_eq!(found, expected, "{spec} {state} after {seconds} s");
+        }
+    }
+
+    #[test]
+    fn the_time_of_a_pull_is_no_work() {
+        for (pull_seconds, expected) in [(59, false), (50, true)] {
+            let mut task = task(1, 1);
+            let after = |seconds| task.began().after(Duration::from_secs(seconds));
+            let (started_at, ended_at) = (Some(after(pull_seconds)), after(60));
+            (task.status.state, task.status.at) = (TaskState::Complete, ended_at);
+            task.meta.updated_at = ended_at;
+            task.status.container = Some(ContainerStatus { started_at, ..Default::default() });
+            assert_eq!(is_finished_run(&ServiceSpec::default(), &task), expected);
         }
     }
 }

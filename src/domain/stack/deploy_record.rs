@@ -39,7 +39,7 @@ pub struct DeployRecord {
     pub changes: ServiceChanges,
     /// How the deployment ended.
     pub outcome: DeployOutcome,
-    /// Why the deployment did not succeed; empty if it did, or is still running.
+    /// Why the deployment did not succeed, or what limits its success, such as that no request has tested it.
     pub reason: String,
     /// The time until which the deployment's client counts as alive. Without a lease, the leader decides the outcome.
     pub lease_expires_at: Option<Timestamp>,

@@ -20,6 +20,11 @@ const SIGNALS: [(i64, &str, &str); 11] = [
     (15, "SIGTERM", "a request to stop"),
 ];
 
+/// Docker's error for a task whose container has exited with this code.
+pub fn exit_error(code: i64) -> String {
+    format!("task: non-zero exit ({code})")
+}
+
 /// How a process has ended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct ProcessExit {

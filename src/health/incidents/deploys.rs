@@ -6,7 +6,6 @@ use std::time::Duration;
 use swarm_domain::cluster::alert::Alert;
 use swarm_domain::cluster::notification::Incident;
 use swarm_domain::service::UpdateState;
-use swarm_domain::service::supersession::RollbackOrigin;
 use swarm_domain::stack::{DeployOutcome, DeployRecord, DeploySource};
 use swarm_domain::{Service, TaskState, Timestamp};
 use swarm_state::State;
@@ -16,6 +15,7 @@ use super::deploy_effects::{
 };
 use super::observation::{Observation, cause, service_cause};
 use crate::AlarmName;
+use crate::verdict::service_verdict;
 
 const DEPLOY_FAILED: &str = "deploy-failed";
 /// For how long a failed deployment is an incident although all services work, so that a new leader still reports it.
@@ -174,22 +174,22 @@ fn observe_update(
         seen.continuing.extend((later.outcome != DeployOutcome::Succeeded).then_some(cause));
         return;
     }
-    if RollbackOrigin::of(update.state.as_str(), &update.message)
-        != Some(RollbackOrigin::UpdatePolicy)
-    {
-        return;
-    }
+    let verdict = service_verdict(state, service, update.started_at, state.clock);
+    let Some(reverted) = verdict.reverted_update else { return };
     let incident = Incident {
         cause,
         attempt: update.target.to_string(),
         title: format!("the update of {name} has failed, and was rolled back"),
         findings: vec![
-            state.variable_mask(state.stack_of_service(service.id)).apply(&update.message),
+            state.variable_mask(state.stack_of_service(service.id)).apply(&reverted.message),
         ],
         remedies: vec![format!(
             "fix the cause and update again; see `swarm service ps --no-trunc {name}`"
         )],
-        task: newest_failed_task(state, [service].into_iter(), Timestamp::default()),
+        task: reverted
+            .task
+            .map(|it| it.id.to_string())
+            .or_else(|| newest_failed_task(state, [service].into_iter(), Timestamp::default())),
         since: update.started_at,
         ..Incident::default()
     };

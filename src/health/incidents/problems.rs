@@ -10,6 +10,7 @@ use super::observation::{Observation, cause, service_cause};
 use crate::problems::{Cause, Finding, NodeFault, Problem, group, title, title_of_alarm};
 use crate::reasons::ReasonKind;
 use crate::report::summarize;
+use crate::responses::outage::{self, OUTAGE_TIME, is_for_lack_of_tasks};
 use crate::task_failures::current_failures;
 use crate::{Alarm, AlarmName, HealthInputs, RaisedAlarm, ServiceHealth, Severity};
 
@@ -32,14 +33,16 @@ pub(super) fn observe(
     let is_reported = |it: &ServiceHealth| {
         let mut kinds = it.reasons.iter().map(|it| it.kind);
         seen.still_serving.contains(&it.service)
-            && kinds.all(|it| matches!(it, ReasonKind::Update | ReasonKind::CrashLoop))
+            && kinds.all(|it| {
+                matches!(it, ReasonKind::Update | ReasonKind::FailedCheck | ReasonKind::CrashLoop)
+            })
     };
     summary.behind.retain(|it| !is_reported(it));
     for mut problem in group(facts, &raised, Some(&summary)) {
         match &problem.cause {
             Cause::Service(name) => {
                 let health = summary.behind.iter().find(|it| it.service == *name);
-                for alarm in take_independent_alarms(&mut problem.findings) {
+                for alarm in take_independent_alarms(state, &mut problem.findings) {
                     seen.add(of_alarm(state, name, &alarm), delay(alert, Some(&alarm)));
                 }
                 if !health.is_some_and(|it| it.is_failing)
@@ -97,10 +100,12 @@ fn is_covered(state: &State, alert: &Alert, alarm: &Alarm) -> bool {
 }
 
 /// Removes the alarms of a service that can last for weeks while its tasks run. In one incident, they would hide a later crash.
-fn take_independent_alarms(findings: &mut Vec<Finding>) -> Vec<Alarm> {
+/// Likewise, an incident about one missing replica would hide that the site has begun to fail.
+fn take_independent_alarms(state: &State, findings: &mut Vec<Finding>) -> Vec<Alarm> {
     let is_about_tasks = |finding: &Finding| {
         finding.alarm.as_ref().is_none_or(|it| {
-            it.name.severity() == Severity::Critical
+            it.name.severity() == Severity::Critical && it.name != AlarmName::RouteFailing
+                || is_for_lack_of_tasks(state, it)
                 || matches!(
                     it.name,
                     AlarmName::JobFailed | AlarmName::ClusterVolumeStuck | AlarmName::DataDrained
@@ -119,7 +124,10 @@ fn take_independent_alarms(findings: &mut Vec<Finding>) -> Vec<Alarm> {
 
 fn delay(alert: &Alert, alarm: Option<&Alarm>) -> Duration {
     let of_alarm = alarm.map_or(0, |it| it.name.raise_delay_seconds());
-    alert.lasting.duration().max(Duration::from_secs(of_alarm))
+    // A route has failed for this long before it has an alarm.
+    let is_outage = alarm.is_some_and(|it| it.name == AlarmName::RouteFailing);
+    let lasted = if is_outage { OUTAGE_TIME } else { Duration::ZERO };
+    alert.lasting.duration().saturating_sub(lasted).max(Duration::from_secs(of_alarm))
 }
 
 fn alarm_cause(alarm: &Alarm) -> IncidentCause {
@@ -139,9 +147,18 @@ fn masked(state: &State, service: Option<&str>, text: &str) -> String {
 
 fn of_alarm(state: &State, service: &str, alarm: &Alarm) -> Incident {
     let title = title_of_alarm(alarm.name, &alarm.subject);
+    let outage = outage::of_alarm(state, alarm);
+    let failing = outage.and_then(|_| state.service_named(service));
+    // Requests that hang have no response, and so no task.
+    let serving = || {
+        state.tasks_of(failing?.id).find(|it| it.is_live() && it.status.serves()).map(|it| it.id)
+    };
     Incident {
         cause: alarm_cause(alarm),
         title,
+        is_critical: alarm.name.severity() == Severity::Critical,
+        task: outage.and_then(|it| it.responses.task).or_else(serving).map(|it| it.to_string()),
+        since: outage.map(|it| it.since).unwrap_or_default(),
         findings: vec![masked(state, Some(service), &alarm.text)],
         ..Incident::default()
     }

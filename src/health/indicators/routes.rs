@@ -21,8 +21,9 @@ pub(super) fn of_routes(
 ) -> BTreeMap<(String, String), Indicator> {
     let level_of = |name: &str| Some(services.get(&state.service_named(name)?.id)?.level);
     let indicators = routes(state, now).0.into_iter().map(|row| {
-        let alarms = Vec::from_iter(raised.iter().filter(|it| is_about(it, &row)).cloned());
+        let alarms = Vec::from_iter(raised.iter().filter(|it| is_about(state, it, &row)).cloned());
         let label = match row.certificate.as_ref().and_then(|it| it.until) {
+            _ if alarms.iter().all(|it| it.alarm.name == AlarmName::RouteFailing) => "failing",
             _ if alarms.iter().any(|it| it.alarm.name != AlarmName::CertificateMissing) => {
                 "unreachable"
             }
@@ -35,11 +36,14 @@ pub(super) fn of_routes(
     indicators.collect_map()
 }
 
-fn is_about(raised: &RaisedAlarm, row: &RouteStatus) -> bool {
+fn is_about(state: &State, raised: &RaisedAlarm, row: &RouteStatus) -> bool {
     let subject = &raised.alarm.subject;
     match raised.alarm.name {
         AlarmName::IngressDown => true,
         AlarmName::RouteUnreachable => row.members.iter().any(|it| it.service == *subject),
+        AlarmName::RouteFailing => state.service_named(subject).is_some_and(|service| {
+            service.responses.failing_routes.iter().any(|it| it.responses.route == row.route.name)
+        }),
         AlarmName::CertificateMissing => row.route.names.join(", ") == *subject,
         _ => false,
     }

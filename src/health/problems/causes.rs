@@ -18,6 +18,7 @@ use crate::alarm::{Alarm, AlarmName};
 use crate::data::unavailable::{UnavailableVolume, unavailable_volumes};
 use crate::facts::{HealthInputs, NodeLifecyclePhase, name_of};
 use crate::progress::progress_with_slots;
+use crate::responses::outage::is_for_lack_of_tasks;
 use crate::services::ServiceHealth;
 use crate::tracker::RaisedAlarm;
 
@@ -158,7 +159,7 @@ impl<'a> Causes<'a> {
         let follows_tasks = matches!(
             alarm.name,
             AlarmName::Alert | AlarmName::JobFailed | AlarmName::ClusterVolumeStuck
-        );
+        ) || state.is_some_and(|state| is_for_lack_of_tasks(state, alarm));
         // The alarm of a volume or a host name belongs to a service, but is headed by its own subject.
         let is_about_service = !matches!(
             alarm.name,

@@ -83,6 +83,7 @@ impl Fixture {
             target: 2,
             started_at: at(90),
             completed_at: None,
+            cause: Default::default(),
         });
         let (trial, previous) = (ServiceVersionHealth::Failed, Some(1));
         let service = Service { update, trial, previous, ..service(number, 2) };

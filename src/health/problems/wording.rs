@@ -70,7 +70,7 @@ fn title_of_reason(kind: ReasonKind, service: &str) -> String {
         ReasonKind::Drain => format!("{service} cannot leave a drained node"),
         ReasonKind::CrashLoop => format!("{service} is in a crash loop"),
         ReasonKind::Job => format!("the job {service} has failed"),
-        ReasonKind::Route => format!("requests to {service} fail"),
+        ReasonKind::Route | ReasonKind::FailedCheck => format!("requests to {service} fail"),
     }
 }
 
@@ -82,6 +82,7 @@ pub(crate) fn title_of_alarm(name: AlarmName, subject: &str) -> String {
         AlarmName::StateOutdated => format!("the data of {subject} is out of date"),
         AlarmName::OverlayBlocked => format!("nodes do not reach each other on {subject}"),
         AlarmName::ProxyDown => format!("the reverse proxy on {subject} is down"),
+        AlarmName::RouteFailing => format!("most requests to {subject} fail"),
         AlarmName::CertificateExpiring => format!("{subject} needs a new certificate"),
         AlarmName::LeaderUnfit => format!("{subject} is too unhealthy to lead"),
         AlarmName::ManagerWithoutVote => format!("the manager {subject} has no vote"),

@@ -21,6 +21,8 @@ pub(super) struct FolderInputs<'a, 'b> {
     /// The names of the secrets and configs that keep their content, by their section of the files.
     kept: BTreeMap<&'static str, Vec<String>>,
     kept_env_files: BTreeSet<String>,
+    /// Whether a service needs an `env_file` that the cluster does not have.
+    pub(super) lacks_env_file: bool,
 }
 
 impl<'a, 'b> FolderInputs<'a, 'b> {
@@ -32,7 +34,16 @@ impl<'a, 'b> FolderInputs<'a, 'b> {
         log: &'b Diagnostics,
     ) -> Self {
         let (kept, kept_env_files) = (BTreeMap::new(), BTreeSet::new());
-        Self { deployed, before, after, variables, log, kept, kept_env_files }
+        Self {
+            deployed,
+            before,
+            after,
+            variables,
+            log,
+            kept,
+            kept_env_files,
+            lacks_env_file: false,
+        }
     }
 
     pub(super) fn replace(&mut self, root: &mut YamlNode, project: &ProjectVariables) {
@@ -162,6 +173,7 @@ impl<'a, 'b> FolderInputs<'a, 'b> {
             let text = format!(
                 "services.{key}.env_file is new or has changed, and the cluster does not have its files: write the variables under `environment`, or {DEPLOY_FROM_FOLDER}"
             );
+            self.lacks_env_file = true;
             return self.log.error(files.key, text);
         }
         let entry = |value| MappingEntry { key: files.key, node: YamlNode::at(files.key, value) };

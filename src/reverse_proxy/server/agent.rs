@@ -153,6 +153,10 @@ impl AgentConnection {
 
     fn report_metrics(&mut self) -> Vec<ProxyReport> {
         let mut reports = Vec::new();
+        let responses = self.state.metrics_registry.take_responses();
+        if !responses.is_empty() {
+            reports.push(ProxyReport::Responses(responses));
+        }
         let usage = self.state.metrics_registry.take();
         if !usage.is_empty() {
             reports.push(ProxyReport::Usage(usage));

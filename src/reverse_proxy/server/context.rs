@@ -4,8 +4,10 @@
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use http::HeaderValue;
+use swarm_domain::route::responses::{RequestOutcome, RequestSource};
 use swarm_env::Instant;
 
 use super::access_log::AccessLogEntry;
@@ -14,8 +16,11 @@ use super::client_connection::ClientConnection;
 use super::connect::Http1Connection;
 use super::metrics::RouteMetrics;
 use super::middleware::ConcurrencyPermit;
-use super::pools::InFlightRequest;
+use super::pools::{Backend, InFlightRequest};
 use super::worker::WorkerThreadState;
+
+/// A request has failed if its client leaves after waiting this long. Otherwise a site that hangs would have no errors.
+const MIN_ABANDONED_WAIT: Duration = Duration::from_secs(1);
 
 /// The state of one request while the proxy handles it.
 #[derive(Debug)]
@@ -28,6 +33,10 @@ pub(super) struct RequestContext {
     pub(super) started_at: Instant,
     /// The metrics of the request's route, once it is routed.
     pub(super) metrics: Option<Arc<RouteMetrics>>,
+    /// The client and path of a request for a route, until its outcome is sampled.
+    pub(super) source: Option<RequestSource>,
+    /// The task that has got the request, and has closed the connection or sent no valid response in time.
+    pub(super) failed_backend: Option<Arc<Backend>>,
     /// Whether the request is idempotent and can be replayed.
     pub(super) is_retryable: bool,
     /// The size in bytes above which the request body is refused.
@@ -70,6 +79,8 @@ impl RequestContext {
             client_connection,
             started_at,
             metrics: None,
+            source: None,
+            failed_backend: None,
             is_retryable: false,
             max_body_bytes: u64::MAX,
             replayable_body: None,
@@ -127,6 +138,18 @@ impl RequestContext {
         if let Some(access) = &mut self.access {
             access.status = status;
         }
+        self.sample_response(RequestOutcome::of_status(status));
+    }
+
+    fn sample_response(&mut self, outcome: RequestOutcome) {
+        let Some(source) = self.source.take() else { return };
+        let backend = self.in_flight.as_ref().map(InFlightRequest::backend);
+        let task = backend.or(self.failed_backend.as_ref()).map(|it| it.task.as_str());
+        // The redirects and refusals of middleware say nothing about whether the site works.
+        if task.is_some() || outcome == RequestOutcome::Failed {
+            let task = task.unwrap_or_default();
+            self.metrics().sample_response(self.worker.thread, task, source, outcome);
+        }
     }
 
     /// Records the bytes received from and sent to the client after a protocol upgrade.
@@ -147,6 +170,11 @@ impl Drop for RequestContext {
     fn drop(&mut self) {
         let now = self.worker.clock.instant();
         self.client_connection.on_request_end(now);
+        // An upload may take long without any fault of the site.
+        let is_sent = || self.replayable_body.as_ref().is_none_or(|it| it.is_received());
+        if self.source.is_some() && now.since(self.started_at) >= MIN_ABANDONED_WAIT && is_sent() {
+            self.sample_response(RequestOutcome::Failed);
+        }
         if let Some(body) = &self.replayable_body {
             body.response_ended.notify_one();
         }

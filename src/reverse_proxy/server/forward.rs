@@ -165,6 +165,7 @@ pub(super) async fn forward(
                 let copy = copy.filter(|_| may_retry && context.worker.try_withdraw_retry());
                 let Some(copy) = copy else {
                     backend.record_failure(&policy, context.worker.clock.instant());
+                    context.failed_backend = Some(Arc::clone(backend));
                     return Err(proxy_error);
                 };
                 head.headers = copy.into_iter().collect();

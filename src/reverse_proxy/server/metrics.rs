@@ -1,8 +1,13 @@
-//! Counts requests by route or caller and by service, for metrics and autoscaling.
+//! Counts requests by route or caller and by service, for metrics and autoscaling, and samples the responses of
+//! routes by task.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
+
+use swarm_domain::route::responses::{
+    RequestOutcome, RequestSource, ResponseSample, RouteResponses,
+};
 
 use crate::protocol::{MetricsSubject, RouteMetricsReport};
 
@@ -11,6 +16,8 @@ use crate::protocol::{MetricsSubject, RouteMetricsReport};
 pub(super) struct RouteMetrics {
     subject: MetricsSubject,
     shards: Vec<Mutex<Vec<RouteMetricsReport>>>,
+    /// The responses of each thread, by the ID of their task, which is empty if there was none.
+    responses: Vec<Mutex<BTreeMap<String, ResponseSample>>>,
 }
 
 /// The request metrics of all routes.
@@ -51,6 +58,21 @@ impl RouteMetrics {
         });
     }
 
+    pub(super) fn sample_response(
+        &self,
+        thread: usize,
+        task: &str,
+        source: RequestSource,
+        outcome: RequestOutcome,
+    ) {
+        let mut samples = self.responses[thread].lock().unwrap_or_else(PoisonError::into_inner);
+        // Most requests find their task, and so allocate nothing.
+        match samples.get_mut(task) {
+            Some(sample) => sample.record(source, outcome),
+            None => samples.entry(task.to_owned()).or_default().record(source, outcome),
+        }
+    }
+
     /// Records the body bytes received from and sent to a client.
     pub(super) fn record_bytes(&self, thread: usize, service: &str, bytes: (u64, u64)) {
         if bytes != (0, 0) {
@@ -83,9 +105,28 @@ impl MetricsRegistry {
     pub(super) fn for_subject(&mut self, subject: MetricsSubject) -> Arc<RouteMetrics> {
         let new = |subject: &MetricsSubject| {
             let shards = (0..self.threads).map(|_| Mutex::default()).collect();
-            Arc::new(RouteMetrics { subject: subject.clone(), shards })
+            let responses = (0..self.threads).map(|_| Mutex::default()).collect();
+            Arc::new(RouteMetrics { subject: subject.clone(), shards, responses })
         };
         Arc::clone(self.routes.entry(subject).or_insert_with_key(new))
+    }
+
+    /// Returns and resets the samples of responses.
+    pub(super) fn take_responses(&self) -> Vec<RouteResponses> {
+        let mut taken = Vec::new();
+        for metrics in self.routes.values() {
+            let MetricsSubject::Route(route) = &metrics.subject else { continue };
+            for shard in &metrics.responses {
+                let samples =
+                    std::mem::take(&mut *shard.lock().unwrap_or_else(PoisonError::into_inner));
+                taken.extend(samples.into_iter().map(|(task, sample)| RouteResponses {
+                    route: route.clone(),
+                    task: task.parse().ok(),
+                    sample,
+                }));
+            }
+        }
+        taken
     }
 
     /// Returns and resets the metrics collected since the last call.

@@ -16,6 +16,7 @@ use hyper::body::{Body as _, Incoming};
 use hyper::upgrade::OnUpgrade;
 use hyper_util::rt::TokioIo;
 use swarm_domain::network::traffic::proxied_ports::ProxiedProtocol;
+use swarm_domain::route::responses::RequestSource;
 
 use super::access_log::AccessLogEntry;
 use super::body::{ReplayableBody, ResponseBody, ResponseBodySource};
@@ -226,6 +227,7 @@ async fn handle_routed(
         redirect_to_https(&context.worker, route_match, head).await?;
     }
     refuse_if_paused(context, route_match)?;
+    context.source = Some(RequestSource::new(context.client, head.uri.path()));
     let request_info = RequestInfo {
         client: context.client,
         secure,

@@ -201,6 +201,7 @@ fn a_users_update_of_a_service_starts_its_update_afresh() {
         started_at: Timestamp(1),
         completed_at: None,
         message: String::new(),
+        cause: Default::default(),
     };
     let running = swarm_domain::Service { update: Some(status.clone()), ..read.clone() };
     done(&mut state, vec![put(running, Precondition::At(Revision(1)))]);

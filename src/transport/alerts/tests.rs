@@ -111,3 +111,20 @@ fn the_text_for_unknown_chat_services_has_no_output_and_no_mention() {
         assert!(["last line", "@e", "<", "\n"].iter().all(|it| !text.contains(it)), "{text}");
     }
 }
+
+/// Nothing is timed: quadratic work would take minutes.
+#[test]
+fn texts_as_long_as_a_line_of_output_are_left_out_in_linear_time() {
+    for markup in MARKUP {
+        let line = markup.repeat(swarm_domain::task::log_lines::MAX_LINE_BYTES / markup.len());
+        let (findings, output) = (vec![line.clone()], vec![line.clone()]);
+        let item = NotificationItem { summary: line, findings, output, ..Default::default() };
+        let message = Notification { items: vec![item], ..Notification::default() };
+        let payload = AlertPayload::Message(message);
+        for scheme in ["slack", "discord", "teams", "ntfy"] {
+            let address = AlertAddress::parse(&format!("{scheme}+https://chat.test/x")).unwrap();
+            let AlertProtocol::Webhook(format) = address.protocol else { panic!("{address:?}") };
+            assert!(formats::request(&address, format, &payload).unwrap().body().len() < 4_000);
+        }
+    }
+}

@@ -190,6 +190,9 @@ pub struct Service {
     /// the version that a failed update must not restore; 0: none
     #[prost(uint64, tag = "92")]
     pub denied_rollback: u64,
+    /// as domain/service/responses writes it; empty: nothing is known
+    #[prost(bytes = "bytes", tag = "93")]
+    pub responses_json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, ::prost::Message)]
 pub struct JobLog {
@@ -335,6 +338,9 @@ pub struct UpdateStatus {
     pub batch_done_at: u64,
     #[prost(string, tag = "6")]
     pub message: ::prost::alloc::string::String,
+    /// as domain/service/update_cause writes it; empty: only the message has it
+    #[prost(bytes = "bytes", tag = "7")]
+    pub cause_json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SpecVersion {
@@ -497,6 +503,9 @@ pub struct Container {
     /// the only TCP port that the image exposes; 0: none, or several
     #[prost(uint32, tag = "6")]
     pub listens: u32,
+    /// 0: unknown
+    #[prost(uint64, tag = "7")]
+    pub started_at: u64,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct Port {
@@ -1363,6 +1372,39 @@ pub struct NodeUsage {
     /// in the last minute
     #[prost(message, repeated, tag = "221")]
     pub calls: ::prost::alloc::vec::Vec<ServiceCalls>,
+    /// since the last query for them
+    #[prost(message, repeated, tag = "230")]
+    pub responses: ::prost::alloc::vec::Vec<RouteResponses>,
+}
+/// What the clients of a route have got from one task.
+#[derive(Clone, PartialEq, ::prost::Message)]
+pub struct RouteResponses {
+    #[prost(string, tag = "1")]
+    pub route: ::prost::alloc::string::String,
+    /// empty: no task has responded
+    #[prost(bytes = "bytes", tag = "2")]
+    pub task: ::prost::bytes::Bytes,
+    #[prost(uint64, tag = "3")]
+    pub requests: u64,
+    #[prost(uint64, tag = "4")]
+    pub errors: u64,
+    #[prost(message, repeated, tag = "5")]
+    pub sources: ::prost::alloc::vec::Vec<SourceResponses>,
+}
+/// The requests of one client for one path.
+#[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct SourceResponses {
+    #[prost(fixed32, tag = "1")]
+    pub hash: u32,
+    #[prost(fixed32, tag = "2")]
+    pub path: u32,
+    #[prost(uint64, tag = "3")]
+    pub requests: u64,
+    #[prost(uint64, tag = "4")]
+    pub errors: u64,
+    /// of the path: 0 unknown, 1 never worked, 2 worked
+    #[prost(uint32, tag = "5")]
+    pub history: u32,
 }
 /// The calls from one service to another that a reverse proxy has forwarded.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
@@ -1519,7 +1561,7 @@ pub struct UsageQuery {
     /// seconds between two readings of the past
     #[prost(uint64, tag = "3")]
     pub step: u64,
-    /// 0 nodes and tasks, 1 nodes alone, 2 bills, 3 links, 4 routes, 5 refusals, 190 a series
+    /// 0 nodes and tasks, 1 nodes alone, 2 bills, 3 links, 4 routes, 5 refusals, 190 a series, 230 responses
     #[prost(uint32, tag = "4")]
     pub about: u32,
     /// of a series; empty: that of the tasks or, without tasks, of the node

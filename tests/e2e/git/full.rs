@@ -34,7 +34,7 @@ fn a_bad_commit_is_tried_once_and_a_rollback_pauses() {
     assert_eq!(shop.version(1), "[VERSION=2]");
 
     let bad = shop.push(&failing());
-    assert!(shop.refusal("stack git check shop").contains("exit (3)"));
+    assert!(shop.refusal("stack git check shop").contains("exit status 3"));
     let history = shop.run("stack history shop");
     assert!(history.contains(&bad[..7]), "{history}");
     assert!(!shop.refusal("stack git check shop").contains("Deploying"));

@@ -57,6 +57,7 @@ const fn advises_command(name: AlarmName) -> bool {
         | A::ProxyDown
         | A::NodeDegraded
         | A::RouteUnreachable
+        | A::RouteFailing
         | A::LeaderUnfit
         | A::ImageVolume
         | A::ImageSingleCopy

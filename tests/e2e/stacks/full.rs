@@ -34,13 +34,12 @@ fn a_crash_loop_ends_the_wait_and_a_few_crashes_do_not() {
     });
 
     assert!(!deployed.ok && !deployed.err.contains("shop_late"), "{deployed:?}");
-    for text in ["shop_web.1:\n  | no database\n", "shop_web keeps failing", "swarm stack rm shop"]
-    {
+    for text in ["shop_web.1:\n  | no database\n", "and keeps failing", "swarm stack rm shop"] {
         assert!(deployed.err.contains(text), "{text}: {deployed:?}");
     }
     assert_eq!(lab.replicas(1, "shop_late"), "1/1");
     let record = lab.swarm(1, &["stack", "history", "shop", "1"]);
-    assert!(record.contains("keeps failing") && !record.contains("no database"), "{record}");
-    assert!(!created.ok && created.err.contains("service lost keeps failing"), "{created:?}");
+    assert!(record.contains("service shop_web ended with \"no database\""), "{record}");
+    assert!(!created.ok && created.err.contains("keeps failing"), "{created:?}");
     assert!(created.err.contains("swarm service rm lost"), "{created:?}");
 }

@@ -149,6 +149,7 @@ fn service() -> Service {
             started_at: Timestamp(10),
             completed_at: Some(Timestamp(20)),
             message: "paused".into(),
+            cause: Default::default(),
         }),
         removing: true,
         virtual_ips: Vec::new(),
@@ -163,6 +164,7 @@ fn service() -> Service {
         rules: Vec::new(),
         deployer_rules: Vec::new(),
         denied_rollback: None,
+        responses: Default::default(),
     }
 }
 
@@ -204,6 +206,7 @@ fn status() -> TaskStatus {
             exit_code: Some(-1),
             oom_killed: true,
             listens: None,
+            started_at: None,
         }),
         ports: vec![port()],
     }

@@ -119,9 +119,11 @@ fn port() -> impl Strategy<Value = PortConfig> {
 fn status() -> impl Strategy<Value = TaskStatus> {
     let listens = option::of(1..u16::MAX);
     let container = (text(), any::<i64>(), any::<Option<i64>>(), any::<bool>(), listens);
-    let container = container.prop_map(|(id, pid, exit_code, oom_killed, listens)| {
-        ContainerStatus { id, pid, exit_code, oom_killed, listens }
-    });
+    let container = (container, option::of((1..u64::MAX).prop_map(Timestamp)));
+    let container =
+        container.prop_map(|((id, pid, exit_code, oom_killed, listens), started_at)| {
+            ContainerStatus { id, pid, exit_code, oom_killed, listens, started_at }
+        });
     (state(), any::<u64>(), [text(), text(), text()], option::of(container), vec(port(), 0..3))
         .prop_map(|(state, at, [message, error, check_output], container, ports)| TaskStatus {
             check_output,
@@ -288,7 +290,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
     })
 }
 
-fn service() -> impl Strategy<Value = Service> {
+fn update() -> impl Strategy<Value = UpdateStatus> {
     let states = one_of(&[
         UpdateState::Updating,
         UpdateState::Paused,
@@ -298,15 +300,19 @@ fn service() -> impl Strategy<Value = Service> {
         UpdateState::RollbackCompleted,
     ]);
     let time = || option::of((1..u64::MAX).prop_map(Timestamp));
-    let update = (states, any::<[u64; 2]>(), time(), text()).prop_map(
+    (states, any::<[u64; 2]>(), time(), text()).prop_map(
         |(state, [target, started_at], completed_at, message)| UpdateStatus {
             state,
             target,
             started_at: Timestamp(started_at),
             completed_at,
             message,
+            cause: Default::default(),
         },
-    );
+    )
+}
+
+fn service() -> impl Strategy<Value = Service> {
     let versions = (any::<u64>(), option::of(1..u64::MAX));
     let wish = one_of(&[
         ReplicaCommandKind::Stopped,
@@ -329,7 +335,7 @@ fn service() -> impl Strategy<Value = Service> {
         since,
         started_at: Timestamp(started_at),
     }));
-    (ids, versions, option::of(update), (any::<bool>(), trial, job, scaling()), found).prop_map(
+    (ids, versions, option::of(update()), (any::<bool>(), trial, job, scaling()), found).prop_map(
         |(
             (id, meta, name),
             (current, previous),
@@ -355,6 +361,7 @@ fn service() -> impl Strategy<Value = Service> {
             cron_history,
             rules: vec!["allow web --to db:5432".parse().unwrap()],
             denied_rollback: Some(3),
+            responses: Default::default(),
             deployer_rules: vec!["allow web --to db:5432".parse().unwrap()],
         },
     )

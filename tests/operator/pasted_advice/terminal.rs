@@ -312,6 +312,10 @@ impl Terminal for SimulatedTerminal {
                 self.runtime.block_on(async { cluster.restore_without(&[host()]) });
                 return self.serve();
             }
+            "elect" => {
+                self.runtime.block_on(async { cluster.elect() });
+                return self.serve();
+            }
             "one-off" => {
                 return self
                     .runtime

@@ -208,6 +208,10 @@ fn service_event(event: &Event, service: &Service, state: &State) -> Option<ApiE
         }
     };
     if let Some(before) = before.filter(|_| action == "update") {
+        // The leader's notes on the responses of routes are written alone, and are no change of the service.
+        if before.responses != service.responses {
+            return None;
+        }
         let (old, new) = (state.current_spec(before), state.current_spec(service));
         let image = |spec: &Arc<ServiceSpec>| spec.task_template.container_spec.image.clone();
         if old.is_some() && new.is_some() {

@@ -9,6 +9,7 @@ use swarm_domain::service::autoscale::AutoscaleState;
 use swarm_domain::service::instance::ExternalInstance;
 use swarm_domain::service::policy::UpdatePolicy;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
+use swarm_domain::service::update_cause::UpdateFailure;
 use swarm_domain::service::{Service, ServiceSpec, UpdateState, UpdateStatus};
 use swarm_domain::task::TaskAddress;
 use swarm_domain::{TaskState, Timestamp};
@@ -47,7 +48,7 @@ fn put_route_failure(members: &mut Map<String, Value>, state: &State, service: &
     }
 }
 
-/// Adds to a service's JSON what the service is waiting for, for a client that waits until it has converged.
+/// Adds to a service's JSON what the service is waiting for, which clients of release 0.8 judge by themselves.
 pub(crate) fn show_obstacle(shown: &mut Value, state: &State, service: &Service, now: Timestamp) {
     if let Some(found) = swarm_health::waits::obstacle(state, service, now) {
         let timeout_seconds = found.outlook.timeout().map(|it| it.as_secs());
@@ -118,11 +119,7 @@ pub(crate) fn service(
     }
     put(&mut members, "Endpoint", Value::Object(shown));
     if let Some(update) = &service.update {
-        put(
-            &mut members,
-            "UpdateStatus",
-            update_status(&with_check_output(state, service, update)),
-        );
+        put(&mut members, "UpdateStatus", update_status(&with_check_output(state, update)));
     }
     job::put_job_status(&mut members, state, service, zones);
     Value::Object(members)
@@ -164,13 +161,10 @@ fn common_spec_json(spec: &ServiceSpec) -> Value {
 }
 
 /// Adds the output of a task's failed check to the message of the update that this task has stopped.
-fn with_check_output(state: &State, service: &Service, update: &UpdateStatus) -> UpdateStatus {
+fn with_check_output(state: &State, update: &UpdateStatus) -> UpdateStatus {
     let mut update = update.clone();
-    if matches!(update.state, UpdateState::Updating | UpdateState::Completed) {
-        return update;
-    }
-    let mut tasks = state.tasks_of(service.id).filter(|it| !it.status.check_output.is_empty());
-    if let Some(task) = tasks.find(|it| update.message.contains(&it.id.to_string())) {
+    let Some(UpdateFailure::Task(id)) = update.cause.failure else { return update };
+    if let Some(task) = state.task(id).filter(|it| !it.status.check_output.is_empty()) {
         let (stored, shown) = (&task.status.error, task.status.error_with_output());
         update.message = update.message.replace(&format!("({stored})"), &format!("({shown})"));
     }
@@ -198,11 +192,12 @@ pub(crate) fn show_new_rollback(shown: &mut Value, service: &Service, now: Times
     let is_new = now < update.started_at.after(MIN_ROLLBACK_DISPLAY_TIME);
     if update.state == UpdateState::RollbackCompleted && is_new {
         let message = shown["UpdateStatus"]["Message"].as_str().unwrap_or_default();
+        let update = UpdateStatus { message: message.to_owned(), ..update.clone() };
         let begun = UpdateStatus {
             state: UpdateState::RollbackStarted,
             completed_at: None,
-            message: message.strip_prefix("rollback completed: ").unwrap_or(message).to_owned(),
-            ..update.clone()
+            message: update.message_before_completion().to_owned(),
+            ..update
         };
         shown["UpdateStatus"] = update_status(&begun);
     }

@@ -60,7 +60,9 @@ async fn respond(
     let _body = request.into_body().collect().await?;
     let mut script = script.lock().unwrap();
     script.asked.push(format!("{method} {path}"));
-    if path.starts_with("/v1.41/tasks/t2/logs?") {
+    if path
+        .starts_with(&format!("/v1.41/tasks/{}/logs?", swarm_domain::TaskId::from_bytes([2; 16])))
+    {
         let frame = [&[2, 0, 0, 0, 0, 0, 0, 16], &b"\x1b[2Jno database\n"[..]].concat();
         return Ok(Response::new(Full::new(Bytes::from(frame))));
     }
@@ -69,7 +71,7 @@ async fn respond(
         "/v1.41/services/web/update" => (200, json!({"Warnings": null})),
         "/v1.41/tasks" => (200, next_response(&mut script.tasks)),
         "/v1.41/nodes" => (200, json!([{"ID": "n", "Status": {"State": "ready"}}])),
-        "/v1.41/tasks/private/logs" => (403, json!({"message": "permission denied"})),
+        path if path.ends_with("/logs") => (403, json!({"message": "permission denied"})),
         _ => (404, json!({"message": "page not found"})),
     };
     let body = Full::new(Bytes::from(body.to_string()));
@@ -186,7 +188,7 @@ fn a_paused_update_fails_and_names_the_next_step() {
         run_command("scale web=2", services, vec![tasks("running", "rejected", "No such image")]);
     let error = play.outcome.unwrap_err().to_string();
     assert!(
-        error.starts_with("service update paused: update paused due to failure: No such image"),
+        error.starts_with("service web: update paused due to failure: No such image"),
         "{error}"
     );
     assert!(error.contains("swarm service rollback web"), "{error}");
@@ -232,18 +234,43 @@ fn wait_fails_when_the_restart_policy_is_exhausted() {
 
 #[test]
 fn a_failed_wait_shows_the_output_of_the_task_if_the_caller_may_read_it() {
-    let run = |id: &str| {
-        let message = format!("rollback completed: failure of task {id}");
-        let status = json!({"State": "rollback_completed", "Message": message});
-        let outdated = json!([{"ID": id, "Slot": 2, "Status": {"State": "failed"}}]);
-        run_command("scale web=2", vec![service(&status)], vec![json!([]), outdated])
+    let id = swarm_domain::TaskId::from_bytes([2; 16]);
+    let run = |id: String| {
+        let task = json!({"ID": id, "Name": "web.2", "Symptom": "ended", "Error": "exit status 3",
+            "CheckOutput": "", "Consequence": ", so its update was rolled back"});
+        let mut service = service(&Value::Null);
+        service["Verdict"] = json!({"State": "succeeded",
+            "RevertedUpdate": {"State": "failed", "Cause": "rolled-back", "Task": task}});
+        run_command("scale web=2", vec![service], vec![json!([])])
     };
-    let play = run("t2");
+    let play = run(id.to_string());
     assert_eq!(play.stderr, "Last output of web.2:\n  | no database\n");
-    assert!(!play.outcome.unwrap_err().to_string().contains("no database"));
-    let play = run("private");
+    assert_eq!(
+        play.outcome.unwrap_err().to_string(),
+        "service web ended with \"no database\" (exit status 3), so its update was rolled back; see `swarm service logs web`"
+    );
+    let play = run(swarm_domain::TaskId::from_bytes([3; 16]).to_string());
     assert_eq!(play.stderr, "");
-    assert!(play.outcome.unwrap_err().to_string().contains("was rolled back"));
+    assert!(play.outcome.unwrap_err().to_string().starts_with("service web ended (exit status 3)"));
+}
+
+#[test]
+fn the_verdict_of_the_managers_decides_whatever_the_tasks_look_like() {
+    let with = |verdict: Value| {
+        let mut service = service(&Value::Null);
+        service["Verdict"] = verdict;
+        service
+    };
+    let untested = json!({"State": "succeeded", "Cause": "no-requests", "Message": "no request"});
+    let services = vec![service(&Value::Null), with(json!({"Since": 7})), with(untested)];
+    let play = run_command("scale web=2", services, vec![tasks("running", "failed", "exit 1")]);
+    play.outcome.unwrap();
+    assert!(play.stdout.ends_with("converged\nverify: no request\n"), "{}", play.stdout);
+    assert!(play.asked.iter().any(|it| it.ends_with("&since=7")), "{:?}", play.asked);
+
+    let failed = with(json!({"State": "failed", "Cause": "of-a-later-release", "Message": "why"}));
+    let play = run_command("scale web=2", vec![failed], vec![tasks("running", "running", "")]);
+    assert!(play.outcome.unwrap_err().to_string().starts_with("why; see"));
 }
 
 #[test]
@@ -251,9 +278,10 @@ fn global_service_without_eligible_nodes_converges_immediately() {
     let global = json!({"ID": "web", "Spec": {"Name": "web", "Mode": {"Global": {}}}});
     let service: reply::ApiService = serde_json::from_value(global).unwrap();
     let look = ObservedServiceState::new(service, &[], &[]);
-    let mut follower = ServiceConvergenceTracker::new(AwaitedServiceChange::Update);
-    assert!(follower.step(&look).unwrap());
-    let lines = progress_lines(&follower, &look);
+    let mut wait = ServiceWait::new(AwaitedServiceChange::Update);
+    let verdict = wait.verdict(&look);
+    assert_eq!(verdict.state, VerdictState::Succeeded);
+    let lines = progress_lines(&wait, &verdict, &look);
     let [(_, ProgressLine::Text(said)), ..] = &lines[..] else { panic!("no line") };
     assert_eq!(
         said,

@@ -11,9 +11,9 @@ use crate::Client;
 use crate::awaited_version::{SupersededError, describe_deploy};
 use crate::observer::ClientWithOutputObserver;
 use crate::reply::ApiService;
+use crate::stack::failure::{first_cause, is_interruption, rolled_back, with_heading};
 use crate::stack::history::is_history_unavailable;
 use crate::stack::plan::{ObjectKind, PlanAction, PlanStep, StackPlan};
-use crate::stack::rollback::DeployRolledBack;
 use crate::stack::rollback::failed::FailedDeploy;
 use crate::stack::timeout::DeployTimeout;
 use crate::stack::versions::DeployedVersions;
@@ -32,7 +32,7 @@ impl DeploymentInProgress<'_> {
         why: anyhow::Error,
     ) -> anyhow::Error {
         let (recorder, stack) = (self.recorder, self.stack);
-        let name = &stack.name;
+        let (name, number) = (&stack.name, recorder.number());
         let services = if why.is::<SupersededError>() {
             Err(anyhow!("that could undo the later change"))
         } else {
@@ -42,6 +42,7 @@ impl DeploymentInProgress<'_> {
             Ok(services) => services,
             Err(reason) => {
                 let error = anyhow!("{why:#}\nstack {name} was not rolled back: {reason:#}");
+                let error = if is_interruption(&why) { error } else { with_heading(error, number) };
                 recorder.finish(&Err(why), DeployProgress::Finished).await;
                 return error;
             }
@@ -53,10 +54,13 @@ impl DeploymentInProgress<'_> {
             }
             Err(error) => Err(error.into()),
         };
-        match returned {
-            Ok(()) => anyhow!(DeployRolledBack::new(name, &why)),
-            Err(other) => other.context(format!("cannot roll back stack {name}")),
-        }
+        let error = match returned {
+            Ok(()) => rolled_back(name, &why, recorder.working_predecessor().await),
+            Err(other) => {
+                anyhow!("{}\ncannot roll back stack {name}: {other:#}", first_cause(&why))
+            }
+        };
+        with_heading(error, number)
     }
 
     /// Returns the services that have a spec of this deployment or an earlier one. The rollback sends their version numbers,

@@ -29,7 +29,6 @@ use crate::stack::files::StackFiles;
 use crate::stack::plan::OrphanedServicePolicy;
 use crate::stack::relative_paths::{RelativePathOptions, StackFilesLocation};
 use crate::stack::request::{BuildMode, DeployRequest, ImageResolution};
-use crate::stack::rollback::DeployRolledBack;
 use crate::stack::unfinished;
 
 /// The time after which services that have not converged are rolled back.
@@ -137,14 +136,7 @@ async fn deploy(
             return Err(requirements.with_other_problems(&client, format!("{error:#}")).await);
         }
     };
-    Box::pin(planned.apply(&mut session, options)).await.map_err(|error| {
-        match error.downcast_ref() {
-            Some(DeployRolledBack { reason, .. }) => {
-                anyhow!("the stack was rolled back, because {reason}")
-            }
-            None => error,
-        }
-    })
+    Box::pin(planned.apply(&mut session, options)).await
 }
 
 fn stack_files(stack: &str, spec: &GitSourceSpec) -> anyhow::Result<StackFiles> {

@@ -75,6 +75,7 @@ impl StackFileEdit<'_> {
             }
             response.variables.push(variable);
         }
+        response.lacks_env_file = edited.lacks_env_file;
         // Other errors may only be consequences of a missing variable.
         if response.errors.is_empty() {
             response.errors.extend(edited.errors.into_iter().map(message));

@@ -206,6 +206,7 @@ fn an_automatic_rollback_is_reported_unless_a_deployment_covers_it() {
             target: 1,
             started_at: at(second),
             completed_at: None,
+            cause: Default::default(),
         });
         fixture.commit(vec![put(Service { update, ..service(2, 1) }, Precondition::Any)]);
         assert_eq!(

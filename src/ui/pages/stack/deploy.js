@@ -67,7 +67,7 @@ export function DeployDetails({ stack, history: { Deploys: deploys }, number }) 
     (objects.length > 0 ? html`<${ObjectChanges} objects=${objects} isPast />` : html`<p class="muted">No service has changed.</p>`);
   return html`
     <${Card} title=${`Deploy #${number}`} actions=${html`<${RollbackButton} stack=${stack} deploy=${deploy} isLatest=${isLatest} />`}>
-      ${deploy.Reason && mayDeployStack(stack) && html`<${Notice} tone=${isLatest ? "bad" : "idle"}><${Message} text=${deploy.Reason} /><//>`}
+      ${deploy.Reason && mayDeployStack(stack) && html`<${Notice} tone=${isLatest && deploy.Outcome !== "succeeded" ? "bad" : "idle"}><${Message} text=${deploy.Reason} /><//>`}
       <${Facts} items=${[
         ["Outcome", html`<${Outcome} deploy=${deploy} isLatest=${isLatest} />`],
         ["Who", deploy.Author],

@@ -74,7 +74,7 @@ export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, 
     setResult({ ...result, isUpToDate: false });
     onEdit(files.map((other) => (other === file ? { ...file, Text: text } : other)));
   };
-  const needsVariables = result.plan?.Variables.some(({ Source }) => Source === "missing") || result.errors.some(({ Text }) => Text.includes("env_file"));
+  const needsVariables = result.plan?.Variables.some(({ Source }) => Source === "missing") || result.plan?.LacksEnvFile;
   const remedies = result.plan && html`
     ${needsVariables && html`<${ActionButton} action=${() => pasteEnvAction(stack, { deploys: false, onDone: submit })}>Paste .env<//>`}
     <${MissingValueButtons} stack=${stack} plan=${result.plan} onDone=${submit} />`;

@@ -4,11 +4,6 @@ use std::time::Duration;
 
 use swarm_api_types::status::ServiceObstacle;
 
-/// The error of a wait that has ended because a service needs an operator. The service starts once the cause is removed.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct BlockedError(pub(crate) String);
-
 /// Measures for how long a service has had obstacles with a timeout. Times are measured from the start of the wait.
 #[derive(Debug, Default)]
 pub(crate) struct BlockedDetector {
@@ -26,7 +21,7 @@ impl BlockedDetector {
         service: &str,
         obstacle: Option<&ServiceObstacle>,
         now: Duration,
-    ) -> Result<(), BlockedError> {
+    ) -> Result<(), String> {
         let Some((timeout, message)) =
             obstacle.and_then(|it| Some((it.timeout_seconds?, &it.message)))
         else {
@@ -38,7 +33,7 @@ impl BlockedDetector {
         if now.saturating_sub(since) < Duration::from_secs(timeout) {
             return Ok(());
         }
-        Err(BlockedError(format!("service {service} cannot converge: {message}")))
+        Err(format!("service {service} cannot converge: {message}"))
     }
 }
 
@@ -52,9 +47,7 @@ mod tests {
         let mut poll = |timeout_seconds, now| {
             let obstacle =
                 ServiceObstacle { message: "no suitable node".to_owned(), timeout_seconds };
-            detector
-                .check("web", Some(&obstacle), Duration::from_secs(now))
-                .map_err(|it| it.to_string())
+            detector.check("web", Some(&obstacle), Duration::from_secs(now))
         };
         for (timeout, now) in
             [(Some(5), 0), (None, 4), (None, 900), (Some(60), 901), (Some(5), 930), (Some(5), 934)]

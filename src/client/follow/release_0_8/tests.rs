@@ -1,8 +1,10 @@
-//! Tests when a wait for a service ends.
+//! Tests when a wait ends against managers that have no verdict.
 
 use serde_json::json;
 
 use super::*;
+use crate::follow::ServiceWait;
+use crate::reply;
 
 #[test]
 fn closed_route_port_delays_convergence_and_then_fails_it() {
@@ -10,7 +12,7 @@ fn closed_route_port_delays_convergence_and_then_fails_it() {
         let service = json!({"ID": "s", "Spec": {"Name": "web"}, "RouteFailure": failure});
         let snapshot =
             ObservedServiceState::new(serde_json::from_value(service).unwrap(), &[], &[]);
-        snapshot.is_stable_after(Duration::from_secs(seconds)).map_err(|it| it.to_string())
+        snapshot.is_stable_after(Duration::from_secs(seconds)).map_err(|it| it.1)
     };
     let failure = |is_final: bool| json!({"Message": "closed", "IsMisconfigured": is_final});
     assert_eq!(outcome(json!(null), 10), Ok(true));
@@ -37,22 +39,27 @@ fn cron_job_converges_at_once_unless_a_user_has_started_a_run() {
         let spec = json!({"Name": "report", "Mode": {"ReplicatedJob": {"TotalCompletions": 1}}});
         snapshot(json!({"Spec": spec, "JobStatus": status, "Schedule": {"Runs": [run]}}), &[])
     };
-    let tracker = || ServiceConvergenceTracker::new(AwaitedServiceChange::Update);
+    let wait = || ServiceWait::new(AwaitedServiceChange::Update);
     let failed = job(json!({"Number": 1, "Ended": "2026", "Error": "exit 1"}));
-    assert!(tracker().step(&job(json!({"Number": 1, "Due": "2026"}))).unwrap());
-    assert!(tracker().step(&failed).unwrap(), "the run had failed before the update");
-    let mut waiting = tracker();
-    assert!(!waiting.step(&job(json!({"Number": 1}))).unwrap());
-    assert!(waiting.step(&failed).unwrap_err().to_string().contains("failed: exit 1"));
+    let scheduled = job(json!({"Number": 1, "Due": "2026"}));
+    assert_eq!(wait().verdict(&scheduled).state, VerdictState::Succeeded);
+    assert_eq!(
+        wait().verdict(&failed).state,
+        VerdictState::Succeeded,
+        "it failed before the update"
+    );
+    let mut waiting = wait();
+    assert_eq!(waiting.verdict(&job(json!({"Number": 1}))).state, VerdictState::Pending);
+    assert_eq!(waiting.verdict(&failed).message, "run 1 of job report failed: exit 1");
 }
 
 #[test]
 fn tasks_that_keep_exiting_successfully_end_the_wait() {
     let service = json!({"Spec": {"Name": "seed", "Mode": {"Replicated": {"Replicas": 1}}}});
     let after = |exits| snapshot(service.clone(), &vec![("shutdown", "complete"); exits]);
-    let mut tracker = ServiceConvergenceTracker::new(AwaitedServiceChange::Update);
-    assert!(!tracker.step(&after(4)).unwrap() && !tracker.step(&after(6)).unwrap());
-    assert!(tracker.step(&after(7)).unwrap_err().to_string().contains("status 0"));
+    let mut wait = ServiceWait::new(AwaitedServiceChange::Update);
+    let causes = [4, 6, 7].map(|exits| wait.verdict(&after(exits)).cause);
+    assert_eq!(causes, [None, None, Some(VerdictCause::EarlyExits)]);
 }
 
 #[test]

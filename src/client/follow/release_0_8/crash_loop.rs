@@ -17,11 +17,6 @@ const GRACE_PERIOD: Duration = Duration::from_secs(60);
 /// How long a replica may keep failing even while other services are starting, since those may be waiting for it.
 const MAX_GRACE_PERIOD: Duration = Duration::from_secs(5 * 60);
 
-/// The error of a wait that has ended because a service is in a crash loop. The cluster goes on restarting its tasks.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct CrashLoopError(pub(crate) String);
-
 /// The state of the other services of a stack, which a failing service may need.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum OtherServicesState {
@@ -60,7 +55,7 @@ impl CrashLoopDetector {
         failed_tasks: &[ApiTask],
         others: OtherServicesState,
         now: Duration,
-    ) -> Result<(), CrashLoopError> {
+    ) -> Result<(), String> {
         let policy = spec.restart_policy();
         // The user has chosen the number of attempts, and the wait ends after the last one.
         if policy.max_attempts.is_some_and(|it| it > 0) && policy.window.is_none_or(|it| it.0 == 0)
@@ -79,7 +74,7 @@ impl CrashLoopDetector {
             let is_overdue = now - *replica.first.get_or_insert(now) >= MAX_GRACE_PERIOD
                 || now - *replica.first_since_settled.get_or_insert(now) >= GRACE_PERIOD;
             if is_overdue && replica.count >= MIN_FAILURES {
-                return Err(CrashLoopError::new(&spec.name, task, replica.count));
+                return Err(message(&spec.name, task, replica.count));
             }
         }
         if others == OtherServicesState::Starting {
@@ -89,18 +84,10 @@ impl CrashLoopDetector {
     }
 }
 
-impl CrashLoopError {
-    fn new(service: &str, task: &ApiTask, count: usize) -> Self {
-        let (replica, reason) = (task.short_name(service), task.status.reason().replace('\n', " "));
-        let (what, command) = match task.status.state.as_str() {
-            "rejected" => ("could not be started", "ps --no-trunc"),
-            _ => ("has failed", "logs"),
-        };
-        Self(format!(
-            "service {service} keeps failing: {replica} {what} {count} times: {reason}; see \
-             `swarm service {command} {service}`"
-        ))
-    }
+fn message(service: &str, task: &ApiTask, count: usize) -> String {
+    let (replica, reason) = (task.short_name(service), task.status.reason().replace('\n', " "));
+    let what = if task.status.state == "rejected" { "could not be started" } else { "has failed" };
+    format!("service {service} keeps failing: {replica} {what} {count} times: {reason}")
 }
 
 #[cfg(test)]
@@ -132,7 +119,7 @@ mod tests {
             };
             let checked =
                 detector.check(&spec, &tasks[..ended], others, Duration::from_secs(second));
-            checked.err().map(|error| (second, error.to_string()))
+            checked.err().map(|error| (second, error))
         })
     }
 
@@ -143,8 +130,7 @@ mod tests {
 
     #[test]
     fn a_replica_that_still_fails_after_a_minute_ends_the_wait() {
-        let message = "service web keeps failing: web.2 has failed 8 times: exit 3; see `swarm \
-                       service logs web`";
+        let message = "service web keeps failing: web.2 has failed 8 times: exit 3";
         let found = verdict(&json!({}), &BACKOFF.map(|at| (at, 2)), 0);
         assert_eq!(found, Some((91, message.to_owned())));
     }

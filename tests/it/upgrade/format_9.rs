@@ -1,0 +1,44 @@
+//! The fields that format 9 adds.
+
+use std::sync::Arc;
+
+use swarm_domain::service::responses::ResponseStatus;
+use swarm_domain::service::update_cause::UpdateCause;
+use swarm_domain::service::{UpdateState, UpdateStatus};
+use swarm_domain::{Service, ServiceId, Timestamp};
+use swarm_state::Object;
+
+use super::format_7::assert_encoding_ends_with;
+
+fn service() -> Service {
+    Service::new(ServiceId::from_bytes([2; 16]), "web", 4)
+}
+
+#[test]
+fn a_service_stores_the_conclusions_from_its_responses() {
+    let summary = r#"{"Count":{"Requests":9,"Errors":8},"Route":"a.test","Task":null}"#;
+    let text = format!(
+        r#"{{"Check":{{"Version":4,"StartedAt":5,"State":"already-failing","Responses":{summary}}},"FailingRoutes":[{{"Since":6,"Responses":{summary}}}]}}"#
+    );
+    let responses: ResponseStatus = serde_json::from_str(&text).unwrap();
+    let object = Object::Service(Arc::new(Service { responses, ..service() }));
+    assert_encoding_ends_with(object, text.as_bytes());
+}
+
+#[test]
+fn an_update_stores_its_cause() {
+    let text = r#"{"Origin":"update-policy","Failure":{"Task":"0000000000000000000000000"},"RollbackObstacle":"a"}"#;
+    let cause: UpdateCause = serde_json::from_str(text).unwrap();
+    let update = Some(UpdateStatus {
+        state: UpdateState::Paused,
+        target: 4,
+        started_at: Timestamp(5),
+        completed_at: None,
+        message: String::new(),
+        cause,
+    });
+    assert_encoding_ends_with(
+        Object::Service(Arc::new(Service { update, ..service() })),
+        text.as_bytes(),
+    );
+}
