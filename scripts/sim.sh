@@ -4,7 +4,7 @@
 #
 #   scripts/sim.sh                          100 seeds of managers, on all cores
 #   scripts/sim.sh --profile cluster        30 seeds of whole clusters: agents, engines, users; also: big, raft
-#   scripts/sim.sh --profile stability      200 seeds of generated faults, in pairs and during operations, under four oracles
+#   scripts/sim.sh --profile stability      200 seeds of generated faults, in pairs and during operations, under five oracles
 #   scripts/sim.sh --singles all|'WORD…'    every single generated fault, or those whose names contain these words
 #   scripts/sim.sh --case NAME              one generated case, e.g. 1+2,daemon.hung.writer.100@0,update@15 (tests/sim/case.rs)
 #   scripts/sim.sh --seeds N [--first S]    N seeds, starting at S (default 1)

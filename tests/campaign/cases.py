@@ -21,8 +21,8 @@ LAYOUTS = {
     "three-managers": Layout(3, 3, ("leader", "writer", "standby")),
 }
 
-# A single fault lasts until the last timer that it can start has expired: a lease, or the wait for an at-most-once successor.
-BRIEF, PAST_LEASE, PAST_SUCCESSOR = 15, 30, 60
+# A single fault lasts until the last timer that it can start has expired: a lease, the wait for a successor, or an alarm.
+BRIEF, PAST_LEASE, PAST_SUCCESSOR, PAST_ALARM = 15, 30, 60, 100
 # For each target, the manners in which it can fail, with the length of the single fault.
 KINDS = {
     "daemon": {"killed": PAST_SUCCESSOR, "stopped": PAST_SUCCESSOR, "hung": PAST_SUCCESSOR, "slow": PAST_LEASE, "full": PAST_LEASE},
@@ -32,6 +32,7 @@ KINDS = {
     "swarm": {"killed": PAST_SUCCESSOR, "hung": PAST_SUCCESSOR},
     "host": {"killed": PAST_SUCCESSOR, "stopped": PAST_SUCCESSOR, "hung": PAST_SUCCESSOR},
     "tasks": {"killed": BRIEF},
+    "app": {"failing": PAST_ALARM},
     "links": {"dropping": PAST_SUCCESSOR, "rejecting": PAST_SUCCESSOR, "slow": BRIEF},
     "link": {"dropping": PAST_SUCCESSOR, "rejecting": PAST_SUCCESSOR},
     "controlport": {"dropping": PAST_SUCCESSOR, "rejecting": PAST_SUCCESSOR},
@@ -60,10 +61,10 @@ class Fault:
         return f"{self.target}-{self.manner}-{self.role}-{self.seconds}s" + (f"@{self.offset}" if self.offset else "")
 
     def conflicts_with(self, other: "Fault") -> bool:
-        """Whether injecting or ending one of the faults would undo the other."""
+        """Whether injecting or ending one of the faults would undo the other. The target `app` is the same for all roles."""
         targets = {self.target, other.target}
         share_process = "swarm" in targets and bool(targets & {"daemon", "proxy", "watchdog"})
-        return self.role == other.role and (len(targets) == 1 or "host" in targets or share_process)
+        return targets == {"app"} or self.role == other.role and (len(targets) == 1 or "host" in targets or share_process)
 
 
 @dataclass(frozen=True)

@@ -11,7 +11,7 @@ from .cases import LAYOUTS
 from .history import REPLICAS
 from .lab import ROOT, Lab, LabError, run
 from .records import DATABASE, Heartbeat, Record, Request, Task, Write, decode
-from .workload import APP_PORT, ROUTE, SHARED
+from .workload import ALERT_ADDRESS, APP_PORT, ROUTE, SHARED
 
 IMAGE = "swarm/campaign"
 WORKLOAD = "/usr/bin/python3 -BSm campaign.workload"
@@ -63,6 +63,7 @@ class Cluster:
         require(lambda: "" if self._virtual_ip() else "the application has no virtual IP")
         self._create("client", "--mode global", f"{WORKLOAD} client {self._virtual_ip()}")
         self._outside = subprocess.Popen(self._beside_hosts("outside", self._shared, len(self.hosts)), stdin=subprocess.PIPE)
+        self.lab.swarm(1, "alert", "set", "team", "--to", "http://{}:{}".format(*ALERT_ADDRESS))
 
     def down(self) -> None:
         if self._outside:
@@ -174,7 +175,7 @@ class Cluster:
     def _hosts_of(self, service: str) -> list[int]:
         tasks = set[Task]()
         for it in self.recent(1):
-            if it.task and (isinstance(it, Heartbeat) and service == "app" or isinstance(it, Write) and it.slot.startswith(service)):
+            if (isinstance(it, Heartbeat) and service == "app" or isinstance(it, Write) and it.slot.startswith(service)) and it.task:
                 tasks.add(it.task)
         return sorted(it.host for it in tasks)
 

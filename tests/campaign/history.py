@@ -4,7 +4,7 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from .records import Record, Request, decode, encode
+from .records import Message, Record, Request, decode, encode
 
 REPLICAS = 2
 
@@ -38,6 +38,16 @@ class LossReport(NamedTuple):
     seconds: int
 
 
+class Status(NamedTuple):
+    """What `status` has said on a manager."""
+
+    seen: float
+    is_well: bool
+    verdict: str
+    services: list[str]  # Those that its problems name.
+    is_route_failing: bool
+
+
 class Standby(NamedTuple):
     """From this time on, a host has a complete standby copy; 0 if none has."""
 
@@ -56,6 +66,7 @@ class History:
     commands: list[Command] = field(default_factory=list)
     reports: list[LossReport] = field(default_factory=list)
     standbys: list[Standby] = field(default_factory=list)
+    statuses: list[Status] = field(default_factory=list)
     # The rows in the database at the end; `None` if they could not be read.
     rows: list[int] | None = None
     # What was still wrong when the wait for the recovery ended.
@@ -65,6 +76,9 @@ class History:
 
     def requests(self) -> list[Request]:
         return sorted((it for it in self.records if isinstance(it, Request) and it.start >= self.start), key=lambda it: it.start)
+
+    def messages(self) -> list[Message]:
+        return [it for it in self.records if isinstance(it, Message) and it.end >= self.start]
 
     def at(self, time: float) -> str:
         return f"{time - self.start:.1f} s"
@@ -80,5 +94,6 @@ class History:
         history.commands = [Command(*it) for it in history.commands]
         history.reports = [LossReport(*it) for it in history.reports]
         history.standbys = [Standby(*it) for it in history.standbys]
+        history.statuses = [Status(*it) for it in history.statuses]
         history.records = [decode(it) for it in lines]
         return history

@@ -11,6 +11,8 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from .workload import BUG_FILE
+
 ROOT = Path(__file__).resolve().parents[2]
 PORTS = {"controlport": 2377, "dataport": 4789, "leaseport": 2378}
 
@@ -72,6 +74,9 @@ class Lab:
         act = partial(self.act, fault=f"{target}{host}")
         what = "dockerd" if target == "engine" else target
         match target, manner:
+            case "app", _:
+                (bug := self.state / "shared" / BUG_FILE).touch()
+                return bug.unlink
             case "tasks", _:
                 self._kill_tasks(host)
                 return None

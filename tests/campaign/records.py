@@ -50,8 +50,16 @@ class Heartbeat(NamedTuple):
     task: Task
 
 
-Record = Request | Write | Heartbeat
-_TYPES: dict[str, type[Record]] = {"Request": Request, "Write": Write, "Heartbeat": Heartbeat}
+class Message(NamedTuple):
+    """The address of an alert has received a message."""
+
+    end: float
+    is_firing: bool
+    text: str
+
+
+Record = Request | Write | Heartbeat | Message
+_TYPES: dict[str, type[Record]] = {"Request": Request, "Write": Write, "Heartbeat": Heartbeat, "Message": Message}
 
 
 def encode(record: Record) -> str:

@@ -3,10 +3,12 @@ import contextlib
 import re
 import time
 from concurrent.futures import ThreadPoolExecutor
+from typing import Any
 
+from .activity import APP
 from .cases import Case, Fault, Operation
 from .cluster import Cluster, wait_for
-from .history import REPLICAS, Command, History, Injection, LossReport, Standby
+from .history import REPLICAS, Command, History, Injection, LossReport, Standby, Status
 from .lab import LabError
 from .records import DATABASE, Write
 
@@ -22,7 +24,7 @@ class Runner:
     def __init__(self, cluster: Cluster, case: Case) -> None:
         self._cluster, self._lab, self._case = cluster, cluster.lab, case
         self._roles = cluster.arrange()
-        self._known_alarms = self._failover_alarms(1, timeout=10)
+        self._known_alarms = self._failover_alarms(self._lab.get(1, "/x/v1/status"))
         self._history = History(str(case), len(cluster.hosts), len(cluster.managers), time.time())
         self._history.standbys.append(Standby(0, self._roles["standby"]))
 
@@ -38,6 +40,7 @@ class Runner:
                 step.result()
         sleep_until(max((it.end for it in history.injections), default=0) + AFTERMATH_SECONDS)
         history.unrecovered = wait_for(self._undo_operations) or wait_for(cluster.problem)
+        wait_for(self._route_alarm)
         cluster.recent(0)
         history.end, history.records = time.time(), cluster.records
         try:
@@ -100,12 +103,21 @@ class Runner:
                 self._history.standbys.append(Standby(time.time(), standby))
             self._record_reports(self._manager(), timeout=1)
 
+    def _route_alarm(self) -> str:
+        """The next case must not begin with this alarm, whose message would not be sent again."""
+        self._record_reports(1, timeout=10)
+        is_open = any(APP in title for alert in self._lab.get(1, "/x/v1/alerts") for title in alert["Incidents"])
+        return "the alarm lasts" if is_open or self._history.statuses[-1].is_route_failing else ""
+
     def _record_reports(self, manager: int, timeout: float) -> None:
-        for text in self._failover_alarms(manager, timeout) - self._known_alarms:
+        status = self._lab.get(manager, "/x/v1/status", timeout)
+        services = [it["Service"] for problem in status["Problems"] for it in problem["Findings"] if it["Service"]]
+        is_route_failing = any(it["Name"] == "route-failing" for it in status["Alarms"])
+        self._history.statuses.append(Status(time.time(), status["Well"], status["Verdict"], services, is_route_failing))
+        for text in self._failover_alarms(status) - self._known_alarms:
             self._known_alarms.add(text)
             if found := re.search(r"from host-(\d+) .* up to (\d+)s of writes", text):
                 self._history.reports.append(LossReport(time.time(), int(found[1]), int(found[2])))
 
-    def _failover_alarms(self, manager: int, timeout: float) -> set[str]:
-        alarms = self._lab.get(manager, "/x/v1/status", timeout)["Alarms"]
-        return {it["Text"] for it in alarms if it["Name"] == "failed-over" and it["Subject"].endswith(self._cluster.volume)}
+    def _failover_alarms(self, status: dict[str, Any]) -> set[str]:
+        return {it["Text"] for it in status["Alarms"] if it["Name"] == "failed-over" and it["Subject"].endswith(self._cluster.volume)}

@@ -3,11 +3,11 @@ import tempfile
 import unittest
 from pathlib import Path
 
-from .history import Command, History, Injection, LossReport, Standby
+from .history import Command, History, Injection, LossReport, Standby, Status
 from .lab import ROOT
 from .oracles import judge
 from .oracles.finding import MANUAL_PAGE, Limit
-from .records import DATABASE, Heartbeat, Record, Request, Task, Write
+from .records import DATABASE, Heartbeat, Message, Record, Request, Task, Write
 
 END = 100
 OLD, NEW = Task("old", 2), Task("new", 3)
@@ -163,6 +163,31 @@ class Progress(unittest.TestCase):
         history = made_up(HEALTHY)
         history.unrecovered = "a node is not ready"
         self.assertEqual(verdict(4, history), VIOLATION)
+
+
+class TrueStatus(unittest.TestCase):
+    WELL = Status(95, True, "all is well", [], False)
+    ALARM = Status(95, False, "requests to app fail", ["app"], True)
+
+    def verdict(self, records: list[Record], status: Status, *faults: Injection) -> list[Limit | None]:
+        history = made_up(records, *faults)
+        history.statuses = [self.WELL._replace(seen=0), status]
+        return verdict(5, history)
+
+    def test_a_minute_of_failures_needs_a_problem_and_a_message(self) -> None:
+        failed: list[Record] = [Request(it, it, "outside", 3, "route", APP_1, "a bug") for it in range(10, END)]
+        bug, message = fault("app-failing", 1, end=END), Message(75, True, "requests to app fail")
+        self.assertEqual(self.verdict([*failed, message], self.ALARM, bug), [])
+        self.assertEqual(self.verdict([*failed, message], self.WELL, bug), VIOLATION)
+        self.assertEqual(self.verdict([*failed, message], self.ALARM._replace(services=["db"]), bug), VIOLATION)
+        self.assertEqual(self.verdict(failed, self.ALARM, bug), VIOLATION)
+        self.assertEqual(self.verdict(failed, self.WELL._replace(seen=50), bug), [])
+
+    def test_a_cluster_that_serves_its_clients_is_well(self) -> None:
+        self.assertEqual(self.verdict(answers(APP_1), self.WELL), [])
+        self.assertEqual(self.verdict(answers(APP_1), self.ALARM), VIOLATION)
+        self.assertEqual(self.verdict(failure(80), self.ALARM, fault("app-failing", 1, end=80)), [])
+        self.assertEqual(self.verdict(failure(50), self.ALARM, fault("app-failing", 1, end=50)), VIOLATION)
 
 
 class AllRules(unittest.TestCase):

@@ -38,6 +38,10 @@ class Truth:
     def has(self, host: int, kinds: set[str]) -> bool:
         return any(it.host == host and it.kind in kinds for it in self._faults)
 
+    def has_bug(self) -> bool:
+        """Whether all replicas of the application fail every request."""
+        return any(it.kind == "app-failing" for it in self._faults)
+
     def lacks_helper(self, host: int, helper: str) -> bool:
         """Whether a helper process has failed while no daemon could replace it."""
         absences = [it for it in self._faults if it.host == host and it.kind in DAEMON_AWAY]

@@ -3,10 +3,11 @@
   app                  answers each HTTP request by a write to the database, which it finds by name
   share                writes to the shared directory until it is killed
   client VIRTUAL_IP    sends requests by all paths, and writes to a database on its own host
-  outside DIR HOSTS    sends requests to the published port and the route of every host
+  outside DIR HOSTS    sends requests to the published port and the route of every host, and receives the messages of alerts
   rows HOST            prints the rows of the database
 """
 import contextlib
+import json
 import math
 import os
 import queue
@@ -20,11 +21,14 @@ from collections.abc import Callable
 from functools import partial
 
 from .postgres import Connection
-from .records import DATABASE, Heartbeat, Recorder, Request, Task, Write
+from .records import DATABASE, Heartbeat, Message, Recorder, Request, Task, Write
 
 SHARED = "/shared"
 APP_PORT = 8080
 ROUTE = "app.test"
+ALERT_ADDRESS = ("10.99.0.254", 9093)
+# While this file exists in the shared directory, the application fails every request, and still passes its probe.
+BUG_FILE = "application-fails"
 # A replica gives up before its client does, so that the history shows which of the two hops has failed.
 WRITE_TIMEOUT, REQUEST_TIMEOUT = 2, 4
 REQUEST_INTERVAL = 1.0
@@ -136,7 +140,7 @@ def run_app() -> None:
             connection.settimeout(REQUEST_TIMEOUT)
             # A probe sends nothing.
             if connection.recv(4096):
-                error = writer.write(DATABASE)
+                error = "a bug" if os.path.exists(f"{SHARED}/{BUG_FILE}") else writer.write(DATABASE)
                 status, body = "500 Failed" if error else "200 OK", f"task {task} {error}"
                 connection.sendall(f"HTTP/1.1 {status}\r\nConnection: close\r\nContent-Length: {len(body)}\r\n\r\n{body}".encode())
 
@@ -172,6 +176,21 @@ def run_client(virtual_ip: str) -> None:
     signal.pause()
 
 
+def receive_messages(recorder: Recorder) -> None:
+    # Only this program needs the module, which takes long to load.
+    from http.server import BaseHTTPRequestHandler, HTTPServer
+
+    class Receiver(BaseHTTPRequestHandler):
+        def do_POST(self) -> None:
+            message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
+            text = " ".join(it["annotations"][key] for it in message["alerts"] for key in ("summary", "description"))
+            recorder.add(Message(time.time(), message["status"] == "firing", text))
+            self.send_response_only(204)
+            self.end_headers()
+
+    HTTPServer(ALERT_ADDRESS, Receiver).serve_forever()
+
+
 def main() -> None:
     signal.signal(signal.SIGTERM, lambda *_: sys.exit())
     match sys.argv[1:]:
@@ -184,6 +203,7 @@ def main() -> None:
         case ["outside", directory, hosts]:
             for entry in range(1, int(hosts) + 1):
                 send_requests(Recorder(directory), "outside", entry, {})
+            spawn(partial(receive_messages, Recorder(directory)))
             # The pipe closes when the campaign ends, in whatever way.
             sys.stdin.read()
         case ["rows", host]:

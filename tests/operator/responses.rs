@@ -118,7 +118,8 @@ impl Site {
             format!("{{image: '{image}', deploy: {{labels: {{{ROUTE}, {labels}}}, {settings}}}");
         web += match self.has_migration {
             true => {
-                ", depends_on: {migrate: {condition: service_completed_successfully}}}, migrate: {image: 'migrate:1'}"
+                ", depends_on: {migrate: {condition: service_completed_successfully}}}, \
+                 migrate: {image: 'migrate:1', deploy: {mode: replicated-job}}"
             }
             false => "}",
         };

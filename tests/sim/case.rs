@@ -91,9 +91,11 @@ pub(crate) enum Failure {
     DiskSlow,
     /// The disk of the daemon's state is short of space, and that of the containers is not.
     DiskFull,
+    /// All replicas of the application pass their checks, and respond to their route's clients with status 500.
+    ApplicationFailing,
 }
 
-const FAILURES: [(&str, Failure); 26] = [
+const FAILURES: [(&str, Failure); 27] = [
     ("daemon.killed", Failure::DaemonKilled),
     ("daemon.stopped", Failure::DaemonStopped),
     ("daemon.hung", Failure::DaemonHung),
@@ -120,6 +122,7 @@ const FAILURES: [(&str, Failure); 26] = [
     ("overlay.dropping", Failure::OverlayPortDropping),
     ("disk.slow", Failure::DiskSlow),
     ("disk.full", Failure::DiskFull),
+    ("application.failing", Failure::ApplicationFailing),
 ];
 
 /// Selects the hosts of a fault at the time at which it begins.

@@ -362,10 +362,8 @@ impl World {
         let manager = server.manager().unwrap().clone();
         let (env, store, scope) = (manager.env, manager.raft.store(), manager.scope);
         let me = (server.node.unwrap_or_default(), net::addr(host));
-        let api = self
-            .apis
-            .entry(host)
-            .or_insert_with(|| server.enter(|| users::api(&env, store, me, &scope)).unwrap());
+        let start = || users::api(&env, store, manager.services.dispatcher, me, &scope);
+        let api = self.apis.entry(host).or_insert_with(|| server.enter(start).unwrap());
         User {
             api: api.clone(),
             env,

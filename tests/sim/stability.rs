@@ -1,4 +1,4 @@
-//! Runs generated cases (`case`) under the four oracles (`cluster/stability/oracles`), and reports every one that fails.
+//! Runs generated cases (`case`) under the five oracles (`cluster/stability`), and reports every one that fails.
 
 use std::sync::Mutex;
 use std::time::{Duration, Instant};
@@ -10,11 +10,12 @@ use crate::{cluster, skip, sweep};
 const SEEDS: u64 = 40;
 
 /// One case for each oracle, and one in which fencing must be suspended.
-const EXAMPLES: [&str; 5] = [
+const EXAMPLES: [&str; 6] = [
     "1+2,daemon.hung.writer.50@0",
     "1+2,host.killed.leader.15@0",
     "1+2,control.dropping.database.30@0",
     "1+2,disk.full.workers.30@0,containers.killed.workers.3@3",
+    "1+2,application.failing.leader.100@0",
     "1+1,daemon.stopped.writer.50@0",
 ];
 

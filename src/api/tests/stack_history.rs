@@ -218,9 +218,9 @@ async fn a_failed_atomic_deployment_restores_the_previous_specs_and_removes_what
     let options = DeployOptions { atomic: true, timeout, ..DeployOptions::default() };
     let deployed = request.deploy(&mut session, BuildMode::KeepDeployed, options);
     let error = Box::pin(deployed).await.unwrap_err();
-    let message = error.to_string();
+    let message = format!("{error:#}");
     assert!(message.starts_with("Deploy 2 failed: "), "{message}");
-    assert!(message.ends_with("Stack shop was rolled back."), "{message}");
+    assert!(message.ends_with("Deploy 1 runs again."), "{message}");
     api.reap().await;
     assert_eq!([api.image_of("shop_report"), api.image_of("shop_web")], ["report:1", ""]);
     for line in ["Rolling back service shop_report", "Removing service shop_web"] {

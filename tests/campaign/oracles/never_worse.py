@@ -41,7 +41,7 @@ def _lost_replicas(history: History, activity: Activity, entry: int) -> Iterator
                   if not Truth(history, before, end).has(it.host, STOPS_TASKS) and truth.connects(entry, it.host)
                   and any(truth.connects(it.host, database.host) for database in databases)]
         working = {it.task for it in sample if it.task and not it.error}
-        if not truth.has_change() and len(working) < min(len(usable), REPLICAS):
+        if not (truth.has_change() or truth.has_bug()) and len(working) < min(len(usable), REPLICAS):
             worse.setdefault(_limit(history, activity, sample, set(usable) - working), []).append((start, working, usable))
     for limit, samples in worse.items():
         start, working, usable = samples[0]

@@ -32,7 +32,7 @@ def check(history: History) -> Iterator[Finding]:
 def judge_failure(history: History, activity: Activity, request: Request) -> Finding | None:
     since = request.start - GRACE_SECONDS
     truth = Truth(history, since, request.end)
-    if truth.has_change():
+    if truth.has_change() or truth.has_bug() and request.task:
         return None
 
     def reachable(name: str, host: int) -> list[Task]:

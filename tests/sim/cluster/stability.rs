@@ -7,6 +7,7 @@
 mod faults;
 mod limits;
 mod oracles;
+mod status;
 mod truth;
 mod workload;
 
@@ -14,6 +15,7 @@ use super::*;
 use crate::case::Case;
 use faults::ActiveFaults;
 use oracles::Oracles;
+use status::StatusOracle;
 
 /// Cases last for up to ten minutes, and their oracles count in seconds, so time passes in larger steps.
 const PACE: Pace = Pace {
@@ -34,6 +36,7 @@ struct CaseRun<'a> {
     began: Duration,
     faults: ActiveFaults,
     oracles: Oracles,
+    status: StatusOracle,
     /// The newest state that any manager has had.
     view: Option<View>,
     is_operation_accepted: Arc<AtomicBool>,
@@ -53,6 +56,7 @@ pub(crate) fn run_case(case: &Case) -> Outcome {
     let mut world = World::new(case.seed(), plan, InjectedFaults::NONE, PACE);
     world.disturbed_all = Duration::MAX;
     world.bootstrap();
+    world.set_alert();
     world.deploy_workload(case.topology);
     let mut run = CaseRun {
         case,
@@ -61,6 +65,7 @@ pub(crate) fn run_case(case: &Case) -> Outcome {
         world,
         faults: ActiveFaults::default(),
         oracles: Oracles::default(),
+        status: StatusOracle::default(),
         is_operation_accepted: Arc::new(AtomicBool::new(case.operation.is_none())),
     };
     run.play();
@@ -89,12 +94,14 @@ impl CaseRun<'_> {
     fn play(&mut self) {
         let end = self.case.lasts();
         let mut unsettled_at = end;
-        while self.elapsed() < unsettled_at + QUIET_PERIOD && !self.world.has_failed() {
+        while (self.elapsed() < unsettled_at + QUIET_PERIOD || !self.status.is_well)
+            && !self.world.has_failed()
+        {
             self.apply_faults();
             self.try_operation();
             self.pass_step();
             let truth = self.truth();
-            let mut violation = self.oracles.judge(&truth);
+            let mut violation = self.oracles.judge(&truth).or_else(|| self.judge_status(&truth));
             if truth.now > end
                 && !(truth.is_settled() && self.is_operation_accepted.load(Ordering::Relaxed))
             {

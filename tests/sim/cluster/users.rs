@@ -15,10 +15,9 @@ use swarm_api::{
     ApiDependencies, ClientCertificate, InitRequest, JoinRequest, JoinTokens, LeaveMode, LocalApi,
     LocalNodeInfo, LocalNodeState, LogError, LogItem, LogSource, NodeControl, NodeControlError,
     NodeControlWithHttp, NodeDiagnostics, QuorumRecoveryResult, RecoverRequest, RestoreRequest,
-    ServiceLogOptions, UsageSource,
+    ServiceLogOptions,
 };
 use swarm_domain::cluster::{CertificateAuthority, RootRotation};
-use swarm_domain::node::usage::{NodeUsage, UsageQuery};
 use swarm_domain::task::attachment::{AttachmentAddress, AttachmentRequest};
 use swarm_domain::text::base64;
 use swarm_domain::{Cluster, NodeId, Timestamp};
@@ -73,7 +72,9 @@ impl NodeControl for Control {
     }
 
     fn diagnostics(&self) -> NodeDiagnostics {
-        NodeDiagnostics::default()
+        let mut diagnostics = NodeDiagnostics::default();
+        diagnostics.local.phase = self.state.part();
+        diagnostics
     }
 
     fn attach<'a>(
@@ -218,17 +219,11 @@ impl LogSource for NoLogs {
     }
 }
 
-#[async_trait]
-impl UsageSource for NoLogs {
-    async fn usage(&self, _: &UsageQuery) -> Vec<NodeUsage> {
-        Vec::new()
-    }
-}
-
 /// The API of a manager, without a socket.
 pub(crate) fn api(
     env: &Env,
     store: Store,
+    dispatcher: swarm_dispatcher::Dispatcher,
     me: (NodeId, SocketAddr),
     scope: &AsyncTaskScope,
 ) -> LocalApi {
@@ -245,13 +240,14 @@ pub(crate) fn api(
         control: Arc::new(Control { state, _store }),
         store,
         logs: Arc::new(NoLogs),
-        usage: Arc::new(NoLogs),
+        usage: Arc::new(watch::channel(Some(dispatcher)).1),
         dispatcher: watch::channel(None).1,
         engine: "/nonexistent".into(),
         guarded: swarm_domain::network::rule::ProtectedDestinations::default(),
     };
     let api = LocalApi::new(deps, scope);
     swarm_controllers::start_use_cases(api.use_cases());
+    swarm_controllers::start_incidents_and_heartbeats(&api.use_cases().app);
     api
 }
 

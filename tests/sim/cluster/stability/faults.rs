@@ -19,6 +19,14 @@ impl ActiveFaults {
         self.active.iter().any(|(at, it)| *at == host && any_of.contains(&it.failure))
     }
 
+    pub(super) fn has_anywhere(&self, failure: Failure) -> bool {
+        self.active.iter().any(|(_, it)| it.failure == failure)
+    }
+
+    pub(super) const fn is_any_active(&self) -> bool {
+        !self.active.is_empty()
+    }
+
     /// The hosts whose containers a fault has ended or halted in the step before `now`, or still does.
     pub(super) fn struck(&self, now: Duration) -> Vec<Host> {
         let strikes = |it: &CaseFault| match it.failure {

@@ -1,4 +1,4 @@
-//! The four rules of stability. They see only the `truth`, and every exception is one of the `limits`.
+//! The rules of stability. They see only the `truth`, and every exception is one of the `limits`. `status` has the fifth.
 //!
 //! | | rule |
 //! |---|---|

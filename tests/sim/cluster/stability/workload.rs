@@ -66,7 +66,11 @@ impl Workload {
                 let mount = json!({"Type": "volume", "Source": "data", "Target": "/data"});
                 spec["TaskTemplate"]["ContainerSpec"]["Mounts"] = json!([mount]);
             }
-            Self::App => spec["Mode"]["Replicated"]["Replicas"] = json!(2),
+            Self::App => {
+                spec["Mode"]["Replicated"]["Replicas"] = json!(2);
+                spec["Labels"] =
+                    json!({"swarm.route": "http://app.test", "swarm.route.port": "80"});
+            }
             Self::Writer => {}
             Self::Backend => {
                 spec["TaskTemplate"]["Placement"] = json!({"Constraints": ["node.role == worker"]})
