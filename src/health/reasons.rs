@@ -1,6 +1,6 @@
 //! Collects every reason for which a service is unwell.
 //!
-//! A new reason is a variant of [`ReasonKind`], and an entry in the list of [`diagnose`].
+//! A new reason is a variant of [`ReasonKind`], and an entry in the list of `diagnose`.
 
 use std::collections::BTreeSet;
 
