@@ -183,7 +183,7 @@ def receive_messages(recorder: Recorder) -> None:
     class Receiver(BaseHTTPRequestHandler):
         def do_POST(self) -> None:
             message = json.loads(self.rfile.read(int(self.headers["Content-Length"])))
-            text = " ".join(it["annotations"][key] for it in message["alerts"] for key in ("summary", "description"))
+            text = " ".join(it["annotations"].get(key, "") for it in message["alerts"] for key in ("summary", "description"))
             recorder.add(Message(time.time(), message["status"] == "firing", text))
             self.send_response_only(204)
             self.end_headers()
