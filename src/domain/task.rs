@@ -150,6 +150,12 @@ impl Task {
         self.not_before.max(self.meta.created_at)
     }
 
+    /// Whether the task follows one that has ended by itself, whose record may be gone. Only such a task has a restart delay.
+    #[must_use]
+    pub fn is_restart(&self) -> bool {
+        self.not_before > Timestamp(1)
+    }
+
     /// The count of consecutive quick restarts that the task's replacement inherits.
     #[must_use]
     pub fn restarts_after(&self) -> CrashLoopState {

@@ -27,6 +27,7 @@ mod commands;
 mod csi_plugin;
 mod deployers;
 mod devices;
+mod failing_tasks;
 mod failover;
 mod git_sources;
 mod hosts;

@@ -35,11 +35,15 @@ pub(super) fn of_replicas(rollout: &Rollout<'_>) -> Option<Verdict> {
             && task.status.serves()
             && rollout.now.since(task.meta.updated_at) >= rollout.monitor_period()
     };
+    let Rollout { state, service, .. } = *rollout;
+    let retained = state.all_tasks_of(service.id).map(AsRef::as_ref);
+    let retained =
+        Vec::from_iter(retained.filter(|it| it.is_retained && !state.is_outdated(service, it)));
     let replicas = tasks.chunk_by(|a, b| a.slot == b.slot);
     let mut unstable = replicas.filter(|tasks| !tasks.iter().any(is_stable));
     given_up(rollout).or_else(|| {
         unstable.find_map(|tasks| {
-            crash_loop(rollout, tasks)
+            crash_loop(rollout, tasks, &retained)
                 .or_else(|| early_exits(rollout, tasks))
                 .or_else(|| aborted(rollout, tasks))
         })
@@ -67,27 +71,37 @@ fn given_up(rollout: &Rollout<'_>) -> Option<Verdict> {
     Some(of_task(rollout, VerdictCause::NoMoreAttempts, task, consequence.to_owned()))
 }
 
-/// `tasks` are those of one replica, oldest first.
-fn crash_loop(rollout: &Rollout<'_>, tasks: &[&Task]) -> Option<Verdict> {
+/// `tasks` are those of one replica, oldest first. `retained` are the service's failed tasks beyond the task history limit.
+fn crash_loop(rollout: &Rollout<'_>, tasks: &[&Task], retained: &[&Task]) -> Option<Verdict> {
     let policy = rollout.spec.restart_policy();
     // The user has chosen the number of attempts, and the wait ends after the last one.
     if policy.max_attempts.is_some_and(|it| it > 0) && policy.window.is_none_or(|it| it.0 == 0) {
         return None;
     }
     let failed = Vec::from_iter(tasks.iter().copied().filter(|task| has_failed(task)));
-    let (first, last) = (failed.first()?, failed.last()?);
-    // The count outlives the records of the tasks, but leaves out those that were rejected.
-    let restarts = tasks.last()?.restarts;
-    let count = failed.len().max(usize::try_from(restarts.count).ok()?);
-    let began = if restarts.count > 0 { restarts.since } else { first.meta.updated_at };
-    let began = began.min(first.meta.updated_at).max(rollout.since);
+    let newest = tasks.last()?;
+    let retained = retained.iter().copied().filter(|it| it.slot == newest.slot);
+    let last = failed.last().copied().or_else(|| retained.max_by_key(|it| it.meta.created_at))?;
+    let first = failed.first().unwrap_or(&last);
+    // The count outlives the records of the tasks, but leaves out those that were rejected. Once the first record of a series of
+    // rejections is gone, their number is unknown, and they count from the beginning of the wait.
+    let restarts = newest.restarts;
+    let (count, began) = if last.status.state == TaskState::Rejected && first.is_restart() {
+        (None, rollout.since)
+    } else {
+        let began = if restarts.count > 0 { restarts.since } else { first.meta.updated_at };
+        let count = failed.len().max(usize::try_from(restarts.count).ok()?);
+        (Some(count), began.min(first.meta.updated_at).max(rollout.since))
+    };
     let has_lasted = |from, timeout| last.meta.updated_at.since(from) >= timeout;
-    let is_overdue = count >= MIN_FAILURES
+    let is_overdue = count.is_none_or(|it| it >= MIN_FAILURES)
         && has_lasted(began, CRASH_LOOP_TIMEOUT)
         && (has_lasted(began, MAX_DEPENDENCY_WAIT)
             || has_lasted(others_started_at(rollout), CRASH_LOOP_TIMEOUT));
-    let consequence = || format!(", and keeps failing: {count} times so far");
-    is_overdue.then(|| of_task(rollout, VerdictCause::CrashLoop, last, consequence()))
+    is_overdue.then(|| {
+        let times = count.map(|it| format!(": {it} times so far")).unwrap_or_default();
+        of_task(rollout, VerdictCause::CrashLoop, last, format!(", and keeps failing{times}"))
+    })
 }
 
 /// Returns when the last other service of the stack has finished starting; now if one has not.
