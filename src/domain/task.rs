@@ -76,8 +76,7 @@ pub struct Task {
     pub addresses: Vec<TaskAddress>,
     /// The task's desired state, set by the orchestrator. It only advances, in the order of [`TaskState`].
     pub desired: TaskState,
-    /// The earliest time at which the task may start (restart delay). Zero means immediately. The special value of 1 ns
-    /// marks a task that was added to its service outside a rolling update, so that no update waits for it.
+    /// The earliest time at which the task may start (restart delay). Zero means immediately, as does [`Self::ADDED`].
     pub not_before: Timestamp,
     /// The crash loop counter: how many earlier tasks of this replica in a row exited soon after starting.
     pub restarts: CrashLoopState,
@@ -104,6 +103,10 @@ pub struct Task {
 }
 
 impl Task {
+    /// The value of `not_before` for a task that was added to its service rather than created to replace another task. Rolling
+    /// updates do not wait for such a task. The mark is stored in the task, so that it outlives the task history.
+    pub const ADDED: Timestamp = Timestamp(1);
+
     /// A task of a service's current version that is to run, and has neither a node nor addresses yet.
     #[must_use]
     pub fn new(id: TaskId, service: &Service, slot: Slot, now: Timestamp) -> Self {
@@ -153,7 +156,7 @@ impl Task {
     /// Whether the task follows one that has ended by itself, whose record may be gone. Only such a task has a restart delay.
     #[must_use]
     pub fn is_restart(&self) -> bool {
-        self.not_before > Timestamp(1)
+        self.not_before > Self::ADDED
     }
 
     /// The count of consecutive quick restarts that the task's replacement inherits.

@@ -25,7 +25,7 @@ use super::moves;
 use super::node_loss;
 use super::pass::PlanningPass;
 use super::restart::next_attempt_time;
-use super::service_plan::{ADDED, ServicePlan};
+use super::service_plan::ServicePlan;
 use super::update_slots::starts_first;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
@@ -198,6 +198,6 @@ pub(super) fn create_successor(
     let slot = plan.members[members.start].task.slot;
     let due = next_attempt_time(plan, members.start + 1..members.end);
     if due.is_some_and(|at| pass.elapsed(at, Duration::ZERO, plan.key())) {
-        plan.create(pass, slot, TaskState::Running, ADDED);
+        plan.create(pass, slot, TaskState::Running, Task::ADDED);
     }
 }

@@ -7,13 +7,13 @@ use std::collections::BTreeMap;
 use std::ops::Range;
 
 use swarm_domain::task::Slot;
-use swarm_domain::{Node, NodeId, Timestamp};
+use swarm_domain::{Node, NodeId, Task, Timestamp};
 
 use super::data;
 use super::facts::SpecVersionSchedulingInfo;
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, is_postponed, refill, slot_need};
-use super::service_plan::{ADDED, ServicePlan};
+use super::service_plan::ServicePlan;
 
 pub(super) fn decide(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
     if !plan.spec.mode.is_per_node() || plan.service.removing {
@@ -59,7 +59,7 @@ fn fill(
         let not_before = match slot_need(pass, plan, members.clone()) {
             SlotRestartDecision::Live | SlotRestartDecision::Held => continue,
             SlotRestartDecision::Vacant(not_before) => not_before,
-            SlotRestartDecision::Leaving => ADDED,
+            SlotRestartDecision::Leaving => Task::ADDED,
         };
         if is_postponed(pass, plan, members.clone(), not_before) {
             continue;

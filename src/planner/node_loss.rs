@@ -20,7 +20,7 @@ use super::drain::is_leaving;
 use super::holds::{is_held, is_task_held};
 use super::pass::PlanningPass;
 use super::restart::next_attempt_time_for;
-use super::service_plan::{ADDED, ServicePlan};
+use super::service_plan::ServicePlan;
 use super::{data, fallback, fence};
 
 /// How long a node that has come back gets to report that its containers have ended meanwhile.
@@ -185,7 +185,7 @@ fn replace(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slot: Range<usiz
     let due = next_attempt_time_for(&plan.members[lost + 1..slot.end], version, &policy);
     if due.is_some_and(|at| pass.elapsed(at, Duration::ZERO, plan.key())) {
         let created = plan.members.len();
-        plan.create(pass, task.slot, TaskState::Running, ADDED);
+        plan.create(pass, task.slot, TaskState::Running, Task::ADDED);
         // A stopped slot gets no task.
         if created < plan.members.len() {
             plan.edit(pass, created, |it| it.spec = version);
@@ -208,7 +208,7 @@ fn remove_needless(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, slot: Ra
         let is_update = task.status.serves()
             && plan.is_outdated(pass, &original)
             && !plan.is_outdated(pass, &task);
-        if task.not_before == ADDED && (task.node.is_none() || serves && !is_update) {
+        if task.not_before == Task::ADDED && (task.node.is_none() || serves && !is_update) {
             plan.raise_desired_state(pass, index, TaskState::Remove);
         }
     }

@@ -17,7 +17,7 @@ use super::data::{has_active_writer, must_leave};
 use super::degraded::is_stuck;
 use super::fallback::is_rolling_back_failed_update;
 use super::pass::PlanningPass;
-use super::service_plan::{ADDED, PlannedTask, ServicePlan, ended_itself};
+use super::service_plan::{PlannedTask, ServicePlan, ended_itself};
 
 /// The minimum time for which a new task waits for its predecessor to stop (Docker: `defaultOldTaskTimeout`).
 const PREDECESSOR_TIMEOUT: Duration = Duration::from_secs(60);
@@ -85,9 +85,13 @@ pub(super) fn slot_need(
         // The replacement of a task that was added outside an update also counts as added. So does the successor of a
         // task that was running when its node was lost: no update created it, and no update must wait until it finds a
         // node.
-        let is_added = task.not_before == ADDED && !is_outdated;
+        let is_added = task.not_before == Task::ADDED && !is_outdated;
         let is_added = is_added || task.status.state == TaskState::Running;
-        return SlotRestartDecision::Vacant(if is_added { ADDED } else { Timestamp::default() });
+        return SlotRestartDecision::Vacant(if is_added {
+            Task::ADDED
+        } else {
+            Timestamp::default()
+        });
     }
     // An outdated task is left to the rolling update, which monitors its successor. A job has no such update.
     if ended_before_start(pass, &task) && !(is_outdated && plan.spec.mode.is_job()) {

@@ -21,11 +21,6 @@ use super::fence::TasksPossiblyRunningOnLostNodes;
 use super::pass::PlanningPass;
 use super::vacancies::UnfilledReplicaSlots;
 
-/// A sentinel value for a task's earliest start time (`not_before`). It marks a task that was added to its service rather
-/// than created to replace another task, and causes no delay. Rolling updates do not wait for such a task. Because the
-/// mark is stored in the task, it works even after the task history has been pruned.
-pub(super) const ADDED: Timestamp = Timestamp(1);
-
 /// The length of the longest status message that a new task gets.
 const STATUS_MESSAGE_CAPACITY: usize = 32;
 
@@ -95,7 +90,7 @@ pub(super) struct TaskSummary {
     pub(super) state: TaskState,
     pub(super) desired: TaskState,
     pub(super) node_binding: TaskNodeBinding,
-    /// Whether the task was added to its service rather than created to replace another task: see [`ADDED`].
+    /// Whether the task was added to its service rather than created to replace another task: see [`Task::ADDED`].
     pub(super) is_added: bool,
     is_live: bool,
 }
@@ -121,7 +116,7 @@ impl TaskSummary {
                 (None, Slot::Node(_)) => TaskNodeBinding::Pinned,
                 (None, Slot::Number(_)) => TaskNodeBinding::Unassigned,
             },
-            is_added: task.not_before == ADDED,
+            is_added: task.not_before == Task::ADDED,
             is_live: task.is_live(),
         }
     }

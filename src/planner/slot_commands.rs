@@ -12,7 +12,7 @@ use swarm_domain::{Task, TaskState};
 
 use super::pass::PlanningPass;
 use super::restart::initial_desired_state;
-use super::service_plan::{ADDED, PlannedTask, ServicePlan};
+use super::service_plan::{PlannedTask, ServicePlan};
 use super::update_slots::accepts_new_task;
 
 /// Whether a user has asked to remove a task's replica with its containers, which this pass does.
@@ -82,9 +82,9 @@ fn start(
         plan.raise_desired_state(pass, index, TaskState::Shutdown);
     }
     plan.run = plan.members[members.start].task.run;
-    let desired = initial_desired_state(pass, plan, members, ADDED);
+    let desired = initial_desired_state(pass, plan, members, Task::ADDED);
     let known = plan.members.len();
-    plan.create(pass, slot, desired, ADDED);
+    plan.create(pass, slot, desired, Task::ADDED);
     if known < plan.members.len() {
         plan.edit(pass, known, |task| task.spec = version);
     }

@@ -20,7 +20,7 @@ use super::global::qualifies;
 use super::node_loss;
 use super::pass::PlanningPass;
 use super::restart::{SlotRestartDecision, has_run_once, next_attempt_time, slot_need};
-use super::service_plan::{ADDED, PlannedTask, ServicePlan, ended_itself};
+use super::service_plan::{PlannedTask, ServicePlan, ended_itself};
 
 /// The policy of an update with Docker's defaults filled in.
 pub(super) struct EffectiveUpdatePolicy {
@@ -146,7 +146,7 @@ pub(super) fn classify_slots(
             continue;
         }
         let first = started_at.and_then(|since| attempt(pass, plan, range.clone(), since));
-        let attempt = first.filter(|index| plan.members[*index].task.not_before != ADDED);
+        let attempt = first.filter(|index| plan.members[*index].task.not_before != Task::ADDED);
         let mut slot_update = classify_tasks(pass, plan, slot, range);
         // A task that an earlier update could not place beside the old one is replaced with it, in the slot's turn.
         let has_turn = attempt.is_some() && is_active(plan);

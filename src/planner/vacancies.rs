@@ -5,6 +5,7 @@
 use std::cmp::Reverse;
 use std::sync::Arc;
 
+use swarm_domain::Task;
 use swarm_domain::TaskState;
 use swarm_domain::service::stateful::ReplicaOrderingPolicy;
 use swarm_domain::task::Slot;
@@ -12,7 +13,7 @@ use swarm_domain::task::Slot;
 use super::addresses;
 use super::pass::PlanningPass;
 use super::restart::initial_desired_state;
-use super::service_plan::{ADDED, PlannedTask, PlannedTaskOrigin, ServicePlan};
+use super::service_plan::{PlannedTask, PlannedTaskOrigin, ServicePlan};
 use super::update_slots::starts_first;
 
 /// The maximum number of tasks that one run of the planner creates for a service, unless the per-node allowance
@@ -97,11 +98,11 @@ fn fill(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
         // With start-first, tasks may run side by side and the new one does not wait.
         let desired = match slots.binary_search(&(slot, run)) {
             Ok(index) if !starts_first(plan) => {
-                initial_desired_state(pass, plan, ranges[index].clone(), ADDED)
+                initial_desired_state(pass, plan, ranges[index].clone(), Task::ADDED)
             }
             Ok(_) | Err(_) => TaskState::Running,
         };
-        plan.create(pass, slot, desired, ADDED);
+        plan.create(pass, slot, desired, Task::ADDED);
         plan.vacancies.filled.push((run, number));
         plan.vacancies.count -= 1;
     }
