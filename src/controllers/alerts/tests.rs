@@ -136,24 +136,34 @@ async fn neither_a_silent_receiver_nor_a_refused_message_blocks_another() {
     scope.shutdown(TEST_TIMEOUT).await;
 }
 
-#[tokio::test]
-async fn a_rate_limit_holds_back_all_messages_and_is_no_failed_delivery() {
-    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+/// Starts to send the messages of an alert that fires for some nodes. Returns its receiver too.
+async fn start_sending(
+    env: &Env,
+    scope: &AsyncTaskScope,
+    nodes: &[&str],
+) -> (TcpListener, Alert, Store) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let webhook = format!("http://{}/hook?a=b", listener.local_addr().unwrap());
     let busy = Alert { name: "busy".to_owned(), cpu: Some(90), webhook, ..Alert::default() };
     let mut founded = cluster();
     (founded.format, founded.spec.alerts) = (Format::NOTIFICATIONS, Some(vec![busy.clone()]));
-    for node in ["a", "b"] {
-        let cause = AlertKey { id: node.to_owned(), ..firing().cause };
+    for node in nodes {
+        let cause = AlertKey { id: (*node).to_owned(), ..firing().cause };
         founded.firing.push(FiringAlert { cause, ..firing() });
     }
     let store = Store::in_memory(env.clone());
     let network = swarm_state::fixtures::network(1);
     let changes = vec![put(founded, Precondition::Absent), put(network, Precondition::Absent)];
     store.propose(None, changes, TEST_TIMEOUT).await.unwrap();
-    let began = env.clock.instant();
     scope.spawn("webhooks", send_notifications(env.clone(), store.clone(), None));
+    (listener, busy, store)
+}
+
+#[tokio::test]
+async fn a_rate_limit_holds_back_all_messages_and_is_no_failed_delivery() {
+    let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
+    let began = env.clock.instant();
+    let (listener, busy, store) = start_sending(&env, &scope, &["a", "b"]).await;
 
     take(&listener, "429 Too Many Requests\r\nRetry-After: 3").await;
     take(&listener, "200 OK").await;
@@ -170,17 +180,7 @@ async fn a_rate_limit_holds_back_all_messages_and_is_no_failed_delivery() {
 #[tokio::test]
 async fn a_successful_test_message_releases_the_message_that_was_refused() {
     let (env, scope) = (Env::system(), AsyncTaskScope::root("test"));
-    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
-    let webhook = format!("http://{}/hook?a=b", listener.local_addr().unwrap());
-    let busy = Alert { name: "busy".to_owned(), cpu: Some(90), webhook, ..Alert::default() };
-    let mut founded = cluster();
-    (founded.format, founded.spec.alerts) = (Format::NOTIFICATIONS, Some(vec![busy.clone()]));
-    founded.firing.push(firing());
-    let store = Store::in_memory(env.clone());
-    let network = swarm_state::fixtures::network(1);
-    let changes = vec![put(founded, Precondition::Absent), put(network, Precondition::Absent)];
-    store.propose(None, changes, TEST_TIMEOUT).await.unwrap();
-    scope.spawn("webhooks", send_notifications(env.clone(), store.clone(), None));
+    let (listener, busy, store) = start_sending(&env, &scope, &["a"]).await;
 
     take(&listener, "404 Not Found\r\nRetry-After: 3600").await;
     let has_failed = |cluster: &swarm_domain::Cluster| {
