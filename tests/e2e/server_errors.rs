@@ -5,6 +5,7 @@ use std::net::{TcpListener, TcpStream};
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
+use crate::git::server::GitServer;
 use crate::lab::{IMAGE, Lab, in_namespace, name};
 
 const STACK: &str = r#"
@@ -50,6 +51,15 @@ fn visit() -> std::io::Result<String> {
     BufReader::new(stream).lines().next().unwrap_or_else(|| Ok(String::new()))
 }
 
+fn is_served(responses: &Log) -> bool {
+    let responses = responses.lock().unwrap();
+    responses.len() >= 3 && responses.iter().rev().take(3).all(|it| it.contains("200"))
+}
+
+fn stack_file(answer: &str) -> String {
+    STACK.replace("IMAGE", IMAGE).replace("ANSWER", answer)
+}
+
 /// Returns the body of the next message.
 fn receive(listener: &TcpListener) -> std::io::Result<String> {
     let mut stream = BufReader::new(listener.accept()?.0);
@@ -68,7 +78,7 @@ fn a_version_that_fails_its_requests_is_rolled_back_or_reported() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("stack.yml").display().to_string();
     let deploy = |answer: &str, flags: &[&str]| {
-        std::fs::write(&file, STACK.replace("IMAGE", IMAGE).replace("ANSWER", answer)).unwrap();
+        std::fs::write(&file, stack_file(answer)).unwrap();
         let line = ["stack", "deploy", "--resolve-image", "never", "-c", &file, "shop"];
         lab.try_swarm(1, &[&line, flags].concat())
     };
@@ -80,10 +90,7 @@ fn a_version_that_fails_its_requests_is_rolled_back_or_reported() {
     let first = deploy("200 OK", &[]);
     assert!(first.ok && first.out.contains("no request has reached"), "{first:?}");
     let responses = collect(visit);
-    let is_served = || {
-        let responses = responses.lock().unwrap();
-        responses.len() >= 3 && responses.iter().rev().take(3).all(|it| it.contains("200"))
-    };
+    let is_served = || is_served(&responses);
     lab.until("the site is served", is_served);
 
     let undone = deploy("500 Broken", &["--atomic"]);
@@ -114,5 +121,29 @@ fn a_version_that_fails_its_requests_is_rolled_back_or_reported() {
 
     let repaired = deploy("200 Repaired", &["--atomic"]);
     assert!(repaired.ok, "{repaired:?}");
+    lab.until("all is well", || lab.try_swarm(1, &["status"]).ok);
+}
+
+#[test]
+fn a_commit_that_fails_its_requests_is_rolled_back() {
+    let (lab, server) = (Lab::cluster(2, 1), GitServer::start_public());
+    let push = |answer: &str| server.commit(&[("compose.yaml", &stack_file(answer))]);
+    push("200 OK");
+    let follow = ["stack", "follow", "--insecure", "--no-resolve-image", "--interval", "1h"];
+    lab.swarm(1, &[follow.as_slice(), &["shop", &server.url]].concat());
+    let responses = collect(visit);
+    lab.until("the site is served", || is_served(&responses));
+
+    push("500 Broken");
+    let check = lab.try_swarm(1, &["stack", "git", "check", "shop"]);
+    assert!(!check.ok && check.err.contains("with status 5xx. Deploy 1 runs again."), "{check:?}");
+    assert!(responses.lock().unwrap().iter().any(|it| it.contains("500")));
+    lab.until("the first commit serves again", || is_served(&responses));
+    lab.until("the failed commit has an alarm", || {
+        lab.try_swarm(1, &["status"]).out.contains("git-deploy-failed")
+    });
+
+    push("200 Repaired");
+    lab.swarm(1, &["stack", "git", "check", "shop"]);
     lab.until("all is well", || lab.try_swarm(1, &["status"]).ok);
 }
