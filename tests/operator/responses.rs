@@ -1,15 +1,17 @@
 //! Verdicts and alarms that rest on what the clients of a route get, through the real command line, API and controllers.
 
+mod sequences;
+
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use async_trait::async_trait;
 use swarm_app::usage::UsageSource;
-use swarm_domain::Timestamp;
 use swarm_domain::node::usage::{NodeUsage, UsageQuery};
 use swarm_domain::route::responses::{
     RequestOutcome, RequestSource, ResponseSample, RouteResponses,
 };
+use swarm_domain::{NodeId, Timestamp};
 use swarm_state::View;
 
 use crate::pasted_advice::advice_cases::Terminal as _;
@@ -27,6 +29,8 @@ struct Traffic {
     requests: Vec<(u8, &'static str)>,
     /// Requests fail if this holds for their number, whatever the image.
     is_failing: Option<fn(usize) -> bool>,
+    /// The host that is switched off, whose tasks do not respond.
+    lost_host: Option<NodeId>,
     outcomes: Vec<(Timestamp, RequestOutcome)>,
     unreported: Vec<RouteResponses>,
 }
@@ -46,7 +50,8 @@ impl Traffic {
         let members = table.pools.get(&route.pool).into_iter().flat_map(|it| &it.members);
         let services = members.filter_map(|it| view.service_named(&it.service));
         let tasks = services.flat_map(|it| view.tasks_of(it.id));
-        let tasks = Vec::from_iter(tasks.filter(|it| it.is_live() && it.status.serves()));
+        let tasks = tasks.filter(|it| it.is_live() && it.status.serves());
+        let tasks = Vec::from_iter(tasks.filter(|it| it.node != self.lost_host));
         for (client, path) in self.requests.clone() {
             let number = self.outcomes.len();
             let task = tasks.get(number % tasks.len().max(1));
@@ -80,12 +85,17 @@ struct Site {
 impl Site {
     /// Deploys a first version, which then gets a request each second.
     fn with(image: &str, labels: &'static str, settings: &'static str) -> Self {
-        let (terminal, clients) = (SimulatedTerminal::start(), Arc::default());
-        let mut site = Self { terminal, clients, labels, settings, has_migration: false };
-        site.start_controllers();
+        let mut site = Self::start(labels, settings);
         site.succeed(image, "");
         site.traffic().requests = vec![(1, "/")];
         site.wait(20);
+        site
+    }
+
+    fn start(labels: &'static str, settings: &'static str) -> Self {
+        let (terminal, clients) = (SimulatedTerminal::start(), Arc::default());
+        let site = Self { terminal, clients, labels, settings, has_migration: false };
+        site.start_controllers();
         site
     }
 
@@ -123,10 +133,14 @@ impl Site {
             }
             false => "}",
         };
-        self.terminal.act("file", &format!("shop.yml services: {{web: {web}}}"));
+        self.deploy_file("", &format!("services: {{web: {web}}}"), flags)
+    }
+
+    fn deploy_file(&mut self, user: &str, text: &str, flags: &str) -> (bool, String) {
+        self.terminal.act("file", &format!("shop.yml {text}"));
         let line =
             format!("swarm stack deploy --resolve-image never -c \"$PWD\"/shop.yml {flags} shop");
-        self.terminal.run("", &line)
+        self.terminal.run(user, &line)
     }
 
     #[track_caller]

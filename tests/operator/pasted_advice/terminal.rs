@@ -53,6 +53,7 @@ pub(crate) struct SimulatedTerminal {
     pub(crate) operator: Operator,
     pub(crate) git: Arc<SimulatedGit>,
     api: Option<RemoteApi>,
+    accounts: Vec<String>,
     folder: tempfile::TempDir,
     /// Whether `swarm` runs as a process, which is slower but has its own directory, contexts and standard input.
     is_shell: bool,
@@ -95,6 +96,7 @@ impl SimulatedTerminal {
             operator,
             git,
             api: None,
+            accounts: Vec::new(),
             is_shell: false,
             folder: tempfile::tempdir().unwrap(),
             runtime,
@@ -121,6 +123,7 @@ impl SimulatedTerminal {
             FixedManager::new(host_id(0), &cluster.store()),
             socket,
         ));
+        self.accounts.iter().for_each(|name| self.serve_account(name));
     }
 
     /// Returns `None` if the work does not end.
@@ -135,11 +138,17 @@ impl SimulatedTerminal {
         })
     }
 
-    /// Creates an account, and a socket whose clients have its certificate.
+    /// Creates an account with a certificate.
     async fn add_account(&self, name: &str) {
         let client = Client::new(Address::Socket(self.socket("root")));
         client.create_account(&from_value(json!({"Name": name})).unwrap()).await.unwrap();
         client.issue_key(name, &from_value(json!({"Kind": "certificate"})).unwrap()).await.unwrap();
+    }
+
+    /// Serves a socket whose clients have the certificate of an account.
+    fn serve_account(&self, name: &str) {
+        let _runtime = self.runtime.enter();
+        std::fs::remove_file(self.socket(name)).ok();
         let (socket, api) =
             (UnixListener::bind(self.socket(name)).unwrap(), self.api.clone().unwrap());
         let certificate = name.as_bytes().to_vec();
@@ -289,7 +298,11 @@ impl Terminal for SimulatedTerminal {
                 return std::fs::write(self.folder.path().join(first), rest.replace("\\n", "\n"))
                     .unwrap();
             }
-            "account" => return self.complete(self.add_account(first)).unwrap(),
+            "account" => {
+                self.complete(self.add_account(first)).unwrap();
+                self.accounts.push(first.to_owned());
+                return self.serve_account(first);
+            }
             "id-token" => return self.issue_id_token(first),
             "edit" => return self.plan_edited_file(first, rest),
             "suspend" => return self.runtime.block_on(self.suspend_access()),
