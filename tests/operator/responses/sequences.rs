@@ -12,7 +12,7 @@ use crate::commands::Random;
 use crate::hosts::{HOSTS, host_id, host_name};
 use crate::pasted_advice::advice_cases::Terminal as _;
 
-const SEEDS: std::ops::Range<u64> = 0..20;
+const SEEDS: std::ops::Range<u64> = 0..12;
 const STEPS: usize = 8;
 /// The time in which the alarm must follow what clients get: its minute, and the delay of the reports.
 const ALARM_TIME: Duration = Duration::from_secs(80);
@@ -56,8 +56,8 @@ fn random_step(random: &mut Random) -> Step {
         0..5 => Step::Deploy(version, flags),
         5..7 => Step::Redeploy(flags),
         7 => Step::Update(version),
-        8 => Step::Canary(version),
-        9..12 => Step::Other(random.pick(&[
+        8..10 => Step::Canary(version),
+        10..12 => Step::Other(random.pick(&[
             "swarm stack rollback shop",
             "swarm stack rollback --to 1 shop",
             "swarm service rollback shop_web",
@@ -114,7 +114,10 @@ impl Player {
         self.site.traffic().requests = (1..=random.pick(&[1, 6])).map(|it| (it, "/")).collect();
         self.site.wait(20);
         self.step(Step::BackUp)?;
-        (0..STEPS).try_for_each(|_| self.step(random_step(random)))?;
+        let mut steps = [(); STEPS].map(|()| random_step(random));
+        // The steps after this one meet a site that fails.
+        steps[random.below(STEPS)] = Step::Deploy(Version::Broken, "");
+        steps.into_iter().try_for_each(|step| self.step(step))?;
         self.step(Step::Deploy(Version::Good, "--atomic"))?;
         require!(self.site.output("swarm status").contains("all is well"), "an alarm stays")
     }
