@@ -71,7 +71,7 @@ fn random_step(random: &mut Random) -> Step {
     }
 }
 
-struct Player {
+struct Sequence {
     site: Site,
     user: &'static str,
     /// The stack file, with `IMAGE` for the site's image.
@@ -86,7 +86,7 @@ struct Player {
     reached: BTreeSet<&'static str>,
 }
 
-impl Player {
+impl Sequence {
     fn start(random: &mut Random) -> Self {
         let mut maybe = |text: &'static str| random.pick(&["", text]);
         let (user, volume) = (maybe("dev"), maybe("volumes: ['data:/data'],"));
@@ -272,13 +272,13 @@ fn results_and_alarms_agree_with_what_clients_get_in_any_sequence() {
     let (mut reached, mut violations) = (BTreeSet::new(), Vec::new());
     for seed in crate::select_seeds(SEEDS) {
         let random = &mut Random(seed);
-        let mut player = Player::start(random);
-        if let Err(violation) = player.play(random) {
-            let transcript = player.transcript.join("\n");
+        let mut sequence = Sequence::start(random);
+        if let Err(violation) = sequence.play(random) {
+            let transcript = sequence.transcript.join("\n");
             println!("\nSWARM_OPERATOR_SEEDS={seed}..{}\n{transcript}\n=> {violation}", seed + 1);
             violations.push((seed, violation));
         }
-        reached.append(&mut player.reached);
+        reached.append(&mut sequence.reached);
     }
     assert!(violations.is_empty(), "{violations:#?}");
     if crate::select_seeds(SEEDS) == SEEDS {
