@@ -147,6 +147,8 @@ first_boot() {
     rm -rf /usr/{,local/}bin/swarm /var/lib/swarm /etc/swarm /etc/{hosts,resolv.conf,machine-id} /etc/docker/* /etc/ssh/ssh_config.d
     # In a container with --init, the overlay has only the empty mount point, which would hide the package's program.
     [ -s /sbin/docker-init ] || rm -f /sbin/docker-init
+    # A package that another test installs on the machine later may name a user here, whom this host's /etc/passwd lacks.
+    : >/var/lib/dpkg/statoverride
     mkdir /etc/lab; : >/etc/resolv.conf; echo "$host" >/etc/hostname
     { echo 127.0.0.1 localhost; echo 10.99.0.99 laptop; for k in $(seq 98); do echo "$(address_of "$k") host-$k"; done; } >/etc/hosts
     if is laptop; then install_laptop; else install_sshd; fi
