@@ -115,7 +115,7 @@ impl ResponseTracker {
             let failing_routes = own_routes.into_iter().filter_map(|route| {
                 let tracker = self.outages.entry(route.to_owned()).or_default();
                 tracker
-                    .evaluate(service, route, now)
+                    .evaluate(service, check.as_ref(), route, now)
                     .or_else(|| tracker.undecided(service, route).filter(|_| is_new_leader))
             });
             let failing_routes = failing_routes.take(outage::MAX_STORED_ROUTES).collect();

@@ -44,6 +44,11 @@ impl UsageSource for Clients {
 }
 
 impl Traffic {
+    /// Whether this many of the latest requests have succeeded.
+    fn has_served(&self, requests: usize) -> bool {
+        self.outcomes.iter().rev().take(requests).all(|it| it.1 != RequestOutcome::Failed)
+    }
+
     fn send(&mut self, view: &View, now: Timestamp) {
         let table = view.routes();
         let Some(route) = table.routes.first() else { return };
@@ -209,6 +214,28 @@ fn the_update_policy_rolls_back_without_a_waiting_client() {
     assert!(site.time_of_errors() <= Duration::from_secs(30));
     assert!(site.output("swarm service ls").contains("good:1"));
     assert_eq!(site.outcomes(), "succeeded, rolled back");
+}
+
+#[test]
+fn an_alarm_names_the_deploy_that_stayed_however_soon_it_follows_a_rollback() {
+    for requests in 3..=8 {
+        for flags in ["--atomic", ""] {
+            let mut site = Site::with("good:1", "", "");
+            site.fail("broken:2", flags);
+            if flags.is_empty() {
+                site.succeed("good:1", "--detach");
+            }
+            while !site.traffic().has_served(requests) {
+                site.wait(1);
+            }
+            site.fail("broken:3", "");
+            site.wait(65);
+            let number = site.outcomes().split(", ").count();
+            let status = site.output("swarm status");
+            let cause = format!("the last deployment before that was {number}");
+            assert!(status.contains(&cause), "{requests} requests, {flags:?}: {status}");
+        }
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use swarm_domain::route::{Route, RouteTable};
-use swarm_domain::service::responses::{FailingRoute, ResponseCheckState};
+use swarm_domain::service::responses::{FailingRoute, ResponseCheck, ResponseCheckState};
 use swarm_domain::{Service, Timestamp};
 use swarm_state::State;
 
@@ -40,10 +40,12 @@ impl OutageTracker {
         self.failing_since.is_some()
     }
 
-    /// Returns the outage of a route that `service` owns.
+    /// Returns the outage of a route that `service` owns. `check` is the result of this poll: the stored one may be replaced
+    /// by the next deployment before another poll reads it.
     pub(super) fn evaluate(
         &mut self,
         service: &Service,
+        check: Option<&ResponseCheck>,
         route: &str,
         now: Timestamp,
     ) -> Option<FailingRoute> {
@@ -52,11 +54,14 @@ impl OutageTracker {
             [KEPT, RECENT, LATEST].map(|it| self.window.total(now, it, |_| true));
         self.has_evidence |= minute.requests() >= MIN_REQUESTS;
         let (first_error, last_error) = recent.errors_between.unwrap_or_default();
-        // A later version that has passed ends an outage at once, also without further requests.
-        let passed = service.response_check().filter(|it| it.state == ResponseCheckState::Passed);
-        let is_replaced = passed.is_some_and(|it| {
-            it.started_at > last_error
-                || !latest.fails() && self.failing_since.is_some_and(|since| it.started_at > since)
+        let stored = stored(service, route);
+        // A later version that serves ends an outage, but a reported one only once it has passed. A version that has passed
+        // does so also without further requests.
+        let is_replaced = check.is_some_and(|it| {
+            let has_passed = it.state == ResponseCheckState::Passed;
+            let is_later = self.failing_since.is_some_and(|since| it.started_at > since);
+            has_passed && it.started_at > last_error
+                || is_later && !latest.fails() && (has_passed || stored.is_none())
         });
         if is_replaced && self.failing_since.is_some() {
             self.window = Window::default();
@@ -67,7 +72,6 @@ impl OutageTracker {
             self.failing_since = None;
             return None;
         }
-        let stored = stored(service, route);
         let since =
             *self.failing_since.get_or_insert_with(|| stored.map_or(first_error, |it| it.since));
         let (mut responses, percent) = (minute.summary(), minute.sample.total.percent());
