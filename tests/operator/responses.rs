@@ -225,9 +225,11 @@ fn an_alarm_names_the_deploy_that_stayed_however_soon_it_follows_a_rollback() {
             if flags.is_empty() {
                 site.succeed("good:1", "--detach");
             }
-            while !site.traffic().has_served(requests) {
+            let has_recovered = (0..30).any(|_| {
                 site.wait(1);
-            }
+                site.traffic().has_served(requests)
+            });
+            assert!(has_recovered, "{flags:?}");
             site.fail("broken:3", "");
             site.wait(65);
             let number = site.outcomes().split(", ").count();
@@ -236,6 +238,17 @@ fn an_alarm_names_the_deploy_that_stayed_however_soon_it_follows_a_rollback() {
             assert!(status.contains(&cause), "{requests} requests, {flags:?}: {status}");
         }
     }
+}
+
+#[test]
+fn a_deploy_that_changes_nothing_for_clients_does_not_delay_the_alarm() {
+    let mut site = Site::with("good:1", "", "update_config: {order: start-first}");
+    site.traffic().is_failing = Some(|number| number % 8 < 6);
+    site.wait(30);
+    site.succeed("good:2", "--detach");
+    site.wait(45);
+    let status = site.output("swarm status");
+    assert!(status.contains("the last deployment before that was 1"), "{status}");
 }
 
 #[test]

@@ -55,13 +55,15 @@ impl OutageTracker {
         self.has_evidence |= minute.requests() >= MIN_REQUESTS;
         let (first_error, last_error) = recent.errors_between.unwrap_or_default();
         let stored = stored(service, route);
-        // A later version that serves ends an outage, but a reported one only once it has passed. A version that has passed
-        // does so also without further requests.
         let is_replaced = check.is_some_and(|it| {
-            let has_passed = it.state == ResponseCheckState::Passed;
             let is_later = self.failing_since.is_some_and(|since| it.started_at > since);
-            has_passed && it.started_at > last_error
-                || is_later && !latest.fails() && (has_passed || stored.is_none())
+            if it.state == ResponseCheckState::Passed {
+                // This ends an outage at once, also without further requests.
+                it.started_at > last_error || is_later && !latest.fails()
+            } else {
+                // The next deployment may come before a rollback has passed, and its errors are a new outage.
+                is_later && stored.is_none() && latest.errors() == 0
+            }
         });
         if is_replaced && self.failing_since.is_some() {
             self.window = Window::default();
