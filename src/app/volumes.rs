@@ -25,6 +25,7 @@ mod permissions;
 pub mod plans;
 mod relocation;
 mod replacement;
+pub mod restores;
 pub mod space;
 pub mod staging;
 pub mod standby;

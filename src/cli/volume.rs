@@ -10,6 +10,7 @@ pub(crate) mod drain;
 mod dump;
 mod inspect;
 mod ls;
+mod restore;
 mod rm;
 mod snapshot;
 mod steps;
@@ -17,7 +18,8 @@ mod transfer;
 
 use clap::Subcommand;
 
-use self::backup::{VolumeBackupFlags, VolumeRestoreFlags};
+use self::backup::VolumeBackupFlags;
+use self::restore::VolumeRestoreFlags;
 use self::transfer::{VolumeCopyArgs, VolumeTransferArgs};
 use super::command_context::CommandContext;
 

@@ -4,8 +4,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use swarm_app::services::{self, PullCredentials, ServiceUpdate};
-use swarm_app::volumes::backups::{self, RestoreVolumeRequest};
+use swarm_app::volumes::backups;
 use swarm_app::volumes::choices;
+use swarm_app::volumes::restores::{self, RestoreVolumeRequest};
 use swarm_app::volumes::space::{self, RemoveVolumeRequest};
 use swarm_app::volumes::steps::{ProgressEvent, ProgressReceiver};
 use swarm_app::volumes::stored_backups::BackupSource;
@@ -90,7 +91,7 @@ impl Operator {
                     passphrase: Bytes::new(),
                 };
                 let load = swarm_app::volumes::dumps::LoadOptions::default();
-                let result = finished(backups::restore(app, &Caller::Root, wish, load)).await;
+                let result = finished(restores::restore(app, &Caller::Root, wish, load)).await;
                 self.compare_with_plan(view, action, result.as_ref().err());
                 result
             }

@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use swarm_app::volumes::backups::RestoreVolumeRequest;
 use swarm_app::volumes::operations::{self, OperationTracker, RequestedOperation};
 use swarm_app::volumes::plans::{self, RestoreEffects};
+use swarm_app::volumes::restores::RestoreVolumeRequest;
 use swarm_app::volumes::stored_backups::BackupSource;
 use swarm_app::volumes::transfers::{self, VolumeTransferMode, VolumeTransferRequest};
 use swarm_app::{Caller, ChangeOrigin, Error};

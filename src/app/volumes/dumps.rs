@@ -11,8 +11,9 @@ use swarm_domain::{Format, NodeId};
 use swarm_health::name_of;
 use swarm_state::{View, VolumeOperation};
 
-use super::backups::{RestoreVolumeRequest, command_service};
+use super::backups::command_service;
 use super::maintenance::is_lost;
+use super::restores::RestoreVolumeRequest;
 use super::steps::{self, ProgressEvent, ProgressReceiver, ProgressSender};
 use super::stored_backups::{backup_labels, choose};
 use super::users::node_with_volume;

@@ -9,10 +9,10 @@ use swarm_domain::{Node, NodeId};
 use swarm_state::volumes::group::VolumeGroup;
 use swarm_state::{View, VolumeOperation};
 
-use super::backups::RestoreVolumeRequest;
 use super::maintenance::is_lost;
 use super::moves::{MovePlan, ranked_destinations};
 use super::relocation::claims_to_replace;
+use super::restores::RestoreVolumeRequest;
 use super::stored_backups::node_name;
 use super::transfers::check_route;
 use super::users::tasks_using;

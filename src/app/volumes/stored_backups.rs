@@ -18,10 +18,9 @@ use swarm_health::name_of;
 use swarm_health::volumes::backup_schedules;
 use swarm_state::{View, VolumeOperation};
 
-use super::backups::{
-    RestoreVolumeRequest, check_host_path, credentials, data_set_of, resolve_node,
-};
+use super::backups::{check_host_path, credentials, data_set_of, resolve_node};
 use super::permissions::authorize_source;
+use super::restores::RestoreVolumeRequest;
 use super::steps::{ProgressEvent, ProgressSender};
 use crate::{App, Caller, Error};
 

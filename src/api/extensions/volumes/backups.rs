@@ -6,12 +6,12 @@ use bytes::Bytes;
 use http::HeaderMap;
 use swarm_api_types::cluster_backups::PASSPHRASE_HEADER;
 use swarm_api_types::volumes::{ListedBackup, VolumeBackupList, VolumeRestorePlan};
-use swarm_app::volumes::backups::{self, RestoreVolumeRequest};
-use swarm_app::volumes::dumps;
 use swarm_app::volumes::plans::{RestoreEffects, plan_restore};
+use swarm_app::volumes::restores::{self, RestoreVolumeRequest};
 use swarm_app::volumes::stored_backups::{
     self, BackupSource, StoredBackup, StoredBackups, reading_node,
 };
+use swarm_app::volumes::{backups, dumps};
 use swarm_dispatcher::{BackupOptions, DatabaseRestoreCommand};
 use swarm_domain::NodeId;
 use swarm_domain::backup::plan::timeout_seconds;
@@ -81,7 +81,7 @@ pub(crate) async fn restore(
     let request = restore_request(&view, node, &name, &req, &headers)?;
     let skips_snapshot = req.params.flag("no-snapshot");
     let load = dumps::LoadOptions { command: load_options(&req)?, skips_snapshot };
-    let events = backups::restore(&ctx.app, &req.by.caller, request, load)?;
+    let events = restores::restore(&ctx.app, &req.by.caller, request, load)?;
     steps::respond(&ctx, &req, VolumeOperationKind::Restore, &name, events)
 }
 
