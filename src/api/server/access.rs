@@ -92,7 +92,7 @@ pub(crate) async fn auth_middleware(
         }
         Some(RequestSource::NodeSocket(client)) => {
             let client = Arc::clone(client);
-            return node_socket::handle(&ctx, path, client, request, next).await;
+            return node_socket::handle(&ctx, path, rule.node_socket, client, request, next).await;
         }
         Some(RequestSource::Monitor) => return next.run(request).await,
         Some(RequestSource::Container(role, container)) => {

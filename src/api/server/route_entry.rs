@@ -30,12 +30,12 @@ impl ApiRouteTable {
             .map(|route| &route.access)
             .chain(&RouteAccessRule::WITHOUT_ROUTE)
             .find(is_it);
-        found.copied().unwrap_or(RouteAccessRule::new(
-            "ANY",
-            "",
-            Permission::Admin,
-            PermissionScope::Swarm,
-        ))
+        // A request that matches no route goes to this node's engine.
+        let node_socket =
+            if path.is_empty() { NodeSocketAccess::Open } else { NodeSocketAccess::Closed };
+        found.copied().unwrap_or_else(|| {
+            RouteAccessRule::new("ANY", "", Permission::Admin, PermissionScope::Swarm, node_socket)
+        })
     }
 }
 
@@ -117,6 +117,15 @@ impl ApiRoute {
     }
 }
 
+/// Whether a container that mounts the node's socket, and is an admin there, may call a route.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum NodeSocketAccess {
+    /// The route concerns the cluster's objects or this node's engine, as the routes of Docker Swarm do.
+    Open,
+    /// The route can reach the containers, volumes or images of another node.
+    Closed,
+}
+
 /// The permission that a route requires.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RouteAccessRule {
@@ -126,19 +135,37 @@ pub(crate) struct RouteAccessRule {
     pub(crate) path: &'static str,
     pub(crate) permission: Permission,
     pub(crate) scope: PermissionScope,
+    pub(crate) node_socket: NodeSocketAccess,
 }
 
 impl RouteAccessRule {
     /// The access rule for the requests of an exec session. These requests are not in the route table, because an admin's
     /// exec requests are forwarded directly to an engine.
-    pub(crate) const EXEC: Self =
-        Self::new("POST", "/containers/{id}/exec", Permission::Deploy, PermissionScope::Exec);
+    pub(crate) const EXEC: Self = Self::new(
+        "POST",
+        "/containers/{id}/exec",
+        Permission::Deploy,
+        PermissionScope::Exec,
+        NodeSocketAccess::Open,
+    );
 
     /// The access rules that belong to no single API route, but that users can query with `swarm can`.
     const WITHOUT_ROUTE: [Self; 3] = [
         Self::EXEC,
-        Self::new("GET", "/stacks/{id}", Permission::Read, PermissionScope::Stack),
-        Self::new("POST", "/stacks/{id}", Permission::Deploy, PermissionScope::Stack),
+        Self::new(
+            "GET",
+            "/stacks/{id}",
+            Permission::Read,
+            PermissionScope::Stack,
+            NodeSocketAccess::Closed,
+        ),
+        Self::new(
+            "POST",
+            "/stacks/{id}",
+            Permission::Deploy,
+            PermissionScope::Stack,
+            NodeSocketAccess::Closed,
+        ),
     ];
 
     pub(crate) const fn new(
@@ -146,8 +173,9 @@ impl RouteAccessRule {
         path: &'static str,
         permission: Permission,
         scope: PermissionScope,
+        node_socket: NodeSocketAccess,
     ) -> Self {
-        Self { method, path, permission, scope }
+        Self { method, path, permission, scope, node_socket }
     }
 
     /// Checks that this access rule allows an account to make the request. `id` is the object name or ID in the request's

@@ -10,6 +10,7 @@ use http::Request;
 use swarm_app::Caller;
 use swarm_app::audit::{AuditActor, NodeSocketClient};
 
+use super::super::route_entry::NodeSocketAccess;
 use super::run_audited;
 use crate::context::HandlerContext;
 use crate::error::Error;
@@ -17,29 +18,17 @@ use crate::extensions::audit::AuditedRequest;
 use crate::extensions::stack_job_runner::StackJobCaller;
 use crate::protocol::extract::AtNodeSocket;
 
-/// The beginnings of the routes that reach the containers, volumes or images of any node.
-const ROUTES_TO_OTHER_NODES: [&str; 9] = [
-    "/api/containers",
-    "/x/v1/git-sources/{name}/build",
-    "/x/v1/images",
-    "/x/v1/nodes/{id}/engine/",
-    "/x/v1/ports/",
-    "/x/v1/services/{id}/run",
-    "/x/v1/tasks/{id}/containers",
-    "/x/v1/tasks/{id}/terminal",
-    "/x/v1/volumes/",
-];
-
 /// Handles a request. A worker forwards none to a manager, even if root may read there.
 pub(super) async fn handle(
     ctx: &HandlerContext,
     path: &'static str,
+    access: NodeSocketAccess,
     client: Arc<NodeSocketClient>,
     mut request: Request<Body>,
     next: Next,
 ) -> Response {
     let actor = AuditActor::at_node_socket(ctx.local_view().as_ref(), Arc::clone(&client));
-    if ROUTES_TO_OTHER_NODES.iter().any(|it| path.starts_with(it)) {
+    if access == NodeSocketAccess::Closed {
         let call = AuditedRequest::new(request.method().clone(), path, request.uri().clone());
         ctx.app.audit_denied(&actor, call.to_event());
         let text = "a mount of the engine's socket does not reach the containers, volumes and images of other nodes: use an \

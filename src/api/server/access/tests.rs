@@ -15,7 +15,7 @@ use swarm_state::fixtures::{
 };
 
 use super::container_account;
-use crate::server::route_entry::RouteAccessRule;
+use crate::server::route_entry::{NodeSocketAccess, RouteAccessRule};
 use crate::server::table;
 use crate::tests::TestApi;
 
@@ -48,6 +48,15 @@ fn unlisted_routes_require_an_admin() {
             "{method} {path}"
         );
     }
+}
+
+#[test]
+fn a_mounted_socket_reaches_the_engine_but_no_route_without_a_row() {
+    let access = |method, path| table::all().access_rule(method, path).node_socket;
+    assert_eq!(access("GET", ""), NodeSocketAccess::Open);
+    assert_eq!(access("HEAD", "/services"), NodeSocketAccess::Open);
+    assert_eq!(access("PUT", "/services"), NodeSocketAccess::Closed);
+    assert_eq!(access("POST", "/x/v1/new"), NodeSocketAccess::Closed);
 }
 
 #[test]
