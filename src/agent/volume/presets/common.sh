@@ -1,5 +1,6 @@
 # shellcheck shell=sh
-# The first part of every preset. It runs in dash, bash and the shell of Busybox. Standard error is only for reasons of failures.
+# The first part of every preset. It runs in dash, bash and the shell of Busybox. Standard error is only for reasons of failures,
+# the cause first. Each preset has the functions dump, load, ready, which waits for the server, and verify, which loads and checks.
 set -eu
 umask 077
 script=$1
@@ -27,6 +28,21 @@ program() {
         if command -v "$program"; then return; fi
     done
     fail "the container has no program $1: choose the preset for its image, or give your own commands"
+}
+
+# Runs a client. If it fails, prints its messages from the first error on, without the warnings and statements before that.
+errors_only() {
+    { messages=$("$@" 2>&1 >&3) && return; } 3>&1
+    printf '%s\n' "$messages" | LC_ALL=C awk '
+        /^(ERROR( [0-9]+|:)|FATAL:|PANIC:|psql:|pg_dump: error|server closed)/ && !found { found = 1; lines = 0; text = "" }
+        lines++ < 9 { text = text substr($0, 1, 400) "\n" }
+        END { printf "%s", (text == "\n" ? "the client was killed, perhaps for lack of memory\n" : text) }' >&2
+    return 1
+}
+
+# Prints a number with its noun.
+counted() {
+    if [ "$1" = 1 ]; then echo "1 $2"; else echo "$1 $2s"; fi
 }
 
 random_word() {

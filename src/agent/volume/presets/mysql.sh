@@ -14,7 +14,8 @@ as_root() {
 }
 
 sql() {
-    as_root "$client" --batch --raw --skip-column-names --binary-mode --comments --init-command='SET lock_wait_timeout = 60' "$@"
+    errors_only as_root "$client" --batch --raw --skip-column-names --binary-mode --comments --loose-skip-print-query-on-error \
+        --init-command='SET lock_wait_timeout = 60' "$@"
 }
 
 query() {
@@ -28,7 +29,7 @@ quoted() {
 
 # The image's entrypoint initializes a database with a temporary server, which does not listen on TCP.
 has_started() {
-    [ "$(query 'SELECT @@skip_networking + 0' 2>"$work/error")" != 0 ] || return 0
+    case $(query 'SELECT @@skip_networking + 0' 2>"$work/error")$(cat /proc/1/comm) in 0* | 1mysqld | 1mariadbd) return ;; esac
     # That server refuses the password until it has set it.
     grep -q 'Access denied' "$work/error" && ! grep -qs entrypoint /proc/1/cmdline
 }
@@ -44,6 +45,12 @@ connect() {
     [ -z "$password" ] || printf 'password="%s"\n' "$(printf %s "$password" | sed 's/["\\]/\\&/g')" >>"$work/client.cnf"
     retry has_started || true
     query 'DO 0' || fail 'the preset needs a running server, and the password of root in MYSQL_ROOT_PASSWORD or MARIADB_ROOT_PASSWORD'
+}
+
+ready() {
+    begin
+    connect
+    has_started || fail 'the server is still being initialized after two minutes'
 }
 
 # These references would point to the temporary databases after a load.
@@ -108,14 +115,22 @@ dump() {
     echo "-- $boundary end"
 }
 
-# Passes on the tables of a dump, for temporary databases, and writes the other sections to files.
+# Passes on the tables of a dump, for temporary databases, and writes the other sections to files, as well as a query for each table.
 split_dump() {
     LC_ALL=C awk -v work="$work" -v boundary="$1" '
+        file == "" && (table != "" || /^CREATE TABLE `/) {
+            table = table $0 "\n"
+            if (gsub(/`/, "`", table) % 2 == 0) {
+                print "SELECT COUNT(*) FROM " substr(table, 14, length(table) - 16) " WHERE 0;" > (work "/checks")
+                table = ""
+            }
+        }
         substr($0, 4, length(boundary)) != boundary { if (file == "") print; else print > file; next }
         file != "" { close(file); file = "" }
         $3 == "tables" {
             number++
             print number, $4, $5 > (work "/dumped")
+            print "USE swarm_new_" number ";" > (work "/checks")
             print "CREATE DATABASE swarm_new_" number " COLLATE " $5 ";\nUSE swarm_new_" number ";"
             next
         }
@@ -207,19 +222,35 @@ switch() {
     fail 'the database is unchanged'
 }
 
+# A binary value has twice its size in a dump. A session keeps the limit that it began with, so it puts the server's back at once.
+sql_without_packet_limit() {
+    limit=$(query 'SELECT @@GLOBAL.max_allowed_packet; SET GLOBAL max_allowed_packet = 1073741824') || return
+    sql --init-command="SET GLOBAL max_allowed_packet = $limit, SESSION lock_wait_timeout = 60" && return
+    query "SET GLOBAL max_allowed_packet = $limit" 2>/dev/null
+    return 1
+}
+
 load() {
     begin
     connect
     remove_temporary
     check_references
-    trap 'remove_temporary 2>&1 || true; rm -rf "$work"' EXIT
+    trap 'remove_temporary >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
+    touch "$work/dumped" "$work/databases" "$work/checks"
     incomplete='the dump is incomplete; the database is unchanged'
     { read -r _ && read -r _ boundary && read -r _ dumped_main && read -r _ dumped_user; } || fail "$incomplete"
-    { split_dump "$boundary" && touch "$work/split"; } | sql >"$work/loaded" || fail 'the database is unchanged'
+    { split_dump "$boundary" && touch "$work/split"; } | sql_without_packet_limit >"$work/loaded" || fail 'the database is unchanged'
     { [ -e "$work/split" ] && grep -qx end "$work/loaded"; } || fail "$incomplete"
-    [ -e "$work/dumped" ] || return 0
+    [ -s "$work/dumped" ] || return 0
     while read -r number name collation; do
         prepare "$number" "$name" "$collation"
     done <"$work/dumped"
     uninterrupted switch
+}
+
+verify() {
+    load
+    LC_ALL=C awk 'FILENAME == ARGV[1] { use["USE swarm_new_" $1 ";"] = "USE `" $2 "`;"; next }
+        { print ($0 in use) ? use[$0] : $0 }' "$work/databases" "$work/checks" | sql >"$work/found"
+    echo "$(counted "$(wc -l <"$work/dumped")" database), $(counted "$(wc -l <"$work/found")" table)"
 }

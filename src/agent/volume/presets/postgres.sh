@@ -2,16 +2,23 @@
 # PostgreSQL. A dump is a psql script with all roles and databases. With the psql variable swarm_prefix, it creates the databases
 # under temporary names, and one transaction then renames them. Roles that exist stay as they are, and so do their passwords.
 
-# The session uses template1, because its own database cannot be renamed.
 sql() {
-    psql --no-psqlrc --no-password --quiet --no-align --tuples-only --set=ON_ERROR_STOP=1 --dbname=template1 "$@"
+    errors_only psql --no-psqlrc --no-password --quiet --no-align --tuples-only --set=ON_ERROR_STOP=1 "$@"
 }
+
+# Runs a command with the database of an OID as its default. The dot protects newlines at the end of the name.
+in_database() (
+    name=$(sql --command="SELECT datname || '.' FROM pg_database WHERE oid = $1" </dev/null) || exit
+    [ -n "$name" ] || fail 'a database was dropped meanwhile: try again'
+    shift
+    PGDATABASE=${name%.} "$@"
+)
 
 # The image's entrypoint initializes a database with a temporary server, which does not listen on TCP.
 has_started() {
-    pg_isready --quiet --dbname=template1 || return
+    pg_isready --quiet || return
     addresses=$(sql --command='SHOW listen_addresses' 2>&1) || case $addresses in *password* | *role*) ;; *) return 1 ;; esac
-    [ -n "$addresses" ]
+    [ -n "$addresses" ] || grep -qx postgres /proc/1/comm
 }
 
 connect() {
@@ -21,9 +28,16 @@ connect() {
     main=$(variable POSTGRES_DB)
     : "${PGUSER:=postgres}" "${main:=$PGUSER}"
     PGOPTIONS='-c statement_timeout=0 -c lock_timeout=0 -c client_min_messages=error -c default_transaction_read_only=off'
-    export PGUSER PGPASSWORD PGOPTIONS
+    # The sessions use template1, because their own database cannot be renamed.
+    export PGUSER PGPASSWORD PGOPTIONS PGDATABASE=template1
     unset PGHOST PGHOSTADDR PGSERVICE
     retry has_started || sql --command='' </dev/null
+}
+
+ready() {
+    connect
+    sql --command='' </dev/null
+    has_started || fail 'the server is still being initialized after two minutes'
 }
 
 # Writes the settings of a database, or for the OID 0 those of the roles that the load creates.
@@ -95,9 +109,7 @@ CREATE DATABASE :"swarm_target" TEMPLATE template0 OWNER %s ENCODING %L LC_COLLA
             'ICU_RULES ' || quote_literal(columns->>'daticurules')) END)
 FROM pg_database d, to_jsonb(d) columns WHERE d.oid = :oid;
 SQL
-    name=$(sql --command="SELECT datname FROM pg_database WHERE oid = $1")
-    [ -n "$name" ] || fail 'a database was dropped during the dump: try again'
-    PGDATABASE=$name pg_dump --no-password
+    in_database "$1" errors_only pg_dump --no-password
     printf '%s\n' '\connect template1'
     sql --set=oid="$1" <<'SQL'
 SELECT format('COMMENT ON DATABASE :"swarm_target" IS %L;', shobj_description(:oid, 'pg_database'));
@@ -131,18 +143,19 @@ SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE shobj_description(oid
 SQL
 }
 
-# The dump's POSTGRES_DB gets the name of this container's, unless the dump has a database of that name.
+# The dump's POSTGRES_DB gets the name of this container's, unless the dump has a database of that name. Prints the OIDs.
 rename_databases() {
     sql --set=main="$main" --set=loaded="$(cat "$work/loaded")" <<'SQL'
 BEGIN;
 CREATE TEMPORARY TABLE loaded AS
-SELECT word[1] AS temporary, convert_from(decode(word[2], 'hex'), 'UTF8') AS name, word[3]::bool AS is_main
-FROM regexp_matches(:'loaded', '^database (\w+) (\w+) (\w+)$', 'gn') word;
+SELECT word[1] AS temporary, convert_from(decode(word[2], 'hex'), 'UTF8') AS name, word[3]::bool AS is_main, number
+FROM regexp_matches(:'loaded', '^database (\w+) (\w+) (\w+)$', 'gn') WITH ORDINALITY line (word, number);
 UPDATE loaded SET name = :'main' WHERE is_main AND :'main' NOT IN (SELECT name FROM loaded);
 SELECT format('ALTER DATABASE %I RENAME TO swarm_old_%s', name, d.oid) FROM loaded JOIN pg_database d ON datname = name \gexec
 SELECT format('ALTER DATABASE %I RENAME TO %I', temporary, name) FROM loaded \gexec
 SELECT format('COMMENT ON ROLE %I IS NULL', rolname) FROM pg_roles WHERE shobj_description(oid, 'pg_authid') = 'swarm_new_' \gexec
 COMMIT;
+SELECT d.oid FROM loaded JOIN pg_database d ON datname = name ORDER BY number;
 SQL
 }
 
@@ -156,21 +169,59 @@ SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datid IN (
 SQL
 }
 
+# The argument is a command that passes the dump on.
 read_dump() {
     begin
     remove_temporary
-    trap 'remove_temporary 2>&1 || true; rm -rf "$work"' EXIT
+    trap 'remove_temporary 2>/dev/null || true; rm -rf "$work"' EXIT
     trap 'exit 1' PIPE
-    sql --set=swarm_prefix=swarm_new_ --output=/dev/null >"$work/loaded" || fail 'the database is unchanged'
+    "${1:-cat}" | sql --set=swarm_prefix=swarm_new_ --output=/dev/null >"$work/loaded" || fail 'the database is unchanged'
     grep -qx 'end of the dump' "$work/loaded" || fail 'the dump is incomplete; the database is unchanged'
     sed -n 's/^database \([^ ]*\) .*/\\connect \1 \\\\ ANALYZE;/p' "$work/loaded" | sql
     kill -0 "$caller"
-    rename_databases &
+    rename_databases >"$work/databases" &
     while kill -0 $! 2>/dev/null; do
         disconnect_clients || true
         sleep 0.1
     done
     wait $!
+}
+
+# Passes on a dump, and writes a query for each table of its Nth database to checks.N. Rows and quoted text may look like statements.
+note_tables() {
+    { tee /proc/self/fd/4 2>/dev/null | LC_ALL=C sed -n '/^SELECT pg_catalog.lowrite(/d; p; / FROM stdin;$/ { :row
+            n; /^\\\.$/!b row
+        }' | LC_ALL=C awk -v work="$work" -v apostrophe="'" '
+        quote == "" && /^\\echo database / { close(file); file = work "/checks." ++number; print "" > file }
+        quote == "" && /^SET client_encoding / { print > file }
+        quote == "" && /^(--|\\)/ { next }
+        {
+            statement = (quote == "" ? "" : statement "\n") $0
+            for (rest = $0; ; rest = substr(rest, after)) {
+                if (quote != "") {
+                    if (!index(rest, quote)) next
+                    after = index(rest, quote) + length(quote); quote = ""
+                } else if (match(rest, "[\"" apostrophe "]|[$][_A-Za-z]*[$]")) {
+                    after = RSTART + RLENGTH; quote = substr(rest, RSTART, RLENGTH)
+                } else break
+            }
+        }
+        sub(/^CREATE (UNLOGGED |FOREIGN )?TABLE /, "", statement) && match(statement, /^("[^"]*"|[^" ])+/) {
+            table = substr(statement, 1, RLENGTH); gsub(apostrophe, "&&", table)
+            print "SELECT " apostrophe table apostrophe "::regclass::oid;" > file
+        }'; } 4>&1 >/dev/null
+}
+
+check_dump() {
+    read_dump note_tables
+    number=0
+    while [ -e "$work/checks.$((number + 1))" ]; do
+        number=$((number + 1))
+        database=$(sed -n "${number}p" "$work/databases")
+        [ -n "$database" ] || fail "database $number of the dump is missing after the load"
+        in_database "$database" sql <"$work/checks.$number"
+    done >"$work/found"
+    echo "$(counted $number database), $(counted "$(wc -l <"$work/found")" table)"
 }
 
 # The server is the container's first process. It inherits orphans, and restarts as after a crash if one is killed or exits with a
@@ -197,4 +248,8 @@ dump() {
 
 load() {
     in_own_group "supervise $$ read_dump" || exit
+}
+
+verify() {
+    in_own_group "supervise $$ check_dump" || exit
 }

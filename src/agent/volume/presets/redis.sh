@@ -38,11 +38,21 @@ connect() {
     esac
 }
 
+ready() {
+    connect
+}
+
 dump() {
     begin
     connect
     live --rdb "$work/dump.rdb" >"$work/log" 2>&1 || fail "$(cat "$work/log")"
     cat "$work/dump.rdb"
+}
+
+# Prints the first message of the temporary server that is not about its start or the host's settings.
+load_error() {
+    sed -n 's/^[0-9]*:[A-Z] [^#]* # //p' "$work/server.log" | grep -vE '^(WARNING|Warning|Server init|oO0|Configuration loaded)' |
+        grep -v ' version=' | grep -m 1 . || echo 'the temporary server was killed, perhaps for lack of memory'
 }
 
 start_temporary() {
@@ -59,7 +69,7 @@ start_temporary() {
     trap 'kill -9 $server 2>/dev/null || true' EXIT
     until [ "$(temporary PING)" = PONG ]; do
         kill -0 $server 2>/dev/null ||
-            fail "$(grep " # " "$work/server.log" | tail -n 2); the dump cannot be loaded; the database is unchanged"
+            fail "$(load_error); the dump cannot be loaded; the database is unchanged"
         sleep 0.1
     done
 }
@@ -85,6 +95,9 @@ switch() {
     trap end_replication EXIT
     change REPLICAOF 127.0.0.1 $port
     retry is_synchronized || fail 'the server has not copied the dump: see its log'
+    # The pause keeps keys from expiring there after they are counted.
+    temporary CLIENT PAUSE 60000 WRITE >/dev/null
+    temporary INFO keyspace >"$work/keyspace"
     trap - EXIT
     end_replication
     # Until the append-only file is rewritten, a restart would bring back the old keys.
@@ -100,4 +113,19 @@ load() {
     reports 'role:master' || fail 'the server is a replica: restore its primary'
     cat >"$work/dump.rdb"
     uninterrupted switch
+}
+
+# Adds up the numbers that follow a pattern in the output of INFO.
+total() {
+    sed -En "s/^$1([0-9]+).*/\2/p" | awk '{ sum += $1 } END { printf "%d\n", sum }'
+}
+
+verify() {
+    load
+    dumped=$(total '(db[0-9]+):keys=' <"$work/keyspace")
+    live INFO >"$work/info"
+    found=$(total '(db[0-9]+):keys=' <"$work/info")
+    gone=$(total '(expired_keys|expired_subkeys|expired_fields|evicted_keys):' <"$work/info")
+    [ $((found + gone)) -ge "$dumped" ] || fail "the dump has $(counted "$dumped" key), but the server has $found after the load"
+    counted "$dumped" key
 }
