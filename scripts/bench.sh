@@ -11,6 +11,7 @@
 #   scripts/bench.sh volumes [MIB] [RUNS]
 #                                        only moving a volume to another host, compared with rsync (default 10240 and 3); the disk
 #                                        needs room for two of them
+#   scripts/bench.sh restore [SCALE]     only the restore test of a backup, compared with a restore by hand (default 68, which is 1 GB)
 #
 # LAB_ENGINE=DIR measures another Docker Engine, such as that of `scripts/tool.sh dockerd`, and SWARM_BIN=FILE a release file.
 #
@@ -40,7 +41,7 @@ build() { # section
         SWARM_PREVIOUS=${SWARM_PREVIOUS:-$("${supervised[@]}" ./scripts/previous.sh)}
         export SWARM_PREVIOUS
         [ -n "${SWARM_BIN:-}" ] || program ;;
-    idle | volumes | ship | stacks) [ -n "${SWARM_BIN:-}" ] || program ;;
+    idle | volumes | restore | ship | stacks) [ -n "${SWARM_BIN:-}" ] || program ;;
     *) check_count "RUNS, or a section" "$1"; check_count FAULTS "$faults"; benches engine plan storage; [ -n "${SWARM_BIN:-}" ] || program ;;
     esac
 }
@@ -170,6 +171,10 @@ volumes)
     now() { date +%s%N; }
     . scripts/bench/volumes.sh
     section=$(volumes "${2:-10240}" "${3:-3}"); print_section "$section"; exit ;;
+restore)
+    use_dist
+    . scripts/bench/restore.sh
+    section=$(restore "${2:-68}"); print_section "$section"; exit ;;
 ship)
     use_dist
     now() { date +%s%N; }

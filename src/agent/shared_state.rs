@@ -36,6 +36,7 @@ use super::routing::{ProbeResults, Routing};
 use super::volume::digest_cache::DigestCaches;
 use super::volume::lost_engine::SentVolumes;
 use super::volume::pause::ContainerPauses;
+use super::volume::restore_test::RestoreTests;
 
 /// What a node reports about its CSI plugins and cluster volumes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -133,6 +134,7 @@ pub(super) struct SharedState {
     pub(super) volumes: watch::Sender<Option<Arc<Vec<ReportedVolume>>>>,
     /// State of the scheduled backups, by volume; written by `volume/schedule`.
     pub(super) backups: watch::Sender<BTreeMap<String, BackupState>>,
+    pub(super) restore_tests: Arc<RestoreTests>,
     /// Image IDs of the tasks whose images are specified by a tag only; written by `images`.
     pub(super) images: watch::Sender<LocalImages>,
     /// The `VOLUME`s of the images of tasks; written by `images`.
@@ -236,6 +238,7 @@ impl SharedState {
             description: watch::Sender::default(),
             volumes: watch::Sender::default(),
             backups: watch::Sender::default(),
+            restore_tests: Arc::default(),
             images: watch::Sender::default(),
             image_volumes: watch::Sender::default(),
             image_prefetches: watch::Sender::default(),

@@ -103,6 +103,9 @@ impl TunnelServer {
             }
             Some(Kind::BackupListing(options)) => self.volumes.list_backups(options, tunnel).await,
             Some(Kind::DumpRestore(options)) => self.volumes.restore_dump(options, tunnel).await,
+            Some(Kind::BackupVerification(options)) => {
+                self.volumes.verify_backup(options, tunnel).await
+            }
             Some(Kind::VolumeSnapshot(options)) => self.volumes.snapshot(options, tunnel).await,
             Some(Kind::VolumeRestore(options)) => {
                 self.volumes.check_location(&options.file, MountAccess::Read).await?;

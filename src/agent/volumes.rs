@@ -18,7 +18,7 @@ use swarm_domain::container::MountKind;
 use swarm_domain::volume::data_set::TaskVolume;
 use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::volume::{
-    BackupState, MAX_VOLUMES, ReportedVolume, is_anonymous_name, options_digest, volume_name,
+    MAX_VOLUMES, ReportedVolume, is_anonymous_name, options_digest, volume_name,
 };
 use swarm_env::{AsyncTaskScope, Env};
 use swarm_runtime::{EngineObjectKind, EngineVolume, Runtime};
@@ -73,6 +73,7 @@ impl VolumeMonitor {
             (self.shared.engine.subscribe(), self.shared.started.subscribe());
         let (mut backups, mut copies) =
             (self.shared.backups.subscribe(), self.shared.volume_changes.subscribe());
+        let mut tests = self.shared.restore_tests.history.subscribe();
         let mut checks = self.shared.volume_checks.subscribe();
         let mut events = Arc::clone(&self.runtime).watch_objects(EngineObjectKind::Volume);
         // The first list follows a start of this process, perhaps of the whole machine.
@@ -112,6 +113,7 @@ impl VolumeMonitor {
                     started.mark_unchanged();
                 }
                 changed = backups.changed() => if changed.is_err() { return },
+                changed = tests.changed() => if changed.is_err() { return },
                 changed = copies.changed() => if changed.is_err() { return },
                 Some(()) = events.recv() => self.env.clock.sleep(DEBOUNCE_DELAY).await,
                 changed = checks.changed() => {
@@ -186,6 +188,7 @@ impl VolumeMonitor {
         let backups = self.shared.backups.borrow().clone();
         for volume in &mut volumes {
             volume.backup = backups.get(&volume.name).cloned().unwrap_or_default();
+            volume.restore_tests = self.shared.restore_tests.status(&volume.name);
         }
         self.shared.volumes.send_if_modified(|known| {
             let is_news = known.as_deref() != Some(&volumes);
@@ -268,7 +271,7 @@ fn describe_volume(volume: &EngineVolume, in_use: &BTreeSet<String>) -> Reported
         } else {
             VolumeLineage::default()
         },
-        backup: BackupState::default(),
+        ..ReportedVolume::default()
     }
 }
 

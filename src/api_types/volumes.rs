@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 use swarm_domain::Labels;
 use swarm_domain::backup::name::BackupKind;
+use swarm_domain::backup::restore_test::{RestoreTest, RestoreTestStatus};
 use swarm_domain::volume::data_set::VolumeDataSetId;
 
 use super::status::StatusAlarm;
@@ -34,6 +35,8 @@ pub struct ApiVolume {
     pub data_set: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backup: Option<VolumeBackupStatus>,
+    #[serde(default, skip_serializing_if = "RestoreTestStatus::is_empty")]
+    pub restore_tests: RestoreTestStatus,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub copy: Option<StandbyCopyStatus>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -282,6 +285,9 @@ pub struct VolumeBackupList {
     pub listed_by: String,
     /// The verified backups, newest first.
     pub backups: Vec<ListedBackup>,
+    /// What that node reports about the volume's restore tests, with the reasons.
+    #[serde(default)]
+    pub restore_tests: RestoreTestStatus,
 }
 
 /// A verified volume backup in the response to `GET /x/v1/volumes/{name}/backups`.
@@ -306,6 +312,9 @@ pub struct ListedBackup {
     /// Whether the backup is an earlier state of the data that the volume holds now, rather than of unrelated data under
     /// the same volume name.
     pub current: bool,
+    /// The last restore test that the backup has passed or failed; `None` if only its checksum was verified.
+    #[serde(default)]
+    pub restore_test: Option<RestoreTest>,
 }
 
 /// One line of the streamed response to a long-running volume operation. The last line is `Done` or `Failed`.
@@ -328,8 +337,17 @@ pub enum VolumeProgressEvent {
     Moved { pause: u64 },
     /// The volume is being read.
     Reading,
-    /// A backup was written to `file` and verified.
-    Stored { file: String, bytes: u64 },
+    /// A backup was written to `file`, and its checksum is verified. `file` is empty if a command has read the backup.
+    Stored {
+        file: String,
+        bytes: u64,
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        restore_test: Option<RestoreTest>,
+    },
+    /// The backup is read back, and a dump is restored into a throwaway server.
+    Verifying { file: String },
+    /// The backup is intact, and has passed its restore test if it got one.
+    Verified { file: String, restore_test: Option<RestoreTest> },
     /// The volume has been copied completely.
     Copied,
     /// The backup file that was selected for restoring the volume.

@@ -33,6 +33,7 @@ pub mod steps;
 pub mod stored_backups;
 pub mod transfers;
 mod users;
+pub mod verification;
 
 use std::sync::Arc;
 

@@ -15,6 +15,7 @@ mod rm;
 mod snapshot;
 mod steps;
 mod transfer;
+mod verify;
 
 use clap::Subcommand;
 
@@ -101,12 +102,17 @@ twice the volume's size for that.")]
   swarm volume backup db-data --to /mnt/backup --dump postgres
   swarm volume backup files --command 'restic backup --stdin --stdin-filename files.tar.zst'")]
     Backup(VolumeBackupFlags),
-    /// List the backups of a volume, with their time, size and origin
+    /// List the backups of a volume, with their time, size, origin and restore tests
     #[command(after_help = "Examples:
   swarm volume backups db-data                     # in the location from its label swarm.backup.to
   swarm volume backups db-data --from /mnt/backup
   swarm volume backups db-data --from s3://bucket/swarm --credentials s3-keys")]
     Backups(backups::VolumeBackupsArgs),
+    /// Test a backup: restore a dump into a throwaway server, or verify the checksums of files
+    #[command(after_help = "Examples:
+  swarm volume verify db-data                      # the newest backup, found by its labels
+  swarm volume verify db-data --from /mnt/backup")]
+    Verify(verify::VolumeVerifyArgs),
     /// Copy a volume to a new volume on the same node, while its service keeps running
     #[command(after_help = "Examples:
   swarm volume snapshot db-data                    # prints the name of the new volume
@@ -149,6 +155,7 @@ impl VolumeCommand {
             Self::Move(flags) => flags.relocate(ctx).await,
             Self::Backup(flags) => flags.run(ctx).await,
             Self::Backups(args) => backups::run(ctx, &args).await,
+            Self::Verify(args) => verify::run(ctx, &args).await,
             Self::Snapshot(args) => snapshot::run(ctx, &args).await,
             Self::Restore(flags) => flags.run(ctx).await,
         }

@@ -1,14 +1,17 @@
-//! Requests the list of a volume's backups, or the content of a dump, from a node.
+//! Requests the list of a volume's backups, the content of a dump, or a restore test from a node.
 //!
-//! Both are separate request types, which a node of an earlier release refuses.
+//! These are separate request types, which a node of an earlier release refuses.
 
 use bytes::Bytes;
 use prost::Message;
 use swarm_domain::NodeId;
 use swarm_domain::backup::name::BackupName;
+use swarm_domain::backup::restore_test::RestoreTest;
 use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::tunnel_request::Kind as Request;
-use swarm_wire::node::{BackupListing, BackupPage, DumpOutput, DumpRestore, TunnelRequest};
+use swarm_wire::node::{
+    BackupListing, BackupPage, DumpOutput, DumpRestore, RestoreTestProgress, TunnelRequest,
+};
 
 use super::tunnels::NodeTunnels;
 use super::volumes::RestoreOptions;
@@ -19,8 +22,48 @@ use super::volumes::RestoreOptions;
 pub enum BackupLocationListing {
     /// The backup location names a single backup file, not a directory or an S3 prefix.
     File,
-    /// The backup location is a directory or an S3 prefix. Holds the volume's verified backups in it, with their sizes.
-    Backups(Vec<(BackupName, u64)>),
+    /// The backup location is a directory or an S3 prefix. Holds the volume's verified backups in it.
+    Backups(Vec<ListedBackupFile>),
+}
+
+/// A backup in a location.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ListedBackupFile {
+    pub name: BackupName,
+    pub bytes: u64,
+    /// The last restore test that the backup has passed or failed.
+    pub restore_test: Option<RestoreTest>,
+}
+
+/// The stream on which a node reports a restore test, if it runs one.
+#[derive(Debug)]
+pub struct RestoreTestStream {
+    pub(super) node: String,
+    pub(super) tunnel: Tunnel,
+}
+
+impl RestoreTestStream {
+    /// Waits for the result; `None` if the node runs no test.
+    ///
+    /// # Errors
+    /// When the node refuses the request, or is lost.
+    pub async fn result(
+        mut self,
+        on_start: impl Fn() + Send,
+    ) -> Result<Option<RestoreTest>, TunnelError> {
+        while let Some(progress) =
+            next_message::<RestoreTestProgress>(&mut self.tunnel, &self.node).await?
+        {
+            if progress.result_json.is_empty() {
+                on_start();
+                continue;
+            }
+            let result = serde_json::from_str(&progress.result_json);
+            return result
+                .map_err(|error| TunnelError::Refused(error.to_string()).of_node(&self.node));
+        }
+        Ok(None)
+    }
 }
 
 /// The shell command that loads a database dump during a restore, with its service and timeout.
@@ -72,10 +115,15 @@ impl NodeTunnels {
             if page.is_file {
                 return Ok(BackupLocationListing::File);
             }
-            let listed = page.backups.into_iter();
-            backups.extend(
-                listed.filter_map(|it| Some((BackupName::parse(volume, &it.file)?, it.bytes))),
-            );
+            backups.extend(page.backups.iter().filter_map(|it| {
+                let result = page.restore_tests_json.get(&it.file);
+                let restore_test = result.and_then(|it| serde_json::from_str(it).ok());
+                Some(ListedBackupFile {
+                    name: BackupName::parse(volume, &it.file)?,
+                    bytes: it.bytes,
+                    restore_test,
+                })
+            }));
         }
         Ok(BackupLocationListing::Backups(backups))
     }
@@ -90,15 +138,32 @@ impl NodeTunnels {
         backup: RestoreOptions,
         command: Option<DatabaseRestoreCommand>,
     ) -> Result<DatabaseDumpRestoreStream, TunnelError> {
-        let uses_preset = command.as_ref().is_some_and(|it| it.command.is_none());
-        let DatabaseRestoreCommand { command, service, timeout_seconds } =
-            command.unwrap_or_default();
-        let (backup, command) = (Some(backup.into()), command.unwrap_or_default());
-        let wanted = DumpRestore { backup, command, service, timeout_seconds, uses_preset };
-        let tunnel =
-            self.open(node, TunnelRequest { kind: Some(Request::DumpRestore(wanted)) }).await?;
+        let kind = Some(Request::DumpRestore(dump_request(backup, command)));
+        let tunnel = self.open(node, TunnelRequest { kind }).await?;
         Ok(DatabaseDumpRestoreStream { node: self.name(node), tunnel })
     }
+
+    /// Verifies a backup's checksums, and restores a dump into a throwaway server.
+    ///
+    /// # Errors
+    /// The same errors as [`Self::list_backups`].
+    pub async fn verify_backup(
+        &self,
+        node: NodeId,
+        backup: RestoreOptions,
+        command: DatabaseRestoreCommand,
+    ) -> Result<RestoreTestStream, TunnelError> {
+        let kind = Some(Request::BackupVerification(dump_request(backup, Some(command))));
+        let tunnel = self.open(node, TunnelRequest { kind }).await?;
+        Ok(RestoreTestStream { node: self.name(node), tunnel })
+    }
+}
+
+fn dump_request(backup: RestoreOptions, command: Option<DatabaseRestoreCommand>) -> DumpRestore {
+    let uses_preset = command.as_ref().is_some_and(|it| it.command.is_none());
+    let DatabaseRestoreCommand { command, service, timeout_seconds } = command.unwrap_or_default();
+    let (backup, command) = (Some(backup.into()), command.unwrap_or_default());
+    DumpRestore { backup, command, service, timeout_seconds, uses_preset }
 }
 
 impl DatabaseDumpRestoreStream {

@@ -37,7 +37,10 @@ mod volumes;
 
 pub use attachments::{AttachError, NetworkAttachments};
 pub use audit::{AuditLog, AuditStorage, AuditVerification};
-pub use backups::{BackupLocationListing, DatabaseRestoreCommand, DumpOutputChunk};
+pub use backups::{
+    BackupLocationListing, DatabaseRestoreCommand, DumpOutputChunk, ListedBackupFile,
+    RestoreTestStream,
+};
 pub use logs::{AgentLogStreamItem, LogBroker, TaskLogSelection};
 pub use tunnels::{ForwardedApiClient, NodeTunnels, PortForwardAddressScope};
 pub use usage::ClusterUsageCollector;

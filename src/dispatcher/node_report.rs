@@ -3,6 +3,7 @@
 
 use std::net::IpAddr;
 
+use swarm_domain::backup::restore_test::RestoreTestStatus;
 use swarm_domain::cluster::ClusterRestore;
 use swarm_domain::network::nat;
 use swarm_domain::node::Description;
@@ -116,12 +117,7 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
         known.volumes.clear();
         known.engine.id.clear();
     }
-    if !format.has(Format::DATA_SETS) {
-        known.volumes.iter_mut().for_each(|volume| volume.marker = None);
-    }
-    if !format.has(Format::VOLUME_LINEAGE) {
-        known.volumes.iter_mut().for_each(|volume| volume.lineage = VolumeLineage::default());
-    }
+    omit_newer_volume_fields(&mut known, format);
     if !format.has(Format::NODE_ADDRESSES) {
         known.addresses.clear();
         known.shut.clear();
@@ -177,6 +173,21 @@ fn restrict_to_format(format: Format, description: &Description) -> Description 
         known.local_addr = None;
     }
     known
+}
+
+fn omit_newer_volume_fields(known: &mut Description, format: Format) {
+    if !format.has(Format::DATA_SETS) {
+        known.volumes.iter_mut().for_each(|volume| volume.marker = None);
+    }
+    if !format.has(Format::VOLUME_LINEAGE) {
+        known.volumes.iter_mut().for_each(|volume| volume.lineage = VolumeLineage::default());
+    }
+    if !format.has(Format::RESTORE_TESTS) {
+        known
+            .volumes
+            .iter_mut()
+            .for_each(|volume| volume.restore_tests = RestoreTestStatus::default());
+    }
 }
 
 fn omit_newer_fencing_fields(known: &mut Description, format: Format) {

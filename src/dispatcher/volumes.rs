@@ -26,6 +26,7 @@ use swarm_wire::node::{
 use tokio::sync::mpsc;
 
 use self::relay::relay_frames;
+use super::backups::RestoreTestStream;
 use super::tunnels::NodeTunnels;
 
 /// Capacity of the queue of reports from the source and target nodes of a volume transfer.
@@ -254,7 +255,7 @@ impl NodeTunnels {
         &self,
         node: NodeId,
         options: BackupOptions,
-    ) -> Result<StoredBackup, TunnelError> {
+    ) -> Result<(StoredBackup, RestoreTestStream), TunnelError> {
         // An earlier release would remove backups of other data sets, choose any container, and never time out.
         let is_strict = (options.data_set.is_some() && !options.keep.is_empty())
             || !options.service.is_empty()
@@ -278,7 +279,10 @@ impl NodeTunnels {
         let mut tunnel = self.open(node, TunnelRequest { kind }).await?;
         let stored =
             archive_of(&mut tunnel).await.map_err(|error| error.of_node(&self.name(node)))?;
-        Ok(StoredBackup { file: stored.file, bytes: stored.bytes })
+        Ok((
+            StoredBackup { file: stored.file, bytes: stored.bytes },
+            RestoreTestStream { node: self.name(node), tunnel },
+        ))
     }
 
     /// Copies a volume into a new one on the same node.

@@ -1,4 +1,4 @@
-//! Backups of volumes: their schedules, file names and retention, and the choice of a backup to restore.
+//! Backups of volumes: their schedules, file names, retention and restore tests, and the choice of a backup to restore.
 
 pub mod choice;
 pub mod container;
@@ -6,4 +6,5 @@ pub mod labels;
 pub mod name;
 pub mod plan;
 pub mod preset;
+pub mod restore_test;
 pub mod retention;

@@ -25,6 +25,7 @@ use super::container::is_false;
 use super::node::{Availability, Reachability};
 use super::task::Slot;
 use super::{Labels, Node, Timestamp};
+use crate::backup::restore_test::RestoreTestStatus;
 
 /// The label of a volume or service that sets how strongly tasks are tied to the node that holds the volume: `bind`,
 /// `prefer`, `free` or `shared`.
@@ -70,6 +71,8 @@ pub struct ReportedVolume {
     /// The status of the volume's scheduled backups.
     #[serde(skip_serializing_if = "BackupState::is_none")]
     pub backup: BackupState,
+    #[serde(skip_serializing_if = "RestoreTestStatus::is_empty")]
+    pub restore_tests: RestoreTestStatus,
 }
 
 impl ReportedVolume {

@@ -163,7 +163,7 @@ names! {
     ClockStepped = "clock-stepped", Warning, 0;
     /// Scheduled backups are overdue. The delay allows for the first backup after the machine was suspended.
     BackupOverdue = "backup-overdue", Warning, 60;
-    /// A volume's scheduled backups fail or are overdue.
+    /// A volume's scheduled backups fail or are overdue, or its backup has failed a restore test.
     VolumeBackup = "volume-backup", Warning, 0;
     /// A run of a cron job has failed, hangs or has not started.
     JobFailed = "job-failed", Warning, 0;

@@ -1,11 +1,11 @@
-//! Alarms for data whose scheduled backup or standby copy is missing or old.
+//! Alarms for data whose scheduled backup or standby copy is missing or old, or whose backup cannot be restored.
 
 use std::time::Duration;
 
 use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::volume::{BackupState, short_duration, volume_name};
-use swarm_domain::{Format, Task, TaskState, Timestamp};
+use swarm_domain::{Format, Node, Task, TaskState, Timestamp};
 use swarm_state::State;
 
 use super::alarm::{Alarm, AlarmName};
@@ -20,6 +20,12 @@ pub(super) fn alarms(state: &State, now: Timestamp, zones: &TimeZoneDatabase) ->
     let tasks = services.into_iter().flat_map(|service| state.tasks_of(service));
     let running = tasks.filter(|it| it.status.state == TaskState::Running);
     let mut found: Vec<_> = running.flat_map(|task| of_task(state, task, now, zones)).collect();
+    for alarm in state.nodes.values().flat_map(|node| failed_restore_tests(state, node)) {
+        match found.iter_mut().find(|it| it.subject == alarm.subject) {
+            Some(same) => same.text = format!("{}; also, {}", same.text, alarm.text),
+            None => found.push(alarm),
+        }
+    }
     for claim in state.claims.values().filter(|it| !it.detached) {
         let Some(copy) = claim.standby.as_ref().filter(|it| !it.is_for_failover) else { continue };
         let (volume, age) = (&claim.volume, describe_time(copy.copied));
@@ -76,6 +82,27 @@ fn of_task(state: &State, task: &Task, now: Timestamp, zones: &TimeZoneDatabase)
         Some(Alarm { name: AlarmName::VolumeBackup, subject, text })
     });
     plans.collect()
+}
+
+/// Returns an alarm for each volume in use whose newest tested backup could not be restored.
+fn failed_restore_tests<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = Alarm> + 'a {
+    node.volumes().iter().filter_map(move |held| {
+        let (error, volume) = (held.restore_tests.failure()?, &held.name);
+        let mut plans = Vec::new();
+        for task in state.tasks_on(node.id).filter(|it| it.is_live()) {
+            let Some(version) = state.assigned_version(task) else { continue };
+            plans.extend(version.spec.mounts_of_volume(volume, task.slot).map(|it| BackupPlan::from_labels(it).unwrap_or_default()));
+        }
+        if plans.is_empty() || !plans.iter().all(BackupPlan::tests_restores) {
+            return None;
+        }
+        let text = format!(
+            "its backup {} failed a restore test: {error}; remove the cause and back it up again, or turn the tests \
+             off with the label swarm.backup.verify=false",
+            held.restore_tests.backup
+        );
+        Some(Alarm { name: AlarmName::VolumeBackup, subject: format!("{}/{volume}", name_of(node)), text })
+    })
 }
 
 fn describe_time(at: Timestamp) -> String {

@@ -28,6 +28,7 @@ mod pull_record;
 mod resolv_conf;
 mod socket_mounts;
 mod stale_containers;
+mod throwaway;
 mod tmpfs_options;
 mod version;
 mod volume;

@@ -29,6 +29,7 @@ pub mod spec;
 mod stream;
 pub mod template;
 mod temporary_pause;
+pub mod throwaway;
 mod volume;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -374,6 +375,11 @@ pub trait Runtime: Send + Sync + Debug {
         _command: StreamedCommand,
     ) -> BoxFuture<'a, Result<mpsc::Receiver<CommandEvent>, Error>> {
         Box::pin(async move { Err(Error::Missing) })
+    }
+
+    /// The calls for throwaway containers, if this runtime has them.
+    fn throwaways(&self) -> Option<&dyn throwaway::ThrowawayRuntime> {
+        None
     }
 
     /// Runs a probe command in a running container, and kills it after the timeout `limit`. The inner `Result` says

@@ -185,6 +185,7 @@ pub(super) const FILES: &[(&str, &[u8])] = &[
     ("pages/volume/operations.js", include_bytes!("pages/volume/operations.js")),
     ("pages/volume/page.js", include_bytes!("pages/volume/page.js")),
     ("pages/volume/restore.js", include_bytes!("pages/volume/restore.js")),
+    ("pages/volume/verification.js", include_bytes!("pages/volume/verification.js")),
     ("pages/volume/transfer.js", include_bytes!("pages/volume/transfer.js")),
     ("styles/access.css", include_bytes!("styles/access.css")),
     ("styles/base.css", include_bytes!("styles/base.css")),

@@ -56,7 +56,7 @@ browserTest("a deployer backs up a volume once an admin has named a location, an
 
   await dialog.getByLabel("Destination").selectOption(directory);
   await dialog.getByRole("button", { name: "Back up" }).click();
-  await dialog.getByText(/written and verified/).waitFor();
+  await dialog.getByText(/written; checksum only/).waitFor();
   await screenshot(page, "volume-backed-up");
   await dialog.getByRole("button", { name: "Close" }).click();
   await page.getByRole("group", { name: "Backups", exact: true }).getByText(readdirSync(directory)[0]).waitFor();

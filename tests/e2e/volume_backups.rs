@@ -1,6 +1,7 @@
 //! Backups of a volume to a directory and their restore, for files and for an encrypted dump.
 
 mod presets;
+mod restore_tests;
 
 use std::path::PathBuf;
 

@@ -378,7 +378,7 @@ impl VolumeAgent {
         };
         let backups =
             self.world().backups.keys().filter(|it| it.volume == volume).map(listed).collect();
-        line.to.send(BackupPage { backups, is_file: false }.encode_to_vec().into()).await
+        line.to.send(BackupPage { backups, ..BackupPage::default() }.encode_to_vec().into()).await
     }
 
     /// The backup that a manager has chosen.

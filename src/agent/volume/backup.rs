@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   the destination is checked ─▶ a copy beside the volume (containers pause for its last pass) ─▶ NAME.unverified
-//!     ─▶ read as a restore does ─▶ NAME ─▶ expired backups of the same data set are removed
+//!     ─▶ read as a restore does ─▶ NAME ─▶ expired backups of the same data set are removed ─▶ a restore test, if due
 //! ```
 //!
 //! For a dump, the output of a command in the service's container is stored instead of the files.
@@ -28,6 +28,7 @@ use super::content::{BackupContent, VolumeDirectoryIdentity, verify};
 use super::error::VolumeError;
 use super::inventory::disk_usage;
 use super::pack::BackupDigestAndSize;
+use super::restore_test::PendingTest;
 use super::scratch::ScratchDirectoryPurpose;
 use super::shell::{BackupCommand, ContainerForBackupCommand, shell_arguments, timeout_or};
 use super::storage::{BackupStorage, blocking, failed_at};
@@ -53,6 +54,13 @@ struct BackupJob<'a> {
     commands: Option<ContainerForBackupCommand>,
 }
 
+/// A backup that is stored, with the restore test that the caller must run.
+#[derive(Debug)]
+pub(super) struct MadeBackup {
+    archive: VolumeArchive,
+    pub(super) test: Option<PendingTest>,
+}
+
 impl VolumeManager {
     /// Serves a backup request, and responds with the file that was written.
     pub(crate) async fn back_up(
@@ -61,9 +69,13 @@ impl VolumeManager {
         tunnel: Tunnel,
     ) -> Result<(), TunnelError> {
         tunnel.to.send(Bytes::new()).await?;
-        let archive = self.backup(&wanted, BackupServiceSelector::Writer).await;
-        let archive = archive?;
-        tunnel.to.send(encoded(Frame::Archive(archive))).await?;
+        let MadeBackup { archive, test } =
+            self.backup(&wanted, BackupServiceSelector::Writer).await?;
+        let sent = tunnel.to.send(encoded(Frame::Archive(archive))).await;
+        if let Some(test) = test {
+            self.test_for_user(test, &tunnel.to).await?;
+        }
+        sent?;
         tunnel.to.end().await
     }
 
@@ -73,7 +85,7 @@ impl VolumeManager {
         &self,
         wanted: &VolumeBackup,
         choice: BackupServiceSelector<'_>,
-    ) -> Result<VolumeArchive, VolumeError> {
+    ) -> Result<MadeBackup, VolumeError> {
         let volume = &wanted.volume;
         let tree = self.tree_of(volume).await?;
         let current = VolumeDirectoryIdentity::new(volume, &tree.root)?;
@@ -95,12 +107,13 @@ impl VolumeManager {
         };
         self.remove_scratch(scratch).await;
         let stored = stored?;
-        tracing::info!(volume, file = stored.file, bytes = stored.bytes, "backed up a volume");
+        let VolumeArchive { file, bytes } = &stored.archive;
+        tracing::info!(volume, file, bytes, "backed up a volume");
         Ok(stored)
     }
 
     /// Writes a backup into a directory or an object store.
-    async fn store(&self, job: &BackupJob<'_>) -> Result<VolumeArchive, VolumeError> {
+    async fn store(&self, job: &BackupJob<'_>) -> Result<MadeBackup, VolumeError> {
         let wanted = job.wanted;
         let (keep, name) = (wanted.keep.parse::<RetentionPolicy>()?, self.backup_name(wanted)?);
         let storage = self.storage(&wanted.directory, &wanted.credentials)?;
@@ -124,17 +137,26 @@ impl VolumeManager {
         let clock = &self.env.clock;
         clock.sleep(NAME_RESOLUTION.saturating_sub(clock.now().since(name.time))).await;
         let file = storage.display_path(&name.to_string());
-        storage.remove_expired(&name, &keep).await.map_err(|error| {
+        let in_use = self.shared.restore_tests.pending();
+        storage.remove_expired(&name, &keep, &in_use).await.map_err(|error| {
             error.context(format!("{file} is stored, but expired backups were not removed"))
         })?;
-        Ok(VolumeArchive { file, bytes: packed.bytes })
+        let container = job.commands.as_ref().map(|it| it.container.as_str());
+        let test = self.due_test(wanted, &name, container).await.unwrap_or_else(|error| {
+            tracing::warn!(file, %error, "a restore test could not run");
+            None
+        });
+        Ok(MadeBackup { archive: VolumeArchive { file, bytes: packed.bytes }, test })
     }
 
     /// Pipes a backup into a command on this host.
-    async fn pipe(&self, job: &BackupJob<'_>) -> Result<VolumeArchive, VolumeError> {
+    async fn pipe(&self, job: &BackupJob<'_>) -> Result<MadeBackup, VolumeError> {
         let (pack, command) = (self.packer(job).await?, job.wanted.command.clone());
         let packed = blocking(&self.scope, move || pipe_into(&command, pack)).await?;
-        Ok(VolumeArchive { file: String::new(), bytes: packed.bytes })
+        Ok(MadeBackup {
+            archive: VolumeArchive { file: String::new(), bytes: packed.bytes },
+            test: None,
+        })
     }
 
     pub(super) fn storage(

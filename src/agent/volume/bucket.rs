@@ -109,7 +109,7 @@ impl ObjectStore {
 
     /// Checks that the object store is writable, by writing, reading and removing an empty object.
     pub(super) async fn check_writable(&self, name: &str) -> Result<(), VolumeError> {
-        self.send(Method::Put, name, &[], S3RequestBody::new(Bytes::new())).await?;
+        self.put(name, Bytes::new()).await?;
         let read = self.send(Method::Get, name, &[], S3RequestBody::None).await.map(drop);
         read.and(self.remove(name).await)
     }
@@ -128,7 +128,7 @@ impl ObjectStore {
         C: FnOnce(BackupReader, BackupDigestAndSize) -> Result<(), VolumeError> + Send + 'static,
     {
         let mark = format!("{name}{UNVERIFIED}");
-        self.send(Method::Put, &mark, &[], S3RequestBody::new(Bytes::new())).await?;
+        self.put(&mark, Bytes::new()).await?;
         let stored = async {
             let packed = self.upload(scope, name, size, pack).await?;
             self.read(scope, name, move |reader| compare(reader, packed)).await?;
@@ -331,6 +331,10 @@ impl ObjectStore {
                 return Ok(files);
             }
         }
+    }
+
+    pub(super) async fn put(&self, name: &str, content: Bytes) -> Result<(), VolumeError> {
+        self.send(Method::Put, name, &[], S3RequestBody::new(content)).await.map(drop)
     }
 
     pub(super) async fn remove(&self, name: &str) -> Result<(), VolumeError> {

@@ -23,6 +23,30 @@ pub(crate) fn check_free_space(path: &Path, needed: u64) -> Result<(), VolumeErr
     fits(needed, bytes(disk.blocks_available()), bytes(disk.blocks()))
 }
 
+/// Checks that a restore test may write `needed` more bytes. Nobody waits for it, so it leaves more free than a restore.
+pub(super) fn check_space_for_test(path: &Path, needed: u64) -> Result<(), VolumeError> {
+    let disk =
+        nix::sys::statvfs::statvfs(path).map_err(|error| VolumeError::io(path.display(), error))?;
+    let [free, total] =
+        [disk.blocks_available(), disk.blocks()].map(|it| it.saturating_mul(disk.fragment_size()));
+    let reserve = (total / 10).clamp(2 * MIN_RESERVE_BYTES, 10 * MAX_RESERVE_BYTES);
+    let lacks_inodes =
+        disk.files() > 0 && disk.files_available() < (disk.files() / 10).min(100 * INODE_RESERVE);
+    if lacks_inodes {
+        return Err(VolumeError::Refused(
+            "the disk of the volume has too few inodes left: remove files there".to_owned(),
+        ));
+    }
+    if needed.saturating_add(reserve) <= free {
+        return Ok(());
+    }
+    let [needed, free] =
+        [needed.saturating_add(reserve), free].map(|bytes| bytes.div_ceil(1_000_000));
+    Err(VolumeError::Refused(format!(
+        "the disk of the volume has {free} MB free, and the test needs {needed} MB, with a reserve for running services"
+    )))
+}
+
 fn fits(needed: u64, free: u64, total: u64) -> Result<(), VolumeError> {
     let reserve = (total / 20).clamp(MIN_RESERVE_BYTES, MAX_RESERVE_BYTES);
     if needed.saturating_add(reserve) <= free {

@@ -2,7 +2,7 @@
 //!
 //! The whole backup is read and verified before any of it is forwarded, since a database cannot undo half a dump.
 
-use std::io::{self, Read};
+use std::io::Read;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -17,8 +17,9 @@ use tokio::sync::mpsc;
 
 use super::archive::unreadable;
 use super::error::VolumeError;
-use super::lookup::StoredBackup;
+use super::lookup::{CheckedDump, StoredBackup};
 use super::pack::BackupDecoder;
+use super::presets::PresetFunction;
 use super::shell::{BackupCommand, ContainerForBackupCommand, timeout_or};
 use super::{QUEUE_CAPACITY, VolumeLock, VolumeManager, presets};
 
@@ -64,10 +65,10 @@ impl VolumeManager {
         let choice = BackupServiceSelector::Writer.or_named(&wanted.service);
         let container = self.command_container(volume, choice).await?;
         let timeout = timeout_or(wanted.timeout_seconds, DEFAULT_TIMEOUT);
-        let (size, beginning) = found.read(verify_content).await?;
+        let CheckedDump { size, beginning } = found.check_dump().await??;
         let loader = match presets::of_dump(&beginning) {
             _ if !wanted.uses_preset => BackupCommand::Own(&wanted.command),
-            Some(preset) => BackupCommand::Preset(preset),
+            Some(preset) => BackupCommand::Preset(preset, PresetFunction::Load),
             None => {
                 return Err(VolumeError::Refused(format!(
                     "no preset made the dump {}: name the command that loads it with --exec or the \
@@ -96,7 +97,7 @@ impl VolumeManager {
         let (read, ran) = tokio::join!(found.read(move |it| forward_content(it, &input)), forward);
         read.and(ran).map_err(|error| match loader {
             BackupCommand::Own(_) => VolumeError::PartlyLoaded(Box::new(error)),
-            BackupCommand::Preset(_) => error,
+            BackupCommand::Preset(..) => error,
         })?;
         tracing::info!(volume, file = found.display_path(), "loaded a dump");
         Ok(())
@@ -118,7 +119,7 @@ impl VolumeManager {
 }
 
 async fn send_content(found: &StoredBackup, to: &TunnelSender) -> Result<(), VolumeError> {
-    found.read(verify_content).await?;
+    found.check_dump().await??;
     let (chunks, mut receiver) = mpsc::channel(QUEUE_CAPACITY);
     let send = async move {
         while let Some(CommandInput::Data(data)) = receiver.recv().await {
@@ -132,20 +133,9 @@ async fn send_content(found: &StoredBackup, to: &TunnelSender) -> Result<(), Vol
     read.and(sent)
 }
 
-/// Reads a whole decoded backup, which verifies its checksums and authentication tags. Returns its size and first chunk.
-fn verify_content(mut content: BackupDecoder) -> Result<(u64, Vec<u8>), VolumeError> {
-    let mut beginning = Vec::new();
-    let first =
-        io::copy(&mut content.by_ref().take(CHUNK_SIZE), &mut beginning).map_err(unreadable)?;
-    match first + io::copy(&mut content, &mut io::sink()).map_err(unreadable)? {
-        0 => Err(VolumeError::Refused("the backup is empty".to_owned())),
-        size => Ok((size, beginning)),
-    }
-}
-
 /// Forwards a dump's bytes to a channel until the dump ends. Stops early if the receiver is dropped; the receiving side
 /// then reports the reason.
-fn forward_content(
+pub(super) fn forward_content(
     mut content: BackupDecoder,
     to: &mpsc::Sender<CommandInput>,
 ) -> Result<(), VolumeError> {

@@ -1,12 +1,15 @@
 //! Lists the stored backups of a volume, and finds the one to restore.
 
+use std::cell::Cell;
+use std::io::{self, Read};
 use std::path::Path;
+use std::rc::Rc;
 
 use bytes::Bytes;
 use prost::Message as _;
 use swarm_domain::admission::MountAccess;
 use swarm_domain::backup::choice::backup_to_restore;
-use swarm_domain::backup::name::{BackupKind, UNVERIFIED};
+use swarm_domain::backup::name::{BackupKind, BackupName, UNVERIFIED};
 use swarm_domain::backup::plan::is_bucket;
 use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::{BackupListing, BackupPage, VolumeArchive, VolumeRestore};
@@ -15,10 +18,12 @@ use super::VolumeManager;
 use super::archive::unreadable;
 use super::error::VolumeError;
 use super::pack::BackupDecoder;
-use super::storage::{BackupStorage, blocking, failed_at};
+use super::storage::{BackupReader, BackupStorage, backups_among, blocking, failed_at};
 
 /// Maximum number of backups that are listed in one response message to the manager.
 const PAGE_SIZE: usize = 1_000;
+/// How many bytes of a dump tell which preset has made it.
+const BEGINNING_BYTES: u64 = 64;
 
 /// A stored backup, with its passphrase.
 #[derive(Debug)]
@@ -28,7 +33,74 @@ pub(super) struct StoredBackup {
     passphrase: Bytes,
 }
 
+/// A dump whose checksums and authentication tags are correct.
+#[derive(Debug)]
+pub(super) struct CheckedDump {
+    pub(super) size: u64,
+    pub(super) beginning: Vec<u8>,
+}
+
+/// Tells the errors of a location from those in a backup's content, which the decoders report alike.
+struct WatchedReader {
+    source: BackupReader,
+    has_failed: Rc<Cell<bool>>,
+}
+
+impl Read for WatchedReader {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        self.source.read(buffer).inspect_err(|_| self.has_failed.set(true))
+    }
+}
+
+fn read_beginning(content: &mut BackupDecoder) -> io::Result<Vec<u8>> {
+    let mut beginning = Vec::new();
+    content.take(BEGINNING_BYTES).read_to_end(&mut beginning).map(|_| beginning)
+}
+
 impl StoredBackup {
+    pub(super) const fn new(storage: BackupStorage, name: String, passphrase: Bytes) -> Self {
+        Self { storage, name, passphrase }
+    }
+
+    pub(super) const fn storage(&self) -> &BackupStorage {
+        &self.storage
+    }
+
+    pub(super) fn parsed_name(&self, volume: &str) -> Result<BackupName, VolumeError> {
+        let other = || format!("{} is not named like a backup of {volume}", self.display_path());
+        Ok(BackupName::parse(volume, &self.name).ok_or_else(other)?)
+    }
+
+    pub(super) async fn beginning(&self) -> Result<Vec<u8>, VolumeError> {
+        self.read(|mut content| read_beginning(&mut content).map_err(unreadable)).await
+    }
+
+    /// Reads a whole dump. The inner error says that it is certainly damaged; the outer one may be that of its location or
+    /// its passphrase.
+    pub(super) async fn check_dump(&self) -> Result<Result<CheckedDump, String>, VolumeError> {
+        let passphrase = self.passphrase.clone();
+        let check = move |source| {
+            let has_failed = Rc::new(Cell::new(false));
+            let source = WatchedReader { source, has_failed: Rc::clone(&has_failed) };
+            let mut content = BackupDecoder::new(source, &passphrase).map_err(unreadable)?;
+            let beginning = match read_beginning(&mut content) {
+                Err(error) if !passphrase.is_empty() => return Err(unreadable(error)),
+                other => other,
+            };
+            let read = beginning.and_then(|beginning| {
+                let size = beginning.len() as u64 + io::copy(&mut content, &mut io::sink())?;
+                Ok(CheckedDump { size, beginning })
+            });
+            match read.map_err(unreadable) {
+                Ok(CheckedDump { size: 0, .. }) => Ok(Err("the backup is empty".to_owned())),
+                Err(error) if has_failed.get() => Err(error),
+                other => Ok(other.map_err(|it| it.to_string())),
+            }
+        };
+        let checked = self.storage.read(&self.name, check).await?;
+        Ok(checked.map_err(|damage| format!("{}: {damage}", self.display_path())))
+    }
+
     /// The backup's path or URL.
     pub(super) fn display_path(&self) -> String {
         self.storage.display_path(&self.name)
@@ -80,14 +152,20 @@ impl VolumeManager {
     async fn backup_pages(&self, wanted: &BackupListing) -> Result<Vec<BackupPage>, VolumeError> {
         let storage = self.storage(&wanted.location, &wanted.credentials)?;
         if self.is_file(&wanted.location).await? {
-            return Ok(vec![BackupPage { backups: Vec::new(), is_file: true }]);
+            return Ok(vec![BackupPage { is_file: true, ..BackupPage::default() }]);
         }
-        let backups = storage.backups(&wanted.volume).await?.into_iter();
-        let backups: Vec<_> =
-            backups.map(|(name, bytes)| VolumeArchive { file: name.to_string(), bytes }).collect();
-        let page =
-            |backups: &[VolumeArchive]| BackupPage { backups: backups.to_vec(), is_file: false };
-        Ok(backups.chunks(PAGE_SIZE).map(page).collect())
+        let files = storage.files(&wanted.volume).await?;
+        let results = storage.test_results(&wanted.volume, &files).await;
+        let page = |backups: &[(BackupName, u64)]| {
+            let mut page = BackupPage::default();
+            for (name, bytes) in backups {
+                let result = results.get(name).and_then(|it| serde_json::to_string(it).ok());
+                page.restore_tests_json.extend(result.map(|it| (name.to_string(), it)));
+                page.backups.push(VolumeArchive { file: name.to_string(), bytes: *bytes });
+            }
+            page
+        };
+        Ok(backups_among(&wanted.volume, &files).chunks(PAGE_SIZE).map(page).collect())
     }
 
     /// Whether a backup location names a single backup file, rather than a directory or an S3 prefix.

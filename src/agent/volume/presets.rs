@@ -7,8 +7,27 @@ use swarm_domain::backup::preset::DatabasePreset;
 
 const COMMON: &str = include_str!("presets/common.sh");
 
+/// The functions that every preset's script has.
+#[derive(Clone, Copy, Debug)]
+pub(super) enum PresetFunction {
+    /// Writes a dump.
+    Dump,
+    /// Replaces the server's data with the dump on its input.
+    Load,
+    /// Waits until the server has started and accepts the login.
+    Ready,
+    /// Loads the dump on its input, checks that its content is there, and prints a summary.
+    Verify,
+}
+
 /// The arguments of `sh` that call a function of a preset's script. The script is also an argument, to start itself again.
-pub(super) fn arguments(preset: DatabasePreset, function: &str) -> Vec<String> {
+pub(super) fn arguments(preset: DatabasePreset, function: PresetFunction) -> Vec<String> {
+    let function = match function {
+        PresetFunction::Dump => "dump",
+        PresetFunction::Load => "load",
+        PresetFunction::Ready => "ready",
+        PresetFunction::Verify => "verify",
+    };
     let own = match preset {
         DatabasePreset::Postgres => include_str!("presets/postgres.sh"),
         DatabasePreset::Mysql => include_str!("presets/mysql.sh"),

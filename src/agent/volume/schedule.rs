@@ -21,6 +21,7 @@ use swarm_wire::node::VolumeBackup;
 
 use super::VolumeManager;
 use super::error::VolumeError;
+use super::restore_test::{PendingTest, SCHEDULE_QUEUE_TIMEOUT};
 
 /// Interval between checks for backups that are due.
 const POLL_INTERVAL: Duration = Duration::from_secs(20);
@@ -148,10 +149,12 @@ impl VolumeManager {
         for (volume, last) in &queue.last {
             self.report(volume, BackupState { last: last.began, error: String::new() });
         }
+        self.load_test_history();
         while !self.remove_stale_scratch().await {
             clock.sleep(POLL_INTERVAL).await;
         }
-        let mut running = FuturesUnordered::new();
+        self.remove_interrupted_test().await;
+        let (mut running, mut tests) = (FuturesUnordered::new(), FuturesUnordered::new());
         loop {
             queue.time_zones = self.env.time_zones.database();
             if let Some(next) = queue.start_next(self.scheduled(), clock.now(), clock.instant()) {
@@ -166,8 +169,13 @@ impl VolumeManager {
                     if let Err(error) = &outcome {
                         tracing::error!(volume = ended.volume, %error, "scheduled backup of a volume failed");
                     }
+                    let outcome = outcome.map(|(made, test)| {
+                        tests.extend(test.map(|it| self.run_test(it, SCHEDULE_QUEUE_TIMEOUT)));
+                        made
+                    });
                     self.report(&ended.volume, queue.finish(&ended, outcome, clock.instant()));
                 }
+                Some(_) = tests.next() => {}
                 () = clock.sleep(POLL_INTERVAL) => {}
             }
         }
@@ -221,7 +229,7 @@ impl VolumeManager {
     async fn back_up_as_scheduled(
         &self,
         it: &VolumeWithBackupSchedule,
-    ) -> Result<LastSuccessfulBackup, VolumeError> {
+    ) -> Result<(LastSuccessfulBackup, Option<PendingTest>), VolumeError> {
         let VolumeWithBackupSchedule { volume, data_set, plan } = it;
         plan.check()?;
         let made = LastSuccessfulBackup { began: self.env.clock.now(), data_set: *data_set };
@@ -243,11 +251,11 @@ impl VolumeManager {
             service: plan.service.clone(),
             timeout_seconds: plan.timeout_seconds()?,
         };
-        self.backup(&wanted, BackupServiceSelector::Scheduled).await?;
+        let test = self.backup(&wanted, BackupServiceSelector::Scheduled).await?.test;
         let note = self.state_dir.join(format!("{LAST_BACKUP_FILE_PREFIX}{volume}"));
         files::replace(&note, made.serialize().as_bytes())
             .map_err(|it| VolumeError::io(note.display(), it))?;
-        Ok(made)
+        Ok((made, test))
     }
 
     /// Returns the content of the secret with object store credentials that a backup plan names; empty if the plan needs

@@ -1,19 +1,22 @@
 //! The shell commands of backups: dumps, hooks, and those that read a backup. A pipeline fails if any part of it fails.
 
+use std::sync::Arc;
 use std::time::Duration;
 
+use swarm_domain::ServiceSpec;
 use swarm_domain::backup::container::{
     BackupServiceSelector, TaskContainerName, command_containers,
 };
 use swarm_domain::backup::preset::DatabasePreset;
+use swarm_domain::container::Mount;
 use swarm_runtime::command::{CommandEvent, CommandInput, CommandTimeout, StreamedCommand};
 use tokio::sync::mpsc;
 
+use super::VolumeManager;
 use super::error::VolumeError;
-use super::{VolumeManager, presets};
+use super::presets::{self, PresetFunction};
+use super::stderr::ErrorOutput;
 
-/// Maximum number of bytes of a command's standard error that an error message quotes.
-const MAX_STDERR_BYTES: usize = 500;
 /// Maximum number of bytes of its standard input that a restore command may leave unread without failing the restore.
 /// Some are allowed because `tar` may stop before the padding of its last record.
 const MAX_UNREAD_BYTES: u64 = 10_240;
@@ -57,19 +60,19 @@ pub(super) const fn timeout_or(seconds: u64, default: CommandTimeout) -> Command
 pub(super) enum BackupCommand<'a> {
     /// A user's shell command.
     Own(&'a str),
-    /// A preset's script, which loads its input if it has one, and otherwise writes a dump.
-    Preset(DatabasePreset),
+    Preset(DatabasePreset, PresetFunction),
 }
 
 impl<'a> BackupCommand<'a> {
     pub(super) fn dump(setting: &'a str) -> Self {
-        DatabasePreset::named(setting).map_or(Self::Own(setting), Self::Preset)
+        DatabasePreset::named(setting)
+            .map_or(Self::Own(setting), |it| Self::Preset(it, PresetFunction::Dump))
     }
 
     const fn name(self) -> &'a str {
         match self {
             Self::Own(command) => command,
-            Self::Preset(preset) => preset.name(),
+            Self::Preset(preset, _) => preset.name(),
         }
     }
 
@@ -77,8 +80,7 @@ impl<'a> BackupCommand<'a> {
         match (self, input_size) {
             (Self::Own(command), Some(size)) => reader_arguments(command, size),
             (Self::Own(command), None) => shell_arguments(command),
-            (Self::Preset(preset), Some(_)) => presets::arguments(preset, "load"),
-            (Self::Preset(preset), None) => presets::arguments(preset, "dump"),
+            (Self::Preset(preset, function), _) => presets::arguments(preset, function),
         }
     }
 }
@@ -99,12 +101,12 @@ pub(super) type CommandStdinWithSize = (mpsc::Receiver<CommandInput>, u64);
 pub(super) struct RunningBackupCommand {
     command: String,
     events: mpsc::Receiver<CommandEvent>,
-    stderr: Vec<u8>,
+    stderr: ErrorOutput,
 }
 
 impl RunningBackupCommand {
     pub(super) fn new(command: &str, events: mpsc::Receiver<CommandEvent>) -> Self {
-        Self { command: command.to_owned(), events, stderr: Vec::new() }
+        Self { command: command.to_owned(), events, stderr: ErrorOutput::default() }
     }
 
     /// Returns the next chunk of output of the backup or restore command; `None` once the command has exited
@@ -127,24 +129,39 @@ impl RunningBackupCommand {
             None => "the daemon is stopping".to_owned(),
             Some(CommandEvent::Stdout(_)) => return Ok(event),
             Some(CommandEvent::Stderr(ref bytes)) => {
-                self.stderr.extend_from_slice(bytes);
-                self.stderr.drain(..self.stderr.len().saturating_sub(MAX_STDERR_BYTES));
+                self.stderr.push(bytes);
                 return Ok(event);
             }
         };
         Err(self.failure(&reason))
     }
 
-    /// Builds the error message for this failed command, including the last part of its standard error.
+    /// Returns the first error and the last lines of the command's standard error, if it has written any.
+    pub(super) fn error_output(&self) -> Option<String> {
+        Some(self.stderr.to_string()).filter(|it| !it.is_empty())
+    }
+
+    /// Builds the error message for this failed command, with its standard error.
     pub(super) fn failure(&self, reason: &str) -> VolumeError {
-        VolumeError::Command(match String::from_utf8_lossy(&self.stderr).trim() {
-            "" => format!("`{}` failed: {reason}", self.command),
-            stderr => format!("`{}` failed: {reason}: {stderr}", self.command),
+        VolumeError::Command(match self.error_output() {
+            None => format!("`{}` failed: {reason}", self.command),
+            Some(stderr) => format!("`{}` failed: {reason}: {stderr}", self.command),
         })
     }
 }
 
 impl VolumeManager {
+    /// Returns the mounts of a volume in this node's live tasks, each with the task's spec.
+    pub(super) fn mounts_of(&self, volume: &str) -> Vec<(Arc<ServiceSpec>, Mount)> {
+        let (set, mut found) = (self.shared.assignments.borrow().clone(), Vec::new());
+        for task in set.tasks().filter(|it| it.is_live()) {
+            let Some(version) = set.spec(task.service, task.spec) else { continue };
+            let mounts = version.spec.mounts_of_volume(volume, task.slot);
+            found.extend(mounts.map(|it| (Arc::clone(&version.spec), it.clone())));
+        }
+        found
+    }
+
     /// The ID of the running container in which a volume's backup hooks, dump command or restore command run.
     pub(super) async fn command_container(
         &self,
@@ -210,7 +227,16 @@ impl VolumeManager {
         command: &str,
     ) -> Result<(), VolumeError> {
         let Some(target) = target.filter(|_| !command.is_empty()) else { return Ok(()) };
-        let mut running = self.start_command(target, BackupCommand::Own(command), None).await?;
+        self.run_command(target, BackupCommand::Own(command)).await
+    }
+
+    /// Runs a command without input to completion.
+    pub(super) async fn run_command(
+        &self,
+        target: &ContainerForBackupCommand,
+        command: BackupCommand<'_>,
+    ) -> Result<(), VolumeError> {
+        let mut running = self.start_command(target, command, None).await?;
         while running.next().await?.is_some() {}
         Ok(())
     }

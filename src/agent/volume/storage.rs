@@ -1,6 +1,7 @@
 //! Backup storage: a directory of the node, or a prefix in an [object store](super::bucket). Both support the same
 //! operations.
 
+use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt as _;
@@ -8,12 +9,14 @@ use std::path::{Path, PathBuf};
 
 use swarm_domain::backup::name::{BackupName, UNVERIFIED};
 use swarm_domain::backup::plan::is_bucket;
+use swarm_domain::backup::restore_test::last_passed;
 use swarm_domain::backup::retention::{RetentionPolicy, expired_backups};
 use swarm_env::{AsyncTaskScope, Env, files};
 
 use super::bucket::ObjectStore;
 use super::error::VolumeError;
 use super::pack::BackupDigestAndSize;
+use super::test_results::{PASSED, marked, result_files};
 
 /// A reader of the raw bytes of a stored backup.
 pub(super) type BackupReader = Box<dyn Read + Send>;
@@ -142,30 +145,40 @@ impl BackupStorage {
         &self,
         volume: &str,
     ) -> Result<Vec<(BackupName, u64)>, VolumeError> {
-        let files = self.files(volume).await?;
-        // An object is visible under its name before it is verified; until then it has a marker object.
-        let marked: Vec<_> =
-            files.iter().filter_map(|it| it.name.strip_suffix(UNVERIFIED)).collect();
-        let verified = files.iter().filter(|it| !marked.contains(&it.name.as_str()));
-        Ok(verified
-            .filter_map(|it| Some((BackupName::parse(volume, &it.name)?, it.bytes)))
-            .collect())
+        Ok(backups_among(volume, &self.files(volume).await?))
     }
 
-    /// Removes the backups that the retention policy `keep` no longer retains, now that the backup `made` is stored.
+    /// Removes the backups that the retention policy `keep` no longer retains, now that the backup `made` is stored. It spares
+    /// the last one that has passed a restore test, and those `in_use`.
     pub(super) async fn remove_expired(
         &self,
         made: &BackupName,
         keep: &RetentionPolicy,
+        in_use: &BTreeSet<BackupName>,
     ) -> Result<(), VolumeError> {
         if *keep == RetentionPolicy::default() {
             return Ok(());
         }
-        let stored = self.backups(&made.volume).await?;
-        let stored: Vec<_> = stored.into_iter().map(|(name, _)| name).collect();
-        for expired in expired_backups(made, &stored, keep).iter().map(ToString::to_string) {
-            self.remove(&expired).await?;
-            tracing::info!(file = self.display_path(&expired), "removed an expired backup");
+        let files = self.files(&made.volume).await?;
+        let stored: Vec<_> =
+            backups_among(&made.volume, &files).into_iter().map(|(name, _)| name).collect();
+        let mut passed = marked(&made.volume, &files, PASSED);
+        // A user may have removed a backup without its result.
+        passed.retain(|it| stored.contains(it));
+        let mut expired = expired_backups(made, &stored, keep);
+        let spared = last_passed(made, &expired, &passed);
+        expired.retain(|it| Some(it) != spared && !in_use.contains(it));
+        for (backup, file) in result_files(&made.volume, &files) {
+            if expired.contains(&backup) {
+                self.remove(&file).await?;
+            }
+        }
+        for backup in expired {
+            self.remove(&backup.to_string()).await?;
+            tracing::info!(
+                file = self.display_path(&backup.to_string()),
+                "removed an expired backup"
+            );
         }
         Ok(())
     }
@@ -189,7 +202,7 @@ impl BackupStorage {
         Ok(())
     }
 
-    async fn files(&self, prefix: &str) -> Result<Vec<StoredBackupFile>, VolumeError> {
+    pub(super) async fn files(&self, prefix: &str) -> Result<Vec<StoredBackupFile>, VolumeError> {
         match self.backend.clone() {
             BackupStorageBackend::Bucket(store) => store.list(prefix).await,
             BackupStorageBackend::Directory(directory) => {
@@ -199,7 +212,21 @@ impl BackupStorage {
         }
     }
 
-    async fn remove(&self, name: &str) -> Result<(), VolumeError> {
+    /// Writes a small file.
+    pub(super) async fn put(&self, name: &str, content: Vec<u8>) -> Result<(), VolumeError> {
+        match &self.backend {
+            BackupStorageBackend::Bucket(store) => store.put(name, content.into()).await,
+            BackupStorageBackend::Directory(directory) => {
+                let path = directory.join(name);
+                blocking(&self.scope, move || {
+                    files::replace(&path, &content).map_err(failed_at(&path))
+                })
+                .await
+            }
+        }
+    }
+
+    pub(super) async fn remove(&self, name: &str) -> Result<(), VolumeError> {
         match &self.backend {
             BackupStorageBackend::Bucket(store) => store.remove(name).await,
             BackupStorageBackend::Directory(directory) => {
@@ -208,6 +235,15 @@ impl BackupStorage {
             }
         }
     }
+}
+
+/// Returns the verified backups of a volume among the files of a location, with their sizes.
+pub(super) fn backups_among(volume: &str, files: &[StoredBackupFile]) -> Vec<(BackupName, u64)> {
+    // An object is visible under its name before it is verified; until then it has a marker object.
+    let unverified = marked(volume, files, UNVERIFIED);
+    let parsed =
+        files.iter().filter_map(|it| Some((BackupName::parse(volume, &it.name)?, it.bytes)));
+    parsed.filter(|(name, _)| !unverified.contains(name)).collect()
 }
 
 /// Returns a function that converts an I/O error into an error message that names `path`.

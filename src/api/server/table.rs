@@ -344,6 +344,7 @@ const ROUTES: &[ApiRoute] = &[
     route!(POST, "/x/v1/volumes/{name}/copy", transfers::copy, Admin, Swarm, Closed),
     route!(POST, "/x/v1/volumes/{name}/move", transfers::relocate, Admin, Swarm, Closed),
     route!(POST, "/x/v1/volumes/{name}/backup", volume_backups::back_up, Deploy, Volume(BackUp), Closed),
+    route!(POST, "/x/v1/volumes/{name}/verify", volume_backups::verify, Deploy, Volume(Restore), Closed),
     route!(POST, "/x/v1/volumes/{name}/restore", volume_backups::restore, Deploy, Volume(Restore), Closed),
     route!(POST, "/x/v1/volumes/{name}/load", volume_backups::load, Deploy, Volume(Restore), Closed),
     route!(POST, "/x/v1/volumes/{name}/download", downloads::start, Deploy, Volume(Restore), Closed),

@@ -103,12 +103,11 @@ pub fn back_up(
     request: BackupOptions,
 ) -> Result<ProgressReceiver, Error> {
     let request = checked_backup(caller, view, node, request)?;
-    let tunnels = app.tunnels()?;
+    let (tunnels, own) = (app.tunnels()?, app.clone());
     Ok(steps::begin(app, |steps| async move {
         steps.report(ProgressEvent::Reading);
-        let stored = tunnels.back_up(node, request).await?;
-        steps.report(ProgressEvent::Stored { file: stored.file, bytes: stored.bytes });
-        Ok(())
+        let (stored, test) = tunnels.back_up(node, request).await?;
+        super::verification::report_backup(&own, stored.file, stored.bytes, test, &steps).await
     }))
 }
 

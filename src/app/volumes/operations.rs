@@ -160,8 +160,15 @@ fn advance(record: &mut VolumeOperationRecord, event: &ProgressEvent) {
         ProgressEvent::Interrupted(error) => record.error = Some(error.message.clone()),
         ProgressEvent::Switching(_) => record.phase = VolumeOperationPhase::Switching,
         ProgressEvent::Reading => record.phase = VolumeOperationPhase::Reading,
-        ProgressEvent::Stored { file, bytes } => {
+        ProgressEvent::Stored { file, bytes, restore_test } => {
             (record.backup, record.bytes) = (unless_empty(file), *bytes);
+            record.restore_test.clone_from(restore_test);
+        }
+        ProgressEvent::Verifying(file) => {
+            (record.backup, record.phase) = (Some(file.clone()), VolumeOperationPhase::Verifying);
+        }
+        ProgressEvent::Verified { restore_test, .. } => {
+            record.restore_test.clone_from(restore_test)
         }
         ProgressEvent::Selected(file) => record.backup = Some(file.clone()),
         ProgressEvent::Output(DumpOutputChunk::Stdout(data))

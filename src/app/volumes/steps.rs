@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use swarm_dispatcher::{DumpOutputChunk, TransferProgress, VolumeCopyPassKind};
+use swarm_domain::backup::restore_test::RestoreTest;
 use tokio::sync::{mpsc, watch};
 
 use crate::{App, Error};
@@ -28,7 +29,11 @@ pub enum ProgressEvent {
     /// The volume is read for a backup or a snapshot.
     Reading,
     /// The volume's backup has been written to the given file.
-    Stored { file: String, bytes: u64 },
+    Stored { file: String, bytes: u64, restore_test: Option<RestoreTest> },
+    /// This backup is read back, and a dump is restored into a throwaway server.
+    Verifying(String),
+    /// The backup is intact, and has passed its restore test if it got one.
+    Verified { file: String, restore_test: Option<RestoreTest> },
     /// The volume's snapshot has been created.
     Copied,
     /// This backup was selected for the restore from a directory or an S3 prefix.

@@ -4,12 +4,13 @@ use std::cmp::Reverse;
 use std::time::Duration;
 
 use bytes::Bytes;
-use swarm_dispatcher::{BackupLocationListing, RestoreOptions, TunnelError};
+use swarm_dispatcher::{BackupLocationListing, ListedBackupFile, RestoreOptions, TunnelError};
 use swarm_domain::NodeId;
 use swarm_domain::admission::MountAccess;
 use swarm_domain::backup::choice::backup_to_restore;
 use swarm_domain::backup::name::{BackupKind, BackupName};
 use swarm_domain::backup::plan::{BackupPlan, is_bucket};
+use swarm_domain::backup::restore_test::{RestoreTest, RestoreTestStatus};
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::data_set::VolumeDataSetId;
@@ -100,6 +101,21 @@ impl BackupSource {
         } else {
             BackupKind::of_file(&self.location)
         }
+    }
+
+    pub(super) fn location(&self) -> &str {
+        &self.location
+    }
+
+    /// Returns the request for one backup of this source.
+    pub(super) fn into_restore_options(
+        self,
+        volume: String,
+        file: String,
+        passphrase: Bytes,
+    ) -> RestoreOptions {
+        let Self { credentials, passphrase_file, .. } = self;
+        RestoreOptions { volume, file, passphrase, credentials, passphrase_file }
     }
 
     fn path_of(&self, backup: &BackupName) -> String {
@@ -224,6 +240,8 @@ pub struct StoredBackups {
     pub listed_by: String,
     /// The verified backups, newest first.
     pub backups: Vec<StoredBackup>,
+    /// What the node that has read the list reports about the volume's restore tests.
+    pub restore_tests: RestoreTestStatus,
 }
 
 /// A verified backup.
@@ -237,6 +255,7 @@ pub struct StoredBackup {
     /// Whether the backup was taken from the volume's current data, rather than from data that has since been replaced or
     /// abandoned.
     pub is_current: bool,
+    pub restore_test: Option<RestoreTest>,
 }
 
 /// Lists the backups of a volume.
@@ -258,17 +277,20 @@ pub async fn list(
             "{location}: expected a directory of the node, such as /mnt/backup, or s3://BUCKET/PREFIX"
         )));
     };
-    backups.dyn_sort_by_key(|(name, _)| Reverse(name.clone()));
+    backups.dyn_sort_by_key(|it| Reverse(it.name.clone()));
     let current =
         data_set_of(view, node, volume).map_or_else(|| data_sets(view, volume), |it| vec![it]);
-    let listed = |(name, size): (BackupName, u64)| StoredBackup {
+    let listed = |ListedBackupFile { name, bytes, restore_test }| StoredBackup {
         path: source.path_of(&name),
-        size,
+        size: bytes,
+        restore_test,
         is_current: name.data_set.is_some_and(|it| current.contains(&it)),
         name,
     };
     let backups = backups.into_iter().map(listed).collect();
-    Ok(StoredBackups { location, listed_by: node_name(view, node), backups })
+    let restore_tests =
+        view.data().reported(node, volume).map(|it| it.restore_tests.clone()).unwrap_or_default();
+    Ok(StoredBackups { location, listed_by: node_name(view, node), backups, restore_tests })
 }
 
 /// Returns the data set IDs of the current copies of all volumes with the given name, on all nodes. A data set ID
@@ -297,7 +319,7 @@ pub(super) async fn choose(
     let mut file = source.location.clone();
     if let BackupLocationListing::Backups(backups) = found {
         let view = app.store()?.view();
-        let backups: Vec<_> = backups.into_iter().map(|(name, _)| name).collect();
+        let backups: Vec<_> = backups.into_iter().map(|it| it.name).collect();
         // A node without such a volume replaces a node that has it.
         let own = data_set_of(&view, node, &source.volume);
         let mut other_slots = data_sets(&view, &source.volume);
@@ -317,8 +339,7 @@ pub(super) async fn choose(
         file = source.path_of(&chosen);
         steps.report(ProgressEvent::Selected(file.clone()));
     }
-    let BackupSource { credentials, passphrase_file, .. } = source;
-    Ok(RestoreOptions { volume, file, passphrase, credentials, passphrase_file })
+    Ok(source.into_restore_options(volume, file, passphrase))
 }
 
 #[cfg(test)]

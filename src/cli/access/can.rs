@@ -117,6 +117,7 @@ fn subcommand_request(kind: &str, action: &str) -> Option<(&'static str, &'stati
         ("volume", "create") => ("POST", "/x/v1/volumes/{name}/create"),
         ("volume", "snapshot") => ("POST", "/x/v1/volumes/{name}/snapshot"),
         ("volume", "backup") => ("POST", "/x/v1/volumes/{name}/backup"),
+        ("volume", "verify") => ("POST", "/x/v1/volumes/{name}/verify"),
         ("volume", "restore") => ("POST", "/x/v1/volumes/{name}/restore"),
         ("volume", "rm" | "remove") => ("POST", "/x/v1/volumes/remove"),
         ("volume", "move" | "copy" | "use" | "detach")

@@ -22,7 +22,7 @@ pub(crate) struct VolumeBackupFlags {
     /// Pipe the backup into this command on the volume's node, instead of writing it to a directory
     #[arg(long, value_name = "COMMAND", conflicts_with = "to")]
     command: Option<String>,
-    /// Back up a database dump: the preset postgres, mysql, mariadb or redis, or a command in the service's container
+    /// Back up a database dump: the preset postgres, mysql, mariadb, redis or valkey, or a command in the service's container
     #[arg(long, value_name = "COMMAND", conflicts_with_all = ["pre", "post"])]
     dump: Option<String>,
     /// Command to run in the service's container before the volume is read

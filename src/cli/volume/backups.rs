@@ -2,6 +2,7 @@
 
 use clap::Args;
 use swarm_api_types::volumes::{ListedBackup, VolumeBackupList};
+use swarm_domain::backup::restore_test::Verification;
 
 use super::backup::parse_volume;
 use crate::command_context::CommandContext;
@@ -10,7 +11,7 @@ use crate::text::rows::{OutputRow, TableLayout};
 use crate::text::units;
 
 const BACKUPS: TableLayout = TableLayout {
-    template: "{{.Time}}\t{{.Size}}\t{{.Kind}}\t{{.Node}}\t{{.DataSet}}\t{{.Current}}\t{{.Path}}",
+    template: "{{.Time}}\t{{.Size}}\t{{.Kind}}\t{{.Node}}\t{{.DataSet}}\t{{.Current}}\t{{.Verified}}\t{{.Path}}",
     headings: &[
         ("Time", "TIME"),
         ("Size", "SIZE"),
@@ -18,6 +19,7 @@ const BACKUPS: TableLayout = TableLayout {
         ("Node", "NODE"),
         ("DataSet", "DATA SET"),
         ("Current", "CURRENT"),
+        ("Verified", "VERIFIED"),
         ("Name", "NAME"),
         ("Path", "PATH"),
     ],
@@ -61,6 +63,13 @@ pub(super) async fn run(ctx: &mut CommandContext, args: &VolumeBackupsArgs) -> a
         ctx.out
             .note(format!("node {listed_by} found no backup of {} in {location}", args.volume))?;
     }
+    let tests = &list.restore_tests;
+    if let Some(error) = tests.failure() {
+        ctx.out.note(format!("{} failed its restore test: {error}", tests.backup))?;
+    }
+    if !tests.skipped.is_empty() {
+        ctx.out.note(format!("the last restore test could not run: {}", tests.skipped))?;
+    }
     query.print(&mut ctx.out, list.backups.into_iter().map(row))
 }
 
@@ -73,6 +82,7 @@ fn row(backup: ListedBackup) -> OutputRow {
         .with("Node", backup.node.unwrap_or_default())
         .with("DataSet", backup.data_set.map(String::from).unwrap_or_default())
         .with("Current", current.unwrap_or_default())
+        .with("Verified", Verification(backup.restore_test.as_ref()).to_string())
         .with("Name", backup.name)
         .with("Path", backup.path)
 }

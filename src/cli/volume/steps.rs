@@ -7,6 +7,7 @@ use anyhow::{Context as _, bail};
 use swarm_api_types::volumes::{MovePlan, TransferProgress, VolumeProgressEvent};
 use swarm_client::extensions::volumes::VolumeProgressStream;
 use swarm_domain::backup::name::BackupKind;
+use swarm_domain::backup::restore_test::Verification;
 
 use crate::command_context::{CommandContext, StdoutKind};
 use crate::text::units::{human_duration, human_size};
@@ -104,6 +105,7 @@ pub(super) async fn follow_transfer(
 fn persistent_message(step: &VolumeProgressEvent) -> Option<String> {
     match step {
         VolumeProgressEvent::Warning { message } => Some(message.clone()),
+        VolumeProgressEvent::Verifying { file } => Some(format!("testing {file}")),
         VolumeProgressEvent::Planned(MovePlan { volumes, services, .. }) => {
             let [first, others @ ..] = volumes.as_slice() else { return None };
             let (names, services) = (others.join(", "), services.join(", "));
@@ -137,8 +139,11 @@ fn progress_line(step: &VolumeProgressEvent) -> String {
         VolumeProgressEvent::Reading => "reading the volume".to_owned(),
         VolumeProgressEvent::Selected { file } => format!("restoring {file}"),
         VolumeProgressEvent::Unpacking => "unpacking the backup next to the volume".to_owned(),
-        VolumeProgressEvent::Stored { bytes, .. } => {
-            format!("{} written and verified", human_size(*bytes))
+        VolumeProgressEvent::Stored { file, bytes, .. } if file.is_empty() => {
+            format!("{} written to the command", human_size(*bytes))
+        }
+        VolumeProgressEvent::Stored { bytes, restore_test, .. } => {
+            format!("{} written; {}", human_size(*bytes), Verification(restore_test.as_ref()))
         }
         VolumeProgressEvent::Interrupted { message } => format!("{message}; trying again"),
         _ => String::new(),

@@ -253,6 +253,17 @@ impl Client {
         self.volume_steps(&path, source.passphrase).await
     }
 
+    /// Verifies a stored backup of a volume, a dump by restoring it into a throwaway server.
+    pub async fn verify_volume_backup(
+        &self,
+        volume: VolumeOnNode<'_>,
+        source: &RestoreSource<'_>,
+    ) -> anyhow::Result<VolumeProgressStream> {
+        let parameters = [("file", source.file), ("credentials", source.credentials)];
+        self.volume_steps(&volume.path("verify").optional_queries(&parameters), source.passphrase)
+            .await
+    }
+
     /// Lists the backups of a volume. If the backup location or the credentials are not given, they come from the
     /// volume's labels.
     pub async fn volume_backups(

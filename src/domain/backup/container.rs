@@ -10,6 +10,7 @@ use super::plan::BackupPlan;
 use crate::access::STACK;
 use crate::container::auxiliary::AuxiliaryRole;
 use crate::container::{Mount, MountKind};
+use crate::task::Slot;
 use crate::volume::volume_name;
 use crate::{ServiceSpec, Task, TaskId};
 
@@ -39,6 +40,24 @@ pub struct TaskContainerName {
     pub task: TaskId,
     /// The sidecar's name; `None` for the task's main container.
     pub sidecar: Option<String>,
+}
+
+#[doc(hidden)]
+impl ServiceSpec {
+    /// Returns the mounts of a volume in all containers of the task in a slot.
+    pub fn mounts_of_volume<'a>(
+        &'a self,
+        volume: &'a str,
+        slot: Slot,
+    ) -> impl Iterator<Item = &'a Mount> {
+        let mounts = self.task_template.containers().flat_map(|it| &it.mounts);
+        mounts.filter(move |it| is_mount_of(it, volume, self, slot))
+    }
+}
+
+fn is_mount_of(mount: &Mount, volume: &str, spec: &ServiceSpec, slot: Slot) -> bool {
+    mount.kind == MountKind::Volume
+        && volume_name(&mount.source, &spec.name, slot).as_deref() == Some(volume)
 }
 
 /// A mount of the backed-up volume, with the task and container that it belongs to.
@@ -106,10 +125,7 @@ fn mounts_of<'a>(volume: &str, task: &'a Task, spec: &'a ServiceSpec) -> Vec<Vol
     let sidecars = sidecars.map(|it| (Some(it.name.as_str()), &it.container_spec));
     let mut found = Vec::new();
     for (sidecar, container) in std::iter::once((None, &template.container_spec)).chain(sidecars) {
-        let mounts = container.mounts.iter().filter(|it| {
-            it.kind == MountKind::Volume
-                && volume_name(&it.source, &spec.name, task.slot).as_deref() == Some(volume)
-        });
+        let mounts = container.mounts.iter().filter(|it| is_mount_of(it, volume, spec, task.slot));
         found.extend(mounts.map(|mount| VolumeMount { task, spec, sidecar, mount }));
     }
     found

@@ -49,6 +49,8 @@ pub struct BackupPlan {
     pub service: String,
     /// How long each command may run, such as `30m`.
     pub timeout: String,
+    /// `false` if dumps are not tested automatically.
+    pub verify: String,
 }
 
 impl BackupPlan {
@@ -79,6 +81,7 @@ impl BackupPlan {
             credentials: text("credentials"),
             service: text("service"),
             timeout: text("timeout"),
+            verify: text("verify"),
         };
         (mount.kind == MountKind::Volume).then_some(plan)
     }
@@ -93,6 +96,12 @@ impl BackupPlan {
     #[must_use]
     pub fn preset(&self) -> Option<DatabasePreset> {
         DatabasePreset::named(&self.dump)
+    }
+
+    /// Whether the volume's dumps get automatic [restore tests](super::restore_test).
+    #[must_use]
+    pub fn tests_restores(&self) -> bool {
+        self.verify != "false"
     }
 
     /// Parses the schedule in its time zone.
@@ -133,11 +142,17 @@ impl BackupPlan {
         timeout_seconds(&self.timeout).map_err(|reason| format!("{LABEL}timeout: {reason}"))
     }
 
-    /// Validates the settings that do not depend on the node.
+    /// Validates the settings that do not depend on the node. Most of them count only in a schedule.
     ///
     /// # Errors
     /// Returns the invalid label and the reason.
     pub fn check(&self) -> Result<(), String> {
+        if !["", "true", "false"].contains(&self.verify.as_str()) {
+            return Err(format!("{LABEL}verify: {:?}: expected true or false", self.verify));
+        }
+        if self.schedule.is_empty() {
+            return Ok(());
+        }
         self.recurrence()?;
         self.timeout_seconds()?;
         self.keep.parse::<RetentionPolicy>().map_err(|reason| format!("{LABEL}keep: {reason}"))?;
@@ -232,12 +247,20 @@ mod tests {
             });
             plan(&labels).unwrap()
         };
-        for name in ["postgres", "mysql", "mariadb", "redis"] {
+        for name in ["postgres", "mysql", "mariadb", "redis", "valkey"] {
             assert!(plan(name, "").preset().is_some());
             assert!(plan(&format!("{name}; id"), "").preset().is_none());
             assert!(plan(name, "cat").check().unwrap_err().contains("swarm.backup.load"));
         }
         assert_eq!(plan("pg_dump", "psql").check(), Ok(()));
+    }
+
+    #[test]
+    fn restore_tests_are_turned_off_by_false_only() {
+        let plan = |verify: &str| BackupPlan { verify: verify.to_owned(), ..BackupPlan::default() };
+        assert_eq!(["", "true", "false"].map(|it| plan(it).tests_restores()), [true, true, false]);
+        assert_eq!(plan("false").check(), Ok(()));
+        assert!(plan("off").check().unwrap_err().contains("swarm.backup.verify"));
     }
 
     #[test]

@@ -7,7 +7,7 @@ pub enum DatabasePreset {
     Postgres,
     /// The server of the image `mysql` or `mariadb`.
     Mysql,
-    /// The server of the image `redis`.
+    /// The server of the image `redis` or `valkey`.
     Redis,
 }
 
@@ -18,7 +18,7 @@ impl DatabasePreset {
         match dump.trim() {
             "postgres" => Some(Self::Postgres),
             "mysql" | "mariadb" => Some(Self::Mysql),
-            "redis" => Some(Self::Redis),
+            "redis" | "valkey" => Some(Self::Redis),
             _ => None,
         }
     }

@@ -221,6 +221,8 @@ impl Format {
     pub const PRIMARY_LISTENERS: Self = Self(9);
     /// A task's status says when its container was started.
     pub const CONTAINER_START_TIMES: Self = Self(9);
+    /// Agents test backups by restoring them, and report the results.
+    pub const RESTORE_TESTS: Self = Self(9);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(9);
 

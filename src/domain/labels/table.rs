@@ -71,7 +71,7 @@ label_table! {
     }
     Backup "swarm.backup" {
         BACKUP_CREDENTIALS = "swarm.backup.credentials": "The secret with the access keys of the S3 bucket.",
-        "swarm.backup.dump": "The preset `postgres`, `mysql`, `mariadb` or `redis`, or a command whose output is the backup.",
+        "swarm.backup.dump": "The preset `postgres`, `mysql`, `mariadb`, `redis` or `valkey`, or a command whose output is the backup.",
         "swarm.backup.keep": "The retention policy, such as `daily=7,weekly=4`.",
         "swarm.backup.load": "A command in the service's container that reads the dump command's output in a restore.",
         BACKUP_PASSPHRASE_FILE = "swarm.backup.passphrase-file": "The file on the node with the passphrase that encrypts backups.",
@@ -82,6 +82,7 @@ label_table! {
         "swarm.backup.timeout": "The timeout of each command, such as `2h`.",
         "swarm.backup.timezone": "The time zone of the schedule; default `UTC`.",
         BACKUP_TO = "swarm.backup.to": "The destination: a directory on the node, or `s3://BUCKET/PREFIX`. Deployers may schedule backups in their stack's backup locations.",
+        "swarm.backup.verify": "`false` turns off the automatic restore tests of the volume's dumps.",
     }
     Balance "swarm.balance" {
         BALANCE = "swarm.balance": "Load balancing: `round-robin` (default), `source` for affinity by client address, or `least-connections` for TCP connections from other services.",
@@ -95,6 +96,7 @@ label_table! {
     }
     Container "swarm.container" {
         CONTAINER = "swarm.container": "The name of a sidecar or init container within its task.",
+        THROWAWAY = "swarm.container.throwaway": "Marks the throwaway server of a restore test, and names the volume.",
     }
     Data "swarm.data" {
         DATA = "swarm.data": "Volume affinity: `bind` (run only where the data is), `shared` (the same, with concurrent writers), `prefer` or `free`.",

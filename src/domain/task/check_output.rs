@@ -45,7 +45,8 @@ pub fn excerpt(output: &[u8]) -> String {
 }
 
 /// Returns a text with the spaces and quotes that it has in an [`excerpt`].
-pub(crate) fn as_one_line(text: &str) -> String {
+#[must_use]
+pub fn as_one_line(text: &str) -> String {
     text.split_whitespace().collect::<Vec<_>>().join(" ").replace('`', "'")
 }
 

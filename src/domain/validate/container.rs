@@ -164,7 +164,7 @@ fn check_mount(it: &Mount) -> ValidationResult {
             ensure!(!path, source, text(&reason));
             check_subpath(it)
                 .map_err(|reason| wrong(field("Mounts.VolumeOptions.Subpath"), text(&reason)))?;
-            if let Some(Err(reason)) = BackupPlan::of(it).map(|plan| plan.check()) {
+            if let Some(Err(reason)) = BackupPlan::from_labels(it).map(|plan| plan.check()) {
                 return Err(wrong(field("Mounts.VolumeOptions.Labels"), text(&reason)));
             }
         }

@@ -2,6 +2,8 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::backup::restore_test::RestoreTest;
+
 /// A backup, restore, transfer or download of a volume that a user has requested.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]
@@ -26,6 +28,9 @@ pub struct VolumeOperationRecord {
     pub bytes: u64,
     /// The size of a volume that is transferred.
     pub total_bytes: Option<u64>,
+    /// The restore test of the backup that was written or verified.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore_test: Option<RestoreTest>,
     pub warnings: Vec<String>,
     /// Why the operation has failed, or why it is being retried.
     pub error: Option<String>,
@@ -55,6 +60,7 @@ impl VolumeOperationRecord {
             previous_data: None,
             bytes: 0,
             total_bytes: None,
+            restore_test: None,
             warnings: Vec::new(),
             error: None,
             has_own_command: false,
@@ -67,6 +73,7 @@ impl VolumeOperationRecord {
 #[serde(rename_all = "lowercase")]
 pub enum VolumeOperationKind {
     Backup,
+    Verify,
     Snapshot,
     Restore,
     /// A dump is piped into a command of the user's.
@@ -84,6 +91,7 @@ impl VolumeOperationKind {
     pub const fn audit_action(self) -> &'static str {
         match self {
             Self::Backup => "backup",
+            Self::Verify => "verify",
             Self::Snapshot => "snapshot",
             Self::Restore => "restore",
             Self::Load => "load",
@@ -101,6 +109,8 @@ pub enum VolumeOperationPhase {
     Starting,
     /// The volume is read for a backup or a snapshot.
     Reading,
+    /// The backup is read back, and a dump is restored into a throwaway server.
+    Verifying,
     /// The volume is copied while its services run.
     Copying,
     /// The last changes are copied while the services are stopped or paused.

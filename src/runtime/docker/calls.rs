@@ -319,6 +319,10 @@ impl Runtime for DockerRuntime {
         Box::pin(self.end_temporary_pause(id))
     }
 
+    fn throwaways(&self) -> Option<&dyn crate::throwaway::ThrowawayRuntime> {
+        Some(self)
+    }
+
     fn exec<'a>(
         &'a self,
         container: &'a str,

@@ -13,6 +13,7 @@ use std::path::{Path, PathBuf};
 
 use bollard::models::{ContainerSummary, Volume, VolumeCreateRequest};
 
+use super::throwaway::is_throwaway;
 use super::{Act, DockerRuntime, FAST_REQUEST_TIMEOUT, SLOW_REQUEST_TIMEOUT};
 use crate::{EngineVolume, Error, group, spec};
 
@@ -152,7 +153,9 @@ impl DockerRuntime {
         let states = || ("status", ["running", "paused", "restarting"].map(str::to_owned).to_vec());
         let found = self.containers([("volume", vec![name.to_owned()]), states()]).await?;
         let mut users = BTreeSet::new();
-        for container in found.into_iter().filter(|it| has_volume(it, name)) {
+        // A throwaway container only reads, and must not delay a move or a restore.
+        let is_user = |it: &ContainerSummary| has_volume(it, name) && !is_throwaway(it);
+        for container in found.into_iter().filter(is_user) {
             let labels = container.labels.unwrap_or_default();
             let is_pause = labels.get(group::LABEL).is_some_and(|it| it == group::PAUSE_CONTAINER);
             if let Some(task) = labels.get(spec::LABEL_TASK).filter(|_| is_pause) {

@@ -427,7 +427,7 @@ pub struct LineCall {
 pub struct TunnelRequest {
     #[prost(
         oneof = "tunnel_request::Kind",
-        tags = "1, 2, 3, 4, 20, 21, 22, 5, 6, 7, 8, 9, 10, 30, 40, 58, 60, 65"
+        tags = "1, 2, 3, 4, 20, 21, 22, 23, 5, 6, 7, 8, 9, 10, 30, 40, 58, 60, 65"
     )]
     pub kind: ::core::option::Option<tunnel_request::Kind>,
 }
@@ -450,6 +450,9 @@ pub mod tunnel_request {
         BackupListing(super::BackupListing),
         #[prost(message, tag = "22")]
         DumpRestore(super::DumpRestore),
+        /// into a throwaway server; the node sends RestoreTestProgress
+        #[prost(message, tag = "23")]
+        BackupVerification(super::DumpRestore),
         #[prost(message, tag = "5")]
         VolumeRestore(super::VolumeRestore),
         #[prost(message, tag = "6")]
@@ -912,6 +915,19 @@ pub struct BackupPage {
     /// the location is a single file
     #[prost(bool, tag = "2")]
     pub is_file: bool,
+    /// the last result of each backup that has one, by its name
+    #[prost(btree_map = "string, string", tag = "3")]
+    pub restore_tests_json: ::prost::alloc::collections::BTreeMap<
+        ::prost::alloc::string::String,
+        ::prost::alloc::string::String,
+    >,
+}
+/// Sent when a restore test begins, and with its result. After a VolumeBackup, these follow the VolumeArchive if a test is due.
+#[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
+pub struct RestoreTestProgress {
+    /// empty at the beginning
+    #[prost(string, tag = "1")]
+    pub result_json: ::prost::alloc::string::String,
 }
 /// The node gives the content of a backup to a command, or sends it. It sends DumpOutputs, and ends the line if all went well.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

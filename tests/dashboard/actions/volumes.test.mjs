@@ -69,6 +69,11 @@ browserTest("a deployer restores and downloads a dump of PostgreSQL, and goes ba
   await button(page, "Back up now").click();
   await confirm(page, "Back up", "Backed up");
   await sql("update notes set note = 'tuesday'");
+  await page.getByRole("group", { name: "Backups", exact: true }).getByText(/^restored on \d{4}-/).waitFor();
+  await page.getByRole("button", { name: /^Verify / }).click();
+  await checkView(page, "volume-verify");
+  await confirm(page, "Verify", "Backup verified");
+  assert.equal(await sql("select * from notes"), "tuesday");
 
   await button(page, "Restore").click();
   await dialog.getByText(`${volume}-before-TIME`).waitFor();

@@ -170,7 +170,7 @@ async fn backup_of_an_empty_volume_does_not_expire_those_of_the_lost_one() {
         let all = all.map(|(second, data_set)| name(second, "a", data_set));
         for made in &all {
             write(&storage, made, 3, 3).await.unwrap();
-            storage.remove_expired(made, &"daily=7".parse().unwrap()).await.unwrap();
+            storage.remove_expired(made, &"daily=7".parse().unwrap(), &[].into()).await.unwrap();
         }
         let expected = [1, 3, 4].map(|it| (all[it].clone(), 3));
         assert_eq!(storage.backups("db").await.unwrap(), expected);

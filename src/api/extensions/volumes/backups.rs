@@ -11,6 +11,7 @@ use swarm_app::volumes::restores::{self, RestoreVolumeRequest};
 use swarm_app::volumes::stored_backups::{
     self, BackupSource, StoredBackup, StoredBackups, reading_node,
 };
+use swarm_app::volumes::verification;
 use swarm_app::volumes::{backups, dumps};
 use swarm_dispatcher::{BackupOptions, DatabaseRestoreCommand};
 use swarm_domain::NodeId;
@@ -53,6 +54,20 @@ pub(crate) async fn back_up(
     };
     let events = backups::back_up(&ctx.app, caller, &view, node, request)?;
     steps::respond(&ctx, &req, VolumeOperationKind::Backup, &name, events)
+}
+
+/// `POST /x/v1/volumes/{name}/verify`: verifies a stored backup, a dump by a restore test, and streams the progress.
+pub(crate) async fn verify(
+    State(ctx): State<HandlerContext>,
+    Path(name): Path<String>,
+    req: ApiRequest,
+    headers: HeaderMap,
+) -> Result<Response, Error> {
+    let view = ctx.read(&req).await?.view;
+    let node = backups::resolve_node(&view, &name, req.params.non_empty("node"))?;
+    let request = restore_request(&view, node, &name, &req, &headers)?;
+    let events = verification::verify(&ctx.app, &req.by.caller, &view, request)?;
+    steps::respond(&ctx, &req, VolumeOperationKind::Verify, &name, events)
 }
 
 /// `POST /x/v1/volumes/{name}/snapshot`: copies a volume into a new volume on the same node and streams the progress.
@@ -127,13 +142,15 @@ pub(crate) async fn list(
     let read = ctx.read(&req).await?;
     let node = reading_node(&ctx.app, &read.view, &name, req.params.non_empty("node"))?;
     let source = source(&read.view, &name, &req, "location")?;
-    let StoredBackups { location, listed_by, backups } =
+    let StoredBackups { location, listed_by, backups, restore_tests } =
         stored_backups::list(&ctx.app, &read.view, node, &name, &source).await?;
     let backups = backups.into_iter().map(listed_backup).collect();
-    Ok(read.json(&VolumeBackupList { location, listed_by, backups }))
+    Ok(read.json(&VolumeBackupList { location, listed_by, backups, restore_tests }))
 }
 
-fn listed_backup(StoredBackup { name, path, size, is_current }: StoredBackup) -> ListedBackup {
+fn listed_backup(
+    StoredBackup { name, path, size, is_current, restore_test }: StoredBackup,
+) -> ListedBackup {
     ListedBackup {
         name: name.to_string(),
         path,
@@ -143,6 +160,7 @@ fn listed_backup(StoredBackup { name, path, size, is_current }: StoredBackup) ->
         node: name.node,
         data_set: name.data_set,
         current: is_current,
+        restore_test,
     }
 }
 

@@ -77,6 +77,7 @@ impl<'a> VolumeConverter<'a> {
                 last: time_if_set(it.last),
                 error: it.error.clone(),
             }),
+            restore_tests: held.map(|it| it.restore_tests.clone()).unwrap_or_default(),
             copy: copy.map(|it| StandbyCopyStatus {
                 node: view.node(it.node).map(|node| name_of(node)),
                 every: it.every,

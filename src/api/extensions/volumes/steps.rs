@@ -90,7 +90,13 @@ fn volume_step(event: ProgressEvent) -> VolumeProgressEvent {
             pause: u64::try_from(pause.as_millis()).unwrap_or(u64::MAX),
         },
         ProgressEvent::Reading => VolumeProgressEvent::Reading,
-        ProgressEvent::Stored { file, bytes } => VolumeProgressEvent::Stored { file, bytes },
+        ProgressEvent::Stored { file, bytes, restore_test } => {
+            VolumeProgressEvent::Stored { file, bytes, restore_test }
+        }
+        ProgressEvent::Verifying(file) => VolumeProgressEvent::Verifying { file },
+        ProgressEvent::Verified { file, restore_test } => {
+            VolumeProgressEvent::Verified { file, restore_test }
+        }
         ProgressEvent::Copied => VolumeProgressEvent::Copied,
         ProgressEvent::Selected(file) => VolumeProgressEvent::Selected { file },
         ProgressEvent::Output(DumpOutputChunk::Stdout(data)) => {

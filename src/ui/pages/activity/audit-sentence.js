@@ -41,6 +41,7 @@ const VERBS = {
   "test": ["test", "tested"],
   "untag": ["untag", "untagged"],
   "update": ["update", "updated"],
+  "verify": ["verify a backup of", "verified a backup of"],
   "webhook": ["change the webhook of", "changed the webhook of"],
 };
 

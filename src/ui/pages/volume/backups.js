@@ -16,7 +16,8 @@ import { backupScheduleAction } from "../stack/forms/backup.js";
 import { backupLocations } from "./back-up.js";
 import { CopyNode, LastBackup, isOnLostNode } from "./copies.js";
 import { removeCopyAction } from "./copy-actions.js";
-import { NoBackups, downloadAction, restoreAction } from "./restore.js";
+import { NoBackups, downloadAction, restoreAction, verifyAction } from "./restore.js";
+import { Verification } from "./verification.js";
 
 /** @import { Column } from "../../components/table.js" */
 /** @import { ApiVolume, ListedBackup, VolumeBackupList, VolumeDetailsResponse } from "../../api-types.js" */
@@ -57,6 +58,7 @@ const backupColumns = (details, copy, location) => [
   { label: "Backup", cell: (backup) => html`<${RelativeTime} time=${backup.Time} />`, sortBy: (backup) => backup.Time },
   { label: "Size", cell: (backup) => formatBytes(backup.Size), sortBy: (backup) => backup.Size, isNumeric: true },
   { label: "Content", cell: (backup) => html`${backup.Kind}${backup.DataSet && !backup.Current && html` <span class="muted">of other data than the current</span>`}` },
+  { label: "Verified", cell: (backup) => html`<${Verification} test=${backup.RestoreTest} />` },
   { label: "File", cell: (backup) => html`<code class="muted">${backup.Name}</code>`, isSecondary: true },
   {
     label: "Actions",
@@ -65,6 +67,8 @@ const backupColumns = (details, copy, location) => [
       <div class="volume-row-actions">
         <${ActionButton} kind="quiet" label=${`Restore ${backup.Name}`} disabledReason=${details.RestoreRefusal}
           action=${() => restoreAction(details, copy, { location, source: backup.Path })}>Restore<//>
+        <${ActionButton} kind="quiet" label=${`Verify ${backup.Name}`} action=${() => verifyAction(copy, backup)}
+          disabledReason=${details.RestoreRefusal ?? (isOnLostNode(copy) ? "The volume's node is down." : null)}>Verify<//>
         <${ActionButton} kind="quiet" label=${`Download ${backup.Name}`} disabledReason=${details.RestoreRefusal} action=${() => downloadAction(copy, backup)}>Download<//>
       </div>`,
   },
@@ -74,13 +78,14 @@ const backupColumns = (details, copy, location) => [
 export function VolumeBackups({ details, copy, location }) {
   // The manager itself lists the backups of a volume whose node is lost.
   const query = { location, node: isOnLostNode(copy) ? null : copy.Node };
-  const resource = useResource(location ? apiPath`/x/v1/volumes/${copy.Name}/backups` : null, query, { intervalMs: 0, refreshOn: copy.Backup?.Last });
+  const resource = useResource(location ? apiPath`/x/v1/volumes/${copy.Name}/backups` : null, query, { intervalMs: 0, refreshOn: `${copy.Backup?.Last} ${copy.RestoreTests?.Result?.Time}` });
   const known = backupLocations(details), locations = [...new Set([...known, location])].filter(Boolean);
   const choice = locations.length > 1
     && html`<${FilterSelect} label="Location of the backups" parameter="location" fallback=${known[0]} options=${locations.map((it) => [it, it])} />`;
   return html`
     <${Card} title="Backups" actions=${html`${choice}<${ScheduleButton} details=${details} copy=${copy} />`}>
       <${BackupSchedule} copy=${copy} />
+      ${copy.RestoreTests?.Skipped && html`<p>The last restore test could not run: <${Message} text=${copy.RestoreTests.Skipped} /></p>`}
       ${location && html`<${Loaded} resource=${resource}>${(/** @type {VolumeBackupList} */ list) => html`
         <${Table} label="Backups" columns=${backupColumns(details, copy, location)} rows=${list.Backups} rowKey=${(/** @type {ListedBackup} */ backup) => backup.Path}
           empty=${html`<${NoBackups} list=${list} />`} />`}<//>`}

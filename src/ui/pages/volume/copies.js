@@ -93,9 +93,10 @@ export function Replicas({ names }) {
  * The age of a copy's last scheduled backup.
  * @param {{ copy: ApiVolume }} props
  */
-export function LastBackup({ copy: { Backup: backup, BackupSchedule: schedule } }) {
+export function LastBackup({ copy: { Backup: backup, BackupSchedule: schedule, Alarms: alarms } }) {
+  const isFailing = Boolean(schedule && backup?.Error) || alarms?.some((it) => it.Name === "volume-backup");
   const age = backup?.Last ? html`<${RelativeTime} time=${backup.Last} />` : html`<span class="muted">${schedule ? "none yet" : "not scheduled"}</span>`;
-  return html`${schedule && backup?.Error && html`<${Badge} tone="warning">failing<//> `}${age}`;
+  return html`${isFailing && html`<${Badge} tone="warning">failing<//> `}${age}`;
 }
 
 /**

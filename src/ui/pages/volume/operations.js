@@ -9,6 +9,7 @@ import { apiPath, get, send, sleep, withQuery } from "../../lib/api.js";
 import { formatBytes, formatPercent, plural } from "../../lib/format.js";
 import { html, useEffect, useRef, useState } from "../../lib/html.js";
 import { refreshResources, useResource } from "../../lib/resource.js";
+import { Verification } from "./verification.js";
 
 /** @import { Children, Query } from "../../types.js" */
 /** @import { DetachedVolumeOperation, VolumeOperationKind, VolumeOperationPhase, VolumeOperationRecord } from "../../api-types.js" */
@@ -22,6 +23,7 @@ const OUTCOME_UNKNOWN = "The manager that ran this is not responding or has rest
 /** @type {Record<VolumeOperationKind, (node: string) => [running: string, done: string, failed: string]>} */
 const TITLES = {
   backup: () => ["Backing up", "Backed up", "The backup failed"],
+  verify: () => ["Verifying a backup", "Backup verified", "The backup is not verified"],
   snapshot: () => ["Taking a snapshot", "Snapshot taken", "The snapshot failed"],
   restore: () => ["Restoring", "Restored", "The restore failed"],
   load: () => ["Loading a dump", "Dump loaded", "Loading the dump failed"],
@@ -34,6 +36,7 @@ const TITLES = {
 /** @type {Partial<Record<VolumeOperationPhase, string>>} */
 const PHASES = {
   reading: "Reading the volume",
+  verifying: "Testing the backup",
   copying: "Copying while the services run",
   finishing: "Copying the last changes",
   unpacking: "Unpacking the backup beside the volume",
@@ -67,7 +70,8 @@ function OperationNotice({ record, isMissing }) {
     <${Notice} tone=${isMissing ? "warning" : hasFailed ? "bad" : Ended ? "good" : "busy"} title=${hasFailed ? failed : Ended ? done : running} actions=${origin}>
       ${Backup && html`<p><code class="muted">${Backup}</code></p>`}
       ${isMissing ? html`<p>${OUTCOME_UNKNOWN}</p>` : !Ended && html`<${OperationProgress} record=${record} />`}
-      ${Phase === "done" && Kind === "backup" && html`<p>${formatBytes(record.Bytes)} written and verified.</p>`}
+      ${Phase === "done" && Kind === "backup" && html`<p>${formatBytes(record.Bytes)} written${Backup && html`; <${Verification} test=${record.RestoreTest} />`}</p>`}
+      ${Phase === "done" && Kind === "verify" && html`<p><${Verification} test=${record.RestoreTest} /></p>`}
       ${Phase === "done" && Kind === "move" && html`<p>The previous copy is kept until you remove it.</p>`}
       ${error && html`<p>${!Ended && "Trying again after: "}<${Message} text=${error} /></p>`}
       ${hasFailed && !error && html`<p>Your role may not read the reason.</p>`}

@@ -12,6 +12,7 @@ import { nodeReference } from "../node/summary.js";
 import { backupLocations } from "./back-up.js";
 import { Names, copyReference, isOnLostNode } from "./copies.js";
 import { PassphraseField, passphraseFlags, runOperation } from "./operations.js";
+import { verificationText } from "./verification.js";
 
 /** @import { Action } from "../../components/action.js" */
 /** @import { ApiVolume, ListedBackup, VolumeBackupList, VolumeDetailsResponse, VolumeRestorePlan } from "../../api-types.js" */
@@ -31,8 +32,8 @@ const passphraseHint = (copy) => (copy.BackupSchedule?.Encrypted ? "Leave it emp
 const readyNodes = () => sortedByName(cluster.value.nodes.values()).filter((node) => node.State === "ready");
 
 /** @param {ListedBackup} backup */
-const backupLabel = ({ Time, Kind, Size, Node, DataSet, Current }) =>
-  [formatTime(Time), Kind, formatBytes(Size), Node, DataSet && !Current && "other data than the current"].filter(Boolean).join(" · ");
+const backupLabel = ({ Time, Kind, Size, Node, DataSet, Current, RestoreTest }) =>
+  [formatTime(Time), Kind, formatBytes(Size), verificationText(RestoreTest), Node, DataSet && !Current && "other data than the current"].filter(Boolean).join(" · ");
 
 /** @param {{ known: string[], location: string, onValue: (location: string) => void }} props */
 function LocationField({ known, location, onValue }) {
@@ -152,3 +153,22 @@ export function downloadAction(copy, backup) {
       runOperation({ volume, route: "download", query: { node: isLost ? null : copy.Node, file: backup.Path }, passphrase }, showProgress, save),
   };
 }
+
+/**
+ * @param {ApiVolume} copy
+ * @param {ListedBackup} backup
+ * @returns {Action<{ passphrase: string }>}
+ */
+export const verifyAction = (copy, backup) => ({
+  title: `Verify a backup of ${copy.Name}`,
+  confirmLabel: "Verify",
+  values: { passphrase: "" },
+  form: ({ passphrase }, update) => html`
+    <p>${backup.Kind === "dump"
+      ? `The dump of ${formatTime(backup.Time)} is restored into a throwaway server on ${copy.Hostname}. The live data stays as it is.`
+      : `The backup of ${formatTime(backup.Time)} is read back, and its checksums are verified.`}</p>
+    <${PassphraseField} hint=${passphraseHint(copy)} value=${passphrase} onValue=${(/** @type {string} */ it) => update({ passphrase: it })} />`,
+  command: ({ passphrase }) => command("volume", "verify", copyReference(copy), "--from", backup.Path, ...passphraseFlags(passphrase)),
+  run: ({ passphrase }, showProgress) =>
+    runOperation({ volume: copy.Name, route: "verify", query: { node: copy.Node, file: backup.Path }, passphrase }, showProgress),
+});

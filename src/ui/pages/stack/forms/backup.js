@@ -13,7 +13,7 @@ import { binder, fileFormAction } from "./file-form.js";
 
 const DAILY = "0 3 * * *", WEEKLY = "0 3 * * 0", CUSTOM = "custom", NEVER = "never";
 const SCHEDULES = [["0 * * * *", "Every hour"], ["0 */6 * * *", "Every 6 hours"], [DAILY, "Every day at 03:00"], [WEEKLY, "Every Sunday at 03:00"]];
-const CONTENTS = [["", "The volume's files"], ["postgres", "PostgreSQL dump"], ["mysql", "MySQL or MariaDB dump"], ["redis", "Redis dump"]];
+const CONTENTS = [["", "The volume's files"], ["postgres", "PostgreSQL dump"], ["mysql", "MySQL or MariaDB dump"], ["redis", "Redis or Valkey dump"]];
 
 /**
  * The retention for a choice of schedule. With `daily` alone, each backup would delete the earlier ones of its day.

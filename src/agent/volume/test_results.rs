@@ -1,0 +1,92 @@
+//! The results of restore tests in a backup location: a small file `NAME.passed` or `NAME.failed` beside the backup.
+//!
+//! The files have no details, which could quote the data of an encrypted backup. A failure leaves an earlier pass in place, because
+//! it may be the fault of a new image: the retention goes on sparing that backup.
+
+use std::collections::BTreeMap;
+use std::io::Read as _;
+
+use futures::future::join_all;
+use swarm_domain::backup::name::BackupName;
+use swarm_domain::backup::restore_test::{RestoreTest, RestoreTestOutcome};
+
+use super::archive::unreadable;
+use super::error::VolumeError;
+use super::storage::{BackupStorage, StoredBackupFile};
+
+pub(super) const PASSED: &str = ".passed";
+const FAILED: &str = ".failed";
+const MAX_FILE_BYTES: u64 = 1024;
+const CONCURRENT_READS: usize = 16;
+
+/// Returns the backups of a volume beside which a file with a suffix lies.
+pub(super) fn marked(volume: &str, files: &[StoredBackupFile], suffix: &str) -> Vec<BackupName> {
+    files.iter().filter_map(|it| BackupName::parse(volume, it.name.strip_suffix(suffix)?)).collect()
+}
+
+/// Returns the names of the result files with their backups, the failures last.
+pub(super) fn result_files(volume: &str, files: &[StoredBackupFile]) -> Vec<(BackupName, String)> {
+    let named = |suffix| {
+        marked(volume, files, suffix)
+            .into_iter()
+            .map(move |it| (it.clone(), format!("{it}{suffix}")))
+    };
+    [PASSED, FAILED].into_iter().flat_map(named).collect()
+}
+
+impl BackupStorage {
+    pub(super) async fn record_test(
+        &self,
+        backup: &BackupName,
+        test: &RestoreTest,
+    ) -> Result<(), VolumeError> {
+        let content = serde_json::to_vec(&RestoreTest { details: String::new(), ..test.clone() })
+            .unwrap_or_default();
+        let [passed, failed] = [PASSED, FAILED].map(|suffix| format!("{backup}{suffix}"));
+        match test.outcome {
+            RestoreTestOutcome::Passed => {
+                self.put(&passed, content).await?;
+                self.remove(&failed).await
+            }
+            RestoreTestOutcome::Failed => self.put(&failed, content).await,
+            RestoreTestOutcome::Skipped => Ok(()),
+        }
+    }
+
+    /// Returns the last result of each tested backup of a volume. A file that cannot be read counts as no result.
+    pub(super) async fn test_results(
+        &self,
+        volume: &str,
+        files: &[StoredBackupFile],
+    ) -> BTreeMap<BackupName, RestoreTest> {
+        let (mut last, mut results) = (BTreeMap::new(), BTreeMap::new());
+        for (backup, file) in result_files(volume, files) {
+            last.insert(backup, file);
+        }
+        while !last.is_empty() {
+            let mut reads = Vec::new();
+            while reads.len() < CONCURRENT_READS
+                && let Some((backup, file)) = last.pop_first()
+            {
+                reads.push(self.read_result(backup, file));
+            }
+            let read = join_all(reads).await;
+            results.extend(read.into_iter().flatten());
+        }
+        results
+    }
+
+    async fn read_result(
+        &self,
+        backup: BackupName,
+        name: String,
+    ) -> Option<(BackupName, RestoreTest)> {
+        let read = self.read(&name, |file| {
+            serde_json::from_reader(file.take(MAX_FILE_BYTES)).map_err(|it| unreadable(it.into()))
+        });
+        let read = read.await.inspect_err(
+            |error| tracing::warn!(%error, "cannot read the result of a restore test"),
+        );
+        Some((backup, read.ok()?))
+    }
+}
