@@ -17,7 +17,9 @@ restore() { # SCALE
     dump=$(swarm 1 volume backup db --to "$directory" --dump postgres 2>/dev/null)
     swarm 1 volume restore db --from "$dump" --stdout >"$LAB_STATE/dump.sql"
     sync
+    # shellcheck disable=SC2317 # Both are called by name.
     automatically() { swarm 1 volume verify db --from "$dump" >/dev/null 2>&1; }
+    # shellcheck disable=SC2317 # Both are called by name.
     by_hand() {
         engine run --detach --name plain --network none --env POSTGRES_PASSWORD=bench postgres:bench >/dev/null
         until engine exec plain pg_isready --quiet --host 127.0.0.1; do sleep 0.2; done

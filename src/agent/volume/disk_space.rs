@@ -34,7 +34,7 @@ pub(super) fn check_space_for_test(path: &Path, needed: u64) -> Result<(), Volum
         disk.files() > 0 && disk.files_available() < (disk.files() / 10).min(100 * INODE_RESERVE);
     if lacks_inodes {
         return Err(VolumeError::Refused(
-            "the disk of the volume has too few inodes left: remove files there".to_owned(),
+            "the disk of the volumes has too few inodes left: remove files there".to_owned(),
         ));
     }
     if needed.saturating_add(reserve) <= free {
@@ -43,7 +43,7 @@ pub(super) fn check_space_for_test(path: &Path, needed: u64) -> Result<(), Volum
     let [needed, free] =
         [needed.saturating_add(reserve), free].map(|bytes| bytes.div_ceil(1_000_000));
     Err(VolumeError::Refused(format!(
-        "the disk of the volume has {free} MB free, and the test needs {needed} MB, with a reserve for running services"
+        "the disk of the volumes has {free} MB free, and the test needs {needed} MB, with a reserve for running services"
     )))
 }
 

@@ -100,9 +100,11 @@ impl VolumeManager {
             }
         };
         let root = self.tree_of(&request.volume).await?.root;
-        let path = root.clone();
+        // The volume may be on a disk of its own, while a new one is in the engine's directory of volumes.
+        let volumes = root.ancestors().nth(2).unwrap_or(&root).to_owned();
+        let path = volumes.clone();
         let check = move || {
-            let size = disk_usage(&path, None).map_err(failed_at(&path))?;
+            let size = disk_usage(&root, None).map_err(failed_at(&root))?;
             check_space_for_test(&path, size.max(dump.size))
         };
         blocking(&self.scope, check).await?;
@@ -124,7 +126,7 @@ impl VolumeManager {
             () = self.env.clock.sleep(limit) => Err(TestFailure::Skipped(format!(
                 "the test did not finish within {}: raise swarm.backup.timeout", short_duration(limit)
             ))),
-            reason = self.await_reason_to_stop(request, &root) => Err(reason),
+            reason = self.await_reason_to_stop(request, &volumes) => Err(reason),
             found = test => found,
         }
     }
@@ -158,10 +160,10 @@ impl VolumeManager {
     }
 
     /// Returns when the disk is getting full, or the live server has stopped. Its task's files go with it, and its volumes may move.
-    async fn await_reason_to_stop(&self, request: &TestRequest, root: &Path) -> TestFailure {
+    async fn await_reason_to_stop(&self, request: &TestRequest, volumes: &Path) -> TestFailure {
         loop {
             self.env.clock.sleep(POLL_INTERVAL).await;
-            let path = root.to_owned();
+            let path = volumes.to_owned();
             if let Err(error) = blocking(&self.scope, move || check_space_for_test(&path, 0)).await
             {
                 return error.into();

@@ -215,6 +215,13 @@ fn a_test_that_cannot_run_says_why_and_leaves_nothing() {
         shop.lab.until("the server is removed", || shop.throwaways().is_empty());
     }
 
+    // A new volume would be on this small disk.
+    let small = "cd /var/lib/docker && mkdir disk && mount -t tmpfs -o size=100M tmpfs disk && mkdir disk/shop_data \
+        && mount --bind volumes/shop_data disk/shop_data && mount --rbind disk volumes";
+    assert!(shop.lab.exec(1, &["sh", "-c", small]).ok);
+    shop.expect("volume verify shop_data", Err("MB free, and the test needs"));
+    assert!(shop.lab.exec(1, &["umount", "--lazy", "/var/lib/docker/volumes"]).ok);
+
     let mut content = std::fs::read(&file).unwrap();
     content.truncate(content.len() - 1);
     std::fs::write(&file, content).unwrap();
