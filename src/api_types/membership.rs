@@ -42,6 +42,9 @@ pub struct SwarmJoinBody {
     pub behind_nat: bool,
 }
 
+/// The query parameter with which `GET /swarm` returns no join tokens, so that the audit log records no read of them.
+pub const OMIT_JOIN_TOKENS: &str = "omit-join-tokens";
+
 /// The response to `POST /x/v1/nodes/{id}/import`.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "PascalCase")]

@@ -247,6 +247,11 @@ impl App {
         self.write_audit_record_in_background(actor, event, "failed");
     }
 
+    /// Records the refusal of an action whose start is recorded. It is never suppressed, or the action would seem to go on.
+    pub fn audit_refused_after_start(&self, actor: &AuditActor, event: AuditEvent) {
+        self.write_audit_record_in_background(actor, event, "refused");
+    }
+
     /// Records an action in the audit log before the action starts. Without a quorum the record cannot be written, so the
     /// action is rejected. Only local users on the Unix socket proceed anyway, so that they can still administer a
     /// cluster that has no quorum.

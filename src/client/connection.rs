@@ -17,6 +17,7 @@ use http_body_util::{BodyExt as _, Full};
 use hyper::body::{Body, Incoming};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
+use swarm_api_types::membership::OMIT_JOIN_TOKENS;
 use tokio::io::{AsyncBufReadExt as _, AsyncRead, AsyncWrite, AsyncWriteExt as _, BufReader};
 use tokio::process::{Child, ChildStderr, ChildStdin, ChildStdout, Command};
 use tokio::sync::{Semaphore, oneshot};
@@ -192,7 +193,7 @@ impl ConnectionPool {
         let mut first_responding = None;
         for target in endpoint.targets() {
             let mut connection = open_ssh(endpoint, target).await?;
-            let request = Request::get("/swarm")
+            let request = Request::get(format!("/swarm?{OMIT_JOIN_TOKENS}=true"))
                 .header(http::header::HOST, "swarm")
                 .body(RequestBody::default())?;
             let Ok(response) = connection.sender.send_request(request).await else { continue };

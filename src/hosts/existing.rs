@@ -41,7 +41,7 @@ pub(crate) fn manager_address(node: &ApiNode) -> Option<SocketAddr> {
 impl ExistingCluster {
     /// Reads the cluster from a manager.
     pub(crate) async fn read(client: &Client) -> anyhow::Result<Self> {
-        let cluster = client.inspect_swarm().await?;
+        let cluster = client.inspect_swarm_with_join_tokens().await?;
         if cluster.join_tokens.worker.is_empty() {
             bail!("adding nodes needs the join tokens, which only admins may read");
         }

@@ -6,7 +6,9 @@ use axum::response::{IntoResponse, Response};
 use http::StatusCode;
 use serde::Deserialize;
 use serde_json::{Value, json};
-use swarm_api_types::membership::{NodeImportResponse, SwarmInitBody, SwarmJoinBody};
+use swarm_api_types::membership::{
+    NodeImportResponse, OMIT_JOIN_TOKENS, SwarmInitBody, SwarmJoinBody,
+};
 use swarm_app::cluster::{self, RotatableCredential};
 use swarm_app::imported_ids;
 use swarm_domain::cluster::{ClusterSpec, DispatcherSpec, Orchestration};
@@ -20,7 +22,7 @@ use crate::protocol::extract::{self, ApiRequest};
 use crate::protocol::json_response::SnapshotResponse as _;
 use crate::protocol::schemas;
 
-/// `GET /swarm`: returns the cluster's settings and join tokens.
+/// `GET /swarm`: returns the cluster's settings and, unless the request has `omit-join-tokens`, its join tokens.
 pub(crate) async fn inspect(
     State(ctx): State<HandlerContext>,
     req: ApiRequest,
@@ -28,8 +30,10 @@ pub(crate) async fn inspect(
     let read = ctx.read(&req).await?;
     let cluster = read.view.cluster.as_ref().ok_or_else(Error::no_leader)?;
     let mut shown = convert::cluster(cluster, read.view.nodes.len());
-    let tokens = ctx.deps.control.join_tokens(cluster)?;
-    shown["JoinTokens"] = json!({"Worker": tokens.worker, "Manager": tokens.manager});
+    if !req.params.flag(OMIT_JOIN_TOKENS) {
+        let tokens = ctx.deps.control.join_tokens(cluster)?;
+        shown["JoinTokens"] = json!({"Worker": tokens.worker, "Manager": tokens.manager});
+    }
     Ok(read.json(&shown))
 }
 

@@ -59,7 +59,11 @@ impl HandlerContext {
         }
         if status == StatusCode::FORBIDDEN && !actor.is_at_socket() {
             let event = call.event_before_handling(self.local_view().as_ref());
-            return self.app.audit_denied(actor, event.unwrap_or_else(|| call.to_event()));
+            let event = event.unwrap_or_else(|| call.to_event());
+            return match progress {
+                AuditRecordState::Begun => self.app.audit_refused_after_start(actor, event),
+                AuditRecordState::Unrecorded => self.app.audit_denied(actor, event),
+            };
         }
         if !status.is_success() && call.is_volume_operation() {
             return self.app.audit_failed(actor, call.to_event());

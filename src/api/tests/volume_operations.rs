@@ -192,3 +192,29 @@ async fn invalid_operation_is_audited_as_failed_and_a_dry_run_not_at_all() {
     }
     assert_eq!(audited(&api, 2).await, ["anna copy begun", "anna copy failed"]);
 }
+
+#[tokio::test]
+async fn each_refused_download_is_audited_with_its_file() {
+    let (api, _agent) = with_agent().await;
+    let anna = api.account("anna", json!({"Role": "deployer", "Stack": "shop"})).await;
+    let files = ["blog_db", "wiki_db", "wiki_db"]
+        .map(|it| format!("/mnt/{it}-2026-12-21T030000Z.dump.zst"));
+    for file in &files {
+        let path =
+            format!("{VOLUME}/download?{BACKUP}").replace("file=", &format!("file={file}&x="));
+        let refused = api.remote_request(&anna, Method::POST, &path, &Value::Null).await;
+        assert_eq!(refused.status, StatusCode::FORBIDDEN);
+    }
+    let backups = |view: &swarm_state::View, result: &str| {
+        let events = view.audit.values().map(|it| AuditEvent::read(&it.text));
+        let mut named = Vec::from_iter(
+            events.filter(|it| it.result == result).filter_map(|mut it| it.values.remove("Backup")),
+        );
+        named.sort();
+        named
+    };
+    let mut views = api.store().watch();
+    let recorded =
+        views.wait_for(|view| backups(view, "begun") == files && backups(view, "refused") == files);
+    assert!(api.control.env.clock.timeout(Duration::from_secs(60), recorded).await.is_ok());
+}

@@ -289,7 +289,7 @@ impl JoinTokenArgs {
             }
         }
         if is_for_script {
-            let cluster = ctx.client.inspect_swarm().await?;
+            let cluster = ctx.client.inspect_swarm_with_join_tokens().await?;
             let token = token(&cluster, self.role);
             let fields = json!({"Role": role_name(self.role), "Token": token});
             return self.report.print(&mut ctx.out, &fields, || format!("{token}\n"));
@@ -339,7 +339,7 @@ pub(crate) async fn print_join_command(
     let Some(manager) = node.manager_status else {
         bail!("this node is not a manager: run the command on a manager");
     };
-    let cluster = ctx.client.inspect_swarm().await?;
+    let cluster = ctx.client.inspect_swarm_with_join_tokens().await?;
     let token = token(&cluster, role);
     let role = role_name(role);
     ctx.out.text(format_args!(

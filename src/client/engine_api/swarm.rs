@@ -1,14 +1,20 @@
 //! The routes below `/swarm`.
 
 use serde::Serialize;
+use swarm_api_types::membership::OMIT_JOIN_TOKENS;
 use swarm_domain::cluster::ClusterSpec;
 
 use crate::{ApiPath, Client, reply};
 
 #[doc(hidden)]
 impl Client {
-    /// Returns the cluster's spec, join tokens and root certificate.
+    /// Returns the cluster's spec and root certificate, without the join tokens.
     pub async fn inspect_swarm(&self) -> anyhow::Result<reply::ApiCluster> {
+        self.get(&ApiPath::new(["swarm"]).query(OMIT_JOIN_TOKENS, "true")).await
+    }
+
+    /// Like [`Self::inspect_swarm`], with the join tokens. The audit log records that.
+    pub async fn inspect_swarm_with_join_tokens(&self) -> anyhow::Result<reply::ApiCluster> {
         self.get(&ApiPath::new(["swarm"])).await
     }
 

@@ -2,6 +2,7 @@
 //! of volumes, requests to engines, and reads of logs, join tokens and the unlock key.
 
 use http::{Method, Uri};
+use swarm_api_types::membership::OMIT_JOIN_TOKENS;
 use swarm_app::{lookup, slots};
 use swarm_domain::access::audit::AuditEvent;
 use swarm_domain::text::url;
@@ -30,6 +31,7 @@ const TERMINAL_ROUTE: &str = "/x/v1/tasks/{id}/terminal";
 const ONE_OFF_ROUTE: &str = "/x/v1/services/{id}/run";
 /// The common prefix of the routes that copy, move, back up, restore or export the data of a volume.
 const VOLUME_DATA_ROUTES: &str = "/x/v1/volumes/{name}/";
+const MAX_BACKUP_PATH_CHARS: usize = 300;
 
 /// The parts of an API request from which its audit event is derived.
 #[derive(Clone, Debug)]
@@ -44,10 +46,12 @@ pub(crate) struct AuditedRequest {
 
 fn new_event(action: &str, what: &str, name: &str) -> AuditEvent {
     let [action, what] = [action, what].map(str::to_owned);
-    // A path may contain arbitrary characters.
-    let fits = |it: &char| it.is_ascii_alphanumeric() || "-_./:@".contains(*it);
-    let name = name.chars().filter(fits).take(120).collect();
-    AuditEvent { action, what, name, ..AuditEvent::default() }
+    AuditEvent { action, what, name: plain(name).take(120).collect(), ..AuditEvent::default() }
+}
+
+/// Returns the characters of a name or path that a record may have. A request may contain any others.
+fn plain(text: &str) -> impl DoubleEndedIterator<Item = char> {
+    text.chars().filter(|it| it.is_ascii_alphanumeric() || "-_./:@".contains(*it))
 }
 
 /// Returns the audit event for an action on a container. If the container belongs to a task or service, the event has the
@@ -69,13 +73,16 @@ impl AuditedRequest {
         Self { method, route, uri, is_redacted: false }
     }
 
+    fn query(&self) -> QueryParams {
+        QueryParams::parse(self.uri.query().unwrap_or_default())
+    }
+
     fn is_read(&self) -> bool {
         matches!(self.method, Method::GET | Method::HEAD | Method::OPTIONS)
     }
 
     fn is_dry_run_of_move(&self) -> bool {
-        self.route == "/x/v1/volumes/{name}/move"
-            && QueryParams::parse(self.uri.query().unwrap_or_default()).flag("dry-run")
+        self.route == "/x/v1/volumes/{name}/move" && self.query().flag("dry-run")
     }
 
     /// Whether the request starts an operation on the data of a volume.
@@ -140,7 +147,9 @@ impl AuditedRequest {
             return None;
         }
         match self.route {
-            "/swarm" if !self.is_redacted => Some(new_event("see", "join token", "")),
+            "/swarm" if !self.is_redacted && !self.query().flag(OMIT_JOIN_TOKENS) => {
+                Some(new_event("see", "join token", ""))
+            }
             "/swarm/unlockkey" => Some(new_event("see", "unlock key", "")),
             "/x/v1/audit" => Some(new_event("see", "audit", "")),
             "/services/{id}/logs" | "/tasks/{id}/logs" => {
@@ -149,7 +158,7 @@ impl AuditedRequest {
                 Some(new_event("logs", "service", &service.name))
             }
             "/x/v1/logs" => {
-                let params = QueryParams::parse(self.uri.query()?);
+                let params = self.query();
                 if let Some(stack) = params.non_empty("stack") {
                     let event = new_event("logs", "stack", stack);
                     return Some(AuditEvent { stack: event.name.clone(), ..event });
@@ -188,7 +197,7 @@ impl AuditedRequest {
             return new_event("exec", "container", self.parameter("{id}"));
         }
         if self.route == "/containers/create" {
-            let params = QueryParams::parse(self.uri.query().unwrap_or_default());
+            let params = self.query();
             return new_event("create", "container", params.get("name").unwrap_or_default());
         }
         let route: Vec<_> =
@@ -211,7 +220,17 @@ impl AuditedRequest {
         };
         let event = new_event(action, kind, name);
         let stack = if kind == "stack" { event.name.clone() } else { String::new() };
-        AuditEvent { stack, ..event }
+        let values =
+            self.requested_backup().map(|it| ("Backup".to_owned(), it)).into_iter().collect();
+        AuditEvent { stack, values, ..event }
+    }
+
+    /// Returns the backup that an operation on a volume asks for. Of a long path, the end names the volume.
+    fn requested_backup(&self) -> Option<String> {
+        let query = self.is_volume_operation().then(|| self.query())?;
+        let end: Vec<char> =
+            plain(query.non_empty("file")?).rev().take(MAX_BACKUP_PATH_CHARS).collect();
+        Some(end.into_iter().rev().collect())
     }
 
     /// Returns the audit event to record before the request is handled, if any.
