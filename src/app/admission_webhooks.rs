@@ -2,6 +2,7 @@
 //! of the webhooks, so an admin can always remove a broken one.
 
 mod protocol;
+mod replica_counts;
 mod review;
 
 use std::sync::Arc;

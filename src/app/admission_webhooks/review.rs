@@ -4,7 +4,7 @@
 //! the caller's permissions judge the changed spec. [`App::propose`] then sends every new spec version to all webhooks
 //! that have not seen it, so that no use case can store a spec without a review.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use futures::future::join_all;
 use swarm_domain::access::audit::AuditEvent;
@@ -18,6 +18,7 @@ use swarm_state::{Change, Object, State, changed_spec_fields};
 
 use super::list;
 use super::protocol::{AdmissionOperation, AdmissionReview, AdmissionVerdict, WebhookCallError};
+use super::replica_counts::{ScaledSpec, scaled_specs};
 use crate::services::StoredSpec;
 use crate::{App, ChangeOrigin, Error, ErrorKind, GrpcStatusCode, spec_resolution};
 
@@ -121,33 +122,56 @@ impl<'a> SpecAdmission<'a> {
         Ok(())
     }
 
-    /// Sends each new spec version to the webhooks that have not reviewed it yet, concurrently. They can only refuse it.
+    /// Sends each new spec version to the webhooks that have not reviewed it yet, and the replica counts that autoscaling may
+    /// give it to all webhooks. They can only refuse it.
     pub(crate) async fn validate(
         &mut self,
         app: &App,
         state: &State,
         changes: &[Change],
     ) -> Result<(), Error> {
-        for version in new_versions(state, changes) {
+        let versions = new_versions(state, changes);
+        for version in &versions {
             let current = state.service(version.service).and_then(|it| state.current_spec(it));
             let (spec, current) = (&*version.spec, current.map(|it| &**it));
             let mut webhooks = self.webhooks_for(state, spec, current);
             if self.mutated_service.as_ref() == Some(&spec.name) {
                 webhooks.retain(|it| it.kind == AdmissionWebhookKind::Validating);
             }
-            let review = self.review(app, spec, current);
-            let calls: Vec<_> = webhooks.iter().map(|it| call(app, it, &review)).collect();
-            let responses = join_all(calls).await;
-            for (webhook, response) in webhooks.into_iter().zip(responses) {
-                self.decide(app, webhook, &review, response)?;
-            }
+            self.ask(app, webhooks, &self.review(app, spec, current)).await?;
+        }
+        for ScaledSpec { spec, replicas, current } in scaled_specs(state, changes, &versions) {
+            let webhooks = self.webhooks_for(state, &spec, current);
+            self.ask(app, webhooks, &self.review(app, &spec, current)).await.map_err(|error| {
+                let message = error.message;
+                Error::new(error.kind, format!("{message} (for a replica count of {replicas}, which this change or the service's autoscaling allows)"))
+            })?;
+        }
+        let mut seen = BTreeSet::new();
+        self.warnings.retain(|it| seen.insert(it.clone()));
+        Ok(())
+    }
+
+    /// Has some webhooks review a spec, concurrently.
+    async fn ask(
+        &mut self,
+        app: &App,
+        webhooks: Vec<&AdmissionWebhook>,
+        review: &AdmissionReview,
+    ) -> Result<(), Error> {
+        let calls: Vec<_> = webhooks.iter().map(|it| call(app, it, review)).collect();
+        let responses = join_all(calls).await;
+        for (webhook, response) in webhooks.into_iter().zip(responses) {
+            self.decide(app, webhook, review, response)?;
         }
         Ok(())
     }
 
-    /// Whether the cluster has admission webhooks, and some changes store a spec that they review.
+    /// Whether the cluster has admission webhooks, and some changes have anything for them to review.
     pub(crate) fn is_needed(state: &State, changes: &[Change]) -> bool {
-        !list(state).is_empty() && !new_versions(state, changes).is_empty()
+        !list(state).is_empty()
+            && (!new_versions(state, changes).is_empty()
+                || !scaled_specs(state, changes, &[]).is_empty())
     }
 
     /// Ends the review with the result of its use case, and adds the webhooks' warnings to those of the use case. If a
