@@ -285,7 +285,7 @@ impl App {
         view.check_network_sizes(&changes)
             .map_err(|text| Error::control(GrpcStatusCode::FailedPrecondition, text))?;
         if let Some(dry_run) = &self.dry_run {
-            return dry_run.apply(&changes);
+            return dry_run.apply(&view.with_admin_ownership(by.caller.author(), changes));
         }
         if let Some(actor) = &by.actor {
             changes.extend(self.audit_records(&view, actor, &changes));
@@ -294,6 +294,25 @@ impl App {
             let events = std::mem::take(&mut admission.audit_events);
             changes.extend(self.records_of_events(&view, actor, events));
         }
+        // The records are in objects that other requests write too, which is no reason to fail this one.
+        let (mut view, mut attempt) = (view, 1);
+        loop {
+            let all = view.with_admin_ownership(by.caller.author(), changes.clone());
+            let may_retry = all.len() > changes.len() && attempt < MAX_ATTEMPTS;
+            match self.commit(store, by, all).await {
+                Err(error) if may_retry && error.is_write_conflict() => attempt += 1,
+                outcome => return outcome,
+            }
+            view = self.read_to_change().await?.view;
+        }
+    }
+
+    async fn commit(
+        &self,
+        store: &Store,
+        by: &ChangeOrigin,
+        changes: Vec<Change>,
+    ) -> Result<Revision, Error> {
         let request = RequestId::from_bytes(self.generate_id("request", by, store));
         match store.propose(Some(request), changes, PROPOSE_TIMEOUT).await {
             Err(ProposeError::NoLeader | ProposeError::NotLeader) if self.is_demoted(store) => {

@@ -117,7 +117,14 @@ pub async fn create_secret(
     check_certificate(&spec, &data)?;
     let id = SecretId::from_bytes(app.generate_id("secret", by, &store));
     let id = imported_ids::chosen_or(app, by, ObjectKey::Secret, id).await?;
-    let secret = Secret { id, meta: Meta::default(), spec, data: Sensitive::new(&data), set_value };
+    let secret = Secret {
+        id,
+        meta: Meta::default(),
+        spec,
+        data: Sensitive::new(&data),
+        set_value,
+        protected_for: [].into(),
+    };
     let object = Object::Secret(Arc::new(secret));
     app.propose(&store, by, put(object, Precondition::Absent)).await?;
     Ok(id)

@@ -203,7 +203,14 @@ impl NewValue {
         match self.kind {
             SecretOrConfigKind::Secret => {
                 let (id, data) = (SecretId::from_bytes(id), self.data.clone());
-                SecretOrConfig::Secret(Arc::new(Secret { id, meta, spec, data, set_value }))
+                SecretOrConfig::Secret(Arc::new(Secret {
+                    id,
+                    meta,
+                    spec,
+                    data,
+                    set_value,
+                    protected_for: [].into(),
+                }))
             }
             SecretOrConfigKind::Config => {
                 let (id, data) = (ConfigId::from_bytes(id), self.data.expose().into());

@@ -5,6 +5,7 @@ pub mod masking;
 pub mod reference;
 pub mod set_value;
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 
@@ -110,6 +111,29 @@ pub struct Secret {
     pub data: Sensitive,
     /// Present if `swarm secret set` or `x-generate` has given the secret its content.
     pub set_value: Option<SetValue>,
+    /// What an admin has used the secret for. It stays closed to deployers after that use has ended.
+    pub protected_for: BTreeSet<SystemSecretPurpose>,
+}
+
+/// The purpose for which the cluster itself uses a secret.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub enum SystemSecretPurpose {
+    Certificate,
+    Acme,
+    Backups,
+    GitRepository,
+}
+
+impl fmt::Display for SystemSecretPurpose {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Certificate => "a certificate of the reverse proxy",
+            Self::Acme => "credentials for ordering certificates",
+            Self::Backups => "the credentials of a volume's backups",
+            Self::GitRepository => "the credentials of a git repository",
+        })
+    }
 }
 
 /// A config: like a secret, but the API returns its content.

@@ -21,6 +21,7 @@ pub use snapshot::{RecordedNetwork, RecordedService, SnapshotIndex, StackSnapsho
 use serde::{Deserialize, Serialize};
 
 use self::variables::StoredVariables;
+use super::backup::retention::RetentionOwner;
 use super::route::pause::PausedHosts;
 use super::{Meta, StackId};
 
@@ -54,6 +55,9 @@ pub struct Stack {
     pub deploys: Vec<DeployRecord>,
     pub variables: StoredVariables,
     pub paused_hosts: PausedHosts,
+    /// Who has set the retention of each volume's backups, by the volume's name, with `*` for a slot. An admin's retention
+    /// outlives the service and the volume, as the backups do.
+    pub retentions: BTreeMap<String, RetentionOwner>,
 }
 
 impl Stack {
@@ -62,13 +66,24 @@ impl Stack {
     pub fn new(name: &str) -> Self {
         let (id, name) = (Self::id_of(name), name.to_owned());
         let (variables, paused_hosts) = (StoredVariables::default(), PausedHosts::new());
-        Self { id, meta: Meta::default(), name, deploys: Vec::new(), variables, paused_hosts }
+        Self {
+            id,
+            meta: Meta::default(),
+            name,
+            deploys: Vec::new(),
+            variables,
+            paused_hosts,
+            retentions: BTreeMap::new(),
+        }
     }
 
     /// Whether the stack has nothing that the cluster state must store.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.deploys.is_empty() && self.variables.0.is_empty() && self.paused_hosts.is_empty()
+        self.deploys.is_empty()
+            && self.variables.0.is_empty()
+            && self.paused_hosts.is_empty()
+            && self.retentions.is_empty()
     }
 
     /// Removes and sets stored variables, and notes in the recorded deployments which ones are gone.

@@ -8,6 +8,7 @@ mod cluster_volumes;
 mod exec;
 mod git_sources;
 mod network_rules;
+mod retention;
 mod revocation;
 mod rollback;
 mod routes;
@@ -19,7 +20,7 @@ mod volume_operations;
 pub use volume_operations::VolumeOperation;
 
 use swarm_domain::access::{
-    Account, NO_LABELS, Permission, SHARED, STACK, stack_of, stack_owns_name,
+    Account, ChangeAuthorRole, NO_LABELS, Permission, SHARED, STACK, stack_of, stack_owns_name,
 };
 use swarm_domain::labels::NAMESPACE_PREFIX;
 use swarm_domain::node::builder::build_cache_bytes;
@@ -28,7 +29,7 @@ use swarm_domain::service::placement::Constraint;
 use swarm_domain::stack::Stack;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::volume_name;
-use swarm_domain::{Labels, Node, Service, ServiceId, ServiceSpec};
+use swarm_domain::{Format, Labels, Node, Service, ServiceId, ServiceSpec};
 
 use super::{Change, Object, ObjectKey, State};
 
@@ -47,6 +48,20 @@ impl State {
         }
         let authorizer = Authorizer { state: self, account, changes };
         changes.iter().try_for_each(|change| authorizer.change(change))
+    }
+
+    /// Returns some changes together with the records that keep an admin's credentials and retentions from deployers later.
+    #[must_use]
+    pub fn with_admin_ownership(
+        &self,
+        author: ChangeAuthorRole,
+        mut changes: Vec<Change>,
+    ) -> Vec<Change> {
+        if self.format().has(Format::ADMIN_OWNERSHIP) {
+            self.record_protected_secrets(&mut changes);
+            self.record_retentions(author, &mut changes);
+        }
+        changes
     }
 
     /// The stack of a service according to its current spec; empty if it has none.
@@ -189,11 +204,11 @@ impl Authorizer<'_> {
     /// Deployers change the variables and the paused host names of their stack. Only the daemon writes its history, apart
     /// from the names of removed variables.
     fn stack_settings(&self, new: &Stack) -> AuthorizationResult {
-        let mut deploys = self.state.stack_or_new(&new.name).deploys;
+        let Stack { mut deploys, retentions, .. } = self.state.stack_or_new(&new.name);
         for (old, new) in deploys.iter_mut().zip(&new.deploys) {
             old.removed_variables.clone_from(&new.removed_variables);
         }
-        if deploys != new.deploys {
+        if deploys != new.deploys || retentions != new.retentions {
             return self.require(Permission::Admin, None, None);
         }
         self.account.may_in_stack(Permission::Deploy, &new.name).map_err(|it| it.to_string())

@@ -138,6 +138,7 @@ pub fn secret(number: u8) -> Secret {
         },
         data: Sensitive::new(b"hidden"),
         set_value: None,
+        protected_for: [].into(),
     }
 }
 

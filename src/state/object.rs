@@ -180,6 +180,10 @@ impl Object {
             (Self::Network(new), Self::Network(old)) => {
                 Self::Network(Arc::new(Network { cursor: old.cursor, ..(**new).clone() }))
             }
+            (Self::Secret(new), Self::Secret(old)) => Self::Secret(Arc::new(Secret {
+                protected_for: &new.protected_for | &old.protected_for,
+                ..(**new).clone()
+            })),
             (new, _) => new.clone(),
         }
     }

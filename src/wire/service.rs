@@ -355,6 +355,11 @@ impl From<&Secret> for types::SecretOrConfig {
             spec_json: encode_json(&it.spec),
             data: Bytes::copy_from_slice(it.data.expose()),
             set_value: it.set_value.as_ref().map(Into::into),
+            protected_for_json: if it.protected_for.is_empty() {
+                Bytes::new()
+            } else {
+                encode_json(&it.protected_for)
+            },
         }
     }
 }
@@ -369,6 +374,11 @@ impl TryFrom<types::SecretOrConfig> for Secret {
             spec: json("spec_json", &it.spec_json)?,
             data: Sensitive::new(&it.data),
             set_value: it.set_value.map(TryInto::try_into).transpose()?,
+            protected_for: if it.protected_for_json.is_empty() {
+                [].into()
+            } else {
+                json("protected_for_json", &it.protected_for_json)?
+            },
         })
     }
 }
@@ -381,6 +391,7 @@ impl From<&Config> for types::SecretOrConfig {
             spec_json: encode_json(&it.spec),
             data: Bytes::copy_from_slice(&it.data),
             set_value: it.set_value.as_ref().map(Into::into),
+            protected_for_json: Bytes::new(),
         }
     }
 }

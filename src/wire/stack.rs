@@ -21,6 +21,7 @@ impl From<&Stack> for types::Stack {
             deploys_json: encode_json(&it.deploys),
             variables_json: encode_map(&it.variables.0),
             paused_hosts_json: encode_map(&it.paused_hosts),
+            retentions_json: encode_map(&it.retentions),
         }
     }
 }
@@ -36,6 +37,7 @@ impl TryFrom<types::Stack> for Stack {
             deploys: in_field("deploys_json", from_json::deploy_records(&it.deploys_json))?,
             variables: StoredVariables(decode_map("variables_json", &it.variables_json)?),
             paused_hosts: decode_map("paused_hosts_json", &it.paused_hosts_json)?,
+            retentions: decode_map("retentions_json", &it.retentions_json)?,
         })
     }
 }

@@ -376,9 +376,10 @@ async fn a_deployer_changes_backup_labels_exactly_within_the_stacks_limits() {
         (User::with_role(&api, "admin").await, User::with_role(&api, "deployer").await);
     api.limit_stack(json!({"Name": "shop", "BackupLocations": ["/own/"], "BackupLabels": ["swarm.backup.pre=sync"]})).await;
     accepted(&set_policy(&api, json!({"DockerSocket": true, "BindMounts": ["/"]})).await);
-    let allowed = ["", "keep=last=1", "dump=postgres", "pre=sync"];
-    let options =
-        [allowed, ["dump=env", "pre=env", "passphrase-file=/etc/key", "service=agent"]].concat();
+    let allowed = ["", "timezone=UTC", "dump=postgres", "pre=sync"];
+    // The admin's schedule keeps all backups.
+    let denied = ["keep=1", "dump=env", "pre=env", "passphrase-file=/etc/key", "service=agent"];
+    let options = [&allowed[..], &denied].concat();
     let spec = |to: &str, option: &str| {
         web_with_backups("shop_data", &format!("schedule=@daily to={to} {option}"))
     };
@@ -415,6 +416,11 @@ async fn a_deployer_changes_backup_labels_exactly_within_the_stacks_limits() {
         &ci.deploy(&web_with_backups("blog_data", "schedule=@daily to=/own")).await,
         "must begin with",
     );
+
+    accepted(&admin.deploy(&spec("/own", "keep=7")).await);
+    refused(&ci.deploy(&spec("/own", "keep=6")).await, "an admin keeps 7");
+    accepted(&ci.deploy(&spec("/own", "keep=9")).await);
+    accepted(&ci.roll_back().await);
 
     accepted(&admin.deploy(&spec("/own", "dump=env")).await);
     refused(&ci.deploy(&spec("/own", "dump=postgres")).await, "dump=env");

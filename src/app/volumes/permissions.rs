@@ -4,6 +4,7 @@
 use swarm_dispatcher::BackupOptions;
 use swarm_domain::backup::name::BackupName;
 use swarm_domain::backup::preset::is_own_command;
+use swarm_domain::backup::retention::ScheduledRetention;
 use swarm_domain::cluster::stack_limits::{flags_to_add, is_same_location};
 use swarm_state::{State, View, VolumeOperation};
 
@@ -59,6 +60,9 @@ pub(super) fn authorize_backup(
              of volume {volume} are: omit --keep"
         )));
     }
+    let retention = ScheduledRetention { keep: request.keep.clone(), schedule: String::new() };
+    view.authorize_retention(volume, &retention)
+        .map_err(|it| Error::forbidden(format!("--keep: {it}")))?;
     if is_own_command(&request.dump) || !request.before.is_empty() || !request.after.is_empty() {
         caller.authorize_volume_commands(view, volume)?;
     }

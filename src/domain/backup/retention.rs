@@ -3,8 +3,12 @@
 use std::collections::BTreeSet;
 use std::str::FromStr;
 
+use serde::{Deserialize, Serialize};
+
 use super::name::BackupName;
+use super::plan::BackupPlan;
 use crate::collections::DynSort as _;
+use crate::service::cron::CronSchedule;
 
 /// A function that maps a timestamp to the name of the retention period that contains it, such as its day or month.
 type PeriodName = fn(&str) -> String;
@@ -46,6 +50,67 @@ impl FromStr for RetentionPolicy {
             })?;
         }
         Ok(keep)
+    }
+}
+
+/// Who has set the retention of a volume's backups.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum RetentionOwner {
+    /// Others may only lengthen this retention.
+    Admin(ScheduledRetention),
+    Deployer,
+}
+
+/// A retention policy, with the schedule that says how much time a number of backups covers. Both are as in their labels.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ScheduledRetention {
+    pub keep: String,
+    /// Empty for backups by hand.
+    pub schedule: String,
+}
+
+impl ScheduledRetention {
+    /// Returns the retention in a volume's labels. A schedule without a policy keeps all backups.
+    #[must_use]
+    pub fn of(plan: BackupPlan) -> Option<Self> {
+        let BackupPlan { keep, schedule, .. } = plan;
+        (!keep.is_empty() || !schedule.is_empty()).then_some(Self { keep, schedule })
+    }
+
+    /// Checks that `other` keeps backups at least as long as this retention.
+    ///
+    /// # Errors
+    /// Says what `other` must change.
+    pub fn check_not_shortened_by(&self, other: &Self) -> Result<(), String> {
+        let (own, new): (RetentionPolicy, RetentionPolicy) =
+            (self.keep.parse().unwrap_or_default(), other.keep.parse()?);
+        let counts =
+            |it: RetentionPolicy| [it.last, it.hourly, it.daily, it.weekly, it.monthly, it.yearly];
+        let Self { keep, schedule } = self;
+        if new == RetentionPolicy::default() {
+            return Ok(());
+        }
+        if own == RetentionPolicy::default() {
+            return Err("an admin keeps all of them, so set no retention".to_owned());
+        }
+        if counts(own).into_iter().zip(counts(new)).any(|(own, new)| new < own) {
+            return Err(format!("an admin keeps {keep}, so keep at least that"));
+        }
+        if own.last == 0 || other.schedule.is_empty() || other.schedule == *schedule {
+            return Ok(());
+        }
+        let span = |schedule: &str, count| {
+            CronSchedule::new(schedule, "UTC").map(|it| it.shortest_span(count))
+        };
+        let covered = span(&other.schedule, new.last)?;
+        if span(schedule, own.last).is_ok_and(|it| it <= covered) {
+            return Ok(());
+        }
+        Err(format!(
+            "an admin keeps {keep}, which the schedule {:?} would replace sooner, so keep more backups or make them less often",
+            other.schedule
+        ))
     }
 }
 
@@ -158,6 +223,57 @@ mod tests {
     fn a_backup_from_the_future_does_not_displace_the_new_one() {
         let stored = [backup(0, "a", "new-00000001"), backup(5, "b", "new-00000001")];
         assert_eq!(expired_backups(&stored[1], &stored, &"1".parse().unwrap()), []);
+    }
+
+    fn retention(keep: &str, schedule: &str) -> ScheduledRetention {
+        ScheduledRetention { keep: keep.to_owned(), schedule: schedule.to_owned() }
+    }
+
+    #[test]
+    fn a_policy_that_is_not_shorter_expires_no_other_backup() {
+        let all: Vec<_> = (0..400).map(|days| backup(days, "a", "new-00000001")).collect();
+        let expired = |keep: &str| {
+            BTreeSet::from_iter(expired_backups(&all[0], &all, &keep.parse().unwrap()))
+        };
+        let policies = [
+            "",
+            "1",
+            "30",
+            "60",
+            "daily=7",
+            "daily=9",
+            "daily=7,weekly=4",
+            "30,monthly=6",
+            "yearly=1",
+        ];
+        let mut accepted = 0;
+        for (own, other) in policies.iter().flat_map(|own| policies.map(|other| (own, other))) {
+            if retention(own, "@daily").check_not_shortened_by(&retention(other, "@daily")).is_ok()
+            {
+                assert!(expired(other).is_subset(&expired(own)), "{own} to {other}");
+                accepted += 1;
+            }
+        }
+        assert_eq!(accepted, 24);
+    }
+
+    #[test]
+    fn a_number_of_backups_must_cover_as_much_time_with_another_schedule() {
+        for (own, other, is_allowed) in [
+            (("30", "@daily"), ("30", "0 4 * * *"), true),
+            (("30", "@daily"), ("30", "@weekly"), true),
+            (("30", "@daily"), ("30", ""), true),
+            (("30", "@daily"), ("720", "@hourly"), true),
+            (("30", "@daily"), ("719", "@hourly"), false),
+            (("30", "@daily"), ("60", "* * 5 1 *"), false),
+            (("30", "0 3,4 * * *"), ("30", "@hourly"), false),
+            (("30", ""), ("30", "@daily"), false),
+            (("daily=30", "@daily"), ("daily=30", "* * * * *"), true),
+        ] {
+            let result =
+                retention(own.0, own.1).check_not_shortened_by(&retention(other.0, other.1));
+            assert_eq!(result.is_ok(), is_allowed, "{own:?} to {other:?}");
+        }
     }
 
     #[test]

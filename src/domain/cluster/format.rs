@@ -223,6 +223,9 @@ impl Format {
     pub const CONTAINER_START_TIMES: Self = Self(9);
     /// Agents test backups by restoring them, and report the results.
     pub const RESTORE_TESTS: Self = Self(9);
+    /// A secret stays protected after its use as an admin's credentials, and a stack records who has set its variables and the
+    /// retentions of its backups.
+    pub const ADMIN_OWNERSHIP: Self = Self(9);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(9);
 

@@ -62,6 +62,19 @@ impl CronSchedule {
         self.cron.next(DateTime::UNIX_EPOCH.naive_utc()).is_some()
     }
 
+    /// The shortest time that `count` consecutive intervals take, in local time. It is estimated from the first occurrences.
+    pub(crate) fn shortest_span(&self, count: usize) -> TimeDelta {
+        const MAX_COUNT: usize = 10_000;
+        const SAMPLES: usize = 500;
+        const HORIZON: TimeDelta = TimeDelta::days(50 * 366);
+        let (start, count) = (DateTime::UNIX_EPOCH.naive_utc(), count.min(MAX_COUNT));
+        let times = std::iter::successors(self.cron.next(start), |it| self.cron.next(*it));
+        let times: Vec<_> =
+            times.take(count + SAMPLES).take_while(|it| *it - start < HORIZON).collect();
+        let spans = times.iter().zip(times.iter().skip(count)).map(|(first, last)| *last - *first);
+        spans.min().unwrap_or(HORIZON)
+    }
+
     /// The latest occurrence at or before `now`; `None` if there was none within a year, or `zones` lacks the time zone.
     #[must_use]
     pub fn last(&self, now: Timestamp, zones: &TimeZoneDatabase) -> Option<Timestamp> {

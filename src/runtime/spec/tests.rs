@@ -373,6 +373,7 @@ fn secret_or_config_template_reads_other_files_and_variables() {
             spec: spec.clone(),
             data,
             set_value: None,
+            protected_for: [].into(),
         })],
         configs: &[Arc::new(Config {
             id: config,

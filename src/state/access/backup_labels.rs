@@ -52,6 +52,7 @@ impl Authorizer<'_> {
                 ));
             }
             state.authorize_volume_operation(self.account, VolumeOperation::Snapshot, &volume)?;
+            state.authorize_retentions_of(spec, source)?;
             missing.extend(
                 state.scheduled_locations(&volume).into_iter().filter(|it| !limits.allows(it)),
             );

@@ -1,33 +1,92 @@
 //! Keeps deployers and operators away from the secrets with the cluster's own credentials: certificates, ACME state, the
 //! keys that ACME settings name, the access keys of volume backups, and the credentials of git repositories.
+//!
+//! A deployer can end the use of an admin's backup keys or git token, so the secret itself records that use.
 
-use std::fmt;
+use std::collections::BTreeSet;
+use std::sync::Arc;
 
+use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::certificate::{ACME, CERTIFICATE};
+use swarm_domain::git_source::GitSource;
 use swarm_domain::labels::BACKUP_CREDENTIALS;
-use swarm_domain::secret::reference::SecretOrConfigReference;
+use swarm_domain::secret::SystemSecretPurpose;
 use swarm_domain::{Secret, SecretId, ServiceSpec};
 
 use super::{AuthorizationResult, Authorizer};
+use crate::{Change, Object, ObjectKey, Precondition, State};
 
-/// The purpose for which the cluster itself uses a secret.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum SystemSecretPurpose {
-    Certificate,
-    Acme,
-    Backups,
-    GitRepository,
+impl State {
+    /// Adds to some changes the protection of the secrets that their services and git sources name as an admin's credentials.
+    /// What they name before the changes counts too, since an earlier release has recorded nothing.
+    pub(super) fn record_protected_secrets(&self, changes: &mut Vec<Change>) {
+        let named: BTreeSet<_> = changes.iter().flat_map(|it| self.admin_credentials(it)).collect();
+        for (name, purpose) in named {
+            let Some(named) = self.secrets_named(&name) else { continue };
+            let family = named.spec.version_family();
+            let versions = self.secrets.values().filter(|it| it.spec.version_family() == family);
+            for secret in versions.filter(|it| !it.protected_for.contains(&purpose)) {
+                protect(changes, secret, purpose);
+            }
+        }
+    }
+
+    fn admin_credentials(&self, change: &Change) -> Vec<(String, SystemSecretPurpose)> {
+        let of_spec = |spec: &ServiceSpec| {
+            Vec::from_iter(backup_credentials(spec).map(|it| (it, SystemSecretPurpose::Backups)))
+        };
+        let of_source = |source: &Arc<GitSource>| {
+            let name =
+                source.spec.credentials.clone().filter(|_| !self.is_owned_by_deployer(source));
+            name.map(|it| (it, SystemSecretPurpose::GitRepository))
+        };
+        if let Change::Delete { key: ObjectKey::GitSource(id), .. } = change {
+            return self.git_sources.get(id).and_then(of_source).into_iter().collect();
+        }
+        let Change::Put { object, .. } = change else { return Vec::new() };
+        if let Object::GitSource(new) = object {
+            return self
+                .git_sources
+                .get(&new.id)
+                .into_iter()
+                .chain([new])
+                .filter_map(of_source)
+                .collect();
+        }
+        if let Object::SpecVersion(new) = object {
+            return of_spec(&new.spec);
+        }
+        let Object::Service(service) = object else { return Vec::new() };
+        self.current_version(service.id).map(|it| of_spec(&it.spec)).unwrap_or_default()
+    }
+
+    fn is_owned_by_deployer(&self, source: &GitSource) -> bool {
+        let access = self.cluster.as_ref().and_then(|it| it.spec.access.as_ref());
+        let owner = source.owner.as_ref().and_then(|name| access?.account(name).ok());
+        owner.is_some_and(|it| !it.is_admin())
+    }
 }
 
-impl fmt::Display for SystemSecretPurpose {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::Certificate => "a certificate of the reverse proxy",
-            Self::Acme => "credentials for ordering certificates",
-            Self::Backups => "the credentials of a volume's backups",
-            Self::GitRepository => "the credentials of a git repository",
-        })
+/// Adds a purpose to the write of a secret among some changes, or adds such a write.
+fn protect(changes: &mut Vec<Change>, secret: &Secret, purpose: SystemSecretPurpose) {
+    for change in changes.iter_mut() {
+        if let Change::Put { object: Object::Secret(written), .. } = change
+            && written.id == secret.id
+        {
+            Arc::make_mut(written).protected_for.insert(purpose);
+            return;
+        }
     }
+    let mut protected = secret.clone();
+    protected.protected_for.insert(purpose);
+    let expect = Precondition::At(secret.meta.revision);
+    changes.push(Change::Put { object: Object::Secret(Arc::new(protected)), expect });
+}
+
+/// The secrets that the backup labels of a spec name. Backups by hand use them too, so they need no schedule.
+fn backup_credentials(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+    let mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
+    mounts.filter_map(BackupPlan::from_labels).map(|it| it.credentials).filter(|it| !it.is_empty())
 }
 
 impl Authorizer<'_> {
@@ -40,16 +99,16 @@ impl Authorizer<'_> {
             Some(old) => refuse(
                 "change",
                 old,
-                [&**old, new].into_iter().find_map(|it| self.system_use_of_any_version(it)),
+                [&**old, new].into_iter().find_map(|it| self.uses_of_any_version(it).pop_first()),
             ),
-            None => refuse("create", new, self.system_use_of_any_version(new)),
+            None => refuse("create", new, self.uses_of_any_version(new).pop_first()),
         }
     }
 
     /// Authorizes the removal of a secret.
     pub(super) fn check_secret_removal(&self, id: SecretId) -> AuthorizationResult {
         let secret = self.state.secrets.get(&id);
-        secret.map_or(Ok(()), |secret| refuse("remove", secret, self.system_use(secret)))
+        secret.map_or(Ok(()), |secret| refuse("remove", secret, self.uses(secret).pop_first()))
     }
 
     /// Authorizes the secrets that a spec's containers mount. Accounts with the deployer role may not change a service
@@ -68,7 +127,7 @@ impl Authorizer<'_> {
             refuse(
                 "deploy a service with",
                 secret,
-                self.system_use_of_any_version(secret).filter(|it| !is_kept(it)),
+                self.uses_of_any_version(secret).into_iter().find(|it| !is_kept(it)),
             )
         })
     }
@@ -76,47 +135,48 @@ impl Authorizer<'_> {
     /// Authorizes the use of a secret as the credentials of a git repository, to which its content is sent.
     pub(super) fn check_git_credentials(&self, secret: &Secret) -> AuthorizationResult {
         let other_use = self
-            .system_use_of_any_version(secret)
-            .filter(|it| *it != SystemSecretPurpose::GitRepository);
+            .uses_of_any_version(secret)
+            .into_iter()
+            .find(|it| *it != SystemSecretPurpose::GitRepository);
         refuse("follow a repository with", secret, other_use)
     }
 
     /// A new value goes to all versions of a secret, so each of them can reveal what the cluster uses.
-    fn system_use_of_any_version(&self, secret: &Secret) -> Option<SystemSecretPurpose> {
+    fn uses_of_any_version(&self, secret: &Secret) -> BTreeSet<SystemSecretPurpose> {
         let family = secret.spec.version_family();
         let others = self
             .state
             .secrets
             .values()
             .filter(|it| it.id != secret.id && it.spec.version_family() == family);
-        std::iter::once(secret).chain(others.map(AsRef::as_ref)).find_map(|it| self.system_use(it))
+        std::iter::once(secret)
+            .chain(others.map(AsRef::as_ref))
+            .flat_map(|it| self.uses(it))
+            .collect()
     }
 
-    fn system_use(&self, secret: &Secret) -> Option<SystemSecretPurpose> {
+    /// Returns what the cluster uses a secret for, and what an admin has used it for.
+    fn uses(&self, secret: &Secret) -> BTreeSet<SystemSecretPurpose> {
         let (state, labels) = (self.state, &secret.spec.labels);
         let is_named = |name: &str| name.eq_ignore_ascii_case(&secret.spec.name);
-        if labels.contains_key(CERTIFICATE) {
-            return Some(SystemSecretPurpose::Certificate);
-        }
         let acme = state.cluster.iter().filter_map(|cluster| cluster.spec.acme.as_ref());
-        if labels.contains_key(ACME) || acme.flat_map(|it| it.secrets()).any(|(it, _)| is_named(it))
-        {
-            return Some(SystemSecretPurpose::Acme);
-        }
+        let is_for_acme = labels.contains_key(ACME)
+            || acme.flat_map(|it| it.secrets()).any(|(it, _)| is_named(it));
         let services = state.services.values().filter(|service| !service.removing);
         let specs = services.filter_map(|service| state.current_spec(service));
-        let is_for_backups = specs.flat_map(|spec| spec.secret_and_config_references()).any(|it| {
-            matches!(it, SecretOrConfigReference::BackupCredentials { secret, .. } if is_named(&secret))
-        });
         let limits = state.cluster.iter().flat_map(|it| it.spec.stacks.iter().flatten());
         let mut allowed =
             limits.flat_map(|it| &it.backup_labels).filter_map(|it| it.split_once('='));
-        if is_for_backups || allowed.any(|(key, name)| key == BACKUP_CREDENTIALS && is_named(name))
-        {
-            return Some(SystemSecretPurpose::Backups);
-        }
+        let is_for_backups = specs.flat_map(|it| backup_credentials(it)).any(|it| is_named(&it))
+            || allowed.any(|(key, name)| key == BACKUP_CREDENTIALS && is_named(name));
         let mut of_git = state.git_sources.values().filter_map(|it| it.spec.credentials.as_deref());
-        of_git.any(is_named).then_some(SystemSecretPurpose::GitRepository)
+        let current = [
+            labels.contains_key(CERTIFICATE).then_some(SystemSecretPurpose::Certificate),
+            is_for_acme.then_some(SystemSecretPurpose::Acme),
+            is_for_backups.then_some(SystemSecretPurpose::Backups),
+            of_git.any(is_named).then_some(SystemSecretPurpose::GitRepository),
+        ];
+        current.into_iter().flatten().chain(secret.protected_for.iter().copied()).collect()
     }
 }
 

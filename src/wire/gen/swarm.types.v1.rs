@@ -605,6 +605,9 @@ pub struct SecretOrConfig {
     pub data: ::prost::bytes::Bytes,
     #[prost(message, optional, tag = "5")]
     pub set_value: ::core::option::Option<SetValue>,
+    /// format 9
+    #[prost(bytes = "bytes", tag = "6")]
+    pub protected_for_json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetValue {
@@ -1022,6 +1025,9 @@ pub struct Stack {
     /// format 8
     #[prost(bytes = "bytes", tag = "6")]
     pub paused_hosts_json: ::prost::bytes::Bytes,
+    /// format 9
+    #[prost(bytes = "bytes", tag = "7")]
+    pub retentions_json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StackContent {

@@ -5,7 +5,8 @@ use std::sync::Arc;
 use swarm_domain::service::responses::ResponseStatus;
 use swarm_domain::service::update_cause::UpdateCause;
 use swarm_domain::service::{UpdateState, UpdateStatus};
-use swarm_domain::{Service, ServiceId, Timestamp};
+use swarm_domain::stack::Stack;
+use swarm_domain::{Secret, Service, ServiceId, Timestamp};
 use swarm_state::Object;
 
 use super::format_7::assert_encoding_ends_with;
@@ -41,4 +42,21 @@ fn an_update_stores_its_cause() {
         Object::Service(Arc::new(Service { update, ..service() })),
         text.as_bytes(),
     );
+}
+
+#[test]
+fn a_secret_stores_what_it_is_protected_for() {
+    let text = r#"["backups","git-repository"]"#;
+    let secret = Secret {
+        protected_for: serde_json::from_str(text).unwrap(),
+        ..swarm_state::fixtures::secret(1)
+    };
+    assert_encoding_ends_with(Object::Secret(Arc::new(secret)), text.as_bytes());
+}
+
+#[test]
+fn a_stack_stores_who_has_set_its_retentions() {
+    let text = r#"{"shop_a":{"Admin":{"Keep":"30","Schedule":"@daily"}},"shop_b*":"Deployer"}"#;
+    let stack = Stack { retentions: serde_json::from_str(text).unwrap(), ..Stack::new("shop") };
+    assert_encoding_ends_with(Object::Stack(Arc::new(stack)), text.as_bytes());
 }

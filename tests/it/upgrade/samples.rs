@@ -277,6 +277,7 @@ fn secret() -> Secret {
         spec: serde_json::from_value(json!({"Name": "key", "Labels": {"a": "b"}, "X": 1})).unwrap(),
         data: Sensitive::new(&[0, 1, 255]),
         set_value: None,
+        protected_for: [].into(),
     }
 }
 

@@ -532,6 +532,7 @@ fn secret() -> impl Strategy<Value = Secret> {
         spec,
         data: Sensitive::new(&data),
         set_value: None,
+        protected_for: [].into(),
     })
 }
 
