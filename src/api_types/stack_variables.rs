@@ -10,6 +10,9 @@ use serde::{Deserialize, Serialize};
 #[expect(missing_debug_implementations, reason = "may hold a secret")]
 pub struct StoredVariablesResponse {
     pub variables: Vec<StoredVariable>,
+    /// The variables that deployers have set or removed, each with its value before that. Only admins get them.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub unconfirmed: BTreeMap<String, Option<String>>,
 }
 
 #[derive(Clone, Serialize, Deserialize)]

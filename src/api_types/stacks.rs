@@ -1,5 +1,7 @@
 //! The request and response of `POST /x/v1/stacks/check`.
 
+use std::collections::BTreeSet;
+
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 use swarm_domain::service::autoscale::Autoscale;
@@ -17,6 +19,9 @@ pub struct DeployCheckRequest {
     /// The stack that the steps change. Its other services get their warnings too.
     #[serde(default)]
     pub stack: Option<String>,
+    /// The services whose steps get only the permissions of the stack's deployers, although an admin sends the request.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub as_deployer: BTreeSet<String>,
 }
 
 /// One step of a stack deployment: a change to one network, secret, config or service.

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use swarm_domain::access::{Account, AuthenticationError, ChangeAuthorRole, Permission};
+use swarm_domain::access::{
+    AccessRole, Account, AuthenticationError, ChangeAuthorRole, Permission, RoleGrant,
+};
 use swarm_domain::route::RouteLabelAuthorRole;
 use swarm_domain::{ServiceId, ServiceSpec};
 use swarm_state::{Change, State};
@@ -151,6 +153,23 @@ pub struct ChangeOrigin {
 }
 
 impl ChangeOrigin {
+    /// Limits an admin to the role of a stack's deployers, for a dry run whose denials need no audit record. Other callers keep
+    /// their own roles.
+    #[must_use]
+    pub fn as_deployer_of(&self, stack: &str) -> Self {
+        if !self.caller.is_admin() {
+            return self.clone();
+        }
+        let grant =
+            RoleGrant { stack: Some(stack.to_owned()), ..RoleGrant::of(AccessRole::Deployer) };
+        let account = Account {
+            name: self.caller.name().to_owned(),
+            grants: vec![grant],
+            ..Account::default()
+        };
+        Self { caller: Caller::Account(Arc::new(account)), ..Self::default() }
+    }
+
     /// Returns the requester for changes that the daemon makes on its own, or to complete an action that it has already
     /// authorized.
     pub fn daemon() -> Self {

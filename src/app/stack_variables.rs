@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use swarm_domain::Format;
+use swarm_domain::access::ChangeAuthorRole;
 use swarm_domain::stack::Stack;
 
 use super::formats::require_format;
@@ -23,12 +24,22 @@ pub async fn update(
     let decide = |read: &RequestStateSnapshot| {
         require_format(&read.view, Format::STACK_VARIABLES, "stored variables")?;
         let mut stack = read.view.stack_or_new(name);
-        if let Some(absent) = remove.iter().find(|it| !stack.variables.0.contains_key(*it)) {
+        // An admin confirms a deployer's removal by repeating it.
+        let is_known = |name: &String| {
+            stack.variables.0.contains_key(name)
+                || by.caller.is_admin() && stack.unconfirmed_variables.0.contains_key(name)
+        };
+        if let Some(absent) = remove.iter().find(|it| !is_known(it)) {
             return Err(Error::missing(format!(
                 "stack {name} has no variable {absent:?}, so nothing was changed: `swarm stack env ls {name}` lists them"
             )));
         }
-        stack.edit_variables(set, remove);
+        let records_author = read.view.format().has(Format::ADMIN_OWNERSHIP);
+        stack.edit_variables(
+            if records_author { by.caller.author() } else { ChangeAuthorRole::Admin },
+            set,
+            remove,
+        );
         stack.variables.check().map_err(Error::invalid)?;
         Ok(read.view.stack_change(stack).into_iter().collect())
     };

@@ -42,6 +42,7 @@ pub(crate) mod storage_classes;
 #[cfg(test)]
 mod tests;
 mod timeout;
+mod unconfirmed_variables;
 pub mod unfinished;
 mod versions;
 mod wildcard;

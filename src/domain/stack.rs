@@ -20,7 +20,8 @@ pub use snapshot::{RecordedNetwork, RecordedService, SnapshotIndex, StackSnapsho
 
 use serde::{Deserialize, Serialize};
 
-use self::variables::StoredVariables;
+use self::variables::{StoredVariables, UnconfirmedVariables};
+use super::access::ChangeAuthorRole;
 use super::backup::retention::RetentionOwner;
 use super::route::pause::PausedHosts;
 use super::{Meta, StackId};
@@ -54,6 +55,7 @@ pub struct Stack {
     /// The stack's last deployments, oldest first.
     pub deploys: Vec<DeployRecord>,
     pub variables: StoredVariables,
+    pub unconfirmed_variables: UnconfirmedVariables,
     pub paused_hosts: PausedHosts,
     /// Who has set the retention of each volume's backups, by the volume's name, with `*` for a slot. An admin's retention
     /// outlives the service and the volume, as the backups do.
@@ -74,6 +76,7 @@ impl Stack {
             variables,
             paused_hosts,
             retentions: BTreeMap::new(),
+            unconfirmed_variables: UnconfirmedVariables::default(),
         }
     }
 
@@ -84,12 +87,27 @@ impl Stack {
             && self.variables.0.is_empty()
             && self.paused_hosts.is_empty()
             && self.retentions.is_empty()
+            && self.unconfirmed_variables.0.is_empty()
     }
 
     /// Removes and sets stored variables, and notes in the recorded deployments which ones are gone.
-    pub fn edit_variables(&mut self, set: &BTreeMap<String, String>, remove: &[String]) {
+    pub fn edit_variables(
+        &mut self,
+        author: ChangeAuthorRole,
+        set: &BTreeMap<String, String>,
+        remove: &[String],
+    ) {
+        let unconfirmed = &mut self.unconfirmed_variables.0;
+        for name in set.keys().chain(remove) {
+            let confirmed =
+                unconfirmed.remove(name).unwrap_or_else(|| self.variables.0.get(name).cloned());
+            if author == ChangeAuthorRole::Deployer {
+                unconfirmed.insert(name.clone(), confirmed);
+            }
+        }
         self.variables.0.retain(|name, _| !remove.contains(name));
         self.variables.0.extend(set.clone());
+        unconfirmed.retain(|name, confirmed| self.variables.0.get(name) != confirmed.as_ref());
         for record in &mut self.deploys {
             let mut bytes = 0;
             record.removed_variables.extend(remove.iter().cloned());

@@ -143,6 +143,10 @@ pub struct Stack {
     /// The files that describe the stack, in the form in which the stack's history stores them.
     pub source_files: Vec<DeployFile>,
     pub variables: VariablesBySource,
+    /// The stored variables that deployers have changed, if an admin deploys the stack.
+    pub unconfirmed_variables: Vec<String>,
+    /// The services that these changes affect, by their names in the swarm.
+    pub unconfirmed_services: BTreeSet<String>,
     /// The format of these files, whose keys error messages use.
     pub format: StackFormat,
 }

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use bytes::Bytes;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use swarm_domain::stack::variables::StoredVariables;
+use swarm_domain::stack::variables::{StoredVariables, UnconfirmedVariables};
 use swarm_domain::stack::{Stack, StackContent};
 use swarm_domain::{StackContentId, StackId, from_json};
 
@@ -22,6 +22,7 @@ impl From<&Stack> for types::Stack {
             variables_json: encode_map(&it.variables.0),
             paused_hosts_json: encode_map(&it.paused_hosts),
             retentions_json: encode_map(&it.retentions),
+            unconfirmed_variables_json: encode_map(&it.unconfirmed_variables.0),
         }
     }
 }
@@ -38,6 +39,10 @@ impl TryFrom<types::Stack> for Stack {
             variables: StoredVariables(decode_map("variables_json", &it.variables_json)?),
             paused_hosts: decode_map("paused_hosts_json", &it.paused_hosts_json)?,
             retentions: decode_map("retentions_json", &it.retentions_json)?,
+            unconfirmed_variables: UnconfirmedVariables(decode_map(
+                "unconfirmed_variables_json",
+                &it.unconfirmed_variables_json,
+            )?),
         })
     }
 }

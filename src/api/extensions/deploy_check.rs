@@ -44,6 +44,7 @@ pub(crate) async fn check(
     let app = ctx.app.for_dry_run(&names).await?;
     // With an idempotency key, all objects of a kind would get the same ID.
     let by = ChangeOrigin { key: None, ..req.by };
+    let deployer = by.as_deployer_of(request.stack.as_deref().unwrap_or_default());
     let mut rejections: Vec<DeployStepRejection> = Vec::new();
     let mut warnings = Vec::new();
     for step in &request.steps {
@@ -51,7 +52,8 @@ pub(crate) async fn check(
             continue;
         }
         let warning = |message| DeployStepWarning { name: step.name.clone(), message };
-        let error = match Box::pin(try_step(&app, &by, step)).await {
+        let author = if request.as_deployer.contains(&step.name) { &deployer } else { &by };
+        let error = match Box::pin(try_step(&app, author, step)).await {
             Ok(found) => {
                 warnings.extend(found.into_iter().map(warning));
                 continue;

@@ -21,10 +21,13 @@ pub(crate) async fn list(
     req: ApiRequest,
 ) -> Result<Response, Error> {
     let (read, sees_values) = (ctx.read(&req).await?, req.by.caller.deploys_stack(&stack));
-    let stored = read.view.stack_or_new(&stack).variables.0.into_iter();
+    let stack = read.view.stack_or_new(&stack);
+    let stored = stack.variables.0.into_iter();
+    let unconfirmed =
+        if req.by.caller.is_admin() { stack.unconfirmed_variables.0 } else { [].into() };
     let variables =
         stored.map(|(name, value)| StoredVariable { name, value: sees_values.then_some(value) });
-    Ok(read.json(&StoredVariablesResponse { variables: variables.collect() }))
+    Ok(read.json(&StoredVariablesResponse { variables: variables.collect(), unconfirmed }))
 }
 
 /// `POST /x/v1/stacks/{name}/variables`: sets and removes variables.

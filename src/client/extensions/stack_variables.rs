@@ -5,7 +5,7 @@ use swarm_api_types::stack_variables::{
     StoredVariable, StoredVariablesResponse, UpdateStoredVariablesRequest,
 };
 use swarm_domain::Format;
-use swarm_domain::stack::variables::StoredVariables;
+use swarm_domain::stack::variables::{StoredVariables, UnconfirmedVariables};
 
 use crate::{ApiError, ApiPath, Client, explain_unknown_route};
 
@@ -33,12 +33,19 @@ impl Client {
         self.post(&path(stack), request).await.map_err(explain_unknown_route)
     }
 
-    /// Returns the stored variables with which the files of a stack are loaded.
-    pub(crate) async fn variables_to_deploy(&self, stack: &str) -> anyhow::Result<StoredVariables> {
-        let listed = match self.get::<StoredVariablesResponse>(&path(stack)).await {
-            Err(error) if self.lacks_stored_variables(&error).await => Vec::new(),
-            response => response?.variables,
-        };
+    /// Returns the stored variables with which the files of a stack are loaded, and for an admin which of them deployers have
+    /// changed.
+    pub(crate) async fn variables_to_deploy(
+        &self,
+        stack: &str,
+    ) -> anyhow::Result<(StoredVariables, UnconfirmedVariables)> {
+        let StoredVariablesResponse { variables: listed, unconfirmed } =
+            match self.get(&path(stack)).await {
+                Err(error) if self.lacks_stored_variables(&error).await => {
+                    return Ok(Default::default());
+                }
+                response => response?,
+            };
         let mut variables = StoredVariables::default();
         for StoredVariable { name, value } in listed {
             let value = value.with_context(|| {
@@ -46,7 +53,7 @@ impl Client {
             })?;
             variables.0.insert(name, value);
         }
-        Ok(variables)
+        Ok((variables, UnconfirmedVariables(unconfirmed)))
     }
 
     /// An older daemon refuses an unknown route to accounts. For admins it asks its engine, which may be down.

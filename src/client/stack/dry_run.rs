@@ -20,14 +20,13 @@ pub(super) async fn check(
     stack: &str,
     plan: &mut StackPlan,
 ) -> anyhow::Result<()> {
-    let steps: Vec<_> = plan.changing_steps().flat_map(requests).collect();
-    if steps.is_empty() {
+    let request = request(stack, plan);
+    if request.steps.is_empty() {
         for service in client.list_services(&stack_filter(stack)).await? {
             service.warnings.into_iter().for_each(|it| add_warning(plan, &service.spec.name, it));
         }
         return Ok(());
     }
-    let request = DeployCheckRequest { steps, stack: Some(stack.to_owned()) };
     let response = client.check_deploy(&request).await?.unwrap_or_default();
     ensure_no_rejections(stack, plan.format, &response.rejections)?;
     response.warnings.into_iter().for_each(|it| add_warning(plan, &it.name, it.message));
@@ -35,6 +34,12 @@ pub(super) async fn check(
         client.check_device_support(spec).await?;
     }
     check_subpath_support(stack, plan, client.cluster_format()).await
+}
+
+/// Returns the request for the dry run of a plan.
+pub(super) fn request(stack: &str, plan: &StackPlan) -> DeployCheckRequest {
+    let steps = plan.changing_steps().flat_map(requests).collect();
+    DeployCheckRequest { steps, stack: Some(stack.to_owned()), as_deployer: [].into() }
 }
 
 /// Adds a warning to the step of a service. A rollback has no steps yet for the services that it leaves alone.

@@ -1,7 +1,7 @@
 //! Reads the files of a stack.
 
 use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,7 @@ use swarm_manifest::{
 };
 use swarm_values::{UsageError, env};
 
-use super::default_files;
+use super::{default_files, unconfirmed_variables};
 use crate::observer::{ClientWithOutputObserver, Observer};
 use crate::os;
 
@@ -92,8 +92,55 @@ impl StackFiles {
             None => self.name_in_files(session.out, &cache)?,
         };
         check_name(&name)?;
-        self.request.stored_variables = session.client.variables_to_deploy(&name).await?;
-        self.convert(session.out, &name, &cache)
+        let (stored, unconfirmed) = session.client.variables_to_deploy(&name).await?;
+        let mut confirmed = self.clone();
+        confirmed.request.stored_variables = unconfirmed.reverted(&stored);
+        self.request.stored_variables = stored;
+        let mut stack = self.convert(session.out, &name, &cache)?;
+        if !unconfirmed.0.is_empty() {
+            let (confirmed, confirmed_inputs) = confirmed.stack_with_inputs(&name, &cache)?;
+            unconfirmed_variables::compare(&mut stack, &confirmed, &unconfirmed)?;
+            let inputs = self.stack_with_inputs(&name, &cache)?.1;
+            unconfirmed_variables::check_inputs(&stack, &inputs, &confirmed_inputs)?;
+        }
+        Ok(stack)
+    }
+
+    /// Converts the files whatever their errors, and returns which files and variables of this process that has read.
+    fn stack_with_inputs(
+        &self,
+        name: &str,
+        cache: &FileCache,
+    ) -> anyhow::Result<(Stack, BTreeSet<String>)> {
+        with_outside(&self.variables, cache, |outside| {
+            let inputs = RefCell::new(BTreeSet::new());
+            let record = |input: String| inputs.borrow_mut().extend([input]);
+            let read = |path: &Path, most| {
+                (outside.read)(path, most).inspect(|_| record(path.display().to_string()))
+            };
+            let variable =
+                |name: &str| (outside.variable)(name).inspect(|_| record(format!("${name}")));
+            let outside = ClientEnvironment { read: &read, variable: &variable, dir: outside.dir };
+            let stack = self.project_and_stack(name, &outside, &Diagnostics::default())?.1;
+            Ok((stack, inputs.take()))
+        })
+    }
+
+    fn project_and_stack(
+        &self,
+        name: &str,
+        outside: &ClientEnvironment<'_>,
+        log: &Diagnostics,
+    ) -> anyhow::Result<(Project, Stack)> {
+        let project = self.load(outside, log)?;
+        let mut stack = project.stack(name, outside, log);
+        for file in &self.traefik_files {
+            for file in manifests(file.clone())? {
+                swarm_manifest::traefik_file::define(&mut stack, &file, outside, log);
+            }
+        }
+        label_forward_auth_services(&mut stack);
+        Ok((project, stack))
     }
 
     /// Converts the files without reporting anything. The stack is incomplete if the diagnostics have errors.
@@ -142,14 +189,7 @@ impl StackFiles {
     ) -> anyhow::Result<Stack> {
         with_outside(&self.variables, cache, |outside| {
             let log = Diagnostics::default();
-            let project = self.load(outside, &log)?;
-            let mut stack = project.stack(name, outside, &log);
-            for file in &self.traefik_files {
-                for file in manifests(file.clone())? {
-                    swarm_manifest::traefik_file::define(&mut stack, &file, outside, &log);
-                }
-            }
-            label_forward_auth_services(&mut stack);
+            let (project, mut stack) = self.project_and_stack(name, outside, &log)?;
             if self.strict {
                 project.report_settings_without_effect(&stack, &log);
             }

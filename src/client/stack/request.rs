@@ -19,7 +19,10 @@ use super::history::HistoryHead;
 use super::plan::{DeployedStackState, OrphanedServicePolicy, StackPlan};
 use super::relative_paths::{self, RelativePathOptions, ResolvedPaths};
 use super::unfinished::remove_abandoned;
-use super::{checks, dry_run, list_with_canaries, mutations, preserve, routes, storage_classes};
+use super::{
+    checks, dry_run, list_with_canaries, mutations, preserve, routes, storage_classes,
+    unconfirmed_variables,
+};
 use crate::observer::ClientWithOutputObserver;
 use crate::{Client, image, reply};
 
@@ -116,6 +119,7 @@ impl DeployRequest {
         remove_abandoned(&mut plan, &stack, &created_services);
         checks::check_policy(&plan, &policy)?;
         dry_run::check(client, &stack.name, &mut plan).await?;
+        Box::pin(unconfirmed_variables::check_plan(client, &stack, &plan)).await?;
         routes::add_route_notes(client, &mut plan).await?;
         if !matches!(history_head, HistoryHead::Unavailable)
             && !DeployFile::fit_in_history(&stack.source_files)

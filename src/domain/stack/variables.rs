@@ -47,6 +47,30 @@ impl StoredVariables {
     }
 }
 
+/// The variables that deployers have set or removed, each with the value that it had before; `None` if it had none. An admin
+/// confirms such a change by setting or removing the variable.
+#[derive(Clone, Default, PartialEq, Eq)]
+pub struct UnconfirmedVariables(pub BTreeMap<String, Option<String>>);
+
+impl fmt::Debug for UnconfirmedVariables {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_set().entries(self.0.keys()).finish()
+    }
+}
+
+impl UnconfirmedVariables {
+    /// Returns the stored variables as the admins have left them.
+    #[must_use]
+    pub fn reverted(&self, stored: &StoredVariables) -> StoredVariables {
+        let mut confirmed = stored.clone();
+        for (name, value) in &self.0 {
+            confirmed.0.remove(name);
+            confirmed.0.extend(value.clone().map(|value| (name.clone(), value)));
+        }
+        confirmed
+    }
+}
+
 pub(crate) fn check_name(name: &str) -> Result<(), String> {
     if name.is_empty() || !name.chars().all(|it| it.is_ascii_alphanumeric() || it == '_') {
         return Err(format!("the variable name {name:?} may contain only letters, digits and _"));

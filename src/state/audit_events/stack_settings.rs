@@ -16,7 +16,8 @@ pub(super) fn written(state: &State, new: &Stack) -> Vec<AuditEvent> {
         let action = if new.paused_hosts.contains_key(host) { "pause" } else { "resume" };
         events.push(event(action, "route", host, stack));
     }
-    let names = changed_keys(&old.variables.0, &new.variables.0);
+    let mut names = changed_keys(&old.variables.0, &new.variables.0);
+    names.extend(changed_keys(&old.unconfirmed_variables.0, &new.unconfirmed_variables.0));
     if !names.is_empty() {
         let fields = names.iter().map(|name| format!("Variables.{name}")).collect();
         events.push(write_event("stack", stack, stack, Some(fields)));

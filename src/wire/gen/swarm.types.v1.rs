@@ -1028,6 +1028,9 @@ pub struct Stack {
     /// format 9
     #[prost(bytes = "bytes", tag = "7")]
     pub retentions_json: ::prost::bytes::Bytes,
+    /// format 9
+    #[prost(bytes = "bytes", tag = "8")]
+    pub unconfirmed_variables_json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct StackContent {

@@ -60,3 +60,10 @@ fn a_stack_stores_who_has_set_its_retentions() {
     let stack = Stack { retentions: serde_json::from_str(text).unwrap(), ..Stack::new("shop") };
     assert_encoding_ends_with(Object::Stack(Arc::new(stack)), text.as_bytes());
 }
+
+#[test]
+fn a_stack_stores_the_values_that_deployers_have_replaced() {
+    let (text, mut stack) = (r#"{"A":"1","B":null}"#, Stack::new("shop"));
+    stack.unconfirmed_variables.0 = serde_json::from_str(text).unwrap();
+    assert_encoding_ends_with(Object::Stack(Arc::new(stack)), text.as_bytes());
+}

@@ -113,3 +113,20 @@ async fn a_default_counts_unless_a_service_runs_with_another_value() {
     editor.deploy_from_folder(&first, &[("MEMORY", "256m")]).await;
     assert!(editor.plan(&edited).await["Errors"].to_string().contains("MEMORY is not known"));
 }
+
+#[tokio::test]
+async fn an_admins_edit_applies_a_deployers_variable_to_an_admins_setting_only_if_it_confirms_it() {
+    let mut editor = StackEditor::new().await;
+    let file = "services: {web: {image: 'web:${TAG:-1}'}, db: {image: 'db:1', deploy: {labels: {swarm.priority: '${RANK}'}}}}";
+    editor.api.post("/x/v1/stacks/site/variables", &json!({"Set": {"RANK": "5"}})).await;
+    editor.deploy_from_folder(file, &[]).await;
+    editor.plan_and_apply(&edit(json!({"Set": {"RANK": "900"}, "StoreOnly": true}))).await;
+    editor.token = editor.api.account("ben", json!({"Role": "admin"})).await;
+    for change in [edit(json!({"Set": {"OTHER": "1"}})), deploy(file, &json!({}))] {
+        let errors = editor.plan(&change).await["Errors"].to_string();
+        assert!(errors.contains("(RANK), which affects service site_db"), "{errors}");
+    }
+    let changed = editor.plan_and_apply(&edit(json!({"Set": {"RANK": "900"}}))).await;
+    assert_eq!(changed, ["site_db Labels.swarm.priority=900"]);
+    assert_eq!(editor.deploy_from_folder(file, &[]).await, 0);
+}

@@ -22,6 +22,7 @@ use crate::stack::deploy::PlannedDeploy;
 use crate::stack::files::{check_name, label_forward_auth_services};
 use crate::stack::plan::{ObjectKind, OrphanedServicePolicy, PlanAction};
 use crate::stack::request::{BuildMode, DeployRequest, ImageResolution};
+use crate::stack::unconfirmed_variables;
 
 /// The edited files of a stack, with the options of their deployment.
 pub(super) struct StackFileEdit<'a> {
@@ -59,7 +60,7 @@ impl StackFileEdit<'_> {
         let unset = self.stored.unset().map(|name| (name.clone(), None));
         let given = unset.chain(self.variables.clone()).collect_map();
         let deployed = DeployedStack { name: self.stack, files, snapshot: self.current, variables };
-        let edited = without_folder::convert(deployed, self.files, &given);
+        let mut edited = without_folder::convert(deployed, self.files, &given);
         let needs_check = edited
             .variables
             .values()
@@ -84,6 +85,7 @@ impl StackFileEdit<'_> {
         if !response.errors.is_empty() {
             return Ok(None);
         }
+        self.compare_with_confirmed(&mut edited.stack, deployed, given)?;
         response.stores_files = edited.stack.source_files != stored;
         let in_files: BTreeSet<_> =
             edited.stack.services.values().map(|it| &it.spec.name).collect();
@@ -102,6 +104,26 @@ impl StackFileEdit<'_> {
             .retain(|it| it.action != PlanAction::Keep || !response.orphans.contains(&it.name));
         planned.has_new_files = response.stores_files;
         Ok(Some(planned))
+    }
+
+    /// Compares a stack with what the files give without the variables that deployers have changed.
+    fn compare_with_confirmed(
+        &self,
+        stack: &mut Stack,
+        deployed: DeployedStack<'_>,
+        mut given: BTreeMap<String, Option<String>>,
+    ) -> anyhow::Result<()> {
+        let unconfirmed = &self.stored.unconfirmed;
+        if unconfirmed.0.is_empty() {
+            return Ok(());
+        }
+        given.retain(|name, _| {
+            self.variables.contains_key(name) || !unconfirmed.0.contains_key(name)
+        });
+        let deployed =
+            DeployedStack { variables: &unconfirmed.reverted(deployed.variables), ..deployed };
+        let confirmed = without_folder::convert(deployed, self.files, &given).stack;
+        unconfirmed_variables::compare(stack, &confirmed, unconfirmed)
     }
 
     /// Returns the services that the stored files give as they run, with the stored variables before or after the change.

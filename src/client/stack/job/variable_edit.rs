@@ -9,7 +9,7 @@ use swarm_api_types::stack_jobs::{StackFileMessage, StackPlanResponse};
 use swarm_api_types::stack_variables::{
     StoredVariablesEdit, UpdateStoredVariablesRequest, VariablesDeployment, VariablesPlan,
 };
-use swarm_domain::stack::variables::StoredVariables;
+use swarm_domain::stack::variables::{StoredVariables, UnconfirmedVariables};
 use swarm_domain::stack::{DeployFile, StackSnapshot};
 use swarm_domain::text::base64;
 
@@ -28,6 +28,10 @@ pub(super) struct PendingVariables {
     pub(super) after: StoredVariables,
     /// The variables whose running values a deployment must not keep.
     removed: BTreeSet<String>,
+    /// The deployers' changes that this change does not confirm.
+    pub(super) unconfirmed: UnconfirmedVariables,
+    /// The variables that this change confirms, which are stored even if their values stay.
+    confirmed: BTreeSet<String>,
 }
 
 impl PendingVariables {
@@ -36,8 +40,16 @@ impl PendingVariables {
         stack: &str,
         history: &StackHistoryResponse,
     ) -> anyhow::Result<Self> {
-        let before = client.variables_to_deploy(stack).await?;
-        Ok(Self { after: before.clone(), before, removed: history.removed_variables.clone() })
+        let (before, unconfirmed) = client.variables_to_deploy(stack).await?;
+        let removed = history.removed_variables.clone();
+        Ok(Self { after: before.clone(), before, removed, unconfirmed, confirmed: BTreeSet::new() })
+    }
+
+    /// Sets or removes a variable.
+    fn change(&mut self, name: &str, value: Option<String>) {
+        self.after.0.remove(name);
+        self.after.0.extend(value.map(|value| (name.to_owned(), value)));
+        self.confirmed.extend(self.unconfirmed.0.remove(name).map(|_| name.to_owned()));
     }
 
     /// Adds the values that were entered for a deployment. A variable that is left unset is removed.
@@ -46,21 +58,22 @@ impl PendingVariables {
         entered: &BTreeMap<String, Option<String>>,
     ) -> anyhow::Result<()> {
         for (name, value) in entered {
-            self.after.0.remove(name);
-            self.after.0.extend(value.clone().map(|value| (name.clone(), value)));
+            self.change(name, value.clone());
         }
         self.after.check().map_err(anyhow::Error::msg)
     }
 
     fn add_edit(&mut self, edit: &StoredVariablesEdit) -> anyhow::Result<()> {
-        self.after.0.retain(|name, _| !edit.remove.contains(name));
+        edit.remove.iter().for_each(|name| self.change(name, None));
         self.removed.extend(edit.remove.iter().cloned());
         if let Some(file) = &edit.env_file {
             let bytes = base64::decode(file).map_err(|error| anyhow!("EnvFile: {error}"))?;
             let parsed = swarm_manifest::parse_env_file(&bytes, &|_| None, BTreeMap::new());
-            self.after.0.extend(parsed.map_err(|(line, text)| anyhow!(".env:{line}: {text}"))?);
+            for (name, value) in parsed.map_err(|(line, text)| anyhow!(".env:{line}: {text}"))? {
+                self.change(&name, Some(value));
+            }
         }
-        self.after.0.extend(edit.set.clone());
+        edit.set.iter().for_each(|(name, value)| self.change(name, Some(value.clone())));
         self.after.check().map_err(anyhow::Error::msg)
     }
 
@@ -71,8 +84,11 @@ impl PendingVariables {
 
     fn request(&self) -> UpdateStoredVariablesRequest {
         let mut set = self.after.0.clone();
-        set.retain(|name, value| self.before.0.get(name) != Some(&*value));
-        let remove = self.before.0.keys().filter(|name| !self.after.0.contains_key(*name));
+        set.retain(|name, value| {
+            self.before.0.get(name) != Some(&*value) || self.confirmed.contains(name)
+        });
+        let known: BTreeSet<_> = self.before.0.keys().chain(&self.confirmed).collect();
+        let remove = known.into_iter().filter(|name| !self.after.0.contains_key(*name));
         UpdateStoredVariablesRequest { set, remove: remove.cloned().collect() }
     }
 
@@ -96,7 +112,7 @@ impl PendingVariables {
     }
 
     pub(super) async fn store(&self, client: &Client, stack: &str) -> anyhow::Result<()> {
-        if self.before == self.after {
+        if self.before == self.after && self.confirmed.is_empty() {
             return Ok(());
         }
         client.update_stack_variables(stack, &self.request()).await
@@ -126,6 +142,10 @@ impl VariableEditPlanner<'_> {
         let deployment = self.deployment(source.as_ref());
         response.stored_variables = Some(pending.describe(deployment));
         let mut effective = pending.clone();
+        if source.is_some() {
+            // A commit is deployed with a deployer's role.
+            effective.unconfirmed = UnconfirmedVariables::default();
+        }
         for name in source.iter().flat_map(|it| it.spec.variables.keys()) {
             effective.removed.remove(name);
             if effective.after.0.remove(name) != effective.before.0.remove(name) {

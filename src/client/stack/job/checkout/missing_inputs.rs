@@ -24,7 +24,7 @@ pub(super) async fn find(
     name: &str,
     mut files: StackFiles,
 ) -> anyhow::Result<BTreeSet<MissingInput>> {
-    files.request.stored_variables = client.variables_to_deploy(name).await?;
+    files.request.stored_variables = client.variables_to_deploy(name).await?.0;
     let (mut missing, mut valid) = (BTreeSet::new(), None);
     for _ in 0..MAX_READINGS {
         let (stack, log) = files.trial_stack(name)?;
