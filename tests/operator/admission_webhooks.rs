@@ -21,6 +21,9 @@ use super::{Operator, check_sequences};
 const SEEDS: std::ops::Range<u64> = 0..30;
 /// The name of the webhook that never responds.
 const UNREACHABLE: &str = "unreachable";
+/// The name of the webhook that refuses more than [`MAX_REPLICAS`].
+pub(super) const REPLICA_LIMIT: &str = "replica-limit";
+pub(super) const MAX_REPLICAS: u64 = 2;
 /// The environment variable that the mutating webhook adds.
 const VARIABLE: &str = "REGION=eu";
 
@@ -48,6 +51,9 @@ impl AdmissionWebhookClient for SimulatedWebhooks {
         Box::pin(async move {
             if webhook.name == UNREACHABLE {
                 return Err(WebhookCallError::NoResponse("connection refused".to_owned()));
+            }
+            if webhook.name == REPLICA_LIMIT && review.spec.replicas() > Some(MAX_REPLICAS) {
+                return Ok(AdmissionVerdict::Denied { message: "too many replicas".to_owned() });
             }
             let mut spec = Box::new(review.spec.clone());
             if !is_mutated(&spec) {

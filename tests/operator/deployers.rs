@@ -7,6 +7,7 @@
 //! The other stack's tasks must be unchanged too. A feature by which a service names another object adds a case to `add_setting`.
 
 mod rollbacks;
+mod sequences;
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

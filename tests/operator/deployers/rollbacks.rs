@@ -29,7 +29,7 @@ fn admin_settings() -> Vec<(&'static str, &'static str, Value)> {
 }
 
 impl Deployer<'_> {
-    async fn permit_host_access(&self) {
+    pub(super) async fn permit_host_access(&self) {
         let (app, cluster) =
             (self.operator.cluster.app(), self.operator.cluster.view().cluster.clone().unwrap());
         let mut settings = cluster.spec.clone();
