@@ -124,6 +124,8 @@ pub struct BackupOptions {
     pub service: String,
     /// The timeout in seconds of the backup's dump command and of each hook; 0 selects the default.
     pub timeout_seconds: u64,
+    /// Whether an account other than an admin's has requested the backup, which then displaces no other in the retention.
+    pub is_by_deployer: bool,
 }
 
 /// The options for restoring a volume from a backup.
@@ -273,6 +275,7 @@ impl NodeTunnels {
             data_set: options.data_set.map(String::from).unwrap_or_default(),
             service: options.service,
             timeout_seconds: options.timeout_seconds,
+            is_by_deployer: options.is_by_deployer,
         };
         let request = if is_strict { Request::StrictVolumeBackup } else { Request::VolumeBackup };
         let kind = Some(request(wanted));

@@ -31,6 +31,7 @@ use super::pack::BackupDigestAndSize;
 use super::restore_test::PendingTest;
 use super::scratch::ScratchDirectoryPurpose;
 use super::shell::{BackupCommand, ContainerForBackupCommand, shell_arguments, timeout_or};
+use super::side_files::BY_DEPLOYER;
 use super::storage::{BackupStorage, blocking, failed_at};
 use super::tree::VolumeTree;
 use super::{VolumeManager, encoded};
@@ -133,6 +134,9 @@ impl VolumeManager {
         let (kind, passphrase) = (name.kind, wanted.passphrase.clone());
         let verify = move |stored, packed| verify(stored, kind, &passphrase, packed);
         let packed = storage.write(&name, size, pack, verify).await?;
+        if wanted.is_by_deployer {
+            storage.put(&format!("{name}{BY_DEPLOYER}"), Vec::new()).await?;
+        }
         // The next backup must not get the same name, or its failure would remove this one.
         let clock = &self.env.clock;
         clock.sleep(NAME_RESOLUTION.saturating_sub(clock.now().since(name.time))).await;

@@ -250,6 +250,7 @@ impl VolumeManager {
             data_set: data_set.map(String::from).unwrap_or_default(),
             service: plan.service.clone(),
             timeout_seconds: plan.timeout_seconds()?,
+            is_by_deployer: false,
         };
         let test = self.backup(&wanted, BackupServiceSelector::Scheduled).await?.test;
         let note = self.state_dir.join(format!("{LAST_BACKUP_FILE_PREFIX}{volume}"));

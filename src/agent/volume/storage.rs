@@ -10,13 +10,13 @@ use std::path::{Path, PathBuf};
 use swarm_domain::backup::name::{BackupName, UNVERIFIED};
 use swarm_domain::backup::plan::is_bucket;
 use swarm_domain::backup::restore_test::last_passed;
-use swarm_domain::backup::retention::{RetentionPolicy, expired_backups};
+use swarm_domain::backup::retention::{RetentionPolicy, expired_beside_extras};
 use swarm_env::{AsyncTaskScope, Env, files};
 
 use super::bucket::ObjectStore;
 use super::error::VolumeError;
 use super::pack::BackupDigestAndSize;
-use super::test_results::{PASSED, marked, result_files};
+use super::side_files::{BY_DEPLOYER, FAILED, PASSED, marked, side_files};
 
 /// A reader of the raw bytes of a stored backup.
 pub(super) type BackupReader = Box<dyn Read + Send>;
@@ -165,16 +165,18 @@ impl BackupStorage {
         let mut passed = marked(&made.volume, &files, PASSED);
         // A user may have removed a backup without its result.
         passed.retain(|it| stored.contains(it));
-        let mut expired = expired_backups(made, &stored, keep);
+        let by_deployers = marked(&made.volume, &files, BY_DEPLOYER);
+        let mut expired = expired_beside_extras(made, &stored, &by_deployers, keep);
         let spared = last_passed(made, &expired, &passed);
         expired.retain(|it| Some(it) != spared && !in_use.contains(it));
-        for (backup, file) in result_files(&made.volume, &files) {
-            if expired.contains(&backup) {
-                self.remove(&file).await?;
-            }
-        }
+        let beside = side_files(&made.volume, &files, &[PASSED, FAILED, BY_DEPLOYER]);
         for backup in expired {
             self.remove(&backup.to_string()).await?;
+            for (owner, file) in &beside {
+                if *owner == backup {
+                    self.remove(file).await?;
+                }
+            }
             tracing::info!(
                 file = self.display_path(&backup.to_string()),
                 "removed an expired backup"

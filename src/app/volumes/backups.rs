@@ -204,6 +204,7 @@ fn checked_backup(
         )));
     }
     request.data_set = data_set_of(view, node, &request.volume);
+    request.is_by_deployer = !caller.is_admin();
     Ok(request)
 }
 

@@ -149,6 +149,22 @@ pub fn expired_backups(
     group.into_iter().filter(|it| !kept.contains(it)).cloned().collect()
 }
 
+/// Like [`expired_backups`], but the `extras` among the stored backups displace only each other. Otherwise a deployer could remove
+/// the backups that an admin keeps by making enough new ones.
+#[must_use]
+pub fn expired_beside_extras(
+    made: &BackupName,
+    stored: &[BackupName],
+    extras: &[BackupName],
+    keep: &RetentionPolicy,
+) -> Vec<BackupName> {
+    let regular: Vec<_> = stored.iter().filter(|it| !extras.contains(it)).cloned().collect();
+    let mut expired = expired_backups(made, stored, keep);
+    expired.retain(|it| extras.contains(it));
+    expired.extend(expired_backups(made, &regular, keep));
+    expired
+}
+
 /// Whether the retention policy counts the new backup `made` in the same group as the backup `other`, so that `other` may
 /// expire.
 ///
@@ -223,6 +239,25 @@ mod tests {
     fn a_backup_from_the_future_does_not_displace_the_new_one() {
         let stored = [backup(0, "a", "new-00000001"), backup(5, "b", "new-00000001")];
         assert_eq!(expired_backups(&stored[1], &stored, &"1".parse().unwrap()), []);
+    }
+
+    #[test]
+    fn extra_backups_expire_but_displace_no_regular_one() {
+        let all: Vec<_> = (0..7).map(|days| backup(days, "a", "new-00000001")).collect();
+        for (mask, keep) in (0..1 << all.len()).flat_map(|it| [(it, "2"), (it, "daily=3")]) {
+            let of_kind = |bit| {
+                Vec::from_iter(
+                    (0..).zip(&all).filter(|it| mask >> it.0 & 1 == bit).map(|it| it.1.clone()),
+                )
+            };
+            let (regular, extras, keep) = (of_kind(0), of_kind(1), keep.parse().unwrap());
+            let (gone, others): (Vec<_>, Vec<_>) =
+                expired_beside_extras(&all[0], &all, &extras, &keep)
+                    .into_iter()
+                    .partition(|it| extras.contains(it));
+            assert_eq!(others, expired_backups(&all[0], &regular, &keep));
+            assert!(extras.len() - gone.len() <= 3 && !gone.contains(&all[0]));
+        }
     }
 
     fn retention(keep: &str, schedule: &str) -> ScheduledRetention {

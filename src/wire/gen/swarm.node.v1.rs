@@ -894,6 +894,9 @@ pub struct VolumeBackup {
     /// of each command in the container; 0: the default
     #[prost(uint64, tag = "22")]
     pub timeout_seconds: u64,
+    /// the backup must not displace others in the retention
+    #[prost(bool, tag = "10")]
+    pub is_by_deployer: bool,
 }
 /// The node lists the verified backups of a volume in BackupPages, and ends the line.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -178,6 +178,22 @@ async fn backup_of_an_empty_volume_does_not_expire_those_of_the_lost_one() {
 }
 
 #[tokio::test]
+async fn files_beside_backups_steer_the_retention_and_expire_with_them() {
+    let (storage, bucket) = storage().await;
+    let all = [1, 2, 3, 4, 5, 6].map(|second| name(second, "a", "new-00000001"));
+    let suffixes = [".passed", ".passed", ".failed", "", ".deployer", ".deployer"];
+    for (made, suffix) in all.iter().zip(suffixes) {
+        write(&storage, made, 3, 3).await.unwrap();
+        if !suffix.is_empty() {
+            storage.put(&format!("{made}{suffix}"), Vec::new()).await.unwrap();
+        }
+    }
+    storage.remove_expired(&all[5], &"1".parse().unwrap(), &[].into()).await.unwrap();
+    assert_eq!(storage.backups("db").await.unwrap(), [1, 3, 5].map(|it| (all[it].clone(), 3)));
+    assert_eq!(bucket.lock().unwrap().objects.len(), 5);
+}
+
+#[tokio::test]
 async fn unfinished_backup_is_ignored_and_removed_by_its_own_node() {
     let (storage, bucket) = storage().await;
     for name in [name(1, "a", ""), name(1, "b", "")] {

@@ -48,9 +48,9 @@ pub(crate) async fn back_up(
         passphrase: passphrase(&headers)?,
         keep: text("keep"),
         credentials,
-        data_set: None,
         service: text("service"),
         timeout_seconds: timeout(&req)?,
+        ..BackupOptions::default()
     };
     let events = backups::back_up(&ctx.app, caller, &view, node, request)?;
     steps::respond(&ctx, &req, VolumeOperationKind::Backup, &name, events)

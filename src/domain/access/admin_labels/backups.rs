@@ -14,7 +14,7 @@ use crate::labels::{BACKUP_PREFIX, BACKUP_TO};
 /// Returns the permission that a backup label needs, if any.
 fn required_permission(key: &str, value: &str) -> Option<StackPermission> {
     match key.strip_prefix(BACKUP_PREFIX) {
-        Some("schedule" | "timezone" | "keep" | "timeout") => None,
+        Some("schedule" | "timezone" | "keep" | "timeout" | "verify") => None,
         Some("dump") if !is_own_command(value) => None,
         Some("to") => Some(StackPermission::BackupLocation(value.to_owned())),
         _ => Some(StackPermission::BackupLabel(format!("{key}={value}"))),

@@ -1,6 +1,7 @@
-//! The results of restore tests in a backup location: a small file `NAME.passed` or `NAME.failed` beside the backup.
+//! The small files beside a backup: `NAME.passed` and `NAME.failed` for its restore tests, and `NAME.deployer` if a deployer has made
+//! it by hand. They expire with the backup.
 //!
-//! The files have no details, which could quote the data of an encrypted backup. A failure leaves an earlier pass in place, because
+//! The results have no details, which could quote the data of an encrypted backup. A failure leaves an earlier pass in place, because
 //! it may be the fault of a new image: the retention goes on sparing that backup.
 
 use std::collections::BTreeMap;
@@ -15,7 +16,8 @@ use super::error::VolumeError;
 use super::storage::{BackupStorage, StoredBackupFile};
 
 pub(super) const PASSED: &str = ".passed";
-const FAILED: &str = ".failed";
+pub(super) const FAILED: &str = ".failed";
+pub(super) const BY_DEPLOYER: &str = ".deployer";
 const MAX_FILE_BYTES: u64 = 1024;
 const CONCURRENT_READS: usize = 16;
 
@@ -24,14 +26,18 @@ pub(super) fn marked(volume: &str, files: &[StoredBackupFile], suffix: &str) -> 
     files.iter().filter_map(|it| BackupName::parse(volume, it.name.strip_suffix(suffix)?)).collect()
 }
 
-/// Returns the names of the result files with their backups, the failures last.
-pub(super) fn result_files(volume: &str, files: &[StoredBackupFile]) -> Vec<(BackupName, String)> {
+/// Returns the names of the files with these suffixes, in that order, each with its backup.
+pub(super) fn side_files(
+    volume: &str,
+    files: &[StoredBackupFile],
+    suffixes: &[&str],
+) -> Vec<(BackupName, String)> {
     let named = |suffix| {
         marked(volume, files, suffix)
             .into_iter()
             .map(move |it| (it.clone(), format!("{it}{suffix}")))
     };
-    [PASSED, FAILED].into_iter().flat_map(named).collect()
+    suffixes.iter().flat_map(named).collect()
 }
 
 impl BackupStorage {
@@ -60,7 +66,7 @@ impl BackupStorage {
         files: &[StoredBackupFile],
     ) -> BTreeMap<BackupName, RestoreTest> {
         let (mut last, mut results) = (BTreeMap::new(), BTreeMap::new());
-        for (backup, file) in result_files(volume, files) {
+        for (backup, file) in side_files(volume, files, &[PASSED, FAILED]) {
             last.insert(backup, file);
         }
         while !last.is_empty() {
