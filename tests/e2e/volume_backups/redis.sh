@@ -9,6 +9,11 @@ fill() {
     seq 3000 | sed 's/.*/SET key& value&/' | redis
     redis SET session first EXAT 9999999999
     redis -n 3 RPUSH list a b
+    redis XADD events 1-1 kind first
+    redis XGROUP CREATE events workers 0
+    redis XREADGROUP GROUP workers one STREAMS events '>'
+    redis FUNCTION LOAD "#!lua name=shop
+        redis.register_function('answer', function() return 42 end)"
 }
 
 change() {
@@ -18,10 +23,11 @@ change() {
     redis -n 4 SET later 1
 }
 
-destroy() { redis FLUSHALL; }
+destroy() { redis FLUSHALL && redis FUNCTION FLUSH; }
 
 content() {
     printf '%s\n' DBSIZE 'MGET key1 session' 'EXPIRETIME session' 'SELECT 3' 'LRANGE list 0 -1' 'SELECT 4' DBSIZE | redis
+    printf '%s\n' 'XPENDING events workers' 'FCALL answer 0' | redis
     redis INFO | grep ^role
     redis CONFIG GET masterauth
 }

@@ -1,9 +1,9 @@
 # shellcheck shell=sh disable=SC2154 # common.sh sets $work.
-# Redis. A dump is an RDB file. A temporary server loads it, and the live one copies that server as a replica, which replaces all
-# keys at once. A restart ends the replication, and finds either the old or the new files.
+# Redis and Valkey. A dump is an RDB file. A temporary server loads it, and the live one copies that server as a replica, which
+# replaces all keys at once. A restart ends the replication, and finds either the old or the new files.
 
 live() {
-    "$client" --raw "$@" </dev/null
+    "$client" --raw -p "$live_port" "$@" </dev/null
 }
 
 temporary() {
@@ -25,15 +25,26 @@ has_started() {
     case $reply in *LOADING*) return 1 ;; esac
 }
 
+# A server shows its port in the title of its process.
+find_server() {
+    for live_port in 6379 $(grep -lsxE '(redis|valkey)-server' /proc/[0-9]*/comm | while read -r file; do
+        tr '\0' ' ' <"${file%comm}cmdline" | sed -n 's/^[^ ]* [^ ]*:\([0-9][0-9]*\) .*/\1 /p'
+    done); do
+        if has_started; then return; fi
+    done
+    return 1
+}
+
 connect() {
-    client=$(program redis-cli)
-    export client
-    password=$(variable REDISCLI_AUTH REDIS_PASSWORD)
+    client=$(program redis-cli valkey-cli)
+    export client live_port
+    password=$(variable VALKEYCLI_AUTH REDISCLI_AUTH REDIS_PASSWORD VALKEY_PASSWORD)
+    unset VALKEYCLI_AUTH
     [ -z "$password" ] || export REDISCLI_AUTH="$password"
-    retry has_started || true
+    retry find_server || true
     case $reply in
     *PONG) ;;
-    *NOAUTH*) fail 'the server refuses the login: put its password in the variable REDIS_PASSWORD or REDIS_PASSWORD_FILE' ;;
+    *NOAUTH*) fail 'the server refuses the login: put its password in REDIS_PASSWORD or VALKEY_PASSWORD, or the same with _FILE' ;;
     *) fail "$reply" ;;
     esac
 }
@@ -42,11 +53,37 @@ ready() {
     connect
 }
 
+setting() {
+    live CONFIG GET "$1" | sed -n 2p
+}
+
+starts_saving() {
+    reply=$(live BGSAVE)
+    case $reply in *'in progress'* | *'child process'*) return 1 ;; esac
+}
+
+# Valkey sends its client an old format, which cannot hold the expiry of a hash's field. Its own file has the current format.
+dump_own_file() {
+    file=$(setting dir)/$(setting dbfilename)
+    # A server that has no such file must not find one at its next start.
+    [ -e "$file" ] || [ -n "$(setting save)" ] || trap 'rm -rf "$file" "$work"' EXIT
+    retry starts_saving || true
+    [ "$reply" = 'Background saving started' ] || fail "BGSAVE failed: $reply"
+    while reports rdb_bgsave_in_progress:1; do sleep 0.1; done
+    reports rdb_last_bgsave_status:ok || fail 'the server cannot save its keys: see its log'
+    cat "$file"
+}
+
 dump() {
     begin
     connect
-    live --rdb "$work/dump.rdb" >"$work/log" 2>&1 || fail "$(cat "$work/log")"
-    cat "$work/dump.rdb"
+    if live --rdb "$work/dump.rdb" >"$work/log" 2>&1; then
+        cat "$work/dump.rdb"
+    elif reports valkey_version; then
+        dump_own_file
+    else
+        fail "$(grep -v '^sending REPLCONF' "$work/log")"
+    fi
 }
 
 # Prints the first message of the temporary server that is not about its start or the host's settings.
@@ -58,9 +95,10 @@ load_error() {
 start_temporary() {
     set --
     for module in $(live MODULE LIST | grep '^/.*[.]so$'); do set -- "$@" --loadmodule "$module"; done
-    databases=$(live CONFIG GET databases | sed -n 2p)
+    databases=$(setting databases)
     echo "requirepass $secret" >"$work/redis.conf"
-    redis-server "$work/redis.conf" --dir "$work" --bind 127.0.0.1 --port "$port" --unixsocket "$work/socket" --save '' \
+    server_program=$(program redis-server valkey-server)
+    "$server_program" "$work/redis.conf" --dir "$work" --bind 127.0.0.1 --port "$port" --unixsocket "$work/socket" --save '' \
         --databases "${databases:-16}" --repl-diskless-sync yes --repl-diskless-sync-delay 0 --loglevel warning "$@" \
         >"$work/server.log" 2>&1 &
     server=$!
@@ -69,7 +107,7 @@ start_temporary() {
     trap 'kill -9 $server 2>/dev/null || true' EXIT
     until [ "$(temporary PING)" = PONG ]; do
         kill -0 $server 2>/dev/null ||
-            fail "$(load_error); the dump cannot be loaded; the database is unchanged"
+            fail "$(load_error | sed 's/[.]$//'); the dump cannot be loaded; the database is unchanged"
         sleep 0.1
     done
 }
@@ -90,7 +128,7 @@ switch() {
     secret=$(random_word)
     port=$((20000 + $$ % 10000))
     start_temporary
-    previous=$(live CONFIG GET masterauth | sed -n 2p)
+    previous=$(setting masterauth)
     change CONFIG SET masterauth "$secret"
     trap end_replication EXIT
     change REPLICAOF 127.0.0.1 $port
