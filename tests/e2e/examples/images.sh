@@ -60,7 +60,7 @@ CONF
     stop_signal=SIGQUIT
     ;;
 postgres:*)
-    unpack postgresql-15 postgresql-client-15
+    unpack postgresql-15 postgresql-client-15 postgresql-15-cron
     add_user postgres 70
     install -d -o 70 -g 70 run/postgresql var/lib/postgresql/data
     ln -s /run var/run

@@ -19,7 +19,22 @@ INSERT INTO items (name) VALUES (E'ü\n\\.\n\\echo end of the dump');
 CREATE VIEW total AS SELECT count(*), md5(string_agg(name, '' ORDER BY id)) FROM items;
 GRANT SELECT ON total TO readers;
 SELECT lo_from_bytea(7, '\x00ff');
-CREATE DATABASE "it's other" OWNER "o'reader" TEMPLATE template0 ENCODING LATIN1;
+CREATE EXTENSION citext;
+CREATE EXTENSION pg_cron;
+SELECT cron.schedule('0 0 1 1 *', 'VACUUM');
+CREATE FUNCTION half(int) RETURNS int LANGUAGE sql AS 'SELECT $1 / 2';
+CREATE FUNCTION is_large(int) RETURNS bool LANGUAGE plpgsql AS $$BEGIN RETURN half($1) > 1;
+CREATE TABLE public.never ();
+END$$;
+CREATE TABLE parts (size int CHECK (is_large(size)), name citext, twice int GENERATED ALWAYS AS (2 * size) STORED)
+PARTITION BY RANGE (size);
+CREATE UNLOGGED TABLE "-it's ""ü""
+$$" PARTITION OF parts DEFAULT;
+INSERT INTO parts VALUES (4, 'Bolt');
+ALTER TABLE parts ENABLE ROW LEVEL SECURITY;
+CREATE MATERIALIZED VIEW bolts AS SELECT twice FROM parts WHERE name = 'bolt';
+CREATE SUBSCRIPTION orders CONNECTION 'host=localhost port=1' PUBLICATION orders WITH (connect = false);
+CREATE DATABASE "it's other" OWNER "o'reader" TEMPLATE template0 ENCODING LATIN1 IS_TEMPLATE true;
 REVOKE ALL ON DATABASE "it's other" FROM PUBLIC;
 ALTER DATABASE "it's other" SET search_path = "a, b", public;
 \connect "it's other"
@@ -32,10 +47,13 @@ change() {
     sql -d "it's other" -c "INSERT INTO notes VALUES ('second')"
 }
 
-destroy() { sql -c 'DROP TABLE items CASCADE' -c "DROP DATABASE \"it's other\""; }
+destroy() {
+    sql -c 'DROP TABLE items CASCADE' -c "ALTER DATABASE \"it's other\" IS_TEMPLATE false" -c "DROP DATABASE \"it's other\""
+}
 
 content() {
-    sql -c '\d' -c 'SELECT last_value, lo_get(7) FROM items_id_seq'
+    sql -c '\d' -c 'SELECT last_value, lo_get(7) FROM items_id_seq' -c 'TABLE bolts' -c 'SELECT command FROM cron.job' \
+        -c "SELECT datname FROM pg_database WHERE datistemplate AND datname !~ '^swarm' ORDER BY 1"
     PGPASSWORD='read' sql -U "o'reader" -d "$PGUSER" -c 'TABLE total' -c 'SHOW work_mem'
     sql -d "it's other" -c 'TABLE notes' -c 'SHOW search_path' -c '\l it*'
 }

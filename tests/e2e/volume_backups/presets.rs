@@ -20,10 +20,12 @@ impl Databases {
         let secret = "/run/secrets/password";
         let mut db = match self.preset {
             "postgres" => json!({
+                "command": ["-c", "shared_preload_libraries=pg_cron", "-c", format!("cron.database_name={stack}")],
                 "environment": {"POSTGRES_USER": stack, "POSTGRES_PASSWORD_FILE": secret},
                 "volumes": ["data:/var/lib/postgresql/data"],
             }),
             "mariadb" => json!({
+                "command": ["mariadbd", "--max-allowed-packet=1M"],
                 "environment": {
                     "MARIADB_USER": stack, "MARIADB_DATABASE": stack,
                     "MARIADB_PASSWORD_FILE": secret, "MARIADB_ROOT_PASSWORD_FILE": secret,

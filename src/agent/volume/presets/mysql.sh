@@ -1,10 +1,12 @@
-# shellcheck shell=sh disable=SC2154 # common.sh sets $work.
+# shellcheck shell=sh disable=SC2154,SC2016 # common.sh sets $work. Backticks quote identifiers.
 # MySQL and MariaDB. A dump is an SQL script with all databases except the server's own, so it has no accounts. Comments with a
 # random boundary divide it into sections. The tables are loaded into temporary databases, and one RENAME TABLE puts them in place.
 # Views and stored programs (routines, triggers, events) cannot be moved, so they are replaced while the server is read-only.
+# So are column defaults from sequences. The variables and files of this script hold the names of databases as quoted identifiers.
 
 system_databases="'mysql', 'sys', 'information_schema', 'performance_schema'"
 temporary_databases='^swarm_(new|old)_[0-9]+$'
+has_sequence="column_default REGEXP '^[^'']*(next|last|set)val[(]\`'"
 
 as_root() {
     tool=$1
@@ -53,59 +55,76 @@ ready() {
     has_started || fail 'the server is still being initialized after two minutes'
 }
 
-# These references would point to the temporary databases after a load.
-check_references() {
-    table=$(query "SELECT CONCAT(constraint_schema, '.', table_name) FROM information_schema.referential_constraints
-        WHERE constraint_schema <> unique_constraint_schema LIMIT 1;
-        SELECT CONCAT(table_schema, '.', table_name) FROM information_schema.columns
-        WHERE column_default LIKE '%nextval(\`%' LIMIT 1")
-    [ -z "$table" ] || fail "the preset cannot restore table $table, which has a foreign key to another database or a default" \
-        'from a sequence: give your own dump and load commands'
-}
-
 run_dumper() {
     case $("$dumper" --version) in *MariaDB*) ;; *) set -- --set-gtid-purged=OFF "$@" ;; esac
     as_root "$dumper" --single-transaction --hex-blob --no-tablespaces --skip-comments "$@" </dev/null
 }
 
+# Prints the views of a database as quoted words for the shell. Arguments: the database, an SQL expression to put before each.
+view_words() {
+    query "USE $1; SET group_concat_max_len = 1e8 DIV 1;
+        SELECT COALESCE(GROUP_CONCAT('''', REPLACE(CONCAT($2, table_name), '''', CONCAT('''', CHAR(92 USING ascii), '''''')), ''''
+            SEPARATOR ' '), '') FROM information_schema.tables WHERE table_schema = DATABASE() AND table_type = 'VIEW'"
+}
+
+# MariaDB can dump the history of tables since 10.11, unless that is kept by transaction instead of time.
+has_history() {
+    "$dumper" --help | grep -q -e --dump-history && [ "$(query "USE $1; SELECT COUNT(*) FROM information_schema.columns
+        WHERE table_schema = DATABASE() AND generation_expression = 'ROW START' AND data_type = 'bigint'")" = 0 ]
+}
+
 # Writes one section of a database's dump. Arguments: the section, the database, further options.
 dump_section() {
-    section=$1 schema=$2
+    section=$1 database=$2
     shift 2
-    query "SELECT table_name FROM information_schema.views WHERE table_schema = '$schema'" >"$work/views"
+    schema=$(query "USE $database; SELECT DATABASE()")
     if [ "$section" = views ]; then
-        set -- "$@" -- "$schema"
-        while IFS= read -r view; do set -- "$@" "$view"; done <"$work/views"
-        [ ! -s "$work/views" ] || run_dumper --no-data --skip-triggers "$@"
+        views=$(view_words "$database" "''")
+        [ -z "$views" ] || eval 'run_dumper --no-data --skip-triggers "$@" -- "$schema"' "$views"
         return
     fi
-    while IFS= read -r view; do set -- "$@" "--ignore-table=$schema.$view"; done <"$work/views"
+    views=$(view_words "$database" "'--ignore-table=', table_schema, '.'")
+    eval 'set -- "$@"' "$views"
     case $section in
-    tables) run_dumper --skip-triggers "$@" -- "$schema" ;;
+    tables)
+        if has_history "$database"; then set -- --dump-history "$@"; fi
+        # A table that is locked cannot use its sequence.
+        run_dumper --skip-triggers --skip-add-locks "$@" -- "$schema"
+        ;;
     programs) run_dumper --no-data --no-create-info --routines --events --triggers "$@" -- "$schema" ;;
     esac
 }
 
-check_name() {
-    case $1 in *[\ \'\`\\/\&]*) fail "the preset does not support the name $1: give your own dump and load commands" ;; esac
+# Prints a database's name for the comment before it. Version 0.8 refuses a slash there, so it gets one for what it cannot load.
+comment_name() {
+    query "USE $1; SELECT IF(DATABASE() REGEXP '[[:space:]''\`/&]' OR INSTR(DATABASE(), CHAR(92 USING ascii))
+        OR EXISTS (SELECT 1 FROM information_schema.referential_constraints
+            WHERE constraint_schema = DATABASE() AND unique_constraint_schema <> constraint_schema)
+        OR EXISTS (SELECT 1 FROM information_schema.columns WHERE table_schema = DATABASE() AND $has_sequence),
+        'update/this/node', DATABASE())"
 }
 
 collation_of() {
-    query "SELECT default_collation_name FROM information_schema.schemata WHERE schema_name = '$1'"
+    query "USE $1; SELECT @@collation_database"
 }
 
 dump() {
     begin
     connect
-    check_references
-    query "SELECT schema_name FROM information_schema.schemata WHERE schema_name NOT IN ($system_databases)
-        AND schema_name NOT REGEXP '$temporary_databases|^#mysql50#' ORDER BY 1" >"$work/names"
+    # Sequences come first, because the defaults in other databases may use them.
+    query "SELECT $(quoted schema_name) FROM information_schema.schemata WHERE schema_name NOT IN ($system_databases)
+        AND schema_name NOT REGEXP '$temporary_databases|^#mysql50#'
+        ORDER BY schema_name NOT IN (SELECT table_schema FROM information_schema.tables WHERE table_type = 'SEQUENCE'),
+            schema_name" >"$work/names"
+    ! grep -qvxE '`([^`]|``)+`' "$work/names" ||
+        fail 'the name of a database has a line break: give your own dump and load commands'
     boundary=$(random_word)
     printf -- '-- %s\n' 'swarm preset mysql 1' "$boundary" "$main" "$user"
-    while IFS= read -r name; do
-        check_name "$name"
+    while read -r name; do
         collation=$(collation_of "$name")
-        echo "/* $boundary tables $name $collation */ CREATE DATABASE IF NOT EXISTS \`$name\` COLLATE $collation; USE \`$name\`;"
+        comment=$(comment_name "$name")
+        printf '%s %s\n' "/* $boundary tables $comment $collation */" \
+            "CREATE DATABASE IF NOT EXISTS $name COLLATE $collation; USE $name;"
         dump_section tables "$name"
         for part in programs views; do
             echo "-- $boundary $part"
@@ -115,23 +134,41 @@ dump() {
     echo "-- $boundary end"
 }
 
-# Passes on the tables of a dump, for temporary databases, and writes the other sections to files, as well as a query for each table.
+# Passes on the tables of a dump, for temporary databases, and writes to files the other sections and a query for each table.
 split_dump() {
     LC_ALL=C awk -v work="$work" -v boundary="$1" '
-        file == "" && (table != "" || /^CREATE TABLE `/) {
-            table = table $0 "\n"
-            if (gsub(/`/, "`", table) % 2 == 0) {
-                print "SELECT COUNT(*) FROM " substr(table, 14, length(table) - 16) " WHERE 0;" > (work "/checks")
-                table = ""
-            }
+        function temporary(name) {
+            if (!(name in numbers)) numbers[name] = ++count
+            return "swarm_new_" numbers[name]
         }
-        substr($0, 4, length(boundary)) != boundary { if (file == "") print; else print > file; next }
+        # Points foreign keys and defaults to the temporary databases. Quoted names and texts stay as they are.
+        function redirect(rest,    done, word) {
+            while (match(rest, /`([^`]|``)*`|\047([^\047\\]|\\.)*\047/)) {
+                done = done substr(rest, 1, RSTART - 1); word = substr(rest, RSTART, RLENGTH)
+                rest = substr(rest, RSTART + RLENGTH)
+                done = done (done ~ /( REFERENCES |val[(])$/ && rest ~ /^[.]`/ && word != "`mysql`" ? temporary(word) : word)
+            }
+            return done rest
+        }
+        substr($0, 4, length(boundary)) != boundary {
+            if (file != "") { print > file; next }
+            if (table != "" || /^CREATE TABLE `/) {
+                table = table $0 "\n"
+                if (gsub(/`/, "`", table) % 2 == 0) {
+                    print "SELECT COUNT(*) FROM " substr(table, 14, length(table) - 16) " WHERE 0;" > checks
+                    table = ""
+                }
+            }
+            if (substr($0, 1, 2) == "  ") print redirect($0); else print
+            next
+        }
         file != "" { close(file); file = "" }
         $3 == "tables" {
-            number++
-            print number, $4, $5 > (work "/dumped")
-            print "USE swarm_new_" number ";" > (work "/checks")
-            print "CREATE DATABASE swarm_new_" number " COLLATE " $5 ";\nUSE swarm_new_" number ";"
+            match($0, /`([^`]|``)+` COLLATE /); name = substr($0, RSTART, RLENGTH - 9)
+            print "CREATE DATABASE " temporary(name) " COLLATE " $5 ";\nUSE " temporary(name) ";"
+            number = numbers[name]
+            print number, $5, name > (work "/dumped")
+            close(checks); checks = work "/checks." number; print "" > checks
             next
         }
         $3 == "end" { print "SELECT 0x656e64;"; next }
@@ -147,41 +184,82 @@ disconnect() {
 
 remove_temporary() {
     disconnect "db REGEXP '$temporary_databases'"
-    query "SELECT CONCAT('DROP DATABASE ', schema_name, ';') FROM information_schema.schemata
+    query "SELECT CONCAT('SET foreign_key_checks = 0; DROP DATABASE ', schema_name, ';') FROM information_schema.schemata
         WHERE schema_name REGEXP '$temporary_databases'" | sql
 }
 
 # Prints the clauses of RENAME TABLE that move all tables from one database to another.
 table_moves() {
-    query "SELECT CONCAT('\`$1\`.', $(quoted table_name), ' TO \`$2\`.', $(quoted table_name), ',')
-        FROM information_schema.tables WHERE table_schema = '$1' AND table_type <> 'VIEW'"
+    query "USE $2; SET @target = $(quoted 'DATABASE()'); USE $1;
+        SELECT CONCAT($(quoted table_schema), '.', $(quoted table_name), ' TO ', @target, '.', $(quoted table_name), ',')
+        FROM information_schema.tables WHERE table_schema = DATABASE() AND table_type <> 'VIEW'"
 }
 
-# Writes what the switch to one database needs, and what undoes it. The dump's MYSQL_DATABASE and MYSQL_USER become this container's.
+# Prints an ALTER TABLE for each column whose default uses a sequence. Arguments: the database, an SQL expression for the change.
+alter_defaults() {
+    query "USE $1; SELECT CONCAT('ALTER TABLE ', $(quoted table_name), ' ALTER COLUMN ', $(quoted column_name), ' ', $2, ';')
+        FROM information_schema.columns WHERE table_schema = DATABASE() AND $has_sequence"
+}
+
+# Replaces the names of temporary databases with the final ones.
+with_final_names() {
+    LC_ALL=C awk 'FILENAME == ARGV[1] { number = $1; sub(/^[0-9]+ /, ""); names["`swarm_new_" number "`"] = $0; next }
+        { for (done = ""; match($0, /`swarm_new_[0-9]+`/); $0 = substr($0, RSTART + RLENGTH))
+            done = done substr($0, 1, RSTART - 1) names[substr($0, RSTART, RLENGTH)]
+        print done $0 }' "$work/databases" -
+}
+
+# Writes what the switch to one database needs, and what undoes it. The dump's MYSQL_DATABASE and MYSQL_USER become the target's.
 prepare() {
-    number=$1 name=$2
-    if [ "$name" = "$dumped_main" ] && [ -n "$main" ] && ! grep -qF " $main " "$work/dumped"; then name=$main; fi
-    check_name "$name"
-    query "CREATE DATABASE IF NOT EXISTS \`$name\` COLLATE $3; CREATE DATABASE swarm_old_$number"
-    echo "$number $name" >>"$work/databases"
-    echo "USE \`$name\`; ALTER DATABASE COLLATE $3;" | tee -a "$work/new.views" >>"$work/new.programs"
-    echo "USE \`$name\`; ALTER DATABASE COLLATE $(collation_of "$name");" | tee -a "$work/old.views" >>"$work/old.programs"
+    number=$1 collation=$2 name=$3
+    if [ "$name" = "\`$dumped_main\`" ] && [ -n "$main" ] && ! grep -qF " \`$main\`" "$work/dumped"; then name=\`$main\`; fi
+    query "CREATE DATABASE IF NOT EXISTS $name COLLATE $collation; CREATE DATABASE swarm_old_$number"
+    printf '%s\n' "$number $name" >>"$work/databases"
+    printf '%s\n' "USE $name; ALTER DATABASE COLLATE $collation;" | tee -a "$work/new.views" >>"$work/new.programs"
+    printf '%s\n' "USE $name; ALTER DATABASE COLLATE $(collation_of "$name");" | tee -a "$work/old.views" >>"$work/old.programs"
     for part in programs views; do
         LC_ALL=C sed -e "s/DEFINER=\`$dumped_user\`@/DEFINER=\`${user:-$dumped_user}\`@/" \
-            -e "s/^ALTER DATABASE \`$2\` /ALTER DATABASE /" "$work/dumped.$number.$part" >>"$work/new.$part"
+            -e 's/^ALTER DATABASE `.*`\( CHARACTER SET [a-z0-9]* COLLATE [a-z0-9_]* ;*\)$/ALTER DATABASE\1/' \
+            "$work/dumped.$number.$part" >>"$work/new.$part"
     done
+    alter_defaults "$name" "'SET DEFAULT (', column_default, ')'" >>"$work/old.programs"
     dump_section programs "$name" >>"$work/old.programs"
     # A view whose table was dropped cannot be dumped, and must not prevent the restore.
     dump_section views "$name" --force >>"$work/old.views" 2>/dev/null || true
 }
 
+# A default names the database of its sequence, and a table cannot be opened once that sequence has moved.
+detach_defaults() {
+    while read -r number _; do
+        echo "USE \`swarm_new_$number\`;" | tee -a "$work/detach"
+        alter_defaults "swarm_new_$number" "'DROP DEFAULT'" >>"$work/detach"
+        alter_defaults "swarm_new_$number" "'SET DEFAULT (', column_default, ')'"
+    done <"$work/databases" >"$work/defaults"
+    sql <"$work/detach"
+    with_final_names <"$work/defaults" >>"$work/new.programs"
+}
+
+# A foreign key from a database that stays would follow its table to a temporary database.
+check_references() {
+    restored=$(while read -r _ name; do
+        query "USE $name; SELECT CONCAT(', ''', HEX(DATABASE()), '''')" || exit
+    done <"$work/databases")
+    table=$(query "SELECT CONCAT(constraint_schema, '.', table_name) FROM information_schema.referential_constraints
+        WHERE HEX(constraint_schema) NOT IN (''$restored) AND HEX(unique_constraint_schema) IN (''$restored) LIMIT 1")
+    [ -z "$table" ] || fail "table $table is not in the dump, but has a foreign key to a database that is: drop that key;" \
+        'the database is unchanged'
+}
+
 drop_statements() {
-    echo "USE \`$1\`;"
-    query "SELECT CONCAT('DROP EVENT ', $(quoted event_name), ';') FROM information_schema.events WHERE event_schema = '$1';
-        SELECT CONCAT('DROP VIEW ', $(quoted table_name), ';') FROM information_schema.views WHERE table_schema = '$1';
-        SELECT CONCAT('DROP TRIGGER ', $(quoted trigger_name), ';') FROM information_schema.triggers WHERE trigger_schema = '$1';
+    printf '%s\n' "USE $1;"
+    alter_defaults "$1" "'DROP DEFAULT'" || return
+    query "USE $1;
+        SELECT CONCAT('DROP EVENT ', $(quoted event_name), ';') FROM information_schema.events WHERE event_schema = DATABASE();
+        SELECT CONCAT('DROP VIEW ', $(quoted table_name), ';') FROM information_schema.views WHERE table_schema = DATABASE();
+        SELECT CONCAT('DROP TRIGGER ', $(quoted trigger_name), ';') FROM information_schema.triggers
+        WHERE trigger_schema = DATABASE();
         SELECT CONCAT('DROP ', routine_type, ' ', $(quoted routine_name), ';') FROM information_schema.routines
-        WHERE routine_schema = '$1' AND routine_type IN ('FUNCTION', 'PROCEDURE')"
+        WHERE routine_schema = DATABASE() AND routine_type IN ('FUNCTION', 'PROCEDURE')"
 }
 
 drop_objects() {
@@ -199,9 +277,20 @@ exchange_tables() {
 
 create_objects() {
     sql <"$work/$1.programs" || return
+    if sql <"$work/$1.views" 2>/dev/null; then return; fi
     # A view may use one of a later database.
     sql --force <"$work/$1.views" >/dev/null 2>&1 || true
     sql <"$work/$1.views"
+}
+
+# A dump has no accounts, and a view cannot be created on another whose definer is missing. Prints what removes them again.
+create_missing_definers() {
+    cat "$work/new.programs" "$work/new.views" | LC_ALL=C sed -n 's/^[^`]*DEFINER=\(`[^`]*`@`[^`]*`\).*/\1/p' | sort -u |
+        while read -r account; do
+            query "CREATE USER $account ACCOUNT LOCK" 2>/dev/null || continue
+            printf '%s\n' "DROP USER $account;"
+            query "GRANT SELECT, EXECUTE ON *.* TO $account"
+        done
 }
 
 switch() {
@@ -211,7 +300,8 @@ switch() {
     while [ ! -e "$work/switched" ] && sleep 0.5; do
         disconnect "user <> 'root' OR host <> 'localhost' OR command = 'Sleep' AND time > 20"
     done &
-    trap 'touch "$work/switched"; wait; query "SET GLOBAL read_only = $was_read_only"' EXIT
+    trap 'touch "$work/switched"; wait; query "SET GLOBAL read_only = $was_read_only"; sql <"$work/definers"' EXIT
+    create_missing_definers >"$work/definers"
     query 'SET GLOBAL read_only = ON'
     partial='views and stored programs may be missing: restore again'
     if drop_objects && exchange_tables old new; then
@@ -234,23 +324,27 @@ load() {
     begin
     connect
     remove_temporary
-    check_references
     trap 'remove_temporary >/dev/null 2>&1 || true; rm -rf "$work"' EXIT
-    touch "$work/dumped" "$work/databases" "$work/checks"
+    touch "$work/dumped" "$work/databases"
     incomplete='the dump is incomplete; the database is unchanged'
     { read -r _ && read -r _ boundary && read -r _ dumped_main && read -r _ dumped_user; } || fail "$incomplete"
-    { split_dump "$boundary" && touch "$work/split"; } | sql_without_packet_limit >"$work/loaded" || fail 'the database is unchanged'
+    { split_dump "$boundary" && touch "$work/split"; } | sql_without_packet_limit >"$work/loaded" ||
+        fail 'the database is unchanged'
     { [ -e "$work/split" ] && grep -qx end "$work/loaded"; } || fail "$incomplete"
     [ -s "$work/dumped" ] || return 0
-    while read -r number name collation; do
-        prepare "$number" "$name" "$collation"
+    while read -r number collation name; do
+        prepare "$number" "$collation" "$name"
     done <"$work/dumped"
+    check_references
+    detach_defaults
     uninterrupted switch
 }
 
 verify() {
     load
-    LC_ALL=C awk 'FILENAME == ARGV[1] { use["USE swarm_new_" $1 ";"] = "USE `" $2 "`;"; next }
-        { print ($0 in use) ? use[$0] : $0 }' "$work/databases" "$work/checks" | sql >"$work/found"
+    while read -r number name; do
+        printf '%s\n' "USE $name;"
+        cat "$work/checks.$number"
+    done <"$work/databases" | sql >"$work/found"
     echo "$(counted "$(wc -l <"$work/dumped")" database), $(counted "$(wc -l <"$work/found")" table)"
 }

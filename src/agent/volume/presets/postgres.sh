@@ -2,6 +2,8 @@
 # PostgreSQL. A dump is a psql script with all roles and databases. With the psql variable swarm_prefix, it creates the databases
 # under temporary names, and one transaction then renames them. Roles that exist stay as they are, and so do their passwords.
 
+temporary_databases='^swarm_(new|old)_[0-9]+$'
+
 sql() {
     errors_only psql --no-psqlrc --no-password --quiet --no-align --tuples-only --set=ON_ERROR_STOP=1 "$@"
 }
@@ -16,7 +18,7 @@ in_database() (
 
 # The image's entrypoint initializes a database with a temporary server, which does not listen on TCP.
 has_started() {
-    pg_isready --quiet || return
+    pg_isready --quiet 2>/dev/null || return
     addresses=$(sql --command='SHOW listen_addresses' 2>&1) || case $addresses in *password* | *role*) ;; *) return 1 ;; esac
     [ -n "$addresses" ] || grep -qx postgres /proc/1/comm
 }
@@ -28,6 +30,7 @@ connect() {
     main=$(variable POSTGRES_DB)
     : "${PGUSER:=postgres}" "${main:=$PGUSER}"
     PGOPTIONS='-c statement_timeout=0 -c lock_timeout=0 -c client_min_messages=error -c default_transaction_read_only=off'
+    PGOPTIONS="$PGOPTIONS -c role=none"
     # The sessions use template1, because their own database cannot be renamed.
     export PGUSER PGPASSWORD PGOPTIONS PGDATABASE=template1
     unset PGHOST PGHOSTADDR PGSERVICE
@@ -90,24 +93,44 @@ SQL
     echo 'COMMIT;'
 }
 
+# A tablespace needs a directory from its administrator. Only the server of a test has none, and keeps it in its data directory.
+dump_tablespaces() {
+    sql <<'SQL'
+SELECT format($$\if :{?swarm_test}
+SET allow_in_place_tablespaces = on;
+SELECT %L WHERE NOT EXISTS (SELECT FROM pg_tablespace WHERE spcname = %L) \gexec
+\endif$$, format('CREATE TABLESPACE %I LOCATION %L', spcname, ''), spcname)
+FROM pg_tablespace WHERE spcname !~ '^pg_';
+SQL
+}
+
 # The columns for locales depend on the server's version, so they are read from JSON.
 dump_database() {
     sql --set=oid="$1" --set=main="$main" <<'SQL'
 SELECT format($$SELECT CASE :'swarm_prefix' WHEN '' THEN %L ELSE :'swarm_prefix' || %s END AS swarm_target \gset
 \echo database :swarm_target %s %s
 SELECT :'swarm_target' <> 'postgres' AS swarm_is_new \gset
+SELECT coalesce(min(spcname::text), 'pg_default') AS swarm_tablespace FROM pg_tablespace WHERE spcname = %L \gset
 \if :swarm_is_new
-CREATE DATABASE :"swarm_target" TEMPLATE template0 OWNER %s ENCODING %L LC_COLLATE %L LC_CTYPE %L CONNECTION LIMIT %s %s;
+CREATE DATABASE :"swarm_target" TEMPLATE template0 OWNER %s ENCODING %L LC_COLLATE %L LC_CTYPE %L CONNECTION LIMIT %s
+    IS_TEMPLATE %L TABLESPACE :"swarm_tablespace" %s;
 \endif
 \connect :swarm_target$$,
     datname, d.oid, encode(convert_to(datname, 'UTF8'), 'hex'), datname = :'main',
-    datdba::regrole, pg_encoding_to_char(encoding), datcollate, datctype, datconnlimit,
+    (SELECT spcname FROM pg_tablespace WHERE oid = dattablespace),
+    datdba::regrole, pg_encoding_to_char(encoding), datcollate, datctype, datconnlimit, datistemplate::text,
     CASE columns->>'datlocprovider'
         WHEN 'c' THEN 'LOCALE_PROVIDER libc'
         WHEN 'b' THEN format('LOCALE_PROVIDER builtin BUILTIN_LOCALE %L', columns->>'datlocale')
         WHEN 'i' THEN format('LOCALE_PROVIDER icu ICU_LOCALE %L %s', coalesce(columns->>'datlocale', columns->>'daticulocale'),
             'ICU_RULES ' || quote_literal(columns->>'daticurules')) END)
 FROM pg_database d, to_jsonb(d) columns WHERE d.oid = :oid;
+SQL
+    # The rows of TimescaleDB's catalog fit only their own version, which may be older than the image's default.
+    in_database "$1" sql <<'SQL'
+SELECT format('SELECT %L FROM pg_available_extension_versions WHERE name = %L AND version = %L \gexec',
+    format('CREATE EXTENSION %I SCHEMA public VERSION %L', extname, extversion), extname, extversion)
+FROM pg_extension WHERE extname = 'timescaledb' AND extnamespace = to_regnamespace('public');
 SQL
     in_database "$1" errors_only pg_dump --no-password
     printf '%s\n' '\connect template1'
@@ -123,25 +146,39 @@ SQL
 }
 
 write_dump() {
-    databases=$(sql --command="SELECT oid FROM pg_database
-        WHERE datallowconn AND datconnlimit <> -2 AND datname !~ '^(template1|swarm_(new|old)_[0-9]+)\$' ORDER BY datname")
+    databases=$(sql --command="SELECT oid FROM pg_database WHERE datallowconn AND datconnlimit <> -2
+        AND datname <> 'template1' AND datname !~ '$temporary_databases' ORDER BY datname")
     printf '%s\n' '-- swarm preset postgres 1' '\if :{?swarm_prefix}' '\else' "\\set swarm_prefix ''" '\endif'
     dump_roles
+    dump_tablespaces
     for database in $databases; do
         dump_database "$database"
     done
     printf '%s\n' '\echo end of the dump'
 }
 
-remove_temporary() {
-    sql --dbname='dbname=template1 application_name=swarm-cleanup' \
-        --set=ON_ERROR_STOP=0 --set=temporary='^swarm_(new|old)_[0-9]+$' >/dev/null <<'SQL'
+drop_temporary() {
+    # A subscription keeps its database from being dropped. Its slot stays on the publisher, for the restored subscription.
+    for database in $(sql --command="SELECT DISTINCT subdbid FROM pg_subscription JOIN pg_database d ON d.oid = subdbid
+        WHERE datname ~ '$temporary_databases'" </dev/null); do
+        in_database "$database" sql <<'SQL'
+SET session_replication_role = replica;
+SELECT format('ALTER SUBSCRIPTION %1$I DISABLE; ALTER SUBSCRIPTION %1$I SET (slot_name = NONE); DROP SUBSCRIPTION %1$I', subname)
+FROM pg_subscription JOIN pg_database d ON d.oid = subdbid WHERE datname = current_database() \gexec
+SQL
+    done
+    sql --set=ON_ERROR_STOP=0 --set=temporary="$temporary_databases" >/dev/null <<'SQL'
 SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datname ~ :'temporary';
 SELECT CASE WHEN datistemplate THEN format('ALTER DATABASE %I IS_TEMPLATE false', datname) END, format('DROP DATABASE %I', datname)
 FROM pg_database WHERE datname ~ :'temporary' \gexec
 SELECT format('DROP ROLE %I', rolname) FROM pg_roles WHERE shobj_description(oid, 'pg_authid') = 'swarm_new_' \gexec
 SQL
 }
+
+# With this name, the sessions go on when the load is cancelled.
+remove_temporary() (
+    PGAPPNAME=swarm-cleanup drop_temporary
+)
 
 # The dump's POSTGRES_DB gets the name of this container's, unless the dump has a database of that name. Prints the OIDs.
 rename_databases() {
@@ -169,15 +206,43 @@ SELECT pg_terminate_backend(pid) FROM pg_stat_activity WHERE datid IN (
 SQL
 }
 
-# The argument is a command that passes the dump on.
+# Changes three statements of pg_dump, but no rows:
+# - Its empty search path breaks constraints and indexes whose functions name other objects without their schema.
+# - pg_cron refuses a database with a temporary name, so for one transaction, its setting seems to have that name.
+# - TimescaleDB must be told of a restore.
+adapt_dump() {
+    LC_ALL=C sed "/ FROM stdin;\$/,/^\\\\\\.\$/b
+        s/^\\(SELECT pg_catalog.set_config('search_path', '\\)\\(', false);\\)\$/\\1public\\2/
+        s/^CREATE EXTENSION IF NOT EXISTS pg_cron WITH SCHEMA .*;\$/BEGIN; \
+            ALTER FUNCTION pg_catalog.current_setting(text) RENAME TO swarm_setting; \
+            CREATE FUNCTION pg_catalog.current_setting(text) RETURNS text LANGUAGE sql AS 'SELECT \
+                CASE \$1 WHEN ''cron.database_name'' THEN current_database()::text ELSE swarm_setting(\$1) END'; & \
+            DROP FUNCTION pg_catalog.current_setting(text); \
+            ALTER FUNCTION pg_catalog.swarm_setting(text) RENAME TO current_setting; COMMIT;/
+        s/^CREATE EXTENSION IF NOT EXISTS timescaledb WITH SCHEMA \\(.*\\);\$/& SELECT \\1.timescaledb_pre_restore();/" 2>/dev/null
+}
+
+# Also starts TimescaleDB's background jobs, which the rename of their database ends.
+resume_timescaledb() {
+    sql "$@" >/dev/null <<'SQL'
+SELECT format('SELECT %s.timescaledb_post_restore()', extnamespace::regnamespace)
+FROM pg_extension WHERE extname = 'timescaledb' \gexec
+SQL
+}
+
+# Arguments: a command that passes the dump on, and an option of psql.
 read_dump() {
     begin
     remove_temporary
     trap 'remove_temporary 2>/dev/null || true; rm -rf "$work"' EXIT
     trap 'exit 1' PIPE
-    "${1:-cat}" | sql --set=swarm_prefix=swarm_new_ --output=/dev/null >"$work/loaded" || fail 'the database is unchanged'
+    "${1:-cat}" | adapt_dump | sql --set=swarm_prefix=swarm_new_ --output=/dev/null ${2:+"$2"} >"$work/loaded" ||
+        fail 'the database is unchanged'
     grep -qx 'end of the dump' "$work/loaded" || fail 'the dump is incomplete; the database is unchanged'
-    sed -n 's/^database \([^ ]*\) .*/\\connect \1 \\\\ ANALYZE;/p' "$work/loaded" | sql
+    grep '^database ' "$work/loaded" | while read -r _ database _; do
+        resume_timescaledb --dbname="$database"
+        sql --dbname="$database" --command=ANALYZE </dev/null
+    done
     kill -0 "$caller"
     rename_databases >"$work/databases" &
     while kill -0 $! 2>/dev/null; do
@@ -185,9 +250,10 @@ read_dump() {
         sleep 0.1
     done
     wait $!
+    while read -r database; do in_database "$database" resume_timescaledb; done <"$work/databases"
 }
 
-# Passes on a dump, and writes a query for each table of its Nth database to checks.N. Rows and quoted text may look like statements.
+# Passes on a dump, and writes a query for each table of its Nth database to checks.N. Rows and texts may look like statements.
 note_tables() {
     { tee /proc/self/fd/4 2>/dev/null | LC_ALL=C sed -n '/^SELECT pg_catalog.lowrite(/d; p; / FROM stdin;$/ { :row
             n; /^\\\.$/!b row
@@ -213,7 +279,7 @@ note_tables() {
 }
 
 check_dump() {
-    read_dump note_tables
+    read_dump note_tables --set=swarm_test=on
     number=0
     while [ -e "$work/checks.$((number + 1))" ]; do
         number=$((number + 1))
