@@ -148,6 +148,9 @@ fn check_preset(preset: &'static str) {
     it.deploy("shop", &labels);
     it.lab.until("the schedule applies", || !it.swarm("volume backups -q shop_data").is_empty());
     assert_eq!(it.container("shop"), container);
+    let verified = || it.swarm("volume backups shop_data --format {{.Verified}}");
+    it.lab.until("the backup is tested", || verified() != "checksum only");
+    assert!(verified().starts_with("restored on"), "{}", it.lab.try_swarm(1, &["status"]).out);
     it.swarm("volume backup shop_data");
 
     it.client("shop", "change");

@@ -5,7 +5,8 @@ set -eu
 umask 077
 script=$1
 work=/tmp/swarm-preset
-[ -w /tmp ] || work=/dev/shm/swarm-preset
+# Busybox's test tells root that a read-only file system is writable.
+{ [ -w /tmp ] && touch /tmp 2>/dev/null; } || work=/dev/shm/swarm-preset
 
 fail() {
     printf '%s\n' "$*" >&2
