@@ -437,6 +437,7 @@ fn cluster(spec: ClusterSpec) -> Cluster {
         more_pools: Vec::new(),
         firing: Vec::new(),
         notifications: Default::default(),
+        volume_restores: Vec::new(),
         default_network: NetworkId::from_bytes(id(8)),
         data_path_port: 4789,
         format: swarm_domain::Format::NEWEST,

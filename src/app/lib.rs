@@ -61,6 +61,7 @@ mod spec_resolution;
 pub mod stack_history;
 pub mod stack_limits;
 pub mod stack_variables;
+pub mod task_output;
 mod time_zones;
 pub mod usage;
 mod visibility;

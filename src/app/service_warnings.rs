@@ -19,6 +19,7 @@ pub(super) async fn of_change(
     warnings.extend(RouteConflictWarnings::new(after).of(spec));
     warnings.extend(volumes::admission::warnings(after, spec));
     warnings.extend(mount_change_warnings(before, after, &spec.name));
+    warnings.extend(volumes::data_warnings::of_change(before, caller, spec));
     warnings.extend(network_warnings::of_change(before, after, caller, spec));
     warnings
 }

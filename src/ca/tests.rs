@@ -64,6 +64,7 @@ fn cluster(authority: CertificateAuthority) -> Cluster {
         more_pools: Vec::new(),
         firing: Vec::new(),
         notifications: Default::default(),
+        volume_restores: Vec::new(),
         default_network: NetworkId::from_bytes([1; 16]),
         data_path_port: 4789,
         format: swarm_domain::Format::FIRST,

@@ -130,7 +130,7 @@ The snapshot of a cluster volume is taken by its plugin, and is named VOLUME@NAM
     /// Restore a volume from a backup, keeping the previous data under another name, or load a dump
     #[command(after_help = "Examples:
   swarm volume restore db-data                     # the newest backup, found by its labels
-  swarm volume restore staging_db --from shop_db   # the newest backup of another volume
+  swarm volume restore staging_db --from shop_db   # the newest dump of another volume
   swarm volume restore db-data --from /mnt/backup
   swarm volume restore host-3/db-data --from /mnt/backup/db-data-2026-01-31T030000Z.tar.zst
   swarm volume restore db-data --from /mnt/backup --exec 'mongorestore --archive --drop'

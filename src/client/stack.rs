@@ -33,6 +33,7 @@ pub mod plan;
 mod preserve;
 pub mod relative_paths;
 pub mod remove;
+mod renames;
 pub mod request;
 pub mod rollback;
 mod routes;

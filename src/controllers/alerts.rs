@@ -10,7 +10,6 @@
 mod address_pause;
 mod heartbeats;
 mod sender;
-pub(crate) mod task_output;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -7,13 +7,13 @@ use std::time::Duration;
 use swarm_app::App;
 use swarm_app::stack_history::decisions::{self, TaskOutput};
 use swarm_app::stack_history::edit_history;
+use swarm_app::task_output::last_lines;
 use swarm_domain::access::stack_of;
 use swarm_domain::stack::DeployOutcome;
 use swarm_domain::{Format, Timestamp};
 use swarm_raft::Store;
 use swarm_state::{StackHistoryEdit, State, View};
 
-use crate::alerts::task_output::last_lines;
 use crate::periodic::repeat_while_leading;
 
 /// The minimum time between two looks at the cluster state.

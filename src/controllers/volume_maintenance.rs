@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use swarm_app::App;
 use swarm_app::volumes::maintenance::{end, is_lost, mark_superseded, unmark_if_current};
-use swarm_app::volumes::moves;
+use swarm_app::volumes::{moves, pending_restores};
 use swarm_domain::node::Role;
 use swarm_domain::volume::claim::{MaintenanceOperation, SupersededCopy, VolumeMaintenance};
 use swarm_domain::{NodeId, VolumeClaim};
@@ -41,6 +41,14 @@ pub(crate) async fn run(app: App) {
             continue;
         }
         let (view, leads) = (store.view(), store.leadership().borrow().is_self);
+        let restores = view.cluster.iter().flat_map(|it| &it.volume_restores);
+        for restore in
+            restores.filter(|it| is_responsible_for(&view, it.by, own, leads.then_some(own)))
+        {
+            if let Err(error) = pending_restores::resume(&app, restore, own).await {
+                tracing::debug!(volume = restore.volume, %error, "cannot take over a restore");
+            }
+        }
         for claim in view.claims.values() {
             if claim
                 .maintenance_manager()
@@ -87,7 +95,7 @@ fn resume(app: &App, view: &View, claim: &Arc<VolumeClaim>, own: NodeId) {
     app.scope.spawn("volume-work", async move {
         tracing::info!(volume = claim.volume, host = claim.host, "resuming an interrupted volume move or restore");
         let ended = match claim.maintenance {
-            // The node aborts a restore when its manager is gone.
+            // The node aborts the exchange when its manager is gone. The next attempt stops the tasks again.
             Some(mark @ VolumeMaintenance { work: MaintenanceOperation::Restore, .. }) => end(&work, mark).await,
             Some(_) | None => moves::resume(&work, &claim, volumes, own).await,
         };

@@ -11,6 +11,7 @@ use swarm_transport::{Tunnel, TunnelError};
 use swarm_wire::node::tunnel_request::Kind as Request;
 use swarm_wire::node::{
     BackupListing, BackupPage, DumpOutput, DumpRestore, RestoreTestProgress, TunnelRequest,
+    VolumeRestore,
 };
 
 use super::tunnels::NodeTunnels;
@@ -141,6 +142,25 @@ impl NodeTunnels {
         let kind = Some(Request::DumpRestore(dump_request(backup, command)));
         let tunnel = self.open(node, TunnelRequest { kind }).await?;
         Ok(DatabaseDumpRestoreStream { node: self.name(node), tunnel })
+    }
+
+    /// Whether a node has loaded the dump of the restore with this ID. It answers once that load has ended.
+    ///
+    /// # Errors
+    /// When the node is unreachable.
+    pub async fn has_loaded(
+        &self,
+        node: NodeId,
+        backup: RestoreOptions,
+    ) -> Result<bool, TunnelError> {
+        let backup = Some(VolumeRestore { asks_outcome: true, ..backup.into() });
+        let wanted = DumpRestore { backup, uses_preset: true, ..DumpRestore::default() };
+        let kind = Some(Request::DumpRestore(wanted));
+        let mut tunnel = self.open(node, TunnelRequest { kind }).await?;
+        match next_message::<DumpOutput>(&mut tunnel, &self.name(node)).await {
+            Err(TunnelError::Refused(_)) => Ok(false),
+            answer => answer.map(|_| true),
+        }
     }
 
     /// Verifies a backup's checksums, and restores a dump into a throwaway server.

@@ -142,12 +142,14 @@ pub struct RestoreOptions {
     /// The path of a file on the node that contains the backup's passphrase, used if no passphrase is given directly;
     /// empty if there is none.
     pub passphrase_file: String,
+    /// The ID of a restore that may be attempted again; empty for others.
+    pub id: String,
 }
 
 impl From<RestoreOptions> for VolumeRestore {
     fn from(options: RestoreOptions) -> Self {
-        let RestoreOptions { volume, file, passphrase, credentials, passphrase_file } = options;
-        Self { volume, file, passphrase, credentials, passphrase_file }
+        let RestoreOptions { volume, file, passphrase, credentials, passphrase_file, id } = options;
+        Self { volume, file, passphrase, credentials, passphrase_file, id, asks_outcome: false }
     }
 }
 

@@ -73,6 +73,8 @@ pub struct Cluster {
     pub firing: Vec<FiringAlert>,
     /// The incidents that alerts report, and the outcomes of their deliveries.
     pub notifications: notification::NotificationLog,
+    /// The restores of volumes that have begun and have not ended.
+    pub volume_restores: Vec<crate::volume::restore::PendingRestore>,
 }
 
 impl Cluster {

@@ -3,6 +3,7 @@
 pub mod claim;
 pub mod copy;
 pub mod data_set;
+pub mod database;
 pub mod failover;
 pub mod host_path;
 pub mod image_mount;
@@ -11,9 +12,12 @@ pub mod lease;
 pub mod lineage;
 pub mod mount;
 pub mod operation;
+pub mod rename;
+pub mod restore;
 pub mod subpath;
 mod task_volume;
 pub mod unmounted;
+pub mod usage;
 
 use std::time::Duration;
 

@@ -29,6 +29,7 @@ fn cluster(number: u8) -> Cluster {
         more_pools: Vec::new(),
         firing: Vec::new(),
         notifications: Default::default(),
+        volume_restores: Vec::new(),
         default_network: NetworkId::from_bytes([1; 16]),
         data_path_port: 4789,
         format: swarm_domain::Format::FIRST,

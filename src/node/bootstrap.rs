@@ -151,6 +151,7 @@ pub fn changes(
         more_pools: more_pools.to_vec(),
         firing: Vec::new(),
         notifications: Default::default(),
+        volume_restores: Vec::new(),
         default_network: bootstrap.network,
         data_path_port: bootstrap.data_path_port,
         format: Format::NEWEST,

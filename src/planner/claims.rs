@@ -11,11 +11,13 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty, is_same_host};
 use swarm_domain::volume::data_set::{TaskVolume, VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::volume::lineage::VolumeLineage;
 use swarm_domain::volume::mount::{NodeBoundVolume, VolumeAffinity};
+use swarm_domain::volume::usage::VolumeUsage;
 use swarm_domain::{ClaimId, Format, Node, NodeId, ServiceSpec, Task, TaskState, VolumeClaim};
 use swarm_state::volumes::VolumeClaimTable;
 use swarm_state::volumes::copies::CurrentVolumeCopy;
@@ -117,6 +119,32 @@ pub(super) fn reserve(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan, membe
     claim_volumes(pass, plan, &task, VolumeDataOrigin::Empty);
     confirm(pass, &plan.service.name, &plan.members[member..=member]);
     assign_task_volumes(pass, plan, member);
+    let claims = pass.claims.table.of_slot(&plan.service.name, task.slot).cloned().collect();
+    record_usage_in(pass, plan, claims);
+}
+
+/// Records in a service's claims how its current spec uses their volumes. The version of a database is recorded only once it
+/// has worked: one that cannot open the files leaves them as they are.
+pub(super) fn record_usage(pass: &mut PlanningPass<'_>, plan: &mut ServicePlan) {
+    if plan.has_volumes {
+        let claims = own_claims(pass, plan);
+        record_usage_in(pass, plan, claims);
+    }
+}
+
+fn record_usage_in(pass: &mut PlanningPass<'_>, plan: &ServicePlan, claims: Vec<Arc<VolumeClaim>>) {
+    if plan.service.removing || !pass.format().has(Format::VOLUME_USAGE) {
+        return;
+    }
+    for claim in claims {
+        let Some(mut usage) = VolumeUsage::of(&plan.spec, &claim.source) else { continue };
+        if plan.service.trial != ServiceVersionHealth::Passed {
+            usage.database = claim.usage.database;
+        }
+        if usage != claim.usage {
+            pass.claims.put(VolumeClaim { usage, ..VolumeClaim::clone(&claim) });
+        }
+    }
 }
 
 /// Records that a replica's volumes are on the node of its task, by creating volume claims. For a task that is being

@@ -251,7 +251,7 @@ const CLUSTER_STEPS: [fn(&mut PlanningPass<'_>); 6] = [
 ];
 
 /// The planning steps that decide which tasks one service should have.
-const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 22] = [
+const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 23] = [
     claims::decide,
     fence::decide,
     scale::decide,
@@ -271,6 +271,7 @@ const SERVICE_STEPS: [fn(&mut PlanningPass<'_>, &mut ServicePlan); 22] = [
     update::decide,
     moves::decide,
     version_health::decide,
+    claims::record_usage,
     restart::decide,
     attachment::decide,
     instances::decide,

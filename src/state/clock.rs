@@ -116,6 +116,7 @@ impl ClockCorrection {
             self.shift_all([&mut incident.since].into_iter().chain(&mut incident.ended));
         }
         self.shift_all(cluster.notifications.deliveries.iter_mut().map(|it| &mut it.at));
+        self.shift_all(cluster.volume_restores.iter_mut().map(|it| &mut it.began));
         let accounts = cluster.spec.access.iter_mut().flat_map(|it| &mut it.accounts);
         for key in accounts.flat_map(|it| &mut it.keys).filter(|it| it.from >= self.since) {
             self.shift_all([&mut key.from, &mut key.until]);

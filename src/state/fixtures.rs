@@ -36,6 +36,7 @@ pub fn cluster() -> Cluster {
         more_pools: Vec::new(),
         firing: Vec::new(),
         notifications: Default::default(),
+        volume_restores: Vec::new(),
         default_network: network_id(1),
         data_path_port: 4789,
         format: swarm_domain::Format::FIRST,

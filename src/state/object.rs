@@ -151,6 +151,7 @@ impl Object {
                 authority: old.authority.clone(),
                 firing: old.firing.clone(),
                 notifications: old.notifications.clone(),
+                volume_restores: old.volume_restores.clone(),
                 trust: match new.spec.ca.asks_another_root_than(&old.spec.ca) {
                     true => new.trust.clone(),
                     false => old.trust.clone(),

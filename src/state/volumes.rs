@@ -12,6 +12,7 @@ pub mod placer;
 mod slots;
 mod table;
 pub mod unmounted;
+mod usage;
 mod waits;
 
 pub use table::VolumeClaimTable;

@@ -12,8 +12,8 @@ use swarm_domain::{
 };
 
 use super::parts::{
-    ProtobufEnum, encode_ip, encode_json, id, in_field, invalid_field, ip, ipv4, json, meta,
-    narrow, numbered, prefix, socket,
+    ProtobufEnum, encode_ip, encode_json, encode_json_unless_default, id, in_field, invalid_field,
+    ip, ipv4, json, json_or_default, meta, narrow, numbered, prefix, socket,
 };
 use super::{DecodeError, types};
 
@@ -51,6 +51,7 @@ impl From<&Cluster> for types::Cluster {
                 true => Bytes::new(),
                 false => encode_json(&it.notifications),
             },
+            volume_restores_json: encode_json_unless_default(&it.volume_restores),
             firing_json: match it.firing.as_slice() {
                 [] => Bytes::new(),
                 firing => encode_json(&firing),
@@ -139,6 +140,7 @@ impl TryFrom<types::Cluster> for Cluster {
                 true => NotificationLog::default(),
                 false => json("notifications_json", &it.notifications_json)?,
             },
+            volume_restores: json_or_default("volume_restores_json", &it.volume_restores_json)?,
             firing: match it.firing_json.is_empty() {
                 true => Vec::new(),
                 false => json("firing_json", &it.firing_json)?,

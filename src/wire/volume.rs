@@ -11,7 +11,10 @@ use swarm_domain::volume::failover::{FailoverPolicy, FailoverRecord};
 use swarm_domain::volume::lease::VolumeLease;
 use swarm_domain::{ClaimId, NetworkId, NodeId, Timestamp, VolumeClaim};
 
-use super::parts::{ProtobufEnum, id, id_opt, invalid_field, meta, numbered};
+use super::parts::{
+    ProtobufEnum, encode_json_unless_default, id, id_opt, invalid_field, json_or_default, meta,
+    numbered,
+};
 use super::task::{encode_slot, slot};
 use super::{DecodeError, types};
 
@@ -64,6 +67,7 @@ impl From<&VolumeClaim> for types::Claim {
                 rate: it.rate,
             }),
             vanished_in_use: it.vanished_in_use,
+            usage_json: encode_json_unless_default(&it.usage),
             last_failover: it.last_failover.as_ref().map(|it| types::FailoverRecord {
                 at: it.at.0,
                 from_host: it.from_host.clone(),
@@ -105,6 +109,7 @@ impl TryFrom<types::Claim> for VolumeClaim {
                 rate: it.rate,
             }),
             vanished_in_use: it.vanished_in_use,
+            usage: json_or_default("usage_json", &it.usage_json)?,
             last_failover: it.last_failover.map(|it| FailoverRecord {
                 at: Timestamp(it.at),
                 from_host: it.from_host,

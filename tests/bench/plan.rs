@@ -113,6 +113,7 @@ fn cluster(size: &Size) -> State {
             more_pools: Vec::new(),
             firing: Vec::new(),
             notifications: Default::default(),
+            volume_restores: Vec::new(),
             default_network: network,
             data_path_port: 4789,
             format: Format::NEWEST,

@@ -42,9 +42,19 @@ impl Database {
         said.err
     }
 
-    /// Lists the entries next to the volume's data directory, except its lineage.
+    /// Lists the entries next to the volume's data directory, except the records of its lineage and its last restore.
     fn beside_the_volume(&self) -> String {
-        self.lab.exec(1, &["ls", "--ignore=swarm-lineage", "/var/lib/docker/volumes/data"]).out
+        self.lab
+            .exec(
+                1,
+                &[
+                    "ls",
+                    "--ignore=swarm-lineage",
+                    "--ignore=swarm-last-restore",
+                    "/var/lib/docker/volumes/data",
+                ],
+            )
+            .out
     }
 }
 

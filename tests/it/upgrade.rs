@@ -83,6 +83,7 @@ fn format_4_claim() -> swarm_domain::VolumeClaim {
         failover: None,
         last_failover: None,
         vanished_in_use: false,
+        usage: Default::default(),
         maintenance: None,
     }
 }

@@ -32,7 +32,8 @@ async fn finished(steps: Result<ProgressReceiver, Error>) -> Result<(), Error> {
     let mut steps = steps?;
     while let Some(step) = steps.recv().await {
         match step {
-            ProgressEvent::Done => return Ok(()),
+            // A restore goes on to wait for its services, which do not start before the oracle knows its result.
+            ProgressEvent::Done | ProgressEvent::Restored(_) => return Ok(()),
             ProgressEvent::Failed(error) => return Err(error),
             _ => {}
         }
@@ -78,20 +79,7 @@ impl Operator {
                 finished(backups::back_up(app, &Caller::Root, view, host_id(*host), wish)).await
             }
             Action::Restore(host, volume) => {
-                let wish = RestoreVolumeRequest {
-                    volume: volume.clone(),
-                    node: host_id(*host),
-                    source: BackupSource::new(
-                        &Caller::Root,
-                        view,
-                        volume,
-                        Some("s3://backups/shop"),
-                        None,
-                    )?,
-                    passphrase: Bytes::new(),
-                };
-                let load = swarm_app::volumes::dumps::LoadOptions::default();
-                let result = finished(restores::restore(app, &Caller::Root, wish, load)).await;
+                let result = self.restore_volume(*host, volume).await;
                 self.compare_with_plan(view, action, result.as_ref().err());
                 result
             }
@@ -110,6 +98,32 @@ impl Operator {
                 self.edit(service, remove).await
             }
         }
+    }
+
+    /// Restores the newest backup. If that is interrupted, waits while the next manager finishes it.
+    async fn restore_volume(&self, host: usize, volume: &str) -> Result<(), Error> {
+        let (app, view) = (&self.cluster.app(), &self.cluster.view());
+        let wish = RestoreVolumeRequest {
+            volume: volume.to_owned(),
+            node: host_id(host),
+            source: BackupSource::new(
+                &Caller::Root,
+                view,
+                volume,
+                Some("s3://backups/shop"),
+                None,
+            )?,
+            passphrase: Bytes::new(),
+        };
+        let load = swarm_app::volumes::dumps::LoadOptions::default();
+        let result = finished(restores::restore(app, &Caller::Root, wish, load)).await;
+        let is_pending = |view: swarm_state::View| {
+            view.cluster.iter().flat_map(|it| &it.volume_restores).any(|it| it.volume == volume)
+        };
+        while is_pending(self.cluster.view()) {
+            self.cluster.env.clock.sleep(Duration::from_millis(100)).await;
+        }
+        result
     }
 
     pub(super) async fn call_plain(&self, command: &Command) -> Result<(), Error> {

@@ -42,6 +42,10 @@ pub(super) struct World {
     pub(super) csi: SimulatedCsi,
     /// The directory of backups that all hosts have mounted.
     pub(super) backups: BTreeMap<BackupName, Content>,
+    /// Whether the backups have data with which programs crash.
+    pub(super) has_damaged_backups: bool,
+    /// The histories that began with such data.
+    pub(super) damaged: BTreeSet<HistoryId>,
     /// How many commands of a person may be changing which data is current: containers neither start nor write until the oracle
     /// knows their results.
     pub(super) open_choices: usize,
@@ -74,6 +78,8 @@ pub(super) struct Host {
     pub(super) marking_delay: Duration,
     /// Data that an agent has kept under another name.
     pub(super) kept: Vec<Content>,
+    /// The IDs of the restores that the agent has carried out, once for each time.
+    pub(super) restores: Vec<String>,
     /// The histories of volumes that the engine has removed.
     pub(super) pruned: BTreeMap<String, HistoryId>,
     pub(super) containers: BTreeMap<TaskId, Container>,
@@ -324,6 +330,9 @@ impl World {
         };
         let is_wanted = task.desired <= TaskState::Running;
         let has_cluster_volumes = self.has_cluster_volumes(host, task);
+        let mut volumes =
+            task.volumes.iter().filter_map(|it| self.hosts[host].volumes.get(&it.name));
+        let has_damaged_data = volumes.any(|it| self.damaged.contains(&it.content.history));
         let container = self.hosts[host].containers.get_mut(&task.id);
         match container.map(|it| &mut it.phase) {
             Some(Phase::Killed) => exited(TaskState::Failed, 137),
@@ -354,7 +363,8 @@ impl World {
                 status(TaskState::Starting, "")
             }
             Some(Phase::Created)
-                if spec.task_template.container_spec.image.starts_with("crash") =>
+                if has_damaged_data
+                    || spec.task_template.container_spec.image.starts_with("crash") =>
             {
                 exited(TaskState::Failed, 1)
                     .map(|it| TaskStatus { error: "task: non-zero exit (1)".to_owned(), ..it })

@@ -42,6 +42,7 @@ mod oracle;
 mod pasted_advice;
 mod player;
 mod pruning;
+mod renames;
 mod responses;
 mod restores;
 mod rules;
@@ -56,6 +57,7 @@ mod superseded_waits;
 mod transfers;
 mod unfit_hosts;
 mod volume_operations;
+mod volume_restores;
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -124,6 +124,8 @@ impl VolumeAgent {
                 self.back_up(&it, &mut line).await
             }
             Request::VolumeRestore(it) => self.restore(&it, &mut line).await,
+            Request::DumpRestore(it) => self.load(&it.backup.unwrap(), &mut line).await,
+            Request::VolumeSnapshot(_) => self.snapshot(&mut line).await,
             other => panic!("the operator gives no command that needs {other:?}"),
         };
         match served {
@@ -346,13 +348,8 @@ impl VolumeAgent {
             return Err(refused("the volume is not the current copy"));
         }
         let (now, data_set) = (self.env.clock.now(), wanted.data_set.parse().ok());
-        let made = BackupName::new(
-            &wanted.volume,
-            now,
-            &host_name(self.host),
-            data_set,
-            BackupKind::Files,
-        );
+        let kind = if wanted.dump.is_empty() { BackupKind::Files } else { BackupKind::Dump };
+        let made = BackupName::new(&wanted.volume, now, &host_name(self.host), data_set, kind);
         {
             let World { backups, oracle, .. } = &mut *self.world();
             backups.insert(made.clone(), volume.content);
@@ -383,6 +380,9 @@ impl VolumeAgent {
 
     /// The backup that a manager has chosen.
     fn chosen_backup(&self, wanted: &VolumeRestore) -> Content {
+        if let Some(snapshot) = self.volume(&wanted.file) {
+            return snapshot.content;
+        }
         let file = wanted.file.rsplit('/').next().unwrap();
         let name = BackupName::parse(BackupName::volume_of(file).unwrap(), file).unwrap();
         let World { backups, oracle, .. } = &mut *self.world();
@@ -401,6 +401,30 @@ impl VolumeAgent {
         chosen
     }
 
+    fn has_finished(&self, wanted: &VolumeRestore) -> bool {
+        !wanted.id.is_empty() && self.world().hosts[self.host].restores.contains(&wanted.id)
+    }
+
+    async fn snapshot(&self, line: &mut Tunnel) -> Served {
+        line.to.send(Bytes::new()).await?;
+        self.work().await;
+        send(line, Frame::Archive(VolumeArchive::default())).await
+    }
+
+    async fn load(&self, wanted: &VolumeRestore, line: &mut Tunnel) -> Served {
+        line.to.send(Bytes::new()).await?;
+        if self.has_finished(wanted) {
+            return Ok(());
+        }
+        if wanted.asks_outcome {
+            return Err(refused("the restore has not finished"));
+        }
+        self.env.clock.sleep(KEEP_TIME).await;
+        self.world().hosts[self.host].restores.push(wanted.id.clone());
+        self.env.clock.sleep(KEEP_TIME).await;
+        Ok(())
+    }
+
     async fn restore(&self, wanted: &VolumeRestore, line: &mut Tunnel) -> Served {
         let name = &wanted.volume;
         line.to.send(Bytes::new()).await?;
@@ -409,6 +433,10 @@ impl VolumeAgent {
         send(line, Frame::Ready(true)).await?;
         receive(line).await?;
         send(line, Frame::Settled(true)).await?;
+        let mut kept = VolumeArchive::default();
+        if self.has_finished(wanted) {
+            return send(line, Frame::Archive(kept)).await;
+        }
         tokio::select! {
             biased;
             () = self.await_idle(name) => {}
@@ -422,11 +450,17 @@ impl VolumeAgent {
                 Volume { content, marker: None },
             );
             world.hosts[self.host].kept.push(former.content);
+            world.hosts[self.host].restores.push(wanted.id.clone());
+            if world.has_damaged_backups && wanted.file.contains('/') {
+                world.damaged.insert(content.history);
+                kept.file = format!("{name}-before");
+                world.hosts[self.host].volumes.insert(kept.file.clone(), former);
+            }
         }
         self.world().hosts[self.host].is_report_due = true;
         self.changed.notify_one();
         self.env.clock.sleep(KEEP_TIME).await;
         self.work().await;
-        send(line, Frame::Archive(VolumeArchive::default())).await
+        send(line, Frame::Archive(kept)).await
     }
 }

@@ -124,6 +124,7 @@ impl World {
             more_pools: Vec::new(),
             firing: Vec::new(),
             notifications: Default::default(),
+            volume_restores: Vec::new(),
             default_network: id,
             data_path_port: 4789,
             format,

@@ -44,12 +44,17 @@ impl VolumeManager {
         let backup = wanted.backup.clone().unwrap_or_default();
         self.check_location(&backup.file, MountAccess::Read).await?;
         tunnel.to.send(Bytes::new()).await?;
+        let attempt = self.begin_attempt(&backup).await?;
+        if attempt.finished.is_some() {
+            return tunnel.to.end().await;
+        }
         let found = self.find_backup(&backup, BackupKind::Dump).await?;
         let restored = match wanted.command.is_empty() && !wanted.uses_preset {
             true => send_content(&found, &tunnel.to).await,
             false => self.load(&backup.volume, &found, &wanted, &tunnel.to).await,
         };
         restored?;
+        self.record_finished(&backup, "").await;
         tunnel.to.end().await
     }
 

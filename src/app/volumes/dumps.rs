@@ -7,12 +7,14 @@ use swarm_dispatcher::{DatabaseRestoreCommand, RestoreOptions};
 use swarm_domain::backup::name::BackupKind;
 use swarm_domain::backup::preset::is_own_command;
 use swarm_domain::text::shell;
+use swarm_domain::volume::restore::PendingRestore;
 use swarm_domain::{Format, NodeId};
 use swarm_health::name_of;
 use swarm_state::{View, VolumeOperation};
 
 use super::backups::command_service;
 use super::maintenance::is_lost;
+use super::pending_restores;
 use super::restores::RestoreVolumeRequest;
 use super::steps::{self, ProgressEvent, ProgressReceiver, ProgressSender};
 use super::stored_backups::{backup_labels, choose};
@@ -27,25 +29,27 @@ pub struct LoadOptions {
     pub skips_snapshot: bool,
 }
 
-/// Keeps the data that a load will replace, under the name that a restore of files would give it.
+/// Keeps the data that a load will replace, under the name that a restore of files would give it. Returns that name.
 pub(super) async fn keep_previous_data(
     app: &App,
     node: NodeId,
     volume: &str,
     steps: &ProgressSender,
-) -> Result<(), Error> {
+) -> Result<String, Error> {
     let (tunnels, clock) = (app.tunnels()?, &app.env.clock);
     // The name has whole seconds, and must differ from that of the restore before.
     clock.sleep(Duration::from_secs(1)).await;
     let name = format!("{volume}-before-{}", clock.now().brief().replace(':', ""));
     steps.report(ProgressEvent::Reading);
     tunnels.snapshot(node, volume, &name).await.map_err(|error| {
-        Error::unavailable(format!(
-            "cannot take a snapshot of the present data: {error}; to load the dump without one, add --no-snapshot"
-        ))
+        let Error { kind, message } = error.into();
+        let text = format!(
+            "cannot take a snapshot of the present data: {message}; to load the dump without one, add --no-snapshot"
+        );
+        Error::new(kind, text)
     })?;
-    steps.report(ProgressEvent::PreviousDataKept(name));
-    Ok(())
+    steps.report(ProgressEvent::PreviousDataKept(name.clone()));
+    Ok(name)
 }
 
 /// Starts to stream a database dump from a backup into a restore command, or to the client if no command is given.
@@ -74,11 +78,14 @@ pub fn restore(
         flags = suggested_flags(view, &request.volume, load);
         load.service = command_service(view, &request.volume, &load.service);
     }
-    app.tunnels()?;
-    let (own, node) = (app.clone(), request.node);
+    let (own, pending) = (app.clone(), pending_restores::draft(app, caller, view, &request)?);
     Ok(steps::begin(app, |steps| async move {
         let backup = choose(&own, request, Some(BackupKind::Dump), &flags, &steps).await?;
-        stream(&own, node, backup, command, &steps).await
+        let Some(command) = command else {
+            return stream(&own, pending.node, backup, None, &steps).await;
+        };
+        let load = Some(LoadOptions { command, skips_snapshot: true }.into());
+        pending_restores::run(&own, PendingRestore { load, ..pending }, backup, &steps).await
     }))
 }
 

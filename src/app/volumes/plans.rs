@@ -12,11 +12,11 @@ use swarm_state::{View, VolumeOperation};
 use super::maintenance::is_lost;
 use super::moves::{MovePlan, ranked_destinations};
 use super::relocation::claims_to_replace;
-use super::restores::RestoreVolumeRequest;
+use super::restores::{RestoreVolumeRequest, check_files};
 use super::stored_backups::node_name;
 use super::transfers::check_route;
 use super::users::tasks_using;
-use super::{dumps, failover, replacement, standby};
+use super::{dumps, failover, standby};
 use crate::{App, Caller, Error};
 
 /// The reasons why a caller cannot change a volume; `None` where it can.
@@ -73,7 +73,7 @@ pub fn restore_effects(
         Error::invalid("file: expected the path of one backup, or the name of a snapshot")
     })?;
     match kind {
-        BackupKind::Files => replacement::check(view, volume, node)?,
+        BackupKind::Files => check_files(view, request)?,
         BackupKind::Dump => {
             dumps::labelled_command(caller, view, request, DatabaseRestoreCommand::default())?;
             if tasks_using(view, node, volume).next().is_none() {

@@ -7,7 +7,6 @@ use swarm_dispatcher::{StagedRestore, VolumeCopyRole};
 use swarm_domain::volume::claim::{MaintenanceOperation, VolumeExistenceCertainty};
 use swarm_domain::volume::data_set::{VolumeDataOrigin, VolumeDataSetId};
 use swarm_domain::{Format, NodeId, VolumeClaim};
-use swarm_health::data::waiting_reasons;
 use swarm_state::State;
 use swarm_state::volumes::group::VolumeGroup;
 
@@ -125,20 +124,11 @@ pub(super) async fn replace(
         let decide =
             |state: &State| Ok(put_claims(state, arriving_claims(state, volume, node, data_set)?));
         app.change(&ChangeOrigin::daemon(), |read| decide(&read.view)).await?;
-        // The leader may have had the restored data marked as superseded, as the claims had it until now.
-        app.tunnels()?.adopt(node, volume, VolumeCopyRole::Active).await?;
         former
     };
-    let view = app.read_to_change().await?.view;
-    // The node may not have reported the restored volume yet.
-    let has_others = |it: &&Arc<VolumeClaim>| {
-        view.claim_table.of_slot(&it.service, it.slot).any(|it| it.node != node)
-    };
-    let slots =
-        view.claims_on(node, volume).filter(has_others).map(|it| (it.service.clone(), it.slot));
-    waiting_reasons(&view, slots.collect())
-        .into_iter()
-        .for_each(|it| steps.report(ProgressEvent::Warning(it)));
+    // The leader may have had the restored data marked as superseded while the claims were on another node, which an earlier
+    // attempt may have changed.
+    app.tunnels()?.adopt(node, volume, VolumeCopyRole::Active).await?;
     Ok(former)
 }
 

@@ -46,7 +46,8 @@ pub enum ProgressEvent {
     Loading,
     /// The backup is being unpacked next to the volume, whose data is not replaced yet.
     Unpacking,
-    /// The backup has replaced the volume's data; the former data is in the volume with this name.
+    /// The backup has replaced the volume's data; the former data is in the volume with this name. The restore now waits for
+    /// the services; a warning after this event names one that cannot start yet.
     Restored(String),
     /// The last event of an operation that succeeded.
     Done,

@@ -37,7 +37,11 @@ pub struct BackupSource {
     /// The volume whose backups are read, which need not be the one that is restored.
     volume: String,
     location: String,
+    /// Whether the user has named a volume whose labels ask for dumps.
+    stands_for_dumps: bool,
     credentials: Bytes,
+    /// The name of the secret with the credentials, from the user or the labels.
+    secret: Option<String>,
     /// The name of the secret with the object store's credentials, if the user gave one. It is repeated in the commands
     /// that error messages suggest.
     named_secret: Option<String>,
@@ -62,7 +66,10 @@ impl BackupSource {
         };
         if let Some(other) = location.filter(has_dumps) {
             caller.authorize_volume(view, VolumeOperation::Restore, other)?;
-            return Self::new(caller, view, other, None, secret);
+            return Ok(Self {
+                stands_for_dumps: true,
+                ..Self::new(caller, view, other, None, secret)?
+            });
         }
         let plans = backup_labels(view, volume);
         let location = location.map_or_else(|| labelled_location(&plans, volume, "--from"), Ok)?;
@@ -84,6 +91,8 @@ impl BackupSource {
             volume: volume.to_owned(),
             location: location.to_owned(),
             credentials: credentials(caller, view, volume, secret.or(labelled))?,
+            stands_for_dumps: false,
+            secret: secret.or(labelled).map(str::to_owned),
             named_secret: secret.map(str::to_owned),
             passphrase_file: passphrase_file.cloned().unwrap_or_default(),
         })
@@ -92,6 +101,19 @@ impl BackupSource {
     /// Whether the source is a snapshot, that is, whether the location is the name of a volume rather than a path or URL.
     pub(super) fn is_snapshot(&self) -> bool {
         !self.location.contains('/')
+    }
+
+    /// The name of the volume whose files are copied, if the source is one.
+    pub(super) fn snapshot_name(&self) -> Option<&str> {
+        self.is_snapshot().then_some(&self.location)
+    }
+
+    pub(super) const fn stands_for_dumps(&self) -> bool {
+        self.stands_for_dumps
+    }
+
+    pub(super) fn secret_name(&self) -> Option<String> {
+        self.secret.clone()
     }
 
     /// The kind of the backup or snapshot that the source names; `None` if its name does not tell.
@@ -115,7 +137,7 @@ impl BackupSource {
         passphrase: Bytes,
     ) -> RestoreOptions {
         let Self { credentials, passphrase_file, .. } = self;
-        RestoreOptions { volume, file, passphrase, credentials, passphrase_file }
+        RestoreOptions { volume, file, passphrase, credentials, passphrase_file, id: String::new() }
     }
 
     fn path_of(&self, backup: &BackupName) -> String {
@@ -172,7 +194,7 @@ fn bucket(location: &str) -> Option<&str> {
     location.split('/').nth(2).filter(|_| is_bucket(location))
 }
 
-/// The backup settings in the labels of all services that mount a volume.
+/// The backup settings in the labels of all services that mount a volume. If none names a location, those that it has last had.
 pub(super) fn backup_labels(view: &View, volume: &str) -> Vec<BackupPlan> {
     let mut plans = Vec::new();
     for service in view.services.values().filter(|it| !it.removing) {
@@ -186,6 +208,9 @@ pub(super) fn backup_labels(view: &View, volume: &str) -> Vec<BackupPlan> {
         for mount in spec.task_template.containers().flat_map(|it| &it.mounts) {
             plans.extend(BackupPlan::from_labels(mount).filter(|_| is_meant(&mount.source)));
         }
+    }
+    if plans.iter().all(|it| it.to.is_empty()) {
+        plans.extend(view.last_backup_plan(volume).filter(|it| !it.to.is_empty()));
     }
     plans
 }

@@ -15,17 +15,32 @@ pub(super) async fn copy_output(
     out: &mut OutputStreams,
     mut steps: VolumeProgressStream,
 ) -> anyhow::Result<()> {
-    let decode = |data: &str| base64::decode(data).map_err(anyhow::Error::msg);
     loop {
-        let written = match steps.next().await.context(CONNECTION_LOST)?.context(CONNECTION_LOST)? {
-            VolumeProgressEvent::Selected { file } => out.note(format!("restoring {file}")),
-            VolumeProgressEvent::Stdout { data } => out.bytes(&decode(&data)?),
-            VolumeProgressEvent::Stderr { data } => out.error_bytes(&decode(&data)?),
+        match steps.next().await.context(CONNECTION_LOST)?.context(CONNECTION_LOST)? {
+            VolumeProgressEvent::Selected { file } => {
+                out.note(format!("restoring {file}")).map_err(unwritable)?
+            }
             VolumeProgressEvent::Done => return Ok(()),
             VolumeProgressEvent::Failed { error } => bail!("{error}"),
-            _ => Ok(()),
-        };
-        // The error is converted, because a closed pipe as an `io::Error` would end the program with status 0.
-        written.map_err(|error| anyhow!("cannot write the output: {error}"))?;
+            step => write_output(out, &step)?,
+        }
     }
+}
+
+/// Writes the output that a progress message has, if any.
+pub(super) fn write_output(
+    out: &mut OutputStreams,
+    step: &VolumeProgressEvent,
+) -> anyhow::Result<()> {
+    let decode = |data: &str| base64::decode(data).map_err(anyhow::Error::msg);
+    match step {
+        VolumeProgressEvent::Stdout { data } => out.bytes(&decode(data)?).map_err(unwritable),
+        VolumeProgressEvent::Stderr { data } => out.error_bytes(&decode(data)?).map_err(unwritable),
+        _ => Ok(()),
+    }
+}
+
+/// A closed pipe as an `io::Error` would end the program with status 0.
+fn unwritable(error: impl std::fmt::Display) -> anyhow::Error {
+    anyhow!("cannot write the output: {error}")
 }

@@ -6,7 +6,6 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use swarm_api_types::volumes::{MovePlan, TransferProgress, VolumeProgressEvent};
 use swarm_client::extensions::volumes::VolumeProgressStream;
-use swarm_domain::backup::name::BackupKind;
 use swarm_domain::backup::restore_test::Verification;
 
 use crate::command_context::{CommandContext, StdoutKind};
@@ -27,26 +26,6 @@ pub(super) async fn planned(mut steps: VolumeProgressStream) -> anyhow::Result<M
     match steps.next().await? {
         Some(VolumeProgressEvent::Planned(plan)) => Ok(plan),
         _ => bail!("the daemon did not report the volume's destination: upgrade the daemon"),
-    }
-}
-
-/// Shows the first progress messages of a restore, until they tell whether the backup has files or a dump.
-pub(super) async fn selected_kind(
-    ctx: &mut CommandContext,
-    steps: &mut VolumeProgressStream,
-) -> anyhow::Result<BackupKind> {
-    loop {
-        let step = steps.next().await.context(ConnectionLost)?.context(ConnectionLost)?;
-        let line = persistent_message(&step).unwrap_or_else(|| progress_line(&step));
-        if !line.is_empty() {
-            ctx.out.note(line)?;
-        }
-        match step {
-            VolumeProgressEvent::Unpacking => return Ok(BackupKind::Files),
-            VolumeProgressEvent::Loading => return Ok(BackupKind::Dump),
-            VolumeProgressEvent::Failed { error } => bail!("{error}"),
-            _ => {}
-        }
     }
 }
 
@@ -98,6 +77,11 @@ pub(super) async fn follow_transfer(
         last = Some(step);
     }
     Err(anyhow::Error::msg(ConnectionLost))
+}
+
+/// Returns the text of a progress message; empty if it has none.
+pub(super) fn message(step: &VolumeProgressEvent) -> String {
+    persistent_message(step).unwrap_or_else(|| progress_line(step))
 }
 
 /// Returns the text of a progress message that must stay on the screen, such as a warning. Returns `None` for a message

@@ -19,7 +19,7 @@ use super::next_step::with_next_step;
 use super::plan::{DesiredStackObject, ObjectKind, PlanAction, PlanStep, StackPlan};
 use super::timeout::DeployTimeout;
 use super::versions::DeployedVersions;
-use super::{diff, relative_paths, scaling, stack_filter};
+use super::{diff, relative_paths, remove, scaling, stack_filter};
 use crate::awaited_version::SupersededError;
 use crate::engine_api::services::ServiceUpdateOptions;
 use crate::observer::{ClientWithOutputObserver, note_if_slow};
@@ -227,6 +227,9 @@ impl DeploymentInProgress<'_> {
                 met => met?,
             }
             self.apply_step(session, step).await?;
+            if step.kind == ObjectKind::Service && plan.awaited_removals.contains(&step.name) {
+                remove::ensure_stopped(session.client, self.planned_with, &step.name).await?;
+            }
             if hook.is_some() {
                 let completed =
                     self.wait(session, &WaitCondition::Completed(step.name.clone())).await;

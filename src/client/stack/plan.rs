@@ -61,6 +61,8 @@ pub struct StackPlan {
     pub dependencies: BTreeMap<String, Vec<(String, DependencyCondition)>>,
     /// The services that return to a version that has never worked, and are therefore not waited for.
     pub unawaited: BTreeSet<String>,
+    /// The removed services whose tasks must have stopped before the next step, because another service takes over their data.
+    pub awaited_removals: BTreeSet<String>,
     /// What the relative paths of the stack's bind mounts become.
     pub paths: Vec<RelativePathOutcome>,
     pub variables: swarm_manifest::VariablesBySource,

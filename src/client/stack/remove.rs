@@ -168,8 +168,24 @@ fn without_dependents(services: &[reply::ApiService]) -> BTreeSet<String> {
     if free.is_empty() { all } else { free }
 }
 
-/// Waits until the tasks of a removed service have stopped. The wait has a timeout, since a task's node may be down.
-async fn wait_until_stopped(client: &Client, service: &reply::ApiService) -> anyhow::Result<()> {
+/// Waits until the tasks of a removed one of `services` have stopped, so that another service may write to its data.
+pub(super) async fn ensure_stopped(
+    client: &Client,
+    services: &[reply::ApiService],
+    name: &str,
+) -> anyhow::Result<()> {
+    let Some(service) = services.iter().find(|it| it.spec.name == name) else { return Ok(()) };
+    anyhow::ensure!(
+        wait_until_stopped(client, service).await?,
+        "a task of the removed service {name} may still write to its data, so its successor was not started: \
+         deploy again when the task's node is back, or is switched off"
+    );
+    Ok(())
+}
+
+/// Waits until the tasks of a removed service have stopped, and returns whether they have. The wait has a timeout, since a task's
+/// node may be down.
+async fn wait_until_stopped(client: &Client, service: &reply::ApiService) -> anyhow::Result<bool> {
     let grace = service.spec.task_template.container_spec.stop_grace_period;
     let limit = grace
         .map_or(DEFAULT_STOP_GRACE_PERIOD, |grace| grace.duration())
@@ -178,15 +194,15 @@ async fn wait_until_stopped(client: &Client, service: &reply::ApiService) -> any
     let began = MonotonicInstant::now();
     while began.elapsed() < limit {
         let tasks = match client.list_tasks(&filters).await {
-            Err(error) if is_not_found(&error) => return Ok(()),
+            Err(error) if is_not_found(&error) => return Ok(true),
             tasks => tasks?,
         };
         if tasks.iter().all(|task| has_ended(&task.status.state)) {
-            return Ok(());
+            return Ok(true);
         }
         os::sleep(POLL_INTERVAL).await;
     }
-    Ok(())
+    Ok(false)
 }
 
 fn has_ended(state: &str) -> bool {

@@ -117,6 +117,7 @@ impl DeployRequest {
         plan.paths = paths.outcomes;
         plan.variables.clone_from(&stack.variables);
         remove_abandoned(&mut plan, &stack, &created_services);
+        super::renames::check(&stack.name, &mut plan, &present.services)?;
         checks::check_policy(&plan, &policy)?;
         dry_run::check(client, &stack.name, &mut plan).await?;
         Box::pin(unconfirmed_variables::check_plan(client, &stack, &plan)).await?;

@@ -8,6 +8,7 @@ use std::time::Duration;
 
 use futures::StreamExt as _;
 use futures::stream::FuturesUnordered;
+use swarm_app::task_output;
 use swarm_dispatcher::LogBroker;
 use swarm_domain::Cluster;
 use swarm_domain::cluster::alert::Alert;
@@ -18,7 +19,7 @@ use swarm_raft::Store;
 use swarm_transport::attempt_delivery;
 
 use super::address_pause::AddressPause;
-use super::{task_output, write};
+use super::write;
 
 const BACKOFF: ExponentialBackoff =
     ExponentialBackoff::new(Duration::from_secs(5), Duration::from_secs(300));

@@ -3,10 +3,11 @@
 
 use serde_json::{Map, Value, json};
 
-use crate::ServiceSpec;
+use super::plan::BackupPlan;
 use crate::container::{Mount, MountKind};
 use crate::labels::BACKUP_PREFIX;
 use crate::volume::mount::VolumeAffinity;
+use crate::{Labels, ServiceSpec};
 
 /// Returns `spec` with the backup labels that its volumes have in `current`; `None` if it has them already.
 #[must_use]
@@ -44,6 +45,21 @@ fn relabelled(mount: &Mount, wanted: &[Mount]) -> Option<Mount> {
     Some(relabelled)
 }
 
+/// Returns the backup labels of a mounted volume.
+#[must_use]
+pub fn backup_labels_of(mount: &Mount) -> Labels {
+    let backup = labels(mount).filter(|(key, _)| key.starts_with(BACKUP_PREFIX));
+    backup.filter_map(|(key, value)| Some((key.clone(), value.as_str()?.to_owned()))).collect()
+}
+
+/// Parses the backup labels of a volume that need not be mounted.
+#[must_use]
+pub fn plan_from(labels: &Labels) -> Option<BackupPlan> {
+    let mut mount = Mount { kind: MountKind::Volume, ..Mount::default() };
+    mount.extra.insert("VolumeOptions".to_owned(), json!({"Labels": labels}));
+    BackupPlan::from_labels(&mount)
+}
+
 fn labels(mount: &Mount) -> impl Iterator<Item = (&String, &Value)> {
     let options = mount.extra.get("VolumeOptions");
     options.and_then(|it| it.get("Labels")?.as_object()).into_iter().flatten()
@@ -52,7 +68,6 @@ fn labels(mount: &Mount) -> impl Iterator<Item = (&String, &Value)> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::backup::plan::BackupPlan;
     use crate::service::versions::TaskSpecDifference;
 
     fn spec(target: &str, options: &Value) -> ServiceSpec {

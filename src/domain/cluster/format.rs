@@ -219,6 +219,10 @@ impl Format {
     pub const VERDICTS: Self = Self(9);
     /// A node reports the tasks that listen only on their primary address.
     pub const PRIMARY_LISTENERS: Self = Self(9);
+    /// A claim records how its service has used the volume.
+    pub const VOLUME_USAGE: Self = Self(9);
+    /// The cluster records the running restores of volumes, and a node those that it has finished.
+    pub const RESUMED_RESTORES: Self = Self(9);
     /// A task's status says when its container was started.
     pub const CONTAINER_START_TIMES: Self = Self(9);
     /// Agents test backups by restoring them, and report the results.

@@ -5,6 +5,7 @@
 
 use super::data_set::VolumeDataSetId;
 use super::failover::{FailoverPolicy, FailoverRecord};
+use super::usage::VolumeUsage;
 use crate::task::Slot;
 use crate::{ClaimId, Format, Meta, Node, NodeId, Timestamp};
 
@@ -66,6 +67,8 @@ pub struct VolumeClaim {
     pub last_failover: Option<FailoverRecord>,
     /// Whether the volume was already missing when the service was removed, so that no user has deleted it as unused.
     pub vanished_in_use: bool,
+    /// How the service has last used the volume.
+    pub usage: VolumeUsage,
 }
 
 /// How a service replica uses a volume whose location the cluster records: it writes to the volume, only reads it, or
@@ -253,6 +256,7 @@ impl VolumeClaim {
             failover: None,
             last_failover: None,
             vanished_in_use: false,
+            usage: VolumeUsage::default(),
         }
     }
 

@@ -21,6 +21,7 @@ impl State {
             meta: old.meta,
             firing: old.firing.clone(),
             notifications: old.notifications.clone(),
+            volume_restores: old.volume_restores.clone(),
             ..(**new).clone()
         };
         let access = new.spec.access.as_ref().zip(old.spec.access.as_ref());

@@ -981,6 +981,12 @@ pub struct VolumeRestore {
     /// of the node, for a sealed backup if there is no passphrase
     #[prost(string, tag = "20")]
     pub passphrase_file: ::prost::alloc::string::String,
+    /// the same in all attempts at one restore; empty: there is only one
+    #[prost(string, tag = "21")]
+    pub id: ::prost::alloc::string::String,
+    /// of a dump: loads nothing, and fails unless an earlier attempt has finished
+    #[prost(bool, tag = "22")]
+    pub asks_outcome: bool,
 }
 /// The node says how much is in its volumes, those without a name included.
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]

@@ -65,6 +65,9 @@ pub struct Cluster {
     /// incidents and deliveries of alerts; empty: none
     #[prost(bytes = "bytes", tag = "21")]
     pub notifications_json: ::prost::bytes::Bytes,
+    /// format 9; empty: none
+    #[prost(bytes = "bytes", tag = "22")]
+    pub volume_restores_json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct AddressPool {
@@ -678,6 +681,9 @@ pub struct Claim {
     /// the volume was already missing when its service was removed
     #[prost(bool, tag = "23")]
     pub vanished_in_use: bool,
+    /// format 9; empty: not recorded
+    #[prost(bytes = "bytes", tag = "24")]
+    pub usage_json: ::prost::bytes::Bytes,
 }
 #[derive(Clone, Copy, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct FailoverPolicy {

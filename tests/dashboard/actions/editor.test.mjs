@@ -46,3 +46,18 @@ browserTest("an edit of a long file keeps its other lines and its line endings",
   await page.getByRole("button", { name: "Plan" }).click();
   assert.ok((await request).postDataJSON().Files[0].Text === `${file}# end\r\n`);
 });
+
+browserTest("a renamed service with a volume is deployed only without its old self", async (t) => {
+  const file = `${FILE}    volumes: [data:/data]\nvolumes: {data: }\n`;
+  await deployStack(t, "renamed", file);
+  const page = await openDashboard(t, "#/stacks/renamed/file?keep-tags=true");
+  await fileEditor(page).fill(file.replace("web:", "site:"));
+  await page.getByRole("button", { name: "Plan" }).click();
+  await page.getByText(/beside renamed_web/).waitFor();
+  await page.getByRole("button", { name: "Plan without renamed_web" }).click();
+  const dialog = page.getByRole("dialog");
+  assert.ok(await dialog.getByLabel(/Remove the services that are not in the file/).isChecked());
+  await dialog.getByRole("button", { name: "Deploy" }).click();
+  await dialog.getByText("The stack renamed is deployed.").waitFor({ timeout: 60000 });
+  assert.match(await dialog.textContent(), /Removing service renamed_web\s+Creating service renamed_site/);
+});

@@ -6,9 +6,10 @@ use swarm_domain::service::responses::ResponseStatus;
 use swarm_domain::service::update_cause::UpdateCause;
 use swarm_domain::service::{UpdateState, UpdateStatus};
 use swarm_domain::stack::Stack;
-use swarm_domain::{Secret, Service, ServiceId, Timestamp};
+use swarm_domain::{Secret, Service, ServiceId, Timestamp, VolumeClaim};
 use swarm_state::Object;
 
+use super::format_4_claim;
 use super::format_7::assert_encoding_ends_with;
 
 fn service() -> Service {
@@ -66,4 +67,23 @@ fn a_stack_stores_the_values_that_deployers_have_replaced() {
     let (text, mut stack) = (r#"{"A":"1","B":null}"#, Stack::new("shop"));
     stack.unconfirmed_variables.0 = serde_json::from_str(text).unwrap();
     assert_encoding_ends_with(Object::Stack(Arc::new(stack)), text.as_bytes());
+}
+
+#[test]
+fn a_claim_stores_how_its_volume_was_used() {
+    let text = r#"{"Target":"/d","BackupLabels":{"swarm.backup.to":"/b"},"Database":{"Product":"mariadb","Major":10,"Series":11}}"#;
+    let claim = VolumeClaim { usage: serde_json::from_str(text).unwrap(), ..format_4_claim() };
+    assert_encoding_ends_with(Object::Claim(Arc::new(claim)), text.as_bytes());
+}
+
+#[test]
+fn the_cluster_stores_the_running_restores_of_volumes() {
+    let node = "0".repeat(25);
+    let load = r#"{"Command":null,"Service":"db","TimeoutSeconds":0,"SkipsSnapshot":false}"#;
+    let text = format!(
+        r#"[{{"Id":"1","By":"{node}","Account":"ci","Began":5,"Volume":"db","Node":"{node}","Holders":["{node}"],"File":"/b/f","Credentials":"keys","PassphraseFile":"/p","Load":{load}}}]"#
+    );
+    let volume_restores = serde_json::from_str(&text).unwrap();
+    let cluster = swarm_domain::Cluster { volume_restores, ..swarm_state::fixtures::cluster() };
+    assert_encoding_ends_with(Object::Cluster(Arc::new(cluster)), text.as_bytes());
 }

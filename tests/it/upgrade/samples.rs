@@ -76,6 +76,7 @@ pub(super) fn cluster() -> Cluster {
         more_pools: Vec::new(),
         firing: Vec::new(),
         notifications: Default::default(),
+        volume_restores: Vec::new(),
         default_network: network_id(),
         data_path_port: 4789,
         format: swarm_domain::Format::FIRST,

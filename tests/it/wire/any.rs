@@ -269,6 +269,7 @@ fn cluster() -> impl Strategy<Value = Cluster> {
             ],
             firing: Vec::new(),
             notifications: Default::default(),
+            volume_restores: Vec::new(),
             default_network,
             data_path_port,
             format: swarm_domain::Format::FIRST,
@@ -599,6 +600,10 @@ fn claim() -> impl Strategy<Value = VolumeClaim> {
                 failover: FailoverPolicy::new(std::time::Duration::from_secs(generation % 9), None)
                     .ok(),
                 vanished_in_use: !detached,
+                usage: swarm_domain::volume::usage::VolumeUsage {
+                    target: source.clone(),
+                    ..Default::default()
+                },
                 last_failover: detached.then(|| FailoverRecord {
                     at: since,
                     from_host: volume.clone(),

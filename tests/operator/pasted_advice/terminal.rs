@@ -320,6 +320,7 @@ impl Terminal for SimulatedTerminal {
                 csi.is_over_quota = first == "over-quota";
                 return;
             }
+            "damage-backups" => return cluster.world().has_damaged_backups = true,
             "silence" => return self.runtime.block_on(self.silence(host())),
             "restore-without" => {
                 self.runtime.block_on(async { cluster.restore_without(&[host()]) });

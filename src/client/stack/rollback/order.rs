@@ -9,13 +9,14 @@ use swarm_manifest::DependencyCondition;
 
 use crate::reply::ApiService;
 use crate::stack::plan::{ObjectKind, PlanAction, PlanStep, StackPlan};
+use crate::stack::renames;
 
 type Dependencies = Vec<(String, DependencyCondition)>;
 
-/// Sorts the steps of a rollback, and sets what each waits for. `present` are the stack's services.
-pub(in crate::stack) fn schedule(plan: &mut StackPlan, present: &[ApiService]) {
+/// Sorts the steps of a rollback, and sets what each waits for. `services` are those of the stack.
+pub(in crate::stack) fn schedule(plan: &mut StackPlan, services: &[ApiService]) {
     let present: BTreeMap<&str, &ApiService> =
-        present.iter().map(|it| (it.spec.name.as_str(), it)).collect_map();
+        services.iter().map(|it| (it.spec.name.as_str(), it)).collect_map();
     let mut dependencies: BTreeMap<String, Dependencies> =
         present.values().map(|it| (it.spec.name.clone(), of_spec(&it.spec, None))).collect_map();
     for step in plan.changing_steps().filter(|it| it.kind == ObjectKind::Service) {
@@ -38,6 +39,7 @@ pub(in crate::stack) fn schedule(plan: &mut StackPlan, present: &[ApiService]) {
         (ObjectKind::Service, _) => (2, ranks.get(step.name.as_str()).copied().unwrap_or_default()),
         _ => (0, 0),
     });
+    renames::remove_predecessors_first(plan, services);
     // Waiting for what the rollback leaves alone would only delay it.
     let mut changing = &plan.changed_services() - &plan.unawaited;
     let reverting = present.values().filter(|it| is_reverting(it) && !is_removed(plan, it));

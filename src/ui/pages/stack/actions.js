@@ -105,7 +105,7 @@ export const deployAction = (stack, edit, plan, onDeployed) => ({
   title: `Deploy ${stack}`,
   confirmLabel: "Deploy",
   isWide: true,
-  values: { prunes: false, isAtomic: false },
+  values: { prunes: Boolean(edit.Prune), isAtomic: false },
   form: ({ prunes, isAtomic }, update) => html`
     <label class="checkbox">
       <input type="checkbox" checked=${isAtomic} onChange=${() => update({ isAtomic: !isAtomic })} />Roll everything back if a service fails

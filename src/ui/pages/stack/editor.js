@@ -52,14 +52,13 @@ export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, 
   const [result, setResult] = useState(/** @type {{ plan?: StackPlanResponse, errors: StackFileMessage[], isUpToDate?: boolean }} */ ({ errors: [] }));
   const [isPlanning, setPlanning] = useState(false);
 
-  /** @param {Event} [event] */
-  const submit = async (event) => {
-    event?.preventDefault();
+  /** @param {boolean} prunes */
+  const planChange = async (prunes) => {
     if (isPlanning) return;
     setPlanning(true);
     try {
       /** @type {FileChange} */
-      const change = { Kind: "deploy", Files: files, Variables: variables, StoreVariables: true, Prune: false, KeepImageTags: keepsTags !== "" };
+      const change = { Kind: "deploy", Files: files, Variables: variables, StoreVariables: true, Prune: prunes, KeepImageTags: keepsTags !== "" };
       const plan = await requestPlan(stack, change);
       const isValid = plan.Errors.length === 0, isUpToDate = isValid && !hasChanges(plan) && !plan.StoresFiles && !storesVariables(plan);
       setResult({ plan, errors: plan.Errors, isUpToDate });
@@ -69,6 +68,11 @@ export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, 
     }
     setPlanning(false);
   };
+  /** @param {Event} [event] */
+  const submit = (event) => {
+    event?.preventDefault();
+    return planChange(false);
+  };
   /** @type {(file: DeployFile, text: string) => void} */
   const edit = (file, text) => {
     setResult({ ...result, isUpToDate: false });
@@ -77,6 +81,8 @@ export function StackEditor({ stack, files, onEdit, onDeployed, title, actions, 
   const needsVariables = result.plan?.Variables.some(({ Source }) => Source === "missing") || result.plan?.LacksEnvFile;
   const remedies = result.plan && html`
     ${needsVariables && html`<${ActionButton} action=${() => pasteEnvAction(stack, { deploys: false, onDone: submit })}>Paste .env<//>`}
+    ${result.plan.Orphans.length > 0 && html`
+      <button type="button" aria-haspopup="dialog" onClick=${() => planChange(true)}>Plan without ${result.plan.Orphans.join(", ")}</button>`}
     <${MissingValueButtons} stack=${stack} plan=${result.plan} onDone=${submit} />`;
   const buttons = html`
     ${actions}

@@ -1,4 +1,4 @@
-//! Reads the last lines of a failed task for a message, and for the reason of a failed deployment.
+//! Reads the last lines of a failed task for a message, and for the reason of a failed deployment or restore.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -18,12 +18,7 @@ const MAX_UNMASKED_CHARS: usize = 4_096;
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The values of the stack's stored variables are replaced by their names.
-pub(crate) async fn last_lines(
-    env: &Env,
-    view: &View,
-    logs: &LogBroker,
-    task: TaskId,
-) -> Vec<String> {
+pub async fn last_lines(env: &Env, view: &View, logs: &LogBroker, task: TaskId) -> Vec<String> {
     let Some(service) = view.task(task).map(|it| it.service) else { return Vec::new() };
     let mask = view.variable_mask(view.stack_of_service(service));
     let mut selection = TaskLogSelection { tasks: vec![task], ..TaskLogSelection::default() };
