@@ -20,6 +20,7 @@
 #   scripts/tool.sh actionlint    from conda-forge; needs micromamba
 #   scripts/tool.sh compose       Docker Compose, from conda-forge; needs micromamba
 #   scripts/tool.sh helm|kubectl  from conda-forge; needs micromamba
+#   scripts/tool.sh postgres-17   PostgreSQL 17, from conda-forge; needs micromamba
 set -euo pipefail
 cd "$(dirname "$0")/.."
 tools=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/tools")
@@ -232,6 +233,7 @@ cross-cargo) conda_environment "cross-rust-$CROSS_RUST_VERSION" cargo zig=0.13 \
     {rust,rust-src,rust-std-aarch64-apple-darwin,rust-std-x86_64-pc-windows-msvc}="$CROSS_RUST_VERSION" ;;
 actionlint) conda_environment actionlint actionlint actionlint ;;
 compose) conda_environment compose docker-compose docker-compose ;;
+postgres-17) conda_environment postgres-17 postgres postgresql=17 ;;
 helm) conda_environment helm helm kubernetes-helm ;;
 kubectl) conda_environment kubectl kubectl kubernetes-client ;;
 *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0" >&2; exit 2 ;;

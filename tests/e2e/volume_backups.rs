@@ -2,6 +2,7 @@
 
 mod presets;
 mod restore_tests;
+mod upgrades;
 
 use std::path::PathBuf;
 
