@@ -36,6 +36,7 @@ use super::routing::{ProbeResults, Routing};
 use super::volume::digest_cache::DigestCaches;
 use super::volume::lost_engine::SentVolumes;
 use super::volume::pause::ContainerPauses;
+use super::volume::restore_attempts::RestorePassphrases;
 use super::volume::restore_test::RestoreTests;
 
 /// What a node reports about its CSI plugins and cluster volumes.
@@ -134,6 +135,7 @@ pub(super) struct SharedState {
     pub(super) volumes: watch::Sender<Option<Arc<Vec<ReportedVolume>>>>,
     /// State of the scheduled backups, by volume; written by `volume/schedule`.
     pub(super) backups: watch::Sender<BTreeMap<String, BackupState>>,
+    pub(super) restore_passphrases: watch::Sender<RestorePassphrases>,
     pub(super) restore_tests: Arc<RestoreTests>,
     /// Image IDs of the tasks whose images are specified by a tag only; written by `images`.
     pub(super) images: watch::Sender<LocalImages>,
@@ -238,6 +240,7 @@ impl SharedState {
             description: watch::Sender::default(),
             volumes: watch::Sender::default(),
             backups: watch::Sender::default(),
+            restore_passphrases: watch::Sender::default(),
             restore_tests: Arc::default(),
             images: watch::Sender::default(),
             image_volumes: watch::Sender::default(),

@@ -29,7 +29,7 @@ pub(super) mod pause;
 mod pax;
 mod presets;
 mod restore;
-mod restore_attempts;
+pub(super) mod restore_attempts;
 pub(super) mod restore_test;
 mod route;
 mod schedule;

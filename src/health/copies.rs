@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use swarm_domain::backup::name::BackupName;
 use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::service::time_zone::TimeZoneDatabase;
 use swarm_domain::volume::{BackupState, short_duration, volume_name};
@@ -88,6 +89,9 @@ fn of_task(state: &State, task: &Task, now: Timestamp, zones: &TimeZoneDatabase)
 fn failed_restore_tests<'a>(state: &'a State, node: &'a Node) -> impl Iterator<Item = Alarm> + 'a {
     node.volumes().iter().filter_map(move |held| {
         let (error, volume) = (held.restore_tests.failure()?, &held.name);
+        // The volume may have been removed and created again, or have got other data.
+        let data_set = state.data().claimed_copy(node.id, volume).and_then(|it| it.data_set());
+        BackupName::parse(volume, &held.restore_tests.backup).filter(|it| it.data_set == data_set)?;
         let mut plans = Vec::new();
         for task in state.tasks_on(node.id).filter(|it| it.is_live()) {
             let Some(version) = state.assigned_version(task) else { continue };

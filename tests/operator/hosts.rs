@@ -42,6 +42,7 @@ pub(super) struct World {
     pub(super) csi: SimulatedCsi,
     /// The directory of backups that all hosts have mounted.
     pub(super) backups: BTreeMap<BackupName, Content>,
+    pub(super) restore_tests: crate::restore_tests::SimulatedTests,
     /// Whether the backups have data with which programs crash.
     pub(super) has_damaged_backups: bool,
     /// The histories that began with such data.
@@ -296,6 +297,7 @@ impl World {
                 .map(|it| options_digest("", it))
                 .unwrap_or_default(),
             lineage: self.hosts[host].lineages.get(name).cloned().unwrap_or_default(),
+            restore_tests: self.restore_tests.status(host, name),
             ..ReportedVolume::default()
         };
         let volumes: Vec<_> = self.hosts[host].volumes.iter().map(held).collect();

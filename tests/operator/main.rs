@@ -44,6 +44,7 @@ mod player;
 mod pruning;
 mod renames;
 mod responses;
+mod restore_tests;
 mod restores;
 mod rules;
 mod set_values;

@@ -125,6 +125,10 @@ impl VolumeAgent {
             }
             Request::VolumeRestore(it) => self.restore(&it, &mut line).await,
             Request::DumpRestore(it) => self.load(&it.backup.unwrap(), &mut line).await,
+            Request::BackupVerification(it) => {
+                line.to.send(Bytes::new()).await.ok();
+                self.test_backup(&it.backup.unwrap().file, &mut line).await
+            }
             Request::VolumeSnapshot(_) => self.snapshot(&mut line).await,
             other => panic!("the operator gives no command that needs {other:?}"),
         };
@@ -364,7 +368,8 @@ impl VolumeAgent {
             }
         }
         let file = made.to_string();
-        send(line, Frame::Archive(VolumeArchive { file, ..VolumeArchive::default() })).await
+        send(line, Frame::Archive(VolumeArchive { file, ..VolumeArchive::default() })).await?;
+        self.test_backup(&made.to_string(), line).await
     }
 
     async fn list_backups(&self, volume: &str, line: &mut Tunnel) -> Served {
@@ -375,7 +380,10 @@ impl VolumeAgent {
         };
         let backups =
             self.world().backups.keys().filter(|it| it.volume == volume).map(listed).collect();
-        line.to.send(BackupPage { backups, ..BackupPage::default() }.encode_to_vec().into()).await
+        let restore_tests_json = self.world().restore_tests.results_json();
+        line.to
+            .send(BackupPage { backups, restore_tests_json, is_file: false }.encode_to_vec().into())
+            .await
     }
 
     /// The backup that a manager has chosen.

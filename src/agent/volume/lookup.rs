@@ -207,8 +207,8 @@ impl VolumeManager {
     /// The passphrase for decrypting a backup: the one that the user gave, or else the one of the volume's backup
     /// schedule. An unencrypted backup needs neither.
     async fn restore_passphrase(&self, wanted: &VolumeRestore) -> Bytes {
-        if !wanted.passphrase.is_empty() {
-            return wanted.passphrase.clone();
+        if let Some(given) = self.given_passphrase(wanted) {
+            return given;
         }
         self.read_passphrase(&wanted.passphrase_file).await.unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the passphrase of a volume's scheduled backups");

@@ -1,9 +1,11 @@
 //! Lets a manager repeat a restore whose outcome it does not know. The node records the last restore that it has finished, and
 //! does not carry it out again: the service may have written since.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use bytes::Bytes;
 use swarm_env::files;
 use swarm_wire::node::VolumeRestore;
 
@@ -23,7 +25,26 @@ pub(super) struct RestoreAttempt {
     _lock: Option<VolumeLock>,
 }
 
+/// The ID and the user's passphrase of each volume's unfinished restore. No manager stores a passphrase, so the one that takes
+/// over sends none.
+pub(crate) type RestorePassphrases = BTreeMap<String, (String, Bytes)>;
+
 impl VolumeManager {
+    /// Returns the passphrase that the user has given for a restore, in this attempt or an earlier one.
+    pub(super) fn given_passphrase(&self, wanted: &VolumeRestore) -> Option<Bytes> {
+        let (VolumeRestore { volume, id, passphrase, .. }, all) =
+            (wanted, &self.shared.restore_passphrases);
+        if passphrase.is_empty() {
+            return all.borrow().get(volume).filter(|it| it.0 == *id).map(|it| it.1.clone());
+        }
+        if !id.is_empty() {
+            all.send_modify(|all| {
+                drop(all.insert(volume.clone(), (id.clone(), passphrase.clone())))
+            });
+        }
+        Some(passphrase.clone())
+    }
+
     /// Waits for the earlier attempts at a restore, and finds out whether one has finished.
     pub(super) async fn begin_attempt(
         &self,
@@ -49,6 +70,9 @@ impl VolumeManager {
     /// Records that a restore has finished. A failure is only logged, since the data is restored.
     pub(super) async fn record_finished(&self, wanted: &VolumeRestore, former: &str) {
         let VolumeRestore { volume, id, .. } = wanted;
+        self.shared
+            .restore_passphrases
+            .send_if_modified(|all| !id.is_empty() && all.remove(volume).is_some());
         let recorded = async {
             let path = self.record_path(volume).await?;
             let Some(path) = path.filter(|_| !id.is_empty()) else { return Ok(()) };

@@ -37,7 +37,7 @@ pub(super) fn side_files(
             .into_iter()
             .map(move |it| (it.clone(), format!("{it}{suffix}")))
     };
-    suffixes.iter().flat_map(named).collect()
+    suffixes.iter().copied().flat_map(named).collect()
 }
 
 impl BackupStorage {

@@ -10,7 +10,7 @@ use swarm_domain::admission::MountAccess;
 use swarm_domain::backup::choice::backup_to_restore;
 use swarm_domain::backup::name::{BackupKind, BackupName};
 use swarm_domain::backup::plan::{BackupPlan, is_bucket};
-use swarm_domain::backup::restore_test::{RestoreTest, RestoreTestStatus};
+use swarm_domain::backup::restore_test::{RestoreTest, RestoreTestOutcome, RestoreTestStatus};
 use swarm_domain::collections::DynSort as _;
 use swarm_domain::node::Reachability;
 use swarm_domain::volume::data_set::VolumeDataSetId;
@@ -342,9 +342,9 @@ pub(super) async fn choose(
     let is_named = source.is_snapshot() || source.location.ends_with(".zst");
     let found = if is_named { BackupLocationListing::File } else { source.find(app, node).await? };
     let mut file = source.location.clone();
-    if let BackupLocationListing::Backups(backups) = found {
+    if let BackupLocationListing::Backups(listed) = found {
         let view = app.store()?.view();
-        let backups: Vec<_> = backups.into_iter().map(|it| it.name).collect();
+        let backups: Vec<_> = listed.iter().map(|it| it.name.clone()).collect();
         // A node without such a volume replaces a node that has it.
         let own = data_set_of(&view, node, &source.volume);
         let mut other_slots = data_sets(&view, &source.volume);
@@ -363,8 +363,30 @@ pub(super) async fn choose(
         let chosen = chosen.map_err(|it| Error::invalid(it.message(&target, &file, flags)))?;
         file = source.path_of(&chosen);
         steps.report(ProgressEvent::Selected(file.clone()));
+        if let Some(warning) = failed_test_warning(&source, &listed, &chosen) {
+            steps.report(ProgressEvent::Warning(warning));
+        }
     }
     Ok(source.into_restore_options(volume, file, passphrase))
+}
+
+/// Warns of a backup that has failed its restore test, and names the last one of the same data that has passed.
+fn failed_test_warning(
+    source: &BackupSource,
+    listed: &[ListedBackupFile],
+    chosen: &BackupName,
+) -> Option<String> {
+    let with = |outcome| {
+        let tested = listed
+            .iter()
+            .filter(move |it| it.restore_test.as_ref().is_some_and(|it| it.outcome == outcome));
+        tested.map(|it| &it.name)
+    };
+    with(RestoreTestOutcome::Failed).find(|it| *it == chosen)?;
+    let passed = with(RestoreTestOutcome::Passed).filter(|it| it.has_same_data(chosen)).max();
+    let other =
+        passed.map(|it| format!("; the last one that has passed is {}", source.path_of(it)));
+    Some(format!("this backup has failed a restore test{}", other.unwrap_or_default()))
 }
 
 #[cfg(test)]
