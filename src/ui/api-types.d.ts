@@ -96,6 +96,7 @@ export type ApiVolume = {
   AsOf?: string;
   DataSet?: string;
   Backup?: VolumeBackupStatus;
+  RestoreTests?: RestoreTestStatus;
   Copy?: StandbyCopyStatus;
   Failover?: FailoverStatus;
   LastFailover?: LastFailover;
@@ -591,6 +592,7 @@ export type ListedBackup = {
   Node: string | null;
   DataSet: VolumeDataSetId | null;
   Current: boolean;
+  RestoreTest: RestoreTest | null;
 };
 
 export type ListedRoute = {
@@ -826,6 +828,24 @@ export type ResourceUsageValues = {
   ReadBytes: number;
   WrittenBytes: number;
   PIDs: number;
+};
+
+export type RestoreTest = {
+  Outcome: RestoreTestOutcome;
+  Time: string;
+  Seconds: number;
+  Details?: string;
+};
+
+export type RestoreTestOutcome =
+  | "passed"
+  | "failed"
+  | "skipped";
+
+export type RestoreTestStatus = {
+  Backup: string;
+  Result: RestoreTest | null;
+  Skipped: string;
 };
 
 export type Role =
@@ -1506,6 +1526,7 @@ export type VolumeBackupList = {
   Location: string;
   ListedBy: string;
   Backups: ListedBackup[];
+  RestoreTests: RestoreTestStatus;
 };
 
 export type VolumeBackupSchedule = {
@@ -1560,6 +1581,7 @@ export type VolumeMountingService = {
 
 export type VolumeOperationKind =
   | "backup"
+  | "verify"
   | "snapshot"
   | "restore"
   | "load"
@@ -1571,6 +1593,7 @@ export type VolumeOperationKind =
 export type VolumeOperationPhase =
   | "starting"
   | "reading"
+  | "verifying"
   | "copying"
   | "finishing"
   | "unpacking"
@@ -1593,6 +1616,7 @@ export type VolumeOperationRecord = {
   PreviousData: string | null;
   Bytes: number;
   TotalBytes: number | null;
+  RestoreTest?: RestoreTest;
   Warnings: string[];
   Error: string | null;
   HasOwnCommand: boolean;
