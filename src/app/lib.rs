@@ -274,6 +274,7 @@ impl App {
         let _quota_lock = if has_quota { Some(self.quota_lock.lock().await) } else { None };
         let view = self.proposal_view(store);
         self.authorize_proposal(&view, by, &changes)?;
+        view.check_unconfirmed_values(&changes).map_err(Error::conflict)?;
         view.record_authorship(by.caller.author(), &mut changes).map_err(Error::conflict)?;
         view.record_restricted_images(by.caller.image_access(), &mut changes);
         view.record_route_claims(&mut changes, |spec| by.caller.route_author(spec));

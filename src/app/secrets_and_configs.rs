@@ -16,7 +16,7 @@ use swarm_state::{
 };
 
 use super::error::{Error, GrpcStatusCode};
-use super::{App, Caller, ChangeOrigin, formats, imported_ids, lookup};
+use super::{App, Caller, ChangeOrigin, formats, imported_ids, lookup, set_values};
 
 /// A request to create or update a secret or config. In an update, `data` may be absent.
 #[derive(Debug)]
@@ -108,7 +108,7 @@ pub async fn create_secret(
     mut request: SecretOrConfigRequest,
 ) -> Result<SecretId, Error> {
     let store = app.store()?;
-    let set_value = request.generate.then(SetValue::default);
+    let set_value = request.generate.then(|| set_values::new_record(&store.view(), &by.caller));
     if request.generate {
         formats::require_format(&store.view(), Format::SET_VALUES, "generated secrets")?;
         request.data = Some(random_value(app));

@@ -53,6 +53,12 @@ pub async fn set_value(
     Ok(outcome)
 }
 
+/// Returns the record of a value that has replaced nothing yet.
+pub(super) fn new_record(state: &State, caller: &Caller) -> SetValue {
+    let is_unconfirmed = !caller.is_admin() && state.format().has(Format::ADMIN_OWNERSHIP);
+    SetValue { is_unconfirmed, ..SetValue::default() }
+}
+
 impl NewValue {
     fn decide(
         &self,
@@ -83,6 +89,10 @@ impl NewValue {
         for old in &versions {
             let mut record = old.set_value().cloned().unwrap_or_default();
             record.record_replaced(digest(old.data()));
+            // A deployer who repeats an admin's value does not become its author.
+            if caller.is_admin() || old.set_value().is_none() || old.data() != data {
+                record.is_unconfirmed = new_record(state, caller).is_unconfirmed;
+            }
             let new = old.with_value(data, with_replaced(record));
             changes.push(Change::Put {
                 object: new.to_object(),
@@ -95,7 +105,7 @@ impl NewValue {
             let new = self.new_object(
                 id,
                 first,
-                with_replaced(SetValue { precedes_file, ..SetValue::default() }),
+                with_replaced(SetValue { precedes_file, ..new_record(state, caller) }),
             );
             changes.push(Change::Put { object: new.to_object(), expect: Precondition::Absent });
             values.push(new);

@@ -22,7 +22,9 @@ impl SecretOrConfig {
 }
 
 /// The secrets and configs of a spec's containers, each with its name.
-fn references(spec: &ServiceSpec) -> impl Iterator<Item = (SecretOrConfigKind, ObjectKey, &str)> {
+pub(crate) fn references(
+    spec: &ServiceSpec,
+) -> impl Iterator<Item = (SecretOrConfigKind, ObjectKey, &str)> {
     spec.task_template.containers().flat_map(|container| {
         let secrets = container.secrets.iter().map(|it| {
             (SecretOrConfigKind::Secret, ObjectKey::Secret(it.secret_id), it.secret_name.as_str())

@@ -413,7 +413,7 @@ impl TryFrom<types::SecretOrConfig> for Config {
 impl From<&SetValue> for types::SetValue {
     fn from(it: &SetValue) -> Self {
         let replaced = it.replaced.iter().map(|digest| Bytes::copy_from_slice(digest)).collect();
-        Self { replaced, precedes_file: it.precedes_file }
+        Self { replaced, precedes_file: it.precedes_file, is_unconfirmed: it.is_unconfirmed }
     }
 }
 
@@ -426,6 +426,6 @@ impl TryFrom<types::SetValue> for SetValue {
                 .map_err(|_| crate::parts::invalid_field("replaced", "a digest must have 32 bytes"))
         };
         let replaced = it.replaced.iter().map(digest).collect::<Result<_, _>>()?;
-        Ok(Self { replaced, precedes_file: it.precedes_file })
+        Ok(Self { replaced, precedes_file: it.precedes_file, is_unconfirmed: it.is_unconfirmed })
     }
 }

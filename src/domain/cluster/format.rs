@@ -228,7 +228,7 @@ impl Format {
     /// Agents test backups by restoring them, and report the results.
     pub const RESTORE_TESTS: Self = Self(9);
     /// A secret stays protected after its use as an admin's credentials, and a stack records who has set its variables and the
-    /// retentions of its backups.
+    /// retentions of its backups. A set value records whether it is a deployer's.
     pub const ADMIN_OWNERSHIP: Self = Self(9);
     /// The newest data format version that this release supports.
     pub const NEWEST: Self = Self(9);

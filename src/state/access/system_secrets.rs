@@ -84,7 +84,7 @@ fn protect(changes: &mut Vec<Change>, secret: &Secret, purpose: SystemSecretPurp
 }
 
 /// The secrets that the backup labels of a spec name. Backups by hand use them too, so they need no schedule.
-fn backup_credentials(spec: &ServiceSpec) -> impl Iterator<Item = String> {
+pub(super) fn backup_credentials(spec: &ServiceSpec) -> impl Iterator<Item = String> {
     let mounts = spec.task_template.containers().flat_map(|it| &it.mounts);
     mounts.filter_map(BackupPlan::from_labels).map(|it| it.credentials).filter(|it| !it.is_empty())
 }

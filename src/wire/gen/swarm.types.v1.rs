@@ -618,6 +618,9 @@ pub struct SetValue {
     pub replaced: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(bool, tag = "2")]
     pub precedes_file: bool,
+    /// format 9
+    #[prost(bool, tag = "3")]
+    pub is_unconfirmed: bool,
 }
 /// The data of a place in a service lies in a volume of a node.
 #[derive(Clone, PartialEq, ::prost::Message)]

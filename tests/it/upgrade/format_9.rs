@@ -2,6 +2,7 @@
 
 use std::sync::Arc;
 
+use swarm_domain::secret::set_value::SetValue;
 use swarm_domain::service::responses::ResponseStatus;
 use swarm_domain::service::update_cause::UpdateCause;
 use swarm_domain::service::{UpdateState, UpdateStatus};
@@ -43,6 +44,13 @@ fn an_update_stores_its_cause() {
         Object::Service(Arc::new(Service { update, ..service() })),
         text.as_bytes(),
     );
+}
+
+#[test]
+fn a_set_value_stores_that_it_is_a_deployers() {
+    let record = SetValue { is_unconfirmed: true, ..SetValue::default() };
+    let secret = Secret { set_value: Some(record), ..swarm_state::fixtures::secret(1) };
+    assert_encoding_ends_with(Object::Secret(Arc::new(secret)), &[0x2a, 2, 0x18, 1]);
 }
 
 #[test]
