@@ -33,6 +33,7 @@ pub fn lasting(
     let Some(spec) = state.current_spec(service) else { return Vec::new() };
     let mut warnings = swarm_health::image_volume_warnings(state, spec);
     warnings.extend(spec.label_warnings());
+    warnings.extend(state.retention_warnings(spec));
     warnings.extend(swarm_health::unmounted_data_warning(state, service));
     warnings.extend(swarm_health::backends::primary_listener_warning(state, service));
     warnings.extend(route_conflicts.of(spec));

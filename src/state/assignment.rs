@@ -62,23 +62,28 @@ fn own(index: &AssignmentIndex, node: NodeId) -> AssignmentSet {
         items.push(AssignmentItem::SpecVersion(Arc::clone(&version)));
         if task.desired <= TaskState::Running {
             push_secrets_and_configs(view, &version, &mut items);
-            items.extend(view.version_to_prefetch(task).cloned().map(AssignmentItem::SpecVersion));
+            let next = view
+                .version_to_prefetch(task)
+                .map(|it| view.without_shorter_retentions(Arc::clone(it)));
+            items.extend(next.map(AssignmentItem::SpecVersion));
         }
     }
     AssignmentSet::of(view.position, items)
 }
 
 impl State {
-    /// Returns a task's spec version as its node gets it: with the backup labels of the service's current version.
+    /// Returns a task's spec version as its node gets it: with the backup labels of the service's current version, and with no
+    /// retention that is shorter than an admin's.
     #[must_use]
     pub fn assigned_version(&self, task: &Task) -> Option<Arc<SpecVersion>> {
         let version = self.spec(task.service, task.spec)?;
         let service = self.service(task.service).filter(|it| it.current != task.spec);
         let current = service.and_then(|it| self.current_spec(it));
-        Some(match current.and_then(|it| with_backup_labels_of(&version.spec, it)) {
+        let relabelled = match current.and_then(|it| with_backup_labels_of(&version.spec, it)) {
             Some(spec) => Arc::new(SpecVersion { spec: Arc::new(spec), ..(**version).clone() }),
             None => Arc::clone(version),
-        })
+        };
+        Some(self.without_shorter_retentions(relabelled))
     }
 }
 

@@ -28,6 +28,16 @@ pub fn with_backup_labels_of(spec: &ServiceSpec, current: &ServiceSpec) -> Optio
     updated
 }
 
+/// Removes the retention from the labels of a volume, whose schedule then keeps all backups.
+pub fn remove_retention(spec: &mut ServiceSpec, source: &str) {
+    let mounts = spec.task_template.containers_mut().flat_map(|it| &mut it.mounts);
+    let options =
+        mounts.filter(|it| it.source == source).filter_map(|it| it.extra.get_mut("VolumeOptions"));
+    for labels in options.filter_map(|it| it.get_mut("Labels")?.as_object_mut()) {
+        labels.remove(&format!("{BACKUP_PREFIX}keep"));
+    }
+}
+
 /// Returns a mount with the backup labels of the same mount among `wanted`, if they differ from its own.
 fn relabelled(mount: &Mount, wanted: &[Mount]) -> Option<Mount> {
     let wanted = wanted.iter().find(|it| it.source == mount.source && it.target == mount.target)?;

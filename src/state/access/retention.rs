@@ -2,16 +2,21 @@
 //!
 //! A deployer can remove the labels or their service, so the stack records the retention. One that no stack records is from an
 //! earlier release, and counts as an admin's.
+//!
+//! A shorter retention from before the admin's can remain in another service, in a task that an update has not reached, or in the
+//! version to which a failed update returns. Nodes do not get it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use swarm_domain::access::{ChangeAuthorRole, stack_of};
+use swarm_domain::backup::labels::remove_retention;
 use swarm_domain::backup::plan::BackupPlan;
 use swarm_domain::backup::retention::{RetentionOwner, ScheduledRetention};
 use swarm_domain::stack::Stack;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::volume_name;
-use swarm_domain::{Format, ServiceSpec};
+use swarm_domain::{Format, ServiceSpec, SpecVersion};
 
 use super::AuthorizationResult;
 use crate::{Change, Object, State};
@@ -102,6 +107,58 @@ impl State {
             self.authorize_retention(&it.volume, &it.retention)
                 .map_err(|reason| format!("the backup labels of service {}: {reason}", spec.name))
         })
+    }
+
+    /// Returns a version without the retentions that are shorter than an admin's.
+    pub(crate) fn without_shorter_retentions(&self, version: Arc<SpecVersion>) -> Arc<SpecVersion> {
+        let mut changed: Option<ServiceSpec> = None;
+        for shorter in
+            retentions_of(&version.spec).filter(|it| self.check_recorded_retention(it).is_err())
+        {
+            remove_retention(
+                changed.get_or_insert_with(|| ServiceSpec::clone(&version.spec)),
+                shorter.source,
+            );
+        }
+        match changed {
+            Some(spec) => {
+                Arc::new(SpecVersion { spec: Arc::new(spec), ..SpecVersion::clone(&version) })
+            }
+            None => version,
+        }
+    }
+
+    /// Returns a warning for each retention of a spec that does not apply, because an admin has set a longer one.
+    #[must_use]
+    pub fn retention_warnings(&self, spec: &ServiceSpec) -> Vec<String> {
+        let warnings = retentions_of(spec).filter_map(|it| {
+            let reason = self.check_recorded_retention(&it).err()?;
+            Some(format!(
+                "service {} removes no backups of volume {} until its swarm.backup.keep is changed: {reason}",
+                spec.name, it.volume
+            ))
+        });
+        warnings.collect()
+    }
+
+    fn check_recorded_retention(&self, labelled: &LabelledRetention<'_>) -> AuthorizationResult {
+        let of_admins = || {
+            self.stacks.values().flat_map(|it| &it.retentions).filter_map(|(volume, owner)| {
+                match owner {
+                    RetentionOwner::Admin(retention) => Some((volume, retention)),
+                    RetentionOwner::Deployer => None,
+                }
+            })
+        };
+        let check =
+            |(_, it): (_, &ScheduledRetention)| it.check_not_shortened_by(&labelled.retention);
+        // What an admin has set for this very name goes before a pattern that may cover it.
+        match of_admins().find(|(volume, _)| **volume == labelled.volume) {
+            Some(own) => check(own),
+            None => of_admins()
+                .filter(|(volume, _)| may_be_same_volume(volume, &labelled.volume))
+                .try_for_each(check),
+        }
     }
 
     fn retention_owners(&self) -> BTreeMap<String, RetentionOwner> {

@@ -154,6 +154,15 @@ fn nodes_with_changed_tasks(view: &View, before: &View) -> BTreeSet<NodeId> {
         versions.dedup_by_key(|(service, _)| *service);
         let tasks = versions.into_iter().flat_map(|(service, _)| view.all_tasks_of(*service));
         nodes.extend(tasks.filter_map(|task| task.node));
+        // An admin's retention concerns every service that mounts the volume.
+        let mut stacks = view.stacks.changes_since(&before.stacks);
+        if stacks.any(|it| {
+            let [now, before] =
+                [it.now, it.before].map(|it| it.into_iter().flat_map(|it| &it.retentions));
+            now.ne(before)
+        }) {
+            nodes.extend(view.tasks.values().filter_map(|task| task.node));
+        }
     }
     nodes.into_iter().collect()
 }
