@@ -226,8 +226,8 @@ mod tests {
             let point =
                 json!([{"Name": name, "Source": source, "Destination": target, "RW": true}]);
             let mount = &body(&json!({}), &point)["HostConfig"]["Mounts"][0];
-            let found =
-                mount["Source"].as_str().unwrap_or(if mount.is_null() { "none" } else { "empty" });
+            let without_source = if mount.is_null() { "none" } else { "empty" };
+            let found = mount["Source"].as_str().unwrap_or(without_source);
             assert_eq!(found, wanted, "{point}");
             assert_eq!(mount["ReadOnly"] == true, mount["Source"].is_string(), "{point}");
         }

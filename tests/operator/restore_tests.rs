@@ -90,10 +90,11 @@ impl VolumeAgent {
 }
 
 /// A stack with a database, a site, a cron job that reads the volume, and a network policy.
-fn file(verify: bool) -> String {
+fn file(verify: &str) -> String {
     format!(
         "{{services: {{db: {{image: 'postgres:17', volumes: ['data:/var/lib/postgresql/data'], \
-         deploy: {{placement: {{constraints: [node.hostname != n1]}}}}}}, web: {{image: 'web:1'}}, \
+         deploy: {{placement: {{constraints: [node.hostname != n1]}}}}}}, \
+         web: {{image: 'web:1', deploy: {{labels: {{swarm.route: 'http://site.test', swarm.route.port: '80'}}}}}}, \
          job: {{image: 'job:1', volumes: ['data:/data:ro'], deploy: {{mode: replicated-job, labels: {{swarm.schedule: '* * * * *'}}}}}}}}, \
          x-allow: ['web --to db:5432'], volumes: {{data: {{labels: {{swarm.backup.to: 's3://backups/shop', \
          swarm.backup.dump: postgres, swarm.backup.verify: '{verify}'}}}}}}}}"
@@ -131,7 +132,7 @@ impl Sequence {
         match random.below(12) {
             0..3 => self.test(user, "backup", outcome),
             3..5 => self.test(user, "verify", outcome),
-            5..7 => drop(self.shell.deploy("shop", &file(random.below(3) > 0))),
+            5..7 => drop(self.shell.deploy("shop", &file(random.pick(&["true", "true", "false"])))),
             7 => drop(self.shell.0.run("", "swarm stack rollback shop")),
             8 => {
                 self.shell.run(
@@ -207,7 +208,7 @@ fn commands_lists_and_the_alarm_agree_with_the_restore_tests_in_any_sequence() {
         shell.0.act("account", "dev");
         shell.run("swarm grant dev deployer --stack shop");
         shell.run("swarm stack limit shop --backup-location s3://backups/shop");
-        shell.deploy("shop", &file(true));
+        shell.deploy("shop", &file("true"));
         let mut sequence = Sequence { shell, backups: Vec::new(), reached };
         sequence.test("", "backup", Skipped);
         sequence.shell.0.act("wait", "2");

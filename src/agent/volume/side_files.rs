@@ -1,8 +1,8 @@
-//! The small files beside a backup: `NAME.passed` and `NAME.failed` for its restore tests, and `NAME.deployer` if a deployer has made
-//! it by hand. They expire with the backup.
+//! The small files beside a backup: `NAME.passed` and `NAME.failed` for its restore tests, and `NAME.deployer` if a deployer
+//! has made it by hand. They expire with the backup.
 //!
-//! The results have no details, which could quote the data of an encrypted backup. A failure leaves an earlier pass in place, because
-//! it may be the fault of a new image: the retention goes on sparing that backup.
+//! The results have no details, which could quote the data of an encrypted backup. A failure leaves an earlier pass in place,
+//! because it may be the fault of a new image: the retention goes on sparing that backup.
 
 use std::collections::BTreeMap;
 use std::io::Read as _;

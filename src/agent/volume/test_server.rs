@@ -1,6 +1,6 @@
 //! The throwaway server of a restore test: starts it if the node has room, loads the dump, and gives up before it does harm.
 //!
-//! Only a damaged backup, or a load that the server refuses, fails a test. Whatever else goes wrong says nothing about the backup.
+//! Only a damaged backup, or a load that the server refuses, fails a test. Any other error says nothing about the backup.
 
 use std::net::SocketAddr;
 use std::path::Path;
@@ -35,6 +35,7 @@ const START_DELAY: Duration = Duration::from_secs(5);
 /// The throwaway server gets half of the available memory, which must be at least this.
 const MIN_MEMORY_BYTES: i64 = 128 << 20;
 const MAX_SUMMARY_BYTES: usize = 200;
+const LIVE_SERVER_STOPPED: &str = "the service's container stopped during the test";
 /// Succeeds if the kernel has killed a process of the container for lack of memory, with either version of cgroups.
 const OOM_CHECK: &str = "grep -qs '^oom_kill [1-9]' /sys/fs/cgroup/memory.events /sys/fs/cgroup/memory/memory.oom_control";
 
@@ -159,7 +160,7 @@ impl VolumeManager {
         })
     }
 
-    /// Returns when the disk is getting full, or the live server has stopped. Its task's files go with it, and its volumes may move.
+    /// Returns when the disk is getting full, or the live server has stopped: its secrets go, and its volumes may move.
     async fn await_reason_to_stop(&self, request: &TestRequest, volumes: &Path) -> TestFailure {
         loop {
             self.env.clock.sleep(POLL_INTERVAL).await;
@@ -169,7 +170,7 @@ impl VolumeManager {
                 return error.into();
             }
             if !self.is_running(&request.container).await {
-                return TestFailure::skipped("the service's container stopped during the test");
+                return TestFailure::skipped(LIVE_SERVER_STOPPED);
             }
         }
     }
@@ -251,7 +252,7 @@ impl VolumeManager {
         self.check_memory_sufficed(server).await?;
         // An engine that stops ends both containers, or at least the command.
         if !self.is_running(&request.container).await {
-            return Err(TestFailure::skipped("the container engine stopped during the test"));
+            return Err(TestFailure::skipped(LIVE_SERVER_STOPPED));
         }
         Err(TestFailure::Failed(error))
     }

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
-use super::name::{BackupKind, BackupName};
+use super::name::BackupName;
 use super::plan::BackupPlan;
 use super::preset::DatabasePreset;
 use crate::Timestamp;
@@ -189,8 +189,7 @@ pub fn last_passed<'a>(
     passed: &'a [BackupName],
 ) -> Option<&'a BackupName> {
     let is_comparable = |it: &BackupName| it.has_same_data(made) && it.time <= made.time;
-    let dumps = passed.iter().filter(|it| it.kind == BackupKind::Dump);
-    dumps.filter(|it| is_comparable(it) || expired.contains(it)).max()
+    passed.iter().filter(|it| is_comparable(it) || expired.contains(it)).max()
 }
 
 #[cfg(test)]

@@ -149,8 +149,8 @@ pub fn expired_backups(
     group.into_iter().filter(|it| !kept.contains(it)).cloned().collect()
 }
 
-/// Like [`expired_backups`], but the `extras` among the stored backups displace only each other. Otherwise a deployer could remove
-/// the backups that an admin keeps by making enough new ones.
+/// Like [`expired_backups`], but the `extras` among the stored backups displace only each other. Otherwise a deployer could
+/// remove the backups that an admin keeps by making enough new ones.
 #[must_use]
 pub fn expired_beside_extras(
     made: &BackupName,

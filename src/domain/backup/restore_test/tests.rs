@@ -1,7 +1,10 @@
+//! Tests of when backups are tested, and of what follows from the results.
+
 use proptest::prelude::*;
 
 use super::RestoreTestOutcome::{Failed, Passed, Skipped};
 use super::*;
+use crate::backup::name::BackupKind;
 use crate::backup::retention::expired_backups;
 
 fn backup(hour: u64) -> BackupName {
