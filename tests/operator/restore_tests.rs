@@ -183,8 +183,8 @@ impl Sequence {
     fn check_alarm(&mut self) {
         let is_on = !self
             .shell
-            .run("swarm service inspect shop_db")
-            .contains(r#""swarm.backup.verify": "false""#);
+            .run("swarm service inspect --format '{{json .Spec}}' shop_db")
+            .contains(r#""swarm.backup.verify":"false""#);
         let has_failed = self.backups.iter().flatten().last() == Some(&Failed);
         let status = self.shell.0.run("", "swarm status").1;
         assert_eq!(status.contains(DETAILS), is_on && has_failed, "{:?}: {status}", self.backups);
