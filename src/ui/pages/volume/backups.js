@@ -57,8 +57,12 @@ function BackupSchedule({ copy }) {
 const backupColumns = (details, copy, location) => [
   { label: "Backup", cell: (backup) => html`<${RelativeTime} time=${backup.Time} />`, sortBy: (backup) => backup.Time },
   { label: "Size", cell: (backup) => formatBytes(backup.Size), sortBy: (backup) => backup.Size, isNumeric: true },
-  { label: "Content", cell: (backup) => html`${backup.Kind}${backup.DataSet && !backup.Current && html` <span class="muted">of other data than the current</span>`}` },
-  { label: "Verified", cell: (backup) => html`<${Verification} test=${backup.RestoreTest} />` },
+  {
+    label: "Content",
+    cell: (backup) => html`
+      <div>${backup.Kind}${backup.DataSet && !backup.Current && html` <span class="muted">of other data than the current</span>`}</div>
+      <div><${Verification} test=${backup.RestoreTest} /></div>`,
+  },
   { label: "File", cell: (backup) => html`<code class="muted">${backup.Name}</code>`, isSecondary: true },
   {
     label: "Actions",
