@@ -12,13 +12,13 @@ restore() { # SCALE
         --mount source=db,target=/var/lib/postgresql/data,volume-label=swarm.backup.verify=false postgres:bench >/dev/null
     live=$(engine ps --quiet)
     until engine exec "$live" pg_isready --quiet --host 127.0.0.1; do sleep 1; done
-    engine exec "$live" pgbench --username postgres --initialize --quiet --scale "$scale" 2>/dev/null
+    engine exec "$live" pgbench --username postgres --initialize --quiet --scale "$scale" postgres >&2 || return
     engine exec "$live" psql --username postgres --quiet --command CHECKPOINT
-    dump=$(swarm 1 volume backup db --to "$directory" --dump postgres 2>/dev/null)
+    dump=$(swarm 1 volume backup db --to "$directory" --dump postgres) || return
     swarm 1 volume restore db --from "$dump" --stdout >"$LAB_STATE/dump.sql"
     sync
     # shellcheck disable=SC2317 # Both are called by name.
-    automatically() { swarm 1 volume verify db --from "$dump" >/dev/null 2>&1; }
+    automatically() { swarm 1 volume verify db --from "$dump" >&2; }
     # shellcheck disable=SC2317 # Both are called by name.
     by_hand() {
         engine run --detach --name plain --network none --env POSTGRES_PASSWORD=bench postgres:bench >/dev/null
@@ -27,16 +27,16 @@ restore() { # SCALE
         engine rm --force --volumes plain >/dev/null
     }
     # Prints the transactions per second of two clients in ten seconds.
-    load() { engine exec "$live" pgbench --username postgres --client 2 --time 10 --no-vacuum | awk '$1 == "tps" {print int($3)}'; }
+    load() { engine exec "$live" pgbench --username postgres --client 2 --time 10 --no-vacuum postgres | awk '$1 == "tps" {print int($3)}'; }
     for way in automatically by_hand; do
         began=$SECONDS
-        "$way"
+        "$way" || return
         seconds+=($((SECONDS - began)))
         sync
         idle+=("$(for _ in 1 2 3; do load; done | median)")
         "$way" &
         tps+=("$(while kill -0 $! 2>/dev/null; do load; done | median)")
-        wait $!
+        wait $! || return
     done
     echo "## Restore tests"; echo
     echo "\`scripts/bench.sh restore $scale\`; $(machine). The database has" \
