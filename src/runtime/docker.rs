@@ -5,6 +5,7 @@
 //! by label, not by name. All decisions are the agent's.
 
 mod calls;
+mod cgroups;
 mod cluster_image;
 mod cluster_volume;
 mod command;

@@ -5,11 +5,12 @@
 
 use std::fs::File;
 use std::os::unix::fs::MetadataExt as _;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
+use super::cgroups::Cgroup;
 use super::{cgroups_of, is_process_of};
 use crate::PauseState;
 
@@ -35,20 +36,12 @@ impl Freezer {
         processes_of(container).next().map(|(_, freezer)| freezer)
     }
 
-    /// Parses the text of `/proc/PID/cgroup`. A process may be in a cgroup below that of its container.
+    /// Parses the text of `/proc/PID/cgroup`.
     fn parse(cgroups: &str, container: &str) -> Option<Self> {
-        let path_of = |controller: &str| {
-            let mut lines = cgroups.lines().filter_map(|it| it.split_once(':')?.1.split_once(':'));
-            let (_, path) = lines.find(|(names, _)| names.split(',').any(|it| it == controller))?;
-            let is_named = |it: &&Path| {
-                let name = it.file_name().map(|name| name.to_string_lossy());
-                is_container_id(container) && name.is_some_and(|name| name.contains(container))
-            };
-            Path::new(path.trim_start_matches('/')).ancestors().filter(is_named).last()
-        };
-        let v1 =
-            path_of("freezer").map(|it| Self::V1(Path::new("/sys/fs/cgroup/freezer").join(it)));
-        v1.or_else(|| path_of("").map(|it| Self::V2(Path::new("/sys/fs/cgroup").join(it))))
+        Some(match Cgroup::parse(cgroups, "freezer", container)? {
+            Cgroup::V1(path) => Self::V1(path),
+            Cgroup::V2(path) => Self::V2(path),
+        })
     }
 
     /// The file that sets the state, and the text for `state` in it.

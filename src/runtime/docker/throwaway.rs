@@ -8,7 +8,8 @@ use bollard::query_parameters as query;
 use futures::future::BoxFuture;
 use swarm_domain::labels::THROWAWAY;
 
-use super::{Act, DockerRuntime, SLOW_REQUEST_TIMEOUT};
+use super::cgroups::Cgroup;
+use super::{Act, DockerRuntime, SLOW_REQUEST_TIMEOUT, cgroups_of};
 use crate::throwaway::{
     ContainerProcess, MountContent, ThrowawayRequest, ThrowawayRuntime, create_body,
 };
@@ -106,8 +107,19 @@ impl DockerRuntime {
             docker.start_container(created, None::<query::StartContainerOptions>).await
         };
         self.call(Act::Start, SLOW_REQUEST_TIMEOUT, start).await?;
+        if set_idle_priority(self.process(&id).await?.pid, &id).is_none() {
+            tracing::debug!("a throwaway container has only the lowest processor weight");
+        }
         Ok(id)
     }
+}
+
+/// Makes the scheduler treat a processor that runs the container as idle. With a low weight alone, a database that wakes up for
+/// each request waits behind the others on the remaining processors. Returns `None` on failure, as before Linux 5.15.
+fn set_idle_priority(pid: i64, container: &str) -> Option<()> {
+    let (Cgroup::V1(path) | Cgroup::V2(path)) =
+        Cgroup::parse(&cgroups_of(pid).ok()?, "cpu", container)?;
+    std::fs::write(path.join("cpu.idle"), "1").ok()
 }
 
 pub(super) fn is_throwaway(container: &ContainerSummary) -> bool {
