@@ -97,7 +97,12 @@ impl StoredBackup {
                 other => Ok(other.map_err(|it| it.to_string())),
             }
         };
-        let checked = self.storage.read(&self.name, check).await?;
+        let checked = match self.storage.read(&self.name, check).await {
+            Err(_) if self.storage.has_changed_since_test(&self.name).await => {
+                Err("it is damaged: it has changed since it passed a restore test".to_owned())
+            }
+            other => other?,
+        };
         Ok(checked.map_err(|damage| format!("{}: {damage}", self.display_path())))
     }
 

@@ -19,6 +19,8 @@ use swarm_env::crypto::{EncryptionKey, Hasher, derive_from_passphrase};
 
 /// Number of bytes of a backup that are compressed into one Zstandard frame.
 const CHUNK_SIZE: usize = 4 << 20;
+/// No more bytes of a file than these decide whether its first chunk can be decrypted.
+pub(super) const HEAD_SIZE: usize = 2 * CHUNK_SIZE + 64;
 const MAGIC: &[u8; 8] = b"swmvol1\n";
 /// Number of PBKDF2-HMAC-SHA-256 rounds that derive the key from a passphrase. With this number, each guess of a
 /// passphrase takes about a tenth of a second.

@@ -8,18 +8,33 @@ use std::collections::BTreeMap;
 use std::io::Read as _;
 
 use futures::future::join_all;
+use serde::{Deserialize, Serialize};
 use swarm_domain::backup::name::BackupName;
 use swarm_domain::backup::restore_test::{RestoreTest, RestoreTestOutcome};
+use swarm_domain::text::hex;
+use swarm_env::crypto::digest;
 
 use super::archive::unreadable;
 use super::error::VolumeError;
-use super::storage::{BackupStorage, StoredBackupFile};
+use super::pack::HEAD_SIZE;
+use super::storage::{BackupReader, BackupStorage, StoredBackupFile};
 
 pub(super) const PASSED: &str = ".passed";
 pub(super) const FAILED: &str = ".failed";
 pub(super) const BY_DEPLOYER: &str = ".deployer";
 const MAX_FILE_BYTES: u64 = 1024;
 const CONCURRENT_READS: usize = 16;
+
+/// The content of a file with a result.
+#[derive(Debug, Serialize, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct StoredResult {
+    #[serde(flatten)]
+    test: RestoreTest,
+    /// The digest of the first [`HEAD_SIZE`] bytes of a backup that has passed. Damage there looks like a wrong passphrase.
+    #[serde(default, skip_serializing_if = "String::is_empty")]
+    head_digest: String,
+}
 
 /// Returns the backups of a volume beside which a file with a suffix lies.
 pub(super) fn marked(volume: &str, files: &[StoredBackupFile], suffix: &str) -> Vec<BackupName> {
@@ -46,17 +61,34 @@ impl BackupStorage {
         backup: &BackupName,
         test: &RestoreTest,
     ) -> Result<(), VolumeError> {
-        let content = serde_json::to_vec(&RestoreTest { details: String::new(), ..test.clone() })
-            .unwrap_or_default();
+        let content = |head_digest| {
+            let test = RestoreTest { details: String::new(), ..test.clone() };
+            serde_json::to_vec(&StoredResult { test, head_digest }).unwrap_or_default()
+        };
         let [passed, failed] = [PASSED, FAILED].map(|suffix| format!("{backup}{suffix}"));
         match test.outcome {
             RestoreTestOutcome::Passed => {
-                self.put(&passed, content).await?;
+                self.put(&passed, content(self.head_digest(&backup.to_string()).await?)).await?;
                 self.remove(&failed).await
             }
-            RestoreTestOutcome::Failed => self.put(&failed, content).await,
+            RestoreTestOutcome::Failed => self.put(&failed, content(String::new())).await,
             RestoreTestOutcome::Skipped => Ok(()),
         }
+    }
+
+    /// Whether a backup begins otherwise than when it passed its test.
+    pub(super) async fn has_changed_since_test(&self, backup: &str) -> bool {
+        let Ok(passed) = self.read_result(&format!("{backup}{PASSED}")).await else { return false };
+        self.head_digest(backup).await.is_ok_and(|it| it != passed.head_digest)
+    }
+
+    async fn head_digest(&self, backup: &str) -> Result<String, VolumeError> {
+        let hash = |file: BackupReader| {
+            let mut head = Vec::new();
+            file.take(HEAD_SIZE as u64).read_to_end(&mut head).map_err(unreadable)?;
+            Ok(hex::encode(&digest(&head)))
+        };
+        self.read(backup, hash).await
     }
 
     /// Returns the last result of each tested backup of a volume. A file that cannot be read counts as no result.
@@ -74,25 +106,24 @@ impl BackupStorage {
             while reads.len() < CONCURRENT_READS
                 && let Some((backup, file)) = last.pop_first()
             {
-                reads.push(self.read_result(backup, file));
+                reads.push(async move { (backup, self.read_result(&file).await) });
             }
-            let read = join_all(reads).await;
-            results.extend(read.into_iter().flatten());
+            for (backup, read) in join_all(reads).await {
+                match read {
+                    Ok(stored) => drop(results.insert(backup, stored.test)),
+                    Err(error) => {
+                        tracing::warn!(%error, "cannot read the result of a restore test")
+                    }
+                }
+            }
         }
         results
     }
 
-    async fn read_result(
-        &self,
-        backup: BackupName,
-        name: String,
-    ) -> Option<(BackupName, RestoreTest)> {
-        let read = self.read(&name, |file| {
+    async fn read_result(&self, name: &str) -> Result<StoredResult, VolumeError> {
+        let read = self.read(name, |file| {
             serde_json::from_reader(file.take(MAX_FILE_BYTES)).map_err(|it| unreadable(it.into()))
         });
-        let read = read.await.inspect_err(
-            |error| tracing::warn!(%error, "cannot read the result of a restore test"),
-        );
-        Some((backup, read.ok()?))
+        read.await
     }
 }

@@ -76,6 +76,13 @@ impl Shop {
         self.lab.docker(1, &["ps", "-aq", "--filter", "label=swarm.container.throwaway"])
     }
 
+    /// Linux has this setting since 5.15.
+    fn has_idle_server(&self) -> bool {
+        let idle =
+            "cd /sys/fs/cgroup; [ ! -d cpu ] || cd cpu; [ ! -e cpu.idle ] || grep -x 1 cpu.idle";
+        self.lab.try_docker(1, &["exec", &self.throwaways(), "sh", "-c", idle]).ok
+    }
+
     fn assert_nothing_is_left(&self) {
         let volumes = self.lab.docker(1, &["volume", "ls", "-q"]);
         assert!(
@@ -148,6 +155,13 @@ fn a_dump_that_postgres_cannot_load_is_found_and_the_last_good_one_is_kept() {
     std::fs::write(&key, "another passphrase\n").unwrap();
     shop.expect("volume verify shop_data", Err("passphrase is wrong"));
     assert_eq!(shop.listed(), ["restored"], "{file}");
+    // The decryption fails as it does for a wrong passphrase.
+    std::fs::write(&key, "correct horse battery\n").unwrap();
+    let mut content = std::fs::read(&file).unwrap();
+    content[100] ^= 1;
+    std::fs::write(&file, content).unwrap();
+    shop.expect("volume verify shop_data", Err("it is damaged"));
+    assert_eq!(shop.listed(), ["restore"]);
     shop.assert_nothing_is_left();
 }
 
@@ -200,7 +214,7 @@ fn a_test_that_cannot_run_says_why_and_leaves_nothing() {
     for (fault, reason) in [("container", "container stopped"), ("daemon", "daemon stopped")] {
         let mut verify = shop.lab.command(1, &[program(), "volume", "verify", "shop_data"]);
         let mut running = verify.stderr(Stdio::null()).spawn().unwrap();
-        shop.lab.until("the test runs", || !shop.throwaways().is_empty());
+        shop.lab.until("the test runs at idle priority", || shop.has_idle_server());
         shop.expect("volume backup shop_data", Ok("checksum only"));
         if fault == "daemon" {
             shop.lab.act(&["kill", "1", "daemon"]);
