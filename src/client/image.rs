@@ -13,7 +13,9 @@ use swarm_domain::container::RegistryAuth;
 use super::observer::ClientWithOutputObserver;
 use super::{ApiError, ApiPath, Client, auth};
 pub use swarm_domain::service::image::has_resolved_image;
-use swarm_domain::service::image::{DistributionInspect, is_resolved_digest, pin_digest};
+use swarm_domain::service::image::{
+    DistributionInspect, ImageReference, is_resolved_digest, pin_digest,
+};
 pub use swarm_domain::service::image::{replace, tagged};
 use swarm_domain::validate::is_image;
 
@@ -135,7 +137,7 @@ fn is_cluster_image(image: &str) -> bool {
 }
 
 fn has_tag(name: &str) -> bool {
-    name.rsplit('/').next().is_some_and(|last| last.contains(':'))
+    ImageReference::parse(name).tag.is_some()
 }
 
 /// Whether a manager can find an image in its registry.

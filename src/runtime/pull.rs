@@ -14,6 +14,7 @@ use http_body_util::{BodyExt as _, Empty};
 use hyper::body::Incoming;
 use serde::Deserialize;
 use swarm_domain::container::RegistryAuth;
+use swarm_domain::service::image::tagged;
 use swarm_domain::text::url;
 use swarm_env::{AsyncTaskScope, Clock};
 
@@ -59,7 +60,8 @@ fn request(
     image: &str,
     auth: Option<&RegistryAuth>,
 ) -> Result<Request<Empty<Bytes>>, Error> {
-    let image = url::escape(&with_tag(image));
+    // Without a tag, the engine would pull every tag.
+    let image = url::escape(&tagged(image));
     let mut request = Request::builder()
         .method(Method::POST)
         .uri(format!("{prefix}/images/create?fromImage={image}"))
@@ -109,16 +111,6 @@ fn check_line(line: &[u8]) -> Result<(), Error> {
     let Ok(said) = serde_json::from_slice::<PullProgress>(line) else { return Ok(()) };
     let failure = said.failure.map(|failure| failure.message).or(said.error);
     failure.map_or(Ok(()), |failure| Err(Error::Permanent(failure)))
-}
-
-/// Adds the tag `latest` to a reference without a tag: the engine would pull every tag otherwise.
-fn with_tag(image: &str) -> String {
-    let last = image.rsplit('/').next().unwrap_or_default();
-    if last.contains(':') || image.contains('@') {
-        image.to_owned()
-    } else {
-        format!("{image}:latest")
-    }
 }
 
 #[cfg(test)]

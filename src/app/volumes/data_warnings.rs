@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use swarm_domain::access::stack_of;
 use swarm_domain::secret::set_value::name_in_stack;
+use swarm_domain::service::image::ImageReference;
 use swarm_domain::service::versions::ServiceVersionHealth;
 use swarm_domain::task::Slot;
 use swarm_domain::volume::claim::{VolumeClaimRole, VolumeExistenceCertainty};
@@ -127,7 +128,7 @@ impl AddedVolume<'_> {
         let stack = claim.service.strip_suffix(self.key(&self.spec.name)?)?.strip_suffix('_')?;
         let other = spec_of(self.state, &claim.service);
         let is_alike = other.is_none_or(|it| {
-            stack_of(&it.labels) == stack && repository(it) == repository(self.spec)
+            stack_of(&it.labels) == stack && image_name(it) == image_name(self.spec)
         });
         (is_alike && claim.service != self.spec.name).then_some(stack)
     }
@@ -188,8 +189,6 @@ impl AddedVolume<'_> {
     }
 }
 
-/// Returns the image of a service without its tag and digest.
-fn repository(spec: &ServiceSpec) -> Option<&str> {
-    let image = spec.task_template.container_spec.image.split('@').next()?;
-    image.rsplit('/').next()?.split(':').next()
+fn image_name(spec: &ServiceSpec) -> &str {
+    ImageReference::parse(&spec.task_template.container_spec.image).name
 }

@@ -9,6 +9,7 @@ use anyhow::{anyhow, bail};
 use serde_json::json;
 use swarm_domain::ServiceSpec;
 use swarm_domain::cluster::stack_limits::StackLimits;
+use swarm_domain::service::image::ImageReference;
 use swarm_domain::stack::variables::UnconfirmedVariables;
 use swarm_manifest::{Stack, StackService};
 
@@ -89,10 +90,8 @@ fn traefik_labels(spec: &ServiceSpec) -> impl Iterator<Item = (&String, &String)
     spec.labels.iter().filter(|(key, _)| key.to_ascii_lowercase().starts_with("traefik."))
 }
 
-/// Returns the directory and the name of an image, without its tag and digest.
-fn repository(image: &str) -> (&str, Option<&str>) {
-    let (directory, name) = image.rsplit_once('/').unwrap_or(("", image));
-    (directory, name.split([':', '@']).next())
+fn repository(image: &str) -> &str {
+    ImageReference::parse(image).repository
 }
 
 /// Checks that the deployers' changes make the conversion read nothing further of the admin's files and environment.

@@ -1,5 +1,7 @@
 //! The databases that can be dumped and loaded without a user's command. The agent has their scripts.
 
+use crate::service::image::ImageReference;
+
 /// A database whose name can stand in place of a dump command.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum DatabasePreset {
@@ -26,7 +28,7 @@ impl DatabasePreset {
     /// Returns the database that a well-known image runs, from any registry.
     #[must_use]
     pub fn of_image(image: &str) -> Option<Self> {
-        match image.rsplit('/').next()?.split([':', '@']).next()? {
+        match ImageReference::parse(image).name {
             "postgis" | "pgvector" | "timescaledb" => Some(Self::Postgres),
             name => Self::named(name),
         }

@@ -6,6 +6,7 @@ use serde::Deserialize;
 
 use super::pulled_images::PulledImages;
 use crate::cluster_image::reference::{digest_of_engine_name, engine_image_name};
+use crate::service::image::tagged;
 
 /// The Docker Hub prefixes that engines omit from listed image names.
 const HUB: [&str; 3] = ["docker.io/library/", "index.docker.io/", "docker.io/"];
@@ -123,8 +124,7 @@ fn without_placeholder<'a>(names: Option<&'a [String]>, nothing: &str) -> Vec<&'
 /// Converts an image reference to the form in which the engine lists it: without the Docker Hub prefix, and with a tag.
 pub(super) fn familiar(image: &str) -> String {
     let short = HUB.iter().find_map(|hub| image.strip_prefix(hub)).unwrap_or(image);
-    let last = short.rsplit('/').next().unwrap_or(short);
-    if last.contains(':') { short.to_owned() } else { format!("{short}:latest") }
+    tagged(short)
 }
 
 #[cfg(test)]

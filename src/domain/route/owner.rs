@@ -3,6 +3,7 @@
 use super::{ROUTE, has_routing_labels};
 use crate::collections::CollectMap as _;
 use crate::container::ContainerSpec;
+use crate::service::image::ImageReference;
 use crate::{Labels, ServiceSpec};
 
 /// The proxy that serves Traefik labels: the built-in one, or a Traefik service in the cluster.
@@ -40,11 +41,9 @@ impl TraefikLabelOwner {
     /// flags that tell Traefik to read labels.
     #[must_use]
     pub fn is_traefik(container: &ContainerSpec) -> bool {
-        let path = container.image.split('@').next().unwrap_or_default();
-        let name = path.rsplit('/').next().unwrap_or_default();
         let reads = ["--providers.swarm", "--providers.docker"];
         let mut words = container.command.iter().chain(&container.args);
-        name.split(':').next() == Some("traefik")
+        ImageReference::parse(&container.image).name == "traefik"
             || words
                 .any(|word| reads.iter().any(|flag| word.to_ascii_lowercase().starts_with(flag)))
     }

@@ -1,4 +1,4 @@
-//! The image of a service spec: replacing it, and pinning its tag to a digest.
+//! The image of a service spec: the parts of its reference, replacing it, and pinning its tag to a digest.
 
 use serde::Deserialize;
 use serde_json::Value;
@@ -12,6 +12,30 @@ use crate::node::Platform;
 pub(crate) const RESOLVED_DIGEST_FIELD: &str = "ResolvedDigest";
 /// The label in which `docker stack deploy` stores the image reference from the Compose file.
 const STACK_IMAGE: &str = "com.docker.stack.image";
+
+/// The parts of an image reference, `[directory/]name[:tag][@digest]`, which need not be valid.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct ImageReference<'a> {
+    /// The registry and the path, up to the tag.
+    pub repository: &'a str,
+    /// The last component of the repository.
+    pub name: &'a str,
+    /// The tag, without its colon.
+    pub tag: Option<&'a str>,
+    /// The digest with its algorithm.
+    pub digest: Option<&'a str>,
+}
+
+impl<'a> ImageReference<'a> {
+    /// Splits a reference. A colon before the last slash belongs to the registry's port.
+    #[must_use]
+    pub fn parse(text: &'a str) -> Self {
+        let (rest, digest) = text.split_once('@').map_or((text, None), |(a, b)| (a, Some(b)));
+        let (directory, last) = rest.split_at(rest.rfind('/').map_or(0, |slash| slash + 1));
+        let (name, tag) = last.split_once(':').map_or((last, None), |(a, b)| (a, Some(b)));
+        Self { repository: &rest[..directory.len() + name.len()], name, tag, digest }
+    }
+}
 
 /// The response to `GET /distribution/NAME/json`: an image's digest and platforms from its registry.
 #[derive(Clone, Debug, Deserialize)]
@@ -89,8 +113,8 @@ pub fn is_resolved_digest(spec: &ServiceSpec, name: &str, digest: &str) -> bool 
 
 /// Returns the image reference as Docker's client sends it: with the tag `latest` if it has neither a tag nor a digest.
 pub fn tagged(image: &str) -> String {
-    let name = image.rsplit_once('/').map_or(image, |(_, name)| name);
-    if image.is_empty() || name.contains([':', '@']) {
+    let ImageReference { tag, digest, .. } = ImageReference::parse(image);
+    if image.is_empty() || tag.or(digest).is_some() {
         image.to_owned()
     } else {
         format!("{image}:latest")
@@ -104,6 +128,25 @@ mod tests {
     use super::*;
 
     const DIGEST: &str = "sha256:0123";
+
+    #[test]
+    fn a_reference_splits_into_the_parts_that_it_was_made_of() {
+        for directory in ["", "team/", "registry.test:5000/a/b/"] {
+            for (tag, digest) in
+                [None, Some("1.2")].into_iter().flat_map(|it| [(it, None), (it, Some(DIGEST))])
+            {
+                let repository = &format!("{directory}db");
+                let after = |sign, part: Option<&str>| {
+                    part.map(|it| format!("{sign}{it}")).unwrap_or_default()
+                };
+                let text = format!("{repository}{}{}", after(':', tag), after('@', digest));
+                assert_eq!(
+                    ImageReference::parse(&text),
+                    ImageReference { repository, name: "db", tag, digest }
+                );
+            }
+        }
+    }
 
     fn spec(image: &str) -> ServiceSpec {
         let spec = json!({"TaskTemplate": {"ContainerSpec": {"Image": image}}});

@@ -1,6 +1,8 @@
 //! Validation of image references (github.com/distribution/reference):
 //! `[domain[:port]/]path[:tag][@algorithm:hex]`.
 
+use crate::service::image::ImageReference;
+
 /// Longest name (domain and path), in bytes.
 const MAX_NAME: usize = 255;
 
@@ -12,18 +14,10 @@ const MAX_TAG: usize = 128;
 /// # Errors
 /// Returns the reason why the text is not a valid image reference.
 pub(super) fn check(text: &str) -> Result<(), String> {
-    let (rest, digest) = match text.split_once('@') {
-        Some((rest, digest)) => (rest, Some(digest)),
-        None => (text, None),
-    };
+    let ImageReference { repository: name, tag, digest, .. } = ImageReference::parse(text);
     if digest.is_some_and(|digest| !is_digest(digest)) {
         return Err("the digest after @ is malformed".to_owned());
     }
-    let path_start = rest.rfind('/').map_or(0, |slash| slash + 1);
-    let (name, tag) = match rest[path_start..].split_once(':') {
-        Some((last, tag)) => (&rest[..path_start + last.len()], Some(tag)),
-        None => (rest, None),
-    };
     if tag.is_some_and(|tag| !is_tag(tag)) {
         return Err("the tag after : is malformed".to_owned());
     }

@@ -8,6 +8,7 @@ use serde::{Deserialize, Serialize};
 use crate::ServiceSpec;
 use crate::backup::preset::DatabasePreset;
 use crate::container::{ContainerSpec, Mount};
+use crate::service::image::ImageReference;
 
 /// The manual's page on a change of the major version.
 pub const UPGRADE_MANUAL: &str = "docs/storage/database-upgrades.md";
@@ -44,7 +45,9 @@ impl DatabaseVersion {
     /// Reads the version from the tag of a well-known image; `None` for a tag such as `latest`.
     #[must_use]
     pub fn of_image(image: &str) -> Option<Self> {
-        let (name, tag) = image.split('@').next()?.rsplit('/').next()?.split_once(':')?;
+        let ImageReference { name, tag: Some(tag), .. } = ImageReference::parse(image) else {
+            return None;
+        };
         let (product, number) = match name {
             "postgres" | "postgis" => (DatabaseProduct::Postgres, tag),
             // These begin with the version of the extension, as in `2.17.2-pg16`.

@@ -106,7 +106,7 @@ fn reference_without_tag_means_latest() {
         ("host:5000/nginx", "host:5000/nginx:latest"),
         ("nginx@sha256:00", "nginx@sha256:00"),
     ] {
-        assert_eq!(with_tag(given), wanted);
+        assert_eq!(tagged(given), wanted);
     }
     assert_eq!(url::escape("[::1]:5000/a@x+y:0&b"), "%5B::1%5D:5000%2Fa@x%2By:0%26b");
 }
