@@ -2,6 +2,7 @@
 
 import { Badge } from "../../components/status.js";
 import { Message } from "../../components/text.js";
+import { formatDuration } from "../../lib/format.js";
 import { html } from "../../lib/html.js";
 
 /** @import { RestoreTest } from "../../api-types.js" */
@@ -9,7 +10,7 @@ import { html } from "../../lib/html.js";
 /** @param {RestoreTest | null | undefined} test */
 export function verificationText(test) {
   if (!test) return "checksum only";
-  const date = test.Time.slice(0, 10), duration = test.Seconds < 60 ? `${test.Seconds}s` : `${Math.floor(test.Seconds / 60)}m`;
+  const date = test.Time.slice(0, 10), duration = formatDuration(test.Seconds * 1000);
   return { passed: `restored on ${date} in ${duration}`, failed: `restore failed on ${date}`, skipped: "checksum only; no restore was tested" }[test.Outcome];
 }
 
