@@ -68,7 +68,12 @@ fn deployer_works_remotely_within_its_stack() {
     must("$SWARM can anna exec shop_db && $SWARM can anna run shop_db");
     refused("$SWARM cp shop_db:/data/file .", "admin");
     refused("$SWARM exec --privileged shop_db.1 true", "privileged");
+    let backup = ["volume", "backup", "shop_data", "--to", "/mnt/backup", "--keep", "2"];
+    let of_admin = lab.swarm(1, &backup);
     must("$SWARM volume snapshot shop_data && $SWARM volume backup shop_data --to /mnt/backup");
+    lab.swarm(1, &backup);
+    let kept = lab.exec(2, &["test", "-e", &of_admin]).ok;
+    assert!(kept, "a deployer's backup has displaced an admin's");
     refused("$SWARM volume backup shop_data --to /tmp", "use /mnt/backup");
 
     // The context's own address is that of host 1.

@@ -2,6 +2,7 @@
 
 mod presets;
 mod restore_tests;
+mod resumed_restores;
 mod upgrades;
 
 use std::path::PathBuf;
