@@ -399,7 +399,15 @@ impl AcmeClient {
             labels: Labels::from(labels),
             ..SecretOrConfigSpec::default()
         };
-        Secret { id, meta: Meta::default(), spec, data, set_value: None, protected_for: [].into() }
+        Secret {
+            id,
+            meta: Meta::default(),
+            spec,
+            data,
+            set_value: None,
+            is_unconfirmed: false,
+            protected_for: [].into(),
+        }
     }
 
     /// Returns a cluster state change that sets labels on the secret that tracks an ACME order. Labels without a value

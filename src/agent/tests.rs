@@ -462,6 +462,7 @@ async fn task_waits_for_its_secret_and_its_files_are_removed_with_it() {
         spec: SecretOrConfigSpec::default(),
         data: Sensitive::new(b"hush"),
         set_value: None,
+        is_unconfirmed: false,
         protected_for: [].into(),
     })));
     manager.assign(with).await;

@@ -11,12 +11,10 @@ use swarm_domain::validate::InvalidField;
 use swarm_domain::{Config, ConfigId, Format, Meta, Revision, Secret, SecretId};
 use swarm_env::crypto::{check_site_key, constant_time_eq, digest};
 use swarm_raft::Store;
-use swarm_state::{
-    Change, Object, ObjectKey, Precondition, SecretOrConfig, SecretOrConfigConsumer, State,
-};
+use swarm_state::{Change, ObjectKey, Precondition, SecretOrConfig, SecretOrConfigConsumer, State};
 
 use super::error::{Error, GrpcStatusCode};
-use super::{App, Caller, ChangeOrigin, formats, imported_ids, lookup, set_values};
+use super::{App, Caller, ChangeOrigin, formats, imported_ids, lookup};
 
 /// A request to create or update a secret or config. In an update, `data` may be absent.
 #[derive(Debug)]
@@ -45,15 +43,18 @@ impl SecretOrConfigRequest {
         Ok((self.spec, data))
     }
 
-    /// Returns the current spec of a secret or config with the labels from an update request. Rejects an update that
-    /// changes anything other than labels. A deployment sends the content of its file, which a set value may override.
+    /// Returns a secret or config with the labels from an update request. Rejects an update that changes anything else. A deployment
+    /// sends the content of its file, which a set value may override. An admin's equal content confirms a deployer's.
     fn labels_only(
         self,
         stored: &SecretOrConfig,
-    ) -> Result<(SecretOrConfigSpec, Option<SetValue>), Error> {
+        caller: &Caller,
+        state: &State,
+    ) -> Result<SecretOrConfig, Error> {
         let (wanted, data) = (self.spec, self.data.filter(|it| !it.is_empty()));
         let (mut current, mut set_value) = (stored.spec().clone(), stored.set_value().cloned());
-        let mut same_data = data.as_ref().is_none_or(|data| constant_time_eq(data, stored.data()));
+        let is_equal = data.as_ref().is_some_and(|data| constant_time_eq(data, stored.data()));
+        let mut same_data = is_equal || data.is_none();
         if let (Some(set_value), Some(data)) = (&mut set_value, &data) {
             if set_value.precedes_file {
                 current.extra.clone_from(&wanted.extra);
@@ -68,7 +69,11 @@ impl SecretOrConfigRequest {
             let text = "only updates to Labels are allowed";
             return Err(Error::control(GrpcStatusCode::ContentImmutable, text));
         }
-        Ok((SecretOrConfigSpec { labels: wanted.labels, ..current }, set_value))
+        // Otherwise, the stored content may be a template that the sender's is not.
+        let is_sent = is_equal && wanted.extra == current.extra;
+        let updated =
+            stored.with_spec(SecretOrConfigSpec { labels: wanted.labels, ..current }, set_value);
+        Ok(if is_sent { updated.sent_by(caller.author(), state) } else { updated })
     }
 }
 
@@ -86,8 +91,8 @@ pub(super) fn check_certificate(spec: &SecretOrConfigSpec, data: &[u8]) -> Resul
     Ok(())
 }
 
-fn put(object: Object, expect: Precondition) -> Vec<Change> {
-    vec![Change::Put { object, expect }]
+fn put(object: &SecretOrConfig, expect: Precondition) -> Vec<Change> {
+    vec![Change::Put { object: object.to_object(), expect }]
 }
 
 /// A deployment compares contents with an update at revision 0, which must not cost a Raft entry.
@@ -108,7 +113,7 @@ pub async fn create_secret(
     mut request: SecretOrConfigRequest,
 ) -> Result<SecretId, Error> {
     let store = app.store()?;
-    let set_value = request.generate.then(|| set_values::new_record(&store.view(), &by.caller));
+    let set_value = request.generate.then(SetValue::default);
     if request.generate {
         formats::require_format(&store.view(), Format::SET_VALUES, "generated secrets")?;
         request.data = Some(random_value(app));
@@ -123,10 +128,12 @@ pub async fn create_secret(
         spec,
         data: Sensitive::new(&data),
         set_value,
+        is_unconfirmed: false,
         protected_for: [].into(),
     };
-    let object = Object::Secret(Arc::new(secret));
-    app.propose(&store, by, put(object, Precondition::Absent)).await?;
+    let object =
+        SecretOrConfig::Secret(Arc::new(secret)).sent_by(by.caller.author(), &store.view());
+    app.propose(&store, by, put(&object, Precondition::Absent)).await?;
     Ok(id)
 }
 
@@ -140,10 +147,9 @@ pub async fn update_secret_labels(
 ) -> Result<(), Error> {
     let read = app.read_to_change().await?;
     let secret = lookup::secret(&read.view, text)?;
-    let (spec, set_value) = request.labels_only(&secret.into())?;
+    let object = request.labels_only(&secret.into(), &by.caller, &read.view)?;
     refuse_comparison(at)?;
-    let object = Object::Secret(Arc::new(Secret { spec, set_value, ..(**secret).clone() }));
-    app.propose(&read.store, by, put(object, Precondition::SpecAt(at))).await?;
+    app.propose(&read.store, by, put(&object, Precondition::SpecAt(at))).await?;
     Ok(())
 }
 
@@ -244,9 +250,17 @@ pub async fn create_config(
     let (spec, data) = request.checked(&store, SecretOrConfigSpec::validate_config_size)?;
     let id = ConfigId::from_bytes(app.generate_id("config", by, &store));
     let id = imported_ids::chosen_or(app, by, ObjectKey::Config, id).await?;
-    let config = Config { id, meta: Meta::default(), spec, data: data.into(), set_value: None };
-    let object = Object::Config(Arc::new(config));
-    app.propose(&store, by, put(object, Precondition::Absent)).await?;
+    let config = Config {
+        id,
+        meta: Meta::default(),
+        spec,
+        data: data.into(),
+        set_value: None,
+        is_unconfirmed: false,
+    };
+    let object =
+        SecretOrConfig::Config(Arc::new(config)).sent_by(by.caller.author(), &store.view());
+    app.propose(&store, by, put(&object, Precondition::Absent)).await?;
     Ok(id)
 }
 
@@ -260,10 +274,9 @@ pub async fn update_config_labels(
 ) -> Result<(), Error> {
     let read = app.read_to_change().await?;
     let config = lookup::config(&read.view, text)?;
-    let (spec, set_value) = request.labels_only(&config.into())?;
+    let object = request.labels_only(&config.into(), &by.caller, &read.view)?;
     refuse_comparison(at)?;
-    let object = Object::Config(Arc::new(Config { spec, set_value, ..(**config).clone() }));
-    app.propose(&read.store, by, put(object, Precondition::SpecAt(at))).await?;
+    app.propose(&read.store, by, put(&object, Precondition::SpecAt(at))).await?;
     Ok(())
 }
 

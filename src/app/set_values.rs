@@ -53,12 +53,6 @@ pub async fn set_value(
     Ok(outcome)
 }
 
-/// Returns the record of a value that has replaced nothing yet.
-pub(super) fn new_record(state: &State, caller: &Caller) -> SetValue {
-    let is_unconfirmed = !caller.is_admin() && state.format().has(Format::ADMIN_OWNERSHIP);
-    SetValue { is_unconfirmed, ..SetValue::default() }
-}
-
 impl NewValue {
     fn decide(
         &self,
@@ -89,11 +83,7 @@ impl NewValue {
         for old in &versions {
             let mut record = old.set_value().cloned().unwrap_or_default();
             record.record_replaced(digest(old.data()));
-            // A deployer who repeats an admin's value does not become its author.
-            if caller.is_admin() || old.set_value().is_none() || old.data() != data {
-                record.is_unconfirmed = new_record(state, caller).is_unconfirmed;
-            }
-            let new = old.with_value(data, with_replaced(record));
+            let new = old.with_value(data, with_replaced(record)).sent_by(caller.author(), state);
             changes.push(Change::Put {
                 object: new.to_object(),
                 expect: Precondition::SpecAt(old.meta().spec_revision),
@@ -102,11 +92,13 @@ impl NewValue {
         }
         if versions.iter().all(|it| it.spec().name != first.name) {
             let precedes_file = versions.is_empty() && self.stack.is_some();
-            let new = self.new_object(
-                id,
-                first,
-                with_replaced(SetValue { precedes_file, ..new_record(state, caller) }),
-            );
+            let new = self
+                .new_object(
+                    id,
+                    first,
+                    with_replaced(SetValue { precedes_file, ..SetValue::default() }),
+                )
+                .sent_by(caller.author(), state);
             changes.push(Change::Put { object: new.to_object(), expect: Precondition::Absent });
             values.push(new);
         }
@@ -219,12 +211,20 @@ impl NewValue {
                     spec,
                     data,
                     set_value,
+                    is_unconfirmed: false,
                     protected_for: [].into(),
                 }))
             }
             SecretOrConfigKind::Config => {
                 let (id, data) = (ConfigId::from_bytes(id), self.data.expose().into());
-                SecretOrConfig::Config(Arc::new(Config { id, meta, spec, data, set_value }))
+                SecretOrConfig::Config(Arc::new(Config {
+                    id,
+                    meta,
+                    spec,
+                    data,
+                    set_value,
+                    is_unconfirmed: false,
+                }))
             }
         }
     }

@@ -443,6 +443,8 @@ pub struct ApiSecretOrConfig {
     pub spec: SecretOrConfigSpec,
     /// Present if the value was set or generated.
     pub set_value: Option<swarm_api_types::secrets_and_configs::SetValueStatus>,
+    /// Whether the content is a deployer's, which no admin has sent since. Only set in lists, for admins.
+    pub unconfirmed: bool,
     /// The objects that use the secret or config. Only set in the response to `?users=true`.
     pub used_by: Vec<ApiSecretOrConfigConsumer>,
 }

@@ -111,6 +111,8 @@ pub struct Secret {
     pub data: Sensitive,
     /// Present if `swarm secret set` or `x-generate` has given the secret its content.
     pub set_value: Option<SetValue>,
+    /// Whether the content is a deployer's, which no admin has sent since. It reaches no service that needs an admin.
+    pub is_unconfirmed: bool,
     /// What an admin has used the secret for. It stays closed to deployers after that use has ended.
     pub protected_for: BTreeSet<SystemSecretPurpose>,
 }
@@ -149,6 +151,8 @@ pub struct Config {
     pub data: Arc<[u8]>,
     /// Present if `swarm config set` has given the config its content.
     pub set_value: Option<SetValue>,
+    /// As [`Secret::is_unconfirmed`].
+    pub is_unconfirmed: bool,
 }
 
 /// The user's settings of a secret or config (Docker: `SecretSpec`, `ConfigSpec`, without `Data`).

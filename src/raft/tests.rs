@@ -60,6 +60,7 @@ pub(super) fn config_change(number: u64, size: usize) -> Change {
         spec,
         data: data.into(),
         set_value: None,
+        is_unconfirmed: false,
     };
     Change::Put { object: Object::Config(Arc::new(config)), expect: Precondition::Absent }
 }

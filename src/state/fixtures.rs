@@ -139,6 +139,7 @@ pub fn secret(number: u8) -> Secret {
         },
         data: Sensitive::new(b"hidden"),
         set_value: None,
+        is_unconfirmed: false,
         protected_for: [].into(),
     }
 }
@@ -154,6 +155,7 @@ pub fn config(number: u8) -> Config {
         },
         data: b"shown".as_slice().into(),
         set_value: None,
+        is_unconfirmed: false,
     }
 }
 

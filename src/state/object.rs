@@ -127,10 +127,12 @@ impl Object {
             (Self::GitSource(a), Self::GitSource(b)) => (&a.spec, &a.owner) != (&b.spec, &b.owner),
             (Self::ClusterVolume(a), Self::ClusterVolume(b)) => a.spec != b.spec,
             (Self::Secret(a), Self::Secret(b)) => {
-                (&a.spec, &a.data, &a.set_value) != (&b.spec, &b.data, &b.set_value)
+                (&a.spec, &a.data, &a.set_value, a.is_unconfirmed)
+                    != (&b.spec, &b.data, &b.set_value, b.is_unconfirmed)
             }
             (Self::Config(a), Self::Config(b)) => {
-                (&a.spec, &a.data, &a.set_value) != (&b.spec, &b.data, &b.set_value)
+                (&a.spec, &a.data, &a.set_value, a.is_unconfirmed)
+                    != (&b.spec, &b.data, &b.set_value, b.is_unconfirmed)
             }
             (Self::Task(_), Self::Task(_))
             | (Self::NetworkNode(_), Self::NetworkNode(_))

@@ -2,9 +2,10 @@
 
 use std::sync::Arc;
 
+use swarm_domain::access::ChangeAuthorRole;
 use swarm_domain::secret::set_value::SetValue;
 use swarm_domain::secret::{SecretOrConfigKind, SecretOrConfigSpec, Sensitive};
-use swarm_domain::{Config, Meta, Secret, Timestamp};
+use swarm_domain::{Config, Format, Meta, Secret, Timestamp};
 
 use super::{Object, ObjectKey, SecretOrConfigConsumer, State};
 
@@ -60,6 +61,44 @@ impl SecretOrConfig {
         match self {
             Self::Secret(it) => it.set_value.as_ref(),
             Self::Config(it) => it.set_value.as_ref(),
+        }
+    }
+
+    /// Whether the content is a deployer's, which no admin has sent since.
+    #[must_use]
+    pub fn is_unconfirmed(&self) -> bool {
+        match self {
+            Self::Secret(it) => it.is_unconfirmed,
+            Self::Config(it) => it.is_unconfirmed,
+        }
+    }
+
+    /// Records that an author has sent the content. A deployer who repeats an admin's content does
+    /// not become its author.
+    #[must_use]
+    pub fn sent_by(mut self, author: ChangeAuthorRole, state: &State) -> Self {
+        let is_repeated =
+            state.secret_or_config(self.key()).is_some_and(|it| it.data() == self.data());
+        let is_unconfirmed = author != ChangeAuthorRole::Admin
+            && state.format().has(Format::ADMIN_OWNERSHIP)
+            && (!is_repeated || self.is_unconfirmed());
+        match &mut self {
+            Self::Secret(it) => Arc::make_mut(it).is_unconfirmed = is_unconfirmed,
+            Self::Config(it) => Arc::make_mut(it).is_unconfirmed = is_unconfirmed,
+        }
+        self
+    }
+
+    /// Returns the object with other labels, and what its record of a set value has learnt from the update.
+    #[must_use]
+    pub fn with_spec(&self, spec: SecretOrConfigSpec, set_value: Option<SetValue>) -> Self {
+        match self {
+            Self::Secret(it) => {
+                Self::Secret(Arc::new(Secret { spec, set_value, ..Secret::clone(it) }))
+            }
+            Self::Config(it) => {
+                Self::Config(Arc::new(Config { spec, set_value, ..Config::clone(it) }))
+            }
         }
     }
 

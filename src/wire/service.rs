@@ -355,6 +355,7 @@ impl From<&Secret> for types::SecretOrConfig {
             spec_json: encode_json(&it.spec),
             data: Bytes::copy_from_slice(it.data.expose()),
             set_value: it.set_value.as_ref().map(Into::into),
+            is_unconfirmed: it.is_unconfirmed,
             protected_for_json: if it.protected_for.is_empty() {
                 Bytes::new()
             } else {
@@ -374,6 +375,7 @@ impl TryFrom<types::SecretOrConfig> for Secret {
             spec: json("spec_json", &it.spec_json)?,
             data: Sensitive::new(&it.data),
             set_value: it.set_value.map(TryInto::try_into).transpose()?,
+            is_unconfirmed: it.is_unconfirmed,
             protected_for: if it.protected_for_json.is_empty() {
                 [].into()
             } else {
@@ -391,6 +393,7 @@ impl From<&Config> for types::SecretOrConfig {
             spec_json: encode_json(&it.spec),
             data: Bytes::copy_from_slice(&it.data),
             set_value: it.set_value.as_ref().map(Into::into),
+            is_unconfirmed: it.is_unconfirmed,
             protected_for_json: Bytes::new(),
         }
     }
@@ -406,6 +409,7 @@ impl TryFrom<types::SecretOrConfig> for Config {
             spec: json("spec_json", &it.spec_json)?,
             data: it.data.as_ref().into(),
             set_value: it.set_value.map(TryInto::try_into).transpose()?,
+            is_unconfirmed: it.is_unconfirmed,
         })
     }
 }
@@ -413,7 +417,7 @@ impl TryFrom<types::SecretOrConfig> for Config {
 impl From<&SetValue> for types::SetValue {
     fn from(it: &SetValue) -> Self {
         let replaced = it.replaced.iter().map(|digest| Bytes::copy_from_slice(digest)).collect();
-        Self { replaced, precedes_file: it.precedes_file, is_unconfirmed: it.is_unconfirmed }
+        Self { replaced, precedes_file: it.precedes_file }
     }
 }
 
@@ -426,6 +430,6 @@ impl TryFrom<types::SetValue> for SetValue {
                 .map_err(|_| crate::parts::invalid_field("replaced", "a digest must have 32 bytes"))
         };
         let replaced = it.replaced.iter().map(digest).collect::<Result<_, _>>()?;
-        Ok(Self { replaced, precedes_file: it.precedes_file, is_unconfirmed: it.is_unconfirmed })
+        Ok(Self { replaced, precedes_file: it.precedes_file })
     }
 }

@@ -227,6 +227,7 @@ fn assignments(node: NodeId, task: &Task) -> AssignmentSet {
             spec: SecretOrConfigSpec::default(),
             data: Sensitive::new(b"hush\n"),
             set_value: None,
+            is_unconfirmed: false,
             protected_for: [].into(),
         })),
         AssignmentItem::Network(Arc::new(Network::new(network, "agent-test", 5999, subnet))),

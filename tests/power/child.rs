@@ -287,7 +287,14 @@ fn config(number: u64) -> Change {
         SecretOrConfigSpec { name: format!("config-{number}"), ..SecretOrConfigSpec::default() };
     let data = payload(number);
     let id = ConfigId::from_bytes(id);
-    let config = Config { id, meta: Meta::default(), spec, data: data.into(), set_value: None };
+    let config = Config {
+        id,
+        meta: Meta::default(),
+        spec,
+        data: data.into(),
+        set_value: None,
+        is_unconfirmed: false,
+    };
     Change::Put { object: Object::Config(Arc::new(config)), expect: Precondition::Any }
 }
 

@@ -37,6 +37,7 @@ pub(crate) fn config(number: u64, value: u64, size: usize) -> Object {
         spec,
         data: data.into(),
         set_value: None,
+        is_unconfirmed: false,
     }))
 }
 

@@ -79,6 +79,7 @@ fn set(index: u64, tasks: &[u8]) -> AssignmentSet {
         spec: SecretOrConfigSpec { name: "key".to_owned(), ..SecretOrConfigSpec::default() },
         data: Sensitive::new(b"correct horse battery staple"),
         set_value: None,
+        is_unconfirmed: false,
         protected_for: [].into(),
     })));
     set
@@ -152,6 +153,7 @@ fn the_loss_of_a_certificate_is_reported() {
         spec: SecretOrConfigSpec { labels, ..SecretOrConfigSpec::default() },
         data: Sensitive::new(b"chain and key"),
         set_value: None,
+        is_unconfirmed: false,
         protected_for: [].into(),
     })));
     let diff = journal.content().set.diff(&next);

@@ -74,7 +74,15 @@ async fn list(
     let filters = FilterMap::only(&req.params, &FILTERS)?;
     let read = ctx.read(req).await?;
     let all = read.view.secrets_or_configs(kind);
-    let mut entries: Vec<_> = all.iter().filter(|it| matches(&filters, it)).map(shown).collect();
+    let listed = |object: &SecretOrConfig| {
+        let mut entry = shown(object);
+        // Only an admin's deployment can confirm it.
+        if object.is_unconfirmed() && req.by.caller.is_admin() {
+            entry["Unconfirmed"] = true.into();
+        }
+        entry
+    };
+    let mut entries: Vec<_> = all.iter().filter(|it| matches(&filters, it)).map(listed).collect();
     let is_docker =
         headers.get(USER_AGENT).is_some_and(|it| it.as_bytes().starts_with(b"Docker-Client/"));
     if is_docker && filters.clone().without("name") == FilterMap::default() {

@@ -112,6 +112,7 @@ async fn undecodable_members_from_earlier_releases_are_omitted() {
         spec_json: Bytes::from_static(br#"{"Name":"s","Templating":"golang"}"#),
         data: Bytes::new(),
         set_value: None,
+        is_unconfirmed: false,
         protected_for_json: Bytes::new(),
     }
     .try_into()

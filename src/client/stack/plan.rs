@@ -5,7 +5,7 @@ mod step;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::content_versions::secrets_and_configs;
+use self::content_versions::{confirm_content, secrets_and_configs};
 pub(super) use self::content_versions::{deployed_version, versions};
 pub use self::step::PlanAction;
 pub(crate) use self::step::{DesiredStackObject, ObjectKind, PlanStep};
@@ -188,6 +188,7 @@ pub(super) fn plan_objects(
         steps.push(known.service(service, &needed));
         dependencies.insert(service.spec.name.clone(), needed);
     }
+    confirm_content(&mut steps, present);
     let mut removals = orphaned_service_steps(stack, present, orphans);
     removals.extend(outdated_version_steps(&steps, present));
     steps.extend(removals);

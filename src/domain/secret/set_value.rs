@@ -19,8 +19,6 @@ pub struct SetValue {
     pub replaced: Vec<ValueDigest>,
     /// Whether no file of the stack has defined the object yet. The first content that one offers counts as replaced.
     pub precedes_file: bool,
-    /// Whether a deployer has set the value, and no admin since. Such a value reaches no service that needs an admin.
-    pub is_unconfirmed: bool,
 }
 
 impl SetValue {

@@ -373,6 +373,7 @@ fn secret_or_config_template_reads_other_files_and_variables() {
             spec: spec.clone(),
             data,
             set_value: None,
+            is_unconfirmed: false,
             protected_for: [].into(),
         })],
         configs: &[Arc::new(Config {
@@ -381,6 +382,7 @@ fn secret_or_config_template_reads_other_files_and_variables() {
             spec,
             data: (*b"hello").into(),
             set_value: None,
+            is_unconfirmed: false,
         })],
     };
     let with = |driver: Value| {

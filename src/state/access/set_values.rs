@@ -50,13 +50,11 @@ impl State {
 
     /// Returns the deployers' values that a spec uses with what needs an admin.
     fn unconfirmed_values(&self, spec: &ServiceSpec) -> Vec<SecretOrConfig> {
-        let is_unconfirmed =
-            |it: &SecretOrConfig| it.set_value().is_some_and(|it| it.is_unconfirmed);
         let mounted = references(spec).filter_map(|(_, key, _)| self.secret_or_config(key));
         let credentials =
             backup_credentials(spec).filter_map(|it| self.secrets_named(&it).map(Into::into));
-        let mounted = mounted.filter(|it| is_unconfirmed(it) && self.needs_admin(spec));
-        mounted.chain(credentials.filter(is_unconfirmed)).collect()
+        let mounted = mounted.filter(|it| it.is_unconfirmed() && self.needs_admin(spec));
+        mounted.chain(credentials.filter(SecretOrConfig::is_unconfirmed)).collect()
     }
 
     /// Whether not even a deployer of the whole cluster may change a service with this spec.

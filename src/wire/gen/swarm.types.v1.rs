@@ -611,6 +611,9 @@ pub struct SecretOrConfig {
     /// format 9
     #[prost(bytes = "bytes", tag = "6")]
     pub protected_for_json: ::prost::bytes::Bytes,
+    /// format 9
+    #[prost(bool, tag = "7")]
+    pub is_unconfirmed: bool,
 }
 #[derive(Clone, PartialEq, Eq, Hash, ::prost::Message)]
 pub struct SetValue {
@@ -618,9 +621,6 @@ pub struct SetValue {
     pub replaced: ::prost::alloc::vec::Vec<::prost::bytes::Bytes>,
     #[prost(bool, tag = "2")]
     pub precedes_file: bool,
-    /// format 9
-    #[prost(bool, tag = "3")]
-    pub is_unconfirmed: bool,
 }
 /// The data of a place in a service lies in a volume of a node.
 #[derive(Clone, PartialEq, ::prost::Message)]

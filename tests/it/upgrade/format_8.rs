@@ -78,7 +78,7 @@ fn a_task_status_stores_the_output_of_its_check() {
 #[test]
 fn a_set_value_stores_the_digests_of_replaced_values() {
     use swarm_domain::secret::set_value::SetValue;
-    let record = SetValue { replaced: vec![[7; 32]], precedes_file: true, is_unconfirmed: false };
+    let record = SetValue { replaced: vec![[7; 32]], precedes_file: true };
     let (mut secret, mut config) =
         (swarm_state::fixtures::secret(1), swarm_state::fixtures::config(1));
     (secret.set_value, config.set_value) = (Some(record.clone()), Some(record));

@@ -2,12 +2,11 @@
 
 use std::sync::Arc;
 
-use swarm_domain::secret::set_value::SetValue;
 use swarm_domain::service::responses::ResponseStatus;
 use swarm_domain::service::update_cause::UpdateCause;
 use swarm_domain::service::{UpdateState, UpdateStatus};
 use swarm_domain::stack::Stack;
-use swarm_domain::{Secret, Service, ServiceId, Timestamp, VolumeClaim};
+use swarm_domain::{Config, Secret, Service, ServiceId, Timestamp, VolumeClaim};
 use swarm_state::Object;
 
 use super::format_4_claim;
@@ -47,10 +46,11 @@ fn an_update_stores_its_cause() {
 }
 
 #[test]
-fn a_set_value_stores_that_it_is_a_deployers() {
-    let record = SetValue { is_unconfirmed: true, ..SetValue::default() };
-    let secret = Secret { set_value: Some(record), ..swarm_state::fixtures::secret(1) };
-    assert_encoding_ends_with(Object::Secret(Arc::new(secret)), &[0x2a, 2, 0x18, 1]);
+fn secrets_and_configs_store_that_their_content_is_a_deployers() {
+    let secret = Secret { is_unconfirmed: true, ..swarm_state::fixtures::secret(1) };
+    let config = Config { is_unconfirmed: true, ..swarm_state::fixtures::config(1) };
+    assert_encoding_ends_with(Object::Secret(Arc::new(secret)), &[0x38, 1]);
+    assert_encoding_ends_with(Object::Config(Arc::new(config)), &[0x38, 1]);
 }
 
 #[test]

@@ -278,6 +278,7 @@ fn secret() -> Secret {
         spec: serde_json::from_value(json!({"Name": "key", "Labels": {"a": "b"}, "X": 1})).unwrap(),
         data: Sensitive::new(&[0, 1, 255]),
         set_value: None,
+        is_unconfirmed: false,
         protected_for: [].into(),
     }
 }
@@ -289,6 +290,7 @@ fn config() -> Config {
         spec: serde_json::from_value(json!({"Name": "conf", "Labels": {}})).unwrap(),
         data: b"text".as_slice().into(),
         set_value: None,
+        is_unconfirmed: false,
     }
 }
 

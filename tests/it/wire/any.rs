@@ -533,6 +533,7 @@ fn secret() -> impl Strategy<Value = Secret> {
         spec,
         data: Sensitive::new(&data),
         set_value: None,
+        is_unconfirmed: false,
         protected_for: [].into(),
     })
 }
@@ -544,6 +545,7 @@ fn config() -> impl Strategy<Value = Config> {
         spec,
         data: data.into(),
         set_value: None,
+        is_unconfirmed: false,
     })
 }
 

@@ -39,7 +39,7 @@ services:
   reports:
     image: reports:${REPORTS_TAG:-1}
     volumes: ["${REPORTS:-/}:/reports:ro"]
-    configs: [query]
+    configs: [query, rules]
     secrets: [login]
     deploy: {labels: {team: shop}}
     ENV_FILE
@@ -56,7 +56,7 @@ services:
     deploy: {labels: {swarm.priority: "${PRIORITY:-5}", team: shop}}
   files: {image: "files:1", volumes: ["files:/files"]}
 POLICY
-configs: {query: {content: "${QUERY:-select}"}}
+configs: {query: {content: "${QUERY:-select}"}, rules: {external: true, name: shop_rules}}
 secrets: {key: {external: true, name: "${KEY:-shop_key}"}, login: {external: true}}
 volumes:
   data:
@@ -66,7 +66,9 @@ volumes:
 "#;
 
 /// What the deployer may have done before the admin's first deployment.
-const FIRST_STEPS: [&str; 3] = [
+const FIRST_STEPS: [&str; 5] = [
+    "deploy {services: {first: {image: 'db:1', configs: [query]}}, configs: {query: {content: select}}}",
+    "swarm config create --label com.docker.stack.namespace=shop shop_rules .env",
     "swarm config set --stack shop query .env",
     "swarm secret set --stack shop <login|keys> .env",
     "deploy {services: {early: {image: 'db:1', volumes: ['data:/data:ro']}}, volumes: {data: {labels: {swarm.backup.to: \
@@ -340,7 +342,7 @@ impl Sequence {
 
     /// Deploys the admin's file for the first time, and sets each value that the refusal names.
     fn deploy_first(&mut self) {
-        for _ in 0..4 {
+        for _ in 0..5 {
             let (is_ok, output) = self.run(ADMIN, "DEPLOY -c admin.yml shop");
             if is_ok {
                 return;

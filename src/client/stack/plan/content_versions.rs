@@ -76,6 +76,25 @@ pub(super) fn secrets_and_configs(
     (steps, names)
 }
 
+/// Lets an admin's plan send the content that a deployer has created and that the files have too: a service that needs an admin
+/// may then use it. A plan that changes no service stays without changes.
+pub(super) fn confirm_content(steps: &mut [PlanStep], present: &DeployedStackState) {
+    if steps.iter().all(|it| it.kind != ObjectKind::Service || it.action == PlanAction::Keep) {
+        return;
+    }
+    let is_confirmable = |it: &&reply::ApiSecretOrConfig| {
+        it.unconfirmed && it.set_value.is_none() && present.current.contains(&it.id)
+    };
+    let all = present.secrets.iter().chain(&present.configs);
+    let ids: BTreeSet<_> = all.filter(is_confirmable).map(|it| &it.id).collect();
+    for step in
+        steps.iter_mut().filter(|it| it.present.as_ref().is_some_and(|it| ids.contains(&it.0)))
+    {
+        step.action = PlanAction::Update;
+        step.notes.push("confirms the content, which a deployer has created".to_owned());
+    }
+}
+
 /// Indexes existing secrets or configs by the names that stack files may use for them: an object's own name, such as
 /// `app_page-2`, and the name of its first version, such as `app_page`.
 pub(crate) fn versions(

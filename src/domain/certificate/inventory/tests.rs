@@ -46,6 +46,7 @@ fn note(number: u8, text: &str, failures: usize, at: Timestamp) -> Secret {
         spec: SecretOrConfigSpec { labels, ..SecretOrConfigSpec::default() },
         data: Sensitive::default(),
         set_value: None,
+        is_unconfirmed: false,
         protected_for: [].into(),
     }
 }
