@@ -43,7 +43,7 @@ impl SecretOrConfigRequest {
         Ok((self.spec, data))
     }
 
-    /// Returns a secret or config with the labels from an update request. Rejects an update that changes anything else. A deployment
+    /// Returns a secret or config with the labels from an update request. Rejects one that changes anything else. A deployment
     /// sends the content of its file, which a set value may override. An admin's equal content confirms a deployer's.
     fn labels_only(
         self,
