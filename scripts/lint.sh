@@ -46,7 +46,10 @@ lint_javascript() {
     mapfile -t files < <(source_files 'js|mjs|cjs' node)
     modules=$(./scripts/tool.sh node-modules)
     NODE_PATH=$modules check eslint "$modules/.bin/eslint" --config scripts/lint/eslint.config.cjs --max-warnings 0 "${files[@]}"
-    check tsc "$modules/.bin/tsc" --project scripts/lint/tsconfig.json --baseUrl "$modules"
+    # Only a configuration file can say where the packages are.
+    echo '{"extends": "'"$PWD"'/scripts/lint/tsconfig.json", "compilerOptions": {"paths": {"*": ["./node_modules/*"]}}}' \
+        >"$modules/../tsconfig.json"
+    check tsc "$modules/.bin/tsc" --project "$modules/../tsconfig.json"
     check "vendored libraries" ./scripts/vendor-ui.sh --check
 }
 

@@ -2,7 +2,7 @@
 # The steps of a release, which .github/workflows/release.yml runs. docs/getting-started/client.md lists the files and their names.
 #
 #   scripts/release.sh linux [ARCH…]    on Linux: builds the archives and packages for x86_64 and aarch64, or those given, into
-#                                       target/package, with install.sh and SHA256SUMS; needs micromamba
+#                                       target/package, with install.sh and SHA256SUMS; needs rustup and micromamba
 #   scripts/release.sh build TARGET     on TARGET's own system: builds the command line into target/programs/TARGET
 #   scripts/release.sh package TARGET   on Linux: packs that program into target/package
 #   scripts/release.sh checksums        checks that target/package has all files of this version, and writes their SHA256SUMS

@@ -16,7 +16,7 @@
 #   scripts/tool.sh shellcheck from Debian's shellcheck
 #   scripts/tool.sh ruff|mypy  from the Python packages in scripts/lint/requirements.txt
 #   scripts/tool.sh node-modules  the directory of the npm packages in scripts/npm/package-lock.json; needs node
-#   scripts/tool.sh cross-cargo   Rust with the standard libraries of other systems, and zig beside it, from conda-forge; needs micromamba
+#   scripts/tool.sh zig           the linker for other systems, from conda-forge; needs micromamba
 #   scripts/tool.sh actionlint    from conda-forge; needs micromamba
 #   scripts/tool.sh compose       Docker Compose, from conda-forge; needs micromamba
 #   scripts/tool.sh helm|kubectl  from conda-forge; needs micromamba
@@ -26,7 +26,6 @@ cd "$(dirname "$0")/.."
 tools=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/tools")
 scripts=$PWD/scripts
 SHELLCHECK_VERSION=0.9.0
-CROSS_RUST_VERSION=1.96
 
 # Unpacks into a temporary directory and then renames it, so that two tests can request a program at the same time.
 unpacked() { # name program fetch
@@ -229,8 +228,7 @@ provider) unpacked provider node_modules/oidc-provider/lib/index.js fetch_provid
 shellcheck) unpacked "shellcheck-$SHELLCHECK_VERSION" usr/bin/shellcheck fetch_shellcheck ;;
 ruff | mypy) unpacked "python-linters-$(checksum lint/requirements.txt)" "$1" fetch_python_linters ;;
 node-modules) unpacked "npm-$(checksum npm/package-lock.json)" node_modules fetch_npm_packages ;;
-cross-cargo) conda_environment "cross-rust-$CROSS_RUST_VERSION" cargo zig=0.13 \
-    {rust,rust-src,rust-std-aarch64-apple-darwin,rust-std-x86_64-pc-windows-msvc}="$CROSS_RUST_VERSION" ;;
+zig) conda_environment zig zig zig=0.13 ;;
 actionlint) conda_environment actionlint actionlint actionlint ;;
 compose) conda_environment compose docker-compose docker-compose ;;
 postgres-17) conda_environment postgres-17 postgres postgresql=17 ;;

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Runs cargo for another system, with zig as the C compiler and linker. Needs micromamba. Builds in target/cross.
+# Runs cargo for another system, with zig as the C compiler and linker. Needs rustup and micromamba. Builds in target/cross.
 #
 #   scripts/zig-cargo.sh TARGET COMMAND [ARGUMENT…]
 set -euo pipefail
@@ -14,19 +14,17 @@ x86_64-apple-darwin | aarch64-apple-darwin) zig=${target%%-*}-macos ;;
 x86_64-pc-windows-msvc) zig=x86_64-windows-gnu archiver="zig lib" ;;
 *) echo "zig-cargo.sh: unknown target $target" >&2; exit 2 ;;
 esac
-cargo=$(./scripts/tool.sh cross-cargo)
-toolchain=$(dirname "$(dirname "$cargo")")
+[ -d "$(rustc --print target-libdir --target "$target")" ] || rustup target add "$target" ||
+    { echo "zig-cargo.sh: Rust's standard library for $target is missing: install Rust with rustup" >&2; exit 1; }
+toolchain=$(dirname "$(dirname "$(./scripts/tool.sh zig)")")
 CARGO_TARGET_DIR=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}/cross")
 export CARGO_TARGET_DIR PATH=$toolchain/bin:$PATH
 # In a shared directory, a build for one target invalidates the macros of another, and with them everything else.
 export CARGO_BUILD_BUILD_DIR=$CARGO_TARGET_DIR/build/$target
 export ZIG_GLOBAL_CACHE_DIR=$CARGO_TARGET_DIR/zig ZIG_LOCAL_CACHE_DIR=$CARGO_TARGET_DIR/zig SDKROOT=$toolchain/lib/zig/libc/darwin
 export ZIG_TARGET=$zig "CC_${target//-/_}=$PWD/scripts/release/zig-cc.sh" "AR_${target//-/_}=$archiver"
-# conda-forge lacks the standard library of some targets, which cargo then compiles from its source.
-export RUSTC_BOOTSTRAP=1
-[ -d "$toolchain/lib/rustlib/$target/lib" ] || set -- -Zbuild-std=std,panic_abort "$@"
-# test.sh sets these for the lints of another toolchain.
+# test.sh sets these for its lints.
 unset RUSTC_WORKSPACE_WRAPPER CLIPPY_ARGS
 # Macros and build scripts are linked for this machine, even if it is the target.
-exec "$cargo" "$command" -Ztarget-applies-to-host --config target-applies-to-host=false \
+RUSTC_BOOTSTRAP=1 exec cargo "$command" -Ztarget-applies-to-host --config target-applies-to-host=false \
     --target "$target" --config "target.$target.linker='$PWD/scripts/release/zig-cc.sh'" "$@"

@@ -1,5 +1,4 @@
 //! Checks what the compiler cannot: the homes of dependencies within a member, purity, sizes, banned words and links.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -47,6 +46,7 @@ const HOMES: &[(&str, &[&str])] = &[
     ("md5", &["reverse_proxy/server", "agent/volume/bucket"]),
     ("regex_automata", &["domain/route", "domain/text/pattern.rs", "reverse_proxy/server"]),
     ("boringtun", &["overlay/underlay"]),
+    ("netlink_packet_core", &["overlay/underlay"]),
     ("netlink_packet_generic", &["overlay/underlay"]),
     ("netlink_packet_wireguard", &["overlay/underlay"]),
     ("percent_encoding", &["domain/text/url.rs"]),
@@ -84,7 +84,6 @@ const FOR_OTHERS: &[&str] = &[
     "client/calls",
     "domain/released_names.rs",
     "env/faults.rs",
-    "raft/histogram/",
     "raft/memory.rs",
     "runtime/model.rs",
     "wire/gen/",
@@ -677,18 +676,6 @@ fn the_manual_is_indexed_and_self_contained() {
         }
     }
     report(&problems);
-}
-
-/// If openraft asks for a version that the `[patch]` does not have, cargo only warns, and takes the crate from the registry.
-#[test]
-fn the_histogram_patch_is_in_effect() {
-    let lock = std::fs::read_to_string(root().join("Cargo.lock")).unwrap();
-    let is_histogram = |package: &&str| package.starts_with("\nname = \"base2histogram\"");
-    let packages: Vec<_> = lock.split("[[package]]").filter(is_histogram).collect();
-    assert!(
-        matches!(packages[..], [own] if !own.contains("\nsource = ")),
-        "raise the version of src/raft/histogram to the one that openraft asks for"
-    );
 }
 
 #[test]

@@ -61,8 +61,8 @@ jobs:
       - name: Build the test environment
         run: |
           docker build --tag swarm-ci - <<'DOCKERFILE'
-          FROM rust:1.95-bookworm
-          COPY --from=node:24-bookworm-slim /usr/local /usr/local
+          FROM rust:1.100-bookworm
+          COPY --from=node:26-bookworm-slim /usr/local /usr/local
           COPY --from=mambaorg/micromamba:2 /bin/micromamba /usr/local/bin/micromamba
           RUN rustup component add clippy rustfmt && apt-get update && git config --system safe.directory /swarm
           DOCKERFILE

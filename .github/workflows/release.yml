@@ -14,6 +14,7 @@ defaults:
     shell: bash
 
 env:
+  RUSTUP_TOOLCHAIN: "1.100.1"
   # install.sh and `swarm init ssh://` download programs from this address.
   SWARM_RELEASE_URL: ${{ github.ref_type == 'tag' && format('{0}/{1}/releases/download/{2}', github.server_url, github.repository, github.ref_name) || '' }}
 
@@ -32,6 +33,7 @@ jobs:
         with:
           persist-credentials: false
       - uses: mamba-org/setup-micromamba@v3
+      - run: rustup toolchain install "$RUSTUP_TOOLCHAIN" --profile minimal --no-self-update
       - run: scripts/release.sh linux "$ARCHITECTURE"
       - uses: actions/upload-artifact@v7
         with:
@@ -53,7 +55,6 @@ jobs:
     timeout-minutes: 60
     env:
       TARGET: ${{ matrix.target }}
-      RUSTUP_TOOLCHAIN: "1.96.0"
     steps:
       - uses: actions/checkout@v7
         with:

@@ -1,5 +1,5 @@
 #!/bin/bash
-# Checks on Linux that the command line compiles for macOS and Windows. Needs micromamba.
+# Checks on Linux that the command line compiles for macOS and Windows. Needs rustup and micromamba.
 #
 #   scripts/release/cross.sh            all of the following
 #   scripts/release/cross.sh TARGET…    aarch64-apple-darwin, x86_64-pc-windows-msvc: links it, without optimisation

@@ -12,7 +12,6 @@ mod change_lock;
 mod deferred_body;
 mod resumption;
 
-use std::convert::Infallible;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -75,7 +74,7 @@ impl RelayProxy {
         let proxy = Arc::new(self);
         let service = service_fn(move |request| {
             let response = Box::pin(Arc::clone(&proxy).forward(request));
-            async { Ok::<_, Infallible>(response.await.into_response()) }
+            async { Ok::<_, !>(response.await.into_response()) }
         });
         let server = hyper::server::conn::http1::Builder::new();
         server.serve_connection(TokioIo::new(client), service).with_upgrades().await.ok();

@@ -98,7 +98,7 @@ async fn accept(listener: &TcpListener, proxy: &Arc<DashboardProxy>) -> std::io:
         os::spawn(async move {
             let service = hyper::service::service_fn(|request| {
                 let proxy = Arc::clone(&proxy);
-                async move { Ok::<_, std::convert::Infallible>(proxy.handle(request).await) }
+                async move { Ok::<_, !>(proxy.handle(request).await) }
             });
             let connection = hyper::server::conn::http1::Builder::new()
                 .serve_connection(TokioIo::new(stream), service)

@@ -228,7 +228,7 @@ fn client_config(directory: &Path, with_certificate: bool) -> anyhow::Result<Cli
     if roots.is_empty() {
         bail!("ca.pem contains no certificate: {remedy}");
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = provider();
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_root_certificates(roots);
@@ -255,13 +255,21 @@ pub(crate) async fn connect_grpc<S: AsyncRead + AsyncWrite + Unpin>(
 ) -> anyhow::Result<TlsStream<S>> {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(CertificateDer::pem_slice_iter(root.as_bytes()).flatten());
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = provider();
     let mut config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])?
         .with_root_certificates(roots)
         .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
     Ok(TlsConnector::from(Arc::new(config)).connect(ServerName::try_from(name)?, stream).await?)
+}
+
+#[expect(
+    deprecated,
+    reason = "ring is the only provider in use (docs/contributing/decisions.md#tls-provider)"
+)]
+fn provider() -> Arc<rustls::crypto::CryptoProvider> {
+    Arc::new(rustls::crypto::ring::default_provider())
 }
 
 #[cfg(test)]

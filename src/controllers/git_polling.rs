@@ -9,7 +9,6 @@
 mod repair;
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -232,11 +231,7 @@ impl GitPoller<'_> {
     }
 
     /// Polls the repository at its interval and at each request, so that a newer commit supersedes the deployment.
-    async fn poll_during_deploy(
-        &self,
-        source: &GitSource,
-        deploy: &RunningGitDeploy,
-    ) -> Infallible {
+    async fn poll_during_deploy(&self, source: &GitSource, deploy: &RunningGitDeploy) -> ! {
         let (env, interval) = (&self.app.env, source.spec.interval.duration());
         let requested = |state: &State| {
             state.git_sources.get(&source.id).map_or(0, |it| it.status.requested_check)
@@ -331,7 +326,7 @@ impl GitPoller<'_> {
         source: &GitSource,
         job: &GitDeployJob,
         mask: &mut VariableMask,
-    ) -> Infallible {
+    ) -> ! {
         let (mut replicated, mut backoff) = (String::new(), OUTPUT_BACKOFF);
         loop {
             backoff.wait(&self.app.env).await;

@@ -50,7 +50,6 @@ const TIME_ZONE_RELOAD_INTERVAL: Duration = Duration::from_secs(3600);
 /// Runs `swarm daemon` with its arguments (the program's name first) until a signal ends the
 /// daemon. Exit codes: 0 ended on request, 1 failed, 2 wrong usage, 3 failed and standard error is
 /// closed.
-#[must_use]
 pub fn main(arguments: Vec<OsString>) -> ExitCode {
     let args = match DaemonArgs::read(arguments) {
         Ok(args) => args,

@@ -29,7 +29,7 @@ pub(super) fn update(
     message.add_query(Query::query(zone.clone(), RecordType::SOA));
     let mut name = Name::from_ascii(&record.name)?;
     name.set_fqdn(true);
-    let data = RData::TXT(TXT::new(vec![record.value.clone()]));
+    let data = RData::TXT(TXT::try_from(record.value.clone()).map_err(|error| error.to_string())?);
     let mut record = Record::from_rdata(name, TTL, data);
     if change == DnsRecordChange::Remove {
         (record.dns_class, record.ttl) = (DNSClass::NONE, 0);

@@ -280,7 +280,7 @@ mod tests {
 
         fn sleep(&self, _: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
             let less = |left: u64| left.checked_sub(1);
-            match self.lapses.fetch_update(Ordering::Relaxed, Ordering::Relaxed, less) {
+            match self.lapses.try_update(Ordering::Relaxed, Ordering::Relaxed, less) {
                 Ok(_) => Box::pin(std::future::ready(())),
                 Err(_) => Box::pin(std::future::pending()),
             }

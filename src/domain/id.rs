@@ -86,7 +86,9 @@ fn to_text((high, low): (u8, u128)) -> [u8; TEXT_LEN] {
     let mut text = [DIGITS[usize::try_from(last).unwrap_or_default()]; TEXT_LEN];
     // Twelve digits fit into 64 bits, which divide much faster.
     let base = 36_u128.pow(12);
-    for (characters, half) in text.chunks_exact_mut(12).zip([rest / base, rest % base]) {
+    for (characters, half) in
+        text.as_chunks_mut::<12>().0.iter_mut().zip([rest / base, rest % base])
+    {
         let mut half = u64::try_from(half).unwrap_or_default();
         for character in characters.iter_mut().rev() {
             *character = DIGITS[usize::try_from(half % 36).unwrap_or_default()];

@@ -46,7 +46,6 @@ pub trait Clock: Send + Sync + Debug {
 
 impl dyn Clock {
     /// Completes when periodic work is due again: see [`Clock::aligned_interval`]. Cancel-safe.
-    #[must_use]
     pub fn tick(&self, about: Duration) -> Pin<Box<dyn Future<Output = ()> + Send>> {
         self.sleep(self.aligned_interval(about))
     }

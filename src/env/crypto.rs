@@ -21,6 +21,16 @@ pub use site_key::check_site_key;
 pub use tag::AesGcmMacKey;
 pub use task_tls::task_tls_config;
 
+/// Returns the algorithms for TLS.
+#[expect(
+    deprecated,
+    reason = "ring is the only provider in use (docs/contributing/decisions.md#tls-provider)"
+)]
+#[must_use]
+pub fn tls_provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}
+
 /// Number of bytes that encryption adds to a message: a 12-byte nonce and a 16-byte authentication tag.
 pub const ENCRYPTION_OVERHEAD_BYTES: usize = aead::NONCE_LEN + 16;
 

@@ -16,13 +16,14 @@ use swarm_domain::cluster::CertificateAuthority;
 use swarm_domain::secret::Sensitive;
 use swarm_domain::{ClusterId, Timestamp};
 use swarm_env::Clock;
+use swarm_env::crypto::tls_provider;
 
 use super::IdentityError;
 use super::any_certificate::AnyCertVerifier;
 use super::authority::{
     CLOCK_SKEW_ALLOWANCE, ROOT_VALIDITY, certificates, date, earlier, failed, issuer,
 };
-use super::tls::{ServerTls, provider, roots, time};
+use super::tls::{ServerTls, roots, time};
 
 /// Validity of a manager's server certificate; managers replace it long before it expires.
 const SERVER_VALIDITY: Duration = Duration::from_secs(90 * 24 * 3600);
@@ -123,8 +124,8 @@ pub fn remote_api_tls(
         .map_err(|error| IdentityError::Key(error.to_string()))?;
     let mismatch = |error: Error| IdentityError::Mismatch(error.to_string());
     let hints = roots(&root.root_pem)?.subjects();
-    let verifier = AnyCertVerifier::new(&provider(), hints);
-    let mut server = ServerConfig::builder_with_details(Arc::new(provider()), time(clock))
+    let verifier = AnyCertVerifier::new(&tls_provider(), hints);
+    let mut server = ServerConfig::builder_with_details(Arc::new(tls_provider()), time(clock))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(mismatch)?
         .with_client_cert_verifier(Arc::new(verifier))

@@ -9,7 +9,6 @@
 use std::fmt;
 use std::sync::Arc;
 
-use rustls::crypto::CryptoProvider;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use rustls::server::WebPkiClientVerifier;
@@ -23,6 +22,7 @@ use swarm_domain::Timestamp;
 use swarm_domain::secret::Sensitive;
 use swarm_domain::text::advice::CommandHost::ThatNode;
 use swarm_env::Clock;
+use swarm_env::crypto::tls_provider;
 use tokio::sync::watch;
 
 use super::any_certificate::AnyCertVerifier;
@@ -77,12 +77,14 @@ impl Identity {
         let chain = super::authority::certificates(&parts.certificate_pem)?;
         check_signatures(&chain, &parts.root_pem)?;
         let mismatch = |error: Error| IdentityError::Mismatch(error.to_string());
-        let verifier =
-            WebPkiClientVerifier::builder_with_provider(Arc::clone(&roots), Arc::new(provider()))
-                .allow_unauthenticated()
-                .build()
-                .map_err(|error| IdentityError::Authority(error.to_string()))?;
-        let mut server = ServerConfig::builder_with_details(Arc::new(provider()), time(clock))
+        let verifier = WebPkiClientVerifier::builder_with_provider(
+            Arc::clone(&roots),
+            Arc::new(tls_provider()),
+        )
+        .allow_unauthenticated()
+        .build()
+        .map_err(|error| IdentityError::Authority(error.to_string()))?;
+        let mut server = ServerConfig::builder_with_details(Arc::new(tls_provider()), time(clock))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(mismatch)?
             .with_client_cert_verifier(Arc::clone(&verifier))
@@ -90,7 +92,7 @@ impl Identity {
             .map_err(mismatch)?;
         server.alpn_protocols = vec![b"h2".to_vec()];
         server.send_tls13_tickets = 0;
-        let client = ClientConfig::builder_with_details(Arc::new(provider()), time(clock))
+        let client = ClientConfig::builder_with_details(Arc::new(tls_provider()), time(clock))
             .with_protocol_versions(&[&rustls::version::TLS13])
             .map_err(mismatch)?
             .with_root_certificates(roots)
@@ -192,7 +194,7 @@ pub fn pinned(
     root_pem: &str,
     clock: &Arc<dyn Clock>,
 ) -> Result<BootstrapClientTlsConfig, IdentityError> {
-    let client = ClientConfig::builder_with_details(Arc::new(provider()), time(clock))
+    let client = ClientConfig::builder_with_details(Arc::new(tls_provider()), time(clock))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| IdentityError::Authority(error.to_string()))?
         .with_root_certificates(roots(root_pem)?)
@@ -207,11 +209,14 @@ pub fn pinned(
 /// # Errors
 /// When TLS 1.3 is not available.
 pub fn unverified(clock: &Arc<dyn Clock>) -> Result<BootstrapClientTlsConfig, IdentityError> {
-    let client = ClientConfig::builder_with_details(Arc::new(provider()), time(clock))
+    let client = ClientConfig::builder_with_details(Arc::new(tls_provider()), time(clock))
         .with_protocol_versions(&[&rustls::version::TLS13])
         .map_err(|error| IdentityError::Authority(error.to_string()))?
         .dangerous()
-        .with_custom_certificate_verifier(Arc::new(AnyCertVerifier::new(&provider(), Vec::new())))
+        .with_custom_certificate_verifier(Arc::new(AnyCertVerifier::new(
+            &tls_provider(),
+            Vec::new(),
+        )))
         .with_no_client_auth();
     Ok(BootstrapClientTlsConfig { client: finished(client) })
 }
@@ -297,10 +302,6 @@ fn explain_validity_period_error(wrong: &CertificateError) -> String {
     )
 }
 
-pub(super) fn provider() -> CryptoProvider {
-    rustls::crypto::ring::default_provider()
-}
-
 pub(super) fn time(clock: &Arc<dyn Clock>) -> Arc<dyn TimeProvider> {
     Arc::new(ClockTimeProvider { clock: Arc::clone(clock) })
 }
@@ -330,7 +331,7 @@ pub(super) fn verify_at(
         return Err(mismatch("there is no certificate".to_owned()));
     };
     let at = UnixTime::since_unix_epoch(std::time::Duration::from_nanos(at.0));
-    WebPkiClientVerifier::builder_with_provider(roots(roots_pem)?, Arc::new(provider()))
+    WebPkiClientVerifier::builder_with_provider(roots(roots_pem)?, Arc::new(tls_provider()))
         .build()
         .map_err(|error| IdentityError::Authority(error.to_string()))?
         .verify_client_cert(leaf, rest, at)

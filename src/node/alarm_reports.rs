@@ -18,16 +18,14 @@ const CHECKS_PER_TEXT_REFRESH: u64 = 20;
 pub async fn report(node: NodeHandle) {
     let clock = &node.inner.env.clock;
     let mut reported: Vec<ReportedAlarm> = Vec::new();
-    for check in 0.. {
+    for check in (0..CHECKS_PER_TEXT_REFRESH).cycle() {
         clock.tick(POLL_INTERVAL).await;
         let local = node.collect_vitals().local;
         let view = node.inner.store.borrow().as_ref().map(Store::view);
         let facts = HealthInputs { now: clock.now(), local: &local, state: view.as_deref() };
         let alarms = swarm_health::alarms_to_report(&facts);
         let key = |it: &ReportedAlarm| (it.name.clone(), it.subject.clone());
-        if check % CHECKS_PER_TEXT_REFRESH == 0
-            || alarms.iter().map(key).ne(reported.iter().map(key))
-        {
+        if check == 0 || alarms.iter().map(key).ne(reported.iter().map(key)) {
             reported = alarms;
         }
         if let Some(agent) = &node.inner.parts.borrow().agent {

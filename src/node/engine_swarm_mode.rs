@@ -16,14 +16,14 @@ pub async fn watch(node: NodeHandle) {
     let inner = &node.inner;
     let engine = node.engine(NodeId::default(), &inner.scope);
     let (mut state_file, mut is_active) = (None, false);
-    for check in 0.. {
+    for check in (0..CHECKS_PER_REQUEST).cycle() {
         if state_file.is_none() {
             let directories = engine.data_directories().await.unwrap_or_default();
             state_file = directories.first().map(|(_, root)| root.join(STATE_FILE));
         }
         let file = state_file.clone();
         let has_state = inner.scope.blocking(move || file.is_some_and(|it| it.exists())).await;
-        if has_state != Some(is_active) || check % CHECKS_PER_REQUEST == 0 {
+        if has_state != Some(is_active) || check == 0 {
             is_active = engine.swarm_mode().await.map_or(is_active, |it| it == SwarmMode::Active);
         }
         // Nothing waits for this value, so the watchers of `parts` are not woken.

@@ -31,7 +31,7 @@ pub async fn measure(node: NodeHandle) {
     let inner = &node.inner;
     let (mut of_engine, mut shortages, mut large_logs) =
         (Vec::new(), Shortages::default(), BTreeMap::new());
-    for round in 0.. {
+    for round in (0..MEASUREMENTS_PER_LOG_CHECK).cycle() {
         inner.env.clock.tick(POLL_INTERVAL).await;
         let Some(agent) = inner.parts.borrow().agent.clone() else { continue };
         if of_engine.is_empty() {
@@ -47,9 +47,7 @@ pub async fn measure(node: NodeHandle) {
         let (readings, disks) = measured.await.unwrap_or_default();
         shortages.update(&readings);
         agent.set_shortage(shortages.reason());
-        if let Some((_, root)) =
-            of_engine.first().filter(|_| round % MEASUREMENTS_PER_LOG_CHECK == 0)
-        {
+        if let Some((_, root)) = of_engine.first().filter(|_| round == 0) {
             large_logs = agent.large_logs(root).await;
         }
         let fullest = disks.iter().min_by_key(|it| it.disk.free);

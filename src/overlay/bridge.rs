@@ -64,7 +64,7 @@ impl RouteSocket {
             return Ok(0);
         };
         for port in detached {
-            let attached = LinkUnspec::new_with_index(port.index).controller(index).build();
+            let attached = LinkUnspec::new_with_ifindex(port.index).controller(index).build();
             count(self.handle.link().set(attached).execute().await)?;
             let hairpin = LinkBridgePort::new(port.index).hairpin(true).build();
             count(self.handle.link().set_port(hairpin).execute().await)?;
@@ -73,7 +73,7 @@ impl RouteSocket {
         if !has_gateway {
             count(self.add_gateway(index, segment.gateway.into(), prefix).await)?;
         }
-        let route = RouteMessageBuilder::<Ipv4Addr>::new()
+        let route = RouteMessageBuilder::<Ipv4Addr>::new_static()
             .destination_prefix(base, prefix)
             .pref_source(segment.gateway)
             .scope(RouteScope::Link);
@@ -83,7 +83,7 @@ impl RouteSocket {
             if !observed.addresses.contains_key(&gateway.into()) {
                 count(self.add_gateway(index, gateway.into(), net.ipv6.prefix).await)?;
             }
-            let route = RouteMessageBuilder::<Ipv6Addr>::new()
+            let route = RouteMessageBuilder::<Ipv6Addr>::new_static()
                 .destination_prefix(net.ipv6.base, net.ipv6.prefix)
                 .priority(IPV6_SUBNET_METRIC);
             let route = route.output_interface(index).protocol(RouteProtocol::Kernel).build();
@@ -98,8 +98,8 @@ impl RouteSocket {
         addr: IpAddr,
         prefix: u8,
     ) -> Result<(), rtnetlink::Error> {
-        let mut request = self.handle.address().add(index, addr, prefix);
-        let at_once = addr.is_ipv6().then_some(AddressAttribute::Flags(AddressFlags::Nodad));
+        let mut request = self.handle.address().add_ip(index, addr, prefix);
+        let at_once = addr.is_ipv6().then_some(AddressAttribute::Flags(AddressFlags::NoDad));
         request.message_mut().attributes.extend(at_once);
         request.execute().await
     }

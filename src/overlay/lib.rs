@@ -20,6 +20,7 @@ mod counts;
 mod desired;
 mod difference;
 mod drift;
+mod dump;
 mod error;
 mod firewall_check;
 mod iptables;
@@ -53,7 +54,7 @@ use std::net::{IpAddr, Ipv4Addr};
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-use rtnetlink::sys::protocols::NETLINK_ROUTE;
+use nix::libc::NETLINK_ROUTE;
 use swarm_domain::network::DualStackSubnets;
 use swarm_domain::network::rule::ProtectedDestinations;
 use swarm_domain::network::tunnel::TunnelEndpoint;

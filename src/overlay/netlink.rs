@@ -6,10 +6,8 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use futures::StreamExt;
 use nix::errno::Errno;
 use nix::net::if_::if_nametoindex;
-use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::address::AddressAttribute;
 use rtnetlink::packet_route::link::{
     InfoBridgePort, InfoData, InfoKind, InfoPortData, InfoVxlan, LinkAttribute, LinkFlags,
@@ -18,11 +16,14 @@ use rtnetlink::packet_route::link::{
 use rtnetlink::packet_route::neighbour::{
     NeighbourAddress, NeighbourAttribute, NeighbourFlags, NeighbourMessage, NeighbourState,
 };
-use rtnetlink::{LinkBridgePort, LinkUnspec, LinkVxlan};
+use rtnetlink::packet_route::{AddressFamily, RouteNetlinkMessage};
+use rtnetlink::proto::Connection;
+use rtnetlink::{LinkBridgePort, LinkUnspec, LinkVxlan, NeighbourMessageBuilder};
 use swarm_domain::network::tunnel::WireGuardBackend;
 use swarm_env::AsyncTaskScope;
 
 use super::Error;
+use super::dump::DumpSocket;
 use super::plan::{
     FdbEntryTarget, KernelNetworkInterface, KernelNetworkState, LINK_GROUP, LinkOp, Mac,
     NetworkInterfaceKind, WIREGUARD_INTERFACE, describe,
@@ -40,32 +41,30 @@ const EPERM: i32 = 1;
 #[derive(Clone, Debug)]
 pub(super) struct RouteSocket {
     pub(super) handle: rtnetlink::Handle,
+    pub(super) dumps: DumpSocket,
 }
 
 impl RouteSocket {
     /// Opens the rtnetlink connection to the kernel, and spawns the async task that drives it in the given cancellation
     /// scope.
     pub(super) fn open(scope: &AsyncTaskScope) -> Result<Self, Error> {
-        let (connection, handle, _) = rtnetlink::new_connection().map_err(|error| {
-            Error::Kernel { act: "open a netlink socket".to_owned(), reason: error.to_string() }
-        })?;
-        scope.spawn("netlink", connection);
-        Ok(Self { handle })
+        let (connection, handle, _) =
+            rtnetlink::new_connection().map_err(|error| cannot_open(&error))?;
+        spawn_connection(scope, connection);
+        Ok(Self { handle, dumps: DumpSocket::open(scope)? })
     }
 
     /// Reads the kernel's network state and the given sysctls.
     pub(super) async fn observe(&self, sysctls: &[String]) -> Result<KernelNetworkState, Error> {
         let mut observed = KernelNetworkState::default();
         let mut names = BTreeMap::new();
-        let mut links = self.handle.link().get().execute();
-        while let Some(message) = next("list interfaces", &mut links).await? {
+        for message in self.dumps.links().await? {
             if let Some((name, link)) = read_link(&message) {
                 names.insert(link.index, name.clone());
                 observed.links.insert(name, link);
             }
         }
-        let mut addresses = self.handle.address().get().execute();
-        while let Some(message) = next("list addresses", &mut addresses).await? {
+        for message in self.dumps.addresses().await? {
             let link = names.get(&message.header.index).and_then(|name| observed.links.get(name));
             let Some(mtu) = link.map(|link| link.mtu) else { continue };
             // An address on `lo` can be reached through any interface, so the MTU of `lo` does not
@@ -108,10 +107,9 @@ impl RouteSocket {
         names: &BTreeMap<u32, String>,
         observed: &mut KernelNetworkState,
     ) -> Result<(), Error> {
-        let get = |family| self.handle.neighbours().get().set_address_family(family).execute();
+        let get = |family| self.dumps.neighbours(family, NeighbourFlags::empty());
         for family in [AddressFamily::Inet, AddressFamily::Inet6] {
-            let mut entries = get(family);
-            while let Some(message) = next("list neighbours", &mut entries).await? {
+            for message in get(family).await? {
                 let Some(name) = names.get(&message.header.ifindex) else { continue };
                 let permanent = message.header.state == NeighbourState::Permanent;
                 if let (true, Some(addr), Some(mac)) =
@@ -121,8 +119,7 @@ impl RouteSocket {
                 }
             }
         }
-        let mut entries = get(AddressFamily::Bridge);
-        while let Some(message) = next("list forwarding entries", &mut entries).await? {
+        for message in get(AddressFamily::Bridge).await? {
             let Some(name) = names.get(&message.header.ifindex) else { continue };
             let (true, Some(mac)) = (name.starts_with("vx"), mac(&message)) else { continue };
             let target = match address(&message) {
@@ -147,7 +144,7 @@ impl RouteSocket {
             }
             LinkOp::DeleteLink { name } => {
                 let Some(index) = index_of(name)? else { return Ok(()) };
-                self.handle.link().del(index).execute().await
+                self.handle.link().del_ifindex(index).execute().await
             }
             LinkOp::AddVxlan { name, vni, local, port, mtu } => {
                 let link = LinkVxlan::new(name, *vni).port(*port).learning(false);
@@ -177,11 +174,7 @@ impl RouteSocket {
             LinkOp::DeleteNdpProxy { name, .. } | LinkOp::AddNdpProxy { name, .. } => {
                 self.change_ndp_proxy(existing(name, op)?, op).await
             }
-            LinkOp::AddRule { rule } => {
-                let mut request = self.handle.rule().add().v4();
-                *request.message_mut() = rule_message(*rule);
-                request.execute().await
-            }
+            LinkOp::AddRule { rule } => self.handle.rule().add(rule_message(*rule)).execute().await,
             LinkOp::DeleteRule { rule } => {
                 self.handle.rule().del(rule_message(*rule)).execute().await
             }
@@ -189,7 +182,7 @@ impl RouteSocket {
                 let route = return_route_message(back, existing(&back.bridge, op)?);
                 match op {
                     LinkOp::AddReturnRoute { .. } => {
-                        self.handle.route().add(route).replace().execute().await
+                        self.handle.route().replace(route).execute().await
                     }
                     _ => self.handle.route().del(route).execute().await,
                 }
@@ -211,11 +204,11 @@ impl RouteSocket {
         addr: IpAddr,
         op: &LinkOp,
     ) -> Result<(), rtnetlink::Error> {
-        let mut add = self.handle.address().add(index, addr, if addr.is_ipv4() { 32 } else { 128 });
+        let prefix = if addr.is_ipv4() { 32 } else { 128 };
         if matches!(op, LinkOp::DeleteAddress { .. }) {
-            return self.handle.address().del(add.message_mut().clone()).execute().await;
+            return self.handle.address().del_ip(index, addr, prefix).execute().await;
         }
-        add.replace().execute().await
+        self.handle.address().replace_ip(index, addr, prefix).execute().await
     }
 
     async fn change_link(
@@ -223,7 +216,7 @@ impl RouteSocket {
         index: u32,
         op: &LinkOp,
     ) -> Result<Result<(), rtnetlink::Error>, Error> {
-        let link = LinkUnspec::new_with_index(index);
+        let link = LinkUnspec::new_with_ifindex(index);
         let link = match op {
             LinkOp::SetMac { mac, .. } => link.address(mac.to_vec()),
             LinkOp::SetMtu { mtu, .. } => link.mtu(*mtu),
@@ -243,42 +236,32 @@ impl RouteSocket {
     }
 
     async fn change_entry(&self, index: u32, op: &LinkOp) -> Result<(), rtnetlink::Error> {
-        let neighbours = self.handle.neighbours();
+        let entry = NeighbourMessageBuilder::new().ifindex(index);
+        let neighbours = self.handle.neighbour();
         match op {
             LinkOp::AddNeighbour { addr, mac, .. } => {
-                let request = neighbours.add(index, *addr).link_layer_address(mac);
-                request.state(NeighbourState::Permanent).replace().execute().await
-            }
-            LinkOp::AddFdb { mac, target: FdbEntryTarget::Tunnel(addr), .. } => {
-                let request = neighbours.add_bridge(index, mac).destination(*addr);
-                request.flags(NeighbourFlags::Own).replace().execute().await
-            }
-            LinkOp::AddFdb { mac, target: FdbEntryTarget::Port, .. } => {
-                let request = neighbours.add_bridge(index, mac).flags(NeighbourFlags::Controller);
-                request.state(NeighbourState::Noarp).replace().execute().await
+                neighbours
+                    .replace(entry.destination(*addr).link_layer_address(mac).build())
+                    .execute()
+                    .await
             }
             LinkOp::DeleteNeighbour { addr, .. } => {
-                let mut message = NeighbourMessage::default();
-                message.header.family = family(*addr);
-                message.header.ifindex = index;
-                message.attributes.push(NeighbourAttribute::Destination(neighbour_address(*addr)));
-                neighbours.del(message).execute().await
+                neighbours.del_neigh(index, *addr).execute().await
             }
-            LinkOp::DeleteFdb { mac, target, .. } => {
-                let mut message = NeighbourMessage::default();
-                message.header.family = AddressFamily::Bridge;
-                message.header.ifindex = index;
-                message.attributes.push(NeighbourAttribute::LinkLayerAddress(mac.to_vec()));
-                match target {
+            LinkOp::AddFdb { mac, target, .. } | LinkOp::DeleteFdb { mac, target, .. } => {
+                let entry = entry.family(AddressFamily::Bridge).link_layer_address(mac);
+                let entry = match target {
                     FdbEntryTarget::Tunnel(addr) => {
-                        message.header.flags = NeighbourFlags::Own;
-                        message
-                            .attributes
-                            .push(NeighbourAttribute::Destination(neighbour_address(*addr)));
+                        entry.destination(*addr).flags(NeighbourFlags::Own)
                     }
-                    FdbEntryTarget::Port => message.header.flags = NeighbourFlags::Controller,
+                    FdbEntryTarget::Port => {
+                        entry.flags(NeighbourFlags::Controller).state(NeighbourState::NoArp)
+                    }
+                };
+                match op {
+                    LinkOp::AddFdb { .. } => neighbours.replace(entry.build()).execute().await,
+                    _ => neighbours.del(entry.build()).execute().await,
                 }
-                neighbours.del(message).execute().await
             }
             _ => Ok(()),
         }
@@ -304,11 +287,19 @@ fn existing(name: &str, op: &LinkOp) -> Result<u32, Error> {
     })
 }
 
-pub(super) async fn next<T>(
-    act: &str,
-    stream: &mut (impl futures::Stream<Item = Result<T, rtnetlink::Error>> + Unpin),
-) -> Result<Option<T>, Error> {
-    stream.next().await.transpose().map_err(|error| failed(act.to_owned(), &error))
+pub(super) fn cannot_open(error: &impl ToString) -> Error {
+    Error::Kernel { act: "open a netlink socket".to_owned(), reason: error.to_string() }
+}
+
+pub(super) fn spawn_connection(
+    scope: &AsyncTaskScope,
+    connection: Connection<RouteNetlinkMessage>,
+) {
+    scope.spawn("netlink", async {
+        if let Err(error) = connection.await {
+            tracing::error!(%error, "the netlink socket has failed");
+        }
+    });
 }
 
 pub(super) fn read_link(message: &LinkMessage) -> Option<(String, KernelNetworkInterface)> {
@@ -395,24 +386,10 @@ pub(super) fn address(message: &NeighbourMessage) -> Option<IpAddr> {
     })
 }
 
-const fn family(addr: IpAddr) -> AddressFamily {
-    match addr {
-        IpAddr::V4(_) => AddressFamily::Inet,
-        IpAddr::V6(_) => AddressFamily::Inet6,
-    }
-}
-
-pub(super) const fn neighbour_address(addr: IpAddr) -> NeighbourAddress {
-    match addr {
-        IpAddr::V4(addr) => NeighbourAddress::Inet(addr),
-        IpAddr::V6(addr) => NeighbourAddress::Inet6(addr),
-    }
-}
-
 /// The kernel's error number; 0 for errors of other origin.
 pub(super) fn code(error: &rtnetlink::Error) -> i32 {
     match error {
-        rtnetlink::Error::NetlinkError(message) => message.raw_code().abs(),
+        rtnetlink::Error::NetlinkError(message) => message.code.abs(),
         _ => 0,
     }
 }

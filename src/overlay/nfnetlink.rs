@@ -4,7 +4,8 @@
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddrV4};
 
-use rtnetlink::sys::{Socket, SocketAddr, protocols::NETLINK_NETFILTER};
+use nix::libc::NETLINK_NETFILTER;
+use rtnetlink::sys::{Socket, SocketAddr};
 use swarm_domain::network::DualStackSubnets;
 use swarm_domain::service::Protocol;
 
@@ -238,7 +239,7 @@ fn exchange(
 }
 
 fn open() -> io::Result<Socket> {
-    let mut socket = Socket::new(NETLINK_NETFILTER)?;
+    let socket = Socket::new(NETLINK_NETFILTER)?;
     socket.bind_auto()?;
     socket.connect(&SocketAddr::new(0, 0))?;
     Ok(socket)

@@ -29,11 +29,11 @@ struct Subscription {
 pub(super) struct NotificationsLost;
 
 impl Notifications {
-    pub(super) fn subscribe(protocol: isize, groups: &[u32]) -> Result<Self, Error> {
+    pub(super) fn subscribe(protocol: i32, groups: &[u32]) -> Result<Self, Error> {
         let open = || {
-            let mut socket = Socket::new(protocol)?;
+            let socket = Socket::new(protocol)?;
             socket.bind_auto()?;
-            socket.set_non_blocking(true)?;
+            socket.set_nonblocking(true)?;
             // The kernel silently applies its own limit.
             socket.set_rx_buf_sz(QUEUE_BYTES)?;
             groups.iter().try_for_each(|group| socket.add_membership(*group))?;

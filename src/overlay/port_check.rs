@@ -26,7 +26,6 @@ const RECEIVE_BUFFER_BYTES: usize = 32 << 20;
 const MAX_QUEUED_PACKETS: usize = RECEIVE_BUFFER_BYTES / 256;
 
 /// Runs one port check on standard input and output.
-#[must_use]
 pub fn run() -> ExitCode {
     match serve(io::stdin().lock(), io::stdout().lock()) {
         Ok(()) => ExitCode::SUCCESS,

@@ -63,8 +63,7 @@ fn segment(from: SocketAddr, to: SocketAddr) -> Vec<u8> {
     // A header of five words; sequence numbers and window stay 0.
     packet.extend([0, 0, 0, 0, 0, 0, 0, 0, 0x50, ACK, 0, 0, 0, 0, 0, 0]);
     // The checksum covers addresses, protocol and length of the segment, too.
-    let words = packet[start.len()..].chunks_exact(2);
-    let words = words.map(|word| u16::from_be_bytes([word[0], word[1]]));
+    let words = packet[start.len()..].as_chunks::<2>().0.iter().copied().map(u16::from_be_bytes);
     let sum = words.fold(u16::from(TCP) + 20, |sum, word| {
         let (sum, carry) = sum.overflowing_add(word);
         sum + u16::from(carry)

@@ -1,13 +1,14 @@
 //! The addresses for which the kernel answers neighbour solicitations on a bridge (proxy NDP).
 
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv6Addr};
 
+use rtnetlink::NeighbourMessageBuilder;
 use rtnetlink::packet_route::AddressFamily;
-use rtnetlink::packet_route::neighbour::{NeighbourAttribute, NeighbourFlags, NeighbourMessage};
+use rtnetlink::packet_route::neighbour::NeighbourFlags;
 
 use super::Error;
-use super::netlink::{RouteSocket, address, neighbour_address, next};
+use super::netlink::{RouteSocket, address};
 use super::plan::{KernelNetworkState, LinkOp};
 
 impl RouteSocket {
@@ -16,9 +17,7 @@ impl RouteSocket {
         names: &BTreeMap<u32, String>,
         observed: &mut KernelNetworkState,
     ) -> Result<(), Error> {
-        let request = self.handle.neighbours().get().set_address_family(AddressFamily::Inet6);
-        let mut entries = request.proxies().execute();
-        while let Some(message) = next("list proxy NDP entries", &mut entries).await? {
+        for message in self.dumps.neighbours(AddressFamily::Inet6, NeighbourFlags::Proxy).await? {
             let name = names.get(&message.header.ifindex).filter(|name| name.starts_with("ov"));
             if let Some((name, IpAddr::V6(addr))) = name.zip(address(&message)) {
                 observed.ndp_proxies.insert((name.clone(), addr));
@@ -32,21 +31,14 @@ impl RouteSocket {
         index: u32,
         op: &LinkOp,
     ) -> Result<(), rtnetlink::Error> {
-        let neighbours = self.handle.neighbours();
+        let entry = |addr: &Ipv6Addr| {
+            let entry = NeighbourMessageBuilder::new().ifindex(index).flags(NeighbourFlags::Proxy);
+            entry.destination(IpAddr::V6(*addr)).build()
+        };
+        let neighbours = self.handle.neighbour();
         match op {
-            LinkOp::AddNdpProxy { addr, .. } => {
-                let request = neighbours.add(index, IpAddr::V6(*addr)).flags(NeighbourFlags::Proxy);
-                request.replace().execute().await
-            }
-            LinkOp::DeleteNdpProxy { addr, .. } => {
-                let mut message = NeighbourMessage::default();
-                message.header.family = AddressFamily::Inet6;
-                message.header.ifindex = index;
-                message.header.flags = NeighbourFlags::Proxy;
-                let addr = neighbour_address(IpAddr::V6(*addr));
-                message.attributes.push(NeighbourAttribute::Destination(addr));
-                neighbours.del(message).execute().await
-            }
+            LinkOp::AddNdpProxy { addr, .. } => neighbours.replace(entry(addr)).execute().await,
+            LinkOp::DeleteNdpProxy { addr, .. } => neighbours.del(entry(addr)).execute().await,
             _ => Ok(()),
         }
     }

@@ -5,13 +5,13 @@ use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 use futures::StreamExt;
+use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_route::AddressFamily;
 use rtnetlink::packet_route::route::{RouteAddress, RouteAttribute, RouteMessage};
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage};
-use rtnetlink::{IpVersion, RouteMessageBuilder};
 
 use super::Error;
-use super::netlink::{RouteSocket, next};
+use super::netlink::RouteSocket;
 use super::plan::{
     FIRST_ROUTING_TABLE, KernelNetworkState, RETURN_NEXT_HOP, RETURN_NEXT_HOP6, RULE_PRIORITY,
     ReturnRoute, RoutingRule,
@@ -27,15 +27,7 @@ impl RouteSocket {
         names: &BTreeMap<u32, String>,
         observed: &mut KernelNetworkState,
     ) -> Result<(), Error> {
-        let mut rules = self.handle.rule().get(IpVersion::V4).execute();
-        while let Some(message) = next("list routing rules", &mut rules).await? {
-            observed.routing_rules.extend(parse_rule(&message));
-        }
-        // The host may have no IPv6.
-        let mut rules = self.handle.rule().get(IpVersion::V6).execute();
-        while let Some(Ok(message)) = rules.next().await {
-            observed.routing_rules.extend(parse_rule(&message));
-        }
+        observed.routing_rules.extend(self.dumps.rules().await?.iter().filter_map(parse_rule));
         // The kernel is asked for the route of one packet with the mark, as other programs may have
         // very many routes to list.
         for rule in observed.routing_rules.clone() {
@@ -49,8 +41,7 @@ impl RouteSocket {
                     .mark(rule.mark)
                     .build(),
             };
-            let mut routes = self.handle.route().get(request).execute();
-            while let Some(Ok(message)) = routes.next().await {
+            if let Some(message) = self.look_up_route(request).await {
                 let (mut link, mut hop) = (None, None);
                 for attribute in &message.attributes {
                     match attribute {
@@ -74,18 +65,23 @@ impl RouteSocket {
         }
         Ok(())
     }
+
+    /// Returns the route that the kernel would choose for a packet, if it has one.
+    pub(super) async fn look_up_route(&self, packet: RouteMessage) -> Option<RouteMessage> {
+        self.handle.route().lookup(packet).ok()?.execute().next().await?.ok()
+    }
 }
 
 /// Builds the netlink message for a routing table's default route, which goes via the bridge with the given interface
 /// index.
 pub(super) fn return_route_message(return_route: &ReturnRoute, index: u32) -> RouteMessage {
     if return_route.is_ipv6 {
-        let route = RouteMessageBuilder::<Ipv6Addr>::new()
+        let route = RouteMessageBuilder::<Ipv6Addr>::new_static()
             .table_id(return_route.table)
             .gateway(RETURN_NEXT_HOP6);
         return route.output_interface(index).build();
     }
-    let route = RouteMessageBuilder::<Ipv4Addr>::new()
+    let route = RouteMessageBuilder::<Ipv4Addr>::new_static()
         .table_id(return_route.table)
         .gateway(RETURN_NEXT_HOP);
     route.output_interface(index).onlink().build()

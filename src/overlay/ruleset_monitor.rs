@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use rtnetlink::sys::protocols::NETLINK_NETFILTER;
+use nix::libc::NETLINK_NETFILTER;
 
 use super::Error;
 use super::iptables::ENGINE_TABLE;

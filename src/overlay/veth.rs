@@ -16,7 +16,7 @@ use swarm_domain::TaskId;
 
 use super::Error;
 use super::desired::DesiredNetworkState;
-use super::netlink::{RouteSocket, failed, next};
+use super::netlink::{RouteSocket, failed};
 use super::plan::{Mac, WIREGUARD_INTERFACE, mac_of, vni_of};
 
 /// The IP addresses of containers by VNI and MAC address, as reported by the engine.
@@ -66,9 +66,8 @@ impl RouteSocket {
         desired: &DesiredNetworkState,
         mac_table: &MacTable,
     ) -> Result<VethPorts, Error> {
-        let mut links = self.handle.link().get().execute();
         let (mut bridges, mut interfaces) = (BTreeMap::new(), Vec::new());
-        while let Some(message) = next("list interfaces", &mut links).await? {
+        for message in self.dumps.links().await? {
             let interface = read(&message);
             if let Some(vni) = vni_of(&interface.name, "ov") {
                 bridges.insert(interface.index, vni);
@@ -131,8 +130,8 @@ impl RouteSocket {
     /// Returns the MAC address of the veth peer; `None` if the container has exited.
     async fn peer_mac(&self, interface: &HostInterface) -> Result<Option<Mac>, Error> {
         let Some((index, netns_id)) = interface.peer else { return Ok(None) };
-        let mut request = self.handle.link().get().match_index(index);
-        request.message_mut().attributes.push(LinkAttribute::IfNetnsId(netns_id));
+        let mut request = self.handle.link().dump().match_ifindex(index);
+        request.message_mut().attributes.push(LinkAttribute::IfNetNsId(netns_id));
         let message = match request.execute().try_next().await {
             Ok(message) => message,
             Err(rtnetlink::Error::NetlinkError(_)) => return Ok(None),

@@ -3,7 +3,7 @@
 //! ```text
 //!   entry     [format][bincode: stamp, kind, lengths][prost bytes of each change]
 //!   snapshot  [format][bincode: meta, clock][(length, prost bytes) of each object][SHA-256]
-//!   message   [format][bincode of openraft's type], for AppendEntries followed by its entries
+//!   message   [format][bincode of openraft's type or of one in `messages`], for AppendEntries followed by its entries
 //! ```
 //!
 //! bincode cannot skip unknown fields, so it encodes only the envelope, whose layout changes only with the format number;

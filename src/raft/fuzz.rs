@@ -9,7 +9,7 @@ use swarm_state::{Change, Command};
 
 use super::codec::{self, RaftLogEntryId};
 use super::floor::{SyncedLogPositionWatermark, SyncedLogWatermarkFile};
-use super::peer::VoteOrPreVoteRequest;
+use super::messages::VoteOrPreVoteRequest;
 use super::types::{CommandBatch, Entry, LogId, TypeConfig, Vote};
 
 /// Decodes a request for a vote.
@@ -103,7 +103,7 @@ pub fn appends(changes: Vec<Change>) -> Vec<Vec<u8>> {
 
 /// Encoded requests for votes.
 pub fn messages() -> Vec<Vec<u8>> {
-    let request = || VoteRequest::<TypeConfig>::new(Vote::new(3, 7), None);
+    let request = || VoteRequest::<TypeConfig>::new(Vote::new(3, 7), None).into();
     [VoteOrPreVoteRequest::Vote(request()), VoteOrPreVoteRequest::PreVote(request())]
         .iter()
         .map(|ballot| codec::encode_message(ballot).unwrap().to_vec())

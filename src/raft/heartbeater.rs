@@ -1,8 +1,7 @@
 //! The leader's heartbeats.
 //!
-//! openraft checks its timers five times per heartbeat interval, on every member. Sending the
-//! heartbeats here lets openraft's timers run at the slower pace that elections need, and stop on
-//! the leader, which waits for no election.
+//! They are sent here, not by openraft's timer, so that they share a wakeup with the daemon's other timers, and so that a
+//! manager without peers does not wake up at all.
 
 use std::time::Duration;
 
@@ -12,8 +11,7 @@ use swarm_env::Env;
 
 use super::types::Raft;
 
-/// The async task that sends Raft heartbeats while this member is the leader of a group with other members. It also
-/// enables openraft's election timers while this member is not the leader.
+/// The async task that sends Raft heartbeats while this member is the leader of a group with other members.
 pub(super) struct LeaderHeartbeatTask {
     pub(super) me: RaftId,
     pub(super) raft: Raft,
@@ -31,7 +29,6 @@ impl LeaderHeartbeatTask {
                 let members = now.membership_config.membership().nodes().count();
                 (now.current_leader == Some(self.me.0), members > 1)
             };
-            self.raft.runtime_config().tick(!leads);
             let changed = if leads && has_others {
                 if self.raft.trigger().heartbeat().await.is_err() {
                     return;

@@ -9,7 +9,7 @@ use futures::future::{BoxFuture, join, join_all};
 use openraft::EntryPayload;
 use openraft::async_runtime::watch::WatchReceiver;
 use openraft::entry::RaftEntry;
-use openraft::raft::{AppendEntriesResponse, TransferLeaderRequest};
+use openraft::raft::TransferLeaderRequest;
 use serde::Serialize;
 use swarm_domain::{RaftId, RequestId};
 use swarm_env::{Env, Instant};
@@ -19,7 +19,8 @@ use tokio::sync::watch;
 
 use super::codec::{self, CodecError};
 use super::forwarder::failure_reply;
-use super::peer::{PeerError, VoteOrPreVoteRequest};
+use super::messages::{AppendResponse, VoteOrPreVoteRequest};
+use super::peer::PeerError;
 use super::replica::{LocalReplica, read_index};
 use super::space::DiskSpaceMonitor;
 use super::store::ProposeError;
@@ -92,9 +93,14 @@ impl InboundRpcHandler {
             self.check_space_for_entries(&[])?;
             let ballot =
                 codec::decode_message(payload).map_err(|error| self.undecodable(&error))?;
+            let current = self.raft.metrics().borrow_watched().vote;
             let response = match ballot {
-                VoteOrPreVoteRequest::Vote(request) => self.raft.vote(request).await,
-                VoteOrPreVoteRequest::PreVote(request) => self.raft.pre_vote(request).await,
+                VoteOrPreVoteRequest::Vote(request) => {
+                    self.raft.vote(request.into_request(current)).await
+                }
+                VoteOrPreVoteRequest::PreVote(request) => {
+                    self.raft.pre_vote(request.into_request(current)).await
+                }
             };
             reply(&response.map_err(|error| failed(&error))?)
         })
@@ -108,9 +114,9 @@ impl InboundRpcHandler {
             if !request.entries.is_empty() {
                 self.check_space_for_entries(&request.entries)?;
             }
-            let response =
-                self.raft.append_entries(request).await.map_err(|error| failed(&error))?;
-            if !matches!(response, AppendEntriesResponse::HigherVote(_)) {
+            let result = self.raft.append_entries(request).await.map_err(|error| failed(&error))?;
+            let response = AppendResponse::from(result);
+            if !matches!(response, AppendResponse::HigherVote(_)) {
                 self.leader_contact.record(&self.local.env);
             }
             reply(&response)

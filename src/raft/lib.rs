@@ -31,6 +31,7 @@ mod log_writer;
 mod machine;
 #[cfg(any(test, feature = "test-util"))]
 mod memory;
+mod messages;
 pub mod object;
 mod offload;
 mod peer;

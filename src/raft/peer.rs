@@ -15,17 +15,17 @@ use openraft::errors::{NetworkError, RPCError, ReplicationClosed, StreamingError
 use openraft::network::v2::RaftNetworkV2;
 use openraft::network::{Backoff, RPCOption, RaftNetworkFactory};
 use openraft::raft::{
-    AppendEntriesRequest, AppendEntriesResponse, SnapshotResponse, TransferLeaderRequest,
+    AppendEntriesRequest, AppendResult, SnapshotResponse, TransferLeaderRequest,
     TransferLeaderResponse, VoteRequest, VoteResponse,
 };
 use openraft::{AnyError, OptionalSend};
-use serde::{Deserialize, Serialize};
 use swarm_domain::RaftId;
 use swarm_env::ExponentialBackoff;
 use swarm_wire::manager::{ProposeReply, ProposeRequest};
 use tokio::sync::watch;
 
 use super::codec::{self, CodecError};
+use super::messages::{AppendResponse, VoteOrPreVoteRequest};
 use super::types::{RaftNode, Snapshot, TypeConfig, Vote};
 use super::watcher::RaftMembershipStatus;
 
@@ -141,14 +141,6 @@ pub trait HeartbeatSender: Send + Sync + Debug {
     async fn beat(&mut self, payload: Bytes, limit: Duration) -> Result<Bytes, PeerError>;
 }
 
-/// A request for a vote, or for a pre-vote, which changes nothing at the voter.
-#[derive(Serialize, Deserialize)]
-#[serde(bound = "")]
-pub(super) enum VoteOrPreVoteRequest {
-    Vote(VoteRequest<TypeConfig>),
-    PreVote(VoteRequest<TypeConfig>),
-}
-
 /// Creates openraft's clients for the other members.
 #[derive(Clone, Debug)]
 pub(super) struct PeerFactory {
@@ -223,7 +215,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         &mut self,
         rpc: AppendEntriesRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<AppendEntriesResponse<TypeConfig>, RPCError<TypeConfig>> {
+    ) -> Result<AppendResult<TypeConfig>, RPCError<TypeConfig>> {
         self.refresh_address();
         let payload = codec::encode_append(&rpc).map_err(|error| codec_error(&error))?;
         let limit = self.heartbeat_timeout.min(option.hard_ttl());
@@ -232,8 +224,12 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
             (true, None) => self.link.append(self.peer, payload, limit).await,
             (false, _) => self.link.append(self.peer, payload, APPEND_TIMEOUT).await,
         };
-        codec::decode_message(&response.map_err(|error| rpc_error(&error))?)
-            .map_err(|error| codec_error(&error))
+        let response: AppendResponse =
+            codec::decode_message(&response.map_err(|error| rpc_error(&error))?)
+                .map_err(|error| codec_error(&error))?;
+        let impossible =
+            || PeerError::Other("it reports a conflict with the start of the log".to_owned());
+        response.into_result(&rpc).ok_or_else(|| rpc_error(&impossible()))
     }
 
     async fn vote(
@@ -241,7 +237,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ballot(&VoteOrPreVoteRequest::Vote(rpc), &option).await
+        self.ballot(&VoteOrPreVoteRequest::Vote(rpc.into()), &option).await
     }
 
     async fn pre_vote(
@@ -249,7 +245,7 @@ impl RaftNetworkV2<TypeConfig> for PeerClient {
         rpc: VoteRequest<TypeConfig>,
         option: RPCOption,
     ) -> Result<VoteResponse<TypeConfig>, RPCError<TypeConfig>> {
-        self.ballot(&VoteOrPreVoteRequest::PreVote(rpc), &option).await
+        self.ballot(&VoteOrPreVoteRequest::PreVote(rpc.into()), &option).await
     }
 
     async fn full_snapshot(

@@ -32,10 +32,8 @@ use super::watchdog::LeaderHealthWatchdog;
 use super::watcher::{FastFailover, RaftMembershipStatus, RaftMetricsWatcher};
 use super::{Error, codec, compaction, forwarder, log_writer};
 
-/// The ratio of the heartbeat interval that openraft is configured with to the interval at which this crate itself sends
-/// Raft heartbeats. openraft's longer interval suffices, because openraft uses it only to check for an election timeout,
-/// which is longer than a second.
-const HEARTBEATS_PER_TICK: u32 = 2;
+/// The number of heartbeat intervals that a member has to respond to a heartbeat.
+const HEARTBEAT_DEADLINE_INTERVALS: u32 = 2;
 /// How long a starting Raft member waits for another process to release the lock on the Raft log.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);
 
@@ -257,7 +255,7 @@ pub(super) async fn open_log(
 }
 
 /// Builds openraft's configuration. This crate sends the Raft heartbeats itself (`heartbeater`), so `heartbeat_interval`
-/// only sets the pace of openraft's timers, which are checked five times per interval.
+/// only sets the deadline of openraft's calls.
 ///
 /// A restarted leader must be elected again (`enable_leader_restore`): followers may have committed
 /// entries that it sent them and lost itself in a power cut. In its old term it would give the same
@@ -267,7 +265,8 @@ fn config(settings: &RaftSettings) -> Result<Config, Error> {
     let millis = |duration: Duration| u64::try_from(duration.as_millis()).unwrap_or(u64::MAX);
     let config = Config {
         cluster_name: "swarm".to_owned(),
-        heartbeat_interval: millis(timing.raft_heartbeat * HEARTBEATS_PER_TICK),
+        heartbeat_interval: millis(timing.raft_heartbeat * HEARTBEAT_DEADLINE_INTERVALS),
+        enable_tick: false,
         enable_heartbeat: false,
         election_timeout_min: millis(timing.election_min),
         election_timeout_max: millis(timing.election_max),

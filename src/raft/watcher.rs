@@ -206,14 +206,17 @@ impl RaftMetricsWatcher {
         RaftMembershipStatus {
             me: Some(self.me),
             voters: membership.voter_ids().map(RaftId).collect(),
-            learners: membership.learner_ids().map(|id| (RaftId(id), lag(id))).collect_map(),
+            learners: membership
+                .non_write_voter_ids()
+                .map(|id| (RaftId(id), lag(id)))
+                .collect_map(),
             addrs: membership
                 .nodes()
                 .map(|(id, node)| (RaftId(*id), (node.node, node.addr)))
                 .collect_map(),
             silent: membership
                 .voter_ids()
-                .chain(membership.learner_ids())
+                .chain(membership.non_write_voter_ids())
                 .filter(|id| *id != self.me.0 && is_silent(id))
                 .map(RaftId)
                 .collect(),

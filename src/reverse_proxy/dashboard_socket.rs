@@ -7,7 +7,6 @@
 //! The daemon opens a tunnel (`node/api_tunnel`), and the manager treats the connection as one to the remote API that is
 //! limited to the dashboard's routes.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::IpAddr;
 use std::time::Duration;
@@ -63,7 +62,7 @@ impl DashboardSocket {
         &self,
         queue: &mpsc::Sender<DashboardConnection>,
         clock: &dyn Clock,
-    ) -> Infallible {
+    ) -> ! {
         loop {
             match self.listener.accept().await {
                 Ok((stream, _)) if self.proxy_pid.is_some_and(|pid| is_peer(&stream, pid)) => {

@@ -273,6 +273,7 @@ pub(super) fn container(found: ContainerInspectResponse) -> Option<Container> {
         | ContainerStateStatusEnum::STOPPING
         | ContainerStateStatusEnum::RESTARTING => ContainerPhase::Running(health(&state, retries)),
         ContainerStateStatusEnum::EXITED
+        | ContainerStateStatusEnum::STOPPED
         | ContainerStateStatusEnum::DEAD
         | ContainerStateStatusEnum::REMOVING
         | ContainerStateStatusEnum::EMPTY => exited,

@@ -6,7 +6,6 @@
 //! The engine requests only the blobs that it lacks. `agent/blobs` gets each through its manager, which selects a holder or a
 //! node with a cached copy (`dispatcher/blobs`).
 
-use std::convert::Infallible;
 use std::fmt::Debug;
 use std::fs::File;
 use std::io;
@@ -109,7 +108,7 @@ impl LoopbackRegistry {
         }
         let service = hyper::service::service_fn(|request: Request<Incoming>| {
             let response = self.respond(&request, failures);
-            std::future::ready(Ok::<_, Infallible>(response))
+            std::future::ready(Ok::<_, !>(response))
         });
         let builder = hyper::server::conn::http1::Builder::new();
         if let Err(error) = builder.serve_connection(TokioIo::new(stream), service).await {

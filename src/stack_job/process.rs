@@ -13,7 +13,6 @@ use super::protocol::{GitJobReport, StackJobRequest, write_line};
 use super::{git_job, sandbox};
 
 /// Runs the job on standard input, and writes its results to standard output.
-#[must_use]
 pub fn run() -> ExitCode {
     let mut line = String::new();
     let request = io::stdin()

@@ -1,6 +1,5 @@
 //! The daemon's side of stack jobs: starts their processes, and serves their API connections.
 
-use std::convert::Infallible;
 use std::io;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::{Path, PathBuf};
@@ -88,7 +87,7 @@ impl StackJobProcessRunner {
         &self,
         listener: &UnixListener,
         serve: impl Fn(UnixStream),
-    ) -> Infallible {
+    ) -> ! {
         loop {
             match listener.accept().await {
                 Ok((stream, _)) => serve(stream),

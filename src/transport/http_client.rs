@@ -233,7 +233,7 @@ fn tls_config(trusted: TrustedRoots<'_>) -> Result<ClientConfig, String> {
             "this machine has no trusted root certificates: install ca-certificates".to_owned()
         );
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(swarm_env::crypto::tls_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| error.to_string())?;

@@ -117,7 +117,6 @@ fn describe_status(status: &Status, service: &str) -> String {
 
 #[cfg(test)]
 mod tests {
-    use std::convert::Infallible;
 
     use bytes::Bytes;
     use http_body_util::{BodyExt as _, StreamBody};
@@ -137,8 +136,7 @@ mod tests {
     /// Responds like a program whose service `cart` is healthy, whose service `mail` is not, and that has no other.
     async fn health(
         request: http::Request<Incoming>,
-    ) -> Result<http::Response<impl hyper::body::Body<Data = Bytes, Error = Infallible>>, Infallible>
-    {
+    ) -> Result<http::Response<impl hyper::body::Body<Data = Bytes, Error = !>>, !> {
         assert_eq!(request.uri().path(), HEALTH_CHECK_METHOD);
         let asked = request.into_body().collect().await.unwrap().to_bytes();
         let (status, code) = match asked.get(7..) {
@@ -182,7 +180,7 @@ mod tests {
         let pem = concat!(env!("CARGO_MANIFEST_DIR"), "/../transport/tests/x509_v1.pem");
         let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(pem).unwrap().collect();
         let key = PrivateKeyDer::from_pem_file(pem).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(swarm_env::crypto::tls_provider());
         let key = provider.key_provider.load_private_key(key).unwrap();
         let certificate = SingleCertAndKey::from(CertifiedKey::new(chain.unwrap(), key));
         let config = ServerConfig::builder_with_provider(provider)

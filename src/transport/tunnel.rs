@@ -128,7 +128,6 @@ impl Tunnel {
     }
 
     /// Returns the underlying queue and stream, for relaying frames unchanged.
-    #[must_use]
     pub fn into_frames(self) -> (mpsc::Sender<LineFrame>, TunnelFrames) {
         (self.to.0, self.from.0)
     }

@@ -223,7 +223,7 @@ async fn tls(manager: &str, folder: &Path, token: Option<&str>) -> Connection {
     for root in CertificateDer::pem_slice_iter(&read("ca.pem")) {
         roots.add(root.unwrap()).unwrap();
     }
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(swarm_env::crypto::tls_provider());
     let config = ClientConfig::builder_with_provider(provider)
         .with_protocol_versions(&[&rustls::version::TLS13])
         .unwrap()

@@ -4,12 +4,7 @@
 //! `scripts/bench.sh` prepares the hosts and runs this program twice: as a proxy between a daemon
 //! and its engine, which records the requests for containers, and as the client that measures. The
 //! client measures the compared systems in turn, over unix sockets.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    clippy::disallowed_methods,
-    reason = "a benchmark measures real time and prints"
-)]
+#![expect(clippy::disallowed_methods, reason = "a benchmark measures real time and prints")]
 
 mod api;
 

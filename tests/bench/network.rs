@@ -3,12 +3,7 @@
 //!
 //! Uses real nftables in a temporary network namespace; needs root and `nft`. The processor time of child processes
 //! counts as well. Goal: under 2 ms of processor time with 1,000 services and 10,000 tasks.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    clippy::disallowed_methods,
-    reason = "a benchmark measures real time and prints"
-)]
+#![expect(clippy::disallowed_methods, reason = "a benchmark measures real time and prints")]
 
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;

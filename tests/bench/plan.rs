@@ -3,11 +3,6 @@
 //!
 //! Goals: at least 2,000,000 placements of one service per second on a fast core, 300,000 where each service has constraints
 //! of its own, and a pass with one change that costs the same whatever the number of services.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "a benchmark measures real time and prints"
-)]
 
 use std::cell::Cell;
 use std::collections::BTreeMap;

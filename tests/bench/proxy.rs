@@ -7,12 +7,7 @@
 //! Goals: per request, at most 1.25 times HAProxy's CPU time and a third of Traefik's, also with TLS, with HTTP/2, with
 //! 1,000 routes and between services; at half load, a 99th percentile no worse than HAProxy's; for bodies of any size, a constant time
 //! per byte and no additional memory.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    clippy::disallowed_methods,
-    reason = "a benchmark measures real time and prints"
-)]
+#![expect(clippy::disallowed_methods, reason = "a benchmark measures real time and prints")]
 
 use std::fmt::Write as _;
 use std::io::{BufRead as _, BufReader, Write as _};

@@ -4,12 +4,7 @@
 //! ratios, as the absolute times depend on the machine's load. A commit does what the raft log does
 //! for a group of entries (`raft/log`): append, barrier, and the floor written beside the log. Goal
 //! of the project's own log: at most twice the time of the bare device.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    clippy::disallowed_methods,
-    reason = "a benchmark measures real time and prints"
-)]
+#![expect(clippy::disallowed_methods, reason = "a benchmark measures real time and prints")]
 
 use std::fs::File;
 use std::io::Write as _;

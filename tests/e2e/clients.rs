@@ -24,7 +24,6 @@ fn stock_clients_drive_the_cluster() {
 }
 
 /// Runs a typical sequence of commands with every installed client.
-#[expect(clippy::print_stdout, reason = "a failure is one of the client named last")]
 pub(crate) fn drive(lab: &Lab) {
     let mut tried = 0;
     for client in found() {

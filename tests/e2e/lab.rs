@@ -329,10 +329,6 @@ impl Lab {
 
     /// Runs Node with Playwright and Chromium beside the hosts (`scripts/dashboard-test.sh`), prints its output, and checks that
     /// it succeeds. Skips that if the tools cannot be installed.
-    #[expect(
-        clippy::print_stdout,
-        reason = "the output has the measurements and the failed assertions"
-    )]
     pub(crate) fn browser(&self, arguments: &[&str]) {
         let find = ["-c", "command -v chromium-headless-shell || command -v chromium"];
         if !Command::new("sh").args(find).output().unwrap().status.success() {

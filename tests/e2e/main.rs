@@ -4,7 +4,6 @@
 //! several labs run side by side; under `cargo test` the tests run one after the other
 //! (`--test-threads=1`). No test asserts a wall-clock time: tests wait for a condition, up to a
 //! limit that only ends a failed test.
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
 
 mod access;
 mod accounts;

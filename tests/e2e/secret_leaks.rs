@@ -70,7 +70,7 @@ impl Search {
 /// value that begins at this offset.
 fn base64(value: &[u8], offset: usize, alphabet: &str) -> Vec<u8> {
     let whole = &value[(3 - offset) % 3..];
-    let triples = whole.chunks_exact(3);
+    let triples = whole.as_chunks::<3>().0.iter();
     let letters = triples.flat_map(|triple| {
         let bits = u32::from_be_bytes([0, triple[0], triple[1], triple[2]]);
         [18, 12, 6, 0].map(|shift| alphabet.as_bytes()[(bits >> shift) as usize & 63])

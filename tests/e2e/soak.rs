@@ -1,9 +1,5 @@
 //! The soak test (`scripts/soak.sh`): under continuous use, the resource usage of managers, workers and proxies levels off.
-#![expect(
-    clippy::print_stdout,
-    clippy::disallowed_methods,
-    reason = "it runs for a real time, and prints figures"
-)]
+#![expect(clippy::disallowed_methods, reason = "it runs for a real time")]
 
 mod gauges;
 mod workload;

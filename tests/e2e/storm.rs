@@ -4,7 +4,7 @@
 //! The managers are real, the nodes are a [`crowd`](crate::crowd). `./scripts/storm.sh` tests the
 //! whole promise. In continuous integration the daemons are not optimised and share the machine, so
 //! that the crowd is smaller, and elections and replaced tasks are permitted.
-#![expect(clippy::print_stdout, clippy::disallowed_methods, reason = "it prints real times")]
+#![expect(clippy::disallowed_methods, reason = "it measures real times")]
 
 mod workload;
 

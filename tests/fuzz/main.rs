@@ -5,8 +5,6 @@
 //! is changed as a tree. A run takes seconds by default; `scripts/fuzz.sh` sets a longer time. An
 //! input that fails is saved in the corpus, and the failure names the command that repeats it
 //! (docs/contributing/decisions.md#fuzzing).
-#![expect(clippy::unwrap_used, reason = "a test fails by panicking")]
-#![expect(clippy::print_stdout, reason = "a long run reports its progress")]
 
 mod linear_time;
 mod mutate;

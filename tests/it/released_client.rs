@@ -1,5 +1,6 @@
 //! A program written against the client library of release 2d53dc5. That it compiles is most of the test.
 #![expect(deprecated, reason = "the program uses the names of that release")]
+#![expect(clippy::unneeded_wildcard_pattern, reason = "the patterns check that the fields exist")]
 
 use futures::StreamExt as _;
 use swarm::client::{

@@ -343,7 +343,7 @@ fn apply(change: &ServiceChange, spec: &mut ServiceSpec) {
             let (mounts, mount) = (&mut template.container_spec.mounts, mount_of(wanted));
             let had = mounts.contains(&mount);
             mounts.retain(|it| it.source != mount.source);
-            mounts.extend(Some(mount).filter(|_| !had));
+            mounts.extend((!had).then_some(mount));
         }
     }
 }

@@ -5,12 +5,6 @@
 //! with an operator who follows the alarms, after which every service must run. A failure shrinks to a few commands.
 //!
 //! `SWARM_OPERATOR_SEEDS=FIRST..END` chooses other sequences. `SWARM_OPERATOR_NO_SHRINK=1` prints failures as they are.
-#![expect(
-    clippy::unwrap_used,
-    clippy::expect_used,
-    clippy::print_stdout,
-    reason = "a test fails by panicking, and prints its transcript"
-)]
 //!
 //! Some seeds beyond the default ones break a rule: a service waits or stops, mostly after a volume command during an
 //! unfinished update, or because services share volumes in ways that no placement satisfies. None is known to lose a write, or

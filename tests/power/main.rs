@@ -1,10 +1,5 @@
 //! Real power cuts, failing disks and damage: processes of the production code run on the tests'
 //! own file system, which loses unsynced data, and on damaged directories.
-#![expect(
-    clippy::unwrap_used,
-    clippy::print_stdout,
-    reason = "a test fails by panicking, and says how much it tried"
-)]
 
 mod child;
 mod cuts;

@@ -5,13 +5,13 @@ use std::ffi::OsStr;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, MutexGuard};
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::{Duration, UNIX_EPOCH};
 
 use fuser::{
-    BsdFileFlags, Config, Errno, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
-    Generation, INodeNo, LockOwner, MountOption, OpenFlags, RenameFlags, ReplyAttr, ReplyCreate,
-    ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request,
-    TimeOrNow, WriteFlags,
+    Config, Errno, FallocateFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags,
+    Generation, INodeNo, InitFlags, KernelConfig, LockOwner, Mode, MountOption, OpenFlags, Owner,
+    RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty, ReplyEntry,
+    ReplyOpen, ReplyStatfs, ReplyWrite, Request, SecurityContext, SetAttr, WriteFlags,
 };
 
 use crate::disk_model::{Call, DiskModel, InjectedFault, Inode, ROOT};
@@ -177,15 +177,17 @@ fn attr(ino: u64, inode: &Inode) -> FileAttr {
     }
 }
 
-fn mode(mode: u32) -> u16 {
-    u16::try_from(mode & 0o7777).unwrap()
-}
-
 fn length(length: u64) -> usize {
     usize::try_from(length).unwrap()
 }
 
 impl Filesystem for Files {
+    fn init(&mut self, _: &Request, config: &mut KernelConfig) -> std::io::Result<()> {
+        // The parts of a large write would arrive in any order, and a seed would not repeat its run.
+        config.remove_capabilities(InitFlags::FUSE_ASYNC_DIO);
+        Ok(())
+    }
+
     fn lookup(&self, _: &Request, parent: INodeNo, child: &OsStr, reply: ReplyEntry) {
         let model = self.model();
         let found = model.lookup(parent.0, name(child));
@@ -206,30 +208,21 @@ impl Filesystem for Files {
         &self,
         _: &Request,
         ino: INodeNo,
-        to: Option<u32>,
-        _: Option<u32>,
-        _: Option<u32>,
-        size: Option<u64>,
-        _: Option<TimeOrNow>,
-        _: Option<TimeOrNow>,
-        _: Option<SystemTime>,
+        changes: SetAttr,
         _: Option<FileHandle>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<SystemTime>,
-        _: Option<BsdFileFlags>,
+        _: bool,
         reply: ReplyAttr,
     ) {
         match self.turn(Call::Change) {
             CallOutcome::Go(mut model) => {
-                if let Some(size) = size {
+                if let Some(size) = changes.size {
                     model.resize(ino.0, length(size));
                 }
                 let Some(inode) = model.inodes.get_mut(&ino.0) else {
                     return reply.error(Errno::ENOENT);
                 };
-                if let Some(to) = to {
-                    inode.mode = mode(to);
+                if let Some(to) = changes.mode {
+                    inode.mode = to.bits();
                 }
                 reply.attr(&TTL, &attr(ino.0, inode));
             }
@@ -246,13 +239,15 @@ impl Filesystem for Files {
         _: &Request,
         parent: INodeNo,
         child: &OsStr,
-        permissions: u32,
-        umask: u32,
+        permissions: Mode,
+        umask: Mode,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyEntry,
     ) {
         match self.turn(Call::Change) {
             CallOutcome::Go(mut model) => {
-                let inode = Inode::dir(mode(permissions & !umask));
+                let inode = Inode::dir(permissions.bits() & !umask.bits());
                 let ino = model.make(parent.0, name(child), inode);
                 reply.entry(&TTL, &attr(ino, &model.inodes[&ino]), Generation(0));
             }
@@ -290,6 +285,7 @@ impl Filesystem for Files {
         to: INodeNo,
         new: &OsStr,
         _: RenameFlags,
+        _: Option<Owner>,
         reply: ReplyEmpty,
     ) {
         self.change(reply, |model| {
@@ -298,7 +294,7 @@ impl Filesystem for Files {
         });
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, reply: ReplyOpen) {
+    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _: bool, reply: ReplyOpen) {
         let handle = self.model().open(ino.0);
         reply.opened(FileHandle(handle), FopenFlags::FOPEN_DIRECT_IO);
     }
@@ -308,14 +304,17 @@ impl Filesystem for Files {
         _: &Request,
         parent: INodeNo,
         child: &OsStr,
-        permissions: u32,
-        umask: u32,
-        _: i32,
+        permissions: Mode,
+        umask: Mode,
+        _: OpenFlags,
+        _: bool,
+        _: Owner,
+        _: &[SecurityContext<'_>],
         reply: ReplyCreate,
     ) {
         match self.turn(Call::Change) {
             CallOutcome::Go(mut model) => {
-                let inode = Inode::file(mode(permissions & !umask));
+                let inode = Inode::file(permissions.bits() & !umask.bits());
                 let ino = model.make(parent.0, name(child), inode);
                 let handle = FileHandle(model.open(ino));
                 let attr = attr(ino, &model.inodes[&ino]);
@@ -387,11 +386,11 @@ impl Filesystem for Files {
         _: FileHandle,
         offset: u64,
         size: u64,
-        flags: i32,
+        flags: FallocateFlags,
         reply: ReplyEmpty,
     ) {
         self.change(reply, |model| {
-            if flags != 0 {
+            if !flags.is_empty() {
                 return Err(Errno::EOPNOTSUPP);
             }
             let end = length(offset + size);

@@ -4,7 +4,7 @@
 //!
 //! After every pass the world checks the `invariants`, that a second plan changes nothing, and that
 //! the dirty set omits nothing. `properties` checks the same for random scenarios.
-#![expect(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
+#![expect(clippy::panic, reason = "a test fails by panicking")]
 
 mod clock;
 mod devices;

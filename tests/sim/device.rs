@@ -148,7 +148,7 @@ impl DiskState {
     fn lose(&mut self) {
         let kept = self.rng.index(self.pending.len() + 1);
         let hole = self.rng.permille(200).then(|| self.rng.index(kept + 1));
-        let ops: Vec<Op> = self.pending.drain(..).collect();
+        let ops = std::mem::take(&mut self.pending);
         for (at, op) in ops.into_iter().take(kept).enumerate() {
             if Some(at) == hole && matches!(op, Op::Append(..)) {
                 continue;

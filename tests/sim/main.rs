@@ -11,10 +11,8 @@
 //! `scripts/sim.sh` runs many seeds; a failure prints the seed and the faults that are needed for
 //! it. The same seed gives the same run, down to the last message.
 #![expect(
-    clippy::unwrap_used,
     clippy::panic,
     clippy::disallowed_methods,
-    clippy::print_stdout,
     clippy::fn_params_excessive_bools,
     reason = "a test fails by panicking, this one makes the time that is banned elsewhere, and a claim takes a condition"
 )]

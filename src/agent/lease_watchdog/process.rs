@@ -185,7 +185,6 @@ async fn receive<T: DeserializeOwned>(stream: &mut BufReader<UnixStream>) -> io:
 }
 
 /// Runs the watchdog process, given the path of its control socket.
-#[must_use]
 pub fn run(socket: &OsStr) -> ExitCode {
     // The process has the node's private key.
     nix::sys::prctl::set_dumpable(false).ok();

@@ -3,7 +3,6 @@
 //! A node asks only while it has no news of the leader, so a healthy cluster has no such traffic and no promise to wait for. The
 //! request goes through the overlay network, which firewalls and NAT let pass between all nodes, and uses mutual TLS.
 
-use std::convert::Infallible;
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
@@ -80,11 +79,7 @@ impl LeaseWatchdog {
         }
     }
 
-    async fn serve(
-        &self,
-        addr: SocketAddr,
-        connector: &DirectTunnelConnector,
-    ) -> io::Result<Infallible> {
+    async fn serve(&self, addr: SocketAddr, connector: &DirectTunnelConnector) -> io::Result<!> {
         let listener = connector.listen_at(addr).await?;
         self.state().table.listener_error = None;
         loop {

@@ -68,7 +68,7 @@ pub(crate) async fn stream(
         caller: req.by.caller.clone(),
     };
     let lines = futures::stream::unfold(follower, ClusterMapStream::next);
-    let body = Body::from_stream(lines.map(Ok::<_, std::convert::Infallible>));
+    let body = Body::from_stream(lines.map(Ok::<_, !>));
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 

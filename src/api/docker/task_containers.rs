@@ -89,6 +89,10 @@ pub(crate) fn refuse_inspect_by_task_id(
 }
 
 /// Handles a request for a task's container or for an exec instance in one; returns any other request unchanged.
+#[expect(
+    clippy::result_large_err,
+    reason = "most requests are returned, and a box would cost each an allocation"
+)]
 pub(crate) async fn try_forward(
     ctx: &HandlerContext,
     request: Request<Body>,

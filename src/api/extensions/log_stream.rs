@@ -7,7 +7,6 @@ mod backlog;
 mod request;
 mod tasks;
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -79,7 +78,7 @@ pub(crate) async fn stream(
             _ = run => {}
         }
     });
-    let body = Body::from_stream(ReceiverStream::new(receiver).map(Ok::<_, Infallible>));
+    let body = Body::from_stream(ReceiverStream::new(receiver).map(Ok::<_, !>));
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response())
 }
 

@@ -3,7 +3,6 @@
 //! The daemon attaches to the container before the container starts, and sends the exit status after the last output.
 //! `api_types/one_off` describes the frames.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use axum::body::{Body, Bytes};
@@ -150,7 +149,7 @@ async fn receive_frames(
     mut client: impl AsyncRead + Unpin,
     stdin: mpsc::Sender<Vec<u8>>,
     resize: watch::Sender<Option<TerminalSize>>,
-) -> std::io::Result<Infallible> {
+) -> std::io::Result<!> {
     loop {
         let [stream, ..] = client.read_u32().await?.to_be_bytes();
         let length = usize::try_from(client.read_u32().await?).unwrap_or(usize::MAX);
@@ -214,14 +213,14 @@ impl AttachedOneOffTask<'_> {
     }
 
     /// Sends the client each new reason why its one-off task cannot start yet.
-    async fn report_waiting(&self) -> Infallible {
+    async fn report_waiting(&self) -> ! {
         let mut reason = String::new();
         loop {
             let is_new = |it: &Task| {
                 it.is_live() && ![reason.as_str(), ""].contains(&it.status.error.as_str())
             };
             let Ok(task) = self.session.wait_for(is_new).await else {
-                return std::future::pending().await;
+                std::future::pending::<!>().await
             };
             reason.clone_from(&task.status.error);
             self.send(event_frame(&OneOffEvent::Waiting { reason: reason.clone() })).await;
@@ -232,7 +231,7 @@ impl AttachedOneOffTask<'_> {
         &self,
         mut stdin: mpsc::Receiver<Vec<u8>>,
         mut engine: impl AsyncWrite + Unpin,
-    ) -> Infallible {
+    ) -> ! {
         while let Some(chunk) = stdin.recv().await.filter(|chunk| !chunk.is_empty()) {
             if engine.write_all(&chunk).await.is_err() || engine.flush().await.is_err() {
                 break;
@@ -251,7 +250,7 @@ impl AttachedOneOffTask<'_> {
         mut size: watch::Receiver<Option<TerminalSize>>,
         node: NodeId,
         container: &str,
-    ) -> Infallible {
+    ) -> ! {
         let running = self.session.wait_for(|it| it.status.state >= TaskState::Running).await;
         while running.is_ok() && size.changed().await.is_ok() {
             let Some(TerminalSize { height, width }) = *size.borrow_and_update() else { continue };

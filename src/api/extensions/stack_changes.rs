@@ -2,7 +2,6 @@
 //!
 //! The job (`client/stack/job`) has no files and no network, only an API socket with the caller's credential.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -103,7 +102,7 @@ pub(crate) async fn apply(
         last_event.await.unwrap_or_else(|_| StackJobEvent::Failed { error: error.to_owned() })
     });
     let lines = ReceiverStream::new(progress_events).chain(last_event);
-    let lines = lines.map(|event| Ok::<_, Infallible>(format!("{}\n", serde_json::json!(event))));
+    let lines = lines.map(|event| Ok::<_, !>(format!("{}\n", serde_json::json!(event))));
     Ok(([(header::CONTENT_TYPE, "application/x-ndjson")], Body::from_stream(lines)).into_response())
 }
 

@@ -1,7 +1,6 @@
 //! The query and headers of a request, and the decoding of JSON bodies.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 
 use axum::extract::FromRequestParts;
 use http::request::Parts;
@@ -109,9 +108,9 @@ pub(crate) struct ApiRequest {
 }
 
 impl<S: Sync> FromRequestParts<S> for ApiRequest {
-    type Rejection = Infallible;
+    type Rejection = !;
 
-    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, Infallible> {
+    async fn from_request_parts(parts: &mut Parts, _: &S) -> Result<Self, !> {
         let params = QueryParams::parse(parts.uri.query().unwrap_or_default());
         let header = |name: &str| {
             let value = parts.headers.get(name)?.to_str().ok()?;

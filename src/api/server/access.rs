@@ -317,6 +317,10 @@ struct AuthorizedRequest {
 }
 
 /// Authenticates the caller and authorizes the request; `None` if the route allows anonymous access.
+#[expect(
+    clippy::result_large_err,
+    reason = "the error is the response, which the only caller sends"
+)]
 async fn authenticate_and_authorize(
     ctx: &HandlerContext,
     path: &'static str,

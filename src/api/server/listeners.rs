@@ -427,7 +427,7 @@ async fn connection(
     let service = service_fn(move |mut request: hyper::Request<Incoming>| {
         let (api, scope) = (api.clone(), scope.clone());
         request.extensions_mut().insert(source.clone());
-        async move { Ok::<_, std::convert::Infallible>(handle_request(api, &scope, request).await) }
+        async move { Ok::<_, !>(handle_request(api, &scope, request).await) }
     });
     let served = hyper::server::conn::http1::Builder::new()
         .serve_connection(TokioIo::new(stream), service)

@@ -1,7 +1,6 @@
 //! The router built from the route table, the handling of the version prefix, and the headers of every response.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::Router;
@@ -148,7 +147,7 @@ fn with_auth(
     serve: MethodRouter<HandlerContext>,
 ) -> MethodRouter<HandlerContext> {
     serve
-        .layer::<_, Infallible>(from_fn_with_state(
+        .layer::<_, !>(from_fn_with_state(
             (ctx.clone(), table::all(), path),
             access::auth_middleware,
         ))

@@ -1,7 +1,5 @@
 //! `swarm attach`: connects to the standard streams of a container's main process.
 
-use std::convert::Infallible;
-
 use anyhow::{Context as _, bail};
 use clap::{ArgAction, Args};
 use serde::Deserialize;
@@ -88,11 +86,7 @@ impl AttachArgs {
     }
 }
 
-async fn forward_signals(
-    mut signals: TerminationListener,
-    client: &Client,
-    container: &str,
-) -> Infallible {
+async fn forward_signals(mut signals: TerminationListener, client: &Client, container: &str) -> ! {
     loop {
         let signal = signals.next().await.name;
         if let Err(error) = client.signal_container(container, signal).await {

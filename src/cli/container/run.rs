@@ -1,7 +1,6 @@
 //! `swarm run --like SERVICE`: runs a command in a one-off task. The daemon removes the task when this connection ends, so
 //! Ctrl-C needs no handler.
 
-use std::convert::Infallible;
 use std::io::{self, IsTerminal as _};
 use std::time::Duration;
 
@@ -192,13 +191,13 @@ async fn send_frame(
 
 /// Sends standard input to the daemon in frames, with an empty frame to mark the end of input. A lost connection is not
 /// reported here, since the code that reads the command's output detects it.
-async fn copy_input(daemon: &Mutex<impl AsyncWrite + Unpin>) -> Infallible {
+async fn copy_input(daemon: &Mutex<impl AsyncWrite + Unpin>) -> ! {
     let mut input = os::input(BUFFER_BYTES);
     loop {
         let chunk = input.recv().await.unwrap_or_default();
         let is_end = chunk.is_empty();
         if send_frame(daemon, STDIN_STREAM, chunk).await.is_err() || is_end {
-            return std::future::pending().await;
+            std::future::pending::<!>().await;
         }
     }
 }

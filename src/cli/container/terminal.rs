@@ -1,6 +1,5 @@
 //! The user's terminal during a session in a container: raw mode, the window size, and signals.
 
-use std::convert::Infallible;
 use std::io::{self, IsTerminal as _};
 
 use anyhow::{Context as _, bail};
@@ -38,11 +37,9 @@ pub(super) fn size() -> Option<TerminalSize> {
 }
 
 /// Calls `resize` with the size of the user's terminal, at once and after each change.
-pub(super) async fn follow_size<F: Future>(
-    mut resize: impl FnMut(TerminalSize) -> F,
-) -> Infallible {
+pub(super) async fn follow_size<F: Future>(mut resize: impl FnMut(TerminalSize) -> F) -> ! {
     let Ok(mut changes) = ResizeListener::install() else {
-        return std::future::pending().await;
+        std::future::pending::<!>().await;
     };
     loop {
         if let Some(size) = size() {

@@ -5,7 +5,6 @@
 //! machine can reach it, but can read nothing, and the image's ID decides which of the received blobs are used.
 
 use std::collections::BTreeSet;
-use std::convert::Infallible;
 use std::io::{self, Write as _};
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::{Mutex, PoisonError};
@@ -57,7 +56,7 @@ impl LoopbackRegistry {
             tokio::select! {
                 accepted = self.listener.accept() => match accepted {
                     Ok((stream, _)) => {
-                        let service = service_fn(|request| async { Ok::<_, Infallible>(self.respond(request).await) });
+                        let service = service_fn(|request| async { Ok::<_, !>(self.respond(request).await) });
                         connections.push(http1::Builder::new().serve_connection(TokioIo::new(stream), service));
                     }
                     Err(error) => return error,

@@ -1,6 +1,5 @@
 //! Records a deployment in the history of its stack while the client makes it.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use anyhow::bail;
@@ -130,7 +129,7 @@ impl DeployRecorder {
         }
     }
 
-    async fn send_heartbeats(&self) -> Infallible {
+    async fn send_heartbeats(&self) -> ! {
         loop {
             os::sleep(HEARTBEAT_INTERVAL).await;
             self.report(&DeployProgress::Heartbeat).await;

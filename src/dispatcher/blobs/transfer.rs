@@ -9,7 +9,6 @@
 //! The manager relays the source's frames until the two nodes have a direct connection, if they can make one.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
 use swarm_domain::NodeId;
 use swarm_domain::cluster_image::BlobDescriptor;
@@ -88,7 +87,7 @@ impl NodeTunnels {
         source: NodeId,
         request: &BlobStoreRequest,
         receiver: &TunnelSender,
-    ) -> Infallible {
+    ) -> ! {
         let relayed = async {
             let mut tunnel = self.open_blob_store(source, request).await?;
             while let Some(frame) = tunnel.from.next().await? {

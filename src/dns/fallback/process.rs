@@ -37,7 +37,6 @@ struct FallbackServer {
 }
 
 /// Runs the DNS fallback process until it is killed, or has neither a daemon nor a PID file.
-#[must_use]
 pub fn run_fallback() -> ExitCode {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
     match runtime.and_then(|runtime| runtime.block_on(run())) {

@@ -260,7 +260,7 @@ mod tests {
     fn the_swarm_socket_replaces_the_engine_socket() {
         let labels = |role: &str| -> Labels {
             let label = (LABEL_API.to_owned(), role.to_owned());
-            Some(label).filter(|_| !role.is_empty()).into_iter().collect()
+            (!role.is_empty()).then_some(label).into_iter().collect()
         };
         let exchanged = |own: &str, all: &str, target: &str| {
             let mut spec = ServiceSpec { labels: labels(own), ..ServiceSpec::default() };

@@ -34,7 +34,7 @@ impl Subnet6 {
     #[must_use]
     pub fn unique_local(cluster: ClusterId, vni: u32) -> Self {
         let words = cluster.low_bytes();
-        let words = words.chunks_exact(4).map(|it| [it[0], it[1], it[2], it[3]]);
+        let words = words.as_chunks::<4>().0.iter().copied();
         let id = words.map(u32::from_be_bytes).fold(0, |mixed, word| mixed ^ word);
         let bits = 0xfd << 56 | u64::from(id) << 24 | u64::from(vni & 0xff_ffff);
         Self { base: Ipv6Addr::from(u128::from(bits) << 64), prefix: 64 }

@@ -130,7 +130,7 @@ fn limit(kind: &str, own: &mut RoutingLabelGroup) -> Result<Option<Middleware>, 
             let period_ms = own.take_millis("period")?.filter(|it| *it > 0).unwrap_or(1000);
             let burst = own.take_number("burst")?.unwrap_or(1).max(1);
             let limit = Middleware::RateLimit { average, period_ms, burst };
-            Ok(Some(limit).filter(|_| average > 0))
+            Ok((average > 0).then_some(limit))
         }
         "ipallowlist" | "ipwhitelist" => {
             let ranges = own.take_list("sourcerange");

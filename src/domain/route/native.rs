@@ -139,7 +139,7 @@ pub(super) fn add<'a>(
     let former = owners.assign(former, "redirect", service, &mut notes);
     let strip = |address: &RouteAddress| Middleware::StripPrefix(vec![address.path.clone()]);
     let own = own.into_iter().map(|it| {
-        let strip = Some(strip(&it)).filter(|_| is_stripped && !it.path.is_empty());
+        let strip = (is_stripped && !it.path.is_empty()).then(|| strip(&it));
         (it, common.iter().cloned().chain(strip).collect())
     });
     let former = former.into_iter().zip(target.iter().cycle());

@@ -457,7 +457,7 @@ fn report_conflict(
 pub(super) fn split(reference: &str) -> (&str, Option<&str>) {
     let (name, provider) = reference.split_once('@').unwrap_or((reference, "swarm"));
     let is_here = ["swarm", "docker", "traefik"].iter().any(|it| provider.eq_ignore_ascii_case(it));
-    (name, Some(provider).filter(|_| !is_here))
+    (name, (!is_here).then_some(provider))
 }
 
 fn unsupported_provider_message(provider: &str, remedy: &str) -> String {

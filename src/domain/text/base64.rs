@@ -39,7 +39,9 @@ pub fn decode(text: &str) -> Result<Vec<u8>, String> {
     };
     DECODER.decode(whole.as_bytes()).map_err(|error| {
         let at = match error {
-            DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol(at, _) => at,
+            DecodeError::InvalidByte(at, _) | DecodeError::InvalidLastSymbol { offset: at, .. } => {
+                at
+            }
             DecodeError::InvalidLength(_) | DecodeError::InvalidPadding => whole.len(),
         };
         format!("illegal base64 data at input byte {at}")

@@ -14,7 +14,7 @@ pub fn check_site_key(pem: &[u8]) -> Result<(), &'static str> {
     )?;
     let chain = CertificateDer::pem_slice_iter(pem).collect::<Result<_, _>>();
     let chain = chain.map_err(|_| "a certificate of its chain is damaged")?;
-    match CertifiedKey::from_der(chain, key, &rustls::crypto::ring::default_provider()) {
+    match CertifiedKey::from_der(chain, key, &super::tls_provider()) {
         Ok(_) => Ok(()),
         Err(rustls::Error::InconsistentKeys(_)) => Err(
             "the key does not belong to the first certificate: give the host's own certificate first, and its key",

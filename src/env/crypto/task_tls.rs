@@ -12,7 +12,7 @@ use rustls::{ClientConfig, DigitallySignedStruct, Error, SignatureScheme};
 /// # Errors
 /// Fails if the cryptography provider supports neither version.
 pub fn task_tls_config() -> Result<ClientConfig, Error> {
-    let provider = Arc::new(rustls::crypto::ring::default_provider());
+    let provider = Arc::new(super::tls_provider());
     let schemes = provider.signature_verification_algorithms.supported_schemes();
     Ok(ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()?

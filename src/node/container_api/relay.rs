@@ -41,7 +41,6 @@ pub(super) fn spawn(socket: &Path) -> io::Result<()> {
 }
 
 /// Runs the relay process of a socket.
-#[must_use]
 pub fn relay(path: &OsString) -> ExitCode {
     let path = PathBuf::from(path);
     let executor = tokio::runtime::Builder::new_current_thread().enable_all().build();

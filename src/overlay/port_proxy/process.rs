@@ -47,7 +47,6 @@ struct PortListener {
 }
 
 /// Runs the port proxy process until it is no longer needed.
-#[must_use]
 pub fn run() -> ExitCode {
     swarm_env::process::tune_for_proxy();
     let env = Env::system();

@@ -53,7 +53,6 @@ struct TunnelDevice {
 }
 
 /// Runs the userspace WireGuard process until its TUN interface is removed.
-#[must_use]
 pub fn run() -> ExitCode {
     let runtime =
         tokio::runtime::Builder::new_multi_thread().worker_threads(THREADS).enable_all().build();

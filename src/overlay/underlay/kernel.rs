@@ -5,6 +5,10 @@ use std::fmt::Debug;
 use std::io;
 use std::net::IpAddr;
 
+use netlink_packet_core::{
+    Emitable, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
+    ParseableParametrized,
+};
 use netlink_packet_generic::ctrl::nlas::GenlCtrlAttrs;
 use netlink_packet_generic::ctrl::{GenlCtrl, GenlCtrlCmd};
 use netlink_packet_generic::{GenlFamily, GenlHeader, GenlMessage};
@@ -12,12 +16,9 @@ use netlink_packet_wireguard::{
     WireguardAddressFamily, WireguardAllowedIp, WireguardAllowedIpAttr, WireguardAttribute,
     WireguardCmd, WireguardMessage, WireguardPeer, WireguardPeerAttribute, WireguardPeerFlags,
 };
+use nix::libc::NETLINK_GENERIC;
 use rtnetlink::LinkWireguard;
-use rtnetlink::packet_core::{
-    Emitable, NLM_F_ACK, NLM_F_DUMP, NLM_F_REQUEST, NetlinkMessage, NetlinkPayload,
-    ParseableParametrized,
-};
-use rtnetlink::sys::{self, Socket, protocols::NETLINK_GENERIC};
+use rtnetlink::sys::{self, Socket};
 use swarm_domain::collections::CollectMap as _;
 use swarm_domain::network::nat::{KEEPALIVE_SECONDS, WireGuardPeerStats};
 use swarm_domain::network::tunnel::TunnelKey;
@@ -225,7 +226,7 @@ fn peer(key: TunnelKey, peer_config: &PeerConfig) -> WireguardPeer {
 
 /// Sends a message to the kernel's WireGuard module and returns the responses.
 fn round_trip(message: WireguardMessage, flags: u16) -> io::Result<Vec<WireguardMessage>> {
-    let mut socket = Socket::new(NETLINK_GENERIC)?;
+    let socket = Socket::new(NETLINK_GENERIC)?;
     socket.bind_auto()?;
     socket.connect(&sys::SocketAddr::new(0, 0))?;
     let name = GenlCtrlAttrs::FamilyName(WireguardMessage::family_name().to_owned());

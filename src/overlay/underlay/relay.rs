@@ -102,7 +102,6 @@ impl TunnelRelay {
 }
 
 /// Runs the NAT relay process until no node needs it.
-#[must_use]
 pub fn run() -> ExitCode {
     swarm_env::process::tune_for_proxy();
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();

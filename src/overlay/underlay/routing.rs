@@ -2,14 +2,13 @@
 
 use std::net::{Ipv4Addr, Ipv6Addr};
 
-use futures::StreamExt;
+use rtnetlink::RouteMessageBuilder;
 use rtnetlink::packet_route::route::{RouteAttribute, RouteMessage};
 use rtnetlink::packet_route::rule::{RuleAction, RuleAttribute, RuleMessage, RulePortRange};
 use rtnetlink::packet_route::{AddressFamily, IpProtocol};
-use rtnetlink::{IpVersion, RouteMessageBuilder};
 use swarm_domain::network::nat::TUNNEL_ADDRESS_RANGES;
 
-use super::super::netlink::{RouteSocket, next};
+use super::super::netlink::RouteSocket;
 use super::super::plan::{
     FIRST_ROUTING_TABLE, KernelNetworkState, RULE_PRIORITY, WIREGUARD_INTERFACE,
     WireGuardRoutingRule,
@@ -19,7 +18,6 @@ use super::super::{Error, netlink};
 /// The priority of the rule that routes into the tunnel. The `unreachable` fallback rule follows it.
 const TUNNEL_RULE_PRIORITY: u32 = RULE_PRIORITY - 2;
 const EEXIST: i32 = 17;
-const UDP: u8 = 17;
 
 impl RouteSocket {
     /// Reads the routing rules for encrypted traffic, and whether they route into the tunnel.
@@ -27,21 +25,13 @@ impl RouteSocket {
         &self,
         observed: &mut KernelNetworkState,
     ) -> Result<(), Error> {
-        for version in [IpVersion::V4, IpVersion::V6] {
-            let mut rules = self.handle.rule().get(version).execute();
-            // A kernel without IPv6 has no rules for it.
-            while let Ok(Some(message)) = next("list routing rules", &mut rules).await {
-                observed
-                    .tunnel_rules
-                    .extend(read(&message).map(|tunnel_rule| (tunnel_rule, false)));
-            }
-        }
+        let rules = self.dumps.rules().await?;
+        observed.tunnel_rules.extend(rules.iter().filter_map(read).map(|it| (it, false)));
         let Some(tunnel) = observed.links.get(WIREGUARD_INTERFACE).map(|link| link.index) else {
             return Ok(());
         };
         for (tunnel_rule, is_routed) in &mut observed.tunnel_rules {
-            let mut routes = self.handle.route().get(route_query(*tunnel_rule)).execute();
-            while let Some(Ok(message)) = routes.next().await {
+            if let Some(message) = self.look_up_route(route_query(*tunnel_rule)).await {
                 *is_routed |= message.attributes.contains(&RouteAttribute::Oif(tunnel));
             }
         }
@@ -59,21 +49,19 @@ impl RouteSocket {
             reverse_path_rule(tunnel_rule),
             outbound_rule(tunnel_rule),
         ] {
-            let mut request = self.handle.rule().add();
-            *request.message_mut() = rule;
-            match request.execute().await {
+            match self.handle.rule().add(rule).execute().await {
                 Err(error) if netlink::code(&error) != EEXIST => return Err(error),
                 _ => {}
             }
         }
         let route = if tunnel_rule.is_ipv4 {
-            let route = RouteMessageBuilder::<Ipv4Addr>::new();
+            let route = RouteMessageBuilder::<Ipv4Addr>::new_static();
             route.table_id(FIRST_ROUTING_TABLE).output_interface(tunnel).build()
         } else {
-            let route = RouteMessageBuilder::<Ipv6Addr>::new();
+            let route = RouteMessageBuilder::<Ipv6Addr>::new_static();
             route.table_id(FIRST_ROUTING_TABLE).output_interface(tunnel).build()
         };
-        self.handle.route().add(route).replace().execute().await
+        self.handle.route().replace(route).execute().await
     }
 
     /// Removes the routing rules; the route is deleted together with the tunnel interface.
@@ -100,14 +88,14 @@ fn route_query(tunnel_rule: WireGuardRoutingRule) -> RouteMessage {
         let inside = Ipv4Addr::new(240, 0, 0, 1);
         let to = if tunnel_rule.is_for_nat { inside } else { Ipv4Addr::new(192, 0, 2, 1) };
         let request = request.destination_prefix(to, 32);
-        request.ip_protocol(UDP).dport(tunnel_rule.port).build()
+        request.ip_protocol(IpProtocol::Udp).dport(tunnel_rule.port).build()
     } else {
         let request = RouteMessageBuilder::<Ipv6Addr>::new();
         let inside = Ipv6Addr::new(0xfd73, 0x7761, 0x726d, 0, 0, 0, 0, 1);
         let outside = Ipv6Addr::new(0x2001, 0xdb8, 0, 0, 0, 0, 0, 1);
         let request =
             request.destination_prefix(if tunnel_rule.is_for_nat { inside } else { outside }, 128);
-        request.ip_protocol(UDP).dport(tunnel_rule.port).build()
+        request.ip_protocol(IpProtocol::Udp).dport(tunnel_rule.port).build()
     }
 }
 
@@ -142,7 +130,7 @@ fn rule(
     let mut message = RuleMessage::default();
     message.header.family =
         if tunnel_rule.is_ipv4 { AddressFamily::Inet } else { AddressFamily::Inet6 };
-    let port = RulePortRange { start: tunnel_rule.port, end: tunnel_rule.port };
+    let port = RulePortRange::new(tunnel_rule.port, tunnel_rule.port);
     message.attributes = vec![
         RuleAttribute::Priority(priority),
         RuleAttribute::IpProtocol(IpProtocol::Udp),

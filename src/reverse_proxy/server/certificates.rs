@@ -37,7 +37,7 @@ impl CertificateResolver {
         let fallback = CertifiedKey::from_der(
             vec![made.cert.der().clone()],
             key,
-            &crypto::ring::default_provider(),
+            &swarm_env::crypto::tls_provider(),
         )?;
         Ok(Self {
             by_name: ArcSwap::default(),
@@ -121,13 +121,13 @@ fn parse_certificate(
     Ok((
         names,
         not_after,
-        Arc::new(CertifiedKey::from_der(chain, key, &crypto::ring::default_provider())?),
+        Arc::new(CertifiedKey::from_der(chain, key, &swarm_env::crypto::tls_provider())?),
     ))
 }
 
 /// Builds the TLS acceptor for client connections.
 pub(super) fn acceptor(certificates: Arc<CertificateResolver>) -> anyhow::Result<TlsAcceptor> {
-    let config = ServerConfig::builder_with_provider(Arc::new(crypto::ring::default_provider()));
+    let config = ServerConfig::builder_with_provider(Arc::new(swarm_env::crypto::tls_provider()));
     let config = config.with_safe_default_protocol_versions()?.with_no_client_auth();
     let mut config = config.with_cert_resolver(certificates);
     config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec(), b"http/1.0".to_vec()];

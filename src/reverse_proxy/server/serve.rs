@@ -1,6 +1,5 @@
 //! Handles one request, from its head to the head of its response.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -67,7 +66,7 @@ pub(super) fn serve(
     worker: Arc<WorkerThreadState>,
     client_connection: Arc<ClientConnection>,
     request: Request<Incoming>,
-) -> impl Future<Output = Result<Response<ResponseBody>, Infallible>> {
+) -> impl Future<Output = Result<Response<ResponseBody>, !>> {
     let version = request.version();
     let expects_continue =
         !request.body().is_end_stream() && request.headers().contains_key(EXPECT);

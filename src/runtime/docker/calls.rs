@@ -398,7 +398,7 @@ impl Runtime for DockerRuntime {
             self.started.lock().unwrap_or_else(PoisonError::into_inner).insert(task);
             let started = self.with_container(task, |id| {
                 self.call(Act::Start, START_TIMEOUT, |docker| async move {
-                    docker.start_container(&id, None).await
+                    docker.start_container(&id, None).await.map(drop)
                 })
             });
             started.await.inspect_err(|_| {

@@ -184,7 +184,7 @@ impl DockerRuntime {
             grace.unwrap_or(MAX_GRACE_PERIOD).saturating_add(SLOW_REQUEST_TIMEOUT),
         );
         self.call(Act::Stop, limit, |docker| async move {
-            docker.stop_container(&id, Some(options)).await
+            docker.stop_container(&id, Some(options)).await.map(drop)
         })
         .await
     }

@@ -49,7 +49,6 @@ enum PauseReport {
 
 /// Runs the watchdog process. Its arguments are the engine's socket, the container's ID and the path of the record; its
 /// standard input is a socket to the daemon.
-#[must_use]
 pub fn run([socket, container, record]: [OsString; 3]) -> ExitCode {
     let work = async {
         let daemon = StdUnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);

@@ -100,7 +100,7 @@ mod tests {
     async fn serve(listener: &TcpListener) {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_file_iter(SERVER).unwrap().collect();
         let key = PrivateKeyDer::from_pem_file(SERVER).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(swarm_env::crypto::tls_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

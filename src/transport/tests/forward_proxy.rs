@@ -33,7 +33,7 @@ impl TestProxy {
         let root = tempfile::NamedTempFile::new().unwrap();
         std::fs::write(&root, issued.cert.pem()).unwrap();
         let key = PrivateKeyDer::Pkcs8(issued.signing_key.serialize_der().into());
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(swarm_env::crypto::tls_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

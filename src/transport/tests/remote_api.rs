@@ -27,7 +27,7 @@ async fn client_certificate_is_optional_and_exposed() {
     for (name, presented) in [("127.0.0.1", None), ("swarm.test", Some(anna))] {
         let mut trusted = rustls::RootCertStore::empty();
         trusted.add(Identity::roots_of(&root.root_pem).unwrap().remove(0)).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(swarm_env::crypto::tls_provider());
         let client = rustls::ClientConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

@@ -176,7 +176,6 @@ impl Database<'_> {
     }
 
     /// Cuts off or switches off the host of the database, and checks the failover.
-    #[expect(clippy::print_stdout, reason = "the output has the measurements")]
     fn lose_host(&self, round: u64, random: &mut SeededRng) -> Loss {
         let (lab, host) = (self.lab, self.await_ready());
         self.entry.store(host % HOSTS.len() + 1, Ordering::Relaxed);
@@ -212,7 +211,6 @@ impl Database<'_> {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the output has the measurements")]
 fn print_summary(losses: &[Loss]) {
     let range = |of: fn(&Loss) -> Duration| {
         let (min, max) = (losses.iter().map(of).min(), losses.iter().map(of).max());

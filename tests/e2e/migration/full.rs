@@ -124,7 +124,6 @@ fn assert_rows_are_stored(lab: &Lab, all: &[(u64, Duration)], after: &str) {
     }
 }
 
-#[expect(clippy::print_stdout, reason = "the output has the measurements")]
 fn assert_site_keeps_its_rows(variants: &str, setup: Setup) {
     let Some(lab) = docker_swarm(3, 3, &[("LAB_BARE", variants), ("LAB_ENGINE", "")]) else {
         return;

@@ -42,7 +42,6 @@ impl LabTerminal {
 }
 
 impl Terminal for LabTerminal {
-    #[expect(clippy::print_stdout, reason = "the progress of a case that is being debugged")]
     fn run(&mut self, host: &str, line: &str) -> (bool, String) {
         let script = format!(
             "cd '{}'; {}; export IMAGE={IMAGE} SCRIPTS='{}/scripts'; unset XDG_CONFIG_HOME; exec 2>&1 </dev/null; {line}",

@@ -25,7 +25,6 @@ const REMOVALS: [&str; 16] = [
 ];
 
 /// Makes each removal on host 2, and waits until it serves again.
-#[expect(clippy::print_stdout, reason = "the times are for people")]
 fn remove_each(lab: &Lab, removals: &[&str], serves: impl Fn() -> bool) {
     // The engine sets this policy on a host that did not forward before.
     sh(lab, 2, "iptables -P FORWARD DROP");

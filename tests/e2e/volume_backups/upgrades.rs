@@ -1,5 +1,4 @@
 //! The commands of `docs/storage/database-upgrades.md` work as they are printed, with real servers of PostgreSQL 15 and 17.
-#![expect(clippy::print_stdout, reason = "the transcript explains a failure")]
 
 use std::process::Stdio;
 

@@ -2,7 +2,6 @@
 //! without `Content-Length` or without the right `Content-MD5`, and parts of less than 5 MiB.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::io::Read as _;
 use std::sync::{Arc, Mutex};
 
@@ -100,7 +99,7 @@ async fn storage() -> (BackupStorage, Arc<Mutex<StrictBucket>>) {
     let (scope, bucket) = (AsyncTaskScope::root("test"), Arc::<Mutex<StrictBucket>>::default());
     let served = Arc::clone(&bucket);
     scope.spawn("server", async move {
-        let service = |request| async { Ok::<_, Infallible>(serve(&served, request).await) };
+        let service = |request| async { Ok::<_, !>(serve(&served, request).await) };
         while let Ok((stream, _)) = listener.accept().await {
             let server = hyper::server::conn::http1::Builder::new();
             let service = hyper::service::service_fn(service);

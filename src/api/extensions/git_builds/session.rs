@@ -3,7 +3,6 @@
 //! `POST /session` turns the connection around: the engine then makes gRPC calls on it. It takes other ways for the calls that
 //! are not implemented here, and fetches tokens itself.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 
 use axum::body::{Body, Bytes};
@@ -73,11 +72,7 @@ pub(super) async fn connect(
 }
 
 /// Answers the engine's calls. If the session ends early, the build reports that when it needs the session.
-pub(super) async fn serve(
-    ctx: &HandlerContext,
-    connection: Upgraded,
-    source: Arc<GitSource>,
-) -> Infallible {
+pub(super) async fn serve(ctx: &HandlerContext, connection: Upgraded, source: Arc<GitSource>) -> ! {
     let service = hyper::service::service_fn(move |call| respond(call, Arc::clone(&source)));
     let server = hyper::server::conn::http2::Builder::new(CallExecutor(ctx.scope.clone()));
     if let Err(error) = server.serve_connection(connection, service).await {
@@ -108,7 +103,7 @@ async fn respond(
     let data = Bytes::from([&[0][..], &length, &message].concat());
     let mut trailers = HeaderMap::new();
     trailers.insert("grpc-status", HeaderValue::from_static(STATUS_OK));
-    let frames = [Frame::data(data), Frame::trailers(trailers)].map(Ok::<_, Infallible>);
+    let frames = [Frame::data(data), Frame::trailers(trailers)].map(Ok::<_, !>);
     response.body(Body::new(StreamBody::new(futures::stream::iter(frames))))
 }
 

@@ -64,7 +64,7 @@ pub(super) fn stream_progress(
     events: impl Stream<Item = ProgressEvent> + Send + 'static,
 ) -> Response {
     let lines = events.map(|step| Bytes::from(format!("{}\n", json!(volume_step(step)))));
-    let body = Body::from_stream(lines.map(Ok::<_, std::convert::Infallible>));
+    let body = Body::from_stream(lines.map(Ok::<_, !>));
     ([(header::CONTENT_TYPE, "application/x-ndjson")], body).into_response()
 }
 

@@ -55,7 +55,7 @@ impl WebhookServer {
         let chain: Result<Vec<_>, _> =
             CertificateDer::pem_slice_iter(SERVER_PEM.as_bytes()).collect();
         let key = PrivateKeyDer::from_pem_slice(SERVER_PEM.as_bytes()).unwrap();
-        let provider = Arc::new(rustls::crypto::ring::default_provider());
+        let provider = Arc::new(swarm_env::crypto::tls_provider());
         let config = ServerConfig::builder_with_provider(provider)
             .with_safe_default_protocol_versions()
             .unwrap()

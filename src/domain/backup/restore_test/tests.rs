@@ -87,8 +87,8 @@ proptest! {
             prop_assert_eq!(history.is_due(&made, &conditions(image)), !is_covered);
             if !is_covered {
                 history.record(&made, &conditions(image), &result(outcome, "x"), made.time);
-                last = Some((hour, image, outcome)).filter(|_| outcome != Skipped).or(last);
-                passed.extend(Some(made.clone()).filter(|_| outcome == Passed));
+                last = (outcome != Skipped).then_some((hour, image, outcome)).or(last);
+                passed.extend((outcome == Passed).then(|| made.clone()));
             }
             prop_assert_eq!(history.status.failure().is_some(), last.is_some_and(|it| it.2 == Failed));
             let expired = expired_backups(&made, &stored, &keep.parse().unwrap());

@@ -83,7 +83,7 @@ fn backends(rule: &YamlMappingReader<'_>, object: &KubeObject<'_>) -> Vec<RouteB
         }
         backend.report_unconverted(unconverted::BACKEND_REF);
         unused_fields::reject_unknown(&backend);
-        all.extend(Some(to).filter(|_| weight > 0));
+        all.extend((weight > 0).then_some(to));
     }
     all
 }

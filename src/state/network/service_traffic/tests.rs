@@ -51,7 +51,7 @@ fn shares(index: &EndpointIndex) -> Vec<(u8, u32)> {
 fn assignments(state: &State, callers: &[u8]) -> AssignmentSet {
     let mut set = AssignmentSet::default();
     for endpoints in index(state, None).sets.values() {
-        let vip = Some([10, 0, 0, 200].into()).filter(|_| endpoints.service == service_id(API));
+        let vip = (endpoints.service == service_id(API)).then(|| [10, 0, 0, 200].into());
         let endpoints = EndpointSet { vip, ..EndpointSet::clone(endpoints) };
         set.insert(AssignmentItem::Endpoints(Arc::new(endpoints)));
     }
