@@ -25,6 +25,7 @@ const HOMES: &[(&str, &[&str])] = &[
     (
         "rustls",
         &[
+            "env/crypto.rs",
             "env/crypto/site_key.rs",
             "env/crypto/task_tls.rs",
             "reverse_proxy/server",

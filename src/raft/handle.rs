@@ -330,7 +330,7 @@ impl RaftMemberHandle {
     }
 
     /// Completes a change of voters that was interrupted in joint consensus. Succeeds if no change
-    /// is pending.
+    /// is pending. A change of one voter needs no joint consensus, but release 0.8 uses it.
     ///
     /// # Errors
     /// [`Error::NotLeader`], [`Error::Busy`].
@@ -421,9 +421,10 @@ impl RaftMemberHandle {
                 ClientWriteError::ForwardToLeader(_) | ClientWriteError::LogEntryDiscarded(_) => {
                     Err(Error::NotLeader)
                 }
-                ClientWriteError::ChangeMembershipError(ChangeMembershipError::InProgress(_)) => {
-                    Err(Error::Busy)
-                }
+                ClientWriteError::ChangeMembershipError(
+                    ChangeMembershipError::InProgress(_)
+                    | ChangeMembershipError::UncommittedLeaderLog(_),
+                ) => Err(Error::Busy),
                 error @ (ClientWriteError::ChangeMembershipError(_)
                 | ClientWriteError::PreconditionFailed(_)) => {
                     Err(Error::Membership(error.to_string()))
@@ -435,6 +436,11 @@ impl RaftMemberHandle {
 
 #[cfg(test)]
 impl RaftMemberHandle {
+    /// Promotes several learners at once, which needs joint consensus.
+    pub(super) async fn promote_all(&self, learners: &[RaftId]) -> Result<(), Error> {
+        self.change(ChangeMembers::AddVoterIds(learners.iter().map(|it| it.0).collect())).await
+    }
+
     /// Keeps this member from starting elections by itself.
     pub(super) fn disable_elections(&self) {
         self.member.raft.runtime_config().elect(false);

@@ -315,12 +315,14 @@ async fn unresponsive_learner_is_not_caught_up(kind: LogStorageFormat) {
 async fn interrupted_joint_consensus_is_completed(kind: LogStorageFormat) {
     let cluster = Cluster::on(kind);
     let first = cluster.one().await;
-    let second = RaftId(2);
+    let (second, third) = (RaftId(2), RaftId(3));
     first.add_learner(second, NodeId::from_bytes([2; 16]), addr(2)).await.unwrap();
+    first.add_learner(third, NodeId::from_bytes([3; 16]), addr(3)).await.unwrap();
     let mut members = first.members();
-    // The caller gives up in joint consensus: the new voter does not run yet, so the change cannot
-    // end.
-    let cut_short = cluster.env.clock.timeout(Duration::from_millis(100), first.promote(second));
+    // The caller gives up in joint consensus: the new voters do not run yet, so the change cannot end.
+    let learners = [second, third];
+    let cut_short =
+        cluster.env.clock.timeout(Duration::from_millis(100), first.promote_all(&learners));
     assert!(cut_short.await.is_err());
     assert!(members.wait_for(|members| members.is_joint).await.unwrap().voters.contains(&second));
     let _second = cluster.start(2).await;
