@@ -112,14 +112,16 @@ pub async fn start(
     Ok(RaftMemberHandle::new(settings, (store, inbound), members_seen, scope, log, closed))
 }
 
-/// Starts an election at once if this member is the only voter: no other member can lead.
+/// Starts an election at once if this member is the only voter: no other member can lead. openraft does that itself, unless
+/// the member's last vote was for another one.
 async fn elect_if_alone(raft: &Raft, me: RaftId) {
-    let is_alone = {
+    let would_wait = {
         let metrics = raft.metrics();
         let metrics = metrics.borrow_watched();
         metrics.membership_config.membership().voter_ids().eq([me.0])
+            && metrics.vote.leader_id.node_id != me.0
     };
-    if is_alone && let Err(error) = raft.trigger().elect(false).await {
+    if would_wait && let Err(error) = raft.trigger().elect(false).await {
         tracing::warn!(%error, "could not start an election");
     }
 }
