@@ -266,7 +266,8 @@ fn an_acknowledgement_or_a_vote_without_a_barrier_is_found() {
         let again = run(3_000, None);
         let term = |lines: &[String]| first_report(lines, "term").unwrap().parse::<u64>().unwrap();
         assert!(term(&after) > term(&before), "{kind}");
-        assert_eq!(term(&after), term(&again), "{kind}: the bug was not found");
+        // It stands again in the term of its last entries, which an assertion of openraft stops.
+        assert_eq!(first_report(&again, "term"), None, "{kind}: the bug was not found");
     }
 }
 

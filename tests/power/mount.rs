@@ -45,7 +45,9 @@ impl Drop for Mounted {
         if let Some(abort) = &self.abort {
             std::fs::write(abort, "1").unwrap();
         }
-        session.umount_and_join().unwrap();
+        // fuser takes an aborted connection for an unmounted one.
+        nix::mount::umount2(self.dir.path(), nix::mount::MntFlags::MNT_DETACH).unwrap();
+        session.join().unwrap();
     }
 }
 
