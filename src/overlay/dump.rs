@@ -1,7 +1,7 @@
 //! Lists the kernel's interfaces, addresses, neighbours and routing rules.
 //!
 //! rtnetlink's own dumps fail if the list changes meanwhile, which is the rule while many containers start, or if one entry
-//! cannot be decoded. These return what was read: the kernel announces each change, so `drift` causes another reading.
+//! cannot be decoded. These return what was read, and a later reconciliation corrects what that has missed.
 
 use futures::StreamExt as _;
 use nix::libc::NETLINK_ROUTE;

@@ -8,27 +8,27 @@ use super::types::{LogId, TypeConfig, Vote};
 /// A request for a vote, or for a pre-vote, which changes no member's state.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum VoteOrPreVoteRequest {
-    Vote(Candidacy),
-    PreVote(Candidacy),
+    Vote(VoteRequestBody),
+    PreVote(VoteRequestBody),
 }
 
 /// The content of a request for a vote.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Candidacy {
+pub(super) struct VoteRequestBody {
     vote: Vote,
     last_log_id: Option<LogId>,
     /// Whether the leader has handed over, or its process has ended. The voter then does not wait for the lease to expire.
     is_transfer: bool,
 }
 
-impl From<VoteRequest<TypeConfig>> for Candidacy {
+impl From<VoteRequest<TypeConfig>> for VoteRequestBody {
     fn from(request: VoteRequest<TypeConfig>) -> Self {
         let VoteRequest { vote, last_log_id, leadership_transfer_from } = request;
         Self { vote, last_log_id, is_transfer: leadership_transfer_from.is_some() }
     }
 }
 
-impl Candidacy {
+impl VoteRequestBody {
     /// Builds openraft's request for a voter whose vote is `current`. A transfer overrides the lease of whichever leader the
     /// voter follows, which is safe because no read relies on a lease.
     pub(super) fn into_request(self, current: Vote) -> VoteRequest<TypeConfig> {

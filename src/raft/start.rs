@@ -32,7 +32,7 @@ use super::watchdog::LeaderHealthWatchdog;
 use super::watcher::{FastFailover, RaftMembershipStatus, RaftMetricsWatcher};
 use super::{Error, codec, compaction, forwarder, log_writer};
 
-/// The number of heartbeat intervals that a member has to respond to a heartbeat.
+/// openraft's deadline for a heartbeat, in heartbeat intervals. `peer` sets a shorter one.
 const HEARTBEAT_DEADLINE_INTERVALS: u32 = 2;
 /// How long a starting Raft member waits for another process to release the lock on the Raft log.
 const LOCK_TIMEOUT: Duration = Duration::from_secs(5);

@@ -62,7 +62,7 @@ async fn partitioned_leader_is_replaced_and_steps_down(kind: LogStorageFormat) {
     assert!((3..=4).contains(&configs(&view)));
 }
 
-/// openraft's timers stop on a leader, and must run again once the member does not lead any more.
+/// A leader has no election timeout, which must apply again once the member does not lead any more.
 async fn former_leader_campaigns_again(kind: LogStorageFormat) {
     let cluster = Cluster::over(kind, Net::default());
     let [first, second, third] = cluster.three().await;
