@@ -46,6 +46,15 @@ class Status(NamedTuple):
     verdict: str
     services: list[str]  # Those that its problems name.
     is_route_failing: bool
+    alarms: list[str] = []  # Their names.
+
+
+class Readiness(NamedTuple):
+    """What the volume has reported as `Failover.Ready`, while the database was on a host."""
+
+    seen: float
+    host: int
+    is_ready: bool
 
 
 class Standby(NamedTuple):
@@ -67,6 +76,9 @@ class History:
     reports: list[LossReport] = field(default_factory=list)
     standbys: list[Standby] = field(default_factory=list)
     statuses: list[Status] = field(default_factory=list)
+    readiness: list[Readiness] = field(default_factory=list)
+    # The volumes named `*-before-*` that have appeared during the case.
+    leftovers: list[str] = field(default_factory=list)
     # The rows in the database at the end; `None` if they could not be read.
     rows: list[int] | None = None
     # What was still wrong when the wait for the recovery ended.
@@ -95,5 +107,6 @@ class History:
         history.reports = [LossReport(*it) for it in history.reports]
         history.standbys = [Standby(*it) for it in history.standbys]
         history.statuses = [Status(*it) for it in history.statuses]
+        history.readiness = [Readiness(*it) for it in history.readiness]
         history.records = [decode(it) for it in lines]
         return history
