@@ -8,7 +8,8 @@
 #   lab.sh exec K CMD…           run a command inside host K
 #   lab.sh kill K [WHAT]         SIGKILL: host (default: every process in it), daemon, dockerd, swarm; peers see closed connections
 #   lab.sh shutdown K [WHAT]     stop in order, as systemd does: host (default), daemon, dockerd
-#   lab.sh stop K                cut the power: take the link down, then kill the host; peers see only silence
+#   lab.sh stop K                cut the power: take the link down, then kill the host; peers see only silence. A host with
+#                                LAB_DATA_DISK loses what it has not synced, on both disks
 #   lab.sh start K [WHAT]        bring back what was killed or shut down
 #   lab.sh cut K | mend K        disable | enable the link of host K
 #   lab.sh partition A B         drop all frames between hosts A and B, in both directions
@@ -27,15 +28,19 @@
 #   lab.sh throttle K            let host K's daemon run for a fifth of each second, until `unthrottle K`
 #   lab.sh failpoint K TEXT      kill host K's daemon; the next one runs with SWARM_FAILPOINTS=TEXT (src/env/failpoints.rs)
 #   lab.sh files K N             limit host K's daemon to N open files; without N: restore the limit
-#   lab.sh fill K [MIB]          fill the disk of host K's daemon except for MIB (default 0); needs LAB_DISK
+#   lab.sh fill K [MIB [DISK]]   fill a disk of host K except for MIB (default 0)
 #   lab.sh empty K               delete the files that fill created
-#   lab.sh disk K STATE          make writes to that disk `hung`, `slow` (possible for a fifth of each second) or `normal`
+#   lab.sh disk K STATE [DISK]   make writes to a disk `hung` or `slow` (possible for a fifth of each second), keep it `full`, or make
+#                                it `normal` again; on a `failing` one, all reads and writes fail until the host is stopped and started
+#   lab.sh snapshot K            take a snapshot of both disks of running host K
+#   lab.sh revert K              cut the power of host K, and put its disks back to the snapshot; `start K` boots it
 #   lab.sh ip K                  the address of host K
 #   lab.sh log K [WHAT]          the log of host K: swarm (default) or dockerd
 #   lab.sh load K TAR NAME       import a root file system as image NAME into host K
 #   lab.sh down                  remove everything that up or hosts created
 #
 # As WHAT, `swarm` is every process of the program: the daemon and its helpers, such as the reverse `proxy` and the lease `watchdog`.
+# DISK is `state` (default; the daemon's, with LAB_DISK), `data` (the engine's, with the volumes; with LAB_DATA_DISK) or `both`.
 #
 # `kill`, `stop` and `down` return when the processes have exited, paused containers included, or fail with their names. To measure
 # from the moment of the signal, use `kill K daemon --no-wait`.
@@ -46,6 +51,7 @@
 # a disk for each daemon, such as 400M), LAB_CLOCK=1 (enables `clock`; needs libfaketime), LAB_NAT (hosts behind their own NAT
 # router, such as "3 4:random", each at 192.168.1.2; `random` is symmetric NAT, with another port for each destination;
 # `cloud` is one-to-one NAT from 198.51.100.K to 172.30.0.5),
+# LAB_DATA_DISK (size of a disk for each engine's data root, such as 1G),
 # LAB_ENGINE_HOSTS (hosts that run the engine of tool.sh dockerd with the containerd image store, such as "2 4"),
 # LAB_FAULT (a name for the partitions, losses and firewalls of a command; `heal` with that name ends only these),
 # LAB_LOW_PRIORITY=1 (hosts other than bare ones run at nice 5, so that a load generator on this machine gets enough CPU time).
@@ -297,9 +303,11 @@ host_processes() { # tag cgroup…
 }
 
 host_kill() {
-    local h pid cgroups; h=$(name "$1")
+    local h pid cgroups file; h=$(name "$1")
     # A process that waits for a frozen disk cannot be killed.
-    [ ! -e "$LAB_STATE/$h/disk-fault" ] || "$here/lab/disk.sh" "$LAB_STATE/$h" normal || true
+    for file in "$LAB_STATE/$h"/*.fault; do
+        [ ! -e "$file" ] || "$here/lab/disk.sh" "$LAB_STATE/$h" normal "$(basename "$file" .fault)" || true
+    done
     # With process 1, the kernel kills all others at once, so that none of them reacts to the death of another.
     { read -r pid <"$LAB_STATE/$h/pid" && is_in "$pid" "$h" && kill -KILL "$pid"; } 2>/dev/null || true
     rm -f "$LAB_STATE/$h/pid"
@@ -472,6 +480,51 @@ process_stop() { # K what
         process_kill "$1" "$2"
 }
 
+disk() { # K state state|data|both
+    local images
+    case $3 in
+    state) images=(disk) ;;
+    data) images=(data-disk) ;;
+    both) images=(data-disk disk) ;;
+    *) fail "unknown disk '$3': expected state, data or both" ;;
+    esac
+    check_host "$1"
+    "$here/lab/disk.sh" "$LAB_STATE/$(name "$1")" "$2" "${images[@]}"
+}
+
+fill() { # K MiB state|data|both
+    local path
+    case $3 in
+    state) path=/var/lib/swarm ;;
+    data) path=/var/lib/docker ;;
+    both) fill "$1" "$2" data; fill "$1" "$2" state; return ;;
+    *) fail "unknown disk '$3': expected state, data or both" ;;
+    esac
+    [ "$(inside "$1" stat -f -c %b $path)" != "$(stat -f -c %b "$LAB_STATE")" ] ||
+        fail "host $1 has no separate disk: start the lab with LAB_DISK=400M or LAB_DATA_DISK=1G"
+    inside "$1" sh -c "free=\$(( \$(stat -f -c '%a * %S' $path) / 1048576 - $2 ))
+        [ \$free -le 0 ] || fallocate -l \${free}M $path/filler-\$\$
+        [ $2 != 0 ] || cat /dev/zero >$path/filler-last-\$\$ 2>/dev/null; :"
+}
+
+revert() { # K
+    local d image; d=$LAB_STATE/$(name "$1")
+    [ -e "$d/disk.snapshot" ] || fail "host $1 has no snapshot: take one with 'lab.sh snapshot $1'"
+    power_cut "$1"
+    for image in "$d"/{data-,}disk; do cp --sparse=always --remove-destination "$image.snapshot" "$image"; done
+}
+
+power_cut() { # K
+    local d disks=data; d=$LAB_STATE/$(name "$1")
+    if [ -e "$d/data-disk" ]; then
+        ip -n "$UL" link set "h$1" down 2>/dev/null || true
+        # The disks fail first, because the end of the host's last process unmounts them, which syncs them.
+        [ ! -e "$d/disk" ] || disks=both
+        disk "$1" failing $disks
+    fi
+    power_off "$1"
+}
+
 power_off() { # K
     # The kernel closes the sockets of killed processes. A host without power sends nothing, so these packets must not leave.
     ip -n "$UL" link set "h$1" down 2>/dev/null || true
@@ -530,7 +583,7 @@ kill)
 stop)
     k=${1:?missing host number}
     check_host "$k"
-    power_off "$k" ;;
+    power_cut "$k" ;;
 shutdown)
     k=${1:?missing host number}
     check_host "$k"
@@ -588,17 +641,18 @@ failpoint)
 files)
     inside "${1:?missing host number}" sh -c "pid=\$(cat /run/lab-swarm.pid); most=${2:-}; \
         [ \"\$most\" ] || most=\$(awk '/open files/ {print \$5}' /proc/\$pid/limits); prlimit --pid \$pid --nofile=\$most:" ;;
-fill)
-    [ "$(inside "${1:?missing host number}" stat -f -c %b /var/lib/swarm)" != "$(stat -f -c %b "$LAB_STATE")" ] ||
-        fail "host $1 has no separate disk: start the lab with LAB_DISK=400M"
-    inside "$1" sh -c "free=\$(( \$(stat -f -c '%a * %S' /var/lib/swarm) / 1048576 - ${2:-0} ))
-        [ \$free -le 0 ] || fallocate -l \${free}M /var/lib/swarm/filler-\$\$
-        [ ${2:-0} != 0 ] || cat /dev/zero >/var/lib/swarm/filler-last-\$\$ 2>/dev/null; :" ;;
-empty) inside "${1:?missing host number}" sh -c "rm -f /var/lib/swarm/filler-*" ;;
-disk) "$here/lab/disk.sh" "$LAB_STATE/$(name "${1:?missing host number}")" "${2:?expected hung, slow or normal}" ;;
+fill) fill "${1:?missing host number}" "${2:-0}" "${3:-state}" ;;
+empty) inside "${1:?missing host number}" sh -c "rm -f /var/lib/swarm/filler-* /var/lib/docker/filler-*" ;;
+disk) disk "${1:?missing host number}" "${2:?expected hung, slow, full, failing or normal}" "${3:-state}" ;;
+snapshot) disk "${1:?missing host number}" snapshot both ;;
+revert) revert "${1:?missing host number}" ;;
 ip) echo "10.99.0.${1:?missing host number}" ;;
 log) cat "$LAB_STATE/$(name "${1:?missing host number}")/${2:-swarm}.log" ;;
-load) docker -H "unix://$LAB_STATE/$(name "${1:?missing host number}")/sock/docker.sock" import "${2:?missing tar file}" "${3:?missing image name}" ;;
+load)
+    d=$LAB_STATE/$(name "${1:?missing host number}")
+    docker -H "unix://$d/sock/docker.sock" import "${2:?missing tar file}" "${3:?missing image name}"
+    # The engine does not sync the layers, which a power cut would leave as empty files.
+    [ ! -e "$d/data-disk" ] || inside "$1" sync --file-system /var/lib/docker ;;
 down) down ;;
 *) sed -n '2,/^set /s/^# \{0,1\}//p' "$0"; [ "$command" = help ] || exit 2 ;;
 esac

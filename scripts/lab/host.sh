@@ -23,6 +23,23 @@ mount -t tmpfs -o mode=1777 tmpfs /dev/shm
 mkdir -p /run/lock /run/docker /run/swarm /etc/docker /var/lib/docker /var/lib/swarm
 mount --bind "$dir/docker" /var/lib/docker
 mount --bind "$dir/swarm" /var/lib/swarm
+# A power cut has shut the file systems down. A disk that is still attached would be mounted in that state again.
+[ ! -e "$dir/data-disk" ] || for image in "$dir"/{data-,}disk; do
+    [ -e "$image" ] || continue
+    while [ -n "$(losetup --associated "$image")" ]; do
+        [ $SECONDS -lt 60 ] || { echo "$image is still attached to a loop device" >&2; exit 1; }
+        sleep 0.05
+    done
+    e2fsck -p "$image" || [ $? = 1 ]   # 1: errors were corrected
+done
+# The image's page cache outlives the host, so without barriers a sync is just as durable, and does not wait for the machine's disk.
+if [ -e "$dir/data-disk" ]; then
+    mount -o loop,barrier=0 "$dir/data-disk" /var/lib/docker
+elif [ -n "${LAB_DATA_DISK:-}" ] && [ -z "$(ls -A "$dir/docker")" ]; then
+    truncate -s "$LAB_DATA_DISK" "$dir/data-disk"; mkfs.ext4 -q -m 0 "$dir/data-disk"
+    # Without loop devices, the host runs on its directory, and disk.sh refuses faults.
+    mount -o loop,barrier=0 "$dir/data-disk" /var/lib/docker || rm "$dir/data-disk"
+fi
 if [ -n "${LAB_DISK:-}" ]; then
     # The daemon gets a small disk that tests can fill: on a loop device where possible, otherwise in memory.
     [ -e "$dir/disk" ] || { truncate -s "$LAB_DISK" "$dir/disk"; mkfs.ext4 -q -m 0 "$dir/disk"; }
