@@ -53,7 +53,7 @@ unit() {
 sim() {
     if tier short; then
         export SIM_SEEDS=1
-        set -- for_any_seed in_named_cases in_the_manual the_same_run_of_a_cluster
+        set -- for_any_seed in_named_cases the_same_run_of_a_cluster
     elif tier long; then
         # The time to find an injected bug depends on chance.
         set -- --skip injected_bugs::

@@ -4,11 +4,17 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from .history import History
+from .manual import Seconds
 from .records import Heartbeat, Task, Write
 
 APP = "app"
 # A longer silence is an interruption. It is shorter than the timeout of a write.
 MAX_GAP_SECONDS = 1.5
+# The time that a task of the workload needs to start: its container, its program or PostgreSQL's recovery, and its first probe.
+START_SECONDS = 5
+# The workload's `swarm.failover.every`, and the time that an update of its standby copy takes.
+COPY_INTERVAL_SECONDS, COPY_SECONDS = 10, 3
+COPY_AGE_SECONDS = COPY_INTERVAL_SECONDS + COPY_SECONDS + Seconds.ALLOWANCE
 
 
 @dataclass
@@ -35,6 +41,19 @@ class Activity:
     def throughout(self, name: str, start: float, end: float) -> list[Task]:
         """Returns the tasks that have worked without an interruption."""
         return [it.task for it in self.periods.get(name, []) if it.start <= max(start, self._history.start) and end <= it.end]
+
+    def interruptions(self) -> Iterator[Period]:
+        """Yields the periods in which a replica of the application has stood still, and after which it has continued."""
+        latest: dict[Task, Period] = {}
+        for it in self.periods[APP]:
+            if it.task in latest and it.start > self._history.start + MAX_GAP_SECONDS:
+                yield Period(it.task, latest[it.task].end, it.start)
+            latest[it.task] = it
+
+    def ends(self) -> Iterator[Period]:
+        """Yields the last period of each replica of the application that has ended during the case."""
+        last = {it.task: it for it in self.periods[APP]}
+        return (it for it in last.values() if self._history.start < it.end < self._history.end - MAX_GAP_SECONDS)
 
     def outages(self) -> Iterator[tuple[str, Period]]:
         """Yields the periods in which an at-most-once slot has confirmed nothing, each with the task that had worked last."""

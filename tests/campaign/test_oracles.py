@@ -1,50 +1,13 @@
-"""The oracles on made-up histories of 100 s: host 1 is the only manager, 2 has the database, and 3 its standby copy."""
+"""What each oracle accepts, rejects and excuses, on single examples."""
 import tempfile
 import unittest
 from pathlib import Path
 
-from .history import Command, History, Injection, LossReport, Standby, Status
-from .lab import ROOT
+from .examples import APP_1, APP_2, APP_3, APPS, END, HEALTHY, NEW, OLD, VIOLATION, answers, failure, fault, made_up, runs, verdict, writes
+from .history import Command, History, Injection, LossReport, Status
+from .manual import Limit
 from .oracles import judge
-from .oracles.finding import MANUAL_PAGE, Limit
-from .records import DATABASE, Heartbeat, Message, Record, Request, Task, Write
-
-END = 100
-OLD, NEW = Task("old", 2), Task("new", 3)
-APP_1, APP_2, APP_3 = (Task("app", it) for it in (1, 2, 3))
-VIOLATION: list[Limit | None] = [None]
-
-
-def fault(kind: str, host: int, start: int = 10, end: int = 90, peer: int = 0) -> Injection:
-    return Injection(kind, host, peer, start, start, end, end)
-
-
-def writes(task: Task, start: int = 0, end: int = END, slot: str = DATABASE) -> list[Record]:
-    return [Write(it, it, slot, f"host-{task.host}", 1000 * task.host + it, task, "") for it in range(start, end + 1)]
-
-
-def runs(task: Task, start: int = 0, end: int = END) -> list[Record]:
-    return [Heartbeat(it, task) for it in range(start, end + 1)]
-
-
-def answers(task: Task, start: int = 0, end: int = END, error: str = "") -> list[Record]:
-    return [Request(it / 3, it / 3, "host-3", 3, "port", task, error) for it in range(3 * start, 3 * end)]
-
-
-def failure(time: int, task: Task | None = None, path: str = "port") -> list[Record]:
-    return [Request(time, time + 1, "host-3", 3, path, task, "timed out")]
-
-
-def made_up(records: list[Record], *faults: Injection) -> History:
-    return History("made up", 3, 1, 0, END, list(faults), standbys=[Standby(0, 3)], records=records)
-
-
-def verdict(rule: int, history: History) -> list[Limit | None]:
-    return [it.limit for _, it in judge(history, [rule])]
-
-
-APPS = runs(APP_1) + runs(APP_2)
-HEALTHY = APPS + writes(OLD)
+from .records import DATABASE, Message, Record, Request, Write
 
 
 class OneWriter(unittest.TestCase):
@@ -69,7 +32,7 @@ class OneWriter(unittest.TestCase):
             self.assertEqual(verdict(1, made_up(records, fault(kind, 2))), expected)
 
     def test_the_reported_loss_covers_all_missing_rows(self) -> None:
-        history = made_up(writes(OLD, 0, 30) + writes(NEW, 40))
+        history = made_up(writes(OLD, 0, 30) + writes(NEW, 40), fault("links-dropping", 2, 20))
         history.rows = [*range(2000, 2010), *range(3000, 4000)]
         for history.reports, expected in ([], VIOLATION), ([LossReport(40, 2, 19)], VIOLATION), ([LossReport(40, 2, 20)], []):
             self.assertEqual(verdict(1, history), expected)
@@ -100,7 +63,7 @@ class Requests(unittest.TestCase):
         failed = failure(50, APP_1)
         self.assertEqual(verdict(2, made_up(HEALTHY + failed, fault("daemon-stopped", 2))), VIOLATION)
         self.assertEqual(verdict(2, made_up(HEALTHY + failed, fault("link-dropping", 1, peer=2))), [Limit.UNSEEN_DEPENDENCY])
-        self.assertEqual(verdict(2, made_up(APPS + writes(OLD, 0, 40) + failed)), [])
+        self.assertEqual(verdict(2, made_up(APPS + writes(OLD, 0, 40) + failed, fault("tasks-killed", 2, 40, 40))), [])
 
 
 class NeverWorse(unittest.TestCase):
@@ -157,7 +120,7 @@ class Progress(unittest.TestCase):
         records = runs(APP_1) + runs(APP_3) + writes(OLD, 0, 10)
         for kind, expected in ("host-killed", VIOLATION), ("engine-stopped", VIOLATION), ("engine-hung", []):
             self.assertEqual(verdict(4, made_up(records, fault(kind, 2))), expected, kind)
-        self.assertEqual(verdict(4, made_up(records + writes(NEW, 35), fault("host-killed", 2))), [])
+        self.assertEqual(verdict(4, made_up(records + writes(NEW, 30), fault("host-killed", 2))), [])
 
     def test_a_cluster_must_recover(self) -> None:
         history = made_up(HEALTHY)
@@ -199,7 +162,3 @@ class AllRules(unittest.TestCase):
         with tempfile.NamedTemporaryFile() as file:
             history.save(Path(file.name))
             self.assertEqual(judge(History.load(Path(file.name))), judge(history))
-
-    def test_the_manual_states_every_limit(self) -> None:
-        manual = " ".join((ROOT / MANUAL_PAGE).read_text().split())
-        self.assertEqual([it for it in Limit if it.value not in manual], [])

@@ -1,14 +1,19 @@
-"""Rule 1: no task of an at-most-once slot confirms a write after its successor has, and no loss is reported too low."""
+"""Rule 1: no task of an at-most-once slot confirms a write after its successor has. Only the loss of their host loses rows, and
+only those that the standby copy could not have. The reported loss is near the real one, and never below it.
+"""
 import itertools
 from collections import defaultdict
 from collections.abc import Iterator
 
+from ..activity import COPY_AGE_SECONDS
 from ..history import History
+from ..manual import Limit, Seconds
 from ..records import DATABASE, Task, Write
-from .finding import Finding, Limit
+from ..truth import ORDERLY, VOLUME_BROKEN, Truth, is_announced, moments, with_faults
+from .finding import Finding
 
-# The time in which a watchdog that runs again kills a task whose lease has expired.
-KILL_SECONDS = 2
+# A host that is silent may be cut off and still confirm writes, so a report must include the time until its successor may start.
+MAX_OVERSTATEMENT_SECONDS = Seconds.FAILOVER + Seconds.ALLOWANCE
 
 
 def check(history: History) -> Iterator[Finding]:
@@ -34,19 +39,40 @@ def _overlaps(history: History, old: Task, writes: list[Write], successor: Write
 
 def _losses(history: History, tasks: dict[Task, list[Write]], stored: set[int]) -> Iterator[Finding]:
     # Successive tasks on one host write to the same copy of the volume.
-    for host, group in itertools.groupby(tasks, lambda it: it.host):
-        writes = [it for task in group for it in tasks[task]]
+    copies = [(host, [it for task in group for it in tasks[task]]) for host, group in itertools.groupby(tasks, lambda it: it.host)]
+    replaced = [writes[0].end for _, writes in copies[1:]] + [history.end]
+    for (host, writes), end in zip(copies, replaced, strict=False):
         missing = [it for it in writes if it.row not in stored]
-        if not missing:
-            continue
-        first, last = min(it.end for it in missing), max(it.start for it in missing)
         stated = next((it.seconds for it in history.reports if it.host == host and it.seen > writes[0].end), None)
-        if stated is None or stated < last - first:
-            yield Finding(f"{len(missing)} of {len(writes)} rows that host-{host} has confirmed are missing, from {history.at(first)} to "
-                          f"{history.at(last)}, but status reports {'no loss' if stated is None else f'{stated} s'}")
+        first, last = min((it.end for it in missing), default=0), max((it.start for it in missing), default=0)
+        text = f"{len(missing)} of {len(writes)} rows that host-{host} has confirmed are missing"
+        if missing:
+            text += f", from {history.at(first)} to {history.at(last)}"
+            if reason := _needless_loss(history, host, first, end):
+                yield Finding(f"{text}, although {reason}")
+        if stated is None and missing and not any("data-rolled-back" in it.alarms for it in history.statuses if it.seen > last):
+            yield Finding(f"{text}, but status reports no loss")
+        if stated is not None and not last - first <= stated <= max(last - first, 0) + MAX_OVERSTATEMENT_SECONDS:
+            yield Finding(f"{text}, but status reports {stated} s")
+    if history.leftovers and all(it.row in stored for _, writes in copies for it in writes):
+        yield Finding(f"no row is missing, but these copies are left over: {', '.join(history.leftovers)}")
+
+
+def _needless_loss(history: History, host: int, first: float, replaced: float) -> str:
+    """Returns why the rows from a time on should have survived, or an empty string."""
+    # An orderly shutdown updates the copy, or else the volume waits for its host. Hosts may also shut down together.
+    without_shutdowns = with_faults(history, (it for it in history.injections if it.kind not in ORDERLY))
+    abrupt = with_faults(history, (it for it in history.injections
+                                   if it.end - it.start > Seconds.ORDERLY_RETURN or not is_announced(without_shutdowns, it)))
+    truths = (Truth(abrupt, it) for it in moments(history.start, replaced))
+    lost_seconds = sum(not it.reaches_leader(host) or it.has(host, VOLUME_BROKEN) for it in truths)
+    if lost_seconds < Seconds.LEASE and not Truth(history, history.start, replaced).has(host, {"host-reverted"}):
+        return "the host was not lost for as long as a lease"
+    disturbed = min([it.start for it in history.injections] + [it.start for it in history.commands])
+    return "the standby copy must have had the first of them" if first < disturbed - COPY_AGE_SECONDS else ""
 
 
 def _limit(history: History, task: Task, write: Write) -> Limit | None:
     pauses = [it for it in history.injections if it.host == task.host and it.kind == "host-hung"]
-    has_resumed = any(it.lifted <= write.start <= it.end + KILL_SECONDS for it in pauses)
+    has_resumed = any(it.lifted <= write.start <= it.end + Seconds.ALLOWANCE for it in pauses)
     return Limit.HOST_RESUMES if has_resumed and write.slot != DATABASE else None

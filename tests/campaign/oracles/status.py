@@ -1,17 +1,22 @@
 """Rule 5: if the route's clients have failed for a minute, `status` is not well and names the service, and a message has been sent.
-If none has failed and nothing is broken, it is well.
+If none has failed and nothing is broken, it is well. A rollback of the database raises an alarm. A volume is ready for failover only
+if the loss of its host would lead to one, and otherwise there is an alarm.
 """
 from collections.abc import Iterator
 
-from ..activity import APP
-from ..history import History, Status
-from ..truth import Truth
+from ..activity import APP, Activity
+from ..history import History, Injection, Status
+from ..manual import Seconds
+from ..records import DATABASE
+from ..truth import GRACE_SECONDS, Truth, moments, successors, with_faults
 from .finding import Finding
 
-# A minute, and the time in which the leader fetches the last responses and sends the message.
-REPORT_SECONDS = 80
+# The time in which the nodes report their responses, and the leader fetches them and sends the message.
+COLLECTION_SECONDS = 18
+REPORT_SECONDS = Seconds.ROUTE_ALARM + COLLECTION_SECONDS + Seconds.ALLOWANCE
 # How long the status may name the application after its last failed request, and after the last fault.
-RECOVERY_SECONDS = 30
+RECOVERY_SECONDS = Seconds.RECONNECT + COLLECTION_SECONDS + Seconds.ALLOWANCE
+ROLLBACK_ALARMS = {"failed-over", "data-rolled-back"}
 
 
 def check(history: History) -> Iterator[Finding]:
@@ -19,6 +24,38 @@ def check(history: History) -> Iterator[Finding]:
     if wrong:
         (first, text), (last, _) = wrong[0], wrong[-1]
         yield Finding(f"from {history.at(first.seen)} to {history.at(last.seen)}, {text}; status says: {first.verdict}")
+    yield from _silent_rollbacks(history)
+    yield from _false_readiness(history)
+
+
+def _silent_rollbacks(history: History) -> Iterator[Finding]:
+    for fault in history.injections:
+        if fault.kind != "host-reverted":
+            continue
+        had_database = any(it.task.host == fault.host and it.start < fault.start < it.end + GRACE_SECONDS
+                           for it in Activity(history).periods[DATABASE])
+        if had_database and not any(it.seen > fault.start and not it.is_well and ROLLBACK_ALARMS & {*it.alarms} for it in history.statuses):
+            yield Finding(f"the database's host-{fault.host} is put back to a snapshot at {history.at(fault.start)}, without an alarm")
+
+
+def _false_readiness(history: History) -> Iterator[Finding]:
+    stuck = [it for it in history.readiness if it.host and _cannot_fail_over(history, it.host, it.seen)]
+    if ready := [it for it in stuck if it.is_ready]:
+        yield Finding(f"from {history.at(ready[0].seen)} to {history.at(ready[-1].seen)}, the volume is Ready for failover, although the "
+                      f"loss of host-{ready[0].host} could lead to none")
+    # Other alarms cover a host that has a fault itself. The status is read about as often as the readiness.
+    up = [it for it in stuck if not it.is_ready and Truth(history, it.seen - Seconds.RECONNECT, it.seen).can_start(it.host)]
+    nearby = [status for status in history.statuses if any(abs(status.seen - it.seen) < Seconds.ALLOWANCE for it in up)]
+    if nearby and not any("failover-unready" in it.alarms for it in nearby):
+        yield Finding(f"from {history.at(nearby[0].seen)} to {history.at(nearby[-1].seen)}, no alarm says that failover is unready")
+
+
+def _cannot_fail_over(history: History, host: int, time: float) -> bool:
+    """Whether the standby host could not have taken over from a host, for so long that the managers must know it."""
+    truth = Truth(history, time)
+    since = time - max(map(truth.detection_seconds, truth.hosts)) - Seconds.ALLOWANCE
+    lost = with_faults(history, [*history.injections, Injection("host-killed", host, 0, since, since, time, time)])
+    return not any(Truth(lost, moment).can_start(it) for moment in moments(since, time) for it in successors(history, host, time))
 
 
 def _hidden_failure(history: History, status: Status) -> str:
@@ -30,9 +67,9 @@ def _hidden_failure(history: History, status: Status) -> str:
     if since < history.start or not known or not all(it.error for it in routed):
         return ""
     if status.is_well or APP not in status.services:
-        return f"all requests have failed for {REPORT_SECONDS} s, and no problem names {APP}"
+        return f"all requests have failed for {REPORT_SECONDS:.0f} s, and no problem names {APP}"
     is_sent = any(it.is_firing and it.end <= status.seen and APP in it.text for it in history.messages())
-    return "" if is_sent else f"all requests have failed for {REPORT_SECONDS} s, and no message names {APP}"
+    return "" if is_sent else f"all requests have failed for {REPORT_SECONDS:.0f} s, and no message names {APP}"
 
 
 def _false_alarm(history: History, status: Status) -> str:
@@ -44,4 +81,4 @@ def _false_alarm(history: History, status: Status) -> str:
     if not disturbances:
         return "" if status.is_well or not history.statuses[0].is_well else "no request has failed, and nothing is broken"
     has_recovered = status.seen > max(disturbances) + RECOVERY_SECONDS and not history.unrecovered
-    return f"no request has failed for {RECOVERY_SECONDS} s" if has_recovered and status.is_route_failing else ""
+    return f"no request has failed for {RECOVERY_SECONDS:.0f} s" if has_recovered and status.is_route_failing else ""

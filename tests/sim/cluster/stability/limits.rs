@@ -1,31 +1,36 @@
-//! The exceptions to the oracles. Each one quotes the manual, so that none exists of which users are not told.
+//! The exceptions to the oracles, and the manual's times. Both come from the lists in `tests/failures`, which the fault campaign
+//! reads too, and checks against the manual. An ID that a list lacks is a compile error.
 
-/// Words from the manual's page on failures.
+use std::time::Duration;
+
+/// The ID of an exception in `limits.txt`.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Limit(&'static str);
 
 macro_rules! limits {
-    ($($name:ident: $quote:literal,)*) => {
+    ($($name:ident,)*) => {
         impl Limit {
-            $(pub(super) const $name: Self = Self($quote);)*
-            const ALL: &[Self] = &[$(Self::$name),*];
+            $(pub(super) const $name: Self = {
+                after_id(include_bytes!("../../../failures/limits.txt"), stringify!($name));
+                Self(stringify!($name))
+            };)*
         }
     };
 }
 
 limits! {
-    NO_NEWS_WITHOUT_LEADER: "A node that reaches no manager does not learn of tasks",
-    ROUTES_NEED_DAEMON: "A node whose own daemon hangs or has exited keeps sending traffic to the tasks that it chose last",
-    UNKNOWN_DEPENDENCY: "even if a broken link between two nodes keeps it from its database",
-    FENCING: "it is stopped after 20 s",
-    STOPPED_DAEMON: "no successor starts until the node is back or removed",
-    STOP_FIRST: "An update that stops each task before it starts the new one (the default)",
-    WRITER_WAITS_FOR_ENGINE: "a `swarm.once` task that the engine was already asked to start, since it may be running",
-    REPLACED: "each keeps its traffic until a replacement serves",
-    UNNOTICED_FAULT: "An update, a drain or a scale-down takes no account of a fault before the node is `Down` or degraded",
-    DRAIN: "A drain stops a task even if no other node can start its successor",
-    EVICTION_IS_FINAL: "A task that was told to stop while no node reached its host is not used again",
-    HOLD: "So the managers wait before they replace these tasks",
+    DRAIN,
+    EVICTION_IS_FINAL,
+    HOLD,
+    REPLACED,
+    SHARE_IS_FENCED,
+    STALE_ROUTING,
+    STOPPED_DAEMON,
+    STOP_FIRST,
+    UNKNOWN_TASK,
+    UNNOTICED_FAULT,
+    UNSEEN_DEPENDENCY,
+    WRITER_WAITS_FOR_ENGINE,
 }
 
 impl Limit {
@@ -38,10 +43,30 @@ impl Limit {
     }
 }
 
-#[test]
-fn every_exception_is_in_the_manual() {
-    let page = std::fs::read_to_string("docs/operating/failures.md").unwrap();
-    let page = page.split_whitespace().collect::<Vec<_>>().join(" ");
-    let missing: Vec<_> = Limit::ALL.iter().filter(|it| !page.contains(it.0)).collect();
-    assert!(missing.is_empty(), "the manual lacks {missing:#?}");
+/// Returns a time of `times.txt`, which must be a whole number of seconds.
+pub(super) const fn manual_time(id: &str) -> Duration {
+    let table = include_bytes!("../../../failures/times.txt");
+    let (mut at, mut seconds) = (after_id(table, id) + " | ".len(), 0);
+    while table[at].is_ascii_digit() {
+        seconds = seconds * 10 + (table[at] - b'0') as u64;
+        at += 1;
+    }
+    assert!(table[at] != b'.', "the time is no whole number");
+    Duration::from_secs(seconds)
+}
+
+/// Returns the position after the ID with which a line of the table begins.
+const fn after_id(table: &[u8], id: &str) -> usize {
+    let (id, mut at) = (id.as_bytes(), 1);
+    while at + id.len() < table.len() {
+        let mut length = 0;
+        while length < id.len() && table[at + length] == id[length] {
+            length += 1;
+        }
+        if table[at - 1] == b'\n' && length == id.len() && table[at + length] == b' ' {
+            return at + length;
+        }
+        at += 1;
+    }
+    panic!("the list in tests/failures lacks this ID")
 }

@@ -11,22 +11,22 @@ use std::collections::BTreeSet;
 
 use swarm_domain::TaskId;
 
-use super::limits::Limit;
+use super::limits::{Limit, manual_time};
 use super::truth::{HostCondition, Replica, Truth};
 use super::workload::Workload;
 use super::*;
 use crate::case::Operation;
 
 /// How long requests may fail after a change.
-const ROUTING_BOUND: Duration = Duration::from_secs(5);
+const ROUTING_BOUND: Duration = manual_time("REROUTE").saturating_add(manual_time("ALLOWANCE"));
 /// How long the successor of a task may take to work, the restart delay included.
 const START_BOUND: Duration = Duration::from_secs(20);
 /// How long a service may be without any replica, while a host could start one.
 const OUTAGE_BOUND: Duration = Duration::from_secs(60);
-/// The time without a leader from which a writer may be fenced: 20 s, less what an election and a new session take.
-const FENCING_BOUND: Duration = Duration::from_secs(16);
+/// The time without a leader from which a writer may be fenced: its lease, less what an election and a new session take.
+const FENCING_BOUND: Duration = manual_time("SHARE_LEASE").saturating_sub(Duration::from_secs(4));
 /// The longest hold, and the time to replace the tasks of all hosts after it.
-const HOLD_BOUND: Duration = Duration::from_secs(360);
+const HOLD_BOUND: Duration = manual_time("LONGEST_HOLD").saturating_add(OUTAGE_BOUND);
 
 /// What the oracles remember between two moments.
 #[derive(Default)]
@@ -96,7 +96,7 @@ impl Oracles {
                 && truth.now > self.leased_at[&replica.host] + FENCING_BOUND;
             let is_just_retired =
                 replica.is_retired && before.replica(replica.task).is_some_and(|it| !it.is_retired);
-            if Limit::FENCING.applies_if(is_fenced)
+            if Limit::SHARE_IS_FENCED.applies_if(is_fenced)
                 || is_just_retired && may_give_up(truth, replica)
             {
                 self.given_up.insert(replica.task);
@@ -148,10 +148,10 @@ impl Oracles {
                 && !self.given_up.contains(&it.task)
                 && !Limit::REPLACED.applies_if(is_replaced)
                 && truth.works(it)
-                && !Limit::NO_NEWS_WITHOUT_LEADER.applies_if(is_unknown)
+                && !Limit::UNKNOWN_TASK.applies_if(is_unknown)
         };
         if !truth.of(service).any(is_usable)
-            || Limit::ROUTES_NEED_DAEMON.applies_if(sender.condition == HostCondition::NoDaemon)
+            || Limit::STALE_ROUTING.applies_if(sender.condition == HostCondition::NoDaemon)
         {
             return None;
         }
@@ -184,7 +184,7 @@ impl Oracles {
         let has_broken_link = !truth.is_silent(truth.topology.database)
             && truth.of(Workload::App).any(|it| it.is_ready && !truth.could_work(it));
         self.stops.retain(|it| {
-            !Limit::UNKNOWN_DEPENDENCY
+            !Limit::UNSEEN_DEPENDENCY
                 .applies_if(it.replica.service == Workload::App && has_broken_link)
         });
         self.stops.retain(|it| {
@@ -260,10 +260,10 @@ fn backend_failure(truth: &Truth, host: Host, task: TaskId) -> Option<&'static s
     if !truth.reaches(host, replica) {
         return Some("it does not reach");
     }
-    let is_excused = Limit::UNKNOWN_DEPENDENCY.applies_if(!truth.could_work(replica))
-        || Limit::ROUTES_NEED_DAEMON
+    let is_excused = Limit::UNSEEN_DEPENDENCY.applies_if(!truth.could_work(replica))
+        || Limit::STALE_ROUTING
             .applies_if(truth.hosts[replica.host].condition == HostCondition::NoDaemon)
-        || Limit::NO_NEWS_WITHOUT_LEADER.applies_if(truth.is_silent(replica.host));
+        || Limit::UNKNOWN_TASK.applies_if(truth.is_silent(replica.host));
     (!truth.works(replica) && !is_excused).then_some("has no route to the database")
 }
 

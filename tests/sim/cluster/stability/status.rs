@@ -13,13 +13,14 @@ use swarm_health::facts::{LocalNodeStatus, NodeLifecyclePhase};
 use swarm_health::{AlarmName, AlarmTracker, HealthInputs, HealthReport};
 use swarm_state::{Change, Object, Precondition};
 
+use super::limits::manual_time;
 use super::truth::{HostCondition, Truth};
 use super::workload::Workload;
 use super::*;
 use crate::case::Failure;
 
 /// A minute, and the time in which the leader fetches the last responses and queues the message.
-const REPORT_BOUND: Duration = Duration::from_secs(75);
+const REPORT_BOUND: Duration = manual_time("ROUTE_ALARM").saturating_add(Duration::from_secs(15));
 /// How long an alarm may outlast the last failed request, and the status be unwell although everything works.
 const RECOVERY_BOUND: Duration = Duration::from_secs(20);
 /// The least time in which requests must have failed before the route's alarm.
