@@ -14,10 +14,10 @@ use swarm_env::Env;
 use swarm_runtime::{Container, ContainerPhase, Runtime};
 use tokio::sync::watch;
 
+use super::fencing::watchdog::WatchdogProcess;
 use super::files::TaskFiles;
 use super::hooks::{self, LifecycleHookContainer};
 use super::image_mounts::ImageMountStore;
-use super::lease_watchdog::WatchdogProcess;
 use super::shared_state::ClusterLeaveProgress;
 use super::stop_order::TaskStopOrdering;
 use super::{AgentHandle, JOURNAL_FILE, JOURNAL_KEY_FILE, MAX_CONCURRENT_OPERATIONS, network};

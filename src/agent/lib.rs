@@ -23,7 +23,7 @@ mod csi;
 mod describe;
 mod directories;
 mod drain;
-mod fencing;
+pub mod fencing;
 mod files;
 #[cfg(any(test, feature = "test-util"))]
 pub mod fuzz;
@@ -33,7 +33,6 @@ mod image_mounts;
 mod images;
 mod journal;
 mod journal_writer;
-pub mod lease_watchdog;
 mod leaving;
 mod logs;
 mod network;
@@ -54,7 +53,6 @@ mod task_assignment;
 mod tunnels;
 mod usage;
 mod volume;
-mod volume_leases;
 mod volumes;
 mod worker;
 
@@ -142,7 +140,7 @@ pub struct AgentDependencies {
     pub link: Arc<dyn ManagerLink>,
     /// The driver that sets up the overlay network between nodes.
     pub overlay: Arc<dyn OverlayDriver>,
-    pub watchdog: Arc<dyn lease_watchdog::WatchdogLink>,
+    pub watchdog: Arc<dyn fencing::watchdog::WatchdogLink>,
 }
 
 /// Why an agent cannot start.
@@ -210,7 +208,7 @@ pub async fn start(
         work: scope.child("work"),
         scope,
     };
-    handle.spawn_volume_leases().await;
+    handle.spawn_fencing().await;
     handle.spawn_background_tasks();
     handle.spawn_connectivity_checks();
     Ok(handle)
@@ -256,7 +254,6 @@ impl AgentHandle {
             data_dir: settings.data_dir.clone(),
             scope: work.clone(),
         };
-        let contact = fencing::FencingMonitor::new(env.clone(), Arc::clone(shared), settings);
         let (usage, queries) = mpsc::channel(usage::QUEUE_CAPACITY);
         let connector = connector::ManagerConnector {
             env: env.clone(),
@@ -289,7 +286,6 @@ impl AgentHandle {
         );
         let images = images::run(env.clone(), Arc::clone(shared), Arc::clone(&runtime));
         work.spawn("images", images);
-        work.spawn("fencing", contact.run());
         let unpause = self.container_pauser().unpause_leftovers_with_retries(UNPAUSE_TIMEOUT);
         work.spawn("unpause", unpause);
         work.spawn("volume-backups", self.volume_manager().run_scheduled_backups());

@@ -29,10 +29,9 @@ use super::journal::JournalEntry;
 use super::logs::LogSubscriptions;
 use super::reconnect::WELCOME_TIMEOUT;
 use super::session_migration::SessionMigrationBackoff;
-use super::shared_state::{
-    ClusterLeaveProgress, CommittedSuspension, SharedState, publish_if_changed,
-};
+use super::shared_state::{ClusterLeaveProgress, SharedState, publish_if_changed};
 use super::usage::PendingUsageQuery;
+use crate::fencing::status::CommittedSuspension;
 
 /// Maximum number of statuses in one report, which keeps the report well below the message size limit.
 const MAX_STATUSES_PER_REPORT: usize = 1000;

@@ -4,7 +4,6 @@
 //! the runners the statuses; `describe` the description; `volumes` the volumes; `usage` the CPU and memory readings. This
 //! module makes no decisions.
 
-mod leases;
 mod mtu;
 mod networks;
 
@@ -25,11 +24,11 @@ use swarm_domain::{AssignmentSet, NodeId, Position, TaskId, TaskState, TaskStatu
 use swarm_env::{AsyncTaskScope, Instant};
 use tokio::sync::{Notify, mpsc, oneshot, watch};
 
-pub(super) use self::leases::{
-    CommittedSuspension, DaemonStopProgress, LeaderContact, LeaseState, VolumeLeases,
-};
 pub(super) use self::mtu::MtuLimits;
 pub(super) use self::networks::{NetworkStatus, UnusableNetwork};
+use super::fencing::status::{
+    CommittedSuspension, DaemonStopProgress, LeaderContact, VolumeLeases,
+};
 use super::journal::{AssignmentJournal, JournalContent, JournalEntry};
 use super::journal_writer::{self, PendingJournalEntry};
 use super::routing::{ProbeResults, Routing};
@@ -104,7 +103,7 @@ pub(super) struct SharedState {
     pub(super) daemon_stop: watch::Sender<DaemonStopProgress>,
     /// Whether a write to the journal has hung for so long that the node sends no heartbeats; written by `session`.
     pub(super) is_disk_hanging: watch::Sender<bool>,
-    /// Whether the disk of the volumes has failed as well; written by `volume_leases/hung_disk`.
+    /// Whether the disk of the volumes has failed as well; written by `fencing/hung_disk`.
     pub(super) is_releasing_leases: watch::Sender<bool>,
     /// Number of tasks that are waiting to stop until all nodes have removed them from load balancing. Written by the
     /// task runners.

@@ -8,8 +8,8 @@ use swarm_domain::volume::lease::FencingMode;
 use swarm_domain::{Config, Secret, ServiceSpec, Task};
 use swarm_runtime::spec;
 
-use super::shared_state::{LeaderContact, LeaseState, VolumeLeases};
 use super::step::DesiredTaskState;
+use crate::fencing::status::{LeaderContact, VolumeLeaseState, VolumeLeases};
 
 /// Everything that a task's container is created from.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ impl TaskAssignment {
     }
 
     /// The worst state among the leases of the task's volumes, if a standby node takes part in them.
-    pub(super) fn lease_state(&self) -> Option<LeaseState> {
+    pub(super) fn lease_state(&self) -> Option<VolumeLeaseState> {
         let FencingMode::Standby(_) = self.fencing()? else { return None };
         self.written_volumes().filter_map(|it| self.leases.held.get(&it)).map(|it| it.1).max()
     }
@@ -80,7 +80,7 @@ impl TaskAssignment {
     pub(super) fn may_be_duplicate(&self) -> bool {
         let promised = &self.leases.promised;
         self.is_once() && !self.contact.is_connected
-            || self.lease_state().is_some_and(|it| it != LeaseState::Valid)
+            || self.lease_state().is_some_and(|it| it != VolumeLeaseState::Valid)
             || !promised.is_empty() && self.written_volumes().any(|it| promised.contains(&it))
     }
 

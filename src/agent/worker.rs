@@ -15,9 +15,9 @@ use tokio::sync::{Notify, mpsc, watch};
 
 use super::attachment::NetworkAttachmentTaskRunner;
 use super::runner::{TaskRunner, TaskRunnerContext};
-use super::shared_state::{LeaderContact, VolumeLeases};
 use super::step::{DesiredTaskState, ObservedContainer};
 use super::task_assignment::{TaskAssignment, TaskRunnerInputs};
+use crate::fencing::status::{LeaderContact, VolumeLeases};
 
 /// Capacity of each of the worker's two notification queues. One reports task runners that have finished; the other
 /// reports containers whose tasks are not assigned to this node.

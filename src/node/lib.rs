@@ -39,6 +39,6 @@ pub use container_api::relay;
 pub use membership::{NodeHandle, start};
 pub use settings::BackupSchedule;
 pub use settings::{NODE_PORT, NodeSettings};
-pub use swarm_agent::lease_watchdog::run as run_lease_watchdog;
+pub use swarm_agent::fencing::watchdog::run as run_lease_watchdog;
 pub use swarm_dns::run_fallback as run_dns_fallback;
 pub use worker::ShutdownKind;

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use anyhow::Context as _;
 use swarm_agent::ClusterLeaveMode;
-use swarm_agent::lease_watchdog::WatchdogProcess;
+use swarm_agent::fencing::watchdog::WatchdogProcess;
 use swarm_api::LeaveMode;
 use swarm_domain::NodeId;
 use swarm_domain::access::swarm_api::node_socket;

@@ -142,7 +142,7 @@ impl Fixture {
             runtime: runtime as Arc<dyn Runtime>,
             link: Arc::new(Link { sessions, output: sender }),
             overlay: Arc::new(BridgeOnly),
-            watchdog: Arc::new(swarm_agent::lease_watchdog::EmbeddedWatchdog::new(
+            watchdog: Arc::new(swarm_agent::fencing::watchdog::EmbeddedWatchdog::new(
                 self.env.clone(),
             )),
         };

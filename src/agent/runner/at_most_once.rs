@@ -7,7 +7,7 @@ use swarm_runtime::ContainerPhase;
 
 use super::TaskRunner;
 use super::volume_lease::LeaseEnd;
-use crate::shared_state::LeaderContact;
+use crate::fencing::status::LeaderContact;
 use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::task_assignment::TaskAssignment;
 

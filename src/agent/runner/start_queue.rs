@@ -40,7 +40,7 @@ pub(super) async fn with_permit<T, P>(
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::shared_state::LeaderContact;
+    use crate::fencing::status::LeaderContact;
 
     #[tokio::test]
     async fn cancelled_task_leaves_the_queue() {

@@ -11,7 +11,7 @@ use swarm_domain::volume::lease::FencingMode;
 use swarm_runtime::{Error, FenceAction, PauseState};
 
 use super::TaskRunner;
-use crate::shared_state::LeaseState;
+use crate::fencing::status::VolumeLeaseState;
 use crate::step::{DesiredTaskState, ObservedContainer};
 use crate::task_assignment::TaskAssignment;
 
@@ -38,7 +38,7 @@ impl LeaseEnd {
 
 /// Completes when the lease of a task's volume expires, which interrupts whatever its runner does.
 pub(super) async fn expiry(mut wanted: tokio::sync::watch::Receiver<TaskAssignment>) {
-    if wanted.wait_for(|it| it.lease_state() >= Some(LeaseState::Expired)).await.is_err() {
+    if wanted.wait_for(|it| it.lease_state() >= Some(VolumeLeaseState::Expired)).await.is_err() {
         std::future::pending().await
     }
 }
@@ -50,7 +50,7 @@ impl TaskRunner {
 
     /// Whether the task may be writing under a lease that has not expired yet.
     pub(super) fn is_leased(&self, wanted: &TaskAssignment) -> bool {
-        self.has_started() && wanted.lease_state().is_some_and(|it| it < LeaseState::Expired)
+        self.has_started() && wanted.lease_state().is_some_and(|it| it < VolumeLeaseState::Expired)
     }
 
     /// Carries out what the lease of the task's volume demands. Returns whether the runner may take its next step.
@@ -60,23 +60,23 @@ impl TaskRunner {
         let is_wanted = wanted.goal <= DesiredTaskState::Run;
         if self.has_started() && self.fencing.lease_end != Some(LeaseEnd::Killed) {
             match state {
-                Some(LeaseState::Expired) if is_wanted => {
+                Some(VolumeLeaseState::Expired) if is_wanted => {
                     return self.pause_for_lease(wanted).await;
                 }
-                Some(LeaseState::Valid | LeaseState::Released) if is_paused => {
+                Some(VolumeLeaseState::Valid | VolumeLeaseState::Released) if is_paused => {
                     return self.resume_after_lease().await;
                 }
-                Some(LeaseState::Expired | LeaseState::Revoked) => {
+                Some(VolumeLeaseState::Expired | VolumeLeaseState::Revoked) => {
                     return self.kill_for_lease().await;
                 }
                 None if is_paused && wanted.fencing() == Some(FencingMode::NoSuccessor) => {
                     return self.resume_after_lease().await;
                 }
                 None if is_paused => return self.kill_for_lease().await,
-                Some(LeaseState::Released) if is_wanted => {
+                Some(VolumeLeaseState::Released) if is_wanted => {
                     self.fencing.lease_end = Some(LeaseEnd::HostShutdown)
                 }
-                Some(LeaseState::Valid | LeaseState::Released) | None => {}
+                Some(VolumeLeaseState::Valid | VolumeLeaseState::Released) | None => {}
             }
         }
         if self.fencing.lease_end.is_some() {

@@ -233,7 +233,7 @@ impl TestNode {
                 output: Arc::clone(&self.output),
                 caller: Arc::clone(&self.caller),
             }),
-            watchdog: Arc::new(crate::lease_watchdog::EmbeddedWatchdog::new(self.env.clone())),
+            watchdog: Arc::new(crate::fencing::watchdog::EmbeddedWatchdog::new(self.env.clone())),
             overlay: Arc::clone(&self.overlay_driver) as Arc<dyn OverlayDriver>,
         };
         let agent = start(settings, deps, &scope).await.unwrap();

@@ -9,8 +9,8 @@ use std::{fmt, io};
 
 use async_trait::async_trait;
 use futures::future::BoxFuture;
-use swarm_agent::lease_watchdog::{
-    LeaseTable, LeaseWatchdog, WatchdogLink, WatchdogRequest, WritePermit, WriterContainers,
+use swarm_agent::fencing::watchdog::{
+    LeaseWatchdog, VolumeLeaseTable, WatchdogLink, WatchdogRequest, WritePermit, WriterContainers,
 };
 use swarm_domain::{TaskId, Timestamp};
 use swarm_env::{Clock, Env, Instant};
@@ -123,7 +123,7 @@ impl WatchdogLink for Link {
         self.env.clock.instant()
     }
 
-    async fn call(&self, request: WatchdogRequest) -> io::Result<LeaseTable> {
+    async fn call(&self, request: WatchdogRequest) -> io::Result<VolumeLeaseTable> {
         while self.watchdog.process.lock().unwrap().as_ref().is_some_and(|it| it.hangs) {
             self.env.clock.sleep(POLL_INTERVAL).await;
         }

@@ -9,7 +9,8 @@ use swarm_domain::AssignmentSet;
 use swarm_domain::volume::lease::VolumeLease;
 
 use crate::AgentHandle;
-use crate::shared_state::{ClusterLeaveProgress, DaemonStopProgress};
+use crate::fencing::status::DaemonStopProgress;
+use crate::shared_state::ClusterLeaveProgress;
 use crate::stop_order::TaskStopOrdering;
 
 /// The time for copying the last writes, beyond that which the writers may take to stop.

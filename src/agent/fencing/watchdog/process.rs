@@ -30,7 +30,7 @@ use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::Mutex;
 
 use super::containers::HostContainers;
-use super::{LeaseTable, LeaseWatchdog, WatchdogLink, WatchdogRequest};
+use super::{LeaseWatchdog, VolumeLeaseTable, WatchdogLink, WatchdogRequest};
 
 /// The name of the control socket in the run directory.
 const SOCKET_FILE: &str = "lease-watchdog.sock";
@@ -125,7 +125,7 @@ impl WatchdogLink for WatchdogProcess {
         self.clock.instant()
     }
 
-    async fn call(&self, request: WatchdogRequest) -> io::Result<LeaseTable> {
+    async fn call(&self, request: WatchdogRequest) -> io::Result<VolumeLeaseTable> {
         // A call that fails or is cancelled closes its connection, so that the next one reads no late response.
         let known = self.connection.lock().await.take();
         let mut connection = match known {

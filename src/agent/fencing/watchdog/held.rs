@@ -5,7 +5,7 @@ use std::time::Duration;
 use serde::{Deserialize, Serialize};
 use swarm_env::Instant;
 
-use crate::shared_state::LeaseState;
+use crate::fencing::status::VolumeLeaseState;
 
 /// How long the standby node gets to renew an expired lease once the leader is back.
 const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
@@ -13,7 +13,7 @@ const RESUME_TIMEOUT: Duration = Duration::from_secs(5);
 /// The lease of a volume that has a standby node.
 #[derive(Clone, Copy, Debug, Default, Serialize, Deserialize)]
 pub(super) struct HeldLease {
-    pub(super) state: LeaseState,
+    pub(super) state: VolumeLeaseState,
     /// When the lease expires, or has expired.
     pub(super) valid_until: Instant,
     /// The end of the standby node's last renewal.
@@ -23,15 +23,15 @@ pub(super) struct HeldLease {
 }
 
 impl HeldLease {
-    pub(super) fn new(state: LeaseState) -> Self {
+    pub(super) fn new(state: VolumeLeaseState) -> Self {
         Self { state, ..Self::default() }
     }
 
     /// Records a renewal by the standby node. Its promise makes it safe to resume.
     pub(super) fn grant(&mut self, until: Instant, now: Instant) {
         self.granted_until = self.granted_until.max(until);
-        if now < until && self.state == LeaseState::Expired {
-            self.state = LeaseState::Valid;
+        if now < until && self.state == VolumeLeaseState::Expired {
+            self.state = VolumeLeaseState::Valid;
             self.leader_back_since = None;
         }
     }
@@ -42,23 +42,27 @@ impl HeldLease {
     pub(super) fn advance(&mut self, now: Instant, leader_until: Instant, writers: usize) {
         let has_leader = now < leader_until;
         self.state = match self.state {
-            LeaseState::Valid if has_leader || now < self.granted_until => LeaseState::Valid,
-            LeaseState::Expired | LeaseState::Revoked if has_leader && writers == 0 => {
-                LeaseState::Valid
+            VolumeLeaseState::Valid if has_leader || now < self.granted_until => {
+                VolumeLeaseState::Valid
             }
-            LeaseState::Expired
+            VolumeLeaseState::Expired | VolumeLeaseState::Revoked if has_leader && writers == 0 => {
+                VolumeLeaseState::Valid
+            }
+            VolumeLeaseState::Expired
                 if has_leader
                     && now >= self.leader_back_since.get_or_insert(now).after(RESUME_TIMEOUT) =>
             {
-                LeaseState::Revoked
+                VolumeLeaseState::Revoked
             }
-            LeaseState::Valid | LeaseState::Released | LeaseState::Expired => LeaseState::Expired,
-            LeaseState::Revoked => LeaseState::Revoked,
+            VolumeLeaseState::Valid | VolumeLeaseState::Released | VolumeLeaseState::Expired => {
+                VolumeLeaseState::Expired
+            }
+            VolumeLeaseState::Revoked => VolumeLeaseState::Revoked,
         };
-        if self.state == LeaseState::Valid {
+        if self.state == VolumeLeaseState::Valid {
             self.valid_until = leader_until.max(self.granted_until);
         }
-        if !has_leader || self.state != LeaseState::Expired {
+        if !has_leader || self.state != VolumeLeaseState::Expired {
             self.leader_back_since = None;
         }
     }
@@ -66,14 +70,19 @@ impl HeldLease {
 
 #[cfg(test)]
 mod tests {
-    use super::LeaseState::{Expired, Revoked, Valid};
+    use super::VolumeLeaseState::{Expired, Revoked, Valid};
     use super::*;
 
     fn at(second: u64) -> Instant {
         Instant(Duration::from_secs(second))
     }
 
-    fn advanced(lease: &mut HeldLease, now: u64, leader_until: u64, writers: usize) -> LeaseState {
+    fn advanced(
+        lease: &mut HeldLease,
+        now: u64,
+        leader_until: u64,
+        writers: usize,
+    ) -> VolumeLeaseState {
         lease.advance(at(now), at(leader_until), writers);
         lease.state
     }

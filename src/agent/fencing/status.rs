@@ -18,7 +18,7 @@ pub(crate) struct LeaderContact {
 
 /// What the writers of a volume with a standby node may do.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) enum LeaseState {
+pub(crate) enum VolumeLeaseState {
     /// They may run.
     #[default]
     Valid,
@@ -50,7 +50,7 @@ pub(crate) enum DaemonStopProgress {
 /// The volume leases that this node holds and grants, by volume.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VolumeLeases {
-    pub(crate) held: BTreeMap<String, (FencingMode, LeaseState)>,
+    pub(crate) held: BTreeMap<String, (FencingMode, VolumeLeaseState)>,
     /// The standby copies on which no task may start, because their source may still write.
     pub(crate) promised: BTreeSet<String>,
     pub(crate) expired: BTreeMap<String, ExpiredLease>,
@@ -63,7 +63,7 @@ pub(crate) struct VolumeLeases {
     pub(crate) suspension_request: Option<Timestamp>,
     /// Whether a suspension is in force.
     pub(crate) is_suspended: bool,
-    /// Written by `volume_leases/shutdown`.
+    /// Written by `shutdown`.
     pub(crate) stopped_at: Option<Timestamp>,
 }
 

@@ -7,8 +7,8 @@ use swarm_domain::volume::lease::{FencingMode, LEASE_PORT, VolumeLease};
 use swarm_domain::{AssignmentSet, NodeId, Task, TaskState};
 
 use crate::AgentHandle;
-use crate::lease_watchdog::config::{
-    GrantedLease, LeaseConfig, LeasePeer, SourceStatus, WriterConfig,
+use crate::fencing::watchdog::config::{
+    GrantedLease, LeasePeer, SourceStatus, WatchdogConfig, WriterConfig,
 };
 
 impl AgentHandle {
@@ -19,10 +19,14 @@ impl AgentHandle {
     }
 
     /// Returns the configuration without the leader's acknowledgement, and without a suspension.
-    pub(super) fn lease_config(&self, set: &AssignmentSet, lost: &BTreeSet<NodeId>) -> LeaseConfig {
+    pub(super) fn lease_config(
+        &self,
+        set: &AssignmentSet,
+        lost: &BTreeSet<NodeId>,
+    ) -> WatchdogConfig {
         let own = self.settings.node;
         let modes = self.fencing_modes(set);
-        let mut config = LeaseConfig {
+        let mut config = WatchdogConfig {
             lease: self.settings.timing.volume_lease,
             expiry: self.settings.timing.volume_lease_expiry(),
             is_releasing: *self.shared.is_releasing_leases.borrow(),
@@ -30,7 +34,7 @@ impl AgentHandle {
                 .tasks()
                 .filter_map(|it| Some((it.id, self.writer(set, &modes, it)?)))
                 .collect_map(),
-            ..LeaseConfig::default()
+            ..WatchdogConfig::default()
         };
         for lease in set.volume_leases() {
             let Some(standby) = lease.standby else { continue };

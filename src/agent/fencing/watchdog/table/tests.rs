@@ -38,7 +38,7 @@ fn at(second: u64) -> Instant {
     Instant(Duration::from_secs(second))
 }
 
-fn source_config(mode: FencingMode, acked_at: Instant) -> LeaseConfig {
+fn source_config(mode: FencingMode, acked_at: Instant) -> WatchdogConfig {
     let writer = WriterConfig {
         mode,
         volumes: [VOLUME.to_owned()].into(),
@@ -47,20 +47,20 @@ fn source_config(mode: FencingMode, acked_at: Instant) -> LeaseConfig {
         is_running: true,
     };
     let held = (VOLUME.to_owned(), LeasePeer { node: STANDBY, addr: None });
-    LeaseConfig {
+    WatchdogConfig {
         acked_at,
         lease: TIMING.volume_lease,
         held: matches!(mode, FencingMode::Standby(_)).then_some(held).into_iter().collect(),
         writers: [(TASK, writer)].into(),
-        ..LeaseConfig::default()
+        ..WatchdogConfig::default()
     }
 }
 
 /// A watchdog's table, and its daemon's copy.
 #[derive(Default)]
 struct Host {
-    table: LeaseTable,
-    copy: LeaseTable,
+    table: VolumeLeaseTable,
+    copy: VolumeLeaseTable,
 }
 
 #[derive(Default)]
@@ -135,7 +135,7 @@ impl World {
             let granted = granted.into_iter().collect();
             let expiry = TIMING.volume_lease_expiry();
             self.standby.table.configure(
-                LeaseConfig { granted, expiry, ..LeaseConfig::default() },
+                WatchdogConfig { granted, expiry, ..WatchdogConfig::default() },
                 now,
                 time,
             );
@@ -205,14 +205,14 @@ fn a_successor_waits_for_time_alone() {
     }
 }
 
-fn permit_after(table: &mut LeaseTable, config: LeaseConfig, second: u64) -> WritePermit {
+fn permit_after(table: &mut VolumeLeaseTable, config: WatchdogConfig, second: u64) -> WritePermit {
     table.configure(config, at(second), Timestamp::default());
     table.writers[&TASK].permit
 }
 
 #[test]
 fn a_late_acknowledgement_revives_no_task() {
-    let table = &mut LeaseTable::default();
+    let table = &mut VolumeLeaseTable::default();
     let mut acked =
         |second| permit_after(table, source_config(FencingMode::Leader, at(second)), second);
     assert_eq!(acked(0), WritePermit::Until(at(30)));
@@ -223,8 +223,9 @@ fn a_late_acknowledgement_revives_no_task() {
 #[test]
 fn a_suspension_lifts_only_the_deadline_that_depends_on_the_leader() {
     let suspended = |mode| {
-        let config = LeaseConfig { suspended_at: Some(Timestamp(1)), ..source_config(mode, at(0)) };
-        permit_after(&mut LeaseTable::default(), config, 600)
+        let config =
+            WatchdogConfig { suspended_at: Some(Timestamp(1)), ..source_config(mode, at(0)) };
+        permit_after(&mut VolumeLeaseTable::default(), config, 600)
     };
     assert_eq!(suspended(FencingMode::Leader), WritePermit::Unlimited);
     assert_eq!(suspended(FencingMode::Standby(STANDBY)), WritePermit::Paused);
@@ -233,7 +234,7 @@ fn a_suspension_lifts_only_the_deadline_that_depends_on_the_leader() {
 #[test]
 fn a_paused_writer_resumes_if_its_standby_is_withdrawn_and_not_if_its_lease_is_gone() {
     let then = |mode| {
-        let table = &mut LeaseTable::default();
+        let table = &mut VolumeLeaseTable::default();
         permit_after(table, source_config(FencingMode::Standby(STANDBY), at(0)), 0);
         permit_after(table, source_config(mode, at(60)), 60)
     };

@@ -36,11 +36,11 @@ use swarm_env::{Env, Instant};
 use swarm_transport::DirectTunnelConnector;
 use tokio::sync::{Notify, watch};
 
-pub use self::config::LeaseConfig;
+pub use self::config::WatchdogConfig;
 #[cfg(any(test, feature = "test-util"))]
 pub use self::embedded::EmbeddedWatchdog;
 pub use self::process::{WatchdogProcess, run};
-pub use self::table::{LeaseTable, WritePermit};
+pub use self::table::{VolumeLeaseTable, WritePermit};
 
 /// How often deadlines are checked while one is near.
 pub(super) const TICK: Duration = Duration::from_millis(200);
@@ -54,8 +54,8 @@ const DAEMON_TIMEOUT: Duration = Duration::from_secs(3);
 pub enum WatchdogRequest {
     Read,
     /// Continues the work of an earlier watchdog from its last known table.
-    Restore(Box<LeaseTable>),
-    Configure(Box<LeaseConfig>),
+    Restore(Box<VolumeLeaseTable>),
+    Configure(Box<WatchdogConfig>),
 }
 
 /// The daemon's connection to its watchdog.
@@ -68,7 +68,7 @@ pub trait WatchdogLink: Send + Sync + Debug {
     ///
     /// # Errors
     /// When no watchdog runs, or it must be replaced.
-    async fn call(&self, request: WatchdogRequest) -> io::Result<LeaseTable>;
+    async fn call(&self, request: WatchdogRequest) -> io::Result<VolumeLeaseTable>;
 
     /// Starts a watchdog with an empty table.
     ///
@@ -127,7 +127,7 @@ pub struct LeaseWatchdog {
 
 #[derive(Debug)]
 struct WatchdogState {
-    table: LeaseTable,
+    table: VolumeLeaseTable,
     containers: Box<dyn WriterContainers>,
 }
 
@@ -137,7 +137,7 @@ impl LeaseWatchdog {
     pub fn new(env: Env, containers: Box<dyn WriterContainers>) -> Self {
         Self {
             env,
-            state: Mutex::new(WatchdogState { table: LeaseTable::default(), containers }),
+            state: Mutex::new(WatchdogState { table: VolumeLeaseTable::default(), containers }),
             connector: watch::Sender::default(),
             requests: watch::Sender::default(),
             renewal_due: Notify::new(),
@@ -150,7 +150,7 @@ impl LeaseWatchdog {
     }
 
     /// Carries out a request. What the returned table says is enforced.
-    pub fn handle(&self, request: WatchdogRequest) -> LeaseTable {
+    pub fn handle(&self, request: WatchdogRequest) -> VolumeLeaseTable {
         let clock = &self.env.clock;
         match request {
             WatchdogRequest::Read => {}

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 use swarm_domain::{Format, Timestamp};
 
-use crate::shared_state::CommittedSuspension;
+use crate::fencing::status::CommittedSuspension;
 
 /// How often a request is repeated until it takes effect, since the cluster's format may have been raised.
 const REPEAT_INTERVAL: Duration = Duration::from_secs(20);

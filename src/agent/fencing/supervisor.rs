@@ -11,10 +11,12 @@ use swarm_domain::{AssignmentSet, Format, NodeId, Timestamp};
 use swarm_env::{Instant, LogThrottle, files};
 use tokio::sync::watch;
 
+use super::leader_timeout;
 use super::suspension::{Suspension, SuspensionNeed};
-use crate::lease_watchdog::{LeaseConfig, LeaseTable, WatchdogRequest};
-use crate::shared_state::{ClusterLeaveProgress, DaemonStopProgress, LeaseState};
-use crate::{AgentHandle, fencing};
+use crate::AgentHandle;
+use crate::fencing::status::{DaemonStopProgress, VolumeLeaseState};
+use crate::fencing::watchdog::{VolumeLeaseTable, WatchdogConfig, WatchdogRequest};
+use crate::shared_state::ClusterLeaveProgress;
 
 /// How often the watchdog is told of the leader's last acknowledgement, while no deadline is near.
 const INTERVAL: Duration = Duration::from_secs(1);
@@ -30,7 +32,7 @@ pub(super) struct WatchdogSupervisor {
     agent: AgentHandle,
     lost_sources: watch::Receiver<BTreeSet<NodeId>>,
     /// The watchdog's last response.
-    table: LeaseTable,
+    table: VolumeLeaseTable,
     is_running: bool,
     /// When the watchdog is called next, if nothing changes.
     due_at: Instant,
@@ -56,7 +58,9 @@ impl WatchdogSupervisor {
         let acked_at = match &found {
             Some(table) => table.config.acked_at,
             None => Instant(
-                link.now().0.saturating_sub(fencing::time_since_last_ack(env, &agent.settings)),
+                link.now()
+                    .0
+                    .saturating_sub(leader_timeout::time_since_last_ack(env, &agent.settings)),
             ),
         };
         let table = found.unwrap_or_else(|| table_from_journal(&agent));
@@ -92,7 +96,7 @@ impl WatchdogSupervisor {
                 shared.daemon_stop.send_replace(DaemonStopProgress::Prepared);
                 return;
             }
-            let has_writers = fencing::has_at_most_once_task(&sets.borrow());
+            let has_writers = leader_timeout::has_at_most_once_task(&sets.borrow());
             tokio::select! {
                 biased;
                 // A new request gets a new response, which has the cluster's present format.
@@ -145,7 +149,7 @@ impl WatchdogSupervisor {
         }
     }
 
-    fn suspension_need(&self, config: &LeaseConfig) -> SuspensionNeed {
+    fn suspension_need(&self, config: &WatchdogConfig) -> SuspensionNeed {
         let AgentHandle { shared, settings, deps, .. } = &self.agent;
         let is_stopping = *shared.daemon_stop.borrow() != DaemonStopProgress::NotRequested;
         let follows_leader = config.depends_on_leader();
@@ -162,7 +166,7 @@ impl WatchdogSupervisor {
         }
     }
 
-    async fn configure(&mut self, config: LeaseConfig) {
+    async fn configure(&mut self, config: WatchdogConfig) {
         let link = Arc::clone(&self.agent.deps.watchdog);
         let is_needed = !config.is_empty();
         // The task runners must know of a promise before the source does.
@@ -191,7 +195,7 @@ impl WatchdogSupervisor {
     }
 
     /// Sends the configuration to the watchdog, or else to a new one.
-    async fn call(&mut self, config: &LeaseConfig) -> Option<LeaseTable> {
+    async fn call(&mut self, config: &WatchdogConfig) -> Option<VolumeLeaseTable> {
         let clock = &self.agent.deps.env.clock;
         let link = &self.agent.deps.watchdog;
         let configure = || link.call(WatchdogRequest::Configure(Box::new(config.clone())));
@@ -221,7 +225,7 @@ impl WatchdogSupervisor {
     fn publish(&self, set: &AssignmentSet) {
         let table = &self.table;
         let is_leaving = *self.agent.shared.leaving.borrow() != ClusterLeaveProgress::NotLeaving;
-        let least = if is_leaving { LeaseState::Released } else { LeaseState::Valid };
+        let least = if is_leaving { VolumeLeaseState::Released } else { VolumeLeaseState::Valid };
         let held = self.agent.fencing_modes(set).into_iter().map(|(volume, mode)| {
             let state = table.state_of(&volume).map(|it| it.max(least)).unwrap_or_default();
             (volume, (mode, state))
@@ -280,9 +284,9 @@ fn write_suspension(agent: &AgentHandle, active: Option<Timestamp>) {
 }
 
 /// Returns a table in which the leases of paused tasks have expired.
-fn table_from_journal(agent: &AgentHandle) -> LeaseTable {
+fn table_from_journal(agent: &AgentHandle) -> VolumeLeaseTable {
     let set = Arc::clone(&agent.shared.assignments.borrow());
-    let mut table = LeaseTable::default();
+    let mut table = VolumeLeaseTable::default();
     for (task, writer) in agent.lease_config(&set, &BTreeSet::new()).writers {
         let reason = agent.shared.status(task).and_then(|it| it.pause_reason());
         if reason == Some(PauseReason::LeaseExpired) {

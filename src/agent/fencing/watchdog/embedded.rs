@@ -9,7 +9,7 @@ use swarm_domain::TaskId;
 use swarm_env::{Env, Instant};
 
 use super::{
-    LeaseTable, LeaseWatchdog, WatchdogLink, WatchdogRequest, WritePermit, WriterContainers,
+    LeaseWatchdog, VolumeLeaseTable, WatchdogLink, WatchdogRequest, WritePermit, WriterContainers,
 };
 
 #[derive(Debug)]
@@ -42,7 +42,7 @@ impl WatchdogLink for EmbeddedWatchdog {
         self.env.clock.instant()
     }
 
-    async fn call(&self, request: WatchdogRequest) -> io::Result<LeaseTable> {
+    async fn call(&self, request: WatchdogRequest) -> io::Result<VolumeLeaseTable> {
         let running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
         Ok(running.as_ref().ok_or(io::ErrorKind::NotConnected)?.handle(request))
     }

@@ -10,10 +10,10 @@ use swarm_env::Instant;
 use swarm_wire::node::VolumeLeaseRequest;
 
 use super::TICK;
-use super::config::{LeaseConfig, LeasePeer, WriterConfig};
+use super::config::{LeasePeer, WatchdogConfig, WriterConfig};
 use super::held::HeldLease;
 use super::promises::Promises;
-use crate::shared_state::LeaseState;
+use crate::fencing::status::VolumeLeaseState;
 
 /// The standby node is asked once less than this is left of the leader's renewal.
 const RENEWAL_MARGIN: Duration = Duration::from_secs(6);
@@ -23,8 +23,8 @@ const PAUSE_DELAY: Duration = Duration::from_millis(800);
 /// All that a watchdog knows. Its daemon keeps a copy, from which a new watchdog continues.
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LeaseTable {
-    pub(crate) config: LeaseConfig,
+pub struct VolumeLeaseTable {
+    pub(crate) config: WatchdogConfig,
     held: BTreeMap<String, HeldLease>,
     promises: Promises,
     /// The standby copies that may take over, as of the last configuration.
@@ -66,17 +66,17 @@ impl Writer {
     }
 }
 
-impl LeaseTable {
+impl VolumeLeaseTable {
     /// Applies a configuration, and returns the tasks that it no longer has.
     pub(crate) fn configure(
         &mut self,
-        config: LeaseConfig,
+        config: WatchdogConfig,
         now: Instant,
         time: Timestamp,
     ) -> BTreeMap<TaskId, Writer> {
         // A deadline that has passed unnoticed counts: a successor may have started since.
         self.advance(now);
-        let is_first = self.config == LeaseConfig::default();
+        let is_first = self.config == WatchdogConfig::default();
         let before = std::mem::replace(&mut self.config, config);
         if is_first {
             self.assume_renewals(now, time);
@@ -111,7 +111,7 @@ impl LeaseTable {
 
     /// Treats a lease as expired, because a pause has outlasted the watchdog that knew of it.
     pub(crate) fn assume_expiry(&mut self, volume: &str) {
-        self.held.insert(volume.to_owned(), HeldLease::new(LeaseState::Expired));
+        self.held.insert(volume.to_owned(), HeldLease::new(VolumeLeaseState::Expired));
     }
 
     /// Treats every granted lease as renewed, which an earlier process may have done a moment ago.
@@ -170,7 +170,7 @@ impl LeaseTable {
     }
 
     /// The configuration that leaves the running tasks to a daemon that has no watchdog.
-    pub(crate) fn config_without_deadlines(&self) -> LeaseConfig {
+    pub(crate) fn config_without_deadlines(&self) -> WatchdogConfig {
         let mut config = self.config.clone();
         for (task, writer) in &mut config.writers {
             if self.writers.get(task).is_some_and(|it| it.permit < WritePermit::Paused) {
@@ -192,7 +192,7 @@ impl LeaseTable {
     }
 
     /// The state of a volume's lease, if a standby node takes part in it.
-    pub(crate) fn state_of(&self, volume: &str) -> Option<LeaseState> {
+    pub(crate) fn state_of(&self, volume: &str) -> Option<VolumeLeaseState> {
         self.held.get(volume).map(|it| it.state)
     }
 
@@ -225,7 +225,7 @@ impl LeaseTable {
         let release = self.config.is_releasing;
         let mut requests = BTreeMap::new();
         for (volume, standby) in &self.config.held {
-            let has_expired = self.state_of(volume) >= Some(LeaseState::Expired);
+            let has_expired = self.state_of(volume) >= Some(VolumeLeaseState::Expired);
             let is_in_use = self.writers_of(volume).any(|it| it.has_process != Some(false));
             let is_due = match release {
                 true => has_expired,

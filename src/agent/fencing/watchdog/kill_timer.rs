@@ -15,7 +15,7 @@ use swarm_env::{Env, Instant, files, helper_process};
 use swarm_runtime::docker::freezer::is_container_id;
 use tokio::process::Child;
 
-use crate::fencing::uptime;
+use crate::fencing::leader_timeout::uptime;
 
 const SCRIPT: &str = include_str!("kill_timer.sh");
 

@@ -12,7 +12,7 @@ use swarm_env::Instant;
 /// The leases of a node, and the tasks that depend on them.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub struct LeaseConfig {
+pub struct WatchdogConfig {
     /// The send time of the last heartbeat that the leader has acknowledged.
     pub(crate) acked_at: Instant,
     /// `Timing::volume_lease`.
@@ -33,7 +33,7 @@ pub struct LeaseConfig {
     pub(crate) writers: BTreeMap<TaskId, WriterConfig>,
 }
 
-impl LeaseConfig {
+impl WatchdogConfig {
     /// Whether a task runs only while the leader acknowledges heartbeats.
     pub(crate) fn depends_on_leader(&self) -> bool {
         self.writers.values().any(|it| it.mode == FencingMode::Leader)
