@@ -29,9 +29,10 @@ def make_parser() -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser("scripts/campaign.sh", description=__doc__, allow_abbrev=False)
     add = parser.add_argument
     add("names", nargs="*", metavar="CASE", help="such as two-workers:none, or one-worker:host-killed-writer-60s+deploy@5")
-    add("--singles", action="store_true", help="every kind of fault, for every role")
+    add("--singles", action="store_true", help="every operation, and every kind of fault for every role")
     add("--all-layouts", action="store_true", help="with --singles: for every role in every layout")
     add("--seconds", type=positive, help="with --singles: the length of all faults")
+    add("--scenarios", action="store_true", help="the cases that cases.py lists by name")
     add("--seeded", type=positive, default=0, metavar="N", help="N random cases: pairs, other lengths, deploys, drains and scaling")
     add("--seed", type=int, default=1, help="the seed of the first random case (default: 1)")
     add("--only", default="", metavar="REGEX", help="only the cases whose names contain a match")
@@ -48,7 +49,9 @@ def make_parser() -> argparse.ArgumentParser:
 def select(options: argparse.Namespace) -> list[cases.Case]:
     selected = [cases.parse(it) for it in options.names]
     for case in cases.singles(all_layouts=options.all_layouts) if options.singles else []:
-        selected.append(cases.Case(case.layout, (dataclasses.replace(case.faults[0], seconds=options.seconds or case.seconds),)))
+        faults = tuple(dataclasses.replace(it, seconds=options.seconds or it.seconds) for it in case.faults)
+        selected.append(dataclasses.replace(case, faults=faults))
+    selected += [cases.parse(it) for it in cases.SCENARIOS if options.scenarios]
     selected += [cases.seeded(options.seed + it) for it in range(options.seeded)]
     return [it for it in dict.fromkeys(selected) if re.search(options.only, str(it))]
 
@@ -93,10 +96,10 @@ def main() -> bool:
     except (ValueError, re.error) as error:
         parser.error(str(error))
     if not selected:
-        parser.error("no case is selected: name one, or pass --singles or --seeded")
+        parser.error("no case is selected: name one, or pass --singles, --scenarios or --seeded")
     if not options.list:
         return play(selected, rules, options)
-    seconds = sum(it.seconds + cases.OVERHEAD_SECONDS for it in selected) / min(options.labs, len(selected))
+    seconds = sum(it.expected_seconds for it in selected) / min(options.labs, len(selected))
     print(*selected, sep="\n")
     print(f"campaign: {len(selected)} cases, about {seconds / 60:.0f} minutes", file=sys.stderr)
     return True

@@ -12,6 +12,8 @@ class Layout:
     hosts: int
     managers: int
     roles: tuple[str, ...]
+    # Whether the database is new, and was still being initialized when its first standby copy was due.
+    is_new: bool = False
 
 
 LAYOUTS = {
@@ -19,18 +21,21 @@ LAYOUTS = {
     "manager-writes": Layout(3, 1, ("worker", "writer", "standby")),
     "one-worker": Layout(2, 1, ("manager", "writer")),
     "three-managers": Layout(3, 3, ("leader", "writer", "standby")),
+    "new-database": Layout(3, 1, ("manager", "writer", "standby"), is_new=True),
 }
+GENERATED_LAYOUTS = {name: it for name, it in LAYOUTS.items() if not it.is_new}
 
 # A single fault lasts until the last timer that it can start has expired: a lease, the wait for a successor, or an alarm.
 BRIEF, PAST_LEASE, PAST_SUCCESSOR, PAST_ALARM = 15, 30, 60, 100
 # For each target, the manners in which it can fail, with the length of the single fault.
 KINDS = {
     "daemon": {"killed": PAST_SUCCESSOR, "stopped": PAST_SUCCESSOR, "hung": PAST_SUCCESSOR, "slow": PAST_LEASE, "full": PAST_LEASE},
-    "engine": {"killed": PAST_SUCCESSOR, "stopped": PAST_SUCCESSOR, "hung": PAST_SUCCESSOR},
+    "engine": {"killed": PAST_SUCCESSOR, "stopped": PAST_SUCCESSOR, "hung": PAST_SUCCESSOR, "restarted": BRIEF},
     "proxy": {"killed": BRIEF, "hung": BRIEF},
     "watchdog": {"killed": PAST_LEASE, "hung": PAST_SUCCESSOR},
     "swarm": {"killed": PAST_SUCCESSOR, "hung": PAST_SUCCESSOR},
-    "host": {"killed": PAST_SUCCESSOR, "stopped": PAST_SUCCESSOR, "hung": PAST_SUCCESSOR},
+    "host": {"killed": PAST_SUCCESSOR, "stopped": PAST_SUCCESSOR, "hung": PAST_SUCCESSOR, "rebooted": BRIEF, "reverted": PAST_LEASE},
+    "firewall": {"reloaded": BRIEF},
     "tasks": {"killed": BRIEF},
     "app": {"failing": PAST_ALARM},
     "links": {"dropping": PAST_SUCCESSOR, "rejecting": PAST_SUCCESSOR, "slow": BRIEF},
@@ -40,9 +45,37 @@ KINDS = {
     "leaseport": {"dropping": PAST_LEASE},
     "inbound": {"dropping": PAST_SUCCESSOR},
     "outbound": {"dropping": PAST_SUCCESSOR},
-    "disk": {"full": PAST_LEASE, "short": BRIEF, "hung": PAST_SUCCESSOR, "slow": PAST_LEASE},
+    "disk": {"full": PAST_ALARM, "short": BRIEF, "hung": PAST_ALARM, "slow": PAST_LEASE, "failing": PAST_ALARM},
+    "statedisk": {"full": PAST_LEASE, "hung": PAST_SUCCESSOR},
+    "datadisk": {"full": PAST_ALARM, "hung": PAST_ALARM, "failing": PAST_ALARM},
 }
-OPERATIONS = ("deploy", "drain", "scale")
+# These faults end as soon as they have taken effect. Their length is only the time for which the case goes on.
+MOMENTARY = {"rebooted", "reverted", "restarted"}
+# For each target, the disks of lab.sh that it affects.
+DISKS = {"disk": "both", "statedisk": "state", "datadisk": "data"}
+# The targets whose faults may be rules in the host's own firewall.
+FIREWALL_TARGETS = {"links", "link", "controlport", "dataport", "leaseport"}
+# How long before `host-reverted` its snapshot is taken.
+SNAPSHOT_AGE_SECONDS = 30
+# For each operation, the time for which the case goes on at least.
+OPERATIONS = {"deploy": BRIEF, "drain": BRIEF, "scale": BRIEF, "drain-writer": PAST_LEASE, "reboots": BRIEF, "reboot-all": BRIEF,
+              "deploy-stop-first": PAST_LEASE}
+# A reboot would undo any fault, so these are played alone.
+REBOOTS = ("reboots", "reboot-all")
+# `deploy-stop-first` is not generated: it costs a healthy service a replica by design.
+SEEDED_OPERATIONS = ("deploy", "drain", "scale", "drain-writer")
+# Cases of everyday operation that need a certain layout, or a certain order of events.
+SCENARIOS = (
+    "two-workers:disk-hung-writer-75s+host-killed-writer-40s@70",
+    "one-worker:host-stopped-manager-30s",
+    "one-worker:host-rebooted-writer-30s",
+    "one-worker:reboots",
+    "three-managers:reboots",
+    "three-managers:reboot-all",
+    "two-workers:firewall-reloaded-manager-15s+firewall-reloaded-writer-15s+firewall-reloaded-standby-15s+tasks-killed-writer-30s@5",
+    "new-database:host-killed-writer-60s",
+    "manager-writes:host-killed-worker-45s+host-killed-standby-45s+deploy-stop-first@12",
+)
 LENGTH_WEIGHTS = {3: 12, 8: 12, 15: 16, 30: 20, 60: 20, 100: 12, 330: 2, 600: 1}
 OFFSETS = (0, 1, 5, 12, 25, 45)
 # The usual time to arrange a lab and to see it recover.
@@ -60,11 +93,25 @@ class Fault:
     def __str__(self) -> str:
         return f"{self.target}-{self.manner}-{self.role}-{self.seconds}s" + (f"@{self.offset}" if self.offset else "")
 
+    @property
+    def affects_whole_host(self) -> bool:
+        """A failed disk is repaired by a reboot."""
+        return self.target == "host" or self.target in DISKS and self.manner == "failing"
+
+    def is_ended_by(self, other: "Fault") -> bool:
+        """Whether this is a disk that hangs until the other fault has cut the power."""
+        is_off_at_end = self.offset < other.offset < self.offset + self.seconds < other.offset + other.seconds
+        return self.target in DISKS and self.manner == "hung" and (other.target, other.manner) == ("host", "killed") and is_off_at_end
+
     def conflicts_with(self, other: "Fault") -> bool:
         """Whether injecting or ending one of the faults would undo the other. The target `app` is the same for all roles."""
         targets = {self.target, other.target}
         share_process = "swarm" in targets and bool(targets & {"daemon", "proxy", "watchdog"})
-        return targets == {"app"} or self.role == other.role and (len(targets) == 1 or "host" in targets or share_process)
+        share_disk = "disk" in targets and targets <= DISKS.keys()
+        share_firewall = "firewall" in targets and bool(targets & FIREWALL_TARGETS)
+        share_host = (self.affects_whole_host or other.affects_whole_host) and not (self.is_ended_by(other) or other.is_ended_by(self))
+        is_shared = len(targets) == 1 or share_host or share_process or share_disk or share_firewall
+        return targets == {"app"} or self.role == other.role and is_shared
 
 
 @dataclass(frozen=True)
@@ -87,7 +134,24 @@ class Case:
 
     @property
     def seconds(self) -> int:
-        return max([it.offset + it.seconds for it in self.faults] + [it.offset + BRIEF for it in self.operations], default=BRIEF)
+        ends = [it.offset + it.seconds for it in self.faults] + [it.offset + OPERATIONS[it.name] for it in self.operations]
+        return max(ends, default=BRIEF)
+
+    @property
+    def lead_seconds(self) -> int:
+        """The time that the snapshots need before the case begins."""
+        return max([0] + [SNAPSHOT_AGE_SECONDS - it.offset for it in self.faults if it.manner == "reverted"])
+
+    @property
+    def expected_seconds(self) -> int:
+        """The usual time for which the case occupies a lab."""
+        reboots = LAYOUTS[self.layout].hosts if any(it.name == "reboots" for it in self.operations) else 0
+        return self.lead_seconds + self.seconds + OVERHEAD_SECONDS + reboots * BRIEF
+
+    @property
+    def spoils_lab(self) -> bool:
+        """Whether the next case needs a new lab: only a restart of the engine restores its firewall rules."""
+        return any(it.target == "firewall" for it in self.faults)
 
 
 def parse(name: str) -> Case:
@@ -105,13 +169,17 @@ def parse(name: str) -> Case:
             raise ValueError(f"{name}: unknown fault or operation '{part}': see --list --singles --all-layouts")
     if any(a.conflicts_with(b) for a, b in itertools.combinations(faults, 2)):
         raise ValueError(f"{name}: two faults affect the same process or link: give one of them another role")
+    if any(it.name in REBOOTS for it in operations) and len(faults) + len(operations) > 1:
+        raise ValueError(f"{name}: {' and '.join(REBOOTS)} are played alone: use host-rebooted beside other faults and operations")
     return Case(layout, tuple(faults), tuple(operations))
 
 
 def singles(*, all_layouts: bool) -> list[Case]:
-    """Returns every kind of fault for every role: in the first layout that has the role, or in all."""
+    """Returns every operation, and every kind of fault for every role: in the first layout that has the role, or in all."""
     cases, covered = [], set[str]()
-    for name, layout in LAYOUTS.items():
+    for name, layout in GENERATED_LAYOUTS.items():
+        if all_layouts or not covered:
+            cases += [Case(name, (), (Operation(it),)) for it in SEEDED_OPERATIONS + REBOOTS]
         roles = [it for it in layout.roles if all_layouts or it not in covered]
         covered.update(roles)
         for target, manners in KINDS.items():
@@ -121,7 +189,7 @@ def singles(*, all_layouts: bool) -> list[Case]:
 
 def seeded(seed: int) -> Case:
     rng = random.Random(seed)
-    [layout] = rng.choices(list(LAYOUTS), [5, 1, 2, 2])
+    [layout] = rng.choices(list(GENERATED_LAYOUTS), [5, 1, 2, 2])
 
     def draw(offset: int) -> Fault:
         target, manner = rng.choice([(target, manner) for target, manners in KINDS.items() for manner in manners])
@@ -135,5 +203,5 @@ def seeded(seed: int) -> Case:
     second = first
     while second.conflicts_with(first):
         second = draw(rng.choice(offsets))
-    operation = Operation(rng.choice(OPERATIONS), 0 if first.offset else rng.choice(offsets))
+    operation = Operation(rng.choice(SEEDED_OPERATIONS), 0 if first.offset else rng.choice(offsets))
     return Case(layout, (first, second) if is_pair else (first,), (operation,) if has_operation else ())

@@ -6,9 +6,10 @@ import sys
 import time
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 from .cases import LAYOUTS
-from .history import REPLICAS
+from .history import REPLICAS, Readiness
 from .lab import ROOT, Lab, LabError, run
 from .records import DATABASE, Heartbeat, Record, Request, Task, Write, decode
 from .workload import ALERT_ADDRESS, APP_PORT, ROUTE, SHARED
@@ -17,11 +18,13 @@ IMAGE = "swarm/campaign"
 WORKLOAD = "/usr/bin/python3 -BSm campaign.workload"
 PATHS_PER_HOST = 6
 PATIENCE_SECONDS = 90
+# While this file exists in the shared directory, database.sh keeps `initdb` from finishing.
+PAUSE_FILE = "pause-initdb"
 
 
-def wait_for(problem: Callable[[], str]) -> str:
+def wait_for(problem: Callable[[], str], seconds: float = PATIENCE_SECONDS) -> str:
     """Waits until a function names no problem, and returns the one that remains."""
-    deadline = time.time() + PATIENCE_SECONDS
+    deadline = time.time() + seconds
     while True:
         try:
             found = problem()
@@ -87,8 +90,8 @@ class Cluster:
         third = next((it for it in self.hosts if it not in (writer, standby)), standby)
         if self._hosts_of("app") != sorted([writer, third]):
             self._place("app", sorted([writer, third]))
-        if writer != current:
-            self._create_database(writer)
+        if writer != current or self.layout.is_new:
+            self._create_database(writer, standby)
         # The standby copy leaves a paused node.
         self.activate([writer, standby])
         require(lambda: self._failover_problem(writer, standby))
@@ -106,12 +109,20 @@ class Cluster:
 
     def copies(self, manager: int, timeout: float = 10) -> tuple[int, int]:
         """Returns the hosts of the database's volume and of its standby copy; 0 for one that does not exist."""
-        volumes = [it for it in self.lab.get(manager, "/x/v1/volumes", timeout) if it["Name"] == self.volume]
-        current = next((it for it in volumes if it.get("Standing") == "current"), None)
+        current = self._current_volume(manager, timeout)
         if not current:
             return 0, 0
         copy = current.get("Copy") or {}
         return _number(current["Hostname"]), _number(copy["Node"]) if copy.get("Of") and copy.get("Node") else 0
+
+    def readiness(self, manager: int, timeout: float) -> Readiness | None:
+        current = self._current_volume(manager, timeout)
+        is_ready = (current.get("Failover") or {}).get("Ready", False)
+        return Readiness(time.time(), _number(current["Hostname"]), is_ready) if current else None
+
+    def kept_volumes(self) -> set[str]:
+        """Returns the volumes in which the hosts keep superseded data, as HOST/NAME."""
+        return {f"host-{host}/{it.name}" for host in self.hosts for it in self.lab.data_root(host).glob("volumes/*-before-*")}
 
     def problem(self) -> str:
         """Returns what has not worked in the last seconds, or an empty string."""
@@ -139,6 +150,10 @@ class Cluster:
     def rows(self) -> list[int]:
         return [int(it) for it in run(*self._beside_hosts("rows", self.copies(1)[0] or 1)).split()]
 
+    def _current_volume(self, manager: int, timeout: float = 10) -> dict[str, Any]:
+        volumes = self.lab.get(manager, "/x/v1/volumes", timeout)
+        return next((it for it in volumes if it["Name"] == self.volume and it.get("Standing") == "current"), {})
+
     def _beside_hosts(self, *arguments: object) -> list[str]:
         return ["nsenter", f"--net=/run/netns/{self.lab.name}-ul", sys.executable, "-BSm", "campaign.workload", *map(str, arguments)]
 
@@ -150,7 +165,7 @@ class Cluster:
                        f"--mount=type=bind,source={self._shared},target={SHARED}", *(f"--env={it}" for it in variables),
                        IMAGE, *command.split())
 
-    def _create_database(self, writer: int) -> None:
+    def _create_database(self, writer: int, standby: int) -> None:
         if self.volume:
             self.lab.swarm(1, "service", "rm", DATABASE)
             require(lambda: "the previous database still runs" if self._hosts_of(DATABASE) else "")
@@ -159,10 +174,20 @@ class Cluster:
         self.records = [it for it in self.records if not (isinstance(it, Write) and it.slot == DATABASE)]
         self.volume = f"data-{int(time.time())}"
         self.activate([writer])
+        if self.layout.is_new:
+            (self._shared / PAUSE_FILE).touch()
+        # The case of a new database must begin before the first copy is updated.
+        interval = 30 if self.layout.is_new else 10
         # No fault outlasts the maximum age, which therefore never excuses a missing failover.
         self._create(DATABASE, f"--once --mount source={self.volume},target=/data --publish 5432:5432 --stop-signal INT "
-                     "--readiness tcp://:5432,interval=1s --label swarm.failover.every=10s --label swarm.failover.max-age=20m",
+                     f"--readiness tcp://:5432,interval=1s --label swarm.failover.every={interval}s --label swarm.failover.max-age=20m",
                      f"sh {SHARED}/campaign/database.sh")
+        if self.layout.is_new:
+            require(lambda: "" if self.copies(1)[0] else "the database has no volume")
+            self.activate([writer, standby])
+            # The cluster may also decline to copy a database that is not ready.
+            wait_for(lambda: "" if self.copies(1)[1] else "there is no copy", 20)
+            (self._shared / PAUSE_FILE).unlink()
         require(lambda: "" if any(self._shared.glob("database-*")) else "the database has not started")
 
     def _place(self, service: str, hosts: list[int]) -> None:
@@ -190,8 +215,9 @@ class Cluster:
     def _failover_problem(self, writer: int, standby: int) -> str:
         if (copies := self.copies(1)) != (writer, standby):
             return f"the volume and its standby copy are on the hosts {copies}, not on {writer} and {standby}"
-        states = [it["Failover"] for it in self.lab.get(1, "/x/v1/volumes") if it["Name"] == self.volume and it.get("Failover")]
-        return "" if any(it["Ready"] for it in states) else f"the volume could not fail over: {states}"
+        state = self._current_volume(1).get("Failover") or {}
+        # Nobody would decide on a failover after the loss of the only manager.
+        return "" if state.get("Ready") or self.managers == [writer] else f"the volume could not fail over: {state}"
 
     def _cluster_problem(self) -> str:
         if any(it["Status"]["State"] != "ready" for it in self.lab.get(1, "/nodes")):

@@ -11,6 +11,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+from .cases import DISKS
 from .workload import BUG_FILE
 
 ROOT = Path(__file__).resolve().parents[2]
@@ -38,7 +39,7 @@ class Lab:
         self._engine_settings = state / "engine.json"
         self._engine_lock = threading.Lock()
         self._env = os.environ | {"LAB_NAME": name, "LAB_STATE": str(state), "SWARM_BIN": str(program), "LAB_DISK": "400M",
-                                  "LAB_DOCKERD": f"--config-file {self._engine_settings}"}
+                                  "LAB_DATA_DISK": "1G", "LAB_DOCKERD": f"--config-file {self._engine_settings}"}
 
     def act(self, *arguments: object, fault: str = "") -> str:
         return run(ROOT / "scripts/lab.sh", *arguments, env=self._env | {"LAB_FAULT": fault})
@@ -50,6 +51,13 @@ class Lab:
 
     def disk(self, host: int) -> Path:
         return self.state / f"{self.name}-h{host}"
+
+    def data_root(self, host: int) -> Path:
+        """Returns the engine's directory of a running host, which is mounted only there."""
+        try:
+            return Path("/proc", (self.disk(host) / "pid").read_text().strip(), "root/var/lib/docker")
+        except FileNotFoundError as error:
+            raise LabError(f"host {host} is not running") from error
 
     def swarm(self, host: int, *arguments: object, timeout: float = 60) -> str:
         return run(self._program, "--socket", self.disk(host) / "sock/swarm.sock", *arguments, timeout=timeout)
@@ -70,7 +78,9 @@ class Lab:
         return json.loads(body)
 
     def inject(self, target: str, manner: str, host: int, peer: int) -> Callable[[], object] | None:
-        """Injects a fault, and returns the function that ends it. A crash that swarm must repair has none."""
+        """Injects a fault, and returns the function that ends it. A crash that swarm must repair has none, nor has a failed disk."""
+        if target in DISKS:
+            return self._inject_disk_fault(DISKS[target], manner, host)
         act = partial(self.act, fault=f"{target}{host}")
         what = "dockerd" if target == "engine" else target
         match target, manner:
@@ -83,28 +93,32 @@ class Lab:
             case "proxy" | "watchdog", "killed":
                 act("signal", host, what, "KILL")
                 return None
+            case "firewall", _:
+                act("exec", host, "nft", "flush", "ruleset")
+                return None
             case "engine", "stopped":
                 self._stop_engine(host)
                 return partial(act, "start", host, what)
+            case "engine", "restarted":
+                self._stop_engine(host)
+                return partial(self._start_engine, host)
             case "daemon" | "swarm", "killed" | "stopped":
                 act("kill" if manner == "killed" else "shutdown", host, what)
                 return partial(self._start_daemon, host)
             case "host", "killed":
                 begin, end = f"stop {host}", f"start {host}"
+            case "host", "reverted":
+                begin, end = f"revert {host}", f"start {host}"
             case _, "killed":
                 begin, end = f"kill {host} {what}", f"start {host} {what}"
-            case _, "stopped":
+            case _, "stopped" | "rebooted":
                 begin, end = f"shutdown {host} {what}", f"start {host} {what}"
-            case "disk", "hung" | "slow":
-                begin, end = f"disk {host} {manner}", f"disk {host} normal"
             case _, "hung":
                 begin, end = f"pause {host} {what}", f"resume {host} {what}"
             case "daemon", "slow":
                 begin, end = f"throttle {host}", f"unthrottle {host}"
             case "daemon", "full":
                 begin, end = f"files {host} 8", f"files {host}"
-            case "disk", _:
-                begin, end = f"fill {host} {50 if manner == 'short' else 0}", f"empty {host}"
             case "links", "slow":
                 begin, end = f"delay {host} 60 30", f"undelay {host}"
             case "links", _:
@@ -119,6 +133,39 @@ class Lab:
                 begin, end = f"firewall {host} {'drop' if manner == 'dropping' else 'reject'} port {PORTS[target]}", "heal"
         act(*begin.split())
         return partial(act, *end.split())
+
+    def _inject_disk_fault(self, disks: str, manner: str, host: int) -> Callable[[], object] | None:
+        if manner == "short":
+            self.act("fill", host, 50, disks)
+            return partial(self.act, "empty", host)
+        if manner != "full":
+            self.act("disk", host, manner, disks)
+            return None if manner == "failing" else partial(self.act, "disk", host, "normal", disks)
+        # The volumes' disk is kept full, because each update of a copy frees space. The daemon may use the reserve that it frees.
+        if disks != "state":
+            self.act("disk", host, "full", "data")
+        if disks != "data":
+            self.act("fill", host)
+
+        def empty() -> None:
+            if disks != "state":
+                self.act("disk", host, "normal", "data")
+            if disks != "data":
+                self.act("empty", host)
+        return empty
+
+    def _start_engine(self, host: int) -> None:
+        """Returns once the engine responds."""
+        self.act("start", host, "dockerd")
+        deadline = time.time() + 60
+        while True:
+            try:
+                run("docker", "-H", f"unix://{self.disk(host)}/sock/docker.sock", "version", timeout=60)
+                return
+            except LabError:
+                if time.time() > deadline:
+                    raise
+                time.sleep(0.2)
 
     def _start_daemon(self, host: int) -> None:
         """Returns once the program is loaded, which takes seconds on a busy machine."""
@@ -142,7 +189,7 @@ class Lab:
 
     def _kill_tasks(self, host: int) -> None:
         """Crashes a host's tasks, except its client. The engine, which may hang, is not involved."""
-        for path in self.disk(host).glob("docker/containers/*/config.v2.json"):
+        for path in self.data_root(host).glob("containers/*/config.v2.json"):
             container = json.loads(path.read_text())
             if container["State"]["Running"] and "client" not in container["Args"]:
                 self.act("exec", host, "sh", "-c", f"kill -KILL {container['State']['Pid']} || :")

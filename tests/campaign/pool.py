@@ -6,7 +6,7 @@ import threading
 import time
 from pathlib import Path
 
-from .cases import OVERHEAD_SECONDS, Case
+from .cases import Case
 from .cluster import Cluster
 from .lab import Lab, LabError
 from .oracles import judge
@@ -46,7 +46,7 @@ class Pool:
                 (directory / "result").write_text(result + "\n")
                 if result != PASSED:
                     _keep_logs(cluster, directory)
-                if not is_reusable:
+                if not is_reusable or case.spoils_lab:
                     cluster.down()
                     cluster = None
         finally:
@@ -55,7 +55,7 @@ class Pool:
 
     def _take(self, layout: str | None) -> Case | None:
         with self._lock:
-            fitting = [it for it in self._waiting if time.time() + it.seconds + OVERHEAD_SECONDS < self._deadline]
+            fitting = [it for it in self._waiting if time.time() + it.expected_seconds < self._deadline]
             case = min(fitting, key=lambda it: it.layout != layout, default=None)
             if case:
                 self._waiting.remove(case)
@@ -75,6 +75,7 @@ class Pool:
         """Returns the result, and whether the cluster has recovered."""
         history = runner.play()
         history.save(directory / "history")
+        runner.check_faults()
         findings = judge(history, self._rules)
         text, is_failed = describe(history, findings), bool(violated_rules(findings))
         if is_failed:

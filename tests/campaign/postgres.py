@@ -11,7 +11,6 @@ class Connection:
     """All failures are `OSError`s, after which the connection must not be used. Deadlines are times of `time.time`."""
 
     def __init__(self, address: str, deadline: float) -> None:
-        self.opened = time.time()
         self._socket = socket.create_connection((address, PORT), _remaining(deadline))
         self._buffer = bytearray()
         self._exchange(b"", struct.pack("!I", PROTOCOL_VERSION) + b"user\0postgres\0\0", deadline)

@@ -6,9 +6,9 @@
   outside DIR HOSTS    sends requests to the published port and the route of every host, and receives the messages of alerts
   rows HOST            prints the rows of the database
 """
+import collections
 import contextlib
 import json
-import math
 import os
 import queue
 import random
@@ -32,6 +32,8 @@ BUG_FILE = "application-fails"
 # A replica gives up before its client does, so that the history shows which of the two hops has failed.
 WRITE_TIMEOUT, REQUEST_TIMEOUT = 2, 4
 REQUEST_INTERVAL = 1.0
+# The idle connections that a replica keeps.
+POOL_SIZE = 4
 
 
 def host_address(host: int) -> str:
@@ -78,31 +80,32 @@ def resolve(name: str) -> str:
 
 
 class Writer:
-    """Inserts rows, over connections that it reuses up to an age."""
+    """Inserts rows. Its pool reuses connections in turn, each until its first error, and opens another when none is idle."""
 
-    def __init__(self, recorder: Recorder, sender: str, max_age: float, timeout: float = WRITE_TIMEOUT) -> None:
-        self._recorder, self._sender, self._max_age, self._timeout = recorder, sender, max_age, timeout
-        self._idle: list[Connection] = []
+    def __init__(self, recorder: Recorder, sender: str, pool_size: int, timeout: float = WRITE_TIMEOUT) -> None:
+        self._recorder, self._sender, self._pool_size, self._timeout = recorder, sender, pool_size, timeout
+        self._idle = collections.deque[Connection]()
 
     def write(self, server: str) -> str:
         """Returns the error, or an empty string."""
         start, row, task, error = time.time(), random.getrandbits(62), None, ""
-        deadline = start + self._timeout
+        deadline, connection = start + self._timeout, None
         try:
             connection = self._take_idle() or Connection(resolve(server), start + WRITE_TIMEOUT)
             [name] = connection.query(f"insert into rows values ({row}) returning current_setting('cluster_name')", deadline)
             task = Task.parse(name)
-            self._idle.append(connection)
         except OSError as failure:
             error = f"database: {failure}"
         self._recorder.add(Write(start, time.time(), DATABASE, self._sender, row, task, error))
+        if connection and not error and len(self._idle) < self._pool_size:
+            self._idle.append(connection)
+        elif connection:
+            connection.close()
         return error
 
     def _take_idle(self) -> Connection | None:
         with contextlib.suppress(IndexError):
-            while (connection := self._idle.pop()).opened + self._max_age < time.time():
-                connection.close()
-            return connection
+            return self._idle.popleft()
         return None
 
 
@@ -133,7 +136,7 @@ def send_requests(recorder: Recorder, sender: str, entry: int, servers: dict[str
 
 def run_app() -> None:
     task, recorder = own_task(), Recorder(SHARED)
-    writer = Writer(recorder, f"app {task}", max_age=1)
+    writer = Writer(recorder, f"app {task}", POOL_SIZE)
 
     def respond(connection: socket.socket) -> None:
         with connection, contextlib.suppress(OSError):
@@ -171,7 +174,7 @@ def run_client(virtual_ip: str) -> None:
     send_requests(recorder, f"host-{host}", host, {"name": "app", "virtual-ip": virtual_ip})
     for path, server in ("bridge", None), ("port", host_address(host)):
         # An open connection outlasts a pause of the database.
-        repeat(0.4, partial(write_locally, Writer(recorder, f"host-{host} {path} open", math.inf, timeout=60), server))
+        repeat(0.4, partial(write_locally, Writer(recorder, f"host-{host} {path} open", 1, timeout=60), server))
         repeat(1.0, partial(write_locally, Writer(recorder, f"host-{host} {path} new", 0), server))
     signal.pause()
 
