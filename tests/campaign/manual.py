@@ -44,6 +44,7 @@ class Seconds(float, Enum):
     SHARE_AFTER_HUNG_DISK = auto()
     SHARE_LEASE = auto()
     SHARE_SUCCESSOR = auto()
+    UNREADY_ALARM = auto()
     WITHDRAWAL = auto()
 
 

@@ -62,6 +62,16 @@ class WithoutAFault(Judged):
             self.rejects(3, made_up(writes(OLD) + runs(APP_1) + runs(APP_2, 0, stop) + runs(APP_2, resume)))
             self.accepts(made_up(APPS + writes(OLD, 0, stop) + writes(OLD, resume), fault("disk-slow", 2, stop, resume)))
 
+    def test_a_task_is_replaced_quickly_after_a_fault_of_another_host(self) -> None:
+        share, reboot = Task("share", 2), fault("host-rebooted", 3, 10, 15)
+        before = HEALTHY + writes(share, 0, 12, "share.1")
+        self.rejects(3, made_up(before + writes(Task("next", 2), 16, END, "share.1"), reboot))
+        self.accepts(made_up(before + writes(share, 16, END, "share.1"), reboot))
+
+    def test_a_task_is_fenced_for_a_fault_that_had_ended_before_its_start(self) -> None:
+        records = writes(Task("first", 2), 0, 10, "share.1") + writes(OLD, 24, 28, "share.1") + writes(NEW, 32, END, "share.1")
+        self.rejects(3, made_up(records, fault("host-rebooted", 2, 10, 22)))
+
     def test_a_request_fails_while_the_database_stands_still(self) -> None:
         for rng in variants():
             time = rng.randrange(5, 70)
@@ -93,7 +103,7 @@ class LostRows(Judged):
         for rng in variants():
             lost, cut = rng.randrange(0, 11), fault("host-killed", 2, 30, END)
             self.rejects(1, failover(30, 47, cut, lost=lost + 1, stated=rng.randrange(lost + 1)))
-            self.rejects(1, failover(30, 47, cut, lost=lost, stated=lost + rng.randrange(20, 300)))
+            self.rejects(1, failover(30, 47, cut, lost=lost, stated=lost + rng.randrange(22, 300)))
             self.accepts(failover(30, 47, cut, lost=lost, stated=lost + rng.randrange(17)))
 
     def test_an_orderly_shutdown_or_a_drain_loses_rows(self) -> None:
@@ -204,7 +214,7 @@ class FalseReadiness(Judged):
         history = made_up(APPS + writes(Task("db", 1)))
         history.readiness, history.statuses = [Readiness(50, 1, True)], [WELL._replace(seen=50)]
         self.rejects(5, history, "Ready")
-        history.readiness = [Readiness(50, 1, False)]
+        history.readiness = [Readiness(it, 1, False) for it in range(0, END, 2)]
         self.rejects(5, history, "alarm")
         history.statuses = [Status(50, False, "", [], False, ["failover-unready"])]
         self.accepts(history)

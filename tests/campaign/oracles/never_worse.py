@@ -43,10 +43,11 @@ def _standstills(history: History, activity: Activity) -> Iterator[Finding]:
     pauses = [(APP, it) for it in activity.interruptions()] + list(activity.outages())
     findings = []
     for slot, it in pauses:
-        is_adapting = it.end - it.start <= GRACE_SECONDS and Truth(history, it.start - GRACE_SECONDS, it.end).has_change()
+        has_continued = it.task in activity.throughout(slot, it.end, it.end)
+        is_adapting = has_continued and it.end - it.start <= GRACE_SECONDS and Truth(history, it.start - GRACE_SECONDS, it.end).has_change()
         if not (is_adapting or _is_fault(history, slot, it.task, it.start) or slot != APP and _is_requested(history, slot, it)):
             findings.append((it, Finding(f"{slot} does not work from {history.at(it.start)} to {history.at(it.end)}, although no fault has "
-                                         f"stopped {it.task}", None if slot == APP else _fencing_limit(history, slot, it))))
+                                         f"stopped {it.task}", None if slot == APP else _fencing_limit(history, activity, slot, it))))
     # A pause of the machine stops several tasks at once.
     unexcused = [it for it, finding in findings if not finding.limit]
     step = 0.1
@@ -144,10 +145,11 @@ def _is_requested(history: History, slot: str, outage: Period) -> bool:
                for it in history.commands)
 
 
-def _fencing_limit(history: History, slot: str, outage: Period) -> Limit | None:
+def _fencing_limit(history: History, activity: Activity, slot: str, outage: Period) -> Limit | None:
     host, lease = outage.task.host, Seconds.LEASE if slot == DATABASE else Seconds.SHARE_LEASE
+    started = next(it.start for it in activity.periods[slot] if it.task == outage.task)
     # The last renewal precedes the fault, and reconnecting takes time, so a fault of half the lease may let it expire.
-    alone = [it for it in moments(outage.start - lease - GRACE_SECONDS, outage.start + MAX_GAP_SECONDS)
+    alone = [it for it in moments(max(started, outage.start - lease - GRACE_SECONDS), outage.start + MAX_GAP_SECONDS)
              if not Truth(history, it).reaches_leader(host) and (slot != DATABASE or _misses_standby(history, host, it))]
     if len(alone) < lease / 2:
         return None

@@ -5,7 +5,7 @@ import itertools
 from collections import defaultdict
 from collections.abc import Iterator
 
-from ..activity import COPY_AGE_SECONDS
+from ..activity import COPY_AGE_SECONDS, COPY_SECONDS
 from ..history import History
 from ..manual import Limit, Seconds
 from ..records import DATABASE, Task, Write
@@ -13,7 +13,8 @@ from ..truth import ORDERLY, VOLUME_BROKEN, Truth, is_announced, moments, with_f
 from .finding import Finding
 
 # A host that is silent may be cut off and still confirm writes, so a report must include the time until its successor may start.
-MAX_OVERSTATEMENT_SECONDS = Seconds.FAILOVER + Seconds.ALLOWANCE
+# A copy is dated from the start of its update, but has the writes up to its end.
+MAX_OVERSTATEMENT_SECONDS = Seconds.FAILOVER + COPY_SECONDS + Seconds.ALLOWANCE
 
 
 def check(history: History) -> Iterator[Finding]:

@@ -2,6 +2,7 @@
 If none has failed and nothing is broken, it is well. A rollback of the database raises an alarm. A volume is ready for failover only
 if the loss of its host would lead to one, and otherwise there is an alarm.
 """
+import itertools
 from collections.abc import Iterator
 
 from ..activity import APP, Activity
@@ -43,18 +44,22 @@ def _false_readiness(history: History) -> Iterator[Finding]:
     if ready := [it for it in stuck if it.is_ready]:
         yield Finding(f"from {history.at(ready[0].seen)} to {history.at(ready[-1].seen)}, the volume is Ready for failover, although the "
                       f"loss of host-{ready[0].host} could lead to none")
-    # Other alarms cover a host that has a fault itself. The status is read about as often as the readiness.
-    up = [it for it in stuck if not it.is_ready and Truth(history, it.seen - Seconds.RECONNECT, it.seen).can_start(it.host)]
-    nearby = [status for status in history.statuses if any(abs(status.seen - it.seen) < Seconds.ALLOWANCE for it in up)]
-    if nearby and not any("failover-unready" in it.alarms for it in nearby):
-        yield Finding(f"from {history.at(nearby[0].seen)} to {history.at(nearby[-1].seen)}, no alarm says that failover is unready")
+    # Other alarms cover a host that has a fault itself.
+    unready = {it for it in stuck if not it.is_ready and Truth(history, it.seen).can_start(it.host)}
+    for is_unready, group in itertools.groupby(history.readiness, lambda it: it in unready):
+        times = [it.seen for it in group]
+        due = [it for it in history.statuses if times[0] + Seconds.UNREADY_ALARM + Seconds.ALLOWANCE < it.seen <= times[-1]]
+        if is_unready and any("failover-unready" not in it.alarms for it in due):
+            yield Finding(f"from {history.at(times[0])} to {history.at(times[-1])}, the volume cannot fail over, without an alarm")
 
 
 def _cannot_fail_over(history: History, host: int, time: float) -> bool:
     """Whether the standby host could not have taken over from a host, for so long that the managers must know it."""
     truth = Truth(history, time)
     since = time - max(map(truth.detection_seconds, truth.hosts)) - Seconds.ALLOWANCE
-    lost = with_faults(history, [*history.injections, Injection("host-killed", host, 0, since, since, time, time)])
+    # A host may work again before the lab has seen its start.
+    faults = [it._replace(end=it.lifted) for it in history.injections]
+    lost = with_faults(history, [*faults, Injection("host-killed", host, 0, since, since, time, time)])
     return not any(Truth(lost, moment).can_start(it) for moment in moments(since, time) for it in successors(history, host, time))
 
 
