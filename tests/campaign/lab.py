@@ -16,6 +16,8 @@ from .workload import BUG_FILE
 
 ROOT = Path(__file__).resolve().parents[2]
 PORTS = {"controlport": 2377, "dataport": 4789, "leaseport": 2378}
+# With less than 512 MiB free, the alarm `disk-low` would keep `status` from ever being well. The images are sparse.
+DISK_SIZE = "1G"
 
 
 class LabError(Exception):
@@ -38,8 +40,8 @@ class Lab:
         self.name, self.state, self._program = name, state, program
         self._engine_settings = state / "engine.json"
         self._engine_lock = threading.Lock()
-        self._env = os.environ | {"LAB_NAME": name, "LAB_STATE": str(state), "SWARM_BIN": str(program), "LAB_DISK": "400M",
-                                  "LAB_DATA_DISK": "1G", "LAB_DOCKERD": f"--config-file {self._engine_settings}"}
+        self._env = os.environ | {"LAB_NAME": name, "LAB_STATE": str(state), "SWARM_BIN": str(program), "LAB_DISK": DISK_SIZE,
+                                  "LAB_DATA_DISK": DISK_SIZE, "LAB_DOCKERD": f"--config-file {self._engine_settings}"}
 
     def act(self, *arguments: object, fault: str = "") -> str:
         return run(ROOT / "scripts/lab.sh", *arguments, env=self._env | {"LAB_FAULT": fault})

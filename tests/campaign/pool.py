@@ -11,7 +11,7 @@ from .cluster import Cluster
 from .lab import Lab, LabError
 from .oracles import judge
 from .report import describe, violated_rules
-from .runner import Runner
+from .runner import Runner, check_full_disks
 
 PASSED, FAILED, NOT_PLAYED = "passed", "failed", "not played"
 
@@ -75,7 +75,7 @@ class Pool:
         """Returns the result, and whether the cluster has recovered."""
         history = runner.play()
         history.save(directory / "history")
-        runner.check_faults()
+        check_full_disks(history)
         findings = judge(history, self._rules)
         text, is_failed = describe(history, findings), bool(violated_rules(findings))
         if is_failed:

@@ -25,6 +25,17 @@ def sleep_until(moment: float) -> None:
     time.sleep(max(moment - time.time(), 0))
 
 
+def check_full_disks(history: History) -> None:
+    """Fails if a full disk has not stopped the database, because the case would then pass without having tested anything."""
+    for fault in history.injections:
+        since = fault.applied + FILL_SECONDS
+        if fault.kind in ("disk-full", "datadisk-full") and fault.lifted > since + FILL_SECONDS:
+            seconds = {int(it.end) for it in history.records if isinstance(it, Write) and it.slot == DATABASE
+                       and it.task and it.task.host == fault.host and since < it.end < fault.lifted}
+            if len(seconds) > (fault.lifted - since) / 2:
+                raise LabError(f"the full disk of host-{fault.host} has not stopped the database from writing")
+
+
 class Runner:
     def __init__(self, cluster: Cluster, case: Case) -> None:
         self._cluster, self._lab, self._case = cluster, cluster.lab, case
@@ -48,9 +59,11 @@ class Runner:
                 step.result()
         sleep_until(max((it.end for it in history.injections), default=0) + AFTERMATH_SECONDS)
         history.unrecovered = history.unrecovered or wait_for(self._undo_operations) or wait_for(cluster.problem)
-        if not history.unrecovered:
+        if history.unrecovered:
+            self._observe()
+        else:
             wait_for(self._missing_standby, STANDBY_SECONDS)
-        wait_for(self._route_alarm)
+            wait_for(self._route_alarm)
         history.leftovers = sorted(cluster.kept_volumes() - self._known_volumes)
         cluster.recent(0)
         history.end, history.records = time.time(), cluster.records
@@ -64,16 +77,6 @@ class Runner:
         cluster.records = [it for it in history.records if it.end > history.end - 4 and not isinstance(it, Write)
                            or isinstance(it, Write) and it.slot == DATABASE and it.row in stored and it.end > history.end - 60]
         return history
-
-    def check_faults(self) -> None:
-        """Fails if a full disk has not stopped the database, because the case would then pass without having tested anything."""
-        for fault in self._history.injections:
-            since = fault.applied + FILL_SECONDS
-            if fault.kind in ("disk-full", "datadisk-full") and fault.lifted > since + FILL_SECONDS:
-                seconds = {int(it.end) for it in self._history.records if isinstance(it, Write) and it.slot == DATABASE
-                           and it.task and it.task.host == fault.host and since < it.end < fault.lifted}
-                if len(seconds) > (fault.lifted - since) / 2:
-                    raise LabError(f"the full disk of host-{fault.host} has not stopped the database from writing")
 
     def _inject(self, fault: Fault) -> None:
         # Each role names another of the three links: the one to the next role.
