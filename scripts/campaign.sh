@@ -1,5 +1,5 @@
 #!/bin/bash
-# The fault campaign: PostgreSQL, an application and their clients on the lab, with generated faults, judged by five oracles.
+# The fault campaign: PostgreSQL, an application and their clients on the lab, with generated faults, judged by six oracles.
 # `scripts/campaign.sh --help` lists the options. SWARM_BIN names the program; without it, the debug build is made and used.
 set -euo pipefail
 cd "$(dirname "$0")/.."

@@ -3,12 +3,12 @@
 #
 #   scripts/test.sh              the short tier: unit tests, linters, a few seeds, the end-to-end tests of tests/e2e/short.txt
 #   scripts/test.sh long         also the documentation, more seeds, a real engine, the quickstart, and most end-to-end tests
-#   scripts/test.sh full         all tests, however long they take: all seeds, power cuts, chaos, the previous release, compose,
+#   scripts/test.sh full         all tests, however long they take: all seeds, power cuts, the previous release, compose,
 #                                the fault campaign, end-to-end tests on the latest Docker Engine
 #   scripts/test.sh parts        lists the parts that `long` adds to the short tier
 #   scripts/test.sh part NAME…   only these parts
 #   scripts/test.sh STAGE…       only these stages of `full`: unit, lint, builds, gate (which is both), sim, engine, e2e, quickstart,
-#                                power, chaos, campaign, mixed, compose, libraries, clients, migration, today; and release, which `full`
+#                                power, campaign, mixed, compose, libraries, clients, migration, today; and release, which `full`
 #                                leaves out: it builds the files of a Linux release, and runs the end-to-end tests on them
 #
 # docs/reference/benchmarks.md#builds has the times.
@@ -19,7 +19,7 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . scripts/lib.sh
 
-STAGES=(unit lint builds gate sim engine e2e quickstart power chaos campaign mixed compose libraries clients migration today release)
+STAGES=(unit lint builds gate sim engine e2e quickstart power campaign mixed compose libraries clients migration today release)
 E2E_PARTS=8
 mapfile -t PARTS < <(printf '%s\n' builds seeds engine; seq -f e2e-%g $E2E_PARTS)
 # The stages read SWARM_TEST_TIER, which is short, long or full.
@@ -78,7 +78,7 @@ list_e2e() {
 }
 # Prints the end-to-end tests of the tier, or of one part.
 select_e2e() { # optional number of a part
-    local short unknown later='chaos|mixed|libraries|soak|migration::full'
+    local short unknown later='mixed|libraries|soak|migration::full'
     short=$(grep '^[a-z]' tests/e2e/short.txt)
     if unknown=$(grep -vxFf "$notes/e2e.txt" <<<"$short"); then
         echo "tests/e2e/short.txt names tests that do not exist; correct or remove them: $unknown" >&2
@@ -126,11 +126,7 @@ power() {
         SWARM_POWER_SEED=$seed SWARM_POWER_IMAGES=${SWARM_POWER_IMAGES:-100} cargo test --locked --workspace --quiet --test power -- --nocapture images::
     done
 }
-chaos() {
-    cargo test --locked --workspace --quiet --test e2e -- chaos:: --skip chaos_leaves_what_was_promised
-    ./scripts/chaos.sh --minutes 1 --seed "${CHAOS_SEED:-1}"
-}
-campaign() { ./scripts/campaign.sh --singles --seeded 30 --seed "${CAMPAIGN_SEED:-1}" --minutes 100; }
+campaign() { ./scripts/campaign.sh --singles --scenarios --chaos 16 --seeded 30 --seed "${CAMPAIGN_SEED:-1}" --minutes 190; }
 mixed() {
     if [ "$(git rev-parse --is-shallow-repository)" = true ]; then
         echo "SKIPPED: the release before this one is not in a shallow clone: git fetch --unshallow"
@@ -238,8 +234,7 @@ run_tier() {
     run_part engine
     ! tier long || return 0
     run power 40 || failed=1
-    run chaos 15 || failed=1
-    run campaign 120 || failed=1
+    run campaign 210 || failed=1
     run mixed 30 || failed=1
     run compose 10 || failed=1
     run libraries 45 || failed=1
@@ -305,7 +300,7 @@ parts)
     run build 60
     for part in "$@"; do run_part "$part"; done ;;
 stages)
-    for stage in "$@"; do run "$stage" "$(if [ "$stage" = today ]; then echo 210; else echo 120; fi)" || failed=1; done ;;
+    for stage in "$@"; do run "$stage" "$(if [[ $stage =~ ^(today|campaign)$ ]]; then echo 210; else echo 120; fi)" || failed=1; done ;;
 esac
 printf '\nstage         min:s  processor  result\n'
 cat "$notes/table"

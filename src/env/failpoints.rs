@@ -1,7 +1,7 @@
 //! Failpoints: places in the code at which a test can kill or pause a real process.
 //!
 //! A failpoint is placed where the order of two effects matters: an entry is written and not yet durable, or a container
-//! exists and is not yet reported. `scripts/chaos.sh` and the tests of `tests/e2e` activate failpoints by an environment
+//! exists and is not yet reported. The fault campaign and the tests of `tests/e2e` activate failpoints by an environment
 //! variable of a daemon:
 //!
 //! ```text

@@ -34,6 +34,7 @@ def make_parser() -> argparse.ArgumentParser:
     add("--seconds", type=positive, help="with --singles: the length of all faults")
     add("--scenarios", action="store_true", help="the cases that cases.py lists by name")
     add("--seeded", type=positive, default=0, metavar="N", help="N random cases: pairs, other lengths, deploys, drains and scaling")
+    add("--chaos", type=positive, default=0, metavar="N", help="N random cases of failpoints and brief faults, with clients of the API")
     add("--seed", type=int, default=1, help="the seed of the first random case (default: 1)")
     add("--only", default="", metavar="REGEX", help="only the cases whose names contain a match")
     add("--list", action="store_true", help="print the names of the cases instead of playing them")
@@ -52,6 +53,7 @@ def select(options: argparse.Namespace) -> list[cases.Case]:
         faults = tuple(dataclasses.replace(it, seconds=options.seconds or it.seconds) for it in case.faults)
         selected.append(dataclasses.replace(case, faults=faults))
     selected += [cases.parse(it) for it in cases.SCENARIOS if options.scenarios]
+    selected += [cases.chaos(options.seed + it) for it in range(options.chaos)]
     selected += [cases.seeded(options.seed + it) for it in range(options.seeded)]
     return [it for it in dict.fromkeys(selected) if re.search(options.only, str(it))]
 
@@ -96,7 +98,7 @@ def main() -> bool:
     except (ValueError, re.error) as error:
         parser.error(str(error))
     if not selected:
-        parser.error("no case is selected: name one, or pass --singles, --scenarios or --seeded")
+        parser.error("no case is selected: name one, or pass --singles, --scenarios, --seeded or --chaos")
     if not options.list:
         return play(selected, rules, options)
     seconds = sum(it.expected_seconds for it in selected) / min(options.labs, len(selected))

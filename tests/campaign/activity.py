@@ -4,7 +4,6 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 
 from .history import History
-from .manual import Seconds
 from .records import Heartbeat, Task, Write
 
 APP = "app"
@@ -12,9 +11,8 @@ APP = "app"
 MAX_GAP_SECONDS = 1.5
 # The time that a task of the workload needs to start: its container, its program or PostgreSQL's recovery, and its first probe.
 START_SECONDS = 5
-# The workload's `swarm.failover.every`, and the time that an update of its standby copy takes.
-COPY_INTERVAL_SECONDS, COPY_SECONDS = 10, 3
-COPY_AGE_SECONDS = COPY_INTERVAL_SECONDS + COPY_SECONDS + Seconds.ALLOWANCE
+# The time that an update of the workload's standby copy takes.
+COPY_SECONDS = 3
 
 
 @dataclass

@@ -4,6 +4,8 @@ import random
 import re
 from dataclasses import dataclass
 
+from .history import COPY_INTERVAL_SECONDS
+
 
 @dataclass(frozen=True)
 class Layout:
@@ -14,6 +16,13 @@ class Layout:
     roles: tuple[str, ...]
     # Whether the database is new, and was still being initialized when its first standby copy was due.
     is_new: bool = False
+    # Whether it is made for the operation `chaos` and its faults. The daemons' clocks can then be set.
+    is_for_chaos: bool = False
+
+    @property
+    def copy_interval(self) -> int:
+        """The case of a new database must begin before the first copy is updated."""
+        return 30 if self.is_new else COPY_INTERVAL_SECONDS
 
 
 LAYOUTS = {
@@ -22,8 +31,9 @@ LAYOUTS = {
     "one-worker": Layout(2, 1, ("manager", "writer")),
     "three-managers": Layout(3, 3, ("leader", "writer", "standby")),
     "new-database": Layout(3, 1, ("manager", "writer", "standby"), is_new=True),
+    "four-hosts": Layout(4, 3, ("leader", "writer", "standby", "worker"), is_for_chaos=True),
 }
-GENERATED_LAYOUTS = {name: it for name, it in LAYOUTS.items() if not it.is_new}
+GENERATED_LAYOUTS = {name: it for name, it in LAYOUTS.items() if not (it.is_new or it.is_for_chaos)}
 
 # A single fault lasts until the last timer that it can start has expired: a lease, the wait for a successor, or an alarm.
 BRIEF, PAST_LEASE, PAST_SUCCESSOR, PAST_ALARM = 15, 30, 60, 100
@@ -49,6 +59,22 @@ KINDS = {
     "statedisk": {"full": PAST_LEASE, "hung": PAST_SUCCESSOR},
     "datadisk": {"full": PAST_ALARM, "hung": PAST_ALARM, "failing": PAST_ALARM},
 }
+# The faults that `chaos` generates beside failpoints. They are brief, so that the next one meets a cluster that is still recovering.
+CHAOS_KINDS = {
+    "daemon": ("killed", "hung", "full"),
+    "engine": ("killed", "hung"),
+    "statedisk": ("full",),
+    "links": ("dropping", "slow", "down", "lossy"),
+    "link": ("dropping", "oneway"),
+    "clock": ("hour_ahead", "hour_behind", "decade_ahead", "decade_behind"),
+}
+MAX_CHAOS_FAULT_SECONDS = 6
+# The failpoints that a busy cluster reaches every few moments. A manner adds the effect: `raft.vote=abort@3`, `raft.vote=pause:50ms`.
+MANAGER_FAILPOINTS = ("raft.before_append", "raft.after_append", "raft.vote", "raft.before_barrier", "raft.before_floor",
+                      "raft.after_floor", "proposer.before_write", "proposer.after_commit", "dispatcher.commit")
+AGENT_FAILPOINTS = ("agent.after_ledger", "agent.before_create", "agent.after_create", "agent.after_start", "agent.adopt",
+                    "agent.after_remove")
+FAILPOINTS = MANAGER_FAILPOINTS + AGENT_FAILPOINTS
 # These faults end as soon as they have taken effect. Their length is only the time for which the case goes on.
 MOMENTARY = {"rebooted", "reverted", "restarted"}
 # For each target, the disks of lab.sh that it affects.
@@ -59,7 +85,7 @@ FIREWALL_TARGETS = {"links", "link", "controlport", "dataport", "leaseport"}
 SNAPSHOT_AGE_SECONDS = 30
 # For each operation, the time for which the case goes on at least.
 OPERATIONS = {"deploy": BRIEF, "drain": BRIEF, "scale": BRIEF, "drain-writer": PAST_LEASE, "reboots": BRIEF, "reboot-all": BRIEF,
-              "deploy-stop-first": PAST_LEASE}
+              "deploy-stop-first": PAST_LEASE, "chaos": BRIEF}
 # A reboot would undo any fault, so these are played alone.
 REBOOTS = ("reboots", "reboot-all")
 # `deploy-stop-first` is not generated: it costs a healthy service a replica by design.
@@ -75,6 +101,9 @@ SCENARIOS = (
     "two-workers:firewall-reloaded-manager-15s+firewall-reloaded-writer-15s+firewall-reloaded-standby-15s+tasks-killed-writer-30s@5",
     "new-database:host-killed-writer-60s",
     "manager-writes:host-killed-worker-45s+host-killed-standby-45s+deploy-stop-first@12",
+    "four-hosts:daemon-killed-leader-3s@3+daemon-killed-writer-3s@3+daemon-killed-standby-3s@3+chaos",
+    "four-hosts:failpoint-raft.after_append=abort@3-leader-4s+failpoint-proposer.after_commit=abort@2-writer-4s@5"
+    "+failpoint-agent.adopt=abort@1-worker-4s@10+chaos",
 )
 LENGTH_WEIGHTS = {3: 12, 8: 12, 15: 16, 30: 20, 60: 20, 100: 12, 330: 2, 600: 1}
 OFFSETS = (0, 1, 5, 12, 25, 45)
@@ -105,7 +134,7 @@ class Fault:
 
     def conflicts_with(self, other: "Fault") -> bool:
         """Whether injecting or ending one of the faults would undo the other. The target `app` is the same for all roles."""
-        targets = {self.target, other.target}
+        targets = {"daemon" if it.target == "failpoint" else it.target for it in (self, other)}
         share_process = "swarm" in targets and bool(targets & {"daemon", "proxy", "watchdog"})
         share_disk = "disk" in targets and targets <= DISKS.keys()
         share_firewall = "firewall" in targets and bool(targets & FIREWALL_TARGETS)
@@ -146,7 +175,8 @@ class Case:
     def expected_seconds(self) -> int:
         """The usual time for which the case occupies a lab."""
         reboots = LAYOUTS[self.layout].hosts if any(it.name == "reboots" for it in self.operations) else 0
-        return self.lead_seconds + self.seconds + OVERHEAD_SECONDS + reboots * BRIEF
+        checks = OVERHEAD_SECONDS if any(it.name == "chaos" for it in self.operations) else 0
+        return self.lead_seconds + self.seconds + OVERHEAD_SECONDS + reboots * BRIEF + checks
 
     @property
     def spoils_lab(self) -> bool:
@@ -160,8 +190,8 @@ def parse(name: str) -> Case:
         raise ValueError(f"{name}: unknown layout: expected one of {', '.join(LAYOUTS)}")
     faults, operations = [], []
     for part in [] if parts == "none" else parts.split("+"):
-        fault = re.fullmatch(r"(\w+)-(\w+)-(\w+)-(\d+)s(?:@(\d+))?", part)
-        if fault and fault[2] in KINDS.get(fault[1], {}) and fault[3] in LAYOUTS[layout].roles:
+        fault = re.fullmatch(r"(\w+)-([\w.=@:]+)-(\w+)-(\d+)s(?:@(\d+))?", part)
+        if fault and _is_kind(LAYOUTS[layout], fault[1], fault[2]) and fault[3] in LAYOUTS[layout].roles:
             faults.append(Fault(fault[1], fault[2], fault[3], int(fault[4]), int(fault[5] or 0)))
         elif operation := re.fullmatch(rf"({'|'.join(OPERATIONS)})(?:@(\d+))?", part):
             operations.append(Operation(operation[1], int(operation[2] or 0)))
@@ -172,6 +202,12 @@ def parse(name: str) -> Case:
     if any(it.name in REBOOTS for it in operations) and len(faults) + len(operations) > 1:
         raise ValueError(f"{name}: {' and '.join(REBOOTS)} are played alone: use host-rebooted beside other faults and operations")
     return Case(layout, tuple(faults), tuple(operations))
+
+
+def _is_kind(layout: Layout, target: str, manner: str) -> bool:
+    failpoint = re.fullmatch(r"(.+)=(abort@[1-9]\d*|pause:\d+ms)", manner)
+    is_chaos = manner in CHAOS_KINDS.get(target, ()) or target == "failpoint" and failpoint is not None and failpoint[1] in FAILPOINTS
+    return manner in KINDS.get(target, {}) or layout.is_for_chaos and is_chaos
 
 
 def singles(*, all_layouts: bool) -> list[Case]:
@@ -205,3 +241,21 @@ def seeded(seed: int) -> Case:
         second = draw(rng.choice(offsets))
     operation = Operation(rng.choice(SEEDED_OPERATIONS), 0 if first.offset else rng.choice(offsets))
     return Case(layout, (first, second) if is_pair else (first,), (operation,) if has_operation else ())
+
+
+def chaos(seed: int) -> Case:
+    """Returns a failpoint and two other brief faults, some of which overlap. Successive seeds go through all failpoints and kinds."""
+    rng, layout = random.Random(seed), "four-hosts"
+    point, kinds = FAILPOINTS[seed % len(FAILPOINTS)], [(target, it) for target, manners in CHAOS_KINDS.items() for it in manners]
+    hits = rng.randint(1, 12 if point in MANAGER_FAILPOINTS else 2)
+    effect = f"abort@{hits}" if rng.random() < 0.75 else f"pause:{rng.choice((50, 300, 900))}ms"
+    drawn = [("failpoint", f"{point}={effect}"), kinds[seed % len(kinds)], rng.choice(kinds)]
+    roles = rng.sample(LAYOUTS[layout].roles, len(drawn))
+    if point in MANAGER_FAILPOINTS and roles[0] == "worker":
+        roles.reverse()
+    faults, offset = [], 2
+    for (target, manner), role in rng.sample(list(zip(drawn, roles, strict=True)), len(drawn)):
+        seconds = rng.randint(3 if target == "failpoint" else 1, MAX_CHAOS_FAULT_SECONDS)
+        faults.append(Fault(target, manner, role, seconds, offset))
+        offset += 1 if rng.random() < 0.3 else seconds + rng.randint(1, 8)
+    return Case(layout, tuple(faults), (Operation("chaos"),))

@@ -5,9 +5,11 @@ import subprocess
 import sys
 import time
 from collections.abc import Callable
+from datetime import datetime
 from pathlib import Path
 from typing import Any
 
+from .activity import COPY_SECONDS
 from .cases import LAYOUTS
 from .history import REPLICAS, Readiness
 from .lab import ROOT, Lab, LabError, run
@@ -53,7 +55,7 @@ class Cluster:
 
     def up(self) -> None:
         self.lab.act("down")
-        self.lab.up(self.layout.hosts, self.layout.managers)
+        self.lab.up(self.layout)
         shutil.copytree(Path(__file__).parent, self._shared / "campaign")
         (self._shared / "records").touch()
         image = self.lab.state / "image.tar"
@@ -78,7 +80,8 @@ class Cluster:
         """Moves what an earlier case has displaced, waits until everything works, and returns the host of each role."""
         leader = next(_number(it["Description"]["Hostname"]) for it in self.lab.get(1, "/nodes")
                       if (it.get("ManagerStatus") or {}).get("Leader"))
-        others = [it for it in self.hosts if it != leader]
+        # A fourth host is only ever a worker.
+        others = [it for it in self.hosts[:3] if it != leader]
         writers = [leader] if self.name == "manager-writes" else others
         standbys = [leader] if self.name == "one-worker" else others
         require(self._share_problem)
@@ -97,7 +100,7 @@ class Cluster:
         require(lambda: self._failover_problem(writer, standby))
         self.activate(self.hosts)
         require(lambda: self.problem() or self._failover_problem(writer, standby))
-        return {self.layout.roles[0]: third, "writer": writer, "standby": standby}
+        return {"worker": self.hosts[-1], self.layout.roles[0]: third, "writer": writer, "standby": standby}
 
     def activate(self, hosts: list[int]) -> None:
         """Lets only these hosts take new tasks."""
@@ -176,8 +179,7 @@ class Cluster:
         self.activate([writer])
         if self.layout.is_new:
             (self._shared / PAUSE_FILE).touch()
-        # The case of a new database must begin before the first copy is updated.
-        interval = 30 if self.layout.is_new else 10
+        interval = self.layout.copy_interval
         # No fault outlasts the maximum age, which therefore never excuses a missing failover.
         self._create(DATABASE, f"--once --mount source={self.volume},target=/data --publish 5432:5432 --stop-signal INT "
                      f"--readiness tcp://:5432,interval=1s --label swarm.failover.every={interval}s --label swarm.failover.max-age=20m",
@@ -215,7 +217,12 @@ class Cluster:
     def _failover_problem(self, writer: int, standby: int) -> str:
         if (copies := self.copies(1)) != (writer, standby):
             return f"the volume and its standby copy are on the hosts {copies}, not on {writer} and {standby}"
-        state = self._current_volume(1).get("Failover") or {}
+        volume = self._current_volume(1)
+        # The oracles count on a fresh copy, which an earlier case may have prevented.
+        copied = (volume.get("Copy") or {}).get("Of")
+        if not copied or time.time() - datetime.fromisoformat(copied).timestamp() > self.layout.copy_interval + COPY_SECONDS:
+            return f"the standby copy is of {copied}"
+        state = volume.get("Failover") or {}
         # Nobody would decide on a failover after the loss of the only manager.
         return "" if state.get("Ready") or self.managers == [writer] else f"the volume could not fail over: {state}"
 

@@ -4,9 +4,11 @@ from dataclasses import dataclass, field
 from pathlib import Path
 from typing import NamedTuple
 
-from .records import Message, Record, Request, decode, encode
+from .records import Call, Message, Record, Request, decode, encode
 
 REPLICAS = 2
+# The usual `swarm.failover.every` of the database.
+COPY_INTERVAL_SECONDS = 10
 
 
 class Injection(NamedTuple):
@@ -22,7 +24,7 @@ class Injection(NamedTuple):
 
 
 class Command(NamedTuple):
-    """An operator's deploy, drain or scale."""
+    """An operator's deploy, drain or scale, or the operation `chaos`."""
 
     name: str
     host: int  # The drained host, or 0.
@@ -79,6 +81,10 @@ class History:
     readiness: list[Readiness] = field(default_factory=list)
     # The volumes named `*-before-*` that have appeared during the case.
     leftovers: list[str] = field(default_factory=list)
+    copy_interval: int = COPY_INTERVAL_SECONDS
+    calls: list[Call] = field(default_factory=list)
+    # What a correct cluster never shows, such as a panic or an unexpected response.
+    anomalies: list[str] = field(default_factory=list)
     # The rows in the database at the end; `None` if they could not be read.
     rows: list[int] | None = None
     # What was still wrong when the wait for the recovery ended.
@@ -108,5 +114,6 @@ class History:
         history.standbys = [Standby(*it) for it in history.standbys]
         history.statuses = [Status(*it) for it in history.statuses]
         history.readiness = [Readiness(*it) for it in history.readiness]
+        history.calls = [Call(*it) for it in history.calls]
         history.records = [decode(it) for it in lines]
         return history

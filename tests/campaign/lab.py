@@ -1,5 +1,4 @@
 """One lab of scripts/lab.sh: its commands, its daemons' API, and its faults."""
-import http.client
 import json
 import os
 import socket
@@ -11,11 +10,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-from .cases import DISKS
+from .api import request
+from .cases import DISKS, Layout
 from .workload import BUG_FILE
 
 ROOT = Path(__file__).resolve().parents[2]
 PORTS = {"controlport": 2377, "dataport": 4789, "leaseport": 2378}
+CLOCK_OFFSETS = {"hour_ahead": 3600, "hour_behind": -3600, "decade_ahead": 3650 * 86400, "decade_behind": -3650 * 86400}
 # With less than 512 MiB free, the alarm `disk-low` would keep `status` from ever being well. The images are sparse.
 DISK_SIZE = "1G"
 
@@ -46,10 +47,11 @@ class Lab:
     def act(self, *arguments: object, fault: str = "") -> str:
         return run(ROOT / "scripts/lab.sh", *arguments, env=self._env | {"LAB_FAULT": fault})
 
-    def up(self, hosts: int, managers: int) -> None:
+    def up(self, layout: Layout) -> None:
+        self._env["LAB_CLOCK"] = "1" if layout.is_for_chaos else ""
         self.state.mkdir(parents=True)
         self._engine_settings.write_text('{"live-restore": true}')
-        self.act("up", hosts, "--managers", managers)
+        self.act("up", layout.hosts, "--managers", layout.managers)
 
     def disk(self, host: int) -> Path:
         return self.state / f"{self.name}-h{host}"
@@ -61,23 +63,23 @@ class Lab:
         except FileNotFoundError as error:
             raise LabError(f"host {host} is not running") from error
 
-    def swarm(self, host: int, *arguments: object, timeout: float = 60) -> str:
-        return run(self._program, "--socket", self.disk(host) / "sock/swarm.sock", *arguments, timeout=timeout)
+    def socket(self, host: int, program: str = "swarm") -> Path:
+        return self.disk(host) / f"sock/{program}.sock"
 
-    def get(self, host: int, path: str, timeout: float = 10) -> Any:  # noqa: ANN401 (JSON)
-        connection = http.client.HTTPConnection("swarm")
+    def count_in_logs(self, text: str) -> int:
+        return sum(it.read_text(errors="replace").count(text) for it in self.state.glob("*/swarm.log"))
+
+    def swarm(self, host: int, *arguments: object, timeout: float = 60) -> str:
+        return run(self._program, "--socket", self.socket(host), *arguments, timeout=timeout)
+
+    def get(self, host: int, path: str, timeout: float = 10, program: str = "swarm") -> Any:  # noqa: ANN401 (JSON)
         try:
-            with socket.socket(socket.AF_UNIX) as connection.sock:
-                connection.sock.settimeout(timeout)
-                connection.sock.connect(str(self.disk(host) / "sock/swarm.sock"))
-                connection.request("GET", path)
-                response = connection.getresponse()
-                body = response.read()
-        except (OSError, http.client.HTTPException) as error:
+            response = request(self.socket(host, program), "GET", path, timeout=timeout)
+        except OSError as error:
             raise LabError(f"host {host}: GET {path}: {error}") from error
         if response.status != 200:
-            raise LabError(f"host {host}: GET {path}: {body.decode()}")
-        return json.loads(body)
+            raise LabError(f"host {host}: GET {path}: {response.text}")
+        return response.json()
 
     def inject(self, target: str, manner: str, host: int, peer: int) -> Callable[[], object] | None:
         """Injects a fault, and returns the function that ends it. A crash that swarm must repair has none, nor has a failed disk."""
@@ -98,6 +100,9 @@ class Lab:
             case "firewall", _:
                 act("exec", host, "nft", "flush", "ruleset")
                 return None
+            case "failpoint", _:
+                act("failpoint", host, manner)
+                return partial(self._clear_failpoints, host)
             case "engine", "stopped":
                 self._stop_engine(host)
                 return partial(act, "start", host, what)
@@ -121,6 +126,14 @@ class Lab:
                 begin, end = f"throttle {host}", f"unthrottle {host}"
             case "daemon", "full":
                 begin, end = f"files {host} 8", f"files {host}"
+            case "clock", _:
+                begin, end = f"clock {host} {CLOCK_OFFSETS[manner]}", f"clock {host} 0"
+            case "link", "oneway":
+                begin, end = f"oneway {host} {peer}", "heal"
+            case "links", "down":
+                begin, end = f"cut {host}", f"mend {host}"
+            case "links", "lossy":
+                begin, end = f"loss {host} 15", "heal"
             case "links", "slow":
                 begin, end = f"delay {host} 60 30", f"undelay {host}"
             case "links", _:
@@ -169,12 +182,17 @@ class Lab:
                     raise
                 time.sleep(0.2)
 
+    def _clear_failpoints(self, host: int) -> None:
+        """A failpoint that has not been reached must not strike later."""
+        self.act("kill", host, "daemon")
+        self._start_daemon(host)
+
     def _start_daemon(self, host: int) -> None:
         """Returns once the program is loaded, which takes seconds on a busy machine."""
         self.act("start", host, "daemon")
         deadline = time.time() + 15
         with socket.socket(socket.AF_UNIX) as connection:
-            while connection.connect_ex(str(self.disk(host) / "sock/swarm.sock")) and time.time() < deadline:
+            while connection.connect_ex(str(self.socket(host))) and time.time() < deadline:
                 time.sleep(0.1)
 
     def _stop_engine(self, host: int) -> None:

@@ -4,6 +4,8 @@ import os
 from typing import NamedTuple
 
 DATABASE = "db"
+# The value of an object that does not exist.
+ABSENT = 0
 
 
 class Task(NamedTuple):
@@ -56,6 +58,19 @@ class Message(NamedTuple):
     end: float
     is_firing: bool
     text: str
+
+
+class Call(NamedTuple):
+    """A call to a manager's API, which finds or expects the value `old` in an object, and puts `new` there."""
+
+    start: float
+    end: float
+    manager: int
+    path: str
+    action: str  # read, create, swap or remove
+    old: int
+    new: int
+    outcome: str  # done, refused or unknown
 
 
 Record = Request | Write | Heartbeat | Message

@@ -8,6 +8,7 @@ from typing import Any
 
 from .activity import APP
 from .cases import DISKS, MOMENTARY, SNAPSHOT_AGE_SECONDS, Case, Fault, Operation
+from .chaos import Chaos
 from .cluster import Cluster, wait_for
 from .history import REPLICAS, Command, History, Injection, LossReport, Standby, Status
 from .lab import LabError
@@ -19,6 +20,10 @@ AFTERMATH_SECONDS = 8
 STANDBY_SECONDS = 30
 # The time in which the database uses up the space that its files had when the disk became full.
 FILL_SECONDS = 10
+# What a daemon logs.
+PANIC, FAILPOINT = "the daemon panicked", "a failpoint was triggered"
+# Of so many failpoints in one case, at least one strikes.
+RELIABLE_FAILPOINTS = 3
 
 
 def sleep_until(moment: float) -> None:
@@ -43,8 +48,11 @@ class Runner:
         self._known_alarms = self._failover_alarms(self._lab.get(1, "/x/v1/status"))
         self._known_volumes = cluster.kept_volumes()
         self._rebooting = set[int]()
+        self._logged = {it: self._lab.count_in_logs(it) for it in (PANIC, FAILPOINT)}
         self._history = History(str(case), len(cluster.hosts), len(cluster.managers), time.time() + case.lead_seconds)
         self._history.standbys.append(Standby(0, self._roles["standby"]))
+        self._history.copy_interval = cluster.layout.copy_interval
+        self._chaos = Chaos(cluster, self._history) if any(it.name == "chaos" for it in case.operations) else None
 
     def play(self) -> History:
         history, cluster = self._history, self._cluster
@@ -62,8 +70,14 @@ class Runner:
         if history.unrecovered:
             self._observe()
         else:
+            if self._chaos:
+                self._chaos.finish()
             wait_for(self._missing_standby, STANDBY_SECONDS)
             wait_for(self._route_alarm)
+        if self._has_logged(PANIC):
+            history.anomalies.append("a daemon has panicked")
+        if sum(it.target == "failpoint" for it in self._case.faults) >= RELIABLE_FAILPOINTS and not self._has_logged(FAILPOINT):
+            history.anomalies.append("no failpoint has struck")
         history.leftovers = sorted(cluster.kept_volumes() - self._known_volumes)
         cluster.recent(0)
         history.end, history.records = time.time(), cluster.records
@@ -77,6 +91,9 @@ class Runner:
         cluster.records = [it for it in history.records if it.end > history.end - 4 and not isinstance(it, Write)
                            or isinstance(it, Write) and it.slot == DATABASE and it.row in stored and it.end > history.end - 60]
         return history
+
+    def _has_logged(self, text: str) -> bool:
+        return self._lab.count_in_logs(text) > self._logged[text]
 
     def _inject(self, fault: Fault) -> None:
         # Each role names another of the three links: the one to the next role.
@@ -100,12 +117,16 @@ class Runner:
             lifted = time.time()
             lift()
             end = time.time()
-        self._history.injections.append(Injection(f"{target}-{manner}", host, peer, start, applied, lifted, end))
+        kind = "daemon-failpoint" if target == "failpoint" else f"{target}-{manner}"
+        self._history.injections.append(Injection(kind, host, peer, start, applied, lifted, end))
 
     def _operate(self, operation: Operation) -> None:
         sleep_until(self._history.start + operation.offset)
         if operation.name == "reboots":
             self._reboot_in_turn()
+        elif operation.name == "chaos" and self._chaos:
+            self._history.commands.append(Command("chaos", 0, time.time(), ""))
+            self._chaos.run(self._history.start + self._case.seconds + AFTERMATH_SECONDS)
         elif operation.name == "reboot-all":
             with ThreadPoolExecutor(len(self._cluster.hosts)) as pool:
                 list(pool.map(self._reboot, self._cluster.hosts))

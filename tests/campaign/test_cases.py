@@ -1,12 +1,12 @@
 """The generation of cases, and their names."""
 import unittest
 
-from .cases import KINDS, LAYOUTS, SCENARIOS, parse, seeded, singles
+from .cases import CHAOS_KINDS, FAILPOINTS, KINDS, LAYOUTS, SCENARIOS, chaos, parse, seeded, singles
 
 
 class Cases(unittest.TestCase):
     def test_a_name_describes_its_case(self) -> None:
-        for case in [*singles(all_layouts=True), *map(seeded, range(500))]:
+        for case in [*singles(all_layouts=True), *map(seeded, range(500)), *map(chaos, range(500))]:
             self.assertEqual(parse(str(case)), case)
 
     def test_the_scenarios_are_cases(self) -> None:
@@ -29,6 +29,11 @@ class Cases(unittest.TestCase):
         roles = {role for it in LAYOUTS.values() for role in it.roles}
         found = [(it.target, it.manner, it.role) for case in singles(all_layouts=False) for it in case.faults]
         self.assertCountEqual(found, [(target, manner, role) for target in KINDS for manner in KINDS[target] for role in roles])
+
+    def test_sixteen_seeds_of_chaos_have_every_failpoint_and_kind(self) -> None:
+        found = {(it.target, it.manner.partition("=")[0]) for seed in range(7, 23) for it in chaos(seed).faults}
+        kinds = {(target, manner) for target in CHAOS_KINDS for manner in CHAOS_KINDS[target]}
+        self.assertEqual(found, kinds | {("failpoint", it) for it in FAILPOINTS})
 
     def test_a_meaningless_case_is_refused(self) -> None:
         for name in "", "disk-rejecting-writer-3s", "host-hung-leader-3s", "host-hung-writer-3s+disk-full-writer-3s":

@@ -12,7 +12,7 @@ GRACE_SECONDS = Seconds.REROUTE + Seconds.ALLOWANCE
 ORDERLY = {"host-stopped", "host-rebooted"}
 HOST_AWAY = ORDERLY | {"host-killed", "host-hung", "host-reverted"}
 SWARM_AWAY = HOST_AWAY | {"swarm-killed", "swarm-hung"}
-DAEMON_AWAY = SWARM_AWAY | {"daemon-killed", "daemon-stopped", "daemon-hung", "daemon-full"}
+DAEMON_AWAY = SWARM_AWAY | {"daemon-killed", "daemon-stopped", "daemon-hung", "daemon-full", "daemon-failpoint"}
 ENGINE_SILENT = {"engine-killed", "engine-hung"}
 ENGINE_STOPPED = {"engine-stopped", "engine-restarted"}
 STATE_HUNG = {"disk-hung", "statedisk-hung"}
@@ -26,7 +26,7 @@ STALLS_DATABASE = VOLUME_BROKEN | {"disk-slow"}
 STOPS_TASKS = HOST_AWAY | ENGINE_STOPPED | {"tasks-killed"}
 # An agent writes its journal before it starts a task, and a manager its log.
 PREVENTS_STARTS = DAEMON_AWAY | ENGINE_SILENT | ENGINE_STOPPED | STATE_BROKEN | VOLUME_BROKEN
-CUTS_ALL_LINKS = HOST_AWAY | {"links-dropping", "links-rejecting", "inbound-dropping", "outbound-dropping"}
+CUTS_ALL_LINKS = HOST_AWAY | {"links-dropping", "links-rejecting", "links-down", "links-lossy", "inbound-dropping", "outbound-dropping"}
 
 
 def moments(start: float, end: float, step: float = 1) -> Iterator[float]:

@@ -8,9 +8,9 @@ use std::time::Duration;
 
 use serde_json::{Value, json};
 
-use crate::chaos::http::{Failure, Reply, request};
-use crate::chaos::rng::SeededRng;
 use crate::lab::{IMAGE, Lab, socket};
+use crate::rng::SeededRng;
+use crate::unix_http::{Failure, Reply, request};
 
 const AGENT_KILLS: usize = 50;
 const CONTAINERS: usize = 50;

@@ -11,7 +11,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use swarm_client::reply::{ApiNode, ApiService};
 
-use crate::chaos::http::request;
+use crate::unix_http::request;
 
 /// The image of the tests: one static busybox.
 pub(crate) const IMAGE: &str = "swarm/test";

@@ -1,13 +1,13 @@
-"""The five rules, as pure functions of a history."""
+"""The six rules, as pure functions of a history."""
 from collections.abc import Iterable
 from fnmatch import fnmatchcase
 
 from ..history import History
 from ..manual import read_table
-from . import never_worse, one_writer, progress, requests, status
+from . import consistency, never_worse, one_writer, progress, requests, status
 from .finding import Finding
 
-RULES = {1: one_writer.check, 2: requests.check, 3: never_worse.check, 4: progress.check, 5: status.check}
+RULES = {1: one_writer.check, 2: requests.check, 3: never_worse.check, 4: progress.check, 5: status.check, 6: consistency.check}
 EXPECTED_FAILURES = [(pattern, int(rule), reason) for pattern, rule, reason in read_table("expected.txt")]
 UNEXPECTED_PASS = "the rule holds, although tests/failures/expected.txt lists the case"
 

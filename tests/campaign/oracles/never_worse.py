@@ -78,9 +78,11 @@ def _needless_replacement(history: History, period: Period) -> Iterator[Finding]
     """Finds a replica that was replaced although its node was away for no longer than a restart of its daemon may take."""
     longest = start = end = 0.0
     for it in sorted((it for it in history.injections if it.start < period.end), key=lambda it: it.start):
-        start, end = start if end and it.start < end + GRACE_SECONDS else it.start, max(end, it.end)
+        # A failpoint costs restarts of the daemon, however long it is armed.
+        armed = it.lifted - it.applied if it.kind == "daemon-failpoint" else 0
+        start, end = start if end and it.start < end + GRACE_SECONDS else it.start, max(end, it.end - armed)
         longest = max(longest, end - start)
-    is_requested = any(it.start < period.end for it in history.commands)
+    is_requested = any(it.start < period.end and it.name != "chaos" for it in history.commands)
     if period.start <= history.start and longest < Seconds.DAEMON_DOWN - Seconds.ALLOWANCE and not is_requested:
         yield Finding(f"{period.task} is stopped at {history.at(period.end)}, although no fault has lasted over {longest:.1f} s")
 

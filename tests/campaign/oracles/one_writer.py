@@ -5,7 +5,7 @@ import itertools
 from collections import defaultdict
 from collections.abc import Iterator
 
-from ..activity import COPY_AGE_SECONDS, COPY_SECONDS
+from ..activity import COPY_SECONDS
 from ..history import History
 from ..manual import Limit, Seconds
 from ..records import DATABASE, Task, Write
@@ -70,7 +70,8 @@ def _needless_loss(history: History, host: int, first: float, replaced: float) -
     if lost_seconds < Seconds.LEASE and not Truth(history, history.start, replaced).has(host, {"host-reverted"}):
         return "the host was not lost for as long as a lease"
     disturbed = min([it.start for it in history.injections] + [it.start for it in history.commands])
-    return "the standby copy must have had the first of them" if first < disturbed - COPY_AGE_SECONDS else ""
+    copied = disturbed - history.copy_interval - COPY_SECONDS - Seconds.ALLOWANCE
+    return "the standby copy must have had the first of them" if first < copied else ""
 
 
 def _limit(history: History, task: Task, write: Write) -> Limit | None:

@@ -13,8 +13,8 @@ use std::time::{Duration, Instant};
 use serde_json::json;
 
 use super::swarm;
-use crate::chaos::rng::SeededRng;
 use crate::lab::{Lab, disk, name};
+use crate::rng::SeededRng;
 use crate::volumes::databases::{POSTGRES, load_packages};
 
 const IMAGE: &str = "swarm/postgres";

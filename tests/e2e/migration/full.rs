@@ -15,9 +15,9 @@ use super::{
     MIGRATE, PLACEMENT, assert_database_ran_once_at_a_time, deploy, deploy_shop, docker_state,
     docker_swarm, ids,
 };
-use crate::chaos::rng::SeededRng;
 use crate::lab::{Lab, script, state, tool};
 use crate::pasted_advice::advised;
+use crate::rng::SeededRng;
 use crate::ssh_hosts::{assert_refused, on_host};
 use crate::volumes::databases::{POSTGRES, load_packages};
 

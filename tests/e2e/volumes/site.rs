@@ -6,8 +6,8 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use super::databases::{IMAGE, POSTGRES, load_image};
-use crate::chaos::rng::SeededRng;
 use crate::lab::{Lab, disk};
+use crate::rng::SeededRng;
 
 /// Stores the number in the query three times, and answers with it if all three have it.
 const WRITE: &str = r#"#!/bin/sh

@@ -29,11 +29,6 @@ impl SeededRng {
         self.below(100) < percent
     }
 
-    /// One of the given values.
-    pub(crate) fn pick<T: Copy>(&mut self, from: &[T]) -> T {
-        from[self.below(from.len())]
-    }
-
     /// A duration between two limits in milliseconds.
     pub(crate) fn millis(&mut self, from: u64, to: u64) -> Duration {
         Duration::from_millis(from + self.next() % (to - from))

@@ -14,7 +14,6 @@ const REQUEST_TIMEOUT: Duration = Duration::from_secs(8);
 #[derive(Clone, Debug)]
 pub(crate) struct Reply {
     pub(crate) status: u16,
-    pub(crate) head: String,
     pub(crate) body: Value,
 }
 
@@ -66,7 +65,7 @@ fn parse(text: &str) -> Option<Reply> {
         rest.get(..length)?.to_owned() // a truncated answer counts as none
     };
     let body = serde_json::from_str(&rest).unwrap_or(Value::Null);
-    Some(Reply { status, head, body })
+    Some(Reply { status, body })
 }
 
 fn unchunk(mut rest: &str) -> Option<String> {
@@ -79,12 +78,5 @@ fn unchunk(mut rest: &str) -> Option<String> {
         }
         whole.push_str(after.get(..length)?);
         rest = after.get(length + 2..)?;
-    }
-}
-
-impl Reply {
-    /// Returns the message of an error response.
-    pub(crate) fn message(&self) -> &str {
-        self.body["message"].as_str().unwrap_or_default()
     }
 }
